@@ -11,6 +11,7 @@ use drover_core::shard::retention::Retention;
 use drover_core::source_limits::SourceLimit;
 use tokio::runtime::Handle;
 
+pub use crate::admission::rates::Rate;
 use crate::artifacts;
 use crate::clock::{Clock, SystemClock};
 use crate::raft::groups::Timing;
@@ -139,6 +140,8 @@ pub struct Limits {
     pub device_messages: Option<Rate>,
     /// Rate limit for bytes of a device's messages, so that large messages do not fill its shard's stream. `None`: no limit.
     pub device_bytes: Option<Rate>,
+    /// Rate limit for requests of a policy, a user or an MQTT user. `None`: no limit.
+    pub back_end_requests: Option<Rate>,
 }
 
 impl Default for Limits {
@@ -166,6 +169,7 @@ impl Default for Limits {
             waiting_reads_max: 4096,
             device_messages: None,
             device_bytes: None,
+            back_end_requests: None,
         }
     }
 }
@@ -203,11 +207,4 @@ impl Default for CommandSettings {
             feedback_records_max: 1_000_000,
         }
     }
-}
-
-/// A rate limit: so many per second, and so many at once.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Rate {
-    pub per_second: f64,
-    pub burst: f64,
 }

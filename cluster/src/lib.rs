@@ -21,7 +21,7 @@
 //!
 //! A layer uses only those above it in this table. Every request enters through [`Cluster`]. Beside the layers stand [`admission`],
 //! which every listener of a node has, [`socket_pair`], which connects a node to its SQL engine,
-//! [`this_program`], which it starts for that, and [`opaque`], which shortens compilation.
+//! [`this_program`], which it starts for that, [`confinement`] for such children, and [`opaque`], which shortens compilation.
 
 pub mod admission;
 pub mod apply;
@@ -30,6 +30,7 @@ mod backoff;
 mod causes;
 pub mod clock;
 pub mod config;
+pub mod confinement;
 pub mod consumers;
 mod controllers;
 mod deferred;

@@ -12,6 +12,7 @@ use rand::SeedableRng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::admission::BackEnds;
 use crate::admission::requests::RequestLimiter;
 use crate::artifacts::Artifacts;
 use crate::clock::{Clock, ClusterClock};
@@ -97,6 +98,7 @@ impl Cluster {
             moments: Arc::default(),
             timer_delay: TimerDelay::default(),
             limiter: RequestLimiter::new(limits.node_requests_max, limits.node_bytes_max),
+            back_ends: BackEnds::new(limits.back_end_requests, limits.node_bytes_max),
             rate_limits: RateLimits::new(
                 limits.device_messages,
                 limits.device_bytes,

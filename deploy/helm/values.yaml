@@ -26,7 +26,7 @@ service:
   annotations: {}
 
 storage:
-  # Messages take up to half of it (retention.disk_percent).
+  # Messages take up to half of it (retention.disk_percent), and rollups up to a quarter.
   size: 50Gi
   className: ""
 

@@ -15,7 +15,7 @@ thread_local! {
 libfuzzer_sys::fuzz_target!(init: write_seeds(), |input: &[u8]| {
     CHOSEN.with(|chosen| {
         let (target, lab) = chosen.get_or_init(choose);
-        (target.run)(lab, input);
+        target.run_within_budget(lab, input);
     });
 });
 
@@ -31,7 +31,8 @@ fn write_seeds() {
     for target in targets() {
         let corpus = folder().join("corpus").join(target.name);
         fs::create_dir_all(&corpus).expect("a folder");
-        for (number, seed) in (target.seeds)().iter().enumerate() {
+        let seeds = [(target.seeds)(), target.fat_seeds(25_000, usize::MAX)].concat();
+        for (number, seed) in seeds.iter().enumerate() {
             fs::write(corpus.join(format!("seed-{number}")), seed).expect("a file");
         }
     }
@@ -41,5 +42,7 @@ fn write_seeds() {
 fn choose() -> (&'static Target, &'static Lab) {
     let name = env::var("FUZZ_TARGET").expect("FUZZ_TARGET is set");
     let target = targets().find(|target| target.name == name).expect("there is such a target");
-    (target, Box::leak(Box::new(Lab::new(folder().join("hub")))))
+    let lab: &Lab = Box::leak(Box::new(Lab::new(folder().join("hub"))));
+    target.warm_up(lab);
+    (target, lab)
 }

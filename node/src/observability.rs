@@ -59,13 +59,14 @@ const UPKEEP: Duration = Duration::from_secs(5);
 /// Appends each panic to the file that `DROVER_PANIC_FILE` names, even one that a task survives. Tests fail if it is not empty.
 pub fn record_panics() {
     let Some(path) = std::env::var_os("DROVER_PANIC_FILE") else { return };
+    // A confined process could not open it later.
+    let Ok(file) = File::options().create(true).append(true).open(path) else { return };
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         let command = std::env::args_os().nth(1).unwrap_or_default();
         let text = format!("drover {} {panic}\n", command.display());
-        let file = File::options().create(true).append(true).open(&path);
         // If this fails, the standard error still gets the text.
-        file.and_then(|mut file| file.write_all(text.as_bytes())).ok();
+        (&file).write_all(text.as_bytes()).ok();
         print(panic);
     }));
 }

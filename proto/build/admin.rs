@@ -22,6 +22,7 @@ pub fn compile(out: &Path) -> Result<(), Box<dyn Error>> {
     let mut config = tonic_prost_build::Config::new();
     config.enable_type_names();
     tonic_prost_build::configure()
+        .codec_path("crate::budget::Budgeted")
         .compile_fds_with_config(compiler.file_descriptor_set(), config)?;
     fs::write(out.join("admin.methods.rs"), methods(&compiler.descriptor_pool())?)?;
     // Unlike the types of prost, this encoding keeps our own options.

@@ -1,9 +1,13 @@
-//! The protobuf packages: what crosses a process or survives a restart. No logic.
+//! The protobuf packages: what crosses a process or survives a restart.
 //!
 //! - [`admin`]: the public gRPC API, `drover.admin.v1`
 //! - [`cluster`]: node to node, `drover.cluster.v1`
 //! - [`engine`]: a node and its SQL engine, `drover.engine.v1`
 //! - [`record`]: the log and the disk, `drover.record.v1`
+//!
+//! [`budget`] limits the memory of a decoded message.
+
+pub mod budget;
 
 #[expect(
     clippy::large_enum_variant,

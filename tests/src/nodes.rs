@@ -478,11 +478,31 @@ impl Nodes {
 
     /// The id of a node's child process, which is its SQL engine.
     pub fn engine(&self, index: usize) -> Option<u32> {
+        // An engine that is ending has no command line any more.
+        self.child(index, "")
+    }
+
+    /// The id of a node's child process that runs this subcommand.
+    pub fn child(&self, index: usize, command: &str) -> Option<u32> {
         let parent = format!("\nPPid:\t{}\n", self.members[index].process.as_ref()?.id());
         fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
             let status = fs::read_to_string(process.path().join("status")).ok()?;
-            process.file_name().to_str()?.parse().ok().filter(|_| status.contains(&parent))
+            let line = || fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
+            let is_meant = status.contains(&parent) && line().contains(command);
+            process.file_name().to_str()?.parse().ok().filter(|_| is_meant)
         })
+    }
+
+    pub fn process_id(&self, index: usize) -> Result<u32> {
+        Ok(self.members[index].process.as_ref().context("the node does not run")?.id())
+    }
+
+    /// The most memory that a node's process has had.
+    pub fn peak_mib(&self, index: usize) -> Result<u64> {
+        let id = self.process_id(index)?;
+        let status = fs::read_to_string(format!("/proc/{id}/status"))?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+        Ok(kib.context("the node has ended")?.trim().parse::<u64>()? / 1_024)
     }
 
     /// The path of a node's configuration file.

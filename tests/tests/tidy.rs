@@ -220,6 +220,63 @@ fn the_core_knows_no_clock_no_chance_no_socket_and_no_disk() {
     assert_none("the core names what it must not know", &breaches);
 }
 
+/// The ways in which code parses JSON without `drover_core::json`.
+fn other_parsers(code: &str) -> Vec<String> {
+    let entries = ["from_slice", "from_str", "from_reader", "from_value", "Deserializer", "de"];
+    let mut found: Vec<_> = entries.iter().map(|entry| format!("serde_json::{entry}")).collect();
+    found.extend(["Value::from_str", "Json::from_str", "Json::from_bytes"].map(str::to_owned));
+    found.retain(|path| names(code, path));
+    let imports = code.split("use serde_json").skip(1).filter_map(|rest| rest.split(';').next());
+    let hides = |it: &&str| {
+        it.starts_with(" as ") || it.contains('*') || entries.iter().any(|entry| names(it, entry))
+    };
+    found.extend(imports.filter(hides).map(|import| format!("use serde_json{import}")));
+    let targets = ["Value>", "Json>", "Members>", "Map<", "serde_json::Value", "serde_json::Map"];
+    let calls = targets.iter().map(|target| format!(".parse::<{target}"));
+    // These are the extractors of axum.
+    let extractors = [": Json<", ": axum::Json<"].map(str::to_owned);
+    found.extend(calls.chain(extractors).filter(|pattern| code.contains(pattern.as_str())));
+    // `str::parse` can infer a JSON value as its result.
+    let is_inferred = |statement: &&str| {
+        let hints = [": Value =", ": Json =", "::Value =", "Value::is_", "Json::is_"];
+        statement.contains(".parse()") && hints.iter().any(|hint| statement.contains(hint))
+    };
+    found.extend(code.split([';', '{']).filter(is_inferred).map(|it| it.trim().to_owned()));
+    found
+}
+
+#[test]
+fn only_the_bounded_parser_reads_json() {
+    for code in [
+        "serde_json::from_slice(body)",
+        "use serde_json::{Value, from_str};",
+        "text.parse::<Value>()",
+        "let body: Value = text.parse()?;",
+        "fn put(Json(body): Json<Body>)",
+    ] {
+        assert_eq!(other_parsers(code).len(), 1, "{code}");
+    }
+    let exempt = [
+        "cluster/core/src/json.rs",
+        // SQL's types must accept what PostgreSQL accepts. They read one level at a time, in a process with a memory limit.
+        "cluster/analytics/src/values/json.rs",
+        "/tests/",
+        "tests.rs",
+        "/testing",
+        "/fuzz/",
+        "/examples/",
+    ];
+    let mut breaches = Vec::new();
+    for file in ["cluster", "node"].map(|tree| files(&checkout().join(tree), &[".rs"])).concat() {
+        let name = shown(&file);
+        if !exempt.iter().any(|part| name.contains(part)) {
+            let found = other_parsers(&product_code(&text(&file)));
+            breaches.extend(found.iter().map(|parser| format!("{name}: {parser}")));
+        }
+    }
+    assert_none("parse JSON with drover_core::json, which has a budget (decision 85)", &breaches);
+}
+
 #[test]
 fn protocols_know_no_storage_and_no_raft() {
     let below = ["rocksdb", "openraft", "drover_cluster::storage", "drover_cluster::raft"];
@@ -332,6 +389,50 @@ fn the_operators_page_names_every_metric() {
     let wanted = metrics().into_iter().map(|metric| metric.name);
     let missing = wanted.filter(|name| !page.contains(&format!("`{name}`")));
     assert_none("docs/reference does not explain", &missing.collect::<Vec<_>>());
+}
+
+/// The first argument of each call, which is a text or a constant of the same file.
+fn given_names<'a>(code: &'a str, function: &str) -> Vec<&'a str> {
+    let calls = code.match_indices(function).map(|(start, _)| code.split_at(start));
+    let calls = calls.filter(|(before, _)| !before.ends_with(char::is_alphanumeric));
+    let name = |(_, call): (&str, &'a str)| {
+        let argument = call[function.len()..].split(',').next().unwrap_or_default().trim();
+        let constant = code.split_once(&format!("const {argument}: &str"));
+        constant.map_or(argument, |(_, value)| value).split('"').nth(1).unwrap_or(argument)
+    };
+    calls.map(name).collect()
+}
+
+/// One client can take all of a semaphore or a queue. Use `admission::Pool`, or say in the manual what prevents that.
+#[test]
+fn the_manual_lists_every_pool_and_every_queue_without_shares() {
+    let example = r#"const B: &str = "b"; Pool::new("a", 1); Pool::new(B, 1); OtherPool::new(1)"#;
+    assert_eq!(given_names(example, "Pool::new("), ["a", "b"]);
+    let page = text(&checkout().join("docs/reference/pools.md"));
+    let is_source = |word: &&str| word.starts_with("cluster/") || word.starts_with("node/");
+    let listed: Vec<_> = page.split('`').filter(is_source).collect();
+    let raw = ["Semaphore::new", "Semaphore::const_new", "RequestLimiter::new", "mpsc::channel"];
+    let (mut breaches, mut with_queues) = (Vec::new(), Vec::new());
+    for file in ["cluster", "node"].map(|tree| files(&checkout().join(tree), &[".rs"])).concat() {
+        let (path, code) = (shown(&file), product_code(&text(&file)));
+        if ["node/cli/", "/tests", "/fuzz/"].iter().any(|part| path.contains(part)) {
+            continue;
+        }
+        for name in ["Pool::new(", "Rates::new("].map(|new| given_names(&code, new)).concat() {
+            if !page.contains(&format!("\n| {name} |")) {
+                breaches.push(format!("{path}: the pool {name} has no row"));
+            }
+        }
+        if raw.iter().any(|new| names(&code, new)) {
+            if !listed.iter().any(|known| path.starts_with(known)) {
+                breaches.push(format!("{path} has a queue without shares"));
+            }
+            with_queues.push(path);
+        }
+    }
+    let stale = listed.iter().filter(|known| !with_queues.iter().any(|it| it.starts_with(**known)));
+    breaches.extend(stale.map(|known| format!("{known} has no queue any more")));
+    assert_none("docs/reference/pools.md differs from the code", &breaches);
 }
 
 /// The numbers of lines that a merge has probably broken without a conflict.

@@ -86,10 +86,6 @@ pub fn put_puback(out: &mut Vec<u8>, id: u16) {
     out.extend_from_slice(&id.to_be_bytes());
 }
 
-pub fn put_ping(out: &mut Vec<u8>) {
-    out.extend_from_slice(&[0xC0, 0]);
-}
-
 pub fn put_disconnect(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0xE0, 0]);
 }

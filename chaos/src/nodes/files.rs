@@ -166,7 +166,7 @@ impl Layout {
     /// The configuration that founders and joining nodes share.
     fn common(&self, own: &Addresses) -> Table {
         let address = |address: SocketAddr| Value::from(address.to_string());
-        // Measurements send as much as possible, so the rate limit for a device is off and its mailbox has the largest allowed
+        // Measurements send as much as possible, so the rate limits are off and a mailbox has the largest allowed
         // depth.
         let mut table = toml! {
             [node]
@@ -175,6 +175,7 @@ impl Layout {
             [limits]
             device_messages_per_second = 0
             device_bytes_per_second = 0
+            back_end_requests_per_second = 0
             [commands]
             per_device = 1_000
             [log]

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Partitions of one query that run in parallel.
 pub(crate) const PARTITIONS: usize = 2;
 
-/// The limits of queries at this node.
+/// The limits of the queries of one identity at this node.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Budget {
     /// Memory of one query, in bytes.

@@ -2,6 +2,7 @@
 //!
 //! A task can only be aborted when it yields. DataFusion yields when it reads rows, but a join can compute for hours on a few rows
 //! and block its thread. So joins yield after each batch, and also check for cancellation inside their conditions.
+//! Functions check between rows, because one batch of long numbers can take minutes.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use datafusion::logical_expr::{
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::scalar::ScalarValue;
+use tokio::task::futures::TaskLocalFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +30,34 @@ pub(crate) struct Cancellation {
     pub(crate) deadline: Instant,
     /// Cancelled when the client stops waiting for the result.
     pub(crate) token: CancellationToken,
+}
+
+tokio::task_local! {
+    static CURRENT: Cancellation;
+}
+
+impl Cancellation {
+    /// That of the query for which this task computes.
+    pub(crate) fn current() -> Option<Self> {
+        CURRENT.try_with(Self::clone).ok()
+    }
+
+    /// Runs a task as a part of this query.
+    pub(crate) fn scope<F: Future>(self, task: F) -> TaskLocalFuture<Self, F> {
+        CURRENT.scope(self, task)
+    }
+
+    /// Fails once the query of this task must stop.
+    pub(crate) fn check_current() -> Result<()> {
+        CURRENT.try_with(Self::check).unwrap_or(Ok(()))
+    }
+
+    fn check(&self) -> Result<()> {
+        if self.token.is_cancelled() || Instant::now() > self.deadline {
+            return Err(Error::new(CANCELLED, "the query was ended within a batch").into());
+        }
+        Ok(())
+    }
 }
 
 /// Creates the physical plan of an optimized query, with checks for cancellation.
@@ -96,9 +126,7 @@ impl ScalarUDFImpl for CheckCancelled {
     }
 
     fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        if self.cancellation.token.is_cancelled() || Instant::now() > self.cancellation.deadline {
-            return Err(Error::new(CANCELLED, "the query was ended within a join").into());
-        }
+        self.cancellation.check()?;
         Ok(ColumnarValue::Scalar(ScalarValue::Boolean(Some(true))))
     }
 }

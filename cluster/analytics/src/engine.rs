@@ -49,7 +49,7 @@ const CANCEL_GRACE: Duration = Duration::from_secs(1);
 const CHAIN_RULES: [&str; 3] =
     ["CombinePartialFinalAggregate", "EnsureCooperative", "SanityCheckPlan"];
 
-/// The SQL engine of a node. Cheap to clone.
+/// The SQL engine of one identity at a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Engine(Opaque<Shared>);
 
@@ -63,6 +63,7 @@ struct Shared {
     tables: Box<tables::Tables>,
     /// Without and with the table `audit`.
     catalogs: [Catalog; 2],
+    quota: tables::CpuQuota,
     threads: Handle,
     permits: Arc<Semaphore>,
     budget: Budget,
@@ -71,7 +72,8 @@ struct Shared {
 impl Engine {
     /// `threads` must be [`Budget::threads`] dedicated threads. They need large stacks, because planning recurses.
     pub(crate) fn new(store: &Store, threads: Handle, budget: Budget) -> Self {
-        let tables = tables::all(store, &tables::CpuQuota::new(budget.cores));
+        let quota = tables::CpuQuota::new(budget.cores);
+        let tables = tables::all(store, &quota);
         let catalog = |may| Catalog::new(tables::visible(&tables, may), binder::signatures());
         Self(Opaque::new(Arc::new(Shared {
             state: initial_state(PARTITIONS),
@@ -79,10 +81,19 @@ impl Engine {
             chain: for_chains(initial_state(1)),
             catalogs: [false, true].map(catalog),
             tables,
+            quota,
             threads,
             permits: Arc::new(Semaphore::new(budget.queries)),
             budget,
         })))
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.0.permits.available_permits() < self.0.budget.queries
+    }
+
+    pub(crate) fn share_cores(&self, other_engines: u32) {
+        self.0.quota.share_with(other_engines);
     }
 
     /// Opens a session for an access policy. Sessions do not affect each other.
@@ -200,15 +211,16 @@ impl Session {
         let cancellation = Cancellation { deadline, token: CancellationToken::new() };
         let token = cancellation.token.clone().drop_guard();
         let task = threads.spawn(async move {
+            let current = cancellation.clone();
             let computing = async {
                 let permit = timeout_at(deadline, permits.acquire()).await;
                 let _permit = permit.map_err(|_| too_many(budget.queries))?;
                 compute(&engine.0, plan, cancellation, &sender).await
             };
-            let computing = AssertUnwindSafe(watched(computing)).catch_unwind();
+            let computing = AssertUnwindSafe(current.scope(watched(computing))).catch_unwind();
             let error = match timeout_at(deadline, computing).await {
                 Ok(Ok(Ok(()))) => return,
-                // A join has noticed the deadline.
+                // A join or a function has noticed the deadline.
                 Ok(Ok(Err(error))) if error.code == CANCELLED => too_long(budget.time),
                 Ok(Ok(Err(error))) => error,
                 Ok(Err(_)) => Error::panicked(),
@@ -276,7 +288,8 @@ fn too_long(time: Duration) -> Error {
 }
 
 fn too_many(queries: usize) -> Error {
-    let text = format!("{queries} queries run at this node: try again later, or at another node");
+    let text =
+        format!("{queries} of your queries run at this node: try again later, or at another node");
     Error::new(TOO_MANY, text)
 }
 

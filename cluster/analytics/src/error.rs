@@ -108,7 +108,10 @@ pub(crate) fn unknown_table(name: &str) -> Error {
 }
 
 pub(crate) fn too_deep() -> Error {
-    Error::new(TOO_COMPLEX, "the statement is nested too deeply: use fewer brackets and subqueries")
+    Error::new(
+        TOO_COMPLEX,
+        "the statement is nested too deeply: use fewer brackets, operators and subqueries",
+    )
 }
 
 impl From<DataFusionError> for Error {

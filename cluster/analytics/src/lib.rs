@@ -8,7 +8,7 @@
 //! | `service`, `store` | the requests of the node, and reads from it |
 //! | `postgres` | PostgreSQL's protocol after the login |
 //! | `engine`, `budget` | sessions and queries, each with a budget of memory, time and rows |
-//! | `parser` | parses statements, and refuses those that are too large to plan |
+//! | `parser`, `dialect` | parse statements, and refuse those that are too large to plan |
 //! | `plan`, `binder` | turns a query into a plan with PostgreSQL's meaning |
 //! | `values`, `functions` | PostgreSQL's types, functions and operators |
 //! | `tables` | the tables: devices and modules from the fleet query, the others from the streams and rollups of the shards |
@@ -29,6 +29,7 @@ mod binder;
 mod budget;
 mod cancellation;
 mod catalog;
+mod dialect;
 mod engine;
 mod error;
 mod functions;

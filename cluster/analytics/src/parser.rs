@@ -9,6 +9,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
+use crate::dialect::Metered;
 use crate::error::{self, Error, Result};
 
 /// The longest text, in bytes.
@@ -19,7 +20,7 @@ const NESTING_MAX: usize = 25;
 const OPERATORS_MAX: usize = 1_000;
 
 /// Words that join two expressions, tables or queries into one, or stand before one.
-const DEEPENING: [Keyword; 11] = [
+const DEEPENING: [Keyword; 15] = [
     Keyword::AND,
     Keyword::OR,
     Keyword::NOT,
@@ -31,13 +32,22 @@ const DEEPENING: [Keyword; 11] = [
     Keyword::ILIKE,
     Keyword::IS,
     Keyword::COLLATE,
+    Keyword::INTERVAL,
+    Keyword::MINUS,
+    Keyword::PIVOT,
+    Keyword::UNPIVOT,
 ];
 
 /// The statements of a text. None if it has only blanks. A syntax error names its line and column.
 pub(crate) fn parse(text: &str) -> Result<Vec<Statement>> {
     let tokens = bracket_exists(tokenize(text)?);
-    let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens);
-    let statements = parser.parse_statements()?;
+    let dialect = Metered::new(tokens.len(), OPERATORS_MAX);
+    let mut parser = Parser::new(&dialect).with_tokens_with_locations(tokens);
+    let statements = parser.parse_statements();
+    if dialect.is_exhausted() {
+        return Err(error::too_deep());
+    }
+    let statements = statements?;
     // The parser stops at a stray END.
     parser.expect_token(&Token::EOF)?;
     Ok(statements)
@@ -58,19 +68,25 @@ pub(crate) fn check_length(text: &str) -> Result<()> {
 fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
     check_length(text)?;
     let tokens = split(text)?;
-    let (mut depth, mut operators, mut negations) = (0_usize, 0, 0);
+    let (mut brackets, mut cases, mut operators) = (0_usize, 0_usize, 0);
+    let (mut previous, mut prefixes, mut arrays) = (None, 0, 0);
     for TokenWithSpan { token, .. } in &tokens {
         let word = if let Token::Word(word) = token { Some(word.keyword) } else { None };
-        if matches!(token, Token::LParen | Token::LBracket) || word == Some(Keyword::CASE) {
-            depth += 1;
-        } else if matches!(token, Token::RParen | Token::RBracket) || word == Some(Keyword::END) {
-            depth = depth.saturating_sub(1);
-        } else if is_operator(token) {
-            operators += 1;
+        match (token, word) {
+            (Token::LParen, _) => brackets += 1,
+            // Each `[]` of a type and each subscript is another level of the tree.
+            (Token::LBracket, _) => (brackets, operators) = (brackets + 1, operators + 1),
+            (Token::RParen | Token::RBracket, _) => brackets = brackets.saturating_sub(1),
+            (_, Some(Keyword::CASE)) => cases += 1,
+            (_, Some(Keyword::END)) => cases = cases.saturating_sub(1),
+            // sqlparser follows `ARRAY<ARRAY<…` without a limit. PostgreSQL has no such type.
+            (Token::Lt, _) if previous == Some(Keyword::ARRAY) => arrays += 1,
+            _ => operators += usize::from(is_operator(token)),
         }
-        // sqlparser would report a long run of `NOT` as a syntax error.
-        negations = if word == Some(Keyword::NOT) { negations + 1 } else { 0 };
-        if depth.max(negations) > NESTING_MAX {
+        // sqlparser would report a long run of `NOT` as a syntax error, and follows one of `INTERVAL` without a limit.
+        let is_prefix = matches!(word, Some(Keyword::NOT | Keyword::INTERVAL));
+        (previous, prefixes) = (word, if is_prefix { prefixes + 1 } else { 0 });
+        if (brackets + cases + arrays).max(prefixes) > NESTING_MAX {
             return Err(error::too_deep());
         }
     }
@@ -167,6 +183,56 @@ mod tests {
             let chain = format!("SELECT {}1", prefix.repeat(900));
             assert_eq!(code(&chain), Some(error::TOO_COMPLEX), "{prefix}");
         }
+    }
+
+    #[test]
+    fn nested_calls_take_linear_time_and_backtracking_is_limited() {
+        let nested = |open: &str| format!("SELECT {}1{}", open.repeat(24), ")".repeat(24));
+        assert_eq!(code(&nested("abs(")), None);
+        assert_eq!(code(&nested("position(")), Some(error::TOO_COMPLEX));
+    }
+
+    /// How deep the tree of a text is. `None`: the text is refused.
+    fn depth(text: &str) -> Option<i32> {
+        let tree = format!("{:?}", parse(text).ok()?);
+        let step = |depth: &mut i32, letter: char| {
+            *depth += i32::from("({[".contains(letter)) - i32::from(")}]".contains(letter));
+            Some(*depth)
+        };
+        tree.chars().scan(0, step).max()
+    }
+
+    /// Searches all keywords, so it also finds the constructs of a later sqlparser.
+    #[test]
+    fn each_repetition_that_deepens_the_tree_has_a_limit() {
+        const SHAPES: [[&str; 3]; 9] = [
+            ["SELECT a ", "# ", ""],
+            ["SELECT a ", "# a ", ""],
+            ["SELECT a ", "# (a) ", ""],
+            ["SELECT ", "# ", "'a'"],
+            ["SELECT a::int ", "# ", ""],
+            ["SELECT 1, 1 ", "# SELECT 1, 1 ", ""],
+            ["SELECT 1 FROM a ", "# a ", ""],
+            ["SELECT 1 FROM a ", "# (a FOR a IN (a)) ", ""],
+            ["", "# ", "SELECT 1"],
+        ];
+        let phrases = ["[]", "[1]", ".", "!", "-", "::", "AT TIME ZONE", "SIMILAR TO", "MEMBER OF"];
+        let search = move || {
+            let mut found = 0;
+            for word in sqlparser::keywords::ALL_KEYWORDS.iter().copied().chain(phrases) {
+                for [start, link, end] in SHAPES {
+                    let text =
+                        |count| format!("{start}{}{end}", link.replace('#', word).repeat(count));
+                    if depth(&text(6)).is_some_and(|short| depth(&text(12)) > Some(short)) {
+                        found += 1;
+                        assert!(code(&text(2_400)).is_some(), "{}", text(2));
+                    }
+                }
+            }
+            assert!(found > 15, "only {found} repetitions deepen the tree");
+        };
+        // As large as the stacks of the engine.
+        std::thread::Builder::new().stack_size(64 << 20).spawn(search).unwrap().join().unwrap();
     }
 
     #[test]

@@ -4,10 +4,12 @@
 
 use std::error::Error;
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::process::{ExitCode, exit};
 use std::time::Duration;
 use std::{io, thread};
 
+use drover_cluster::confinement;
 use drover_cluster::socket_pair::{self, MESSAGE_BYTES_MAX};
 use drover_core::ids::ShardCount;
 use drover_proto::engine::engine_server::EngineServer;
@@ -34,23 +36,31 @@ const SESSION_THREADS: usize = 2;
 /// The lowest priority (`nice(2)`).
 const NICENESS: i32 = 19;
 const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Where jiff looks for the rules of time zones, after `TZDIR`. If it can read none, it uses its own copy.
+const ZONE_FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/etc/zoneinfo"];
 
 /// Serves the node that has started this process, until that node ends.
-pub fn run() -> ExitCode {
-    let Err(error) = serve();
+///
+/// `start_purging` starts the allocator's threads. They must not exist before the process is confined.
+pub fn run(start_purging: fn()) -> ExitCode {
+    let Err(error) = serve(start_purging);
     eprintln!("drover: {error}");
     ExitCode::FAILURE
 }
 
-fn serve() -> Result<std::convert::Infallible, Box<dyn Error>> {
+fn serve(start_purging: fn()) -> Result<std::convert::Infallible, Box<dyn Error>> {
     let parent = getppid();
+    #[cfg(target_os = "linux")]
+    prepare_for_crashes()?;
+    confine();
+    start_purging();
     let sessions = runtime("drover-sql", SESSION_THREADS)?;
     let _entered = sessions.enter();
     let (Ok(requests), Ok(reads)) = (socket(io::stdin()), socket(io::stdout())) else {
         return Err("only a node starts the SQL engine: use `drover sql` to run a statement".into());
     };
     let (store, budget) = sessions.block_on(Store::connect(socket_pair::channel(reads)))?;
-    confine(memory_limit(&budget, store.shards))?;
+    limit_memory(memory_limit(&budget, store.shards))?;
     watchdog::watch_operators()?;
     let queries = runtime("drover-queries", budget.threads())?;
     let engine = Engine::new(&store, queries.handle().clone(), budget);
@@ -90,15 +100,22 @@ fn memory_limit(budget: &Budget, shards: ShardCount) -> u64 {
     (BASE_BYTES + budget.queries * query + stacks) as u64
 }
 
-fn confine(memory_bytes: u64) -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    confine_on_linux()?;
+fn confine() {
+    let mut folders = Vec::from(ZONE_FOLDERS.map(PathBuf::from));
+    folders.extend(std::env::var_os("TZDIR").map(PathBuf::from));
+    if let Err(warning) = confinement::confine(&folders) {
+        // The node logs it.
+        eprintln!("the SQL engine is {warning}");
+    }
+}
+
+fn limit_memory(memory_bytes: u64) -> io::Result<()> {
     let limit = Some(memory_bytes.min(getrlimit(Resource::Data).current.unwrap_or(u64::MAX)));
     Ok(setrlimit(Resource::Data, Rlimit { current: limit, maximum: limit })?)
 }
 
 #[cfg(target_os = "linux")]
-fn confine_on_linux() -> io::Result<()> {
+fn prepare_for_crashes() -> io::Result<()> {
     use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
     // If the machine runs out of memory first, the kernel should kill this process. Both writes fail if /proc is read-only.

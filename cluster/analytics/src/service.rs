@@ -2,7 +2,7 @@
 
 use datafusion::arrow::array::RecordBatch;
 use drover_proto::engine::{
-    Column, Empty, Failure, Health, Input, Output, Rows, Statement, engine_server,
+    Column, Failure, Health, Input, Load, Output, Rows, Statement, engine_server,
 };
 use futures::FutureExt as _;
 use tokio::sync::mpsc;
@@ -56,10 +56,12 @@ impl engine_server::Engine for Service {
         }))
     }
 
-    async fn check(&self, _: Request<Empty>) -> Result<Response<Health>, Status> {
+    async fn check(&self, load: Request<Load>) -> Result<Response<Health>, Status> {
         // An engine that cannot read must be replaced, too.
         self.store.clone().appended().await?;
-        Ok(Response::new(Health { blocked_ms: watchdog::blocked().as_millis() as u64 }))
+        self.engine.share_cores(load.get_ref().other_engines);
+        let blocked_ms = watchdog::blocked().as_millis() as u64;
+        Ok(Response::new(Health { blocked_ms, is_busy: self.engine.is_busy() }))
     }
 }
 

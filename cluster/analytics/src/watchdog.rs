@@ -10,6 +10,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::cancellation::Cancellation;
+
 /// When each running step began. There is at most one for each thread.
 static STEPS: Mutex<Vec<Instant>> = Mutex::new(Vec::new());
 
@@ -27,7 +29,7 @@ pub(crate) fn watched<T>(task: impl Future<Output = T>) -> impl Future<Output = 
     })
 }
 
-/// Also watches the tasks that DataFusion spawns.
+/// Also watches the tasks that DataFusion spawns, and passes the cancellation of their query on to them.
 pub(crate) fn watch_operators() -> Result<(), Box<dyn Error>> {
     Ok(set_join_set_tracer(&Operators)?)
 }
@@ -58,11 +60,35 @@ type Block = Box<dyn FnOnce() -> Value + Send>;
 
 impl JoinSetTracer for Operators {
     fn trace_future(&self, task: BoxFuture<'static, Value>) -> BoxFuture<'static, Value> {
-        Box::pin(watched(task))
+        let Some(query) = Cancellation::current() else { return Box::pin(watched(task)) };
+        Box::pin(query.scope(watched(task)))
     }
 
     /// Only file operations block, and the engine has no files.
     fn trace_block(&self, block: Block) -> Block {
         block
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_operator_notices_that_its_query_is_cancelled() {
+        let (deadline, token) =
+            (Instant::now() + Duration::from_hours(1), CancellationToken::new());
+        let query = Cancellation { deadline, token: token.clone() };
+        let operator = async move {
+            Cancellation::check_current().expect("the query runs");
+            token.cancel();
+            Cancellation::check_current().expect_err("the query is cancelled");
+            Box::new(1_u8) as Value
+        };
+        let task = async move { tokio::spawn(Operators.trace_future(Box::pin(operator))).await };
+        query.scope(task).await.expect("the checks hold");
+        Cancellation::check_current().expect("this task has no query");
     }
 }

@@ -23,11 +23,19 @@ use time::format_description::well_known::Rfc3339;
 const FALSE_ALARM_COST: f64 = 0.11;
 /// The limit for choosing constants. It leaves room below the target of 0.4 for series that had no part in the choice.
 const FALSE_ALARMS_A_WEEK_MAX: f64 = 0.38;
+/// The first rows of a plant's file are not scored. This is the length of the training run of Tennessee Eastman.
+const LEARNING_ROWS: usize = 500;
 
 type Readings = [(LogTime, f64)];
 
-/// Prints the figures, and fails if one misses its target.
+/// Prints the figures, and fails if one misses its target. With CSV files as arguments, scores these instead.
 fn main() {
+    let files: Vec<_> = std::env::args_os().skip(1).map(|path| text(Path::new(&path))).collect();
+    if !files.is_empty() {
+        score_plant(&files, "unusual(x)", |readings| holds("unusual(x)", readings));
+        score_plant(&files, "3 standard deviations", beyond_three_sigmas);
+        return;
+    }
     the_scorer_repeats_published_results();
     the_shipped_constants_reach_65_on_nab();
     faults_of_a_pump_are_found_after_minutes_on_skab();
@@ -225,7 +233,7 @@ fn candidates() -> Vec<Tuning> {
     let mut all = Vec::new();
     for of_value in [0.025, 0.05, 0.1, 0.2] {
         for of_mean in [0.05, 0.1, 0.2, 0.4] {
-            for mean_readings in [16, 32, 64] {
+            for mean_readings in [12, 24, 48] {
                 for settle_readings in [32, 64, 128] {
                     let margins = [of_value, of_mean];
                     all.push(Tuning { margins, mean_readings, settle_readings });
@@ -290,9 +298,82 @@ fn faults_of_a_pump_are_found_after_minutes_on_skab() {
         eprintln!("| {condition} | {found} of {} | {disturbed} | {early} |", files.len());
         assert!(2 * found > files.len());
     }
+    let f1 = f1_on_skab(&files);
+    assert!(f1 >= 0.75, "{f1}");
     let healthy = text(&data.join("anomaly-free/anomaly-free.csv"));
     for name in healthy.lines().next().expect("a header").split(';').skip(1) {
         let rows = raised(&holds("unusual(x)", &column(&healthy, name)));
         eprintln!("healthy {name}: alarms at the rows {rows:?}");
     }
+}
+
+/// SKAB's own measure. Each row after the first 400 counts, and is a detection if any sensor is unusual.
+fn f1_on_skab(files: &[String]) -> f64 {
+    let mut rows = [[0.0_f64; 2]; 2];
+    for csv in files {
+        let sensors = csv.lines().next().expect("a header").split(';').skip(1).take(8);
+        let sensors: Vec<_> = sensors.map(|name| holds("unusual(x)", &column(csv, name))).collect();
+        for (row, (_, label)) in column(csv, "anomaly").into_iter().enumerate().skip(400) {
+            let is_detected = sensors.iter().any(|sensor| sensor[row]);
+            rows[usize::from(label > 0.0)][usize::from(is_detected)] += 1.0;
+        }
+    }
+    let [[quiet, wrong], [missed, found]] = rows;
+    let f1 = 2.0 * found / (2.0 * found + wrong + missed);
+    let (wrong, missed) = (wrong / (wrong + quiet), missed / (missed + found));
+    eprintln!("F1 {f1:.3}, healthy rows in alarm {wrong:.3}, faulty rows missed {missed:.3}");
+    f1
+}
+
+/// Whether each reading is more than three standard deviations from the mean of those before it.
+fn beyond_three_sigmas(readings: &Readings) -> Vec<bool> {
+    let (mut count, mut mean, mut squares) = (0.0_f64, 0.0_f64, 0.0_f64);
+    let take = |&(_, value): &(LogTime, f64)| {
+        let distance = value - mean;
+        let is_far = distance.abs() > 3.0 * (squares / count).sqrt();
+        count += 1.0;
+        mean += distance / count;
+        squares += distance * (value - mean);
+        is_far
+    };
+    readings.iter().map(take).collect()
+}
+
+/// A rule watches each sensor. The columns are the time, the sensors and `anomaly`, and the rows have a fixed interval.
+fn score_plant(files: &[String], detector: &str, detect: fn(&Readings) -> Vec<bool>) {
+    // The lengths of faults, of healthy periods, and of healthy periods without a new alarm.
+    let [mut faults, mut healthy, mut quiet]: [Vec<usize>; 3] = Default::default();
+    let (mut delays, mut false_alarms, mut weeks) = (Vec::<usize>::new(), 0_usize, 0.0_f64);
+    for csv in files {
+        let labels = column(csv, "anomaly");
+        assert!(labels.len() > LEARNING_ROWS, "a file needs more than {LEARNING_ROWS} rows");
+        let seconds = (labels[1].0.since_ms(labels[0].0) / 1_000) as usize;
+        let names = csv.lines().next().expect("a header").split([',', ';']).skip(1);
+        let sensors: Vec<_> = names.filter(|name| *name != "anomaly").collect();
+        // Whether each row is faulty, and its number of new alarms.
+        let mut rows: Vec<(bool, usize)> = labels.iter().map(|it| (it.1 > 0.0, 0)).collect();
+        for row in sensors.iter().flat_map(|name| raised(&detect(&column(csv, name)))) {
+            rows[row].1 += 1;
+        }
+        for period in rows[LEARNING_ROWS..].chunk_by(|one, other| one.0 == other.0) {
+            if period[0].0 {
+                faults.push(period.len());
+                delays.extend(period.iter().position(|row| row.1 > 0).map(|row| row * seconds));
+            } else {
+                healthy.push(period.len());
+                quiet.extend(period.split(|row| row.1 > 0).map(<[_]>::len));
+                false_alarms += period.iter().map(|row| row.1).sum::<usize>();
+                weeks += float(period.len() * seconds) * float(sensors.len()) / (7.0 * 86_400.0);
+            }
+        }
+    }
+    let windows = |periods: &[usize], rows: usize| {
+        float(periods.iter().map(|length| (length + 1).saturating_sub(rows)).sum())
+    };
+    let chance: f64 =
+        faults.iter().map(|rows| 1.0 - windows(&quiet, *rows) / windows(&healthy, *rows)).sum();
+    delays.sort_unstable();
+    let minutes = delays.get(delays.len() / 2).map_or(0, |seconds| seconds / 60);
+    let (found, all, rate) = (delays.len(), faults.len(), float(false_alarms) / weeks);
+    eprintln!("| {detector} | {found} of {all} | {chance:.0} | {minutes} min | {rate:.2} |");
 }

@@ -235,6 +235,18 @@ pub fn check_json_size(object: &Object, bytes_max: usize) -> Result<(), Violatio
     }
 }
 
+/// Checks the memory that a document takes, in bytes.
+pub(crate) fn check_footprint(footprint: usize, bytes_max: usize) -> Result<(), Violation> {
+    if footprint <= bytes_max {
+        return Ok(());
+    }
+    Err(Violation::here(format!(
+        "it takes {} KiB of memory: at most {} KiB are allowed, use fewer objects and arrays",
+        footprint.div_ceil(1024),
+        bytes_max / 1024
+    )))
+}
+
 /// The length of a document as compact JSON.
 pub fn json_size(object: &Object) -> usize {
     in_brackets(object.iter().map(|(key, value)| json_size_of_text(key) + 1 + json_size_of(value)))

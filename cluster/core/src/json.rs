@@ -1,4 +1,8 @@
-//! Converts JSON text to twin values and back.
+//! The only parser of JSON, and the text of twin values.
+//!
+//! Parsed JSON takes up to [`EXPANSION_MAX`] times the memory of its text. So a text is measured before anything is allocated, and
+//! refused if its [`footprint`] is over the budget (decision 85). A caller that keeps a value while it waits must charge that
+//! footprint to a pool.
 //!
 //! Only the syntax is checked here. `document` checks what a twin may contain (ranges, sizes, nesting). The text comes from
 //! devices, so nothing here may panic or recurse without a limit (security test S-30). Numbers keep the digits that they came
@@ -6,12 +10,34 @@
 
 use std::fmt;
 
-use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Error as _, Serialize, SerializeMap, SerializeSeq, Serializer};
 use serde_json::value::RawValue;
 
 use crate::decimal::Decimal;
 use crate::document::{Object, Value};
+
+/// The budget of one parsed text. A gateway's batch of 1 MiB, with one reading in each sample, takes 43 MiB.
+pub const FOOTPRINT_MAX: usize = 48 << 20;
+/// The budget of a patch, a definition, or the answer of another server. It has room for a full twin with its metadata.
+pub const DOCUMENT_FOOTPRINT_MAX: usize = 12 << 20;
+/// The largest footprint of one byte of text. Objects that have one member each reach it.
+pub const EXPANSION_MAX: usize = 132;
+/// A text of this length is within the budget, whatever it contains.
+pub const ALWAYS_PARSED_BYTES: usize = FOOTPRINT_MAX / EXPANSION_MAX;
+
+// These sizes are constants and not `size_of`, so that all replicas refuse the same texts.
+/// The first allocation of an array.
+const ARRAY_BYTES: usize = 128;
+/// The first node of an object's B-tree.
+const OBJECT_BYTES: usize = 640;
+/// A further key or value, in an array or a node that is half empty.
+const SLOT_BYTES: usize = 68;
+/// The smallest allocation.
+const STRING_BYTES: usize = 8;
+
+/// `serde_json::Value` parses the string under this key as JSON again, which would evade the limits of memory and depth.
+const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
 /// Why a text is not a JSON value that a twin can contain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -34,14 +60,159 @@ pub fn parse_object(text: &[u8]) -> Result<Object, Invalid> {
     }
 }
 
+/// Like [`parse_object`], within [`DOCUMENT_FOOTPRINT_MAX`].
+pub fn parse_document(text: &[u8]) -> Result<Object, Invalid> {
+    if text.len() > DOCUMENT_FOOTPRINT_MAX / EXPANSION_MAX {
+        check_footprint(footprint(text), DOCUMENT_FOOTPRINT_MAX)?;
+    }
+    parse_object(text)
+}
+
 /// Parses any JSON value, like [`parse_object`].
 pub fn parse_value(text: &[u8]) -> Result<Value, Invalid> {
+    if text.len() > ALWAYS_PARSED_BYTES {
+        check_footprint(footprint(text), FOOTPRINT_MAX)?;
+    }
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let mut numbers = Numbers { text };
     let value = AnyValue { numbers: &mut numbers }.deserialize(&mut deserializer);
     value.and_then(|value| deserializer.end().map(|()| value)).map_err(|error| Invalid {
         problem: format!("it is not JSON that a twin can hold: {error}"),
     })
+}
+
+/// Like `serde_json::from_slice`, within the budget.
+pub fn from_slice<'a, T: Deserialize<'a>>(text: &'a [u8]) -> serde_json::Result<T> {
+    from_slice_within(text, FOOTPRINT_MAX)
+}
+
+/// Like `serde_json::from_str`, within the budget.
+pub fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> serde_json::Result<T> {
+    from_slice(text.as_bytes())
+}
+
+/// Like [`from_slice`], with another budget in bytes.
+pub fn from_slice_within<'a, T: Deserialize<'a>>(
+    text: &'a [u8],
+    budget: usize,
+) -> serde_json::Result<T> {
+    match check(text, budget) {
+        Ok(()) => serde_json::from_slice(text),
+        Err(invalid) => Err(de::Error::custom(invalid)),
+    }
+}
+
+/// Checks a text before a library parses it.
+pub fn check(text: &[u8], budget: usize) -> Result<(), Invalid> {
+    let Survey { footprint, has_reserved_key } = Survey::of(text);
+    if has_reserved_key {
+        return Err(Invalid { problem: format!("the key {RESERVED_KEY} is reserved: rename it") });
+    }
+    check_footprint(footprint, budget)
+}
+
+/// Refuses the body of a message if it looks like JSON, and rules and routes could not parse it. A short body is not read.
+pub fn check_body(body: &[u8]) -> Result<(), Invalid> {
+    if body.len() <= ALWAYS_PARSED_BYTES {
+        return Ok(());
+    }
+    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    if !matches!(text.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        return Ok(());
+    }
+    check_footprint(footprint(text), FOOTPRINT_MAX)
+}
+
+/// An upper bound of the memory that a text takes once it is parsed, in bytes. The text need not be JSON.
+pub fn footprint(text: &[u8]) -> usize {
+    Survey::of(text).footprint
+}
+
+/// An upper bound of the memory that a copy of a value takes, in bytes.
+pub fn value_footprint(value: &Value) -> usize {
+    match value {
+        Value::Null | Value::Bool(_) | Value::Integer(_) => 0,
+        Value::Decimal(number) => string_footprint(number.as_str()),
+        Value::Text(text) => string_footprint(text),
+        Value::Array(items) => {
+            let Some(further) = items.len().checked_sub(1) else { return 0 };
+            ARRAY_BYTES + further * SLOT_BYTES + items.iter().map(value_footprint).sum::<usize>()
+        }
+        Value::Object(members) => object_footprint(members),
+    }
+}
+
+/// Like [`value_footprint`].
+pub fn object_footprint(object: &Object) -> usize {
+    let Some(further) = object.len().checked_sub(1) else { return 0 };
+    let members = object.iter().map(|(key, value)| string_footprint(key) + value_footprint(value));
+    OBJECT_BYTES + further * 2 * SLOT_BYTES + members.sum::<usize>()
+}
+
+/// The allocator rounds a size up by a quarter at most.
+fn string_footprint(text: &str) -> usize {
+    STRING_BYTES + text.len() + text.len() / 4
+}
+
+/// Refuses a footprint that is over a budget.
+pub fn check_footprint(footprint: usize, budget: usize) -> Result<(), Invalid> {
+    if footprint <= budget {
+        return Ok(());
+    }
+    let problem = format!(
+        "the JSON would take {} KiB of memory once parsed, and the limit is {} KiB: \
+         send it in parts, or use fewer objects and arrays",
+        footprint.div_ceil(1024),
+        budget / 1024
+    );
+    Err(Invalid { problem })
+}
+
+/// The result of one pass over a text, which builds no value.
+struct Survey {
+    footprint: usize,
+    has_reserved_key: bool,
+}
+
+impl Survey {
+    fn of(text: &[u8]) -> Self {
+        let (mut rest, mut footprint) = (text, 2 * text.len());
+        let (mut is_first_member, mut has_reserved_key) = (false, false);
+        let mut string: &[u8] = &[];
+        while let Some((byte, mut after)) = rest.split_first() {
+            footprint += match byte {
+                b'"' => {
+                    after = after_string(after);
+                    string = &rest[..rest.len() - after.len()];
+                    STRING_BYTES
+                }
+                // An empty object allocates nothing, but it may become a struct.
+                b'{' | b'[' => {
+                    is_first_member = true;
+                    ARRAY_BYTES
+                }
+                b',' => {
+                    is_first_member = false;
+                    SLOT_BYTES
+                }
+                b':' => {
+                    has_reserved_key |= is_reserved(std::mem::take(&mut string));
+                    if is_first_member { OBJECT_BYTES - ARRAY_BYTES } else { SLOT_BYTES }
+                }
+                _ => 0,
+            };
+            rest = after;
+        }
+        // Only a text that is not JSON counts more, and the parser stops at its first error.
+        Self { footprint: footprint.min(text.len() * EXPANSION_MAX), has_reserved_key }
+    }
+}
+
+/// `key` has its quotes, and any of its characters may be escaped.
+fn is_reserved(key: &[u8]) -> bool {
+    key.len() > RESERVED_KEY.len()
+        && matches!(key[1], b'$' | b'\\')
+        && serde_json::from_slice::<String>(key).is_ok_and(|key| key == RESERVED_KEY)
 }
 
 /// Whether a text is one JSON value of any size and depth. No value is built, and nesting uses no stack.
@@ -268,7 +439,51 @@ mod tests {
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert!(parse_value(nested(127).as_bytes()).is_ok());
         assert!(problem(&nested(128)).contains("recursion limit"));
-        assert!(problem(&nested(1_000_000)).contains("recursion limit"));
+        assert!(problem(&nested(100_000)).contains("recursion limit"));
+        assert!(problem(&nested(1_000_000)).contains("of memory"));
+    }
+
+    fn array_of(item: &str, bytes: usize) -> String {
+        format!("[{}]", vec![item; (bytes - 1) / (item.len() + 1)].join(","))
+    }
+
+    #[test]
+    fn the_budget_counts_memory_and_not_text() {
+        let honest = array_of(r#"{"ts":1700000000000,"values":{"t":1}}"#, 1 << 20);
+        assert!(parse_value(honest.as_bytes()).is_ok());
+        let fat = array_of(r#"{"":{"":{"":{"":{"":""}}}}}"#, 1 << 19);
+        assert!(problem(&fat).contains("the limit is 49152 KiB: send it in parts"));
+        assert!(from_str::<serde_json::Value>(&fat).is_err_and(|error| error.is_data()));
+        assert!(check_body(fat.as_bytes()).is_err());
+        assert_eq!(check_body(format!("no JSON: {fat}").as_bytes()), Ok(()));
+        assert!(parse_value(render_value(&Value::Text(fat)).as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn any_message_of_256_kib_is_within_the_budget() {
+        let worst = array_of(&format!("{}0{}", r#"{"":"#.repeat(120), "}".repeat(120)), 256 << 10);
+        assert!(value_footprint(&value(&worst)) <= footprint(worst.as_bytes()));
+        assert_eq!(check(worst.as_bytes(), FOOTPRINT_MAX), Ok(()));
+    }
+
+    #[test]
+    fn the_sizes_cover_those_of_this_build() {
+        // A node of a B-tree has eleven members, and a vector begins with four items.
+        for bytes in [size_of::<Value>(), size_of::<serde_json::Value>()] {
+            assert!(16 + 11 * (size_of::<String>() + bytes) <= OBJECT_BYTES);
+            assert!(4 * bytes <= ARRAY_BYTES && 2 * bytes <= SLOT_BYTES);
+        }
+    }
+
+    #[test]
+    fn json_cannot_hide_in_a_string() {
+        for key in [RESERVED_KEY, r"\u0024serde_json::private::RawValu\u0065"] {
+            let text = format!(r#"{{"{key}" : "[1]"}}"#);
+            assert!(serde_json::from_str::<serde_json::Value>(&text).unwrap().is_array());
+            let error = from_str::<serde_json::Value>(&text).unwrap_err();
+            assert!(error.to_string().contains("is reserved"));
+            from_str::<serde_json::Value>(&format!(r#"{{"a":"{key}","b":1}}"#)).unwrap();
+        }
     }
 
     #[test]
@@ -296,6 +511,7 @@ mod tests {
         #[test]
         fn any_bytes_are_answered(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             let _answered = parse_value(&bytes);
+            prop_assert!(footprint(&bytes) <= bytes.len() * EXPANSION_MAX);
         }
     }
 }

@@ -146,6 +146,7 @@ fn stored_texts() -> Vec<String> {
         text(5_000),
         list(text(4_000), 10),
         list(text(0), 50_000),
+        list(Value::Object(object("{a:{}}")), 5_000),
     ];
     let patches = values.map(|value| Object::from([("a".to_owned(), value)]));
     let of_twins =

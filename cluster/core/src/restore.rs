@@ -150,6 +150,17 @@ pub struct Restored {
     pub offsets: Jumps,
     #[n(2)]
     pub feedback: Jumps,
+    /// The result of [`Self::discarded`] before the last restore.
+    #[n(3)]
+    pub formerly_discarded: Option<Offset>,
+}
+
+impl Restored {
+    /// A person has discarded the publications before this offset.
+    pub(crate) fn discarded(&self) -> Option<Offset> {
+        let jump = self.last.discards_until.and(self.offsets.0.last());
+        jump.map(|jump| Offset::new(jump.start)).or(self.formerly_discarded)
+    }
 }
 
 #[cfg(test)]

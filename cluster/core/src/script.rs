@@ -481,6 +481,7 @@ fn show_done(done: &Done) -> String {
         Done::Appended(Appended { first, count }) => format!("{count} from offset {first}"),
         Done::Patched(patched) => format!("reported {}", patched.version),
         Done::Twin(twin) => {
+            let twin = twin.clone().unpack();
             format!(
                 "twin etag {}, version {}, desired {}",
                 twin.etag, twin.version, twin.desired.version
@@ -527,6 +528,7 @@ fn show_effect(effect: &Effect) -> String {
         Effect::Reachable { device, epoch } => format!("{device} can be called, epoch {epoch}"),
         Effect::FeedbackAppended { next } => format!("feedback ends at {next}"),
         Effect::Published { next } => format!("publications end at {next}"),
+        Effect::PatchRefused { device, reason } => format!("patch of {device} refused: {reason}"),
         Effect::Wakeup(wakeup) => format!("wakeup {wakeup:?}"),
         Effect::Appended { first, count } => format!("appended {count} from {first}"),
         Effect::Notify(Happened { at, event, .. }) => format!("{} at {at}", show_event(event)),

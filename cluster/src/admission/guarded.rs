@@ -1,4 +1,4 @@
-//! A connection that fails when its permit is given to another one.
+//! A connection that fails when its permit is revoked, or given to another one.
 
 use std::io;
 use std::pin::Pin;
@@ -13,15 +13,14 @@ use super::ConnectionPermit;
 /// For servers that read until a connection ends, and cannot be told to stop otherwise.
 pub struct Guarded<S> {
     stream: S,
-    permit: Arc<ConnectionPermit>,
-    /// `None` once the connection is proven.
-    replaced: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+    _permit: Arc<ConnectionPermit>,
+    replaced: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl<S> Guarded<S> {
     pub fn new(stream: S, permit: Arc<ConnectionPermit>) -> Self {
-        let replaced = Some(Box::pin(permit.replaced()));
-        Self { stream, permit, replaced }
+        let replaced = Box::pin(permit.replaced());
+        Self { stream, _permit: permit, replaced }
     }
 
     /// The stream, as long as the connection may go on. Both reads and writes check this: otherwise a client that reads no
@@ -30,11 +29,7 @@ impl<S> Guarded<S> {
     where
         S: Unpin,
     {
-        if self.permit.is_proven() {
-            self.replaced = None;
-        }
-        let replaced = self.replaced.as_mut();
-        if replaced.is_some_and(|replaced| replaced.as_mut().poll(context).is_ready()) {
+        if self.replaced.as_mut().poll(context).is_ready() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         Ok(Pin::new(&mut self.stream))

@@ -3,17 +3,23 @@
 //! Every listener of a node has a limiter, so that strangers cannot take all files and all memory. [`permits`] decides; this file
 //! applies the decisions to sockets. A connection holds a [`ConnectionPermit`] while its socket is open, and learns through it when the
 //! permit is given to another connection.
+//!
+//! [`Pool`] and [`Rates`] give each identity a share of any resource, connections included.
 
+mod back_ends;
 mod guarded;
+mod holder;
 mod permits;
+mod pool;
 mod proxy;
+pub(crate) mod rates;
+mod refusals;
 pub(crate) mod requests;
 mod subnet;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -25,9 +31,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::{debug, warn};
 
+pub use back_ends::{BackEnds, METERED_BYTES, Throttled, Unread};
 pub use guarded::Guarded;
+pub use holder::Holder;
 pub use permits::{Limits, Refusal};
+pub use pool::{Exhausted, Lease, Pool, holding};
 pub use proxy::read_client;
+pub use rates::{Rate, Rates};
 pub use subnet::Subnet;
 
 use crate::backoff::Backoff;
@@ -43,6 +53,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connections that have finished their handshake and wait for their server.
 const READY_MAX: usize = 64;
+/// Connections of one identity, however large the port is. Each can hold buffers.
+const SHARE_MAX: usize = 4_096;
 
 /// The limiter of a port, or of several that share their permits. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -53,6 +65,7 @@ pub struct ConnectionLimiter {
 #[derive(Debug)]
 struct Shared {
     permits: Mutex<Permits<CancellationToken>>,
+    proven: Pool,
     proxies: Proxies,
     meters: AdmissionMeters,
 }
@@ -61,7 +74,7 @@ impl Shared {
     fn change<R>(&self, change: impl FnOnce(&mut Permits<CancellationToken>) -> R) -> R {
         let mut permits = self.permits.lock();
         let changed = change(&mut permits);
-        self.meters.note(permits.half_open(), permits.proven());
+        self.meters.note(permits.half_open(), self.proven.used());
         changed
     }
 }
@@ -76,7 +89,10 @@ impl ConnectionLimiter {
     pub fn behind(port: &'static str, limits: Limits, proxies: Vec<IpNet>) -> Self {
         let permits = Mutex::new(Permits::new(limits));
         let (proxies, meters) = (Proxies(proxies), AdmissionMeters::new(port));
-        Self { shared: Arc::new(Shared { permits, proxies, meters }) }
+        let proven = Pool::new("connections", limits.proven)
+            .with_share(limits.proven.div_ceil(2).min(SHARE_MAX))
+            .with_device_share(limits.proven_per_device);
+        Self { shared: Arc::new(Shared { permits, proven, proxies, meters }) }
     }
 
     /// A permit for a client that connects from `address`. `None`: turn it away.
@@ -101,8 +117,8 @@ impl ConnectionLimiter {
             replaced.cancel();
         }
         self.shared.meters.accepted.increment(1);
-        let (shared, is_proven) = (Arc::clone(&self.shared), AtomicBool::new(false));
-        Ok(ConnectionPermit { shared, number, address, told, is_proven })
+        let (shared, lease) = (Arc::clone(&self.shared), Mutex::default());
+        Ok(ConnectionPermit { shared, number, address, told, lease })
     }
 
     /// Hands each socket that gets a permit to `admit`, which must not wait, until `stop`.
@@ -244,7 +260,8 @@ pub struct ConnectionPermit {
     number: Number,
     address: IpAddr,
     told: CancellationToken,
-    is_proven: AtomicBool,
+    /// Set when the client has proved its identity.
+    lease: Mutex<Option<Lease>>,
 }
 
 impl ConnectionPermit {
@@ -261,25 +278,38 @@ impl ConnectionPermit {
 
     /// The client has proved its identity: from now on its permit cannot be given to another connection. If this is refused, the
     /// connection may go on, but must do nothing that needs a proof.
-    pub fn prove(&self) -> Result<(), Refusal> {
-        if self.is_proven() {
+    ///
+    /// A connection counts for the last identity that it has proved, because a reverse proxy reuses it for other clients.
+    pub fn prove(&self, holder: &Holder) -> Result<(), Refusal> {
+        let mut lease = self.lease.lock();
+        if lease.as_ref().is_some_and(|lease| lease.holder() == holder) {
             return Ok(());
         }
         self.shared.change(|permits| {
-            // Another call on the same connection may have been faster.
-            if !self.is_proven() {
-                permits.prove(self.number, Subnet::of(self.address))?;
-                self.is_proven.store(true, Ordering::Release);
+            let taken = match self.shared.proven.try_take(holder, 1) {
+                Ok(taken) => taken,
+                Err(Exhausted::Full(_)) if lease.is_some() => return Ok(()),
+                Err(Exhausted::Full(_)) => return Err(Refusal::Full),
+                Err(Exhausted::Share(_)) => return Err(Refusal::Crowded),
+            };
+            if lease.is_none() {
+                permits.prove(self.number)?;
             }
+            *lease = Some(taken);
             Ok(())
         })
     }
 
     pub fn is_proven(&self) -> bool {
-        self.is_proven.load(Ordering::Acquire)
+        self.lease.lock().is_some()
     }
 
-    /// Completes when the permit was given to another connection: this connection has to end.
+    /// Ends a connection whose identity is no longer valid.
+    pub fn revoke(&self) {
+        self.told.cancel();
+    }
+
+    /// Completes when the permit was revoked, or given to another connection: this connection has to end.
     pub fn replaced(&self) -> WaitForCancellationFutureOwned {
         self.told.clone().cancelled_owned()
     }
@@ -287,10 +317,9 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
+        let is_half_open = self.lease.get_mut().take().is_none();
         self.shared.change(|permits| {
-            if self.is_proven() {
-                permits.leave_proven(Subnet::of(self.address));
-            } else {
+            if is_half_open {
                 permits.leave(self.number);
             }
         });

@@ -10,7 +10,7 @@
 //! 3. otherwise the same one, if it has been speaking for some time. Without that time, a crowd that reconnects all at once would
 //!    push itself out again and again, and no handshake would finish.
 //!
-//! Half-open connections never take permits of proven ones, and proven ones are never replaced.
+//! A proven connection leaves these permits for a lease of the port's pool. So half-open ones can never replace it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,14 +34,14 @@ pub struct Limits {
     pub half_open: usize,
     /// Proven connections.
     pub proven: usize,
-    /// Proven connections of one address.
-    pub proven_per_address: usize,
+    /// Proven connections of one device.
+    pub proven_per_device: usize,
 }
 
 impl Limits {
     /// For a port without any login.
     pub const fn without_login(connections: usize) -> Self {
-        Self { half_open: connections, proven: 0, proven_per_address: 0 }
+        Self { half_open: connections, proven: 0, proven_per_device: 0 }
     }
 
     /// The file descriptors that its connections can take together.
@@ -57,12 +57,8 @@ impl Limits {
         }
         // One file is reserved for the first replaced connection, however few there are.
         let share = |of: usize| of * files.saturating_sub(1) / wanted;
-        let fitted = Self {
-            half_open: share(self.half_open),
-            proven: share(self.proven),
-            proven_per_address: share(self.proven_per_address),
-        };
-        let has_room = fitted.half_open > 0 && (self.proven == 0 || fitted.proven_per_address > 0);
+        let fitted = Self { half_open: share(self.half_open), proven: share(self.proven), ..self };
+        let has_room = fitted.half_open > 0 && (self.proven == 0 || fitted.proven > 0);
         has_room.then_some(fitted)
     }
 
@@ -80,7 +76,7 @@ pub enum Refusal {
     #[error("all connections of this port are taken: try another node")]
     Full,
     #[error(
-        "this address has too many connections open: close some of them, or use them for more calls"
+        "this identity has too many connections open: close some of them, or use them for more calls"
     )]
     Crowded,
 }
@@ -109,7 +105,6 @@ pub(super) struct Permits<T> {
     /// connection.
     crowds: BTreeSet<(usize, Reverse<Number>, Subnet)>,
     replaced: usize,
-    proven: usize,
 }
 
 #[derive(Debug)]
@@ -124,7 +119,6 @@ struct HalfOpen<T> {
 #[derive(Debug, Default)]
 struct Members {
     speaking: BTreeSet<Number>,
-    proven: usize,
 }
 
 impl Members {
@@ -143,16 +137,11 @@ impl<T> Permits<T> {
             subnets: BTreeMap::new(),
             crowds: BTreeSet::new(),
             replaced: 0,
-            proven: 0,
         }
     }
 
     pub(super) fn half_open(&self) -> usize {
         self.half_open.len()
-    }
-
-    pub(super) fn proven(&self) -> usize {
-        self.proven
     }
 
     /// A permit for a new connection, and the handle of the connection that it replaces.
@@ -188,22 +177,9 @@ impl<T> Permits<T> {
         }
     }
 
-    /// The client has proved its identity. If this is refused, the connection stays half-open.
-    pub(super) fn prove(&mut self, number: Number, subnet: Subnet) -> Result<(), Refusal> {
-        if !self.half_open.contains_key(&number) {
-            return Err(Refusal::Replaced);
-        }
-        if self.proven >= self.limits.proven {
-            return Err(Refusal::Full);
-        }
-        let at_site = self.subnets.get(&subnet).map_or(0, |members| members.proven);
-        if at_site >= self.limits.proven_per_address {
-            return Err(Refusal::Crowded);
-        }
-        self.remove(number);
-        self.proven += 1;
-        self.change(subnet, |members| members.proven += 1);
-        Ok(())
+    /// The client has proved its identity, so its connection is no longer half-open.
+    pub(super) fn prove(&mut self, number: Number) -> Result<(), Refusal> {
+        self.remove(number).map(drop).ok_or(Refusal::Replaced)
     }
 
     /// The socket of a connection that was never proven is closed.
@@ -211,12 +187,6 @@ impl<T> Permits<T> {
         if self.remove(number).is_none() {
             self.replaced -= 1;
         }
-    }
-
-    /// The socket of a proven connection is closed.
-    pub(super) fn leave_proven(&mut self, subnet: Subnet) {
-        self.proven -= 1;
-        self.change(subnet, |members| members.proven -= 1);
     }
 
     fn replaceable_by(&self, newcomer: Subnet, now: Instant) -> Result<Number, Denied> {
@@ -256,7 +226,7 @@ impl<T> Permits<T> {
         let before = members.rank(subnet);
         change(members);
         let after = members.rank(subnet);
-        if members.proven == 0 && members.speaking.is_empty() {
+        if members.speaking.is_empty() {
             self.subnets.remove(&subnet);
         }
         if before != after {
@@ -274,7 +244,7 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: Limits = Limits { half_open: 16, proven: 4, proven_per_address: 3 };
+    const LIMITS: Limits = Limits { half_open: 16, proven: 4, proven_per_device: 3 };
 
     fn subnet(last: u8) -> Subnet {
         Subnet::of(IpAddr::V4(Ipv4Addr::new(10, 0, 0, last)))
@@ -351,7 +321,7 @@ mod tests {
         }
         assert_eq!(port.told, (2..102).collect::<Vec<_>>(), "in the order in which they came");
         assert_eq!(port.permits.half_open(), LIMITS.half_open);
-        assert_eq!(port.permits.prove(first, subnet(1)), Ok(()), "who speaks stays");
+        assert_eq!(port.permits.prove(first), Ok(()), "who speaks stays");
     }
 
     #[test]
@@ -404,33 +374,6 @@ mod tests {
     }
 
     #[test]
-    fn strangers_never_take_the_permits_of_those_who_are_proven() {
-        let mut port = Port::new();
-        for _ in 0..10 * LIMITS.half_open {
-            port.arrive(1);
-        }
-        let known: Vec<_> = (1..=5).map(|from| port.arrive_speaking(from).expect("room")).collect();
-        for (number, from) in known.iter().zip(1..=4) {
-            assert_eq!(port.permits.prove(*number, subnet(from)), Ok(()));
-        }
-        assert_eq!(port.permits.prove(known[4], subnet(5)), Err(Refusal::Full));
-        port.permits.leave_proven(subnet(1));
-        assert_eq!(port.permits.prove(known[4], subnet(5)), Ok(()));
-        assert_eq!(port.permits.proven(), LIMITS.proven);
-    }
-
-    #[test]
-    fn one_address_gets_its_share_of_the_proven_permits_and_no_more() {
-        let mut port = Port::new();
-        let known: Vec<_> = (0..4).map(|_| port.arrive_speaking(1).expect("room")).collect();
-        let proven: Vec<_> =
-            known.iter().map(|number| port.permits.prove(*number, subnet(1))).collect();
-        assert_eq!(proven, [Ok(()), Ok(()), Ok(()), Err(Refusal::Crowded)]);
-        let neighbour = port.arrive_speaking(2).expect("room");
-        assert_eq!(port.permits.prove(neighbour, subnet(2)), Ok(()));
-    }
-
-    #[test]
     fn sockets_that_are_not_closed_yet_count() {
         let mut port = Port::new();
         let (mut open, mut told) = (0, Vec::new());
@@ -450,7 +393,7 @@ mod tests {
         }
         assert!(port.permits.arrive(subnet(1), 0, port.now).is_ok(), "they have left");
         assert_eq!(
-            port.permits.prove(1, subnet(1)),
+            port.permits.prove(1),
             Err(Refusal::Replaced),
             "it was told to go before it was proven"
         );
@@ -460,15 +403,14 @@ mod tests {
     fn nothing_is_remembered_of_those_who_have_left() {
         let mut port = Port::new();
         let numbers: Vec<_> = (0..10).filter_map(|from| port.arrive_speaking(from)).collect();
-        port.permits.prove(numbers[0], subnet(0)).expect("there is room");
-        port.permits.leave_proven(subnet(0));
+        port.permits.prove(numbers[0]).expect("there is room");
         for number in &numbers[1..] {
             port.permits.leave(*number);
         }
-        let Permits { half_open, silent, subnets, crowds, replaced, proven, .. } = port.permits;
+        let Permits { half_open, silent, subnets, crowds, replaced, .. } = port.permits;
         assert!(
             half_open.is_empty() && silent.is_empty() && subnets.is_empty() && crowds.is_empty()
         );
-        assert_eq!((replaced, proven), (0, 0));
+        assert_eq!(replaced, 0);
     }
 }

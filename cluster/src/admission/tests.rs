@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 
-const LIMITS: Limits = Limits { half_open: 8, proven: 4, proven_per_address: 2 };
+const LIMITS: Limits = Limits { half_open: 8, proven: 4, proven_per_device: 2 };
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A port that answers each client with the address it sees, and keeps the connection.
@@ -106,17 +106,26 @@ async fn a_proxy_that_is_believed_names_its_client_and_nobody_else_can() -> io::
 }
 
 #[tokio::test]
-async fn clients_behind_one_proxy_have_shares_of_their_own() -> io::Result<()> {
-    let mut port = port(&["127.0.0.0/8"]).await;
-    let mut proven = Vec::new();
-    for client in [1, 1, 1, 2] {
-        let header = format!("PROXY TCP4 198.51.100.{client} 10.0.0.1 50000 8883\r\n");
-        let (socket, permit) = be_met(&mut port, 1, header.as_bytes()).await?;
-        proven.push((permit.prove(), permit, socket));
-    }
-    let outcomes: Vec<_> = proven.iter().map(|(outcome, _, _)| *outcome).collect();
-    assert_eq!(outcomes, [Ok(()), Ok(()), Err(Refusal::Crowded), Ok(())]);
-    Ok(())
+async fn identities_behind_one_address_have_shares_of_their_own() {
+    let limiter = ConnectionLimiter::new("test", LIMITS);
+    let connect = |name: &str| {
+        let permit = limiter.admit(Ipv4Addr::LOCALHOST.into()).expect("there is room");
+        permit.prove(&Holder::Policy(name.into())).map(|()| permit)
+    };
+    let held = ["a", "a", "a", "b", "c", "d"].map(connect);
+    let refusals = held.each_ref().map(|permit| permit.as_ref().err().copied());
+    assert_eq!(refusals, [None, None, Some(Refusal::Crowded), None, None, Some(Refusal::Full)]);
+    let reuse = |permit: &ConnectionPermit, name: &str| permit.prove(&Holder::Policy(name.into()));
+    assert_eq!(reuse(held[0].as_ref().unwrap(), "d"), Ok(()), "it has its slot of the full port");
+    drop(held);
+    let [reused, _kept] = ["a", "a"].map(|name| connect(name).expect("the others have left"));
+    assert_eq!(reuse(&reused, "b"), Ok(()));
+    let permit = Arc::new(connect("a").expect("the reused connection counts for the other"));
+    assert_eq!(reuse(&reused, "a"), Err(Refusal::Crowded));
+    let (near, _far) = tokio::io::duplex(16);
+    let mut stream = Guarded::new(near, Arc::clone(&permit));
+    permit.revoke();
+    stream.read_u8().await.expect_err("it is revoked");
 }
 
 #[tokio::test]
@@ -124,7 +133,7 @@ async fn a_connection_whose_permit_is_given_away_breaks_off_unless_it_is_proven(
 {
     let mut port = port(&[]).await;
     let (_one, permit) = be_met(&mut port, 1, b"hello").await?;
-    permit.prove().expect("there is room");
+    permit.prove(&Holder::Hub).expect("there is room");
     let (near, _far) = tokio::io::duplex(16);
     let mut proven = Guarded::new(near, Arc::new(permit));
     let (_two, permit) = be_met(&mut port, 1, b"hello").await?;

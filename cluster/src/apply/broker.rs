@@ -3,11 +3,12 @@
 //! A retained message has up to four records, which change together: itself, its place under its key, its account and its timer.
 
 use bytes::Bytes;
-use drover_core::broker::{BrokerRecords, BrokerWrite, Retained, Timer, Usage};
+use drover_core::broker::{BrokerRecords, BrokerWrite, Parcel, Retained, Timer, Usage};
 use drover_core::change::DeviceChange;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
+use drover_core::shard_operations::EraseItems;
 use drover_core::stream::Stream;
 
 use crate::storage::Error;
@@ -21,12 +22,20 @@ pub(super) fn load(
     shard: ShardId,
     device: &Device,
     change: &DeviceChange,
+    refusing: Vec<DeviceId>,
     at: LogTime,
 ) -> Result<Option<Box<BrokerRecords>>, Error> {
+    if !refusing.is_empty() {
+        return Ok(Some(BrokerRecords { refusing, ..BrokerRecords::default() }.into()));
+    }
     if let DeviceChange::Publish(publish) = change {
         let Some(claims) = publish.claims(&device.id).remove(&shard) else { return Ok(None) };
         let holdings = ledger.holdings(&device.account(), &claims)?;
         return Ok(Some(BrokerRecords { holdings, ..BrokerRecords::default() }.into()));
+    }
+    if let DeviceChange::Once(once) = change {
+        let receipts = ledger.receipts(&once.ticket.session)?.unwrap_or_default();
+        return Ok(Some(BrokerRecords { receipts, ..BrokerRecords::default() }.into()));
     }
     let has_will = device.presence.session.is_some_and(|session| session.will_delay_s.is_some());
     if !(has_will && change.facts().will) {
@@ -37,6 +46,20 @@ pub(super) fn load(
         date_will(post, at);
     }
     Ok(Some(BrokerRecords { will, ..BrokerRecords::default() }.into()))
+}
+
+/// `None`: no message is in the way of a conditional post.
+pub(super) fn load_retainers(
+    ledger: &Ledger,
+    parcel: &Parcel,
+) -> Result<Option<Box<BrokerRecords>>, Error> {
+    let mut loaded = BrokerRecords::default();
+    let retains = parcel.posts.iter().filter_map(|post| post.retain.as_ref());
+    for retain in retains.filter(|retain| retain.replaces.is_some()) {
+        let found = ledger.retained(&retain.topic)?;
+        loaded.retainers.extend(found.map(|it| (retain.topic.clone(), it.account.name)));
+    }
+    Ok((!loaded.retainers.is_empty()).then(|| Box::new(loaded)))
 }
 
 pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> Result<(), Error> {
@@ -52,6 +75,11 @@ pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> R
             let (name, value) = entry.into_parts();
             ledger.set(Name::Entry(id, &name), value);
         }
+        BrokerWrite::Receipts(session, receipts) => {
+            let former = ledger.receipts(&session)?.map(|former| former.expires);
+            ledger.set(Name::Receipts(&session), Some(record::encode(&receipts)));
+            move_timer(ledger, &Timer::Receipts(session), former, Some(receipts.expires));
+        }
         BrokerWrite::Will(posts) => {
             ledger.set(Name::Will(id), (!posts.is_empty()).then(|| record::encode(&posts)));
         }
@@ -66,6 +94,16 @@ pub(super) fn drop_retained(ledger: &mut Ledger, key: &DeviceId) -> Result<(), E
     ledger.take_topics(key)?.iter().try_for_each(|topic| retain(ledger, topic, None))
 }
 
+/// Replaces or deletes the retained messages that have data of an erased child.
+pub(super) fn redact(ledger: &mut Ledger, step: &EraseItems) -> Result<(), Error> {
+    for (topic, offset, rest) in &step.retained {
+        if let Some(former) = ledger.retained(topic)?.filter(|it| it.offset == *offset) {
+            retain(ledger, topic, rest.clone().map(|message| Retained { message, ..former }))?;
+        }
+    }
+    Ok(())
+}
+
 /// Deletes a retained message that has expired, or was discarded after a restore.
 pub(super) fn expire(
     ledger: &mut Ledger,
@@ -76,6 +114,18 @@ pub(super) fn expire(
     let is_over =
         |it: Retained| it.expires.is_some_and(|at| at <= now) || is_discarded(stream, &it);
     if ledger.retained(topic)?.is_some_and(is_over) { retain(ledger, topic, None) } else { Ok(()) }
+}
+
+pub(super) fn expire_receipts(
+    ledger: &mut Ledger,
+    session: &DeviceId,
+    now: LogTime,
+) -> Result<(), Error> {
+    if let Some(receipts) = ledger.receipts(session)?.filter(|it| it.expires <= now) {
+        ledger.set(Name::Receipts(session), None);
+        move_timer(ledger, &Timer::Receipts(session.clone()), Some(receipts.expires), None);
+    }
+    Ok(())
 }
 
 fn retain(ledger: &mut Ledger, topic: &str, new: Option<Retained>) -> Result<(), Error> {

@@ -104,20 +104,31 @@ impl ChunkBuilder {
                 offsets.end = first.plus(places(run));
                 *earliest_ms = measured.earliest_ms.min(*earliest_ms);
             }
-            let in_history = record::HistoryRun {
-                chunk: self.chunk.first_offset,
-                count: run.messages.len() as u64,
-                bytes: run.messages.iter().map(|message| message.len() as u64).sum(),
-                source: run.source,
-                measured,
-            };
-            let key = history_key(shard, &self.chunk, first, run);
-            writes.push(Write::Put { table: Table::History, key, value: encoded(&in_history) });
+            writes.push(put_history(shard, &self.chunk, first, run, measured));
         }
         writes.extend(late.map(|(offsets, earliest_ms)| late::write(shard, offsets, earliest_ms)));
         writes.push(put(shard, &self.chunk));
         Some(self.chunk)
     }
+}
+
+/// Lists a run in the history of its device.
+pub(super) fn put_history(
+    shard: ShardId,
+    chunk: &record::Chunk,
+    first: Offset,
+    run: &record::Run,
+    measured: Option<record::Measured>,
+) -> Write {
+    let in_history = record::HistoryRun {
+        chunk: chunk.first_offset,
+        count: run.messages.len() as u64,
+        bytes: run.messages.iter().map(|message| message.len() as u64).sum(),
+        source: run.source,
+        measured,
+    };
+    let key = history_key(shard, chunk, first, run);
+    Write::Put { table: Table::History, key, value: encoded(&in_history) }
 }
 
 /// The runs of a chunk, each with its first offset.

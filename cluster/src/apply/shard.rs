@@ -1,16 +1,17 @@
 //! The applied state of a shard: loads the records that a change needs, calls the core, and collects the writes.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use drover_core::audit::Pending;
 use drover_core::broker::{BrokerWrite, Parcel};
 use drover_core::change::{
-    Batch, Change, DeviceChange, Effect, Outcome, Refusal, StreamChange, Thinning,
+    Batch, Change, DeadLetter, DeviceChange, Effect, Outcome, Refusal, StreamChange, Thinning,
 };
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::shard::{Records, apply_device};
-use drover_core::shard_operations::{Replace, ShardWrite, Transaction};
+use drover_core::shard_operations::{EraseItems, Replace, ShardWrite, Transaction};
 use drover_core::stream::Stream;
 use tokio::sync::watch;
 
@@ -212,17 +213,13 @@ impl ShardState {
                 self.has_replaced = true;
                 writes.extend(extents::writes(shard, set));
             }
-            ShardWrite::EraseRollups(Thinning { devices, before, .. }) => {
-                writes.extend(rollups::erase(&*self.storage, shard, devices)?);
-                for device in devices {
-                    writes.extend(extents::erase(&*self.storage, shard, device, *before)?);
-                }
-            }
+            ShardWrite::EraseRollups(thinning) => self.finish_erasure(thinning)?,
             ShardWrite::Thin(thinning) => self.thin(thinning, Cause::Retention)?,
             ShardWrite::Erase(thinning) => self.thin(thinning, Cause::Erasure)?,
             ShardWrite::EraseDerived(device) => {
                 broker::drop_retained(&mut self.ledger, device)?;
             }
+            ShardWrite::EraseItems(step) => self.erase_items(step)?,
             ShardWrite::DropFeedback(before) => writes.push(mailbox::drop_feedback(shard, before)),
             ShardWrite::Position(name, next) => writes.push(consumers::write(shard, name, next)),
             ShardWrite::DeadLetter(name, letter) => {
@@ -253,6 +250,9 @@ impl ShardState {
             ShardWrite::ExpireRetained(topic, now) => {
                 broker::expire(&mut self.ledger, &self.stream, topic, now)?;
             }
+            ShardWrite::ExpireReceipts(id, at) => {
+                broker::expire_receipts(&mut self.ledger, id, at)?;
+            }
             ShardWrite::Audit(pending) => self.audit.append(pending, writes),
             ShardWrite::RenumberAudit(restore) => self.audit.renumber(restore),
             ShardWrite::TrimAudit(trim) => storage::audit::trim(shard, trim, writes),
@@ -272,9 +272,12 @@ impl ShardState {
         change: &DeviceChange,
         at: LogTime,
     ) -> Result<(Outcome, Vec<Effect>), Error> {
+        let refusing = self.records.refusing(id, change)?;
         let records = self.records.load(id, change, at)?;
-        if let Some(device) = records.device.as_ref() {
-            records.broker = broker::load(&self.ledger, self.shard, device, change, at)?;
+        if let DeviceChange::Deliver(parcel) = change {
+            records.broker = broker::load_retainers(&self.ledger, parcel)?;
+        } else if let Some(device) = records.device.as_ref() {
+            records.broker = broker::load(&self.ledger, self.shard, device, change, refusing, at)?;
             if matches!(change, DeviceChange::Delete(_)) {
                 records.former = Some(self.reuse.of(&*self.storage, self.shard, id)?);
             }
@@ -332,7 +335,10 @@ impl ShardState {
         if let Some(owner) = owner {
             self.records.put_owner(owner)?;
         }
-        let mut effects = applied.effects;
+        if change.facts().twin {
+            self.records.weigh_twin(id);
+        }
+        let mut effects = without_values(applied.effects);
         for (id, change) in applied.follows {
             effects.extend(self.apply_device(chunk, &id, &change, at)?.1);
         }
@@ -366,6 +372,37 @@ impl ShardState {
         Ok(())
     }
 
+    fn erase_items(&mut self, step: &EraseItems) -> Result<(), Error> {
+        self.writes.extend(thinning::erase_items(&*self.storage, self.shard, &self.stream, step)?);
+        let mut offsets = step.items.keys().copied();
+        if let Some(first) = offsets.next() {
+            let end = offsets.next_back().unwrap_or(first).next();
+            self.erase_answers(first..end, |it| step.items.contains_key(&it.offset))?;
+        } else {
+            self.erase_answers(Offset::default()..self.stream.first, |it| it.device == step.key)?;
+        }
+        broker::redact(&mut self.ledger, step)
+    }
+
+    fn finish_erasure(&mut self, Thinning { devices, before, .. }: &Thinning) -> Result<(), Error> {
+        self.writes.extend(rollups::erase(&*self.storage, self.shard, devices)?);
+        for device in devices {
+            self.writes.extend(extents::erase(&*self.storage, self.shard, device, *before)?);
+        }
+        self.erase_answers(Offset::default()..*before, |it| devices.contains(&it.device))
+    }
+
+    /// Its writes come first, so they cannot bring back a dead letter that the same entry has removed.
+    fn erase_answers(
+        &mut self,
+        offsets: Range<Offset>,
+        is_erased: impl Fn(&DeadLetter) -> bool,
+    ) -> Result<(), Error> {
+        let writes = dead_letters::erase(&*self.storage, self.shard, &offsets, is_erased)?;
+        self.writes.splice(..0, writes);
+        Ok(())
+    }
+
     /// Drops the messages of some devices or sources and keeps their offsets.
     fn thin(&mut self, thinning: &Thinning, cause: Cause) -> Result<(), Error> {
         let Thinning { from, before, .. } = thinning;
@@ -387,4 +424,14 @@ impl ShardState {
         self.writes.extend(thinning::thin(self.shard, former, chunks, thinning));
         Ok(())
     }
+}
+
+/// Effects wait until all entries of a batch are applied, and then in the queues of live readers.
+fn without_values(mut effects: Vec<Effect>) -> Vec<Effect> {
+    for effect in &mut effects {
+        if let Effect::Notify(happened) = effect {
+            happened.event.drop_values();
+        }
+    }
+    effects
 }

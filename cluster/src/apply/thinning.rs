@@ -4,11 +4,14 @@
 //! Otherwise a device that sends many small messages would leave more records behind than retention has removed.
 
 use drover_core::change::Thinning;
-use drover_core::ids::{Offset, ShardId};
+use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::shard_operations::EraseItems;
+use drover_core::stream::Stream;
 use drover_proto::record;
 
-use super::chunk::{history_key, put};
-use crate::storage::{Table, Write, keys};
+use super::chunk::{history_key, put, put_history};
+use crate::storage::segments::cut;
+use crate::storage::{Error, Storage, Table, Write, keys, late, manifest, stream};
 use crate::wire::record::{chunk_end, places, source_from_record};
 
 /// The writes that remove the messages from `chunks`. `former` is the chunk before them.
@@ -32,6 +35,69 @@ pub(crate) fn thin(
     let changed = left.iter().filter(|thinned| thinned.is_changed);
     writes.extend(changed.map(|thinned| put(shard, &thinned.chunk)));
     writes
+}
+
+/// The writes that remove single items from chunks and segments.
+pub(super) fn erase_items(
+    storage: &dyn Storage,
+    shard: ShardId,
+    state: &Stream,
+    step: &EraseItems,
+) -> Result<Vec<Write>, Error> {
+    if step.items.is_empty() {
+        let sealed = manifest::chunks(storage, shard, &(Offset::default()..state.sealed.until))?;
+        let marked =
+            sealed.into_iter().filter_map(|it| cut::erase_hidden(it, &step.key, state.first));
+        return Ok(marked.map(|chunk| put(shard, &chunk)).collect());
+    }
+    let (mut writes, mut done) = (Vec::new(), Offset::default());
+    while let Some((&offset, _)) = step.items.range(done..).next() {
+        let found = stream::chunk_before(storage, shard, offset.next())?;
+        let Some(mut chunk) = found.filter(|chunk| offset < chunk_end(chunk)) else { break };
+        done = chunk_end(&chunk);
+        match &mut chunk.segment {
+            Some(segment) => cut::erase_items(segment, offset..done, step),
+            None => split_runs(shard, &mut chunk, step, &mut writes),
+        }
+        writes.push(put(shard, &chunk));
+    }
+    Ok(writes)
+}
+
+/// Empties the places of the step's items. The messages around them become runs of their own.
+fn split_runs(
+    shard: ShardId,
+    chunk: &mut record::Chunk,
+    step: &EraseItems,
+    writes: &mut Vec<Write>,
+) {
+    let (mut next, at) = (Offset::new(chunk.first_offset), LogTime::new(chunk.at_ms));
+    for mut run in std::mem::take(&mut chunk.runs) {
+        let mut first = next;
+        next = next.plus(places(&run));
+        if run.removed > 0 || step.items.range(first..next).next().is_none() {
+            chunk.runs.push(run);
+            continue;
+        }
+        let key = history_key(shard, chunk, first, &run);
+        writes.push(Write::Delete { table: Table::History, key });
+        let all = std::mem::take(&mut run.messages).into_iter().zip(0..);
+        let left: Vec<_> = all
+            .map(|(it, place)| (!step.items.contains_key(&first.plus(place))).then_some(it))
+            .collect();
+        for alike in left.chunk_by(|one, other| one.is_some() == other.is_some()) {
+            let (messages, count): (Vec<_>, _) =
+                (alike.iter().flatten().cloned().collect(), alike.len() as u64);
+            if messages.is_empty() {
+                chunk.runs.push(record::Run { removed: count, ..record::Run::default() });
+            } else {
+                let part = record::Run { messages, ..run.clone() };
+                writes.push(put_history(shard, chunk, first, &part, late::bounds(&part, at)));
+                chunk.runs.push(part);
+            }
+            first = first.plus(count);
+        }
+    }
 }
 
 struct Thinned {

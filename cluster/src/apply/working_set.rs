@@ -22,6 +22,11 @@ use crate::wire::record;
 /// Size limit of one shard's cache. An active device needs about a kilobyte.
 const CACHE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
+/// A twin that takes no more memory counts only with its stored size.
+const SMALL_TWIN_BYTES: usize = 8 * 1024;
+/// The memory of larger twins that stay decoded until the next write to the store.
+const DECODED_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 const FETCHED: &str = "it was there or has just been put there";
 
 /// Approximate memory of a command without its body.
@@ -33,6 +38,8 @@ pub(crate) struct WorkingSet {
     shard: ShardId,
     touched: BTreeMap<DeviceId, Box<Loaded>>,
     cache: Cache,
+    /// The growth of `twin_excess` in the touched records.
+    decoded_bytes: usize,
 }
 
 /// The loaded records of one device. They are boxed, because each entry moves them out of the cache and back.
@@ -43,11 +50,15 @@ struct Loaded {
     /// Stored sizes of the records.
     device_bytes: usize,
     twin_bytes: usize,
+    /// The memory of the decoded twin beyond [`SMALL_TWIN_BYTES`].
+    twin_excess: usize,
+    /// A changed twin that was unloaded before it was stored.
+    unstored_twin: Option<bytes::Bytes>,
 }
 
 impl WorkingSet {
     pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> Self {
-        Self { storage, shard, touched: BTreeMap::new(), cache: Cache::default() }
+        Self { storage, shard, touched: BTreeMap::new(), cache: Cache::default(), decoded_bytes: 0 }
     }
 
     /// The records of a device that the change needs at this time.
@@ -67,7 +78,11 @@ impl WorkingSet {
         let records = &mut loaded.records;
         records.owner = Lazy::stored(owner);
         if facts.twin {
-            records.twin.load(|| state::twin(storage, shard, id))?;
+            let unstored = loaded.unstored_twin.clone();
+            records.twin.load(|| match unstored {
+                Some(twin) => state::decoded("a twin", record::decode(twin)).map(Some),
+                None => state::twin(storage, shard, id),
+            })?;
             if loaded.twin_bytes == 0 {
                 loaded.twin_bytes = records.twin.as_ref().map_or(0, record::size);
             }
@@ -94,6 +109,39 @@ impl WorkingSet {
             Needs::All => load_all(storage, shard, id, records)?,
         }
         Ok(records)
+    }
+
+    /// Counts a twin after a change has used it, and unloads it if twins take too much memory. A decoded twin can take 300 times
+    /// its stored size, and one entry can touch thousands.
+    pub(super) fn weigh_twin(&mut self, id: &DeviceId) {
+        let Some(loaded) = self.touched.get_mut(id) else { return };
+        let Some(twin) = loaded.records.twin.as_ref() else { return };
+        let excess = twin.footprint().saturating_sub(SMALL_TWIN_BYTES);
+        let decoded_bytes = self.decoded_bytes + excess.saturating_sub(loaded.twin_excess);
+        if excess <= CACHE_BYTES_MAX / 2 && decoded_bytes <= DECODED_BYTES_MAX {
+            (self.decoded_bytes, loaded.twin_excess) = (decoded_bytes, excess);
+            return;
+        }
+        if let Some(changed) = mem::take(&mut loaded.records.twin).into_changed() {
+            loaded.unstored_twin = Some(record::encode(&changed));
+        }
+        (loaded.twin_bytes, loaded.twin_excess) = (0, 0);
+    }
+
+    /// The children that do not accept their parts of a gateway's change.
+    pub(super) fn refusing(
+        &mut self,
+        gateway: &DeviceId,
+        change: &DeviceChange,
+    ) -> Result<Vec<DeviceId>, Error> {
+        let mut refusing = Vec::new();
+        let DeviceChange::Publish(publish) = change else { return Ok(refusing) };
+        for part in publish.children.iter().flatten() {
+            if !part.is_accepted(gateway, self.loaded(&part.child)?.records.device.as_ref()) {
+                refusing.push(part.child.clone());
+            }
+        }
+        Ok(refusing)
     }
 
     /// Stores the device's record after a change of one of its modules.
@@ -123,7 +171,12 @@ impl WorkingSet {
         let device = Lazy::stored(state::device(&*self.storage, self.shard, id)?);
         let records = Records { device, ..Records::default() };
         let device_bytes = records.device.as_ref().map_or(0, record::size);
-        Ok(Loaded { is_will_stored: has_will(&records), records, device_bytes, twin_bytes: 0 })
+        Ok(Loaded {
+            is_will_stored: has_will(&records),
+            records,
+            device_bytes,
+            ..Loaded::default()
+        })
     }
 
     /// Adds the writes of all records that were changed.
@@ -141,10 +194,13 @@ impl WorkingSet {
             if will.is_some() || was_stored && !is_kept {
                 writes.push(Write::set(Table::Mailbox, keys::will(self.shard, id), will));
             }
+            let unstored = loaded.unstored_twin.take();
             if loaded.records.twin.take_changed() {
                 let value = loaded.records.twin.as_ref().map(record::encode);
                 loaded.twin_bytes = value.as_ref().map_or(0, bytes::Bytes::len);
                 writes.push(Write::set(Table::Twin, key(), value));
+            } else if unstored.is_some() {
+                writes.push(Write::set(Table::Twin, key(), unstored));
             }
             if loaded.records.remote.take_changed() {
                 writes.push(registrations::write_remote(
@@ -166,6 +222,7 @@ impl WorkingSet {
     /// Moves the touched records to the cache after they were stored. Commands are cached only if all of them are loaded and
     /// their device is connected, so that it will soon settle them: a mailbox of an absent device costs no memory.
     pub(crate) fn settle(&mut self) {
+        self.decoded_bytes = 0;
         for (id, mut loaded) in mem::take(&mut self.touched) {
             let Records { device, commands, .. } = &mut loaded.records;
             let is_emptied =
@@ -253,7 +310,7 @@ impl Cache {
 fn weight(id: &DeviceId, loaded: &Loaded) -> usize {
     let commands = loaded.records.commands.as_ref().map_or(0, |commands| commands.loaded.len());
     let records = loaded.device_bytes + loaded.twin_bytes + commands * COMMAND_BYTES;
-    records + id.as_str().len() + size_of::<Loaded>()
+    records + loaded.twin_excess + id.as_str().len() + size_of::<Loaded>()
 }
 
 #[cfg(test)]

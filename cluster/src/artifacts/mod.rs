@@ -56,8 +56,6 @@ const CACHED_CHECKS: usize = 8;
 const FETCHES_MAX: usize = 8;
 /// Reads of blocks at the same time. Each needs a thread and a file descriptor.
 const READS_MAX: usize = 16;
-/// Requests of uploads that a node serves at the same time. Each holds a few parts in memory.
-const UPLOADS_MAX: usize = 32;
 
 /// Where a node keeps artifacts.
 #[derive(Debug, Clone)]
@@ -96,7 +94,6 @@ pub(crate) struct Artifacts {
     checks: Cache<(Digest, Digest), Arc<Manifest>>,
     fetches: Semaphore,
     reads: Semaphore,
-    uploads: Semaphore,
     /// When an upload or a firmware last needed each artifact.
     needed: Idle,
     /// When each artifact was last opened here. It decides how long a copy from the bucket stays.
@@ -131,7 +128,6 @@ impl Artifacts {
             checks: Cache::new(CACHED_CHECKS),
             fetches: Semaphore::new(FETCHES_MAX),
             reads: Semaphore::new(READS_MAX),
-            uploads: Semaphore::new(UPLOADS_MAX),
             removal: RwLock::default(),
             repairs: Mutex::default(),
             damaged: Notify::new(),

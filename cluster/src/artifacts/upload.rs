@@ -12,7 +12,6 @@ use drover_core::ids::NodeId;
 use drover_core::meta::Meta;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
-use tokio::sync::SemaphorePermit;
 
 use super::digest::{Digest, File};
 use super::manifest::{Builder, Manifest};
@@ -55,7 +54,6 @@ impl Artifacts {
         parts: &[Digest],
     ) -> Result<Vec<u32>, Error> {
         check_count(parts)?;
-        let _permit = self.admit()?;
         Ok(self.survey(artifact).await?.missing(parts))
     }
 
@@ -64,7 +62,6 @@ impl Artifacts {
             let problem = format!("a part has 1 to {PART_BYTES} bytes, not {}", part.len());
             return Err(invalid("data", problem));
         }
-        let _permit = self.admit()?;
         if self.settings.bucket.is_some() {
             self.keep(self.leader()?, artifact).await?;
         }
@@ -79,7 +76,6 @@ impl Artifacts {
         parts: &[Digest],
     ) -> Result<Artifact, Error> {
         check_count(parts)?;
-        let _permit = self.admit()?;
         if let Ok(manifest) = self.manifest(artifact).await {
             return self.secure(artifact, &manifest).await;
         }
@@ -94,7 +90,6 @@ impl Artifacts {
 
     /// Makes sure that a finished artifact has its copies, and begins its grace time anew.
     pub(crate) async fn confirm(&self, artifact: Digest) -> Result<Artifact, Error> {
-        let _permit = self.admit()?;
         let manifest = self.manifest(artifact).await?;
         self.secure(artifact, &manifest).await
     }
@@ -198,11 +193,6 @@ impl Artifacts {
             (!meta.keeps_replicas(*node), *node != self.node, zone(*node) == zone(self.node))
         });
         Ok((copies(&meta), nodes.into_iter().map(|node| self.place_of(node)).collect()))
-    }
-
-    fn admit(&self) -> Result<SemaphorePermit<'_>, Error> {
-        let busy = |_| Error::Busy { what: format!("the upload queue of node {}", self.node) };
-        self.uploads.try_acquire().map_err(busy)
     }
 }
 

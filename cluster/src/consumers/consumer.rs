@@ -20,12 +20,11 @@ use super::twins::Records;
 use super::{Batch, Routed, filter, metrics};
 use crate::clock::Clock as _;
 use crate::shard::leader::ShardLeader;
-use crate::storage::segments::file::PROPERTIES_MAX;
+use crate::storage::segments::file;
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{self, at_length, consumers};
 use crate::wire::consumer::ConsumerState;
 use crate::wire::history::HistoryFile;
-use crate::wire::message::count_properties;
 use crate::wire::{audit, publication};
 
 /// How often an idle consumer reads a stream that grows with items it does not want.
@@ -227,13 +226,13 @@ impl Consumer {
             oldest: items.first().map(|first| first.at),
             gap,
         };
-        let (mut properties, mut added_bytes) = (0, 0);
+        let (mut parts, mut added_bytes) = (0, 0);
         for stored in items.into_iter().filter(|it| self.outlet.is_concerned(it)) {
             let (after, condition) = (stored.offset.next(), self.outlet.route.condition.as_ref());
             let needs_twin = condition.is_some_and(|condition| condition.needs_twin);
             let records = if needs_twin { self.records(&stored)? } else { None };
             let twin = records.as_ref().map(Records::row);
-            properties += count_properties(&stored.message.0);
+            parts += file::parts(&stored.message.0);
             match condition.map(|it| filter::is_wanted(it, &stored, twin)) {
                 Some(Ok(false)) => {}
                 Some(Err(OverBudget)) => page.undecided.push(stored),
@@ -243,7 +242,7 @@ impl Consumer {
                     page.messages.push(routed);
                 }
             }
-            if properties > PROPERTIES_MAX || added_bytes > bytes {
+            if parts > file::PARTS_MAX || added_bytes > bytes {
                 (page.next, page.is_full) = (after, true);
                 break;
             }

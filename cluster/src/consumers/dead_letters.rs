@@ -1,4 +1,4 @@
-//! The dead letters of one consumer. The consumer is their only writer, so it keeps their offsets in memory.
+//! The dead letters of one consumer. The consumer alone adds and removes them, so it keeps their offsets in memory.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -59,6 +59,10 @@ impl<'f> DeadLetters<'f> {
             self.remove(Offset::default()..kept).await;
         }
         let (offset, device) = (event.stored.offset, event.stored.device.clone());
+        // A rejected event can wait long in memory for a later one that is accepted.
+        let is_erased = state::stream(leader.storage(), leader.shard)?.erased.is_some()
+            && at_length(|| self.consumer.read_one(offset))?.is_none();
+        let reason = if is_erased { dead_letters::ERASED } else { reason };
         let reason = reason.chars().take(REASON_CHARACTERS_MAX).collect();
         let letter = DeadLetter { offset, device, rejected: leader.shared.clock.now(), reason };
         self.consumer.commit(AddDeadLetter { consumer: name.clone(), letter }).await;

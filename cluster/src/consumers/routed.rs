@@ -10,6 +10,12 @@ use crate::wire::json::render_value;
 use crate::wire::message::{Content, Property};
 use crate::wire::notifications;
 
+/// A message gets no further enrichment once it has this many bytes of them. Any number of routes can lead to the built-in
+/// endpoint, and each can copy the twin ten times.
+const ADDED_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The property that counts the enrichments beyond that limit.
+const OMITTED: &str = "drover-omitted-enrichments";
+
 #[derive(Debug, Clone)]
 pub struct Routed {
     pub stored: StoredMessage,
@@ -29,7 +35,19 @@ impl Routed {
         enrichments: impl IntoIterator<Item = &'a Enrichment>,
         twin: Option<Row<'_>>,
     ) -> Self {
-        let added = enrichments.into_iter().map(|it| property(it, hub, twin)).collect();
+        let (mut added, mut bytes, mut omitted) = (Vec::new(), 0, 0_usize);
+        for enrichment in enrichments {
+            if bytes >= ADDED_BYTES_MAX {
+                omitted += 1;
+                continue;
+            }
+            let (name, value) = property(enrichment, hub, twin);
+            bytes += name.len() + value.as_ref().map_or(0, String::len);
+            added.push((name, value));
+        }
+        if omitted > 0 {
+            added.push((OMITTED.to_owned(), Some(omitted.to_string())));
+        }
         Self { stored, added }
     }
 
@@ -68,4 +86,48 @@ fn property(enrichment: &Enrichment, hub: &str, twin: Option<Row<'_>>) -> Proper
     let value = enrichment.value(hub, twin);
     let value = if let Value::Text(text) = value { text } else { render_value(&value) };
     (enrichment.name.clone(), Some(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::definitions::{self, Definition, Kind};
+    use drover_core::ids::{DeviceId, Etag, GenerationId, LogTime, Offset, ShardCount, ShardId};
+    use drover_core::json::parse_object;
+    use drover_core::message::Source;
+
+    use super::*;
+
+    #[test]
+    fn a_message_says_how_many_enrichments_it_lacks() {
+        let document = br#"{"url":"https://erp.example","enrich":{"hub":"$hubname"}}"#;
+        let document = parse_object(document).expect("JSON");
+        let definition = Definition {
+            kind: Kind::Route,
+            name: "erp".to_owned(),
+            etag: Etag::new(1),
+            origin: Etag::new(1),
+            created: LogTime::new(1),
+            changed: LogTime::new(1),
+            content: definitions::Content::read(Kind::Route, document).expect("a legal route"),
+        };
+        let device: DeviceId = "pump".parse().expect("a legal id");
+        let stored = StoredMessage {
+            shard: ShardId::of(&device, ShardCount::new(1).expect("legal")),
+            offset: Offset::new(7),
+            at: LogTime::new(1),
+            device,
+            generation: GenerationId::new(1),
+            epoch: None,
+            authentication: "sas",
+            source: Source::Telemetry,
+            message: Content::default().encode(),
+        };
+        let enrichment = &definition.route().expect("a route").enrichments[0];
+        let hub = "x".repeat(ADDED_BYTES_MAX / 2);
+        for (count, omitted) in [(2, None), (5, Some("3"))] {
+            let routed = Routed::enriched(stored.clone(), &hub, vec![enrichment; count], None);
+            let found = routed.added.iter().find(|(name, _)| name == OMITTED);
+            assert_eq!(found.and_then(|(_, value)| value.as_deref()), omitted);
+        }
+    }
 }

@@ -18,7 +18,7 @@ use crate::wire::record;
 
 /// A smaller record is decoded each time.
 const LARGE_BYTES: usize = 16 * 1024;
-/// A decoded twin can take 20 MB.
+/// A decoded twin can take 14 MB.
 const KEPT_MAX: usize = 2;
 
 #[derive(Debug, Default)]

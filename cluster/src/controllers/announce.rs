@@ -24,6 +24,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::clock::Clock as _;
 use crate::error::unreadable;
 use crate::sessions::addresses::Announced;
 use crate::shard::inbox::{Judged, ShardMsg};
@@ -47,6 +48,8 @@ const IN_FLIGHT_MAX: usize = 2 * DEVICES_MAX;
 const SPREAD: u32 = 32;
 /// How long a leader may take to answer one part.
 const DEADLINE: Duration = Duration::from_secs(1);
+/// A more recent interruption may have come after the node has listed its sessions.
+const SURVIVED_AFTER_MS: u64 = 10_000;
 
 /// The last announcement of a shard's sessions, and when the next one is due.
 struct Plan {
@@ -220,8 +223,12 @@ fn judge_one(
     let head = &device.mailbox;
     let has_newer = head.waiting > 0 && head.epoch == session.epoch && head.sent > session.commands;
     let commands_after = has_newer.then_some(session.commands);
+    let survived = device
+        .presence
+        .interrupted
+        .filter(|at| shared.clock.now().since_ms(*at) > SURVIVED_AFTER_MS);
     let (device, epoch) = (session.device.clone(), session.epoch);
-    Ok(Some(Judged { device, epoch, missed, commands_after }))
+    Ok(Some(Judged { device, epoch, missed, commands_after, survived }))
 }
 
 /// The desired version that a subscribed device has not got. If it has got none yet, this is decided by whether the properties

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::debug;
 
+use crate::clock::Clock;
 use crate::controllers::announce;
 use crate::features;
 use crate::features::broker::reads::AwaitParcel;
@@ -25,7 +26,7 @@ use crate::shard::methods;
 use crate::shard::reply::Caller;
 use crate::shard::serve::change_of_peer;
 use crate::shard::shared::Shared;
-use crate::shard::summary::summary;
+use crate::shard::summary::{Lockouts, summary};
 use crate::wire::delivery::HeartbeatAnswer;
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, decode_request};
@@ -60,11 +61,14 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             },
             Incoming::Deliver { deliver, .. } => {
                 // A delivery that cannot be decoded leaves a gap, which the next delivery or announcement shows.
-                if let Ok((device, epoch, delivery)) = record::decode(deliver)
+                if let Ok((device, epoch, mut delivery)) = record::decode(deliver)
                     && let Some(shard) = shared.shard_of(&device)
                 {
-                    let call = match &delivery {
-                        Delivery::Call(call) => Some(call.id),
+                    let call = match &mut delivery {
+                        Delivery::Call(call) => {
+                            call.arrive(shared.clock.now());
+                            Some(call.id)
+                        }
                         Delivery::End(_) | Delivery::Desired { .. } | Delivery::Command(_) => None,
                     };
                     if !shared.sessions.deliver(shard, &device, epoch, delivery)
@@ -86,7 +90,10 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             Incoming::Announce { group: GroupId::Meta, from, reply, .. } => {
                 let wanted = shared.liveness.wanted(from);
                 let disk = shared.peers.disks().spaces.lock().get(&shared.config.node).copied();
-                let answer = HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk };
+                let has_expired =
+                    shared.state::<Lockouts>().has(shared.config.node).then_some(true);
+                let answer =
+                    HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk, has_expired };
                 drop(reply.send(record::encode(&answer)));
             }
             Incoming::Artifact { request, reply, .. } => {

@@ -17,6 +17,7 @@ use crate::sessions::liveness::{MISSED_MAX, Present};
 use crate::shard::inbox::ShardMsg;
 use crate::shard::router::Replica;
 use crate::shard::shared::Shared;
+use crate::shard::summary::Lockouts;
 use crate::wire::delivery::HeartbeatAnswer;
 use crate::wire::record;
 
@@ -69,6 +70,7 @@ async fn say(shared: &Shared, node: NodeId, deadline: Duration) {
         shared.liveness.note_contact(node);
         shared.liveness.has_asked(node, answer.wanted);
         shared.peers.disks().spaces.lock().extend(answer.disk.map(|disk| (node, disk)));
+        shared.state::<Lockouts>().note(node, answer.has_expired == Some(true));
         if let Some(clock) = answer.clock {
             shared.clock.note_reading(node, clock, asked);
         }

@@ -8,18 +8,21 @@ use std::time::Duration;
 
 use drover_core::ids::{LogTime, NodeId, ReplicaId};
 use drover_core::mutants::{Mutation, is_planted};
-use drover_core::readings::rollup::DAY_MS;
+use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::shard_operations::Replace;
 use tokio::time::{Instant, sleep};
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use crate::clock::Clock as _;
+use crate::leader_tasks::growth_cap::RollupCap;
+use crate::leader_tasks::retention;
 use crate::raft::shard_group::ShardGroup;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
 use crate::storage::occupancy::Meter;
 use crate::storage::segments::plan::{self, Job, JobKind};
 use crate::storage::{Error, at_length, manifest, state};
+use crate::wire::history::FileName;
 
 /// A node is busy if it stores more items a second than this.
 const BUSY_RATE: u32 = 2_000;
@@ -27,6 +30,8 @@ const BUSY_RATE: u32 = 2_000;
 const PAUSE_FACTOR: u32 = 30;
 /// How soon a pause ends after the load.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The files of rollups that are trimmed before the next plan. Sealing continues meanwhile.
+const TRIMMED_MAX: usize = 16;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -60,6 +65,12 @@ struct Known {
     expired: Option<u64>,
     /// The jobs that have failed in a row.
     failures: usize,
+    /// Files of rollups with days before the horizons. The last one is next.
+    untrimmed: Vec<FileName>,
+    /// The version of the history and the hour at which a plan found nothing to trim.
+    trimmed: Option<(u64, u64)>,
+    /// The limit of rollups while the disks are short of space.
+    cap: Option<RollupCap>,
 }
 
 /// Seals one segment and rewrites one file, so that shards take turns. Returns whether it has done either.
@@ -105,7 +116,49 @@ async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
             drop(leader.commit(expired).await);
         }
     }
-    Ok(last_at.is_some())
+    Ok(trim(leader, known).await? || last_at.is_some())
+}
+
+/// One step that brings the rollups back within their size. Returns whether the next one should follow at once.
+async fn trim(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
+    let (shared, shard, storage) = (&*leader.shared, leader.shard, leader.storage());
+    if known.untrimmed.is_empty() {
+        let now = shared.clock.now();
+        let measured = at_length(|| known.meter.measure(storage, shard, now))?;
+        let state = Some((measured.stream.history_version(), now.get() / HOUR_MS));
+        let target = target_bytes(leader, known, measured.rollup_bytes).await;
+        let Some(bytes_max) = target.filter(|_| known.trimmed != state) else { return Ok(false) };
+        let planned =
+            shared.history.in_background(move |it| plan::trimming(it, shard, bytes_max, now));
+        let plan::Trimming { replace, mut files } = planned.await?;
+        if let Some(replace) = replace {
+            if leader.commit(replace).await.is_err() {
+                return Ok(false);
+            }
+            info!(%shard, bytes_max, "rollups exceed their size: the largest senders lose their oldest days");
+        }
+        known.trimmed = state.filter(|_| files.is_empty());
+        known.untrimmed = files.split_off(files.len().saturating_sub(TRIMMED_MAX));
+    }
+    let Some(file) = known.untrimmed.pop() else { return Ok(false) };
+    let Some(job) = at_length(|| plan::rewrite_of(storage, file))? else { return Ok(true) };
+    Ok(attempt(leader, &job, known).await.is_some())
+}
+
+/// The size to which the rollups must return, if their `bytes` exceed a limit.
+async fn target_bytes(leader: &ShardLeader, known: &mut Known, bytes: u64) -> Option<u64> {
+    let (shared, shard) = (&*leader.shared, leader.shard);
+    let is_capped = shared.occupancy.lock().get(&shard).is_some_and(|it| it.is_capped);
+    if !is_capped {
+        known.cap = None;
+    } else if known.cap.is_none() {
+        let shards = u64::from(shared.meta()?.shard_count.get());
+        known.cap = Some(RollupCap::new(bytes, shared.disk_space()?.reserve_bytes, shards));
+    }
+    let limit = retention::rollup_bytes_max(shared, shard, bytes).await;
+    // A tenth becomes free, because each plan opens every file.
+    let target = limit.filter(|limit| bytes > *limit).map(|limit| limit / 10 * 9);
+    target.into_iter().chain(known.cap.and_then(|cap| cap.target(bytes))).min()
 }
 
 /// `None`: the job has failed, and the next round plans again. Otherwise the time of its newest item.

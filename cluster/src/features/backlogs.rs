@@ -11,6 +11,7 @@ use crate::consumers::metrics;
 use crate::hub::cluster::Cluster;
 use crate::reads::gaps::Readers;
 use crate::shard::leader::ShardLeader;
+use crate::shard::summary::Losses;
 use crate::storage::{Error, at_length};
 use crate::wire::consumer::Loss;
 
@@ -38,8 +39,9 @@ pub(super) async fn measure(cluster: Cluster) {
             metrics::backlog(route, sums.backlogs.get(route).copied().unwrap_or_default());
         }
         for kind in ReaderKind::ALL {
-            metrics::loss(kind, sums.losses.remove(&kind).unwrap_or_default());
+            metrics::loss(kind, sums.losses.get(&kind).copied().unwrap_or_default());
         }
+        *cluster.shared.state::<Losses>().0.lock() = sums.losses;
         former = sums.backlogs;
         sleep(INTERVAL).await;
     }

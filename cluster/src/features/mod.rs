@@ -106,6 +106,7 @@ reads! {
     51 => crate::wire::selection::MemberPoll,
     70 => broker::reads::ReadRetained,
     71 => broker::reads::CheckQuota,
+    211 => broker::reads::FindRetainers,
     72 => broker::reads::AwaitParcel,
     73 => broker::reads::ReadEntries,
     74 => broker::reads::ListClients,
@@ -118,4 +119,5 @@ reads! {
     80 => audit::reads::ReadAudit,
     81 => audit::reads::ListVersions,
     90 => scopes::Covered,
+    215 => scopes::AreTopicsUsed,
 }

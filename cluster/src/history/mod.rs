@@ -49,8 +49,8 @@ pub(crate) struct History {
     holds: Arc<()>,
     /// When each node last announced a hold.
     leases: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The number of damaged files, and when it last grew.
-    damage: Mutex<(u64, Option<Instant>)>,
+    /// The number of damaged files when the time of the last damage was saved.
+    saved_damage: Mutex<u64>,
     scrub_now: Notify,
 }
 
@@ -82,7 +82,7 @@ impl History {
             counting: tokio::sync::Mutex::default(),
             holds: Arc::default(),
             leases: Mutex::default(),
-            damage: Mutex::default(),
+            saved_damage: Mutex::default(),
             scrub_now: Notify::new(),
         })
     }

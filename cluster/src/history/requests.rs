@@ -10,6 +10,7 @@ use drover_proto::cluster::{ArtifactRequest, ArtifactResponse};
 use futures::future::BoxFuture;
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::History;
 use crate::artifacts::PART_BYTES;
@@ -79,17 +80,24 @@ impl History {
                 return self.carry_out(request).await;
             }
             let is_work = matches!(request, FileRequest::Fetch(..) | FileRequest::Write(_));
+            let threads =
+                self.background.as_ref().filter(|_| matches!(request, FileRequest::Read(..)));
             let (action, data) = (Action::History.into(), record::encode(&request));
             let request = ArtifactRequest { action, data, ..ArtifactRequest::default() };
-            let transfer = self.peers.transfer(
-                node,
-                request,
-                if is_work { WORK_TIMEOUT } else { CALL_TIMEOUT },
-            );
+            let deadline = if is_work { WORK_TIMEOUT } else { CALL_TIMEOUT };
+            let peers = self.peers.clone();
+            let transfer = async move {
+                peers.transfer(node, request, deadline).await.map_err(|error| error.to_string())
+            };
+            let transfer = async {
+                let Some(threads) = threads else { return transfer.await };
+                let task = AbortOnDropHandle::new(threads.spawn(transfer));
+                task.await.unwrap_or_else(|error| Err(error.to_string()))
+            };
             let response = tokio::select! {
                 biased;
                 () = self.groups.until_silent(node) => return Err(format!("node {node} does not answer")),
-                response = transfer => response.map_err(|error| error.to_string())?,
+                response = transfer => response?,
             };
             response.data.ok_or_else(|| format!("node {node}: {}", response.problem))
         })

@@ -137,10 +137,38 @@ impl History {
         state.save(storage)
     }
 
+    /// Saves the time of new damage, so that a restart does not clear its alarm.
+    pub(super) fn save_damage(&self) {
+        let count = self.storage.files().damaged();
+        if count == *self.saved_damage.lock() {
+            return;
+        }
+        let now = record::encode(&self.clock.now());
+        let write = Write::set(Table::Group, keys::last_damage(), Some(now));
+        match self.storage.write(Batch { writes: vec![write] }) {
+            Ok(()) => *self.saved_damage.lock() = count,
+            Err(error) => warn!(%error, "the time of a file's damage cannot be saved"),
+        }
+    }
+
+    fn has_recent_damage(&self) -> bool {
+        let is_unsaved = self.storage.files().damaged() != *self.saved_damage.lock();
+        let stored = self.storage.get(Table::Group, &keys::last_damage()).ok().flatten();
+        let last = stored.and_then(|value| record::decode::<LogTime>(value).ok());
+        is_unsaved || last.is_some_and(|at| at.get().abs_diff(self.clock.now().get()) < DAY_MS)
+    }
+
     pub(super) fn scrubber_summary(&self) -> HistorySummary {
         let ScrubberState { scrubbed, began, damaged, .. } = ScrubberState::load(&*self.storage);
         let (is_scrubbing, damaged_table) = (began.is_some(), damaged.as_ref().map(advice));
-        HistorySummary { scrubbed, is_scrubbing, damaged_table, ..HistorySummary::default() }
+        HistorySummary {
+            scrubbed,
+            is_scrubbing,
+            damaged_table,
+            damaged_files: self.storage.files().damaged(),
+            has_recent_damage: self.has_recent_damage(),
+            ..HistorySummary::default()
+        }
     }
 }
 

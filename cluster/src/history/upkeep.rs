@@ -20,13 +20,13 @@ use tracing::{info, warn};
 use super::History;
 use super::requests::FileRequest;
 use crate::metrics;
-use crate::storage::files::Found;
+use crate::storage::files::{Found, check_room};
 use crate::storage::segments::seal;
 use crate::storage::{Error, Usage, at_length, erasure, manifest, state, synced};
 use crate::wire::history::{FileName, HistoryFile, HistorySummary};
 
 /// Files that are fetched at the same time, so that the network works while the disk does. Each waits for its own fsyncs.
-const WORKERS: usize = 4;
+const WORKERS: usize = 8;
 /// After this time of fetching, a node looks at its manifests again and reports its progress.
 const ROUND: Duration = Duration::from_secs(5);
 /// However many reads ask for files, rounds have this much time between them.
@@ -87,6 +87,7 @@ impl History {
 
     /// Returns whether it has fetched a file.
     async fn round(self: &Arc<Self>, meta: &Meta, done: &mut BTreeMap<ShardId, Done>) -> bool {
+        self.save_damage();
         self.announce_hold().await;
         let (mut missing, mut garbage) = (Vec::new(), BTreeMap::new());
         for shard in meta.shard_count.shards() {
@@ -107,7 +108,27 @@ impl History {
         let names: BTreeSet<_> = missing.iter().map(|file| file.name).collect();
         self.storage.files().retain_lost(|name| names.contains(name));
         metrics::history(&self.summary());
-        !missing.is_empty() && self.fetch_some(missing).await
+        !missing.is_empty() && (self.fetch_some(missing).await || self.fetch_for_erasure().await)
+    }
+
+    /// An erasure waits for the replacements of its files, so these may use the reserve. A round fetches only one, because the
+    /// next round frees the room of the old file. Returns whether it has arrived.
+    async fn fetch_for_erasure(&self) -> bool {
+        let Ok(usage) = self.storage.usage() else { return false };
+        let surveys: Vec<_> = self.surveys.lock().values().cloned().collect();
+        for survey in surveys {
+            for file in &survey.missing {
+                let is_due = !fits_beside_reserve(usage, file)
+                    && check_room(usage, file.name.kind, file.bytes).is_ok()
+                    && survey.replaced.iter().any(|old| file.name.may_replace(&old.name))
+                    && erasure::is_pending(&*self.storage, file.name.shard) == Ok(true)
+                    && self.lacks(&file.name);
+                if is_due && self.fetch(file, None).await.is_ok() {
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Adds the missing files of a shard, and returns those to remove.
@@ -288,8 +309,9 @@ impl History {
 
     /// Old history must not fill the disk so far that it refuses telemetry.
     async fn fetch_beside_reserve(&self, file: &HistoryFile) -> Result<(), Error> {
-        let Usage { free_bytes, reserve_bytes, .. } = self.storage.usage()?;
-        if free_bytes.saturating_sub(file.bytes) < reserve_bytes.saturating_add(reserve_bytes / 4) {
+        let usage = self.storage.usage()?;
+        if !fits_beside_reserve(usage, file) {
+            let Usage { free_bytes, reserve_bytes, .. } = usage;
             return Err(Error::Full { free_bytes, reserve_bytes });
         }
         self.fetch(file, None).await
@@ -321,11 +343,11 @@ impl History {
                 summary.lost.extend(lost.take(LOST_MAX - summary.lost.len()).cloned());
             }
         }
-        let mut damage = self.damage.lock();
-        if damage.0 != files.damaged() {
-            *damage = (files.damaged(), Some(Instant::now()));
-        }
-        let has_recent_damage = damage.1.is_some_and(|at| at.elapsed() < Duration::from_hours(24));
-        HistorySummary { damaged_files: damage.0, has_recent_damage, ..summary }
+        summary
     }
+}
+
+fn fits_beside_reserve(usage: Usage, file: &HistoryFile) -> bool {
+    let Usage { free_bytes, reserve_bytes, .. } = usage;
+    free_bytes.saturating_sub(file.bytes) >= reserve_bytes.saturating_add(reserve_bytes / 4)
 }

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use drover_core::firmware::Artifact;
 use futures::future::BoxFuture;
 
-use crate::artifacts::Artifacts;
+use crate::admission::Lease;
 pub use crate::artifacts::{ARTIFACT_BYTES_MAX, ArtifactReader, Digest, PART_BYTES};
 use crate::error::Error;
+use crate::hub::audit::current_holder;
 use crate::hub::cluster::Cluster;
 
 impl Cluster {
@@ -23,12 +24,18 @@ impl Cluster {
         artifact: Digest,
         parts: &'a [Digest],
     ) -> BoxFuture<'a, Result<Vec<u32>, Error>> {
-        Box::pin(async move { self.uploads()?.missing_parts(artifact, parts).await })
+        Box::pin(async move {
+            let _share = self.admit_upload()?;
+            self.shared.artifacts.missing_parts(artifact, parts).await
+        })
     }
 
     /// Stores a part. Success: it is fsynced on several nodes, or in the bucket. Its own hash names it, so it needs no index.
     pub fn put_part(&self, artifact: Digest, part: Bytes) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move { self.uploads()?.put_part(artifact, part).await })
+        Box::pin(async move {
+            let _share = self.admit_upload()?;
+            self.shared.artifacts.put_part(artifact, part).await
+        })
     }
 
     /// Checks that the parts make up the artifact, which takes some seconds per gigabyte unless it is stored already. Success: the
@@ -40,12 +47,18 @@ impl Cluster {
         artifact: Digest,
         parts: &'a [Digest],
     ) -> BoxFuture<'a, Result<Artifact, Error>> {
-        Box::pin(async move { self.uploads()?.finish(artifact, parts).await })
+        Box::pin(async move {
+            let _share = self.admit_upload()?;
+            self.shared.artifacts.finish(artifact, parts).await
+        })
     }
 
     /// The same promise for an artifact that was finished earlier. Call one of the two right before a definition names it.
     pub fn keep_artifact(&self, artifact: Digest) -> BoxFuture<'_, Result<Artifact, Error>> {
-        Box::pin(async move { self.uploads()?.confirm(artifact).await })
+        Box::pin(async move {
+            let _share = self.admit_upload()?;
+            self.shared.artifacts.confirm(artifact).await
+        })
     }
 
     /// Opens a finished artifact, even if this node has no copy. [`Error::FileUnavailable`]: no place that answers has one.
@@ -53,8 +66,8 @@ impl Cluster {
         Box::pin(Arc::clone(&self.shared.artifacts).open(artifact))
     }
 
-    fn uploads(&self) -> Result<&Arc<Artifacts>, Error> {
+    fn admit_upload(&self) -> Result<Lease, Error> {
         self.meta().ok_or(Error::NotInitialized)?;
-        Ok(&self.shared.artifacts)
+        Ok(self.back_ends().uploads.try_take(&current_holder(), 1)?)
     }
 }

@@ -16,6 +16,7 @@ use drover_core::shard_operations::AppendAudit;
 use futures::future::BoxFuture;
 use tokio::task::futures::TaskLocalFuture;
 
+use crate::admission::Holder;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::wire::request::Request;
@@ -29,6 +30,11 @@ tokio::task_local! {
 
 fn current_actor() -> Option<Arc<Actor>> {
     ACTOR.try_with(Arc::clone).ok()
+}
+
+/// The identity whose shares the running request of a back end uses. In a spawned task it is the hub.
+pub fn current_holder() -> Holder {
+    ACTOR.try_with(|actor| Holder::from(&**actor)).unwrap_or(Holder::Hub)
 }
 
 /// Runs a request. Each change that it makes through any handle is committed with a record that names the actor.

@@ -32,7 +32,7 @@ use crate::hub::{initial, status};
 use crate::metrics;
 use crate::opaque::Opaque;
 use crate::raft::groups::Groups;
-use crate::reads::{self, Listed, Page};
+use crate::reads::{self, Cost, Listed, Page};
 use crate::shard::router::{Entry, address};
 use crate::shard::serve;
 use crate::shard::shared::Shared;
@@ -324,6 +324,7 @@ impl Cluster {
         let entry = self.audited(change).and_then(|change| self.encode(shard, &change));
         Box::pin(async move {
             let entry = entry?;
+            let _share = self.share_of(&self.back_ends().requests).await?;
             let _permit = self.enter(entry.encoded.len())?;
             let here = || serve::change_here(&self.shared, shard, entry.clone());
             let request = Request::Change(entry.encoded.clone());
@@ -393,6 +394,11 @@ impl Cluster {
         read: R,
     ) -> BoxFuture<'_, Result<R::Answer, Error>> {
         Box::pin(async move {
+            let _share = match R::COST {
+                Cost::Lookup => self.share_of(&self.back_ends().requests).await?,
+                Cost::Scan => self.share_of(&self.back_ends().scans).await?,
+                Cost::LongPoll => None,
+            };
             let _permit = self.enter(0)?;
             reads::route(&self.shared, shard, &read, self.deadline()).await
         })
@@ -417,6 +423,7 @@ impl Cluster {
         read: impl Fn(Option<DeviceId>, u32) -> R,
     ) -> Result<(Vec<T>, Option<PageStart>), Error> {
         let (count, limit) = (self.shard_count()?, check_limit(limit)?);
+        let _share = self.share_of(&self.back_ends().pages).await?;
         let start_of = |number| ShardId::new(number, count).map(|shard| (shard, None));
         let (mut items, mut next, mut repeats) = (Vec::new(), from.or_else(|| start_of(0)), 0);
         while let Some((shard, after)) =
@@ -457,9 +464,14 @@ impl Cluster {
 /// The size limit of a change, in usual entries. The largest MQTT packet fills one, and is stored twice and with its decoded body.
 fn entries_allowed(change: &Change) -> usize {
     match change {
+        // The children get the same data once more.
+        Change::Device(_, DeviceChange::Publish(publish)) if publish.children.is_some() => 8,
         Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_)) => 4,
         // It may end with the largest parcel.
         Change::Stream(StreamChange::Relay(_)) => 5,
+        // It may keep most of a page of history.
+        Change::Stream(StreamChange::EraseItems(_))
+        | Change::AuditedStream(StreamChange::EraseItems(_), _) => 6,
         // It may end with the largest definition.
         Change::Stream(StreamChange::AppendAudit(_)) => 2,
         Change::Device(..)

@@ -33,12 +33,17 @@ impl Cluster {
         device: &DeviceId,
         send: SendCommand,
     ) -> Result<Queued, Error> {
+        self.ask(device, Box::new(self.new_command(send))).await
+    }
+
+    /// The operation that sends a command, with this node's defaults and limits.
+    pub fn new_command(&self, send: SendCommand) -> NewCommand {
         let commands = self.shared.config.commands;
         let id = send.id.unwrap_or_else(|| {
             let drawn = format!("{:016x}{:016x}", self.shared.draw(), self.shared.draw());
             drawn.parse().expect("hexadecimal digits are a legal id")
         });
-        let new = NewCommand {
+        NewCommand {
             id,
             key: send.key,
             ack: send.ack,
@@ -46,8 +51,7 @@ impl Cluster {
             not_before: send.not_before,
             message: send.message,
             limits: commands.limits,
-        };
-        self.ask(device, Box::new(new)).await
+        }
     }
 
     /// Linearizable. Includes commands that have ended, as long as they are remembered. `limit`: 1 to 1000.

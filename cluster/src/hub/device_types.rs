@@ -24,12 +24,12 @@ impl Cluster {
     }
 
     /// Adds the layout of the device's type to its messages, if that has one.
-    pub(crate) async fn with_layout(
+    pub(super) async fn add_layout(
         &self,
         shard: ShardId,
         device: &DeviceId,
-        messages: Vec<Message>,
-    ) -> Result<Vec<Message>, Error> {
+        messages: &mut [&mut Message],
+    ) -> Result<(), Error> {
         let (layouts, version) = (&self.shared.layouts, self.definitions_version());
         let layout = if let Some(known) = layouts.get(device, version, Instant::now()) {
             known.layout
@@ -40,13 +40,14 @@ impl Cluster {
             layouts.put(device, layout.clone(), version, Instant::now());
             layout
         };
-        let Some(layout) = layout else { return Ok(messages) };
-        let stamped = |message: Message| {
-            let Ok(mut content) = Content::decode(message.clone()) else { return message };
-            content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_string())));
-            content.encode()
-        };
-        Ok(messages.into_iter().map(stamped).collect())
+        let Some(layout) = layout else { return Ok(()) };
+        for message in messages {
+            if let Ok(mut content) = Content::decode(Message::clone(message)) {
+                content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_string())));
+                **message = content.encode();
+            }
+        }
+        Ok(())
     }
 
     /// The value of [`Layout::PROPERTY`] for a type.

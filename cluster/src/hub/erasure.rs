@@ -17,7 +17,7 @@ use crate::storage::{state, stream};
 use crate::wire::request::HISTORY_BYTES_MAX;
 
 /// How often a step is planned again when retention or another erasure has overtaken it.
-const ATTEMPTS_MAX: usize = 64;
+pub(crate) const ATTEMPTS_MAX: usize = 64;
 
 impl Cluster {
     /// Erases the messages, events and rollups of a module, or of a device and all modules that it has ever had. The device may have

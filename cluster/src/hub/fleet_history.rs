@@ -225,7 +225,7 @@ impl PastFleet {
             if !query.takes(&row).map_err(|over| over.at(device))? {
                 continue;
             }
-            let row = json::render_object(&query.project(&row));
+            let row = query.project(&row);
             (taken, bytes) = (taken + 1, bytes + row.len());
             result.rows.push(row);
             if result.rows.len() == limit || bytes >= PAGE_BYTES_MAX {
@@ -248,7 +248,7 @@ impl PastFleet {
                 queries::check_groups(&groups)?;
             }
         }
-        Ok(Rows { rows: queries::rows_of_groups(groups, query), ..result })
+        Ok(Rows { rows: queries::rows_of_groups(groups, query)?, ..result })
     }
 
     /// Like [`Cluster::alarms`], but only those that were open.

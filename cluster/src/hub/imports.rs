@@ -2,10 +2,12 @@
 
 use drover_core::change::Refusal;
 use drover_core::ids::{DeviceId, LogTime};
+use drover_core::json::EXPANSION_MAX;
 use drover_core::operations::Import;
 use drover_core::readings::import::{BYTES_MAX, SAMPLES_MAX, Samples};
 
 use crate::error::Error;
+use crate::hub::audit::current_holder;
 use crate::hub::cluster::Cluster;
 use crate::reads::history::FindStored;
 use crate::storage::at_length;
@@ -37,10 +39,14 @@ impl Cluster {
             let problem = format!("give at most {SAMPLES_MAX} with {BYTES_MAX} bytes for a device");
             return Err(Error::Invalid { field: "samples".to_owned(), problem });
         }
+        // Samples are parsed one at a time, but each import has a thread.
+        let longest = given.iter().map(|(_, json)| json.len()).max().unwrap_or(0);
+        let memory = self.lease_json(current_holder, longest * EXPANSION_MAX).await?;
         let (mut samples, now) = (Samples::default(), self.now());
         let add = |(place, (time, json))| Some((place, samples.add(time, json, now).err()?));
         let mut refused: Vec<_> =
             at_length(|| given.into_iter().enumerate().filter_map(add).collect());
+        drop(memory);
         let mut attempt = 1;
         loop {
             match self.import_new(device, &mut samples).await {

@@ -40,6 +40,7 @@ impl Cluster {
             self.check_covered(device).await?;
         }
         let shard = self.shard_of(device)?;
+        let _share = self.share_of(&self.back_ends().methods).await?;
         let _permit = self.enter(call.payload.len())?;
         self.record_call(shard, device, &call.name).await?;
         let deadline = self.deadline() + call.connect_timeout + call.response_timeout;

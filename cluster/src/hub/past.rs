@@ -2,8 +2,10 @@
 //!
 //! Nothing is stored for it. The answer costs a read of all events since then, and of some before.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
+use bytes::Bytes;
 use drover_core::change::Refusal;
 use drover_core::documents::iso_time;
 use drover_core::event::Event;
@@ -20,8 +22,12 @@ use crate::wire::record;
 const PAGE: u32 = 1_000;
 /// How far to look back at first. Further steps are longer, unless there are many events.
 const LOOK_BACK_MS: u64 = 3_600_000;
-/// Earlier events that are read at most. What they do not tell is named as unknown.
-const BEFORE_MAX: usize = 50_000;
+/// The memory of the earlier events while they are decoded. What they do not tell is named as unknown.
+const BEFORE_BYTES_MAX: usize = 64 << 20;
+/// An event counts at least this many times its encoded size, so that a waiting read holds at most 4 MiB of them.
+const ENCODED_FACTOR: usize = 16;
+/// So about 50,000 small events are read.
+const EVENT_BYTES_MIN: usize = 1_280;
 /// How far the clock of a caller may be ahead.
 const AHEAD_MS: u64 = 60_000;
 /// A device that has lost messages for the size of its shard still has at least this part of it (`drover_core::shares`).
@@ -36,6 +42,37 @@ pub(super) const TELLING: Sources = Sources::of(Source::TwinChanges)
     .and(Sources::of(Source::Lifecycle))
     .and(Sources::of(Source::Connections))
     .and(Sources::of(Source::Alarms));
+
+/// The newest events of a period that fit into a budget. They stay encoded while the read waits.
+#[derive(Default)]
+struct Earlier {
+    /// The oldest first, each with the bytes that it counts.
+    events: VecDeque<(LogTime, Bytes, usize)>,
+    bytes: usize,
+    /// Older events would not fit, or are those of a former device.
+    is_closed: bool,
+}
+
+impl Earlier {
+    fn push(&mut self, at: LogTime, event: &Event, budget: usize) {
+        let encoded = record::encode(event);
+        let bytes = event.footprint().max(ENCODED_FACTOR * encoded.len()).max(EVENT_BYTES_MIN);
+        self.events.push_back((at, encoded, bytes));
+        self.bytes += bytes;
+        self.is_closed |= matches!(event, Event::Created(_));
+        while self.bytes > budget
+            && let Some((_, _, oldest)) = self.events.pop_front()
+        {
+            self.bytes -= oldest;
+            self.is_closed = true;
+        }
+    }
+
+    fn decoded(&self) -> Vec<(LogTime, Event)> {
+        let decode = |encoded| record::decode::<Event>(encoded).expect("this read has encoded it");
+        self.events.iter().map(|(at, encoded, _)| (*at, decode(encoded.clone()))).collect()
+    }
+}
 
 impl Cluster {
     /// How a device or module was at an earlier time, also if it was deleted since. What cannot be told is named in the answer. Refused if
@@ -80,25 +117,25 @@ impl Cluster {
         later: &Rewind,
         times: Range<LogTime>,
     ) -> Result<Result<PastState, Unrecoverable>, Error> {
-        let (mut before, mut from, mut step_ms) = (Vec::new(), times.end, LOOK_BACK_MS);
+        let (mut before, mut from, mut step_ms) = (Earlier::default(), times.end, LOOK_BACK_MS);
         loop {
-            let told = later.tell(&before);
+            let told = later.tell(&before.decoded());
             let is_complete = told.as_ref().map_or(true, PastState::is_complete);
-            let is_created = before.iter().any(|(_, event)| matches!(event, Event::Created(_)));
-            let is_enough = is_complete || is_created || before.len() >= BEFORE_MAX;
-            if is_enough || from <= times.start {
+            if is_complete || before.is_closed || from <= times.start {
                 return Ok(told);
             }
+            drop(told);
             let until = from;
             from = from.minus_ms(step_ms).max(times.start);
-            let mut older = Vec::new();
-            let take = |at, event| older.push((at, event));
+            let (mut older, budget) = (Earlier::default(), BEFORE_BYTES_MAX - before.bytes);
+            let take = |at, event: Event| older.push(at, &event, budget);
             self.each_event(device, from..until, TELLING, take).await?;
             // The next step may read eight times as many events.
-            if older.len() < BEFORE_MAX / 8 {
+            if older.bytes < BEFORE_BYTES_MAX / 8 {
                 step_ms = step_ms.saturating_mul(8);
             }
-            older.append(&mut before);
+            older.events.append(&mut before.events);
+            older.bytes += before.bytes;
             before = older;
         }
     }

@@ -75,6 +75,7 @@ impl Cluster {
         let query = parse(text)?;
         let shard_count = self.shard_count()?;
         let shards = shard_count.shards();
+        let _share = self.share_of(&self.back_ends().pages).await?;
         if query.aggregates() {
             return self.groups(text, &query, shards.collect()).await;
         }
@@ -160,7 +161,7 @@ impl Cluster {
             result.scanned += page.scanned;
             result.is_indexed &= page.is_indexed;
         }
-        result.rows = rows_of_groups(groups, query);
+        result.rows = rows_of_groups(groups, query)?;
         Ok(result)
     }
 
@@ -249,9 +250,18 @@ pub(crate) fn invalid(problem: impl ToString) -> Error {
     Error::Invalid { field: "query".to_owned(), problem: problem.to_string() }
 }
 
-pub(super) fn rows_of_groups(groups: Groups, query: &Query) -> Vec<String> {
+/// Each row repeats the names of the columns, so the rows can be much larger than the groups.
+pub(super) fn rows_of_groups(groups: Groups, query: &Query) -> Result<Vec<String>, Error> {
     let top = query.top.map_or(usize::MAX, |top| top as usize);
-    groups.into_rows(query).iter().take(top).map(json::render_object).collect()
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    for row in groups.into_rows(query).take(top).map(|row| json::render_object(&row)) {
+        bytes += row.len();
+        if bytes > GROUP_BYTES_MAX {
+            return Err(Refusal::TooManyGroups { limit: GROUPS_MAX as u64 }.into());
+        }
+        rows.push(row);
+    }
+    Ok(rows)
 }
 
 pub(super) fn check_groups(groups: &Groups) -> Result<(), Error> {
@@ -417,7 +427,7 @@ impl LiveQuery {
         };
         let row = Row { device: &device, twin: &twin };
         let matches = self.query.takes(&row).map_err(|over| over.at(id))?;
-        Ok(matches.then(|| json::render_object(&self.query.project(&row))))
+        Ok(matches.then(|| self.query.project(&row)))
     }
 
     fn set(&mut self, device: DeviceId, row: Option<String>) {

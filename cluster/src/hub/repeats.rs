@@ -15,12 +15,27 @@ use crate::storage::repeats::fingerprints;
 use crate::wire::message::{Content, body_of};
 
 impl Cluster {
-    /// Advances a connection's mark, and returns whether the messages need [`Self::mark_repeats`]. A single request has no mark.
-    pub(crate) fn may_repeat<'a>(
+    /// Adds the layout of the device's type to its telemetry, and then marks the repeats, whose times depend on that layout.
+    ///
+    /// It may ask the shard's leader, so check the rate limit first. A single request has no `mark`.
+    pub(crate) async fn annotate(
         &self,
+        shard: ShardId,
+        device: &DeviceId,
         mark: Option<&Mutex<HighWaterMark>>,
-        messages: impl Iterator<Item = &'a Message>,
-    ) -> bool {
+        mut messages: Vec<&mut Message>,
+    ) -> Result<(), Error> {
+        if self.shared.groups.has_layouts() && !device.is_client() && !messages.is_empty() {
+            Box::pin(self.add_layout(shard, device, &mut messages)).await?;
+        }
+        if self.may_repeat(mark, &messages) {
+            Box::pin(self.mark_repeats(shard, device, mark, messages)).await?;
+        }
+        Ok(())
+    }
+
+    /// Advances a connection's mark, and returns whether the messages need a search.
+    fn may_repeat(&self, mark: Option<&Mutex<HighWaterMark>>, messages: &[&mut Message]) -> bool {
         let (now, mut are_new) = (self.now(), true);
         let mut mark = mark.map(Mutex::lock);
         for message in messages {
@@ -30,7 +45,7 @@ impl Cluster {
             if let (Some(time), None) = (first, times.next()) {
                 are_new &= mark.advance_with(time, &body_of(message));
             } else {
-                let content = Content::decode(message.clone()).unwrap_or_default();
+                let content = Content::decode(Message::clone(message)).unwrap_or_default();
                 let mut samples = content.samples(now, Source::Telemetry);
                 samples.sort_by_key(|sample| sample.time);
                 for sample in samples.iter().filter(|it| it.source != TimeSource::Received) {
@@ -42,7 +57,7 @@ impl Cluster {
     }
 
     /// Asks the shard's leader what the device has sent, and adds [`PROPERTY`] to the messages with repeats.
-    pub(crate) async fn mark_repeats(
+    async fn mark_repeats(
         &self,
         shard: ShardId,
         device: &DeviceId,

@@ -16,6 +16,7 @@ use drover_core::document::{Object, json_size};
 use drover_core::ids::{
     CallId, CommandSequence, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version,
 };
+use drover_core::json;
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
 use drover_core::operations::{
@@ -30,6 +31,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
@@ -233,6 +235,20 @@ impl Session {
         Ok(patched.version)
     }
 
+    /// Like [`Self::patch_reported`], for JSON text. It waits for the device's share of memory before it parses.
+    pub async fn patch_reported_json(
+        &self,
+        expected: Option<Version>,
+        text: &[u8],
+    ) -> Result<Version, Error> {
+        // The decoded log entry is a second copy.
+        let bytes = 2 * json::footprint(text);
+        let _memory = self.cluster.lease_json(|| Holder::device(&self.device), bytes).await?;
+        let patch = json::parse_document(text)
+            .map_err(|it| Error::Invalid { field: "patch".to_owned(), problem: it.problem })?;
+        self.patch_reported(expected, patch).await
+    }
+
     /// Settles a command that was sent over this connection. Success: durable on a majority; a command that is completed or
     /// rejected is never sent again (P3).
     pub async fn settle(
@@ -288,8 +304,10 @@ impl Session {
         let closed = self.cluster.shared.sessions.close(self.shard, &self.device, self.epoch);
         if self.is_interrupted.load(Ordering::Relaxed) {
             // `closed` stays unsettled, so the leader learns from an announcement that the connection is gone.
-            let noted =
-                Box::pin(timeout(INTERRUPT_WAIT_MAX, self.ask(Interrupt { epoch: self.epoch })));
+            let noted = Box::pin(timeout(
+                INTERRUPT_WAIT_MAX,
+                self.ask(Interrupt { epoch: self.epoch, survived: None }),
+            ));
             return noted.await.unwrap_or(Err(Error::Timeout));
         }
         // From here on the change is in flight. If the caller gives up, the drop ends the session once more.
@@ -379,13 +397,7 @@ impl Cluster {
         mut messages: Vec<Message>,
     ) -> Result<Offset, Error> {
         check_rate(rate_limit, |it, now| it.take(&messages, now))?;
-        if self.shared.groups.has_layouts() {
-            messages = Box::pin(self.with_layout(shard, device, messages)).await?;
-        }
-        if self.may_repeat(mark, messages.iter()) {
-            let all = messages.iter_mut().collect();
-            Box::pin(self.mark_repeats(shard, device, mark, all)).await?;
-        }
+        self.annotate(shard, device, mark, messages.iter_mut().collect()).await?;
         let change = || Change::Device(device.clone(), Telemetry { sender, messages }.into());
         let done = self.with_permit(shard, || self.change(shard, change())).await?;
         Ok(Appended::from_done(done).ok_or_else(|| unexpected(shard))?.first)

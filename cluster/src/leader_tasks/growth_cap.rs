@@ -48,6 +48,29 @@ impl GrowthCap {
     }
 }
 
+/// The same for the rollups of a shard.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RollupCap {
+    kept_bytes: u64,
+    /// The growth between two trimmings.
+    spare_bytes: u64,
+    since: Instant,
+}
+
+impl RollupCap {
+    /// The rollups of all shards grow by at most a quarter of the reserve, however large they or the messages are.
+    pub(crate) fn new(rollup_bytes: u64, reserve_bytes: u64, shards: u64) -> Self {
+        let spare_bytes = reserve_bytes / 8 / shards;
+        Self { kept_bytes: rollup_bytes.max(spare_bytes), spare_bytes, since: Instant::now() }
+    }
+
+    /// The size to which the rollups must return. `None`: they may stay as they are.
+    pub(crate) fn target(self, rollup_bytes: u64) -> Option<u64> {
+        let has_grown = rollup_bytes.saturating_sub(self.kept_bytes) > self.spare_bytes;
+        (has_grown && self.since.elapsed() >= GRACE).then_some(self.kept_bytes)
+    }
+}
+
 /// The mean size at which this node's shards will be capped. `stored_bytes` is the size of this one.
 pub(super) fn expected(shared: &Shared, shard: ShardId, stored_bytes: u64) -> Option<u64> {
     let space = shared.disk_space().filter(|_| shared.config.retention.bytes_max.is_none())?;
@@ -58,4 +81,18 @@ pub(super) fn expected(shared: &Shared, shard: ShardId, stored_bytes: u64) -> Op
     let (sum, count) = others
         .fold((stored_bytes, 1_u64), |(sum, count), (_, it)| (sum + it.stored_bytes, count + 1));
     Some((sum / count).saturating_add(spare / shards))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn capped_rollups_grow_by_a_part_of_the_reserve_and_never_shrink() {
+        let [empty, large] = [0, 50_000].map(|bytes| RollupCap::new(bytes, 3_200, 4));
+        assert_eq!(large.target(u64::MAX), None, "a short shortage passes");
+        tokio::time::sleep(GRACE).await;
+        assert_eq!([200, 201].map(|bytes| empty.target(bytes)), [None, Some(100)]);
+        assert_eq!([50_100, 50_101].map(|bytes| large.target(bytes)), [None, Some(50_000)]);
+    }
 }

@@ -13,7 +13,7 @@ use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
 use crate::hub::cluster::Cluster;
 use crate::shard::leader::ShardLeader;
-use crate::shard::summary::ServedCertificates;
+use crate::shard::summary::Lockouts;
 use crate::storage::broker::Ledger;
 use crate::storage::{self, state};
 
@@ -104,7 +104,7 @@ fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
     let now = leader.shared.clock.now().get();
-    let has_expired = leader.shared.state::<ServedCertificates>().has_expired(now / 1_000);
+    let has_expired = leader.shared.state::<Lockouts>().any();
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if has_expired => Due::LockedOut,
         (true, _) if stream.outages().locked_out.is_some() => Due::Now,

@@ -4,9 +4,9 @@
 
 mod deletions;
 mod device_shares;
-mod growth_cap;
+pub(crate) mod growth_cap;
 mod heartbeats;
-mod retention;
+pub(crate) mod retention;
 mod source_limits;
 pub(crate) mod supervisor;
 pub(crate) mod worker;

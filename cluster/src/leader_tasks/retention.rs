@@ -83,7 +83,10 @@ async fn retain(
     device_shares: &mut Option<DeviceShares>,
 ) -> Result<(), storage::Error> {
     let ShardLeader { shared, shard, .. } = leader;
-    let (mut chunks, pooled) = (CHUNKS_AT_FIRST, pooled(shared, *shard).await);
+    let stored = shared.occupancy.lock().get(shard).map(|it| it.stored_bytes);
+    let pooled =
+        pooled(shared, *shard, shared.retention().bytes_max, stored, |it| it.stored_bytes).await;
+    let mut chunks = CHUNKS_AT_FIRST;
     for _ in 0..STEPS_MAX {
         let planned = plan(shared, *shard, pooled, meter, cap, device_shares, chunks);
         let Some(cut) = planned.await? else { break };
@@ -135,7 +138,7 @@ async fn plan(
 ) -> Result<Option<Cut>, storage::Error> {
     let storage = &*shared.storage;
     let Retention { age_ms_max, bytes_max } = shared.retention();
-    let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day } =
+    let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day, rollup_bytes } =
         at_length(|| meter.measure(storage, shard, shared.clock.now()))?;
     cap.review(shared, shard, stored_bytes);
     let limits = pooled_bytes_max.or(bytes_max).into_iter().chain(cap.enforced_bytes());
@@ -151,6 +154,12 @@ async fn plan(
         item_bytes,
         pooled_bytes_max: pooled_bytes_max.map(|max| max.min(cap.bytes().unwrap_or(max))),
         is_capped: cap.bytes().is_some(),
+        rollup_bytes,
+        rollup_bytes_max: bytes_max.map(|max| rollup_share(shared, max)),
+        has_lost_rollups: stream
+            .horizons
+            .as_ref()
+            .is_some_and(|it| it.is_recent(shared.clock.now())),
     };
     shared.occupancy.lock().insert(shard, occupancy);
     let now = shared.clock.retention_time(age_ms_max.unwrap_or(0));
@@ -219,25 +228,44 @@ impl Step<'_> {
     }
 }
 
+fn rollup_share(shared: &Shared, message_bytes_max: u64) -> u64 {
+    (message_bytes_max / 100).saturating_mul(shared.config.sealing.rollups_percent)
+}
+
+/// The limit of a shard's rollups, which take `bytes` now. `None`: they are within their own share, or the limit is unknown.
+pub(crate) async fn rollup_bytes_max(shared: &Shared, shard: ShardId, bytes: u64) -> Option<u64> {
+    let share = shared.retention().bytes_max.map(|max| rollup_share(shared, max));
+    let share = share.filter(|share| bytes > *share);
+    if shared.config.retention.bytes_max.is_some() {
+        return share;
+    }
+    pooled(shared, shard, share, Some(bytes), |it| it.rollup_bytes).await
+}
+
 /// The limit of a shard that may use the room which others leave free. `None`: its size is fixed.
 ///
 /// The shards of a group always have the same disks, so they pool their shares. A split makes that pool smaller, and must not delete
 /// messages. So a shard may also keep what it could if all shards were on this disk.
-async fn pooled(shared: &Shared, shard: ShardId) -> Option<u64> {
-    let share =
-        shared.retention().bytes_max.filter(|_| shared.config.retention.bytes_max.is_none())?;
+async fn pooled(
+    shared: &Shared,
+    shard: ShardId,
+    share: Option<u64>,
+    own_bytes: Option<u64>,
+    size: fn(Occupancy) -> u64,
+) -> Option<u64> {
+    let share = share.filter(|_| shared.config.retention.bytes_max.is_none())?;
     let (meta, span) = (shared.meta()?, shared.groups.shard(shard)?.span());
-    let measured = |shard| shared.occupancy.lock().get(&shard).map(|it| it.stored_bytes);
+    let measured = |shard| shared.occupancy.lock().get(&shard).copied().map(size);
     // A shard that is not measured yet counts as empty, so that a new leader deletes nothing by mistake.
     let others = span.shards().filter(|other| *other != shard);
     let in_group = fair_limit(share, others.map(|other| measured(other).unwrap_or(0)).collect());
-    let is_far_below = measured(shard).is_some_and(|stored| stored < in_group / 2);
+    let is_far_below = own_bytes.is_some_and(|stored| stored < in_group / 2);
     if is_far_below || span.width() == meta.shard_count.get() {
         return Some(in_group);
     }
     let rows = status::cluster(shared).await.ok()?.shards.into_iter();
     let others = rows.filter(|row| row.shard.is_some_and(|other| other != shard));
-    let sizes = others.map(|row| row.occupancy.map_or(0, |it| it.stored_bytes)).collect();
+    let sizes = others.map(|row| row.occupancy.map_or(0, size)).collect();
     let room = share.saturating_mul(meta.shards_at(shared.config.node) as u64);
     Some(in_group.max(fair_limit(room / u64::from(meta.shard_count.get()), sizes)))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::document::{self, Object};
+use drover_core::json::object_footprint;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::debug;
@@ -22,6 +23,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Twins that one step writes, and the bytes of their patches together. Telemetry of the shard waits while a step is applied.
 const STEP_TWINS_MAX: usize = 128;
 const STEP_BYTES_MAX: usize = 256 * 1024;
+/// The memory of these patches.
+const STEP_FOOTPRINT_MAX: usize = 4 * 1024 * 1024;
 /// Calls that all jobs of a node have under way: a quarter of the call queue of a shard, which back ends need, too.
 const CALLS_MAX: usize = 1024;
 
@@ -68,6 +71,11 @@ impl Worker {
 
 /// How many twins one step may write with a patch of these parts.
 pub(crate) fn twins_per_step<'a>(patch: impl IntoIterator<Item = &'a Object>) -> usize {
-    let bytes: usize = patch.into_iter().map(document::json_size).sum();
-    (STEP_BYTES_MAX / bytes.max(1)).clamp(1, STEP_TWINS_MAX)
+    let (mut bytes, mut footprint) = (0_usize, 0_usize);
+    for part in patch {
+        bytes += document::json_size(part);
+        footprint += object_footprint(part);
+    }
+    let twins = (STEP_BYTES_MAX / bytes.max(1)).min(STEP_FOOTPRINT_MAX / footprint.max(1));
+    twins.clamp(1, STEP_TWINS_MAX)
 }

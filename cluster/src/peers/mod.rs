@@ -20,7 +20,7 @@ pub(crate) mod snapshot_rate_limit;
 pub mod tls;
 mod transfers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -515,8 +515,8 @@ struct Member {
     advertised: Option<String>,
     link: Arc<Link>,
     task: AbortHandle,
-    /// The second connection, once there was a transfer.
-    transfers: Option<PeerClient<Channel>>,
+    /// A connection for each runtime that has made a transfer.
+    transfers: HashMap<tokio::runtime::Id, PeerClient<Channel>>,
 }
 
 impl Member {
@@ -524,7 +524,14 @@ impl Member {
         let link = Arc::new(Link::new(node));
         let keeping = link::keep(Arc::clone(&link), address.clone(), Arc::clone(shared));
         let task = tokio::spawn(keeping).abort_handle();
-        Self { recorded: address.clone(), address, advertised: None, link, task, transfers: None }
+        Self {
+            recorded: address.clone(),
+            address,
+            advertised: None,
+            link,
+            task,
+            transfers: HashMap::new(),
+        }
     }
 
     /// Replaces the connection with one to this address.

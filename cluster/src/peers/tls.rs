@@ -29,10 +29,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::network::{
     PeerClock, PeerIo, PeerNetwork, ProvenPeer, Revocation, connect_tcp, take_listener,
 };
-use crate::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Limits};
+use crate::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Holder, Limits};
 
 /// For 64 nodes, whose former connections may still be open. Strangers cannot take their permits.
-pub const CONNECTIONS: Limits = Limits { half_open: 64, proven: 192, proven_per_address: 192 };
+pub const CONNECTIONS: Limits = Limits { half_open: 64, proven: 192, proven_per_device: 0 };
 /// Even a peer on the other side of the world needs well under a second.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a refused connection is logged: a peer with a wrong certificate tries again all the time.
@@ -292,7 +292,7 @@ fn current(ends: &RwLock<Ends>) -> Ends {
 
 /// Gives a node with a valid certificate a proven permit, which no stranger can take.
 fn known(stream: Accepted, node: NodeId, permit: ConnectionPermit) -> Option<PeerIo> {
-    if let Err(refusal) = permit.prove() {
+    if let Err(refusal) = permit.prove(&Holder::address(permit.address())) {
         tracing::warn!(%node, %refusal, "refused a connection of a peer");
         return None;
     }

@@ -1,5 +1,5 @@
 //! Transfers of artifacts to and from a peer. They use a second connection, so Raft's messages never queue behind their bytes.
-//! It is opened by the first transfer.
+//! The first transfer of each runtime opens one, so its bytes are decrypted at the priority of the caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use drover_proto::cluster::peer_client::PeerClient;
 use drover_proto::cluster::{ArtifactRequest, ArtifactResponse};
 use futures::TryFutureExt as _;
 use hyper_util::rt::TokioIo;
+use tokio::runtime::Handle;
 use tonic::transport::Channel;
 
 use super::link::{CONNECT_TIMEOUT, DATA_FRAME_BYTES, endpoint};
@@ -37,7 +38,7 @@ impl Peers {
     fn transfer_client(&self, node: NodeId) -> Option<PeerClient<Channel>> {
         let mut members = self.shared.members();
         let member = members.by_id.get_mut(&node)?;
-        let client = member.transfers.get_or_insert_with(|| {
+        let client = member.transfers.entry(Handle::current().id()).or_insert_with(|| {
             let (network, address) = (Arc::clone(&self.shared.network), member.address.clone());
             let connector =
                 tower::service_fn(move |_| network.connect(node, &address).map_ok(TokioIo::new));

@@ -127,7 +127,7 @@ fn tags(
 ) -> Result<Option<Arc<Object>>, Error> {
     let own = &deletion.device.id;
     if id == own {
-        return Ok(Some(Arc::clone(&deletion.twin.tags)));
+        return Ok(Some(deletion.twin.tags()));
     }
     let is_owner = |id: &DeviceId| -> Result<bool, Error> {
         let present = state::device(view.store, view.shard, id)?;
@@ -138,5 +138,5 @@ fn tags(
         return Ok(state::twin(view.store, view.shard, id)?.map(|twin| twin.tags));
     }
     let mut deleted = deletions::of(view.store, view.shard, id)?.into_iter().flatten();
-    Ok(deleted.find(|it| Some(it.device.generation) == deletion.owner).map(|it| it.twin.tags))
+    Ok(deleted.find(|it| Some(it.device.generation) == deletion.owner).map(|it| it.twin.tags()))
 }

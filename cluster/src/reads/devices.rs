@@ -9,7 +9,7 @@ use drover_core::query::{self, Query};
 use drover_core::twin::Twin;
 use minicbor::{Decode, Encode};
 
-use super::view::{Page, Read, ReadError, ShardView};
+use super::view::{Cost, Page, Read, ReadError, ShardView};
 use crate::storage::{at_length, fleet, state, stream};
 use crate::wire::record;
 use crate::wire::request::{Failure, Response};
@@ -124,6 +124,7 @@ pub(crate) struct QueryDevices {
 
 impl Read for QueryDevices {
     type Answer = query::Page;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let query =

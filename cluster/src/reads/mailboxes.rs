@@ -6,7 +6,7 @@ use drover_core::ids::{CommandSequence, DeviceId, Offset};
 use drover_core::mailbox::Command;
 use minicbor::{Decode, Encode};
 
-use super::view::{Read, ReadError, ShardView};
+use super::view::{Cost, Read, ReadError, ShardView};
 use crate::storage::{ScanLimit, mailbox};
 use crate::wire::request::{HISTORY_BYTES_MAX, Response};
 
@@ -73,6 +73,7 @@ pub(crate) struct ReadFeedback {
 
 impl Read for ReadFeedback {
     type Answer = FeedbackPage;
+    const COST: Cost = Cost::LongPoll;
 
     fn run(&self, view: &ShardView<'_>) -> Result<FeedbackPage, ReadError> {
         Ok(mailbox::feedback(view.store, view.shard, self.from, self.limit as usize)?)

@@ -18,7 +18,7 @@ pub(crate) mod streams;
 pub(crate) mod summaries;
 mod view;
 
-pub(crate) use view::{Page, Read, ReadError, ShardView};
+pub(crate) use view::{Cost, Page, Read, ReadError, ShardView};
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, ShardId};

@@ -10,7 +10,7 @@ use drover_core::readings::position::{Coordinates, Search};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
-use super::view::{Page, Read, ReadError, ShardView};
+use super::view::{Cost, Page, Read, ReadError, ShardView};
 use crate::storage::positions::{self, Position};
 use crate::storage::{at_length, fleet};
 
@@ -33,6 +33,7 @@ pub(crate) struct ListPositions {
 
 impl Read for ListPositions {
     type Answer = Page<Position>;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let target = Target::parse(&self.devices);

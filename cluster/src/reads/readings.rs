@@ -9,7 +9,7 @@ use drover_core::query::Path;
 use drover_core::readings::{Grid, Reading};
 use minicbor::{Decode, Encode};
 
-use super::view::{Read, ReadError, ShardView};
+use super::view::{Cost, Read, ReadError, ShardView};
 use crate::storage::buckets::Chart;
 use crate::storage::readings::Subject;
 use crate::storage::{at_length, late, measured};
@@ -22,6 +22,7 @@ pub(crate) struct NewestReadings(#[n(0)] pub(crate) DeviceId);
 
 impl Read for NewestReadings {
     type Answer = Vec<Reading>;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         Ok(at_length(|| Subject::new(view.store, view.shard, &self.0)?.newest())?)
@@ -50,6 +51,7 @@ pub(crate) struct ReadSeries {
 
 impl Read for ReadSeries {
     type Answer = ReadingsPage;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<ReadingsPage, ReadError> {
         let Self { ref device, ref name, ref times, after, limit, grid, progress } = *self;
@@ -102,6 +104,7 @@ pub struct MeasuredPage {
 
 impl Read for ReadMeasured {
     type Answer = MeasuredPage;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<MeasuredPage, ReadError> {
         let from = self.after.map(Offset::next).unwrap_or_default();

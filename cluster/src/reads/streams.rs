@@ -9,7 +9,7 @@ use drover_core::restore::{Jumps, Restore};
 use drover_core::shard::Stream;
 use minicbor::{Decode, Encode};
 
-use super::view::{Read, ReadError, ShardView};
+use super::view::{Cost, Read, ReadError, ShardView};
 use crate::clock::Clock as _;
 use crate::storage::stream::PageLimit;
 use crate::storage::{state, stream};
@@ -47,6 +47,7 @@ pub(crate) struct ReadStream {
 
 impl Read for ReadStream {
     type Answer = StreamPage;
+    const COST: Cost = Cost::LongPoll;
 
     fn run(&self, view: &ShardView<'_>) -> Result<StreamPage, ReadError> {
         Ok(stream::read(view.store, view.shard, self.from, self.limits.page())?)
@@ -95,6 +96,8 @@ pub struct StreamState {
     pub jumps: Jumps,
     #[n(11)]
     pub restore: Option<Restore>,
+    #[n(12)]
+    pub cuts: CutCount,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -112,6 +115,7 @@ impl Read for GetStreamState {
             feedback,
             regressions,
             erased,
+            cuts,
             restored,
             ..
         } = state::stream(view.store, view.shard)?;
@@ -126,6 +130,7 @@ impl Read for GetStreamState {
             feedback_cursors: feedback.cursors.into_iter().collect(),
             repeated: regressions.repeated(),
             erased,
+            cuts,
             restore: restored.as_ref().map(|it| it.last),
             jumps: restored.map(|it| it.offsets).unwrap_or_default(),
         })

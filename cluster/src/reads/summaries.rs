@@ -4,21 +4,21 @@
 //! until [`Place::key`] has passed them.
 
 use std::collections::{BTreeMap, btree_map};
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::time::Duration;
 
 use drover_core::alarm::Alarm;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
-use drover_core::readings::rollup::{DAY_MS, Day, Hours};
-use drover_core::readings::{self, Reading};
+use drover_core::readings::rollup::{Admitted, DAY_MS, Day, OpenDay};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
-use super::view::{Read, ReadError, ShardView};
-use crate::storage::readings::Subject;
+use super::view::{Cost, Read, ReadError, ShardView};
+use crate::storage::readings::{Subject, parsing_turn};
 use crate::storage::scan::first_id;
 use crate::storage::state::{self, decoded};
 use crate::storage::stream::{self, PageLimit};
@@ -31,6 +31,10 @@ const TIME_MAX: Duration = Duration::from_millis(3);
 const ENTRIES_MAX: usize = 2_048;
 /// Days with rollups in one step.
 const DAYS_AT_ONCE: usize = 8;
+/// A step ends with the day or the message that brings its memory to this.
+const STEP_BYTES: usize = 4 << 20;
+/// Room for the names of 98 full days, which is more than telemetry can be late. Later days take another pass.
+const ADMITTED_BYTES_MAX: usize = 600 * 1024;
 const EVENTS_AT_ONCE: PageLimit = PageLimit {
     messages: 512,
     bytes: 1024 * 1024,
@@ -80,6 +84,9 @@ pub struct Place {
     /// Set once the rollups of some days are read.
     #[n(3)]
     unrolled: Option<Unrolled>,
+    /// By midnight. If each step chose its own names, a device with too many would have incomplete hours.
+    #[n(4)]
+    admitted: BTreeMap<LogTime, Admitted>,
 }
 
 /// The messages that those rollups lack.
@@ -108,6 +115,9 @@ pub enum Entry {
     /// The device was deleted, and with it the alarms before this entry.
     #[n(3)]
     Deleted(#[n(0)] LogTime),
+    /// The device's days from this midnight on will be read again. The caller drops their earlier entries.
+    #[n(4)]
+    Postponed(#[n(0)] LogTime),
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -121,7 +131,24 @@ pub struct SummaryPage {
 
 impl Place {
     fn start(device: DeviceId) -> Self {
-        Self { device, from: LogTime::default(), after: None, unrolled: None }
+        Self {
+            device,
+            from: LogTime::default(),
+            after: None,
+            unrolled: None,
+            admitted: BTreeMap::new(),
+        }
+    }
+
+    /// Forgets the days for whose names it has no room, and returns the first of them.
+    fn postpone(&mut self) -> Option<LogTime> {
+        let mut bytes = 0;
+        let (&first, _) = self.admitted.iter().find(|(_, names)| {
+            bytes += names.bytes();
+            bytes > ADMITTED_BYTES_MAX
+        })?;
+        self.admitted.retain(|midnight, _| *midnight < first);
+        Some(first)
     }
 
     /// Later pages have no entries of an earlier device, or of an earlier day of this one.
@@ -134,14 +161,15 @@ impl Entry {
     /// Its share of a page, in units of about a kilobyte at most.
     pub fn weight(&self) -> usize {
         match self {
-            Self::Day(_, day) => day.names().count(),
-            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) => 1,
+            Self::Day(_, day) => day.names().count().max(day.bytes() / 1_024),
+            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) | Self::Postponed(_) => 1,
         }
     }
 }
 
 impl Read for ReadSummary {
     type Answer = SummaryPage;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<SummaryPage, ReadError> {
         Ok(at_length(|| self.page(view))?)
@@ -215,17 +243,30 @@ impl ReadSummary {
         if times.is_empty() {
             return Ok((Vec::new(), None));
         }
-        let days =
-            rollups::some(store, shard, &place.device, &times, Order::Ascending, DAYS_AT_ONCE)?;
-        if let Some(last) = days.get(DAYS_AT_ONCE - 1) {
-            times.end = times.end.min(last.midnight.plus_ms(DAY_MS));
-        }
+        let measure = |(count, bytes, end): &mut (usize, usize, Option<LogTime>),
+                       stored: rollups::Stored| {
+            (*count, *bytes) = (*count + 1, *bytes + stored.day.bytes());
+            let is_full = *count >= DAYS_AT_ONCE || *bytes >= STEP_BYTES;
+            *end = is_full.then(|| stored.midnight.plus_ms(DAY_MS));
+            !is_full
+        };
+        let (device, order) = (&place.device, Order::Ascending);
+        let ((.., end), _) =
+            rollups::fold_while(store, shard, device, &times, order, DAYS_AT_ONCE, measure)?;
+        times.end = times.end.min(end.unwrap_or(times.end));
         let subject = Subject::new(store, shard, &place.device)?;
         let add = |entries: &mut Vec<Entry>, rollups::Stored { midnight, generation, mut day }| {
             day.retain(|name| self.wants(name));
             entries.extend(subject.has(generation).then_some(Entry::Day(midnight, day)));
         };
         let (entries, first) = rollups::fold(store, shard, &place.device, &times, add)?;
+        // Horizons only rise, so the days above were read with this one or an earlier one.
+        let horizon = state::stream(store, shard)?.horizon(device);
+        if times.start < horizon {
+            let (until, first) = (horizon.min(self.times.end), Offset::default());
+            let unrolled = Unrolled { until, first, source: Source::Telemetry };
+            return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
+        }
         let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry };
         Ok((entries, Some(Place { unrolled: Some(unrolled), ..place })))
     }
@@ -233,10 +274,10 @@ impl ReadSummary {
     fn unrolled(
         &self,
         view: &ShardView<'_>,
-        place: Place,
+        mut place: Place,
         unrolled: Unrolled,
     ) -> Result<Step, Error> {
-        let Unrolled { until, first, source } = unrolled;
+        let Unrolled { mut until, first, source } = unrolled;
         let (times, from) =
             (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
         let wanted = measured::Wanted { device: &place.device, source, times, from };
@@ -245,13 +286,19 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let entries = self.days(view, &place.device, &messages, &wanted.times)?;
+        let (mut entries, last) = self.days(view, &wanted, &messages, &mut place.admitted)?;
+        if let Some(midnight) = place.postpone() {
+            until = midnight;
+            entries.retain(|entry| matches!(entry, Entry::Day(day, _) if *day < midnight));
+            entries.push(Entry::Postponed(midnight));
+        }
+        let after = last.or(after);
         let next = if after.is_some() {
-            Some(Place { after, ..place })
+            Some(Place { after, unrolled: Some(Unrolled { until, first, source }), ..place })
         } else if source == Source::Telemetry {
             Some(Place {
                 after,
-                unrolled: Some(Unrolled { source: Source::Imports, ..unrolled }),
+                unrolled: Some(Unrolled { until, first, source: Source::Imports }),
                 ..place
             })
         } else {
@@ -261,48 +308,52 @@ impl ReadSummary {
     }
 
     /// The rollups that sealing will add. So it takes the names that the stored day has, or has room for.
+    ///
+    /// If it stops for lack of memory, it also returns the last message that it has read.
     fn days(
         &self,
         view: &ShardView<'_>,
-        device: &DeviceId,
+        wanted: &measured::Wanted<'_>,
         messages: &[StoredMessage],
-        times: &Range<LogTime>,
-    ) -> Result<Vec<Entry>, Error> {
-        let mut days = BTreeMap::<LogTime, (Day, BTreeMap<String, Hours>)>::new();
-        for sample in
-            messages.iter().flat_map(samples).filter(|sample| times.contains(&sample.time))
-        {
-            let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
-            let (stored, names) = match days.entry(midnight) {
-                btree_map::Entry::Occupied(known) => known.into_mut(),
-                btree_map::Entry::Vacant(place) => {
-                    let day = midnight..midnight.next();
-                    let stored =
-                        rollups::some(view.store, view.shard, device, &day, Order::Descending, 1)?
-                            .pop();
-                    place.insert((
-                        stored.map(|stored| stored.day).unwrap_or_default(),
-                        BTreeMap::new(),
-                    ))
+        admitted: &mut BTreeMap<LogTime, Admitted>,
+    ) -> Result<(Vec<Entry>, Option<Offset>), Error> {
+        let (device, times) = (wanted.device, &wanted.times);
+        let stored = |midnight: LogTime| -> Result<Admitted, Error> {
+            let day = midnight..midnight.next();
+            let subject = Subject::new(view.store, view.shard, device)?;
+            let own = |names: &mut Admitted, found: rollups::Stored| {
+                if subject.has(found.generation) {
+                    *names = found.day.admitted();
                 }
             };
-            readings::visit(&sample.values, &mut |name, value| {
-                if let Some(hours) = names.get_mut(name) {
-                    hours.add(sample.time, value);
-                } else if stored.admit(name) && self.wants(name) {
-                    names.entry(name.to_owned()).or_default().add(sample.time, value);
-                }
-                ControlFlow::Continue(())
-            });
-        }
-        let entry = |(midnight, (_, names)): (LogTime, (Day, BTreeMap<String, Hours>))| {
-            let mut day = Day::default();
-            for (name, hours) in names {
-                day.merge(&name, hours);
-            }
-            Entry::Day(midnight, day)
+            Ok(rollups::fold(view.store, view.shard, device, &day, own)?.0)
         };
-        Ok(days.into_iter().map(entry).collect())
+        let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
+        for message in messages {
+            let _turn = parsing_turn(message);
+            for sample in samples(message).iter().filter(|sample| times.contains(&sample.time)) {
+                let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
+                let day = match days.entry(midnight) {
+                    btree_map::Entry::Occupied(known) => known.into_mut(),
+                    btree_map::Entry::Vacant(place) => {
+                        let known = admitted.remove(&midnight);
+                        let day = OpenDay::after(known.map_or_else(|| stored(midnight), Ok)?);
+                        bytes += day.bytes();
+                        place.insert(day)
+                    }
+                };
+                bytes += day.add(sample, |name| self.wants(name));
+            }
+            if bytes >= STEP_BYTES {
+                last = Some(message.offset);
+                break;
+            }
+        }
+        admitted.extend(days.iter().map(|(midnight, day)| (*midnight, day.admitted().clone())));
+        let entry = |(midnight, day): (LogTime, OpenDay)| {
+            Entry::Day(midnight, day.close(Offset::default()))
+        };
+        Ok((days.into_iter().map(entry).collect(), last))
     }
 
     fn latest(&self, view: &ShardView<'_>, device: &DeviceId) -> Result<Vec<Entry>, Error> {

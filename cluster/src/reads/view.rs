@@ -22,6 +22,7 @@ use crate::wire::request::{Failure, Response};
 /// A read of one shard's applied state.
 pub(crate) trait Read: Record + Send + Sync + 'static {
     type Answer: Record + Send;
+    const COST: Cost = Cost::Lookup;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError>;
 
@@ -32,6 +33,16 @@ pub(crate) trait Read: Record + Send + Sync + 'static {
             view.run(self)
         }
     }
+}
+
+/// Chooses the pool that a read of a back end counts towards.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Cost {
+    Lookup,
+    /// It can take a thread for long. A caller must not await one while it leaves others unpolled, because they keep its share.
+    Scan,
+    /// It mostly waits. Its stream or its call is counted instead.
+    LongPoll,
 }
 
 /// A part of a list that is sorted by device.

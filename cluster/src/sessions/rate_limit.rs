@@ -5,19 +5,16 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_core::change::Message;
 use drover_core::ids::DeviceId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::admission::rates::{Bucket, SWEEP_INTERVAL};
 use crate::config::Rate;
 use crate::error::Error;
 use crate::metrics;
-
-/// Minimum time between two searches for rate limits that can be dropped.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The rate limits of the devices of a node.
 #[derive(Debug)]
@@ -40,7 +37,7 @@ impl RateLimits {
         Self { messages, bytes, devices: Mutex::new(devices) }
     }
 
-    /// The rate limit for a connection of the device; `None` if no limit is configured, and for a back end.
+    /// The rate limit for a connection of the device or of its modules; `None` if no limit is configured, and for a back end.
     pub(crate) fn of(&self, device: &DeviceId, now: Instant) -> Option<Arc<RateLimit>> {
         if self.messages.is_none() && self.bytes.is_none() || device.is_client() {
             return None;
@@ -48,7 +45,7 @@ impl RateLimits {
         let mut devices = self.devices.lock();
         devices.sweep(now);
         let full = || Arc::new(RateLimit::full(self.messages, self.bytes, now));
-        Some(Arc::clone(devices.rate_limits.entry(device.clone()).or_insert_with(full)))
+        Some(Arc::clone(devices.rate_limits.entry(device.owner()).or_insert_with(full)))
     }
 }
 
@@ -89,7 +86,7 @@ struct Buckets {
 
 impl RateLimit {
     fn full(messages: Option<Rate>, bytes: Option<Rate>, now: Instant) -> Self {
-        let bucket = |rate| Bucket { rate, tokens: rate.burst, filled: now };
+        let bucket = |rate| Bucket::full(rate, now);
         Self(Mutex::new(Buckets { messages: messages.map(bucket), bytes: bytes.map(bucket) }))
     }
 
@@ -108,10 +105,10 @@ impl RateLimit {
             return false;
         }
         if let Some(bucket) = &mut buckets.messages {
-            bucket.tokens -= tokens(count);
+            bucket.spend(count);
         }
         if let Some(bucket) = &mut buckets.bytes {
-            bucket.tokens -= tokens(bytes);
+            bucket.spend(bytes);
         }
         true
     }
@@ -119,49 +116,21 @@ impl RateLimit {
     /// Counts bytes that were not known before the request. The next request is refused until they are paid.
     pub(crate) fn charge(&self, bytes: u64) {
         if let Some(bucket) = &mut self.0.lock().bytes {
-            bucket.tokens -= tokens(bytes);
+            bucket.spend(bytes);
         }
     }
 
     fn is_full(&self, now: Instant) -> bool {
         let mut buckets = self.0.lock();
         let Buckets { messages, bytes } = &mut *buckets;
-        [messages, bytes].into_iter().flatten().all(|bucket| {
-            bucket.fill(now);
-            bucket.tokens >= bucket.rate.burst
-        })
+        [messages, bytes].into_iter().flatten().all(|bucket| bucket.is_full(now))
     }
-}
-
-#[derive(Debug)]
-struct Bucket {
-    rate: Rate,
-    /// Negative after a batch that was larger than the burst.
-    tokens: f64,
-    filled: Instant,
-}
-
-impl Bucket {
-    fn fill(&mut self, now: Instant) {
-        let since = now.saturating_duration_since(self.filled).as_secs_f64();
-        self.filled = now;
-        self.tokens = (self.tokens + since * self.rate.per_second).min(self.rate.burst);
-    }
-
-    /// A batch that is larger than the burst passes when the bucket is full: otherwise it never could.
-    fn has(&mut self, needed: u64, now: Instant) -> bool {
-        self.fill(now);
-        self.tokens >= tokens(needed).min(self.rate.burst)
-    }
-}
-
-#[expect(clippy::cast_precision_loss, reason = "a batch has far fewer than 2^52 messages or bytes")]
-fn tokens(count: u64) -> f64 {
-    count as f64
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     /// So many messages of so many bytes each.

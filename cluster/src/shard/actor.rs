@@ -210,8 +210,10 @@ impl ShardState {
         }
     }
 
+    /// A lost connection has none. A call to it would have an unknown outcome, instead of waiting for the device.
     fn address(&self, device: &DeviceId) -> Option<(NodeId, SessionEpoch)> {
-        self.addresses.get(device).map(|address| (address.node, address.epoch))
+        let &Address { node, epoch, .. } = self.addresses.get(device)?;
+        (!self.disconnects.is_lost(device, epoch)).then_some((node, epoch))
     }
 
     fn locate(&self, device: &DeviceId) {
@@ -265,6 +267,7 @@ impl ShardState {
                 // The proposer has handled these already.
                 Effect::FeedbackAppended { .. }
                 | Effect::MailboxMoved { .. }
+                | Effect::PatchRefused { .. }
                 | Effect::Published { .. } => {}
                 Effect::Wakeup(wakeup) => self.wakeups.wake(wakeup, self.shard),
                 Effect::EndSessions { device, live } => {
@@ -371,13 +374,13 @@ impl ShardState {
             self.disconnects.end(&self.context, &device, epoch);
         }
         let node = announced.node;
-        for Judged { device, epoch, missed, commands_after } in sessions {
+        for Judged { device, epoch, missed, commands_after, survived } in sessions {
             self.hold(&device, node, epoch);
             let Some(address) = self.addresses.get_mut(&device) else { continue };
             if address.epoch != epoch {
                 continue;
             }
-            self.disconnects.keep(&device);
+            self.disconnects.keep(&self.context, &device, epoch, survived);
             let lost = address.missed.is_some() && address.missed == missed;
             address.missed = missed;
             if lost {

@@ -225,10 +225,13 @@ impl Calls {
             Readiness::NotYet(problem) => problem,
             Readiness::Ready(node, epoch) => {
                 let id = context.next_call();
+                let timeout_ms = call.invocation.response.as_millis() as u64;
                 let delivery = Delivery::Call(Call {
                     id,
                     name: call.invocation.name.clone(),
                     payload: call.invocation.payload.clone(),
+                    expires: context.clock.now().plus_ms(timeout_ms),
+                    timeout_ms,
                 });
                 if context.outbox.deliver(node, context.shard, device, epoch, delivery) {
                     self.sent.insert(id, call.sent(epoch));

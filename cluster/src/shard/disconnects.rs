@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use drover_core::change::DeviceChange;
 use drover_core::device::{Device, Presence};
-use drover_core::ids::{DeviceId, SessionEpoch, ShardId, Span};
+use drover_core::ids::{DeviceId, LogTime, SessionEpoch, ShardId, Span};
 use drover_core::operations::{Disconnect, Interrupt};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -70,15 +70,28 @@ impl Disconnects {
         if self.grace.is_zero() {
             propose(&self.limiter, context, device, epoch, disconnect(epoch));
         } else if self.lost.get(device).is_none_or(|lost| lost.epoch != epoch) {
-            let is_noted =
-                propose(&self.limiter, context, device, epoch, Interrupt { epoch }.into());
+            let is_noted = propose(&self.limiter, context, device, epoch, interrupt(epoch));
             self.lost.insert(device.clone(), Lost { epoch, since: Instant::now(), is_noted });
         }
     }
 
+    /// Whether the connection is in its grace period.
+    pub(crate) fn is_lost(&self, device: &DeviceId, epoch: SessionEpoch) -> bool {
+        self.lost.get(device).is_some_and(|lost| lost.epoch == epoch)
+    }
+
     /// The connection is still open: its node was only cut off.
-    pub(crate) fn keep(&mut self, device: &DeviceId) {
+    pub(crate) fn keep(
+        &mut self,
+        context: &DeviceContext,
+        device: &DeviceId,
+        epoch: SessionEpoch,
+        survived: Option<LogTime>,
+    ) {
         self.lost.remove(device);
+        if survived.is_some() {
+            propose(&self.limiter, context, device, epoch, Interrupt { epoch, survived }.into());
+        }
     }
 
     /// Ends the connections whose devices have not returned in time. If there are too many, the rest is left for the next call.
@@ -90,8 +103,7 @@ impl Disconnects {
             if lost.since.elapsed() >= self.grace {
                 propose(&self.limiter, context, device, epoch, disconnect(epoch));
             } else if !lost.is_noted {
-                lost.is_noted =
-                    propose(&self.limiter, context, device, epoch, Interrupt { epoch }.into());
+                lost.is_noted = propose(&self.limiter, context, device, epoch, interrupt(epoch));
             }
         }
     }
@@ -110,6 +122,10 @@ impl Disconnects {
         self.look = None;
         self.lost.clear();
     }
+}
+
+fn interrupt(epoch: SessionEpoch) -> DeviceChange {
+    Interrupt { epoch, survived: None }.into()
 }
 
 fn disconnect(epoch: SessionEpoch) -> DeviceChange {

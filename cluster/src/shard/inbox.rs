@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_core::change::Effect;
-use drover_core::ids::{DeliveryNumber, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version};
+use drover_core::ids::{
+    DeliveryNumber, DeviceId, LogTime, NodeId, Offset, SessionEpoch, ShardId, Version,
+};
 use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
 use drover_core::method::MethodResponse;
@@ -26,6 +28,8 @@ pub(crate) struct Judged {
     pub(crate) missed: Option<Version>,
     /// The newest mailbox delivery that the session has got, if there are newer ones.
     pub(crate) commands_after: Option<DeliveryNumber>,
+    /// The time of an interruption that its record still shows.
+    pub(crate) survived: Option<LogTime>,
 }
 
 /// A call on its way to the device's actor.

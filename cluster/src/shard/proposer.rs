@@ -6,6 +6,7 @@
 //! device can send anything.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use drover_core::change::{Done, Effect};
@@ -185,7 +186,7 @@ impl Proposer {
             let wanted = self.shared.live.wanted();
             growth.send_if_modified(|growth| {
                 let before = *growth;
-                effects.retain(|effect| note(effect, growth, wanted));
+                effects.retain(|effect| note(&self.shared, effect, growth, wanted));
                 *growth != before
             });
             if !connected.is_empty() || !effects.is_empty() {
@@ -230,7 +231,7 @@ fn callers_of(proposals: Vec<Proposal>) -> Vec<Callers> {
 
 /// Counts an effect, and returns whether the shard's actor needs it. It needs messages and changes of twins only if live readers
 /// want them.
-fn note(effect: &Effect, growth: &mut Growth, wanted: Sources) -> bool {
+fn note(shared: &Shared, effect: &Effect, growth: &mut Growth, wanted: Sources) -> bool {
     match effect {
         Effect::Appended { first, count } => {
             growth.messages = first.plus(*count);
@@ -240,6 +241,11 @@ fn note(effect: &Effect, growth: &mut Growth, wanted: Sources) -> bool {
             return wanted.has(Source::TwinChanges);
         }
         Effect::Published { next } => growth.messages = *next,
+        Effect::PatchRefused { device, reason } => {
+            let reason = format!("a message was not reported to the twin: {reason}");
+            let (address, now) = (Ipv4Addr::UNSPECIFIED.into(), shared.clock.now());
+            shared.device_problems.note(device, address, &reason, now);
+        }
         Effect::FeedbackAppended { next } => growth.feedback = *next,
         Effect::MailboxMoved { queued, endings, waiting } => {
             metrics::mailbox_moved(*queued, endings, *waiting);

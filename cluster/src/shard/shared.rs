@@ -11,6 +11,7 @@ use rand::Rng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::admission::BackEnds;
 use crate::admission::requests::RequestLimiter;
 use crate::artifacts::Artifacts;
 use crate::clock::ClusterClock;
@@ -75,6 +76,7 @@ pub(crate) struct Shared {
     /// Counts all requests that this node has admitted.
     pub(crate) limiter: Arc<RequestLimiter>,
     pub(crate) rate_limits: RateLimits,
+    pub(crate) back_ends: BackEnds,
     /// Sessions that were dropped without being closed.
     pub(crate) closing: mpsc::Sender<Closed>,
     /// Orders changes of definitions that conflict with each other: see `meta_proposer`.

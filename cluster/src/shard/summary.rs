@@ -3,23 +3,46 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_core::gaps::ReaderKind;
 use drover_core::ids::{GroupId, NodeId};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::error::unreadable;
 use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::{Usage, state};
+use crate::wire::consumer::Loss;
 use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary, Validity};
 
 /// The certificates that this node serves, as the program has last reported them.
 #[derive(Default)]
 pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>>);
 
-impl ServedCertificates {
-    /// Whether a certificate for devices has expired.
-    pub(crate) fn has_expired(&self, now_s: u64) -> bool {
-        self.0.lock().iter().any(|(name, it)| name != "peer" && it.until_s < now_s.cast_signed())
+/// The losses of readers in the shards that this node leads, as last measured.
+#[derive(Default)]
+pub(crate) struct Losses(pub(crate) Mutex<BTreeMap<ReaderKind, Loss>>);
+
+/// When each node last said that devices refuse its expired certificate. Devices of every shard may depend on that node.
+#[derive(Default)]
+pub(crate) struct Lockouts(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl Lockouts {
+    /// Many reports, so that a busy node stays listed and a dead one does not.
+    const AGE_MAX: Duration = Duration::from_mins(1);
+
+    pub(crate) fn note(&self, node: NodeId, has_expired: bool) {
+        let mut nodes = self.0.lock();
+        nodes.remove(&node);
+        nodes.extend(has_expired.then(|| (node, Instant::now())));
+    }
+
+    pub(crate) fn has(&self, node: NodeId) -> bool {
+        self.0.lock().contains_key(&node)
+    }
+
+    pub(crate) fn any(&self) -> bool {
+        self.0.lock().values().any(|at| at.elapsed() < Self::AGE_MAX)
     }
 }
 
@@ -37,11 +60,13 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
     let backups = shared.state::<Mutex<Option<BackupReport>>>().lock().clone();
+    let losses = shared.state::<Losses>().0.lock().clone();
     NodeSummary {
         version: shared.config.version.clone(),
         sessions: u32::try_from(shared.sessions.count()).unwrap_or(u32::MAX),
         actors: u32::try_from(actors).unwrap_or(u32::MAX),
         backups,
+        losses,
         started: shared.started,
         certificates: shared.state::<ServedCertificates>().0.lock().clone(),
         disk_free_bytes: usage.map_or(0, |usage| usage.free_bytes),

@@ -10,6 +10,7 @@
 //! | `0x04`, home, number | `Parcel` |
 //! | `0x05`, time, `Timer` | empty |
 //! | `0x06`, hash of a token | `DeviceId` |
+//! | `0x07`, id of a back end's session | `Receipts` |
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::broker::{
-    Account, Claim, Holdings, Parcel, Post, RelayNumber, Retained, Timer, Usage,
+    Account, Claim, Holdings, Parcel, Post, Receipts, RelayNumber, Retained, Timer, Usage,
 };
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::restore::Restore;
@@ -43,6 +44,7 @@ pub(crate) enum Name<'a> {
     Parcel(ShardId, RelayNumber),
     Timer(LogTime, &'a Timer),
     Hint(&'a [u8; 32]),
+    Receipts(&'a DeviceId),
 }
 
 /// The broker's records in one shard.
@@ -77,6 +79,7 @@ impl Ledger {
                 self.joined(5, &[&at.get().to_be_bytes(), &record::encode(timer)])
             }
             Name::Hint(hash) => self.joined(6, &[hash]),
+            Name::Receipts(id) => self.joined(7, &[id.as_str().as_bytes()]),
         }
     }
 
@@ -153,6 +156,10 @@ impl Ledger {
         self.get(Name::Retained(topic))
     }
 
+    pub(crate) fn receipts(&self, session: &DeviceId) -> Result<Option<Receipts>, Error> {
+        self.get(Name::Receipts(session))
+    }
+
     pub(crate) fn usage(&self, account: &Account) -> Result<Usage, Error> {
         Ok(self.get(Name::Usage(account))?.unwrap_or_default())
     }
@@ -195,6 +202,11 @@ impl Ledger {
         Ok((found.into_iter().map(retained).collect::<Result<_, Error>>()?, is_full))
     }
 
+    pub(crate) fn has_retained_under(&self, key: &DeviceId) -> Result<bool, Error> {
+        let first = Name::RetainedUnder(key, "");
+        Ok(!self.page(self.key(first)..self.bound(first, END), ScanLimit::records(1))?.is_empty())
+    }
+
     /// The next identity that has a will or entries.
     pub(crate) fn session_after(
         &self,
@@ -224,31 +236,6 @@ impl Ledger {
         let is_full = limit.is_reached_by(&found);
         let entries = found.into_iter().map(|(key, value)| (text(&key[start.len()..]), value));
         Ok((entries.collect(), is_full))
-    }
-
-    /// Shows the entries of each session that has any.
-    pub(crate) fn each_session(
-        &self,
-        mut look: impl FnMut(&DeviceId, &[(Box<str>, Bytes)]),
-    ) -> Result<(), Error> {
-        let range = self.joined(3, &[])..self.joined(4, &[]);
-        let (skipped, mut entries) = (range.start.len(), Vec::<(Box<str>, Bytes)>::new());
-        let mut session: Option<DeviceId> = None;
-        scan::for_each(&*self.storage, TABLE, range, |(key, value)| {
-            let key = text(&key[skipped..]);
-            let Some((id, name)) = key.split_once("\0\u{1}") else { return Ok(()) };
-            if let Some(former) = session.take_if(|it| it.as_str() != id) {
-                look(&former, &entries);
-                entries.clear();
-            }
-            session = Some(DeviceId::from_key(id).map_err(|_| malformed())?);
-            entries.push((name.into(), value));
-            Ok(())
-        })?;
-        if let Some(last) = session {
-            look(&last, &entries);
-        }
-        Ok(())
     }
 
     pub(crate) fn parcels_after(
@@ -287,12 +274,14 @@ impl Ledger {
 
 /// Whether subscribers must wait for this message until a person resumes the hub (P12).
 pub(crate) fn is_held(stream: &Stream, retained: &Retained) -> bool {
-    stream.restore().is_some_and(Restore::is_held) && is_restored(stream, retained)
+    stream.restore().is_some_and(Restore::is_held)
+        && !stream.has_discarded(retained.offset)
+        && is_restored(stream, retained)
 }
 
 /// Whether a person has discarded this message with the held commands.
 pub(crate) fn is_discarded(stream: &Stream, retained: &Retained) -> bool {
-    stream.restore().is_some_and(|it| it.discards_until.is_some()) && is_restored(stream, retained)
+    stream.has_discarded(retained.offset) && is_restored(stream, retained)
 }
 
 /// Whether it is a publication from before the last restore. A device's own telemetry is no command.

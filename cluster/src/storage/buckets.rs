@@ -29,18 +29,18 @@ pub struct Chart<'a> {
 }
 
 impl Chart<'_> {
-    /// The whole hours of its period, if its buckets consist of whole hours.
-    fn hours(&self) -> Option<Range<LogTime>> {
-        let (start, end) =
-            (self.times.start.get().div_ceil(HOUR_MS), self.times.end.get() / HOUR_MS);
+    /// The whole hours of its period that rollups cover, if its buckets consist of whole hours.
+    fn hours(&self, progress: Progress) -> Option<Range<LogTime>> {
+        let start = self.times.start.max(progress.horizon).get().div_ceil(HOUR_MS);
+        let end = progress.until.unwrap_or(self.times.end).get() / HOUR_MS;
         let hours = LogTime::new(start.saturating_mul(HOUR_MS))..LogTime::new(end * HOUR_MS);
         (self.grid.every_ms().is_multiple_of(HOUR_MS) && !hours.is_empty()).then_some(hours)
     }
 
     /// What the rollups lack: periods, each with a source and its first offset.
-    fn passes(&self, rolled: Option<Offset>) -> Vec<(Range<LogTime>, Source, Offset)> {
+    fn passes(&self, progress: Progress) -> Vec<(Range<LogTime>, Source, Offset)> {
         let (Range { start, end }, zero) = (self.times.clone(), Offset::default());
-        let periods = match self.hours().zip(rolled) {
+        let periods = match self.hours(progress).zip(progress.rolled) {
             Some((hours, rolled)) => {
                 vec![(start..hours.start, zero), (hours.end..end, zero), (hours, rolled)]
             }
@@ -67,13 +67,15 @@ impl Subject<'_> {
             let mut progress = progress.unwrap_or_default();
             if after.is_none() {
                 page.kept_from = self.kept_from(view, &chart.times)?;
-                if let Some((rolled, until)) = self.rolled(view, chart, &name, page.kept_from)? {
-                    (buckets, progress.rolled) = (rolled, Some(until));
+                if let Some((rolled, covered)) =
+                    self.rolled(view, chart, &name, page.kept_from, None)?
+                {
+                    (buckets, progress) = (rolled, Progress { pass: progress.pass, ..covered });
                 }
             }
             let (mut after, mut cost) = (after, 0);
             for (times, source, from) in
-                chart.passes(progress.rolled).into_iter().skip(progress.pass.into())
+                chart.passes(progress).into_iter().skip(progress.pass.into())
             {
                 let mut runs =
                     self.runs(view, source, times.clone(), view.following(after.take()).max(from))?;
@@ -96,34 +98,44 @@ impl Subject<'_> {
         })
     }
 
-    /// The buckets from rollups, and the first offset that they lack. `None`: rollups cannot answer.
+    /// The buckets from rollups, and what they cover. `None`: rollups cannot answer.
     fn rolled(
         &self,
         view: &View,
         chart: &Chart<'_>,
         name: &str,
         kept_from: Option<LogTime>,
-    ) -> Result<Option<(Buckets, Offset)>, Error> {
-        let Some(hours) = chart.hours().filter(|_| view.sealed.until > Offset::default()) else {
+        until: Option<LogTime>,
+    ) -> Result<Option<(Buckets, Progress)>, Error> {
+        let horizon = view.stream.horizon(self.device);
+        let progress = Progress { horizon, until, ..Progress::default() };
+        let hours = chart.hours(progress);
+        let Some(hours) = hours.filter(|_| view.sealed.until > Offset::default()) else {
             return Ok(None);
         };
-        let add = |(buckets, is_lacking): &mut (Buckets, bool), stored: rollups::Stored| {
+        let add = |(buckets, lacking): &mut (Buckets, Option<LogTime>), stored: rollups::Stored| {
             if self.has(stored.generation) {
                 let (start, end) = (stored.midnight, stored.midnight.plus_ms(DAY_MS - 1));
                 let is_one_bucket = chart.grid.start(start) == chart.grid.start(end);
                 let is_whole = is_one_bucket && hours.contains(&start) && hours.contains(&end);
                 let found = if is_whole { stored.day.total(name) } else { stored.day.hours(name) };
-                *is_lacking |= found.is_none() && stored.day.has_others;
+                let has_messages = kept_from.is_none_or(|kept| kept <= end);
+                if found.is_none() && stored.day.has_others && has_messages {
+                    *lacking = lacking.or(Some(start));
+                }
                 let found = found
                     .unwrap_or_default()
                     .buckets(stored.midnight, &hours, |at| chart.grid.start(at));
                 buckets.extend(found);
             }
         };
-        let ((buckets, is_lacking), until) =
+        let ((buckets, lacking), rolled) =
             rollups::fold(self.storage, self.shard, self.device, &hours, add)?;
-        // If the name had no room on some day, the messages know more, unless retention has removed some.
-        Ok((!is_lacking || kept_from.is_some()).then_some((buckets, until)))
+        // From the first day on which the name had no room, the messages know more.
+        if lacking.is_some() && until.is_none() {
+            return self.rolled(view, chart, name, kept_from, lacking);
+        }
+        Ok(Some((buckets, Progress { rolled: Some(rolled), ..progress })))
     }
 
     /// Adds the readings of a run, and returns what that has cost.

@@ -5,8 +5,12 @@ use std::ops::Range;
 use drover_core::change::DeadLetter;
 use drover_core::ids::{Offset, ShardId};
 
-use super::{Error, Order, ScanLimit, Storage, Table, Write, keys, state};
+use super::scan::for_each;
+use super::{Error, Order, ScanLimit, Storage, Table, Write, consumers, keys, state};
 use crate::wire::record;
+
+/// Replaces the answer of a receiver, which may quote the event.
+pub(crate) const ERASED: &str = "the event was erased";
 
 /// The name of the cursor that requests a replay. It exists until the replay has ended.
 pub(crate) fn replay_cursor(consumer: &str) -> String {
@@ -39,6 +43,26 @@ pub(crate) fn remove(shard: ShardId, consumer: &str, offsets: &Range<Offset>) ->
     } else {
         Write::DeleteRange { table, range }
     }
+}
+
+/// The writes that remove the answers to erased events at these offsets. The letters stay, because their consumers count them.
+pub(crate) fn erase(
+    storage: &dyn Storage,
+    shard: ShardId,
+    offsets: &Range<Offset>,
+    is_erased: impl Fn(&DeadLetter) -> bool,
+) -> Result<Vec<Write>, Error> {
+    let (names, mut writes) = (consumers::names(storage, shard)?, Vec::new());
+    for name in names.iter().filter(|name| !consumers::reads_audit(name)) {
+        for_each(storage, Table::Group, range(shard, name, offsets), |(_, value)| {
+            let letter: DeadLetter = state::decoded("a dead letter", record::decode(value))?;
+            if is_erased(&letter) {
+                writes.push(add(shard, name, &DeadLetter { reason: ERASED.to_owned(), ..letter }));
+            }
+            Ok(())
+        })?;
+    }
+    Ok(writes)
 }
 
 fn range(shard: ShardId, consumer: &str, offsets: &Range<Offset>) -> Range<Vec<u8>> {

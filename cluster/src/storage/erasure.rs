@@ -86,6 +86,12 @@ pub fn awaits_rewrite(storage: &dyn Storage, shard: ShardId) -> Result<bool, Err
     Ok(found.iter().any(|file| file.name.version < version && !named.contains(&file.name)))
 }
 
+/// Whether a shard has an erasure that this node has not removed from its disk yet.
+pub(crate) fn is_pending(storage: &dyn Storage, shard: ShardId) -> Result<bool, Error> {
+    let erased = state::stream(storage, shard)?.erased;
+    Ok(erased.is_some() && scrubbed(storage)?.get(&shard).and_then(|last| last.erased) != erased)
+}
+
 /// The last erasure in a shard that this node has removed from its disk.
 #[derive(Debug, Clone, Copy, Default, Encode, Decode)]
 pub struct Scrubbed {

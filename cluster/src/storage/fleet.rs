@@ -22,7 +22,7 @@ use super::keys::Shelf;
 use super::scan::Cursor;
 use super::state::{self, decoded};
 use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys, stream};
-use crate::wire::{Invalid, json, record};
+use crate::wire::{Invalid, record};
 
 /// Devices and modules that one page looks at.
 const SCANNED_MAX: usize = 500;
@@ -216,7 +216,7 @@ impl Answer<'_> {
         if self.query.aggregates() {
             self.groups.add(self.query, &row);
         } else {
-            let row = json::render_object(&self.query.project(&row));
+            let row = self.query.project(&row);
             self.bytes += row.len();
             self.page.rows.push(Found { device: device.id, row });
         }

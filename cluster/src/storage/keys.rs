@@ -95,6 +95,11 @@ pub fn scrubber() -> Vec<u8> {
     [store_id(), vec![100]].concat()
 }
 
+/// The key of the time when this node last found a damaged file, which belongs to no group.
+pub fn last_damage() -> Vec<u8> {
+    [store_id(), vec![101]].concat()
+}
+
 pub fn applied(group: GroupId) -> Vec<u8> {
     join(prefix(group), &[&[0]])
 }

@@ -69,7 +69,7 @@ pub(super) fn parts(replace: &Replace) -> impl Iterator<Item = (Table, &Replacem
 }
 
 /// The chunks and segments that begin at these offsets.
-pub(super) fn chunks(
+pub(crate) fn chunks(
     storage: &dyn Storage,
     shard: ShardId,
     offsets: &Range<Offset>,

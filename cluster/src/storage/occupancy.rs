@@ -10,7 +10,7 @@ use drover_proto::record;
 use super::scan::for_each;
 use super::segments::{Segment, stored_part};
 use super::stream::{self, between_cuts};
-use super::{Error, Order, ScanLimit, Storage, Table, keys};
+use super::{Error, Order, ScanLimit, Storage, Table, keys, rollups};
 use crate::wire::record::chunk_end;
 
 /// The rate is a mean over this time, so that a weekend does not distort it.
@@ -28,6 +28,8 @@ pub struct Measured {
     pub unsealed_bytes: u64,
     /// Without imports. `None`: there is too little to tell.
     pub bytes_per_day: Option<u64>,
+    /// The files of rollups, which have a limit of their own.
+    pub rollup_bytes: u64,
 }
 
 /// Measures one shard. It reads the segments again only when they have changed, or after an hour.
@@ -41,6 +43,7 @@ struct Segments {
     version: (SealState, CutCount, u64),
     stored_bytes: u64,
     item_bytes: u64,
+    rollup_bytes: u64,
     recent: Growth,
 }
 
@@ -65,7 +68,11 @@ impl Meter {
             };
             let unsealed_bytes = stream.bytes.saturating_sub(segments.item_bytes);
             let stored_bytes = segments.stored_bytes + unsealed_bytes;
-            Ok((segments, Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day }))
+            let rollup_bytes = segments.rollup_bytes;
+            Ok((
+                segments,
+                Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day, rollup_bytes },
+            ))
         })?;
         self.0 = Some(segments);
         Ok(measured)
@@ -79,7 +86,8 @@ impl Segments {
         until: Offset,
         now: LogTime,
     ) -> Result<Self, Error> {
-        let mut all = Self::default();
+        let files = rollups::manifest(storage, shard)?.into_iter().filter_map(|it| it.file);
+        let mut all = Self { rollup_bytes: files.map(|file| file.bytes).sum(), ..Self::default() };
         let sealed = keys::shard(shard).start..keys::chunk(shard, until);
         for_each(storage, Table::Stream, sealed, |found| {
             let chunk = stream::chunk(found)?;

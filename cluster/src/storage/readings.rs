@@ -10,6 +10,7 @@ use drover_core::query::Segment;
 use drover_core::readings::clock::LATE_MS;
 use drover_core::readings::samples::Sample;
 use drover_core::readings::{self, Clock, Reading};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::keys::Shelf;
 use super::measured::{Opened, Run, Runs, Wanted};
@@ -30,6 +31,16 @@ const NAMES_MAX: usize = 1_000;
 pub(super) const PARSED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 pub(super) const SOURCES: [Source; 2] = [Source::Telemetry, Source::Imports];
 pub(super) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
+
+/// A longer message can take over 4 MB once it is parsed.
+const SHORT_MESSAGE_BYTES: u64 = 32 * 1024;
+
+/// Blocks until a scan may parse this message. Each scan has a thread, and only four of them hold a long message at once.
+pub(crate) fn parsing_turn(stored: &StoredMessage) -> Option<MutexGuard<'static, ()>> {
+    static TURNS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
+    let turn = &TURNS[stored.shard.number() as usize % TURNS.len()];
+    (stored.message.bytes() > SHORT_MESSAGE_BYTES).then(|| turn.lock())
+}
 
 /// A device, without the former devices of its id.
 #[derive(Clone, Copy)]
@@ -82,6 +93,7 @@ impl<'a> Subject<'a> {
         mut look: impl FnMut(&StoredMessage, &Sample),
     ) {
         for stored in messages.iter().filter(|stored| self.has(stored.generation)) {
+            let _turn = parsing_turn(stored);
             for sample in samples(stored) {
                 look(stored, &sample);
             }
@@ -119,18 +131,24 @@ impl<'a> Subject<'a> {
                         self.owns(&run).then_some(limit),
                     )?;
                     bytes += messages.iter().map(|stored| stored.message.bytes()).sum::<u64>();
-                    self.for_samples(&messages, |stored, sample| {
-                        let is_next = (sample.time, Some(stored.offset)) > (times.start, after)
-                            && sample.time < end;
-                        let value = readings::find(&sample.values, path).filter(|_| is_next);
-                        page.readings
-                            .extend(value.map(|value| reading(stored, sample, name, value)));
-                    });
-                    page.readings.sort_by_key(place);
-                    if let Some(last) = page.readings.get(limit.max(1) - 1).map(place) {
-                        page.readings.retain(|reading| place(reading) <= last);
-                        end = end.min(last.0.next());
-                        runs.wanted.times.end = end;
+                    for (number, stored) in messages.iter().enumerate() {
+                        self.for_samples(std::slice::from_ref(stored), |stored, sample| {
+                            let is_next = (sample.time, Some(stored.offset)) > (times.start, after)
+                                && sample.time < end;
+                            let value = readings::find(&sample.values, path).filter(|_| is_next);
+                            page.readings
+                                .extend(value.map(|value| reading(stored, sample, name, value)));
+                        });
+                        // A run can have far more readings than the page.
+                        if number + 1 < messages.len() && page.readings.len() / 2 < limit {
+                            continue;
+                        }
+                        page.readings.sort_by_key(place);
+                        if let Some(last) = page.readings.get(limit.max(1) - 1).map(place) {
+                            page.readings.retain(|reading| place(reading) <= last);
+                            end = end.min(last.0.next());
+                            runs.wanted.times.end = end;
+                        }
                     }
                 }
             }
@@ -168,24 +186,22 @@ impl<'a> Subject<'a> {
                 ControlFlow::Continue(())
             });
         });
-        let days = rollups::some(storage, shard, device, &EVER, Order::Descending, NEWEST_DAYS)?;
-        for stored in days.iter().filter(|stored| self.has(stored.generation)) {
-            let next_day = stored.midnight.plus_ms(readings::rollup::DAY_MS);
-            for name in stored.day.names() {
-                let known = newest.get(name).map(|known| known.at);
-                if known.map_or(newest.len() < NAMES_MAX, |known| known < next_day)
-                    && let Some(hours) = stored.day.total(name)
-                    && let Some(day) =
-                        hours.buckets(stored.midnight, &EVER, |_| stored.midnight).pop()
-                    && let Some(((_, at), value)) = day.times.zip(day.last)
-                    && known < Some(at)
-                {
-                    let (name, offset) = (name.to_owned(), Offset::default());
-                    newest.insert(name.clone(), Reading { at, offset, name, value, clock: None });
-                }
+        let add = |all: &mut Option<BTreeMap<String, Reading>>, stored: rollups::Stored| {
+            if self.has(stored.generation) {
+                add_last(all.get_or_insert_with(|| newest.clone()), &stored);
             }
-        }
-        Ok(newest.into_values().collect())
+            true
+        };
+        let (all, _) = rollups::fold_while(
+            storage,
+            shard,
+            device,
+            &EVER,
+            Order::Descending,
+            NEWEST_DAYS,
+            add,
+        )?;
+        Ok(all.unwrap_or(newest).into_values().collect())
     }
 
     /// The last messages that are not sealed. A backlog does not crowd out the present, which may have come before it.
@@ -219,6 +235,23 @@ impl<'a> Subject<'a> {
             }
         }
         Ok(messages)
+    }
+}
+
+/// Adds the last readings of a day, unless later ones are known.
+fn add_last(newest: &mut BTreeMap<String, Reading>, stored: &rollups::Stored) {
+    let next_day = stored.midnight.plus_ms(readings::rollup::DAY_MS);
+    for name in stored.day.names() {
+        let known = newest.get(name).map(|known| known.at);
+        if known.map_or(newest.len() < NAMES_MAX, |known| known < next_day)
+            && let Some(hours) = stored.day.total(name)
+            && let Some(day) = hours.buckets(stored.midnight, &EVER, |_| stored.midnight).pop()
+            && let Some(((_, at), value)) = day.times.zip(day.last)
+            && known < Some(at)
+        {
+            let (name, offset) = (name.to_owned(), Offset::default());
+            newest.insert(name.clone(), Reading { at, offset, name, value, clock: None });
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use drover_core::message::{Source, Sources};
 use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::repeats::{self, Fingerprint, SentSamples};
 
-use super::readings::Subject;
+use super::readings::{Subject, parsing_turn};
 use super::stream::{self, PageLimit};
 use super::{Error, at_length};
 use crate::wire::message::Content;
@@ -69,6 +69,8 @@ impl Subject<'_> {
         let mut search = Search { is_done: page.len() < count, ..Search::default() };
         let start = *times.start();
         for stored in page.into_iter().filter(|stored| self.has(stored.generation)) {
+            // Only the longest search has a thread of its own.
+            let _turn = if count == MESSAGES_MAX { parsing_turn(&stored) } else { None };
             let Ok(content) = Content::decode(stored.message) else { continue };
             let mut samples = fingerprints(&content, stored.at);
             let newest = samples.iter().flatten().map(|sample| sample.time).max();

@@ -3,16 +3,15 @@
 //! A file has the rollups of a range of offsets, and enters the manifest together with their segment. A late sample is in a later
 //! file than the rest of its day, so a reader merges the records of all files that have the day.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
-use drover_core::readings;
-use drover_core::readings::rollup::{DAY_MS, Day, Hours};
+use drover_core::readings::horizons::{Horizons, Weigh};
+use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use drover_core::readings::samples::Sample;
 use drover_core::shard_operations::{Replace, Replacement};
 use drover_proto::record::{Pair, Rollups};
@@ -20,15 +19,19 @@ use prost::Message as _;
 
 use super::files::{self, Checked, blocks};
 use super::segments::seal::Encoded;
+use super::state::{self, decoded};
 use super::stream::between_cuts;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
 use crate::wire::history::{FileKind, FileName};
-use crate::wire::record;
+use crate::wire::{Invalid, record};
 
-/// More days than telemetry can span. Only imports fill them.
-const OPEN_DAYS_MAX: usize = 100;
-/// The days that [`fold`] holds at a time.
+/// The memory of the days that sealing has not encoded yet. The longest names of all days that telemetry can span need less.
+const OPEN_BYTES_MAX: usize = 24 << 20;
+/// Limits of the days that a reader holds at a time. It holds one day of any size.
 const DAYS_AT_ONCE: usize = 512;
+const BYTES_AT_ONCE: usize = 4 << 20;
+/// [`weigh`] reads the records of a file up to this size, and only the directory of a larger one.
+const WEIGHED_BYTES_MAX: u64 = 1 << 20;
 
 /// The number of a day since 1970, and a generation of the device.
 type Place = (u32, u64);
@@ -54,6 +57,32 @@ fn parts_of(key: &[u8]) -> (&[u8], Place) {
     let (rest, generation) = key.split_last_chunk().unwrap_or((key, &[0; 8]));
     let (rest, [_, day @ ..]) = rest.split_last_chunk().unwrap_or((rest, &[0; 5]));
     (rest, (u32::from_be_bytes(*day), u64::from_be_bytes(*generation)))
+}
+
+fn device_in(key: &[u8]) -> Option<DeviceId> {
+    DeviceId::from_key(str::from_utf8(parts_of(key).0).ok()?).ok()
+}
+
+/// Shows how the disk of a file is divided. In a large file, each block counts for its last record. An unreadable file has nothing.
+pub(super) fn weigh(storage: &dyn Storage, shard: ShardId, record: &Rollups, look: Weigh<'_>) {
+    let file = file_of(shard, record);
+    let sizes = if record.day_bytes > WEIGHED_BYTES_MAX {
+        file.block_sizes(storage.files()).unwrap_or_default()
+    } else {
+        let all = file.all(storage.files()).unwrap_or_default();
+        all.into_iter().map(|pair| (pair.key, pair.value.len() as u64)).collect()
+    };
+    let total = sizes.iter().map(|(_, size)| size).sum::<u64>().max(1);
+    let (mut passed, mut shown) = (0_u64, 0);
+    for (key, size) in sizes {
+        // Rounding the running total keeps the sum exact.
+        passed += size;
+        let bytes = passed * file.listed.bytes / total - shown;
+        shown += bytes;
+        if let Some(device) = device_in(&key) {
+            look(&device, parts_of(&key).1.0, bytes);
+        }
+    }
 }
 
 pub(super) fn decode(value: Bytes) -> Result<Rollups, Error> {
@@ -89,20 +118,43 @@ impl Reader<'_> {
         Ok(all)
     }
 
-    /// The records of these days, merged from all files.
-    fn days(&self, files: &[Rollups], days: Range<u32>) -> Result<BTreeMap<Place, Day>, Error> {
-        let [start, end] = [days.start, days.end].map(|day| key(self.device, (day, 0)));
-        let mut all = BTreeMap::<Place, Day>::new();
-        for record in files.iter().filter(|it| it.first_day < days.end && days.start <= it.last_day)
-        {
-            if record.erased.iter().any(|erased| erased == self.device.as_str()) {
+    /// The records of these days, merged from all files. If they take too much memory, `days` shrinks to those that come first.
+    fn days(
+        &self,
+        files: &[Rollups],
+        days: &mut Range<u32>,
+        order: Order,
+    ) -> Result<BTreeMap<Place, Day>, Error> {
+        let (mut all, mut bytes) = (BTreeMap::<Place, Day>::new(), 0_usize);
+        for record in files {
+            let overlaps = record.first_day < days.end && days.start <= record.last_day;
+            if !overlaps || record.erased.iter().any(|erased| erased == self.device.as_str()) {
                 continue;
             }
+            let [start, end] = [days.start, days.end].map(|day| key(self.device, (day, 0)));
             let file = file_of(self.shard, record);
-            for Pair { key, value } in file.scan(self.storage.files(), &start[..]..&end[..])? {
-                let day = record::decode(value).map_err(|error| file.malformed(error))?;
-                all.entry(parts_of(&key).1).or_default().absorb(day);
-            }
+            file.visit(self.storage.files(), &start[..]..&end[..], |pair| {
+                let place = parts_of(&pair.key).1;
+                if place.0 >= days.end {
+                    return Ok(ControlFlow::Break(()));
+                }
+                if place.0 >= days.start {
+                    let day = all.entry(place).or_default();
+                    bytes -= day.bytes();
+                    day.absorb(
+                        record::decode(pair.value.clone()).map_err(|it| file.malformed(it))?,
+                    );
+                    bytes += day.bytes();
+                }
+                while bytes > BYTES_AT_ONCE && days.len() > 1 {
+                    let last =
+                        if order == Order::Ascending { days.next_back() } else { days.next() };
+                    let last = last.unwrap_or_default();
+                    let dropped = all.extract_if((last, 0)..=(last, u64::MAX), |_, _| true);
+                    bytes -= dropped.map(|(_, day)| day.bytes()).sum::<usize>();
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
         }
         Ok(all)
     }
@@ -127,12 +179,15 @@ impl Reader<'_> {
                 return Ok(());
             }
             let taken = width.min(end - start);
-            let days;
-            (days, left) = match order {
-                Order::Ascending => (start..start + taken, start + taken..end),
-                Order::Descending => (end - taken..end, start..end - taken),
+            let mut days = match order {
+                Order::Ascending => start..start + taken,
+                Order::Descending => end - taken..end,
             };
-            let mut found = Vec::from_iter(self.days(&files, days)?);
+            let mut found = Vec::from_iter(self.days(&files, &mut days, order)?);
+            left = match order {
+                Order::Ascending => days.end..end,
+                Order::Descending => start..days.start,
+            };
             if order == Order::Descending {
                 found.reverse();
             }
@@ -144,13 +199,13 @@ impl Reader<'_> {
                     return Ok(());
                 }
             }
-            width = (2 * width).min(DAYS_AT_ONCE as u32);
+            width = (2 * (days.end - days.start)).min(DAYS_AT_ONCE as u32);
         }
     }
 }
 
 /// Folds the days of a device that overlap a period, oldest first. Also returns the offset from which the device's samples of
-/// these days are not in them.
+/// these days are not in them. There are no days before the device's horizon.
 pub fn fold<T: Default>(
     storage: &dyn Storage,
     shard: ShardId,
@@ -158,22 +213,36 @@ pub fn fold<T: Default>(
     times: &Range<LogTime>,
     add: impl Fn(&mut T, Stored),
 ) -> Result<(T, Offset), Error> {
+    let add = |folded: &mut T, day: Stored| {
+        add(folded, day);
+        true
+    };
+    fold_while(storage, shard, device, times, Order::Ascending, usize::MAX, add)
+}
+
+/// The same from either end, for up to `count` days, and while `add` returns true.
+pub fn fold_while<T: Default>(
+    storage: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+    times: &Range<LogTime>,
+    order: Order,
+    count: usize,
+    add: impl Fn(&mut T, Stored) -> bool,
+) -> Result<(T, Offset), Error> {
     between_cuts(storage, shard, |view| {
-        let mut folded = T::default();
-        Reader { storage, shard, device }.visit(
-            times,
-            Order::Ascending,
-            DAYS_AT_ONCE,
-            &mut |day| {
-                add(&mut folded, day);
-                ControlFlow::Continue(())
-            },
-        )?;
+        let (mut folded, mut seen) = (T::default(), 0);
+        let times = times.start.max(view.stream.horizon(device))..times.end;
+        Reader { storage, shard, device }.visit(&times, order, count, &mut |day| {
+            seen += 1;
+            let has_room = add(&mut folded, day) && seen < count;
+            if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
         Ok((folded, view.sealed.until))
     })
 }
 
-/// Up to `count` days of a device that overlap a period, from either end.
+/// Up to `count` days of a device that overlap a period, from either end. One day can take megabytes.
 pub fn some(
     storage: &dyn Storage,
     shard: ShardId,
@@ -182,14 +251,11 @@ pub fn some(
     order: Order,
     count: usize,
 ) -> Result<Vec<Stored>, Error> {
-    between_cuts(storage, shard, |_| {
-        let mut found = Vec::new();
-        Reader { storage, shard, device }.visit(times, order, count, &mut |day| {
-            found.push(day);
-            if found.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        Ok(found)
-    })
+    let add = |found: &mut Vec<Stored>, day: Stored| {
+        found.push(day);
+        true
+    };
+    Ok(fold_while(storage, shard, device, times, order, count, add)?.0)
 }
 
 /// Fails if this node lacks a file that may have the device. An erasure could not write that file anew.
@@ -223,7 +289,7 @@ pub(crate) fn erase<'a>(
     Ok(changed.into_values().map(write).collect())
 }
 
-/// Makes one file of adjacent ones, without erased devices and without the days before `first_day`.
+/// Makes one file of adjacent ones, without erased devices and without the days before `first_day` or a horizon.
 pub(super) fn merge(
     storage: &dyn Storage,
     shard: ShardId,
@@ -234,22 +300,21 @@ pub(super) fn merge(
     let Some((first, last)) = sources.first().zip(sources.last()) else {
         return Ok(Encoded::default());
     };
-    let mut days = BTreeMap::<Bytes, Day>::new();
+    let (horizons, mut days) = (state::stream(storage, shard)?.horizons, Vec::new());
     for source in sources.iter().filter(|source| source.last_day >= first_day) {
-        let file = file_of(shard, source);
-        for Pair { key, value } in file.all(storage.files())? {
-            let (device, (day, _)) = parts_of(&key);
-            let is_erased = source.erased.iter().any(|it| it.as_bytes() == device);
-            if day >= first_day && (!is_erased || is_planted(Mutation::ErasedRollupsStay)) {
-                let day = record::decode(value).map_err(|error| file.malformed(error))?;
-                days.entry(key).or_default().absorb(day);
+        let erased: BTreeSet<_> = source.erased.iter().map(String::as_bytes).collect();
+        for pair in file_of(shard, source).all(storage.files())? {
+            let (device, (day, _)) = parts_of(&pair.key);
+            let is_erased = erased.contains(device) && !is_planted(Mutation::ErasedRollupsStay);
+            let horizon = horizons.as_ref().and_then(|it| Some(it.day(&device_in(&pair.key)?)));
+            if day >= first_day.max(horizon.unwrap_or(0)) && !is_erased {
+                days.push(pair);
             }
         }
     }
-    let days = days.into_iter().map(|(key, day)| Pair { key, value: record::encode(&day) });
+    let days = merged(days).map_err(|error| file_of(shard, first).malformed(error))?;
     let offsets = Offset::new(first.first)..Offset::new(last.end);
-    let mut encoded =
-        encode(shard, offsets, version, [first.first_at_ms, last.last_at_ms], days.collect());
+    let mut encoded = encode(shard, offsets, version, [first.first_at_ms, last.last_at_ms], days);
     // The file had none of the erased devices, so it keeps its name and no replica fetches it again.
     if let ([source], [(name, _)], Some(part)) =
         (sources, &encoded.files[..], &mut encoded.replace.rollups)
@@ -259,6 +324,20 @@ pub(super) fn merge(
         encoded.files.clear();
     }
     Ok(encoded)
+}
+
+/// Sorts records, and makes one of those with the same key. It decodes one day at a time.
+fn merged(mut days: Vec<Pair>) -> Result<Vec<Pair>, Invalid> {
+    days.sort_by(|one, other| one.key.cmp(&other.key));
+    for parts in days.chunk_by_mut(|one, next| one.key == next.key).filter(|it| it.len() > 1) {
+        let mut day = Day::default();
+        for part in &mut *parts {
+            day.absorb(record::decode(std::mem::take(&mut part.value))?);
+        }
+        parts[0].value = record::encode(&day);
+    }
+    days.dedup_by(|next, one| next.key == one.key);
+    Ok(days)
 }
 
 /// `days` are sorted by key. Without any, there is no file.
@@ -299,100 +378,120 @@ pub(super) struct Roller<'a> {
     /// The messages that are not in the rollups yet.
     offsets: Range<Offset>,
     earlier: Vec<Rollups>,
+    horizons: Option<Box<Horizons>>,
     device: Option<DeviceId>,
-    /// The days of that device that have samples here.
-    days: BTreeMap<Place, Rolled>,
-    /// What is not yet merged into those days.
-    open: BTreeMap<Place, BTreeMap<String, Hours>>,
-    /// The records of the former devices.
-    done: Result<Vec<Pair>, Error>,
-}
-
-#[derive(Default)]
-struct Rolled {
-    added: Day,
-    /// The day in earlier files, which decides which names have room.
-    known: Day,
-    /// Why that could not be read. It matters only if some name has no room.
-    unknown: Option<Error>,
+    /// Days of that device. Each has the error if its earlier files could not be read, which matters only if a name has no room.
+    open: BTreeMap<Place, (OpenDay, Option<Error>)>,
+    open_bytes: usize,
+    /// Where `done` has parts of that device's days.
+    closed: BTreeSet<(Place, usize)>,
+    done: Vec<Pair>,
+    /// How many bytes `done` may still grow. `None`: it has grown too large.
+    room: Option<usize>,
+    failure: Option<Error>,
 }
 
 impl<'a> Roller<'a> {
+    /// `bytes_max` limits the memory of the encoded records.
     pub(super) fn new(
         storage: &'a dyn Storage,
         shard: ShardId,
         offsets: Range<Offset>,
+        bytes_max: usize,
     ) -> Result<Self, Error> {
         let mut earlier = manifest(storage, shard)?;
         earlier.retain(|file| file.end <= offsets.start.get());
-        let (device, days, open) = Default::default();
-        Ok(Self { storage, shard, offsets, earlier, device, days, open, done: Ok(Vec::new()) })
+        Ok(Self {
+            storage,
+            shard,
+            offsets,
+            earlier,
+            horizons: state::stream(storage, shard)?.horizons,
+            device: None,
+            open: BTreeMap::new(),
+            open_bytes: 0,
+            closed: BTreeSet::new(),
+            done: Vec::new(),
+            room: Some(bytes_max),
+            failure: None,
+        })
     }
 
     pub(super) fn add(&mut self, stored: &StoredMessage, sample: &Sample) {
-        if !self.offsets.contains(&stored.offset) {
+        if !self.offsets.contains(&stored.offset) || self.room.is_none() {
             return;
         }
         if self.device.as_ref() != Some(&stored.device) {
-            self.close_device();
+            self.close_days();
+            self.closed.clear();
             self.device = Some(stored.device.clone());
         }
         let place = (day_of(sample.time), stored.generation.get());
-        if self.open.len() >= OPEN_DAYS_MAX && !self.open.contains_key(&place) {
+        let is_open = self.open.contains_key(&place);
+        if !is_open {
+            if self.horizons.as_ref().is_some_and(|it| place.0 < it.day(&stored.device)) {
+                return;
+            }
+            let day = self.open_day(&stored.device, place);
+            self.open_bytes += day.0.bytes();
+            self.open.insert(place, day);
+        }
+        if let Some((day, _)) = self.open.get_mut(&place) {
+            self.open_bytes += day.add(sample, |_| true);
+        }
+        if self.open_bytes > OPEN_BYTES_MAX {
+            self.closed.extend(self.open.keys().copied().zip(self.done.len()..));
             self.close_days();
         }
-        let day = match self.days.entry(place) {
-            Entry::Occupied(day) => day.into_mut(),
-            Entry::Vacant(entry) => {
-                let reader =
-                    Reader { storage: self.storage, shard: self.shard, device: &stored.device };
-                let day = entry.insert(Rolled::default());
-                match reader.days(&self.earlier, place.0..place.0 + 1) {
-                    Ok(mut days) => day.known = days.remove(&place).unwrap_or_default(),
-                    Err(error) => day.unknown = Some(error),
-                }
-                day
-            }
+    }
+
+    fn open_day(&self, device: &DeviceId, place: Place) -> (OpenDay, Option<Error>) {
+        let reader = Reader { storage: self.storage, shard: self.shard, device };
+        let mut days = place.0..place.0 + 1;
+        let (mut known, error) = match reader.days(&self.earlier, &mut days, Order::Ascending) {
+            Ok(mut found) => (found.remove(&place).unwrap_or_default(), None),
+            Err(error) => (Day::default(), Some(error)),
         };
-        let open = self.open.entry(place).or_default();
-        readings::visit(&sample.values, &mut |name, value| {
-            if let Some(hours) = open.get_mut(name) {
-                hours.add(sample.time, value);
-            } else if day.known.admit(name) {
-                open.entry(name.to_owned()).or_default().add(sample.time, value);
+        for (_, index) in self.closed.range((place, 0)..(place, usize::MAX)) {
+            let part: Day = record::decode(self.done[*index].value.clone()).unwrap_or_default();
+            for name in part.names() {
+                known.admit(name);
             }
-            ControlFlow::Continue(())
-        });
+        }
+        (OpenDay::after(known.admitted()), error)
     }
 
     fn close_days(&mut self) {
-        for (place, names) in std::mem::take(&mut self.open) {
-            let Some(day) = self.days.get_mut(&place) else { continue };
-            for (name, hours) in names {
-                day.added.merge(&name, hours);
-            }
-        }
-    }
-
-    fn close_device(&mut self) {
-        self.close_days();
         let Some(device) = &self.device else { return };
-        for (place, Rolled { mut added, known, unknown }) in std::mem::take(&mut self.days) {
-            (added.until, added.has_others) = (self.offsets.end, known.has_others);
-            if let Some(error) = unknown.filter(|_| known.has_others) {
-                self.done = Err(error);
-            } else if let Ok(done) = &mut self.done {
-                done.push(Pair { key: key(device, place).into(), value: record::encode(&added) });
+        for (place, (day, error)) in std::mem::take(&mut self.open) {
+            let day = day.close(self.offsets.end);
+            if day.has_others && error.is_some() {
+                self.failure = error;
             }
+            let pair = Pair { key: key(device, place).into(), value: record::encode(&day) };
+            let bytes = size_of::<Pair>() + pair.encoded_len();
+            self.room = self.room.and_then(|room| room.checked_sub(bytes));
+            self.done.push(pair);
         }
+        self.open_bytes = 0;
     }
 
-    pub(super) fn finish(mut self, version: u64, times_ms: [u64; 2]) -> Result<Encoded, Error> {
-        self.close_device();
-        let mut days = self.done?;
-        days.sort_by(|one, other| one.key.cmp(&other.key));
+    /// `None`: the rollups are too large.
+    pub(super) fn finish(
+        mut self,
+        version: u64,
+        times_ms: [u64; 2],
+    ) -> Result<Option<Encoded>, Error> {
+        self.close_days();
+        if let Some(error) = self.failure {
+            return Err(error);
+        }
+        if self.room.is_none() {
+            return Ok(None);
+        }
+        let days = decoded("a day of rollups", merged(self.done))?;
         let mut encoded = encode(self.shard, self.offsets, version, times_ms, days);
         encoded.replace.rollups.take_if(|part| part.record.is_empty());
-        Ok(encoded)
+        Ok(Some(encoded))
     }
 }

@@ -68,9 +68,8 @@ pub(crate) fn read(
     let is_restored = |stored: &StoredMessage| {
         stored.source == Source::Publications && stream.jumps().is_before_last(stored.offset)
     };
-    if restore.discards_until.is_some() {
-        page.messages.retain(|stored| !is_restored(stored));
-    } else if restore.is_held()
+    page.messages.retain(|stored| !(is_restored(stored) && stream.has_discarded(stored.offset)));
+    if restore.is_held()
         && let Some(index) = page.messages.iter().position(is_restored)
     {
         page.next = page.messages[index].offset;

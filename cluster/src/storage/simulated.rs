@@ -79,6 +79,7 @@ struct Disk {
     life: u64,
     is_broken: bool,
     free_bytes: u64,
+    reserve_bytes: u64,
     durable: Records,
     visible: Records,
     /// The files of history, by path.
@@ -118,6 +119,7 @@ impl SimulatedDisk {
             life: 0,
             is_broken: false,
             free_bytes: u64::MAX,
+            reserve_bytes: 1,
             durable: Records::new(),
             visible: Records::new(),
             files: BTreeMap::new(),
@@ -228,6 +230,11 @@ impl SimulatedDisk {
     /// Changes the free space.
     pub fn set_free_bytes(&self, free_bytes: u64) {
         self.lock().free_bytes = free_bytes;
+    }
+
+    /// Changes the free space below which the disk counts as full.
+    pub fn set_reserve_bytes(&self, reserve_bytes: u64) {
+        self.lock().reserve_bytes = reserve_bytes;
     }
 
     /// Changes how the disk behaves from now on.
@@ -471,8 +478,9 @@ impl Storage for SimulatedStorage {
     }
 
     fn usage(&self) -> Result<Usage, Error> {
-        let free_bytes = self.working()?.free_bytes;
-        Ok(Usage { total_bytes: free_bytes, free_bytes, reserve_bytes: 1 })
+        let disk = self.working()?;
+        let (free_bytes, reserve_bytes) = (disk.free_bytes, disk.reserve_bytes);
+        Ok(Usage { total_bytes: free_bytes, free_bytes, reserve_bytes })
     }
 
     fn files(&self) -> &Files {

@@ -501,9 +501,17 @@ pub(super) fn run_messages(
     let key = keys::chunk(shard, Offset::new(run.chunk));
     let value = storage.get(Table::Stream, &key)?.ok_or_else(|| corrupt("its chunk is missing"))?;
     let wanted = first.max(begin)..end;
+    // A message is a view of its chunk. Without a copy, a page of small messages would hold a megabyte for each.
+    let is_small = run.bytes < value.len() as u64 / 2;
+    let detach = |mut stored: StoredMessage| {
+        if is_small {
+            stored.message.0 = bytes::Bytes::copy_from_slice(&stored.message.0);
+        }
+        stored
+    };
     wire::record::messages(shard, decode_chunk(value)?, sources)
         .filter(|message| message.as_ref().map_or(true, |message| wanted.contains(&message.offset)))
-        .map(|message| decoded("a message", message))
+        .map(|message| decoded("a message", message).map(detach))
         .collect()
 }
 

@@ -1,14 +1,18 @@
 //! The broker's store: the relay, wills, sessions, retained messages, children and hidden identities.
 
 use drover_core::broker::topic::key_of;
-use drover_core::broker::{Post, Retain, Terms};
+use drover_core::broker::{Post, Retain, Terms, Ticket};
 use drover_core::change::Sender;
 use drover_core::definitions::Kind;
-use drover_core::ids::{Etag, LogTime};
-use drover_core::operations::Delete;
+use drover_core::ids::{Etag, LogTime, SessionEpoch};
+use drover_core::json::FOOTPRINT_MAX;
+use drover_core::operations::{Delete, HubRequest, Once};
 
 use super::history::{sealing_soon, until_sealed};
 use super::*;
+use crate::admission::Holder;
+use crate::features::broker::{OpenRequests, Writes};
+use crate::storage::broker::Ledger;
 use crate::storage::{Order, ScanLimit, Table, keys, state};
 use crate::wire::message::Content;
 use crate::wire::publication::{Meaning, Publication};
@@ -53,7 +57,12 @@ fn post(key: Option<&DeviceId>, text: &str) -> Post {
 }
 
 fn retaining(key: Option<&DeviceId>, topic: &str, text: &str) -> Post {
-    let retain = Retain { topic: topic.to_owned(), expires: None, is_empty: text.is_empty() };
+    let retain = Retain {
+        topic: topic.to_owned(),
+        expires: None,
+        is_empty: text.is_empty(),
+        replaces: None,
+    };
     Post { retain: Some(retain), ..post(key, text) }
 }
 
@@ -92,6 +101,22 @@ async fn until_clean(cluster: &Cluster) {
     until("no record is left", async || shards.shards().all(is_clean)).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_home_of_a_topic_drops_the_later_of_two_claims() {
+    let nodes = hub(1).await;
+    let (cluster, key) = (&nodes[0].cluster, key_of("common"));
+    for (user, replaces, text) in
+        [("a", "~a", "1"), ("b", "~b", "lost"), ("b", "~a", "2"), ("b", "~a", "3")]
+    {
+        let (session, _queue) =
+            join(cluster, &DeviceId::client(user, text), Terms::default()).await;
+        let mut claim = retaining(Some(&key), "common/t", text);
+        claim.retain.as_mut().expect("it is retained").replaces = Some(replaces.to_owned());
+        publish(&session, vec![claim]).await.expect("published");
+    }
+    assert_eq!(publications(cluster, &key).await, ["1", "2", "3"].map(message));
+}
+
 /// The leader stops before it has trimmed its outbox, so the next one sends the same parcels again.
 #[tokio::test(start_paused = true)]
 async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
@@ -116,6 +141,72 @@ async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
     }
     until_clean(cluster).await;
     assert_eq!(publications(cluster, &key).await, messages(&sent));
+}
+
+/// The first connection ends after its request has run, and before the session has noted that.
+#[tokio::test(start_paused = true)]
+async fn a_request_runs_once_across_a_reconnect_and_a_change_of_leader() {
+    let nodes = hub(3).await;
+    let (cluster, client) = (&nodes[0].cluster, DeviceId::client("app", "one"));
+    let (pump, leader) = led_elsewhere(cluster, &[cluster.shared.config.node]).await;
+    let connect = async || {
+        let terms = Terms { expiry_s: 3_600, ..Terms::default() };
+        let (session, queue) = join(cluster, &client, terms).await;
+        (OpenRequests::new(&session.entries().await.expect("entries"), 3_600), session, queue)
+    };
+    let patch = HubRequest::Twin(UpdateTwin {
+        if_match: Condition::Any,
+        expected_desired: None,
+        mode: TwinUpdate::Merge,
+        tags: None,
+        desired: Some(object("on", 1)),
+    });
+    let packet = Publication::new(client.clone(), "desired", "1");
+    let version = async || cluster.twin(&pump).await.ok().map(|twin| twin.desired.version.get());
+
+    let (requests, session, _queue) = connect().await;
+    let first = requests.begin(&session, "q/7", &packet).await.expect("begun");
+    cluster.ask_once(&pump, patch.clone(), Some(&first)).await.expect("done");
+    let former = nodes.iter().find(|node| node.cluster.shared.config.node == leader);
+    former.expect("the leader").cluster.stop(5_000).await;
+    until("there are new leaders", async || {
+        version().await.is_some() && cluster.session_entries(&client).await.is_ok()
+    })
+    .await;
+
+    // Another packet comes before the repeat. Afterwards the client uses the packet id again.
+    let (requests, session, _queue) = connect().await;
+    for (mark, is_repeat, expected) in [("q/6", false, 3), ("q/7", true, 3), ("q/7", false, 4)] {
+        let attempt = requests.begin(&session, mark, &packet).await.expect("begun");
+        cluster.ask_once(&pump, patch.clone(), Some(&attempt)).await.expect("done");
+        assert_eq!((attempt.is_repeat, version().await), (is_repeat, Some(expected)));
+        let entries = vec![requests.finish(&attempt)];
+        session.publish(Vec::new(), Vec::new(), entries).await.expect("finished");
+    }
+    cluster.ask_once(&pump, patch, Some(&first)).await.expect_err("a delayed copy is fenced");
+    assert_eq!(cluster.session_entries(&client).await, Ok(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_receipts_of_a_silent_session_expire() {
+    let nodes = hub(1).await;
+    let (cluster, pump, client) = (&nodes[0].cluster, id("pump"), DeviceId::client("app", "one"));
+    create(cluster, &pump).await;
+    let (session, epoch) = (client.clone(), SessionEpoch::new(1));
+    let ticket = Ticket { session, epoch, token: 7, open: vec![7], keep_ms: 2_000 };
+    let request = HubRequest::Twin(UpdateTwin {
+        if_match: Condition::Any,
+        expected_desired: None,
+        mode: TwinUpdate::Merge,
+        tags: None,
+        desired: Some(object("on", 1)),
+    });
+    let once = Box::new(Once { ticket, request });
+    assert_eq!(cluster.ask(&pump, once.clone()).await, Ok(()));
+    assert_eq!(cluster.ask(&pump, once).await, Err(Refusal::RequestRepeated.into()));
+    let stored = || Ledger::new(&cluster.shared.storage, shard(cluster, &pump)).receipts(&client);
+    assert!(matches!(stored(), Ok(Some(_))));
+    until("the receipts are deleted", async || matches!(stored(), Ok(None))).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -263,6 +354,57 @@ async fn a_child_is_fenced_by_the_connection_of_its_gateway() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_gateways_message_its_mark_and_the_parts_of_children_are_stored_all_or_none() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let [gateway, lamp, fan] = ["hall", "hall~lamp", "hall~fan"].map(id);
+    for device in [&gateway, &lamp, &fan] {
+        create(&cluster, device).await;
+    }
+    let terms = Terms { expiry_s: 60, ..Terms::default() };
+    let (session, _queue) = join(&cluster, &gateway, terms.clone()).await;
+    let writes = |posts| Writes { posts, reported: Vec::new() };
+    let ((deliveries, _children_queue), mut children) = (mpsc::channel(DELIVERIES_MAX), Vec::new());
+    for child in [&lamp, &fan] {
+        let opened = session.open_child(child, deliveries.clone()).await.expect("a session");
+        children.push((Arc::new(opened), writes(vec![post(None, "part")])));
+    }
+    let send = async |posts: Vec<Post>, count: usize| {
+        let marks = vec![("q/1".into(), Some(Bytes::new()))];
+        session.publish_with_children(writes(posts), marks, &children[..count]).await
+    };
+    let stored = async || {
+        let limits = ReadLimits { sources: Sources::TELEMETRY, ..PAGE };
+        let page = cluster.read_stream(shard(&cluster, &gateway), Offset::new(0), limits).await;
+        let marks = cluster.session_entries(&gateway).await.expect("entries");
+        (page.expect("a page").messages.len(), marks.len())
+    };
+    let too_many = (0..1_001).map(|number| retaining(None, &format!("hall/{number}"), "x"));
+    send(too_many.collect(), 2).await.expect_err("beyond the quota");
+    cluster.ask(&fan, Delete::new(Condition::Any)).await.expect("deleted");
+    assert_eq!(send(vec![post(None, "whole")], 2).await, Ok(vec![fan.clone()]));
+    assert_eq!(stored().await, (0, 0));
+    assert_eq!(send(vec![post(None, "whole")], 1).await, Ok(Vec::new()));
+    let _successor = join(&cluster, &gateway, terms).await;
+    send(vec![post(None, "whole")], 1).await.expect_err("it was replaced");
+    assert_eq!(stored().await, (2, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_patch_that_overflows_a_twin_is_listed_among_the_problems_of_its_device() {
+    let (nodes, pump) = (hub(1).await, id("pump"));
+    let cluster = &nodes[0].cluster;
+    create(cluster, &pump).await;
+    let (session, _queue) = join(cluster, &pump, Terms::default()).await;
+    // The twin has room for eight.
+    let patch = |key: u8| Object::from([(key.to_string(), Value::Text("x".repeat(4_000)))]);
+    let patches = (0..9).map(patch).collect();
+    session.publish(vec![post(None, "whole")], patches, Vec::new()).await.expect("stored");
+    let problems = cluster.problems_of(&pump).await.expect("a list").problems;
+    assert_eq!(problems.len(), 1);
+    assert!(problems[0].1.reason.contains("not reported to the twin"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_back_end_is_no_device_and_segments_keep_its_publications_whole() {
     let nodes = hub(1).await;
     let cluster = &nodes[0].cluster;
@@ -294,4 +436,24 @@ async fn a_back_end_is_no_device_and_segments_keep_its_publications_whole() {
         Publication::read(&Content::decode(stored.message).ok()?, &stored.device)
     });
     assert_eq!(read.collect::<Vec<_>>(), sent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_patch_must_be_a_json_object_and_a_large_one_waits_for_the_share_of_its_device() {
+    let (nodes, pump) = (hub(1).await, id("pump"));
+    let cluster = &nodes[0].cluster;
+    create(cluster, &pump).await;
+    let (session, _queue) = join(cluster, &pump, Terms::default()).await;
+    let deep = "[".repeat(10_000);
+    for text in ["", "7", "[1]", r#"{"a":"#, deep.as_str()] {
+        let refused = session.patch_reported_json(None, text.as_bytes()).await;
+        assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
+    }
+    let large = format!(r#"{{"a":[{}1]}}"#, r#"{"b":1},"#.repeat(200));
+    let share = cluster.lease_json(|| Holder::device(&pump), FOOTPRINT_MAX).await.expect("free");
+    session.patch_reported_json(None, br#"{"a":1}"#).await.expect("a small one does not wait");
+    let refused = session.patch_reported_json(None, large.as_bytes()).await;
+    assert!(matches!(refused, Err(Error::Busy { .. })), "{refused:?}");
+    drop(share);
+    session.patch_reported_json(None, large.as_bytes()).await.expect("the share is free");
 }

@@ -6,16 +6,19 @@ use drover_core::ids::LogTime;
 use drover_core::message::StoredMessage;
 use drover_core::operations::Delete;
 use drover_core::shard::retention::Retention;
+use drover_core::shard_operations::Retain;
 use tokio::time::Instant;
 
 use super::*;
 use crate::clock::Clock;
 use crate::hub::streams::ReadLimits;
+use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::storage::files::Found;
-use crate::storage::segments::sealed_until;
+use crate::storage::segments::{Segment, sealed_until};
 use crate::storage::{Order, ScanLimit, Table, erasure, keys, manifest, state};
 use crate::wire::history::{FileKind, FileName};
 use crate::wire::message::{Content, samples};
+use crate::wire::publication::{Meaning, Publication};
 
 const START: LogTime = LogTime::new(1_800_000_000_000);
 const EVER: std::ops::Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
@@ -144,6 +147,71 @@ async fn an_erasure_takes_a_deleted_device_and_its_module_from_every_replica() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_child_is_erased_from_its_gateways_chunks_and_segments_and_no_only_copy_is_lost() {
+    let nodes = sealing_soon(3, None).await;
+    let (cluster, gateway) = (&nodes[0].cluster, id("hall"));
+    create(cluster, &gateway).await;
+    let ((session, _queue), shard) = (open(cluster, &gateway).await, shard(cluster, &gateway));
+    let sent = [
+        ("1", Some("b"), None),
+        ("2", Some("a"), None),
+        (r#"{"a":3}"#, Some("b"), None),
+        (r#"{"a":4,"b":5}"#, None, None),
+        (r#"{"a":6,"c":7}"#, None, Some("child c: disabled")),
+    ];
+    let sent = sent.map(|(body, child, error)| {
+        let [child, error] = [child, error].map(|it| it.map(str::to_owned));
+        let meaning = Meaning { error, child, ..Meaning::default() };
+        Publication::new(gateway.clone(), "v1/gateway/telemetry", body).message(&meaning, false)
+    });
+    session.append(sent.to_vec()).await.expect("stored");
+    until_sealed(&nodes, shard).await;
+    session.append(sent.to_vec()).await.expect("stored");
+    assert!(cluster.erase_from_gateway(&id("hall~a"), &[], &[]).await.expect("erased") > 0);
+
+    let bodies = async || {
+        let all = items(cluster, &gateway, Sources::TELEMETRY.and(Sources::PUBLICATIONS)).await;
+        let contents = all.into_iter().map(|it| Content::decode(it.message).expect("a message"));
+        contents.map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect::<String>()
+    };
+    let left = r#"1{"a":3}1{"a":3}{"c":7}{"c":7}"#;
+    assert_eq!(bodies().await, left);
+    let bytes: u64 =
+        items(cluster, &gateway, Sources::ALL).await.iter().map(|it| it.message.bytes()).sum();
+    for node in &nodes {
+        let storage = &*node.cluster.shared.storage;
+        let scrubbed = || erasure::scrubbed(storage).expect("readable").remove(&shard)?.erased;
+        until("the replica is scrubbed", async || scrubbed().is_some()).await;
+        assert_eq!(state::stream(storage, shard).expect("readable").bytes, bytes);
+    }
+    assert_eq!(bodies().await, left, "the rewritten files have the same");
+}
+
+#[tokio::test(start_paused = true)]
+async fn erasing_a_child_takes_the_expired_messages_of_its_gateway_out_of_the_oldest_file() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, gateway) = (&nodes[0].cluster, id("hall"));
+    create(cluster, &gateway).await;
+    let ((session, _queue), shard) = (open(cluster, &gateway).await, shard(cluster, &gateway));
+    let sent =
+        Publication::new(gateway.clone(), "hall/log", "x").message(&Meaning::default(), true);
+    let first = session.append(vec![sent; 2]).await.expect("stored");
+    until_sealed(&nodes, shard).await;
+    let (cuts, before) = (cluster.stream_state(shard).await.expect("a leader").cuts, first.next());
+    assert_eq!(cluster.ask_shard(shard, Retain { cuts, before, bytes: 0 }).await, Ok(before));
+    let storage = &*cluster.shared.storage;
+    let in_file = || {
+        let chunks = manifest::chunks(storage, shard, &(Offset::default()..before));
+        let segment = Segment::of(storage, shard, &chunks.expect("readable")[0]).expect("sealed");
+        let places = segment.places(segment.all_rows()).expect("readable");
+        [first, before].map(|offset| places.iter().any(|place| place.0 == offset))
+    };
+    assert_eq!(in_file(), [true, true]);
+    assert_eq!(cluster.erase_from_gateway(&id("hall~a"), &[], &[]).await, Ok(0));
+    until("the file is written anew", async || in_file() == [false, true]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_limit_by_size_counts_compressed_bytes() {
     const BYTES_MAX: u64 = 60_000;
     let nodes = sealing_soon(1, Some(BYTES_MAX)).await;
@@ -233,6 +301,9 @@ async fn an_erasure_removes_a_file_only_when_its_replacement_has_arrived() {
     follower.disk.set_refuses_files(true);
     leader.cluster.erase(&pump).await.expect("erased");
     assert_replaced_and_kept(follower, old).await;
+    // Other files of history are not fetched so close to the reserve.
+    follower.disk.set_reserve_bytes(1_000_000_000);
+    follower.disk.set_free_bytes(1_100_000_000);
     follower.disk.set_refuses_files(false);
     until("the removal", async || !has(follower, &old)).await;
 }
@@ -273,4 +344,24 @@ async fn a_heavy_device_displaces_no_other_while_a_file_is_lost() {
     let stream = || state::stream(storage, shard).expect("readable");
     until("the limit holds", async || stream().bytes < 100_000).await;
     assert_eq!(stream().first, Offset::default(), "the other device has lost its message");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_names_of_a_former_device_take_no_room_in_the_hours_of_its_successor() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let shard = shard(cluster, &pump);
+    create(cluster, &pump).await;
+    send(cluster, &pump, &[format!(r#"{{"a":[{}]}}"#, ["1"; 256].join(","))]).await;
+    until_sealed(&nodes, shard).await;
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    create(cluster, &pump).await;
+    send(cluster, &pump, &[r#"{"t":1}"#.to_owned()]).await;
+    let (summary, devices) = (Summary::Hours, Some(vec![pump]));
+    let read = ReadSummary { summary, devices, names: None, times: EVER, place: None };
+    let entries = cluster.summary(shard, read).await.expect("a page").entries;
+    assert!(
+        matches!(&entries[..], [(_, Entry::Day(_, day))] if day.names().eq(["t"])),
+        "{entries:?}"
+    );
 }

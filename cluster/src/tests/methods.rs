@@ -221,3 +221,26 @@ async fn a_call_goes_from_any_node_to_any_node_also_under_a_new_leader() {
         () = device_side => {}
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_gets_no_call_during_its_grace_period() {
+    let clock = history::paused_clock();
+    let nodes = start_in_memory_with(3, |config| {
+        config.clock = Arc::clone(&clock);
+        config.limits.reconnect_grace = Duration::from_hours(1);
+        config.limits.announce_interval = Duration::from_secs(2);
+    })
+    .await;
+    let [home, other] = [&nodes[0].cluster, &nodes[1].cluster];
+    let (device, _) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let (session, _queue) = open(home, &device).await;
+    listen_to_methods(&session).await;
+    let is_marked =
+        async || other.device(&device).await.map(|it| it.presence.interrupted.is_some());
+    nodes[0].switch.set_silent(true);
+    until("the interruption", async || is_marked().await == Ok(true)).await;
+    assert_eq!(other.invoke_method(&device, call(0, 1_000)).await, failed(MethodFailure::Moving));
+    nodes[0].switch.set_silent(false);
+    until("the end of the interruption", async || is_marked().await == Ok(false)).await;
+    session.append(vec![message("a")]).await.expect("it has survived the partition");
+}

@@ -1,8 +1,11 @@
 //! Fleet queries over all shards, and live queries.
 
+use drover_core::audit::{Actor, ActorKind, Protocol};
 use drover_core::operations::Delete;
 
 use super::*;
+use crate::admission::Holder;
+use crate::hub::audit::acting;
 use crate::hub::queries::{Change, LiveQuery, QueryPosition, Rows};
 
 async fn tag(cluster: &Cluster, device: &DeviceId, site: &str) {
@@ -131,4 +134,25 @@ async fn a_live_query_tells_each_device_once_when_it_enters_and_once_when_it_lea
 
     let refused = cluster.watch_query("SELECT COUNT() FROM devices").await;
     assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_who_has_taken_all_the_scans_or_pages_that_they_can_get_blocks_no_other() {
+    let nodes = start_in_memory(1).await;
+    let cluster = &nodes[0].cluster;
+    fleet(cluster, 3).await;
+    let rows = async |user: &str| {
+        let actor = Actor::new(ActorKind::User, user, "10.0.0.7", Protocol::Grpc);
+        let page = Box::pin(cluster.query("SELECT deviceId FROM devices", None, 10));
+        acting(actor, page).await.map(|page| page.rows.len())
+    };
+    let (pools, greedy) = (cluster.back_ends(), Holder::User("greedy".into()));
+    for (pool, name) in [(&pools.scans, "shard scans"), (&pools.pages, "fleet pages")] {
+        let flood: Vec<_> = std::iter::from_fn(|| pool.try_take(&greedy, 1).ok()).collect();
+        let (refused, served) = tokio::join!(rows("greedy"), rows("ada"));
+        let what = format!("this identity's share of the node's {name}");
+        assert_eq!((refused, served), (Err(Error::Busy { what }), Ok(3)));
+        drop(flood);
+        assert_eq!(rows("greedy").await, Ok(3));
+    }
 }

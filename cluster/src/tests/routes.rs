@@ -63,4 +63,10 @@ async fn an_obsolete_event_is_done_but_does_not_show_that_the_receiver_works() {
     let last = session.append(vec![message("")]).await.expect("stored");
     until("the route continues", async || sink.tries(last) > 0).await;
     assert_eq!(dead_letters().await, [rejected]);
+
+    for (erased, answer) in [(id("pump-7~a"), "no"), (device, "the event was erased")] {
+        cluster.erase(&erased).await.expect("erased");
+        let found = cluster.dead_letters("out", (0, Offset::default()), 10).await.expect("a list");
+        assert_eq!(found[0].1.reason, answer);
+    }
 }

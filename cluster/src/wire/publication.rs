@@ -28,6 +28,7 @@ const RAW: &str = "mqtt-raw";
 const RAW_BASE64: &str = "mqtt-raw-base64";
 const DECODE_ERROR: &str = "mqtt-decode-error";
 const ETAGS: &str = "mqtt-etags";
+const CHILD: &str = "mqtt-child";
 const DENIED: &str = "mqtt-denied";
 /// Subscribers do not get this copy.
 const WITHHELD: &str = "mqtt-withheld";
@@ -61,6 +62,8 @@ pub struct Meaning {
     pub is_denied: bool,
     /// The versions of the type and of its codecs, as `acme=12,tank=7`. A built-in type has none.
     pub etags: Option<Arc<str>>,
+    /// The name of the one child that a gateway's message is about.
+    pub child: Option<String>,
 }
 
 impl Publication {
@@ -88,6 +91,7 @@ impl Publication {
             topic: self.topic.clone(),
             expires: self.expires,
             is_empty: self.payload.is_empty(),
+            replaces: None,
         });
         Post { key, message, retain }
     }
@@ -119,6 +123,7 @@ impl Publication {
             (NO_READINGS, flag(!meaning.has_readings && !has_key)),
             (DECODE_ERROR, meaning.error.as_deref()),
             (ETAGS, meaning.etags.as_deref()),
+            (CHILD, meaning.child.as_deref()),
             (DENIED, flag(meaning.is_denied)),
             (WITHHELD, flag(!is_home)),
             (RAW, text),
@@ -201,6 +206,10 @@ pub(crate) fn undecoded(message: Message) -> Message {
 
 pub fn decode_error(content: &Content) -> Option<&str> {
     content.system_property(DECODE_ERROR)
+}
+
+pub(super) fn child(content: &Content) -> Option<&str> {
+    content.system_property(CHILD)
 }
 
 pub fn is_denied(content: &Content) -> bool {

@@ -33,4 +33,10 @@ pub struct Progress {
     /// The first page had the whole hours of the messages before this offset, from rollups.
     #[n(1)]
     pub rolled: Option<Offset>,
+    /// Those rollups had no hours before this time.
+    #[n(2)]
+    pub horizon: LogTime,
+    /// They end at this midnight, because its day had no room for the name.
+    #[n(3)]
+    pub until: Option<LogTime>,
 }

@@ -5,10 +5,12 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use drover_core::change::Done;
+use drover_core::gaps::ReaderKind;
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
 use minicbor::{Decode, Encode};
 
+use super::consumer::Loss;
 pub use super::method::{Invoke, Reported};
 pub use super::problem::Failure;
 use super::record::{self, Record};
@@ -120,6 +122,9 @@ pub struct NodeSummary {
     /// `None`: it has no schedule.
     #[n(18)]
     pub backups: Option<BackupReport>,
+    /// The sums over the shards that it leads.
+    #[n(19)]
+    pub losses: BTreeMap<ReaderKind, Loss>,
 }
 
 /// A node's report about its scheduled backups.
@@ -230,6 +235,15 @@ pub struct Occupancy {
     /// The shard may not grow, because its disks are short of space.
     #[n(7)]
     pub is_capped: bool,
+    /// Not a part of `stored_bytes`.
+    #[n(8)]
+    pub rollup_bytes: u64,
+    /// The shard's own share of the room for rollups.
+    #[n(9)]
+    pub rollup_bytes_max: Option<u64>,
+    /// Rollups were deleted for lack of room within the last day.
+    #[n(10)]
+    pub has_lost_rollups: bool,
 }
 
 impl Occupancy {

@@ -33,6 +33,7 @@ use drover_core::operations::{
     Update, UpdateTwin,
 };
 use drover_core::outages::Outages;
+use drover_core::readings::horizons::Horizons;
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
@@ -515,8 +516,10 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                         last: restore(cuts),
                         offsets: jumps(next),
                         feedback: jumps(first),
+                        formerly_discarded: Some(Offset::new(first)),
                     })
                 }),
+                horizons: horizons(at),
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),
@@ -527,6 +530,12 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
             }
         },
     )
+}
+
+fn horizons(seed: u64) -> Option<Box<Horizons>> {
+    seed.is_multiple_of(2).then(|| {
+        Box::new(Horizons { common: 1, senders: [(seed, 2)].into(), at: LogTime::new(seed) })
+    })
 }
 
 fn replacement() -> impl Strategy<Value = StreamChange> {
@@ -544,7 +553,15 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
         (any::<[u64; 2]>(), part(), part()).prop_map(
             |([version, lost_bytes], segment, rollups)| {
                 let lost_times = Some(LogTime::new(version)..LogTime::new(lost_bytes));
-                Replace { version, segment, rollups, lost_bytes, lost_times }.into()
+                Replace {
+                    version,
+                    segment,
+                    rollups,
+                    lost_bytes,
+                    lost_times,
+                    horizons: horizons(version),
+                }
+                .into()
             }
         ),
         (any::<u64>(), prop::option::of(extent)).prop_map(|(version, extent)| {

@@ -5,14 +5,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_cluster::Cluster;
+use drover_cluster::admission::{Holder, Lease, Pool};
 use drover_cluster::features::event_hubs::BuiltInEndpoint;
-use drover_core::ids::{DeviceId, ShardId};
+use drover_core::ids::ShardId;
 use drover_edge::auth::Authenticator;
+use drover_edge::logins::{self, Login};
 use drover_edge::peer::Peer;
 use drover_edge::service::stream_guard::Readers;
 use metrics::{Counter, Gauge};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -28,8 +30,6 @@ const CHECK_INTERVAL_MAX_S: u64 = 30 * 60;
 
 /// More than the largest message, so that a client which sends and receives at once is still read.
 const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
-/// Connections of a node that one device has opened. Only one has its session, but all take a slot of the port.
-const CONNECTIONS_PER_DEVICE: u32 = 16;
 
 /// What all connections of a node share.
 pub(crate) struct Hub {
@@ -40,9 +40,9 @@ pub(crate) struct Hub {
     /// Permits for links that read a stream.
     pub(crate) readers: Readers,
     /// Permits for connected devices.
-    pub(crate) devices: Semaphore,
-    /// How many connections each device has opened.
-    pub(crate) openers: Mutex<BTreeMap<DeviceId, u32>>,
+    pub(crate) devices: Pool,
+    /// The connections that each identity has opened.
+    pub(crate) connections: Pool,
     /// When consumer groups were told that retention has removed their next message.
     pub(crate) gaps: Mutex<BTreeMap<(ShardId, String), Instant>>,
     pub(crate) links: Gauge,
@@ -59,9 +59,14 @@ pub(crate) struct Client {
     /// Wakes the workers that wait for a link.
     pub(crate) wakers: Mutex<BTreeMap<LinkId, Arc<Notify>>>,
     credentials: Mutex<Credentials>,
-    /// The device whose credential was the first of this connection.
-    opener: OnceLock<DeviceId>,
+    /// Of the identity whose credential was the first of this connection.
+    opener: OnceLock<Lease>,
+    /// The number of open sessions, and the last login.
+    sessions: Mutex<(usize, Option<Login>)>,
 }
+
+/// Counts a session of a device until it is dropped.
+pub(crate) struct OpenSession<'a>(&'a Client);
 
 impl Client {
     pub(crate) fn new(hub: Arc<Hub>, peer: Peer) -> Self {
@@ -74,6 +79,7 @@ impl Client {
             wakers: Mutex::default(),
             credentials: Mutex::default(),
             opener: OnceLock::new(),
+            sessions: Mutex::default(),
         }
     }
 
@@ -99,7 +105,6 @@ impl Client {
         &self,
         add: impl FnOnce(&mut Credentials, u64) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.peer.permit.prove().map_err(|refusal| Condition::ServerBusy.because(refusal))?;
         let mut credentials = self.credentials.lock();
         add(&mut credentials, self.hub.cluster.now_s())?;
         let (links, held_bytes) = (credentials.links(), self.hub.config.window_bytes);
@@ -112,22 +117,42 @@ impl Client {
         Ok(())
     }
 
-    /// Counts the connection for the first device that proves its identity, and closes it if that device has too many (P6).
-    pub(crate) fn count_for(&self, device: &DeviceId) -> Result<(), Error> {
-        if self.opener.set(device.clone()).is_err() {
-            return Ok(());
+    /// Counts the connection for the first identity that it proves, and closes it if that has too many (P6).
+    pub(crate) fn count_for(&self, holder: &Holder) -> Result<(), Error> {
+        if self.opener.get().is_none() {
+            let lease = self.hub.connections.try_take(holder, 1);
+            let lease = lease.map_err(|exhausted| Condition::ResourceLimit.because(exhausted));
+            let lease = lease.inspect_err(|error| self.close(error.clone()))?;
+            self.opener.get_or_init(|| lease);
         }
-        let count =
-            *self.hub.openers.lock().entry(device.clone()).and_modify(|it| *it += 1).or_insert(1);
-        if count <= CONNECTIONS_PER_DEVICE {
-            return Ok(());
+        Ok(())
+    }
+
+    /// Call it after [`Self::admit`].
+    pub(crate) fn note_login(&self, login: Login) {
+        self.sessions.lock().1 = Some(login);
+        self.watch_login();
+    }
+
+    pub(crate) fn open_session(&self) -> OpenSession<'_> {
+        self.sessions.lock().0 += 1;
+        self.watch_login();
+        OpenSession(self)
+    }
+
+    /// Without a session, the connection would not learn that its identity was deleted.
+    fn watch_login(&self) {
+        let (cluster, permit) = (&self.hub.cluster, &self.peer.permit);
+        let policy =
+            self.credentials.lock().caller(Need::Anything, &cluster.trust(), cluster.now_s());
+        if let (0, Some(login)) = &*self.sessions.lock() {
+            logins::watch(cluster, permit, login.clone());
+            if let Some(policy) = policy {
+                logins::watch(cluster, permit, Login::BackEnds(vec![policy]));
+            }
+        } else {
+            logins::forget(cluster, permit);
         }
-        let problem = format!(
-            "a device may have {CONNECTIONS_PER_DEVICE} connections to a node: close the others"
-        );
-        let error = Condition::ResourceLimit.because(problem);
-        self.close(error.clone());
-        Err(error)
     }
 
     /// Until when the connection may do this, in seconds since 1970. `None`: it may not.
@@ -157,13 +182,9 @@ fn interruption() -> Error {
     Condition::ConnectionForced.because("the node is stopping: connect again")
 }
 
-impl Drop for Client {
+impl Drop for OpenSession<'_> {
     fn drop(&mut self) {
-        let Some(device) = self.opener.get() else { return };
-        let mut openers = self.hub.openers.lock();
-        match openers.get_mut(device) {
-            Some(count @ 2..) => *count -= 1,
-            Some(_) | None => _ = openers.remove(device),
-        }
+        self.0.sessions.lock().0 -= 1;
+        self.0.watch_login();
     }
 }

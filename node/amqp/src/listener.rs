@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drover_base::tls::ServerTls;
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Accepted, ConnectionLimiter};
+use drover_cluster::admission::{Accepted, ConnectionLimiter, Pool};
 use drover_cluster::features::event_hubs::BuiltInEndpoint;
 use drover_edge::auth::Authenticator;
 use drover_edge::peer::{Peer, tls_handshake};
@@ -17,7 +17,6 @@ use drover_edge::websocket::Subprotocol;
 use metrics::{counter, gauge};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +31,9 @@ use crate::transport::Limits;
 
 /// A client may put all frames of a large message into one WebSocket message.
 const WEBSOCKET_BYTES_MAX: usize = 512 * 1024;
+/// A connection can hold 2 MiB, so these shares are smaller than those of the port. Each module has its own.
+const CONNECTIONS_PER_DEVICE: usize = 16;
+const CONNECTIONS_PER_POLICY: usize = 512;
 
 /// All AMQP listeners of a node. Cheap to clone.
 #[derive(Clone)]
@@ -53,8 +55,10 @@ impl Server {
         let hub = Hub {
             endpoint: BuiltInEndpoint::new(cluster.clone(), config.host()),
             readers: Readers::new(cluster.clone(), stop.clone()),
-            devices: Semaphore::new(config.devices_max),
-            openers: parking_lot::Mutex::default(),
+            devices: Pool::new("AMQP devices", config.devices_max),
+            connections: Pool::new("AMQP connections", usize::MAX)
+                .with_share(CONNECTIONS_PER_POLICY)
+                .with_device_share(CONNECTIONS_PER_DEVICE),
             gaps: parking_lot::Mutex::default(),
             links: gauge!(AMQP_LINKS),
             messages: counter!(AMQP_MESSAGES),

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use drover_base::client_log::{self, Who};
 use drover_base::credentials::{self, Denied, PolicyIdentity, Token, event_hubs};
 use drover_base::user_input;
+use drover_cluster::admission::{Holder, Refusal};
 use drover_core::audit::{Actor, Protocol, Record};
 use drover_core::device::Key;
 use drover_core::ids::DeviceId;
 use drover_edge::auth::requests::RequestError;
+use drover_edge::logins::Login;
 use drover_edge::service::audit::actor;
-use drover_edge::service::authorization::Caller;
+use drover_edge::service::authorization::{Caller, UsedKey};
 
 use crate::address;
 use crate::client::Client;
@@ -70,8 +72,11 @@ pub(crate) async fn put_device(
     for id in ids {
         match client.hub.authenticator.verify(&client.peer, id, token.as_bytes()).await {
             Ok(proof) => {
-                client.count_for(id)?;
-                return client.admit(|known, now_s| known.add_device(token, proof, now_s));
+                client.count_for(&Holder::Device(id.clone()))?;
+                let login = Login::of_proof(&proof);
+                client.admit(|known, now_s| known.add_device(token, proof, now_s))?;
+                client.note_login(login);
+                return Ok(());
             }
             Err(error) => refusal = self::refusal(error),
         }
@@ -89,6 +94,7 @@ pub(crate) fn refusal(error: RequestError) -> Error {
         RequestError::Unavailable => {
             Condition::ServerBusy.because("the hub cannot connect the device now: try again")
         }
+        RequestError::Crowded => Condition::ResourceLimit.because(Refusal::Crowded),
         RequestError::Failed(error) => error.into(),
     }
 }
@@ -112,9 +118,15 @@ pub(crate) fn put_policy(client: &Client, token: &str) -> Result<(), Error> {
         })
     })?;
     let policy = trust.policies[&name].clone();
-    let caller = Caller::Policy { name, policy, expires_s, session: None };
+    let key = UsedKey::of_token(token, &policy);
+    let caller = Caller::Policy { name, policy, key, expires_s, session: None };
     cluster.record(Record::sign_in(actor(&caller, client.peer.address, Protocol::Amqp), "token"));
-    client.admit(|known, now_s| known.add_policy(token, (caller, scope), now_s))
+    let holder = caller.holder();
+    client.peer.permit.prove(&holder).map_err(|refusal| Condition::ServerBusy.because(refusal))?;
+    client.count_for(&holder)?;
+    client.admit(|known, now_s| known.add_policy(token, (caller.clone(), scope), now_s))?;
+    client.note_login(Login::BackEnds(vec![caller]));
+    Ok(())
 }
 
 /// The policy with which a back end attaches a link.

@@ -4,15 +4,13 @@
 //! [`auth`](drover_edge::auth::provisioning) checks and answers each of them.
 
 use drover_base::credentials::enrollment::Applicant;
-use drover_edge::auth::provisioning::{Answer, Question};
+use drover_cluster::admission::Holder;
+use drover_edge::auth::provisioning::{Answer, Question, STAY_S};
 use parking_lot::Mutex;
 
 use crate::client::Client;
 use crate::codec::message::{self, Message, Properties, section};
 use crate::error::{Condition, Error};
-
-/// How long a connection may stay open after its last request, in seconds.
-const STAY_S: u64 = 10 * 60;
 
 /// The state of a connection whose device registers.
 #[derive(Default)]
@@ -100,7 +98,7 @@ impl Registration {
             authenticator.provision(&client.peer, applicant, token.as_bytes(), question).await;
         let condition = match answer.status {
             ..=399 => {
-                client.count_for(applicant.id.device())?;
+                client.count_for(&Holder::device(applicant.id.device()))?;
                 client.admit(|known, now_s| {
                     known.add_applicant(now_s + STAY_S);
                     Ok(())

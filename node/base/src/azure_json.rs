@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 
 /// An error is about the data ([`Error::is_data`]) unless the text is not JSON.
 pub fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Error> {
-    let raw = serde_json::from_slice(without_mark(text))?;
+    let raw = drover_core::json::from_slice(without_mark(text))?;
     T::deserialize(Lenient { name: "", raw })
 }
 

@@ -193,6 +193,11 @@ pub fn verify_policy(
     Ok(PolicyIdentity { name: name.to_owned(), permissions: policy.permissions.clone(), expires_s })
 }
 
+/// Whether this key has signed a token. Call it only for a verified token, because callers stop at the first key that fits.
+pub fn is_signed_by(token: &str, key: &Key) -> bool {
+    Token::parse(token).is_some_and(|it| it.is_signed_by_either(key.as_bytes(), key.as_bytes()))
+}
+
 fn unexpired(token: &Token<'_>, now_s: u64) -> Result<u64, Denied> {
     let expires_s = token.expires_s().saturating_add(SKEW_S);
     if expires_s <= now_s { Err(Denied::Expired) } else { Ok(expires_s) }

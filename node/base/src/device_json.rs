@@ -19,6 +19,14 @@ pub const BULK_MAX: usize = 100;
 /// Room for a full twin with its metadata. Parsed JSON takes many times the memory of its text.
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 
+/// The budget of a bulk call, all of whose entries are in memory together.
+pub const BULK_FOOTPRINT_MAX: usize = 2 * json::FOOTPRINT_MAX;
+
+/// Twice the limit of a twin's section, because a patch can also remove members.
+const SECTION_FOOTPRINT_MAX: usize = 6 << 20;
+
+static EMPTY: Object = Object::new();
+
 /// What is to be done with an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
@@ -58,8 +66,8 @@ impl Entry {
     }
 
     pub fn read(line: &Object) -> Result<Self, String> {
-        let properties = object(line, "properties")?.unwrap_or_default();
-        let capabilities = object(line, "capabilities")?.unwrap_or_default();
+        let properties = object(line, "properties")?.unwrap_or(&EMPTY);
+        let capabilities = object(line, "capabilities")?.unwrap_or(&EMPTY);
         let (mode, if_match) = mode(line)?;
         Ok(Self {
             device: either(line, "deviceId", "id")?,
@@ -75,10 +83,10 @@ impl Entry {
             status_reason: text(line, "statusReason")?,
             authentication: authentication(line)?,
             managed_by: text(line, "managedBy")?,
-            is_edge: member(&capabilities, "iotEdge").and_then(flag) == Some(true),
+            is_edge: member(capabilities, "iotEdge").and_then(flag) == Some(true),
             tags: section(line, "tags")?,
-            desired: section(line, "desired")?.or(section(&properties, "desired")?),
-            reported: section(&properties, "reported")?,
+            desired: section(line, "desired")?.or(section(properties, "desired")?),
+            reported: section(properties, "reported")?,
         })
     }
 
@@ -202,26 +210,26 @@ fn mode(line: &Object) -> Result<(Mode, String), String> {
 
 fn authentication(line: &Object) -> Result<Option<admin::Authentication>, String> {
     let Some(given) = object(line, "authentication")? else { return Ok(None) };
-    let keys = object(&given, "symmetricKey")?.unwrap_or_default();
-    let thumbprints = object(&given, "x509Thumbprint")?.or(object(&given, "thumbprint")?);
-    let thumbprints = thumbprints.unwrap_or_default();
+    let keys = object(given, "symmetricKey")?.unwrap_or(&EMPTY);
+    let thumbprints = object(given, "x509Thumbprint")?.or(object(given, "thumbprint")?);
+    let thumbprints = thumbprints.unwrap_or(&EMPTY);
     let has_text = |given: &Object| {
         given.values().any(|value| matches!(value, Value::Text(text) if !text.is_empty()))
     };
-    let kind = match word(&given, "type")?.replace('_', "").as_str() {
-        "" if !has_text(&keys) && has_text(&thumbprints) => self_signed(&thumbprints)?,
+    let kind = match word(given, "type")?.replace('_', "").as_str() {
+        "" if !has_text(keys) && has_text(thumbprints) => self_signed(thumbprints)?,
         "" | "sas" => Kind::Sas(admin::SymmetricKeys {
-            primary_key: text(&keys, "primaryKey")?,
-            secondary_key: text(&keys, "secondaryKey")?,
+            primary_key: text(keys, "primaryKey")?,
+            secondary_key: text(keys, "secondaryKey")?,
         }),
-        "selfsigned" => self_signed(&thumbprints)?,
+        "selfsigned" => self_signed(thumbprints)?,
         "certificateauthority" => Kind::CertificateAuthority(admin::CertificateAuthority {
-            name: text(&given, "authority")?,
+            name: text(given, "authority")?,
         }),
         "none" => Kind::None(admin::NoAuthentication {}),
-        "password" => Kind::Password(secret(&given)?),
-        "token" => Kind::Token(secret(&given)?),
-        "shared" => Kind::Shared(admin::SharedPassword { user: text(&given, "user")? }),
+        "password" => Kind::Password(secret(given)?),
+        "token" => Kind::Token(secret(given)?),
+        "shared" => Kind::Shared(admin::SharedPassword { user: text(given, "user")? }),
         other => return Err(format!("authentication.type {other:?} is unknown")),
     };
     Ok(Some(admin::Authentication { kind: Some(kind) }))
@@ -253,10 +261,10 @@ fn word(object: &Object, name: &str) -> Result<String, String> {
     text(object, name).map(|word| word.to_ascii_lowercase())
 }
 
-fn object(object: &Object, name: &str) -> Result<Option<Object>, String> {
+fn object<'a>(object: &'a Object, name: &str) -> Result<Option<&'a Object>, String> {
     match member(object, name) {
         None => Ok(None),
-        Some(Value::Object(members)) => Ok(Some(members.clone())),
+        Some(Value::Object(members)) => Ok(Some(members)),
         Some(_) => Err(format!("{name} is not an object")),
     }
 }
@@ -268,9 +276,30 @@ fn either(object: &Object, name: &str, other: &str) -> Result<String, String> {
 
 /// A section of a twin without the members that the hub writes itself.
 fn section(line: &Object, name: &str) -> Result<Option<Object>, String> {
-    let mut section = object(line, name)?;
-    if let Some(section) = &mut section {
-        section.retain(|key, _| !["$metadata", "$version", "$etag"].contains(&key.as_str()));
+    let Some(section) = object(line, name)? else { return Ok(None) };
+    let own = section
+        .iter()
+        .filter(|(key, _)| !["$metadata", "$version", "$etag"].contains(&key.as_str()));
+    let own: Object = own.map(|(key, value)| (key.clone(), value.clone())).collect();
+    // On its way through the log, it is copied several times before the twin refuses it.
+    if json::object_footprint(&own) > SECTION_FOOTPRINT_MAX {
+        return Err(format!("{name} takes too much memory for a twin: give fewer values"));
     }
-    Ok(section)
+    Ok(Some(own))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_section_that_no_twin_can_hold_is_refused_but_its_metadata_does_not_count() {
+        let large = format!("[{}1]", r#"{"a":1},"#.repeat(10_000));
+        let members = |key: &str| {
+            let line = format!(r#"{{"properties":{{"desired":{{"b":1,"{key}":{large}}}}}}}"#);
+            Entry::parse(line.as_bytes()).map(|entry| entry.desired.unwrap_or_default().len())
+        };
+        assert_eq!(members("$metadata"), Ok(1));
+        assert!(members("a").is_err_and(|problem| problem.starts_with("desired takes too much")));
+    }
 }

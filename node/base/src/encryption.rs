@@ -265,7 +265,7 @@ impl EncryptedText {
 
     /// Returns `None` if the content is plain text.
     pub fn parse(content: &str) -> Option<Self> {
-        serde_json::from_str(content).ok()
+        drover_core::json::from_str(content).ok()
     }
 
     /// Reads the key file, and returns the text.

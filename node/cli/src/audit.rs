@@ -172,7 +172,7 @@ pub(super) async fn versions(
 }
 
 fn read_secrets(argument: &str) -> Result<HashMap<String, String>, Failure> {
-    serde_json::from_str(&json::text_argument(argument)?).map_err(|_| {
+    drover_core::json::from_str(&json::text_argument(argument)?).map_err(|_| {
         Failure::Usage(r#"--secrets needs an object of strings: {"password": "…"}"#.to_owned())
     })
 }

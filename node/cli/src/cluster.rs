@@ -274,7 +274,7 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
     if let Some(ca) = &status.ca {
         out.line(&crate::ca::summary(ca))?;
     }
-    out.table(&nodes_table(&status.nodes))?;
+    out.table(&nodes_table(status))?;
     let zones = Zones::of(status);
     if lists.groups || lists.shards {
         let table = groups::table(status, |shard| Vec::from_iter(zones.of_shard(shard)).join(" "));
@@ -300,10 +300,12 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
 
 fn history(retention: &RetentionStatus) -> String {
     let days = |days: f64| format!("{days:.*} days", usize::from(days < 10.0));
-    let room = match retention.bytes_max {
-        0 => String::new(),
-        bytes => format!(" of {}", size(bytes)),
+    let used = |bytes: u64, bytes_max: u64| match bytes_max {
+        0 => size(bytes),
+        max => format!("{} of {}", size(bytes), size(max)),
     };
+    let messages = used(retention.stored_bytes, retention.bytes_max);
+    let rollups = used(retention.rollup_bytes, retention.rollup_bytes_max);
     let age = retention.days_max.map_or(String::new(), |max| format!(", kept for {}", days(max)));
     let fit = match retention.days_that_fit {
         Some(fit) if fit >= DAYS_SHOWN_MAX => {
@@ -312,7 +314,7 @@ fn history(retention: &RetentionStatus) -> String {
         Some(fit) => format!("; about {} fit at the present rate", days(fit)),
         None => String::new(),
     };
-    format!("History: {}{room}{age}{fit}", size(retention.stored_bytes))
+    format!("History: {messages}{age}{fit}; rollups: {rollups}")
 }
 
 fn cluster_name(status: &ClusterStatus) -> String {
@@ -322,7 +324,7 @@ fn cluster_name(status: &ClusterStatus) -> String {
     }
 }
 
-fn nodes_table(nodes: &[NodeStatus]) -> Table {
+fn nodes_table(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&[
         "NODE",
         "REACHABLE",
@@ -340,8 +342,10 @@ fn nodes_table(nodes: &[NodeStatus]) -> Table {
         "DELAY",
         "PROBLEMS",
     ]);
-    for node in nodes {
+    for node in &status.nodes {
         let member = node.member.clone().unwrap_or_default();
+        let mut problems = node.problems.clone();
+        problems.extend(groups::lag_problem(status, member.number));
         table.row([
             node_name(&member),
             if node.reachable { "yes".to_owned() } else { "NO".to_owned() },
@@ -357,7 +361,7 @@ fn nodes_table(nodes: &[NodeStatus]) -> Table {
             format!("{} MiB", node.disk_free_bytes >> 20),
             format!("{} ms", node.sync_ms),
             format!("{} ms", node.delay_ms),
-            node.problems.join("; "),
+            problems.join("; "),
         ]);
     }
     table

@@ -47,7 +47,7 @@ pub(super) async fn call(
         Command::Put { name, file, examples, if_match } => {
             let mut document = document(&file)?;
             if let Some(examples) = examples {
-                document["examples"] = serde_json::from_str(&text_argument(&examples)?)
+                document["examples"] = drover_core::json::from_str(&text_argument(&examples)?)
                     .map_err(|error| Failure::Usage(format!("--examples: {error}")))?;
             }
             let codec =

@@ -221,7 +221,7 @@ async fn cancel(one: One, client: &Client, out: &mut Output<'_>) -> Result<(), F
     let response = client.call(request).await?;
     let id = response.command.as_ref().map_or("", |command| &command.message_id);
     let text = if response.may_have_been_delivered {
-        format!("{id} is cancelled, but it was sent before: the device may have it")
+        format!("{id} is cancelled, but the device may already have it, or may still get it")
     } else {
         format!("{id} is cancelled and was never sent")
     };
@@ -235,7 +235,10 @@ async fn purge(
 ) -> Result<(), Failure> {
     let purged = client.call(PurgeCommandsRequest { device_id: id, module_id: module }).await?;
     let (count, sent) = (purged.count, purged.may_have_been_delivered);
-    out.either(&json::of(&purged), &format!("{count} taken back, {sent} of them sent before"))
+    out.either(
+        &json::of(&purged),
+        &format!("{count} taken back, {sent} of them possibly delivered"),
+    )
 }
 
 fn print_history(command: &Shown, out: &mut Output<'_>) -> Result<(), Failure> {

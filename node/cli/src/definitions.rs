@@ -150,7 +150,7 @@ pub(super) async fn put_keeping_switch(
 }
 
 pub(super) fn document(definition: &Definition) -> Value {
-    serde_json::from_str(&definition.document).unwrap_or_default()
+    drover_core::json::from_str(&definition.document).unwrap_or_default()
 }
 
 /// A member of a document; empty if it is no text.

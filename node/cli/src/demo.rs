@@ -179,7 +179,7 @@ async fn answer(
     received: Received,
 ) -> Result<Option<Offer>> {
     let Received::Message { topic, body } = received else { return Ok(None) };
-    let document: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let document: Value = drover_core::json::from_slice(&body).unwrap_or_default();
     if topic.starts_with(TWIN_PATCHES) {
         machine.set(&document);
         return Ok(machine.flash.offer(&document));

@@ -185,7 +185,7 @@ async fn put(client: &Client, put: Put) -> Result<Definition, Failure> {
     let (kind, name) = (put.named.kind().to_owned(), put.named.stored());
     let if_match = put.if_match.clone();
     let document = match &put.document {
-        Some(document) => serde_json::from_str(&json::object_argument(document)?)
+        Some(document) => drover_core::json::from_str(&json::object_argument(document)?)
             .map_err(|error| Failure::Usage(format!("--document: {error}")))?,
         None => json!({ "attestation": attestation(&put)? }),
     };
@@ -263,7 +263,7 @@ fn with_terms(mut document: Value, put: Put) -> Result<Value, Failure> {
     for (path, text) in [("/initialTwin/tags", tags), ("/initialTwin/properties/desired", desired)]
     {
         if !text.is_empty() {
-            let section = serde_json::from_str(&text)
+            let section = drover_core::json::from_str(&text)
                 .map_err(|error| Failure::Usage(format!("{path}: {error}")))?;
             let place = path.split('/').skip(1).fold(&mut document, |place, key| &mut place[key]);
             *place = section;

@@ -4,6 +4,9 @@ use drover_proto::admin::{ClusterStatus, ReplicaStatus, ShardStatus};
 
 use super::output::Table;
 
+/// A healthy follower of a busy group lacks fewer entries.
+const NOTABLE_LAG: u64 = 100;
+
 /// The shards of one Raft group. The first of them has the group's load.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Group<'a> {
@@ -56,6 +59,15 @@ pub(super) fn table(status: &ClusterStatus, zones: impl Fn(&ShardStatus) -> Stri
     table
 }
 
+/// Reports a node whose running replicas are far behind their leaders.
+pub(super) fn lag_problem(status: &ClusterStatus, node: u32) -> Option<String> {
+    let followed = of(status).filter(|group| group.first.leader != Some(node));
+    let replicas = followed.flat_map(|group| &group.first.replicas);
+    let own = replicas.filter(|it| it.node == node && it.problem.is_empty());
+    let lag = own.filter_map(|it| it.lag).max()?;
+    (lag >= NOTABLE_LAG).then(|| format!("it is {lag} entries behind"))
+}
+
 pub(super) fn shards_table(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&["SHARD", "LEADER", "FIRST", "NEXT", "DEVICES"]);
     for shard in &status.shards {
@@ -97,6 +109,17 @@ mod tests {
         let shards = std::iter::once(ShardStatus::default()).chain((0..).zip(groups).map(row));
         let status = ClusterStatus { shards: shards.collect(), ..ClusterStatus::default() };
         of(&status).map(Group::name).collect()
+    }
+
+    #[test]
+    fn only_a_follower_that_is_far_behind_has_a_problem() {
+        let replica =
+            |(node, lag)| ReplicaStatus { node, lag: Some(lag), ..ReplicaStatus::default() };
+        let replicas = [(1, 900), (2, 3), (3, 900)].map(replica).to_vec();
+        let shards = vec![ShardStatus { leader: Some(1), replicas, ..ShardStatus::default() }];
+        let status = ClusterStatus { shards, ..ClusterStatus::default() };
+        let problems = [1, 2, 3].map(|node| lag_problem(&status, node));
+        assert_eq!(problems, [None, None, Some("it is 900 entries behind".to_owned())]);
     }
 
     #[test]

@@ -180,7 +180,9 @@ async fn devices(
         for row in &page.rows {
             match out.form() {
                 Form::Json => out.json(&Printed::document(row))?,
-                Form::People => table.row(cells(&serde_json::from_str(row).unwrap_or_default())),
+                Form::People => {
+                    table.row(cells(&drover_core::json::from_str(row).unwrap_or_default()));
+                }
             }
         }
     }

@@ -44,7 +44,8 @@ async fn held(client: &Client) -> Result<ListHeldResponse, Failure> {
     let mut pages = client.pages(ListHeldRequest { page_size: 1_000, page_token: String::new() });
     let mut all = ListHeldResponse::default();
     while let Some(page) = pages.next().await? {
-        (all.since, all.work) = (page.since, page.work);
+        all.since = page.since;
+        all.work.extend(page.work);
         all.publications = all.publications.or(page.publications);
         all.commands.extend(page.commands);
     }
@@ -84,12 +85,13 @@ fn show(held: &ListHeldResponse, out: &mut Output<'_>) -> Result<(), Failure> {
         }
         out.table(&table)?;
     }
-    let campaigns = held.work.iter().filter(|it| it.kind == "campaign").count();
+    let [campaigns, rules] =
+        ["campaign", "rule"].map(|kind| held.work.iter().filter(|it| it.kind == kind).count());
     out.line(&format!(
         "Held since {}: {}, {}, {}, {}{}",
         json::time_text(since),
         counted(held.commands.len() as u64, "command"),
-        counted((held.work.len() - campaigns) as u64, "job"),
+        counted((held.work.len() - campaigns - rules) as u64, "job"),
         counted(campaigns as u64, "campaign"),
         if publications.partial { "at least " } else { "" },
         counted(publications.count, "MQTT publication"),

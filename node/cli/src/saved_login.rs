@@ -33,7 +33,7 @@ impl SavedLogin {
     /// `None`: there is no such file.
     pub(crate) fn read(file: &Path) -> Result<Option<Self>, Failure> {
         let Ok(bytes) = fs::read(file) else { return Ok(None) };
-        serde_json::from_slice(&bytes).map(Some).map_err(|error| {
+        drover_core::json::from_slice(&bytes).map(Some).map_err(|error| {
             Failure::Usage(format!("cannot read {} ({error}): run drover login", file.display()))
         })
     }

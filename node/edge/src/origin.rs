@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 
 use axum::http::HeaderMap;
-use axum::http::header::{HOST, ORIGIN};
+use axum::http::header::ORIGIN;
 
 /// A header of each request of a route, and a property of its CONNECT. A hub refuses them: it would store the messages, and
 /// send them again without end.
@@ -22,16 +22,30 @@ pub fn is_from_here(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return true };
     let origin = origin.as_bytes().strip_prefix(b"https://");
     origin.zip(requested_host(headers)).is_some_and(|(origin, host)| {
-        without_default_port(origin).eq_ignore_ascii_case(without_default_port(host.as_bytes()))
+        without_default_port(origin).eq_ignore_ascii_case(host.as_bytes())
     })
 }
 
 /// The host and port that the client has called, even through a reverse proxy.
 ///
 /// The client can choose it, so use it only in the answer to that client. A page of another origin cannot: the hub allows no CORS.
-pub fn requested_host(headers: &HeaderMap) -> Option<&str> {
-    let hosts = headers.get("x-forwarded-host").or_else(|| headers.get(HOST))?;
-    hosts.to_str().ok()?.split(',').next().map(str::trim)
+pub fn requested_host(headers: &HeaderMap) -> Option<String> {
+    let first = |name: &str| Some(headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
+    let host = first("host").map(split_port);
+    let (name, port) = first("x-forwarded-host").map(split_port).or(host)?;
+    // The variable `$host` of nginx has no port. Port 80 is that of an inner proxy, because the hub needs HTTPS.
+    let forwarded = first("x-forwarded-port").and_then(|port| port.parse::<u16>().ok());
+    let of_host = host.filter(|(other, _)| other.eq_ignore_ascii_case(name)).and_then(|it| it.1);
+    Some(match port.or(forwarded.filter(|port| *port != 80)).or(of_host) {
+        None | Some(443) => name.to_owned(),
+        Some(port) => format!("{name}:{port}"),
+    })
+}
+
+fn split_port(authority: &str) -> (&str, Option<u16>) {
+    let parts = authority.rsplit_once(':');
+    let parts = parts.and_then(|(name, port)| Some((name, port.parse::<u16>().ok()?)));
+    parts.map_or((authority, None), |(name, port)| (name, Some(port)))
 }
 
 /// The origin of an HTTPS port, as URLs begin with it.
@@ -50,7 +64,7 @@ mod tests {
 
     fn headers(host: &'static str, origin: Option<&'static str>) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        headers.insert(HOST, host.parse().expect("a value"));
+        headers.insert("host", host.parse().expect("a value"));
         headers.extend(origin.map(|origin| (ORIGIN, origin.parse().expect("a value"))));
         headers
     }
@@ -66,6 +80,27 @@ mod tests {
             let mut headers = headers("10.0.0.1:8443", Some("https://hub"));
             headers.insert(name, value.parse().expect("a value"));
             assert_eq!(is_from_here(&headers), is_allowed, "{name}: {value}");
+        }
+    }
+
+    #[test]
+    fn a_port_that_a_proxy_leaves_out_comes_from_its_other_headers() {
+        for (host, forwarded_host, forwarded_port, expected) in [
+            ("hub:9443", "hub", "", "hub:9443"),
+            ("hub:8443", "hub", "443", "hub"),
+            ("node:8443", "hub", "", "hub"),
+            ("node:8443", "hub", "80", "hub"),
+            ("node:8443", "hub:9443", "443", "hub:9443"),
+            ("node:8443", "[::1]", "9443, 443", "[::1]:9443"),
+            ("hub", "", "9443", "hub:9443"),
+        ] {
+            let mut headers = headers(host, None);
+            let added =
+                [("x-forwarded-host", forwarded_host), ("x-forwarded-port", forwarded_port)];
+            for (name, value) in added.into_iter().filter(|(_, value)| !value.is_empty()) {
+                headers.insert(name, value.parse().expect("a value"));
+            }
+            assert_eq!(requested_host(&headers).as_deref(), Some(expected), "{headers:?}");
         }
     }
 

@@ -11,6 +11,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::refusals;
+
 /// The address, the connection's permit, and the certificates from the TLS handshake.
 #[derive(Debug, Clone)]
 pub struct Peer {
@@ -43,7 +45,7 @@ pub async fn tls_handshake(
     within: Duration,
 ) -> Result<(TlsStream<TcpStream>, Peer), HandshakeError> {
     let address = arrival.address();
-    let met = arrival.handshake(within, |socket| acceptor.accept(socket)).await;
+    let met = arrival.handshake(within, |socket| refusals::accept(acceptor, socket)).await;
     let (stream, permit) = met.inspect_err(|reason| match reason {
         HandshakeError::Failed(error) => client_log::handshake_failed(address, error),
         HandshakeError::TooLong | HandshakeError::Replaced => {

@@ -1,20 +1,27 @@
-//! The SQL engine of this node, for all protocols. It is a child process that starts on first use (`docs/decisions/0032`).
+//! The SQL engines of this node, for all protocols. Each is a child process that starts on first use (`docs/decisions/0032`).
 //!
-//! The node never parses a statement. [`process`] supervises the engine, and [`store`] serves its reads.
+//! The node never parses a statement. [`engines`] gives each identity its engine, [`process`] supervises it, and [`store`] serves its reads.
 
+mod engines;
 mod process;
 mod store;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_cluster::Cluster;
+use drover_cluster::admission::{Holder, Rate, Rates};
 use drover_core::access::Permission;
 use drover_core::refusal::Class;
 use drover_proto::engine::{self, Failure, Statement};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Streaming;
 
+pub use self::engines::Claim;
+use self::engines::Engines;
 pub use self::process::ENGINE_COMMAND;
 pub use self::process::{Process, is_being_built};
 use self::store::Store;
@@ -31,6 +38,12 @@ const UNAVAILABLE: &str = "57P03";
 const FORBIDDEN: &str = "42501";
 const INTERNAL: &str = "XX000";
 
+/// An identity whose engines keep failing waits ten seconds for each new one.
+const CRASHES: Rate = Rate { per_second: 0.1, burst: 6.0 };
+/// The longest wait for an engine, and the time between two attempts while all are in use.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
 pub fn failure(code: &str, text: impl Into<String>) -> Failure {
     Failure { code: code.to_owned(), text: text.into() }
 }
@@ -43,45 +56,74 @@ pub struct SqlEngine {
     starter: Handle,
     /// Serves the engine's reads. The engine ends with these threads.
     readers: Handle,
-    process: Arc<Mutex<Option<Process>>>,
+    engines: Arc<Mutex<Engines>>,
+    crashes: Arc<Rates>,
+    /// It has a weak reference for each engine that runs a query.
+    busy: Arc<()>,
 }
 
 impl SqlEngine {
     pub fn new(cluster: Cluster, config: config::Sql, readers: Handle) -> Self {
-        let store = Store { cluster, config };
-        Self { store, starter: Handle::current(), readers, process: Arc::default() }
+        let engines = Engines::new(config.engines as usize, config.time.as_duration());
+        Self {
+            store: Store { cluster, config },
+            starter: Handle::current(),
+            readers,
+            engines: Arc::new(Mutex::new(engines)),
+            crashes: Arc::new(Rates::new("crashes of SQL engines", CRASHES)),
+            busy: Arc::default(),
+        }
     }
 
-    /// Returns the running engine, or starts one. Call it only for authenticated clients.
-    pub async fn engine(&self) -> Result<Process, Failure> {
-        let mut current = Arc::clone(&self.process).lock_owned().await;
-        if let Some(process) = current.as_ref().filter(|process| !process.has_ended()) {
-            return Ok(process.clone());
+    /// Returns the engine of an identity, if it is running.
+    pub fn running(&self, holder: &Holder) -> Option<(Process, Claim)> {
+        self.engines.lock().claim(holder)
+    }
+
+    /// Returns the engine of an identity, or starts one. Call it only for authenticated clients.
+    pub async fn engine(&self, holder: &Holder) -> Result<(Process, Claim), Failure> {
+        if let Some(running) = self.running(holder) {
+            return Ok(running);
         }
-        let (store, readers) = (self.store.clone(), self.readers.clone());
-        let starting = self.starter.spawn(async move {
-            if let Some(ended) = &*current {
-                tokio::time::sleep_until(ended.restart_at).await;
+        let (this, holder) = (self.clone(), holder.clone());
+        let starting = AbortOnDropHandle::new(self.starter.spawn(async move {
+            loop {
+                if let Err(penalty) = this.crashes.try_spend(&holder, 0) {
+                    sleep(penalty).await;
+                }
+                if let Some(started) = this.try_start(&holder).transpose() {
+                    return started;
+                }
+                sleep(RETRY_INTERVAL).await;
             }
-            let _entered = readers.enter();
-            Ok(current.insert(Process::start(store)?).clone())
-        });
-        starting.await.unwrap_or_else(|_| Err(process::stopping()))
+        }));
+        let text = "other users and policies use all SQL engines of this node: try again, use another node, or raise sql.engines";
+        let started = timeout(WAIT_MAX, starting).await.map_err(|_| failure(TOO_MANY, text))?;
+        started.unwrap_or_else(|_| Err(process::stopping()))
+    }
+
+    fn try_start(&self, holder: &Holder) -> Result<Option<(Process, Claim)>, Failure> {
+        let _entered = self.readers.enter();
+        self.engines.lock().claim_or_start(holder, || {
+            let (crashes, busy) = (Arc::clone(&self.crashes), Arc::clone(&self.busy));
+            Process::start(self.store.clone(), holder.clone(), crashes, busy)
+        })
     }
 
     /// Runs a text with one statement for a caller.
     pub async fn query(&self, caller: &Caller, text: String) -> Result<Rows, Problem> {
-        let mut process = self.engine().await?;
+        let (mut process, claim) = self.engine(&caller.holder()).await?;
         let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
         let response = process.client.query(Statement { user, text, may_audit }).await;
         let stream = process.explain(response).await?.into_inner();
-        Ok(Rows { process, stream, broken: None })
+        Ok(Rows { process, _claim: claim, stream, broken: None })
     }
 }
 
 /// The result of a query. The query ends if this is dropped.
 pub struct Rows {
     process: Process,
+    _claim: Claim,
     stream: Streaming<engine::Rows>,
     /// The stream reports its error only once.
     broken: Option<tonic::Status>,

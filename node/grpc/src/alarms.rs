@@ -1,6 +1,10 @@
 //! The gRPC service `drover.admin.v1.Alarms`: alarms, and tests of rules.
 
+use std::sync::LazyLock;
+
+use drover_cluster::admission::{Lease, Pool};
 use drover_cluster::hub::alarms::AlarmPage;
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::sessions::LiveReader;
 use drover_core::definitions::Kind;
 use drover_core::document::Object;
@@ -16,7 +20,6 @@ use drover_proto::admin::{
 };
 use futures::StreamExt as _;
 use futures::stream;
-use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::auth::caller;
@@ -25,7 +28,11 @@ use super::service::{Reply, Responses, Service, shard_count};
 use super::status;
 
 /// Tests of rules that run at once. Each takes a core and the memory of a segment; others wait until their deadlines.
-static TESTS: Semaphore = Semaphore::const_new(2);
+static TESTS: LazyLock<Pool> = LazyLock::new(|| Pool::new("back-tests", 2));
+
+async fn test_turn() -> Lease {
+    TESTS.take(&current_holder(), 1).await
+}
 
 #[tonic::async_trait]
 impl Alarms for Service {
@@ -53,6 +60,7 @@ impl Alarms for Service {
         } else {
             let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
             if let Some(at) = at {
+                let _turn = super::past::READS.take(&current_holder(), 1).await;
                 let then = self.cluster.past(&device, at).await.map_err(status::of)?;
                 let open = then.alarms.iter().map(|open| (device.clone(), (*open.alarm).clone()));
                 AlarmPage { alarms: open.collect(), next: None }
@@ -107,9 +115,10 @@ impl Alarms for Service {
 
     async fn test_rule(&self, request: Request<TestRuleRequest>) -> Reply<TestRuleResponse> {
         let TestRuleRequest { name, document, since } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let since = convert::required_time("since", since).map_err(status::of)?;
         let document = self.given_rule(&name, &document)?;
-        let _turn = TESTS.acquire().await;
+        let _turn = test_turn().await;
         let test = self.cluster.backtest(&document, since).await.map_err(status::of)?;
         Ok(Response::new(alarms::backtest(test)))
     }
@@ -119,15 +128,17 @@ impl Alarms for Service {
         request: Request<CompareRuleRequest>,
     ) -> Reply<CompareRuleResponse> {
         let CompareRuleRequest { name, document, since } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let since = convert::optional_time("since", since).map_err(status::of)?;
         let draft = documents::object("document", &document).map_err(status::of)?;
-        let _turn = TESTS.acquire().await;
+        let _turn = test_turn().await;
         let compared = self.cluster.compare_rule(&name, draft.as_ref(), since).await;
         Ok(Response::new(alarms::comparison(compared.map_err(status::of)?)))
     }
 
     async fn check_rule(&self, request: Request<CheckRuleRequest>) -> Reply<CheckRuleResponse> {
         let CheckRuleRequest { name, document } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let checked = self.cluster.check_rule(&self.given_rule(&name, &document)?).await;
         Ok(Response::new(alarms::name_check(checked.map_err(status::of)?)))
     }
@@ -167,5 +178,28 @@ pub(super) fn response(live: Live) -> Option<WatchAlarmsResponse> {
             Some(WatchAlarmsResponse { changes: Vec::new(), missed })
         }
         Live::Event(_) | Live::Missed(_) | Live::Messages(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_cluster::hub::audit::acting;
+    use drover_core::audit::{Actor, ActorKind, Protocol};
+    use futures::FutureExt as _;
+
+    use super::test_turn;
+
+    #[test]
+    fn a_flood_of_back_tests_does_not_delay_another_user() {
+        let turn = |user: &str| {
+            let actor = Actor::new(ActorKind::User, user, "10.0.0.7", Protocol::Grpc);
+            Box::pin(acting(actor, test_turn()))
+        };
+        let running = turn("greedy").now_or_never().expect("the pool is free");
+        let mut flood: Vec<_> = (0..100).map(|_| turn("greedy")).collect();
+        assert!(flood.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+        assert!(turn("ada").now_or_never().is_some());
+        drop(running);
+        assert!(flood.remove(0).now_or_never().is_some());
     }
 }

@@ -105,7 +105,7 @@ impl Authority {
         authorize(&caller, path).inspect_err(|status| record(&caller, status))?;
         let peer = request.extensions().get::<GrpcPeer>();
         if let Some(peer) = peer.filter(|_| !matches!(caller, Caller::Anyone)) {
-            peer.prove()?;
+            peer.prove(&self.cluster, &caller)?;
         }
         Ok(caller)
     }
@@ -541,5 +541,23 @@ mod tests {
         let mut changed = trust();
         changed.policies.remove("service");
         assert!(!caller.still_stands(&changed, NOW_S));
+    }
+
+    #[test]
+    fn a_connection_outlasts_each_change_of_its_policy_that_keeps_its_key() {
+        let callers = (*b"gh").map(|it| call(TAIL, &token("service", it)).expect("allowed"));
+        for (primary, secondary, expected) in [
+            (b'g', b'h', [true, true]),
+            (b'h', b'g', [true, true]),
+            (b'g', b'x', [true, false]),
+            (b'x', b'h', [false, true]),
+        ] {
+            let mut changed = trust();
+            let policy = changed.policies.get_mut("service").expect("it exists");
+            (policy.primary, policy.secondary) = (key(primary), key(secondary));
+            policy.permissions.insert(RegistryRead);
+            assert_eq!(callers.each_ref().map(|it| it.has_valid_key(&changed)), expected);
+        }
+        assert!(!callers[0].has_valid_key(&Trust::default()));
     }
 }

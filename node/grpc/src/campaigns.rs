@@ -28,6 +28,7 @@ impl Campaigns for Service {
     async fn start_campaign(&self, request: Request<StartCampaignRequest>) -> Reply<Campaign> {
         let caller = caller(&request).clone();
         let StartCampaignRequest { name, document } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let plan = documents::object("document", &document).map_err(status::of)?;
         let put = self.writer.put(&caller, Kind::Campaign, &name, ABSENT, plan.unwrap_or_default());
         Ok(Response::new(campaign(&*put.await?)))

@@ -67,7 +67,10 @@ impl ClusterMethods for Service {
             return Ok(Response::new(admin::ListHeldResponse::default()));
         };
         let (commands, next) = self.cluster.held_commands(from, limit).await.map_err(status::of)?;
+        let mut work = Vec::new();
         let publications = if page_token.is_empty() {
+            work.extend(self.cluster.unfinished_work());
+            work.extend(self.cluster.waiting_rules().await.map_err(status::of)?);
             Some(self.cluster.held_publications().await.map_err(status::of)?)
         } else {
             None
@@ -76,7 +79,7 @@ impl ClusterMethods for Service {
             publications: publications.map(restores::publications),
             since: Some(convert::timestamp(hold.at)),
             commands: commands.into_iter().map(restores::command).collect(),
-            work: self.cluster.unfinished_work().iter().map(|it| restores::work(it)).collect(),
+            work: work.iter().map(|it| restores::work(it)).collect(),
             next_page_token: next.map(devices::page_token).unwrap_or_default(),
         }))
     }

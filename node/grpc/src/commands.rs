@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use drover_cluster::Cluster;
+use drover_cluster::hub::audit::current_holder;
 use drover_core::ids::CommandSequence;
 use drover_core::operations::{CancelCommand, PurgeCommands};
 use drover_core::shard_operations::Log;
@@ -95,7 +96,8 @@ impl Commands for Service {
         let id = commands::command_id(&message_id).map_err(status::of)?;
         let command =
             self.cluster.ask(&device, CancelCommand { command: id }).await.map_err(status::of)?;
-        let may_have_been_delivered = command.deliveries > 0;
+        let restored = self.cluster.meta().and_then(|meta| meta.restore).map(|it| it.at);
+        let may_have_been_delivered = command.may_have_been_delivered(restored);
         let command = Some(commands::command(&device, *command));
         Ok(Response::new(CancelCommandResponse { command, may_have_been_delivered }))
     }
@@ -178,10 +180,11 @@ fn send_all(
         .map_ok(|request| stream::iter(request.commands.into_iter().map(Ok::<_, Status>)))
         .try_flatten();
     let sends = commands.zip(stream::iter(0..)).map(move |(command, index)| {
-        // The call may have been idle since before its credential was revoked.
-        let (cluster, allowed) = (cluster.clone(), guard.check());
+        let (cluster, guard) = (cluster.clone(), Arc::clone(&guard));
         async move {
-            allowed?;
+            cluster.back_ends().pace(&current_holder(), 1).await;
+            // The call may have been idle since before its credential was revoked.
+            guard.check()?;
             let result = match send(&cluster, command?).await {
                 Ok(sent) => send_commands_result::Result::Sent(sent),
                 Err(refused) => send_commands_result::Result::Error(status::bulk_error(&refused)),

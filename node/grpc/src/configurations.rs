@@ -24,6 +24,7 @@ impl Configurations for Service {
     ) -> Reply<Configuration> {
         let caller = caller(&request).clone();
         let PutConfigurationRequest { name, document, if_match } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let put = self.writer.put(

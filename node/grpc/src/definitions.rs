@@ -1,6 +1,9 @@
 //! The gRPC service `drover.admin.v1.Definitions`: routes and other definitions, and the progress of their consumers.
 
+use std::sync::LazyLock;
+
 use drover_base::device_json::Keys;
+use drover_cluster::admission::Pool;
 use drover_core::definitions::{self, Health, Kind, secrets};
 use drover_core::ids::Offset;
 use drover_core::json;
@@ -21,14 +24,18 @@ use super::status::{self, Invalid};
 
 /// A page ends at this size, so that a page of codecs stays below the 4 MiB that gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// Twice the size of all codecs. A check holds its types, codecs and problems in memory.
-const CHECKED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// As much as all large definitions may take. A check holds its types, codecs and problems in memory.
+const CHECKED_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+static CHECKS: LazyLock<Pool> =
+    LazyLock::new(|| Pool::new("checks of definitions", 8).with_share(1));
 
 #[tonic::async_trait]
 impl Definitions for Service {
     async fn put_definition(&self, request: Request<PutDefinitionRequest>) -> Reply<Definition> {
         let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
         let PutDefinitionRequest { kind, name, document, if_match } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let kind = self::kind(&kind)?;
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document =
@@ -46,12 +53,16 @@ impl Definitions for Service {
         request: Request<Streaming<admin::CheckDefinitionsRequest>>,
     ) -> Reply<admin::CheckDefinitionsResponse> {
         let (caller, mut steps) = (caller(&request).clone(), request.into_inner());
+        let _turn = CHECKS.take(&caller.holder(), 1).await;
         let (rehearsal, mut problems, mut bytes) = (self.writer.rehearsal(), Vec::new(), 0);
         while let Some(step) = steps.message().await? {
-            bytes += size_of_val(&step) + step.name.len() + step.document.len();
+            bytes +=
+                size_of_val(&step) + step.name.len() + json::footprint(step.document.as_bytes());
             if bytes > CHECKED_BYTES_MAX {
-                return Err(status::of(Invalid::new("document", "check at most 64 MiB at once")));
+                let problem = "the documents take over 256 MiB of memory: check fewer at once";
+                return Err(status::of(Invalid::new("document", problem)));
             }
+            let _memory = self.lease_json(&[&step.document]).await?;
             let document = documents::object("document", &step.document).map_err(status::of)?;
             let checked = rehearsal.check(&caller, kind(&step.kind)?, &step.name, document).await;
             let problem = match checked.map_err(Status::from) {

@@ -46,6 +46,7 @@ impl Deletions for Service {
         if devices.len() > BULK_MAX {
             return Err(status::of(Invalid::new("devices", format!("give at most {BULK_MAX}"))));
         }
+        self.cluster.pace_bulk(devices.len()).await;
         let if_taken = if replace { IfTaken::Replace } else { IfTaken::Refuse };
         let wanted =
             devices.iter().map(parsed).collect::<Result<Vec<_>, _>>().map_err(status::of)?;

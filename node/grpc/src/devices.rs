@@ -69,6 +69,7 @@ impl Devices for Service {
             let problem = format!("give 1 to {BULK_MAX} devices, not {}", requests.len());
             return Err(status::of(Invalid::new("devices", problem)));
         }
+        self.cluster.pace_bulk(requests.len()).await;
         let results = stream::iter(requests).map(|request| self.create_one_of_many(keys, request));
         let results = results.buffered(BULK_CONCURRENCY).collect().await;
         Ok(Response::new(BulkCreateDevicesResponse { results }))
@@ -83,6 +84,8 @@ impl Devices for Service {
         if lines.len() > BULK_MAX {
             return Err(invalid(format!("give at most {BULK_MAX}")));
         }
+        let texts: Vec<_> = lines.iter().collect();
+        let _memory = self.lease_json(&texts).await?;
         let entries: Result<Vec<_>, _> =
             lines.iter().map(|line| Entry::parse(line.as_bytes())).collect();
         let outcomes = import::all(&self.cluster, &entries.map_err(invalid)?).await;
@@ -175,6 +178,7 @@ impl Service {
             given.generate = true;
             secrets::generate(given)
         });
+        let _memory = self.lease_json(&[&request.tags, &request.desired]).await?;
         let create = devices::CreateDevice::try_from(request).map_err(status::of)?;
         let device = self.cluster.create_device(create.id, create.spec).await;
         device.map(|device| devices::with_secret(device, generated)).map_err(status::of)

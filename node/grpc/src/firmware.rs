@@ -180,7 +180,8 @@ impl Draft {
         let sha256 = hex::decode(&request.sha256).map_err(|error| invalid("sha256", error))?;
         let keys = cluster.definitions(Kind::SigningKey, None, SIGNING_KEYS_MAX)?;
         let id = format!("{}:{}", request.name, request.version);
-        let statement = signature::image_statement(&id, &hex::encode(&sha256));
+        let (hardware, from) = (&request.hardware, &request.from_versions);
+        let statement = signature::image_statement(&id, &hex::encode(&sha256), hardware, from);
         let signature = verified(&keys, &statement, &request.signature)?;
         if let Some(update) = &request.device_update {
             let file = device_update::File {
@@ -217,6 +218,8 @@ impl Draft {
             if known.artifact.sha256 != new.artifact.sha256 {
                 return Err(MetaRefusal::FirmwareIsFixed { name: self.id.clone() }.into());
             }
+            let signed = if new.signature.is_some() { &new } else { &known };
+            let covered = Firmware::compatibility(&signed.hardware, &signed.from);
             // The URLs of open offers contain the file name, so it stays.
             new = Firmware {
                 hardware: if new.hardware.is_empty() { known.hardware } else { new.hardware },
@@ -225,6 +228,12 @@ impl Draft {
                 device_update: new.device_update.or(known.device_update),
                 ..known
             };
+            if new.signature.is_some()
+                && covered != Firmware::compatibility(&new.hardware, &new.from)
+            {
+                let problem = "it must cover the image's hardware and versions: give every --hardware and --from, and sign again";
+                return Err(invalid("signature", problem));
+            }
         }
         if self.needs_signature && new.signature.is_none() {
             return Err(MetaRefusal::FirmwareIsUnsigned.into());
@@ -253,7 +262,7 @@ fn verified(
     let signer = keys.iter().find(|key| {
         key.signing_key().is_some_and(|key| signature::verifies(&key.public, statement, value))
     });
-    let problem = "none of the hub's keys has signed this file for this name and version: use a key in drover firmware keys list";
+    let problem = "none of the hub's keys has signed this file with this name, version, --hardware and --from: use a key in drover firmware keys list";
     let key = signer.ok_or_else(|| invalid("signature", problem))?.name.clone();
     Ok(Some(Signature { key, value: value.to_owned() }))
 }

@@ -3,9 +3,10 @@
 //! A fleet query finds the devices, so a caller's scope applies as it does to any query. Each call has a budget of devices and of time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
+use drover_cluster::admission::Pool;
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::parse_object;
@@ -17,7 +18,6 @@ use drover_proto::admin::{
     SummarizeFleetReadingsRequest, SummarizeFleetReadingsResponse,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -29,8 +29,8 @@ const SUMMARIZED_MAX: usize = 500;
 const LISTED_MAX: usize = 100;
 const NAMES_MAX: usize = 8;
 const BUCKETS_MAX: u64 = 1_000;
-/// Calls of each method that a node runs at a time.
-const TURNS: usize = 2;
+/// Calls of each method that a node runs at a time. One caller gets two.
+const TURNS: usize = 3;
 /// Devices that one call reads at a time.
 const DEVICES_AT_ONCE: usize = 4;
 /// How long a call may wait for its turn, and how long it may then run.
@@ -39,13 +39,13 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 /// The turns of one node. Each method has its own, so that slow charts do not delay tables. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct FleetReadings {
-    summaries: Arc<Semaphore>,
-    tables: Arc<Semaphore>,
+    summaries: Pool,
+    tables: Pool,
 }
 
 impl FleetReadings {
     pub(crate) fn new() -> Self {
-        let turns = || Arc::new(Semaphore::new(TURNS));
+        let turns = || Pool::new("fleet readings", TURNS);
         Self { summaries: turns(), tables: turns() }
     }
 
@@ -67,11 +67,11 @@ impl FleetReadings {
 }
 
 async fn in_turn<T>(
-    turns: &Semaphore,
+    turns: &Pool,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let busy = |_| status::of(Error::Busy { what: "the queue for fleet readings".to_owned() });
-    let _turn = timeout(TIME_MAX, turns.acquire()).await.map_err(busy)?;
+    let turn = turns.take_within(&current_holder(), 1, TIME_MAX).await;
+    let _turn = turn.map_err(|exhausted| status::of(Error::from(exhausted)))?;
     timeout(TIME_MAX, Box::pin(work)).await.unwrap_or_else(|_| {
         let advice = "choose fewer devices or a shorter period";
         let text = format!("reading these devices takes more than {TIME_MAX:?}: {advice}");
@@ -243,11 +243,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_call_loses_its_turn_and_a_long_queue_is_refused() {
-        let (turns, begun) = (Semaphore::new(1), Instant::now());
+        let (turns, begun) = (Pool::new("turns", 1), Instant::now());
         let slow = in_turn(&turns, std::future::pending::<Result<(), Status>>()).await;
         assert_eq!(slow.map_err(|status| status.code()), Err(Code::ResourceExhausted));
         assert!(begun.elapsed() >= TIME_MAX);
-        let _taken = turns.try_acquire().expect("the slow call has returned its turn");
+        let _taken =
+            turns.try_take(&current_holder(), 1).expect("the slow call has returned its turn");
         let waiting = in_turn(&turns, async { Ok(()) }).await.expect_err("there is no turn");
         assert!(waiting.message().contains("is full"), "{waiting}");
     }

@@ -1,7 +1,8 @@
 //! The gRPC service `drover.admin.v1.History`: imports readings, and erases devices.
 
 use drover_cluster::Error;
-use drover_core::definitions::{Kind, Receiver};
+use drover_core::change::Refusal;
+use drover_core::definitions::{DeviceType, Kind, Receiver};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_proto::admin::history_server::History;
 use drover_proto::admin::{
@@ -30,6 +31,7 @@ impl History for Service {
         if devices.len() > DEVICES_MAX {
             return Err(status::of(Invalid::new("devices", format!("give at most {DEVICES_MAX}"))));
         }
+        self.cluster.pace_bulk(devices.len()).await;
         let import = |samples| async move {
             self.import(samples).await.unwrap_or_else(|status| ImportedSamples {
                 error: Some(status::bulk_error(&status)),
@@ -49,7 +51,8 @@ impl History for Service {
             Some(key) if module_id.is_empty() => key,
             Some(_) | None => convert::identity(&device_id, &module_id).map_err(status::of)?,
         };
-        let bytes = self.cluster.erase(&device).await.map_err(status::of)?;
+        let copies = self.erase_from_gateway(&device).await.map_err(status::of)?;
+        let bytes = copies + self.cluster.erase(&device).await.map_err(status::of)?;
         let files = match self.uploads.as_ref().filter(|_| !device.is_module()) {
             None => 0,
             Some(uploads) => uploads.erase(&device).await.map_err(|problem| {
@@ -64,6 +67,17 @@ impl History for Service {
 }
 
 impl Service {
+    async fn erase_from_gateway(&self, child: &DeviceId) -> Result<u64, Error> {
+        let Some((gateway, name)) = child.gateway().zip(child.child_name()) else { return Ok(0) };
+        let kind = match self.cluster.twin(&gateway).await {
+            Err(Error::Refused(Refusal::DeviceNotFound { .. })) => String::new(),
+            twin => DeviceType::named_in(&twin?.tags).to_owned(),
+        };
+        let catalog = self.writer.catalogs.current(&self.cluster);
+        let (common, topics) = (catalog.common_keys(), catalog.topics_of_child(&kind, &name));
+        self.cluster.erase_from_gateway(child, &common, &topics).await
+    }
+
     async fn import(&self, given: DeviceSamples) -> Result<ImportedSamples, Status> {
         let device = convert::identity(&given.device_id, &given.module_id).map_err(status::of)?;
         let samples = given.samples.into_iter();

@@ -20,6 +20,7 @@ impl Jobs for Service {
     async fn schedule_job(&self, request: Request<ScheduleJobRequest>) -> Reply<Job> {
         let caller = caller(&request).clone();
         let ScheduleJobRequest { name, document } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let put = self.writer.put(&caller, Kind::Job, &name, ABSENT, document.unwrap_or_default());
         let report = self.cluster.uncounted_job(put.await?);

@@ -7,6 +7,7 @@
 //! - [`auth`] — checks the caller's credential and permissions
 //! - [`acting`] — names the caller in the audit log
 //! - [`anonymous`] — limits calls that need no credential
+//! - [`shares`] — limits the rate, the calls and the bytes of each caller
 //! - [`scopes`] — chooses the services of the caller's scope, or refuses a method that cannot filter
 //! - a method of a service, which parses the request ([`convert`]), calls the [`Cluster`] and answers ([`status`])
 //!
@@ -56,6 +57,7 @@ mod scopes;
 mod sent_readings;
 mod service;
 mod sessions;
+mod shares;
 mod sql;
 mod status_cache;
 mod twins;
@@ -163,7 +165,7 @@ pub struct Services {
 /// Limits for callers.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// For all clients together, and for each address.
+    /// For all clients together, of which one identity gets half.
     pub connections: admission::Limits,
     /// Concurrent calls of one connection. Further calls wait in the client, as HTTP/2 provides.
     pub requests_per_connection: u32,
@@ -176,7 +178,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            connections: admission::Limits { half_open: 128, proven: 512, proven_per_address: 256 },
+            connections: admission::Limits { half_open: 128, proven: 512, proven_per_device: 0 },
             requests_per_connection: 256,
             // Enough for a bulk call with 100 devices whose twins have the maximum size.
             request_bytes_max: 8 << 20,
@@ -230,7 +232,7 @@ impl Services {
             let bus = scope.map_or_else(|| api.bus.clone(), |_| Bus::of_scope(cluster.clone()));
             routes(Api { cluster, bus, ..api.clone() }, limits, permits.clone())
         });
-        Self { cluster, authority, routes }
+        Self { routes: shares::limited(routes, cluster.clone()), cluster, authority }
     }
 }
 

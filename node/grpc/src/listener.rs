@@ -10,6 +10,8 @@ use drover_base::client_log;
 use drover_base::tls::{ClientAuthority, Proven};
 use drover_cluster::Cluster;
 use drover_cluster::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Refusal};
+use drover_edge::logins;
+use drover_edge::service::authorization::Caller;
 use futures::{Stream, StreamExt};
 use rustls::pki_types::UnixTime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -67,9 +69,9 @@ impl GrpcPeer {
         self.permit.address()
     }
 
-    /// Marks the connection as authenticated. From then on it counts against the limit for authenticated connections.
-    pub(super) fn prove(&self) -> Result<(), Status> {
-        self.permit.prove().map_err(|refusal| {
+    /// Marks the connection as authenticated. From then on it counts towards the caller's share.
+    pub(super) fn prove(&self, cluster: &Cluster, caller: &Caller) -> Result<(), Status> {
+        logins::admit(cluster, &self.permit, caller).map_err(|refusal| {
             let (code, reason) = match refusal {
                 Refusal::Replaced => (Code::Unavailable, "REPLACED"),
                 Refusal::Full | Refusal::Crowded => {

@@ -21,7 +21,9 @@ use super::status;
 impl Modules for Service {
     async fn create_module(&self, request: Request<CreateModuleRequest>) -> Reply<admin::Module> {
         let keys = device_keys(&request);
-        let create = CreateDevice::try_from(request.into_inner()).map_err(status::of)?;
+        let request = request.into_inner();
+        let _memory = self.lease_json(&[&request.tags, &request.desired]).await?;
+        let create = CreateDevice::try_from(request).map_err(status::of)?;
         let module = self.cluster.create_device(create.id, create.spec).await;
         Ok(Response::new(shown_to(keys, module.map_err(status::of)?)))
     }

@@ -1,5 +1,9 @@
 //! The gRPC service `drover.admin.v1.Past`: how devices were, and what became of messages.
 
+use std::sync::LazyLock;
+
+use drover_cluster::admission::Pool;
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::hub::trace::ReaderKind;
 use drover_core::definitions::Kind;
 use drover_core::ids::Offset;
@@ -16,6 +20,10 @@ use super::auth::caller;
 use super::convert::{self, messages, past as convert_past};
 use super::service::{Reply, Service, shard_count};
 use super::status;
+
+/// Each read holds a twin and its events.
+pub(super) static READS: LazyLock<Pool> =
+    LazyLock::new(|| Pool::new("reads of past devices", 16).with_share(2));
 
 impl Service {
     /// `time`: absent for now.
@@ -35,6 +43,7 @@ impl Service {
 impl Past for Service {
     async fn get_device_then(&self, request: Request<GetDeviceThenRequest>) -> Reply<DeviceThen> {
         let GetDeviceThenRequest { device_id, module_id, time } = request.into_inner();
+        let _turn = READS.take(&current_holder(), 1).await;
         let then = self.device_then((&device_id, &module_id), ("time", time)).await?;
         let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
         Ok(Response::new(convert_past::then(&device, then)))
@@ -46,6 +55,7 @@ impl Past for Service {
     ) -> Reply<CompareDeviceResponse> {
         let CompareDeviceRequest { device_id, module_id, from, until } = request.into_inner();
         let device = (device_id.as_str(), module_id.as_str());
+        let _turn = READS.take(&current_holder(), 1).await;
         let before = self.device_then(device, ("from", from)).await?;
         let after = self.device_then(device, ("until", until)).await?;
         Ok(Response::new(convert_past::comparison(compare(&before, &after))))
@@ -54,6 +64,7 @@ impl Past for Service {
     async fn trace_message(&self, request: Request<TraceMessageRequest>) -> Reply<MessageTrace> {
         let TraceMessageRequest { shard, offset } = *request.get_ref();
         let shard = messages::shard(shard, shard_count(&self.cluster)?).map_err(status::of)?;
+        let _turn = READS.take(&current_holder(), 1).await;
         let mut trace = self.cluster.trace(shard, Offset::new(offset)).await.map_err(status::of)?;
         for reader in &mut trace.readers {
             let kind =

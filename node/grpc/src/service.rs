@@ -3,8 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use drover_base::device_json::BULK_FOOTPRINT_MAX;
+use drover_cluster::admission::Lease;
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::ShardCount;
+use drover_core::json;
 use drover_edge::definitions::Writer;
 use drover_edge::service::fleet_cache::FleetCache;
 use drover_edge::service::grpc_status as status;
@@ -41,6 +45,16 @@ pub(crate) struct Service {
     pub(crate) peer_authorities: PathBuf,
     pub(crate) ports: Ports,
     pub(crate) uploads: Option<Arc<dyn Uploads>>,
+}
+
+impl Service {
+    /// Waits until the caller may parse these texts. Keep the lease until the answer.
+    pub(crate) async fn lease_json(&self, texts: &[&String]) -> Result<Option<Lease>, Status> {
+        let footprint: usize = texts.iter().map(|text| json::footprint(text.as_bytes())).sum();
+        json::check_footprint(footprint, BULK_FOOTPRINT_MAX)
+            .map_err(|invalid| status::of(status::Invalid::new("request", invalid.problem)))?;
+        self.cluster.lease_json(current_holder, footprint).await.map_err(status::of)
+    }
 }
 
 /// Other ports of this node, for clients that look for them. `None`: the listener is off.

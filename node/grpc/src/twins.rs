@@ -37,7 +37,9 @@ impl Service {
         mode: TwinUpdate,
     ) -> Reply<admin::Twin> {
         let caller = caller(&request).clone();
-        let update = twins::UpdateTwin::from_request(request.into_inner(), mode);
+        let request = request.into_inner();
+        let _memory = self.lease_json(&[&request.tags, &request.desired]).await?;
+        let update = twins::UpdateTwin::from_request(request, mode);
         let update = update.map_err(status::of)?;
         // Tags select devices for rules and campaigns, so an operator may not change them, nor the choice of firmware.
         if update.change.tags.as_ref().is_some_and(|tags| !tags.is_empty())

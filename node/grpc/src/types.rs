@@ -1,6 +1,7 @@
 //! The gRPC service `drover.admin.v1.Types`: device types with the built-in ones, and trials of drafts.
 
 use drover_base::device_json::Keys;
+use drover_cluster::hub::audit::current_holder;
 use drover_core::access::Permission;
 use drover_core::change::Condition;
 use drover_core::definitions::{Change, Kind};
@@ -21,6 +22,11 @@ use super::service::{Reply, Service};
 use super::status;
 use super::type_trial::{Trial, not_found};
 
+/// Each draft builds the catalog again, and runs its examples.
+const CODEC_DRAFTS_MAX: usize = 16;
+/// What a trial keeps while it waits: copies of its draft, and the results.
+const TRIAL_BYTES: usize = 24 * 1024 * 1024;
+
 #[tonic::async_trait]
 impl Types for Service {
     async fn list_types(&self, _: Request<ListTypesRequest>) -> Reply<ListTypesResponse> {
@@ -39,6 +45,7 @@ impl Types for Service {
     async fn put_type(&self, request: Request<PutTypeRequest>) -> Reply<DeviceType> {
         let (caller, wanted) = (caller(&request).clone(), wanted_secrets(&request));
         let PutTypeRequest { name, document, if_match, force } = request.into_inner();
+        let _memory = self.lease_json(&[&document]).await?;
         let if_match = condition("if_match", &if_match).map_err(status::of)?;
         let document = documents::object("document", &document).map_err(status::of)?;
         let (kind, document) = (Kind::DeviceType, document.unwrap_or_default());
@@ -62,6 +69,12 @@ impl Types for Service {
             return Err(denied("drafts of codecs need ClusterAdmin".to_owned()).into());
         }
         let request = request.into_inner();
+        if request.codecs.len() > CODEC_DRAFTS_MAX {
+            let problem = format!("give at most {CODEC_DRAFTS_MAX}");
+            return Err(status::of(status::Invalid::new("codecs", problem)));
+        }
+        let _lease =
+            self.cluster.lease_json(current_holder, TRIAL_BYTES).await.map_err(status::of)?;
         let codecs = request.codecs.iter().map(|it| (Kind::Codec, &it.name, &it.document));
         let own = Some((Kind::DeviceType, &request.name, &request.document));
         let drafts: Vec<_> = codecs.chain(own.filter(|_| !request.document.is_empty())).collect();

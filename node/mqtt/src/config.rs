@@ -46,8 +46,7 @@ impl Default for Config {
             connections: admission::Limits {
                 half_open: 10_000,
                 proven: 50_000,
-                // Many devices can share an address: a site behind NAT, or a load balancer without the PROXY protocol.
-                proven_per_address: 50_000,
+                proven_per_device: 128,
             },
             proxies: Vec::new(),
             handshake_timeout: Duration::from_secs(10),

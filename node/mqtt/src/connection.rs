@@ -164,7 +164,7 @@ impl<S: Stream> Connection<S> {
 
     fn encode(&mut self, now: Now) {
         while self.socket.has_room()
-            && let Some(Outgoing { reply, received }) = self.session.poll_reply(now)
+            && let Some(Outgoing { reply, received, .. }) = self.session.poll_reply(now)
         {
             if let (Reply::Puback(_), Some(received)) = (&reply, received) {
                 let waited = now.instant.saturating_duration_since(received);
@@ -284,8 +284,8 @@ impl<S: Stream> Connection<S> {
                     Outcome::Appended(session.append(messages).await.map(|_| count))
                 }
                 Request::ReadTwin => Outcome::Twin(session.twin().await.map(Box::new)),
-                Request::PatchReported { expected, patch } => {
-                    Outcome::Reported(session.patch_reported(expected, patch).await)
+                Request::PatchReported { expected, payload } => {
+                    Outcome::Reported(session.patch_reported_json(expected, &payload).await)
                 }
                 Request::Subscribe(subscriptions) => {
                     Outcome::Subscribed(session.subscribe(subscriptions).await)

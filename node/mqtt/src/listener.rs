@@ -12,6 +12,7 @@ use drover_base::tls::ServerTls;
 use drover_cluster::Cluster;
 use drover_cluster::admission::{Accepted, ConnectionLimiter, HandshakeError};
 use drover_edge::auth::Authenticator;
+use drover_edge::logins;
 use drover_edge::peer::{Alpn, Peer, tls_handshake};
 use drover_edge::websocket::Subprotocol;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -114,7 +115,9 @@ impl Server {
             name: "mqtt",
             first_bytes_max: CONNECT_BYTES_MAX,
             bytes_max: PACKET_BYTES_MAX,
-            serve: Arc::new(move |stream, peer| {
+            serve: Arc::new(move |stream, peer: Peer| {
+                // A reverse proxy may have used the connection for the requests of another client.
+                logins::forget(&server.shared.cluster, &peer.permit);
                 let server = server.clone();
                 Box::pin(async move { server.serve_stream(stream, peer).await })
             }),

@@ -23,7 +23,6 @@ use drover_cluster::Error;
 use drover_core::change::Message;
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
-use drover_core::document::Object;
 use drover_core::ids::{CallId, CommandSequence, DeviceId, SessionEpoch, Version};
 use drover_core::mailbox::Settlement;
 use drover_core::method::CallReport;
@@ -62,7 +61,7 @@ pub enum Request {
     ReadTwin,
     PatchReported {
         expected: Option<Version>,
-        patch: Object,
+        payload: Box<[u8]>,
     },
     Subscribe(Subscriptions),
     Unsubscribe(Vec<Channel>),
@@ -162,11 +161,19 @@ pub struct Outgoing {
     pub reply: Reply,
     /// When the acknowledged packet was received; set for PUBACKs.
     pub received: Option<Instant>,
+    /// When the caller stops waiting, in milliseconds since 1970; set for method calls.
+    pub expires_ms: Option<u64>,
+}
+
+impl Outgoing {
+    fn has_expired(&self, now: Now) -> bool {
+        self.expires_ms.is_some_and(|at| at <= now.unix_ms)
+    }
 }
 
 impl From<Reply> for Outgoing {
     fn from(reply: Reply) -> Self {
-        Self { reply, received: None }
+        Self { reply, received: None, expires_ms: None }
     }
 }
 
@@ -425,7 +432,9 @@ impl Session {
         match &mut self.phase {
             Phase::Live(live) => live.poll_reply(now),
             Phase::Registering(registering) => registering.poll_reply(),
-            Phase::Closed(closed) => closed.replies.pop_front(),
+            Phase::Closed(closed) => {
+                std::iter::from_fn(|| closed.replies.pop_front()).find(|it| !it.has_expired(now))
+            }
             Phase::Silent | Phase::Opening(_) => None,
         }
     }

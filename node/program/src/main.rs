@@ -15,20 +15,27 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> ExitCode {
     record_panics();
     match std::env::args_os().nth(1) {
-        Some(it) if it == drover_node::ENGINE_COMMAND => return drover_analytics::process::run(),
+        Some(it) if it == drover_node::ENGINE_COMMAND => {
+            return drover_analytics::process::run(start_purging);
+        }
         Some(it) if it == drover_node::DECODER_COMMAND => return drover_node::run_decoder(),
         Some(_) | None => {}
     }
     let arguments = Arguments::parse();
-    // Without this thread, an idle node keeps the memory of its last peak. jemalloc has none on macOS.
-    if cfg!(target_os = "linux")
-        && arguments.runs_a_node()
-        && let Err(error) = background_thread::write(true)
-    {
-        eprintln!("drover: an idle node will not return freed memory to the system: {error}");
+    if arguments.runs_a_node() {
+        start_purging();
     }
     READ_HEAP.get_or_init(|| heap);
     commands::run_to_end(arguments)
+}
+
+/// Without this thread, an idle process keeps the memory of its last peak. jemalloc has none on macOS.
+fn start_purging() {
+    if cfg!(target_os = "linux")
+        && let Err(error) = background_thread::write(true)
+    {
+        eprintln!("drover: an idle process will not return freed memory to the system: {error}");
+    }
 }
 
 fn heap() -> Option<Heap> {

@@ -28,6 +28,8 @@ use super::in_time;
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 /// Brokers refuse batches of more than 1 MB, by default.
 const BATCH: Batch = Batch { messages: 500, bytes: 256 * 1024, wait: Duration::ZERO };
+/// The client allocates the length that a response announces. This fits the metadata of 300,000 partitions.
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug)]
 pub(super) struct Kafka {
@@ -76,7 +78,9 @@ impl Cluster {
             deadline: Some(GIVE_UP_AFTER),
             ..BackoffConfig::default()
         };
-        let mut client = ClientBuilder::new(self.brokers.clone()).client_id("drover");
+        let mut client = ClientBuilder::new(self.brokers.clone())
+            .client_id("drover")
+            .max_message_size(RESPONSE_BYTES_MAX);
         if let Some(tls) = &self.tls {
             client = client.tls_config(Arc::clone(tls));
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use drover_base::tls::trust;
 use drover_cluster::consumers::{Batch, Routed, Sink, SinkError};
 use drover_core::broker::Text;
+use drover_core::broker::topic::TOPIC_BYTES_MAX;
 use drover_core::definitions::Route;
 use drover_edge::routed_properties;
 use futures::future::BoxFuture;
@@ -93,6 +94,12 @@ fn check_topic(topic: &str) -> Result<(), String> {
     if topic.is_empty() {
         return Err("url: put a topic after the broker, as in mqtts://broker.example/factory/{device}/{source}".to_owned());
     }
+    // Each message of a batch has a copy.
+    if topic.len() + 128 * topic.matches("{device}").count() > TOPIC_BYTES_MAX {
+        return Err(format!(
+            "url: a topic may have {TOPIC_BYTES_MAX} bytes, and each {{device}} adds 128"
+        ));
+    }
     let plain = topic.replace("{device}", "").replace("{source}", "");
     if plain.contains(['{', '}']) {
         return Err(
@@ -139,5 +146,6 @@ mod tests {
             let refused = check_topic(topic).expect_err(topic);
             assert!(refused.contains(problem), "{refused}");
         }
+        assert!(check_topic(&"{device}".repeat(8)).is_err_and(|it| it.contains("1024 bytes")));
     }
 }

@@ -147,7 +147,7 @@ impl Pusher {
                     return Ok(());
                 }
                 // A new session reads the ids again. No downlink waits now, so none loses a delivery.
-                None if has_stale_ids => return Ok(()),
+                None if has_stale_ids && !agent.has_downlinks() => return Ok(()),
                 None => {
                     agent.wake_children();
                     continue;

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drover_cluster::admission::Holder;
 use drover_core::access::Permission;
 use drover_edge::service::authorization::Caller;
-use drover_edge::sql_engine::{Process, SqlEngine};
+use drover_edge::sql_engine::{Claim, Process, SqlEngine};
 use drover_proto::engine::{
     Done, Empty, Failure, Input, Open, Output, SessionState, input, output,
 };
@@ -31,11 +32,15 @@ const FAILED: u8 = b'E';
 pub(super) struct Relay<W> {
     client: W,
     sql_engine: SqlEngine,
+    holder: Holder,
+    /// Held during a message, and while a new engine would lack a part of the session.
+    claim: Option<Claim>,
     cancel: Arc<Notify>,
     link: Option<Link>,
     /// What a new engine needs to resume the session.
     session: Open,
     can_resume: bool,
+    is_pinned: bool,
     awaits_sync: bool,
 }
 
@@ -56,14 +61,18 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
     ) -> Self {
         let state = SessionState { settings, ..SessionState::default() }.encode_to_vec().into();
         let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
-        let session = Open { user, state, transaction: IDLE.into(), may_audit };
+        let session =
+            Open { user, state, transaction: IDLE.into(), transaction_start: None, may_audit };
         Self {
             client,
             sql_engine,
+            holder: caller.holder(),
+            claim: None,
             cancel,
             link: None,
             session,
             can_resume: true,
+            is_pinned: false,
             awaits_sync: false,
         }
     }
@@ -71,13 +80,17 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
     /// Completes the login. `key` is what the client needs to cancel a query.
     pub(super) async fn begin(&mut self, key: &[u8]) -> Result<(), End> {
         self.link = Some(self.open().await?);
+        self.claim = None;
         send(&mut self.client, &frame(b'K', key)).await?;
         self.ready().await
     }
 
     pub(super) async fn answer(&mut self, kind: u8, body: &[u8]) -> Result<(), End> {
+        // After this claim, the engine of the link is either kept or has ended.
+        self.claim = self.sql_engine.running(&self.holder).map(|(_, claim)| claim);
         let link = self.link.take().filter(|link| !link.process.has_ended());
         if link.is_none() && self.awaits_sync {
+            self.claim = None;
             return if kind == SYNC { self.ready().await } else { Ok(()) };
         }
         match self.forward(link, frame(kind, body)).await {
@@ -92,6 +105,9 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
             None => self.open().await?,
         };
         self.exchange(&mut link, input::Kind::Message(message.into())).await?;
+        if self.can_resume && !self.is_pinned {
+            self.claim = None;
+        }
         self.link = Some(link);
         Ok(())
     }
@@ -102,7 +118,8 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
                 "the SQL engine was restarted and has lost the prepared statements: connect again";
             return Err(fatal("57P02", text));
         }
-        let mut process = self.sql_engine.engine().await?;
+        let (mut process, claim) = self.sql_engine.engine(&self.holder).await?;
+        self.claim = Some(claim);
         let (inputs, receiver) = mpsc::channel(2);
         let response = process.client.session(ReceiverStream::new(receiver)).await;
         let outputs = process.explain(response).await?.into_inner();
@@ -145,6 +162,8 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
             self.session.state = Bytes::copy_from_slice(&state);
         }
         self.session.transaction = done.transaction;
+        self.session.transaction_start = done.transaction_start;
+        self.is_pinned = done.is_pinned;
         (self.can_resume, self.awaits_sync) = (done.can_resume, done.awaits_sync);
         if done.is_closed { Err(End::Closed) } else { Ok(()) }
     }
@@ -161,6 +180,9 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
 
     async fn ready(&mut self) -> Result<(), End> {
         self.awaits_sync = false;
+        if self.session.transaction == u32::from(IDLE) {
+            self.session.transaction_start = None;
+        }
         Ok(send(&mut self.client, &frame(b'Z', &[self.session.transaction as u8])).await?)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::admission::{ConnectionPermit, Guarded};
+use drover_edge::logins;
 use drover_edge::service::authorization::Caller;
 use drover_edge::sql_engine::SqlEngine;
 use parking_lot::Mutex;
@@ -87,7 +88,7 @@ impl Sessions {
     async fn session<S>(
         &self,
         client: &mut S,
-        permit: &ConnectionPermit,
+        permit: &Arc<ConnectionPermit>,
         stop: &CancellationToken,
     ) -> Result<(), End>
     where
@@ -102,7 +103,8 @@ impl Sessions {
                 return Ok(());
             }
         };
-        permit.prove().map_err(|refusal| fatal("53300", refusal.to_string()))?;
+        logins::admit(&self.cluster, permit, &caller)
+            .map_err(|refusal| fatal("53300", refusal.to_string()))?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         // For `pg_backend_pid()`.
         settings.insert("drover.connection".to_owned(), number.to_string());

@@ -155,7 +155,7 @@ fn defuse(headers: &mut HeaderMap, body: &[u8]) -> Result<(), Error> {
     if seconds.is_some_and(|seconds| seconds > u32::MAX.into()) {
         headers.remove(RETRY_AFTER);
     }
-    let document: Value = serde_json::from_slice(body).unwrap_or_default();
+    let document: Value = drover_core::json::from_slice(body).unwrap_or_default();
     // Serde also reads a directory from an array.
     let nonce = document.get("newNonce").or_else(|| document.get(0)).and_then(Value::as_str);
     if nonce.is_some_and(|url| url.parse::<http::Uri>().is_err()) {

@@ -47,7 +47,7 @@ impl State {
     /// A missing or invalid document is an empty state, which leads to a new order.
     pub(super) fn of(stored: Option<&Definition>) -> Self {
         let text = stored.map(|stored| json::render_object(stored.content.document()));
-        text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+        text.and_then(|text| json::from_str(&text).ok()).unwrap_or_default()
     }
 
     /// The state after a successful order. Fails if TLS cannot use the certificate.

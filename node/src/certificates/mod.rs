@@ -14,6 +14,7 @@ use drover_base::{clock, config};
 use drover_cluster::Cluster;
 use drover_cluster::admission::ConnectionLimiter;
 use drover_cluster::peers::tls::{TlsIdentity, TlsNetwork};
+use drover_edge::refusals;
 use metrics::gauge;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
@@ -77,7 +78,9 @@ impl Certificates {
             let now_s = clock::unix_s().cast_signed();
             let (server, peer) = (("server", self.server.chain()), ("peer", self.own.chain()));
             let public = ("ACME", self.server.public_chain().unwrap_or_default());
-            cluster.report_certificates(&[server.clone(), peer.clone(), public]);
+            let has_expired = cluster.report_certificates(&[server.clone(), peer.clone(), public]);
+            refusals::set_expired(has_expired);
+            cluster.report_lockout(has_expired && refusals::are_recent());
             let of_hub = self.of_hub.lock().iter().map(|der| der.to_vec().into()).collect();
             for (certificate, chain) in [server, peer, ("ca", of_hub)] {
                 if let Some(expires_s) = chain.iter().filter_map(ends_s).min() {

@@ -1,4 +1,4 @@
-//! Fuzz targets for the parsers of outside bytes. No input may cause a panic, not even in a task.
+//! Fuzz targets for the parsers of outside bytes. No input may cause a panic, not even in a task, or take much [`memory`].
 //!
 //! | file | has the targets that |
 //! |---|---|
@@ -16,6 +16,7 @@
 mod amqp;
 mod broker;
 mod cluster;
+mod memory;
 mod parsers;
 mod ports;
 mod receivers;

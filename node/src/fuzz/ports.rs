@@ -156,9 +156,13 @@ impl Hub {
     }
 }
 
+pub(super) fn started(lab: &Lab) -> &Hub {
+    lab.hub.get_or_init(|| lab.runtime.block_on(Hub::start(lab)).expect("a hub"))
+}
+
 /// Runs a conversation with the hub. The result is empty if that fails or takes too long.
 fn talk(lab: &Lab, conversation: impl AsyncFnOnce(&Hub) -> io::Result<Vec<u8>>) -> Vec<u8> {
-    let hub = lab.hub.get_or_init(|| lab.runtime.block_on(Hub::start(lab)).expect("a hub"));
+    let hub = started(lab);
     assert!(!hub.node.is_finished(), "the node has stopped");
     let answer =
         lab.runtime.block_on(async { timeout(lab.patience.get(), conversation(hub)).await });

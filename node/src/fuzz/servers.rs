@@ -270,7 +270,7 @@ async fn move_device(server: &Address) -> Result<(), Problem> {
 async fn allocate(server: &Address) -> Result<(), Problem> {
     let url = link(&server.origin, server).connection_string.expect("it was given");
     let webhook = AllocationWebhook { url, ca: None };
-    allocation::call(&Outbound::default(), &webhook, &json!({})).await.map(drop)
+    allocation::call(&Outbound::default(), &webhook, json!({}).to_string()).await.map(drop)
 }
 
 fn link(secret: &str, server: &Address) -> LinkedHub {

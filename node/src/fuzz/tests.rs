@@ -1,4 +1,4 @@
-//! Runs each target on its seeds, and on a fixed series of mutations of them.
+//! Runs each target on its seeds, on a fixed series of mutations of them, and on variants that take much memory.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{panic, thread};
@@ -31,6 +31,8 @@ const EXTREMES: &[&[u8]] = &[
     b"\xff\xff\xff\xff\xff\xff\xff\xff\x7f",
 ];
 
+/// Memory is measured for the whole process, which `cargo test` shares between tests.
+static MEASURING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
 fn mutate(input: &mut Vec<u8>, random: &mut StdRng) {
@@ -56,6 +58,7 @@ fn mutate(input: &mut Vec<u8>, random: &mut StdRng) {
 }
 
 fn try_all(targets: &[Target], mutations: usize) {
+    let _alone = MEASURING.lock();
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         // Other tests can run in this process. Their threads have their names.
@@ -68,11 +71,14 @@ fn try_all(targets: &[Target], mutations: usize) {
     let mut refused = Vec::new();
     for target in targets {
         let run = |input: &[u8]| {
-            let accepted =
-                panic::catch_unwind(panic::AssertUnwindSafe(|| (target.run)(&lab, input)));
+            let accepted = panic::catch_unwind(panic::AssertUnwindSafe(|| {
+                target.run_within_budget(&lab, input)
+            }));
             let accepted = accepted.ok().filter(|_| !HAS_PANICKED.load(Ordering::Relaxed));
-            accepted.unwrap_or_else(|| panic!("{} panics at {}", target.name, input.escape_ascii()))
+            let shown = input[..input.len().min(20_000)].escape_ascii();
+            accepted.unwrap_or_else(|| panic!("{} panics at {shown}", target.name))
         };
+        target.warm_up(&lab);
         let (seeds, patience) = ((target.seeds)(), lab.patience.replace(Duration::from_mins(1)));
         let refusing = seeds.iter().filter(|seed| !run(seed));
         refused.extend(refusing.map(|seed| format!("{}: {}", target.name, seed.escape_ascii())));
@@ -85,8 +91,23 @@ fn try_all(targets: &[Target], mutations: usize) {
             }
             run(&input);
         }
+        for (bytes, places) in [(25_000, usize::MAX), (1_500_000, 1)] {
+            for input in target.fat_seeds(bytes, places) {
+                run(&input);
+            }
+        }
     }
     assert!(refused.is_empty(), "seeds are refused: {refused:#?}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn memory_that_is_freed_again_fails_a_target() {
+    let _alone = MEASURING.lock();
+    let run = |_: &Lab, _: &[u8]| std::hint::black_box(vec![1_u8; 200 << 20]).is_empty();
+    let (greedy, lab) = (Target { name: "greedy", seeds: Vec::new, run }, Lab::new(PathBuf::new()));
+    let run = panic::AssertUnwindSafe(|| greedy.run_within_budget(&lab, b""));
+    assert!(panic::catch_unwind(run).is_err());
 }
 
 #[test]

@@ -415,6 +415,10 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
                 limits.device_bytes_per_second.bytes(),
                 limits.device_bytes_burst.bytes(),
             ),
+            back_end_requests: rate(
+                limits.back_end_requests_per_second.into(),
+                limits.back_end_burst.into(),
+            ),
             split_bytes_per_second: NonZeroU64::new(config.raft.split_rate.bytes())
                 .map_or(u64::MAX, NonZeroU64::get),
             deleted_age: config.retention.deleted_age.as_duration(),
@@ -455,6 +459,7 @@ fn sealing(Config { retention, storage, .. }: &Config) -> Sealing {
         // Retention deletes whole segments, so a merged one must be short compared with the age.
         merge_ms_max: age_ms / 8,
         rollups_ms: retention.rollups_age.as_millis(),
+        rollups_percent: retention.rollups_percent.into(),
         ..Sealing::default()
     }
 }

@@ -79,19 +79,10 @@ impl Ports {
             devices: Limits {
                 half_open: limits.handshakes as usize,
                 proven: devices,
-                // All devices may be behind the same load balancer.
-                proven_per_address: devices,
+                proven_per_device: limits.connections_per_device as usize,
             },
-            api: Limits {
-                half_open: API_HALF_OPEN,
-                proven: callers,
-                proven_per_address: callers.div_ceil(2),
-            },
-            sql: Limits {
-                half_open: SQL_HALF_OPEN,
-                proven: readers,
-                proven_per_address: readers.div_ceil(2),
-            },
+            api: Limits { half_open: API_HALF_OPEN, proven: callers, proven_per_device: 0 },
+            sql: Limits { half_open: SQL_HALF_OPEN, proven: readers, proven_per_device: 0 },
             peers: tls::CONNECTIONS,
             observers: observability::CONNECTIONS,
         }

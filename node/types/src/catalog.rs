@@ -52,13 +52,22 @@ impl Class {
 impl Catalog {
     /// Of two types that conflict, the first stays in effect. Built-in types come last, so an upgrade disables no definition.
     pub(crate) fn new(defined: Documents, codecs: Codecs) -> Self {
+        Self::reusing(&BTreeMap::new(), defined, codecs)
+    }
+
+    /// The same, but the types in `known` are shared and not read again.
+    fn reusing(known: &BTreeMap<String, Arc<Type>>, defined: Documents, codecs: Codecs) -> Self {
         let (mut types, mut problems, mut homes) =
             (BTreeMap::new(), BTreeMap::new(), Homes::default());
         let is_replaced = |name: &str| defined.iter().any(|(other, _)| other == name);
         let built_in = built_in::all().iter().filter(|(name, _)| !is_replaced(name));
         for (name, document) in defined.iter().chain(built_in) {
-            match Type::read(name, document, &codecs).and_then(|it| homes.add(&it).map(|()| it)) {
-                Ok(read) => drop(types.insert(name.clone(), Arc::new(read))),
+            let read = match known.get(name) {
+                Some(shared) => Ok(Arc::clone(shared)),
+                None => Type::read(name, document, &codecs).map(Arc::new),
+            };
+            match read.and_then(|it| homes.add(&it).map(|()| it)) {
+                Ok(read) => drop(types.insert(name.clone(), read)),
                 Err(problem) => drop(problems.insert(name.clone(), problem)),
             }
         }
@@ -88,7 +97,9 @@ impl Catalog {
         let mut defined = self.defined.clone();
         defined.retain(|(other, _)| other != name);
         defined.extend(document.map(|document| (name.to_owned(), Arc::new(document.clone()))));
-        let mut changed = Self::new(defined, self.codecs.clone());
+        let mut unchanged = self.types.clone();
+        unchanged.remove(name);
+        let mut changed = Self::reusing(&unchanged, defined, self.codecs.clone());
         match changed.problems.remove(name) {
             Some(problem) => Err(problem),
             None => self.unharmed_in(changed),

@@ -11,13 +11,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drover_core::broker::topic::has_wildcard;
 use drover_core::definitions::{Members, violation};
 use drover_core::document::{Object, Value, Violation};
 use drover_core::ids::DeviceId;
 
 use crate::codec::Codecs;
 use crate::formats::Format;
-use crate::member::Member;
 use crate::push_target::PushTarget;
 use crate::rows::{
     DownRow, Expects, Target, UpRow, all_parsed, all_read, check_count, parsed, within,
@@ -139,6 +139,14 @@ impl Type {
         self.will.as_ref()?.read(topic)?.device().or_else(|| self.owner.clone())
     }
 
+    /// Whether only a wildcard grants this common topic to a device. It then belongs to the client that retains a message on it.
+    pub fn is_claimable(&self, device: &DeviceId, topic: &str) -> bool {
+        let mut grants =
+            self.common.publish.iter().filter(|it| it.allows(device, topic)).peekable();
+        grants.peek().is_some()
+            && grants.all(|it| it.place().is_none() && has_wildcard(it.filter()))
+    }
+
     /// The templates of its own topics, then of the private ones.
     pub fn topics(&self) -> impl Iterator<Item = &Template> {
         self.own.iter().chain(&self.private)
@@ -146,11 +154,6 @@ impl Type {
 
     pub fn down_row(&self, name: &str) -> Option<&DownRow> {
         self.down.get(name).or_else(|| self.down.get("*"))
-    }
-
-    /// The names of the rows that send a desired property, each with that property.
-    pub fn desired_rows(&self) -> impl Iterator<Item = (&str, &Member)> {
-        self.down.iter().filter_map(|(name, row)| Some((name.as_str(), row.desired.as_ref()?)))
     }
 
     /// Whether one of its codecs reads the twin's `tags.codec`.

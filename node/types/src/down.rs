@@ -2,16 +2,18 @@
 
 use bytes::Bytes;
 use drover_core::document::Value;
-use drover_core::json::parse_value;
+use drover_core::json::{parse_value, value_footprint};
 
 use crate::device_type::Type;
-use crate::formats::{Context, Decoders, Encoded};
+use crate::formats::{Context, Decoders, Encoded, check_result};
 use crate::keys;
 use crate::rows::{CHILD, Expects, ID, NAME};
 use crate::template::{DEVICE, DEVICE_PARTS};
 
 /// The name of a command that has none.
 pub const UNNAMED: &str = "command";
+/// The memory that the placeholders of a body may add, besides one copy of the value.
+const ADDED_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Command<'a> {
@@ -53,9 +55,15 @@ impl Decoders {
         let device = context.device.as_str();
         let topic = row.topic.as_ref().map(|topic| topic.fill(|name| command.text(name, device)));
         let topic = topic.transpose()?.unwrap_or_default();
-        let body = row.body.as_ref().map(|body| command.filled(body, device));
+        let body = row.body.as_ref().map(|body| command.body(body, device)).transpose()?;
         let value = body.as_ref().unwrap_or(command.value);
+        // An overrun of the codec counts against the child, so that its siblings still get their commands.
+        let child = command.child.and_then(|name| context.device.child(name).ok());
+        let context = Context { device: child.as_ref().unwrap_or(context.device), ..context };
         let Encoded { payload, port } = self.encode(&row.format, value, context).await?;
+        if body.is_some() {
+            check_result(payload.len())?;
+        }
         Ok(Down { topic, payload, qos: row.qos, port, expects: row.expects })
     }
 }
@@ -74,6 +82,17 @@ impl Command<'_> {
                 device.split(':').nth(part).map(keys::level)
             }
         }
+    }
+
+    /// Fills the body of a row, unless its placeholders would multiply the command beyond the budget.
+    fn body(&self, body: &Value, device: &str) -> Result<Value, String> {
+        let of_value = value_footprint(self.value);
+        let of_text = self.name.len().max(device.len()).max(self.child.map_or(0, str::len));
+        if added_bytes(body, of_value, of_text) > of_value + ADDED_BYTES_MAX {
+            return Err("the body would be too large: use fewer placeholders, or a smaller value"
+                .to_owned());
+        }
+        Ok(self.filled(body, device))
     }
 
     /// Substitutes in the parsed body, so that no value can change its structure. A member `{value}` is left out if that is null.
@@ -100,5 +119,39 @@ impl Command<'_> {
             }
             Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => body.clone(),
         }
+    }
+}
+
+/// An upper bound of the memory that the placeholders of a body add. `of_value` is that of `{value}`, and `of_text` that of any other.
+fn added_bytes(body: &Value, of_value: usize, of_text: usize) -> usize {
+    let in_text = |text: &str| text.matches('{').count() * of_text;
+    let within = |inner: &Value| added_bytes(inner, of_value, of_text);
+    match body {
+        Value::Text(given) if given == "{value}" => of_value,
+        Value::Text(given) => in_text(given),
+        Value::Array(items) => items.iter().map(within).sum(),
+        Value::Object(members) => members.iter().map(|(key, it)| in_text(key) + within(it)).sum(),
+        Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_do_not_multiply_a_large_command() {
+        let list = |item: &str, count| {
+            parse_value(format!("[{}]", vec![item; count].join(",")).as_bytes()).expect("JSON")
+        };
+        let (fat, long) = (list(r#"{"":{"":{"":{"":{"":""}}}}}"#, 900), "n".repeat(60_000));
+        let fits = |placeholder: &str, count, name: &str, value: &Value| {
+            let command = Command { name, id: &Value::Integer(1), value, child: None };
+            command.body(&list(placeholder, count), "pump").is_ok()
+        };
+        assert!(fits(r#""{value}""#, 1, "n", &fat));
+        assert!(fits(r#""{value}""#, 2_000, "n", &Value::Integer(1)));
+        assert!(!fits(r#""{value}""#, 2_000, "n", &fat));
+        assert!(!fits(r#"{"{name}":1}"#, 2_000, &long, &Value::Null));
     }
 }

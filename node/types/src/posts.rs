@@ -6,9 +6,31 @@ use drover_core::broker::topic::key_of;
 use drover_core::ids::DeviceId;
 
 use crate::catalog::Catalog;
+use crate::device_type::DialectName;
 use crate::homes::Home;
+use crate::rows::CHILD;
+use crate::template::Template;
 
 impl Catalog {
+    /// The keys under which devices can have stored messages on common topics.
+    pub fn common_keys(&self) -> Vec<DeviceId> {
+        self.homes.roots().map(DeviceId::unowned).collect()
+    }
+
+    /// Filters for the topics that name a child in a gateway of this type. If the type is unknown, all types count.
+    pub fn topics_of_child(&self, gateway_type: &str, name: &str) -> Vec<String> {
+        let sparkplug = Template::parse("spBv1.0/+/+/+/{child}").expect("it is a template");
+        let (is_known, mut filters) = (self.get(gateway_type).is_some(), Vec::new());
+        for kind in self.types().filter(|kind| !is_known || kind.name == gateway_type) {
+            let up = kind.up.iter().map(|row| &row.topic);
+            let down = kind.down.values().filter_map(|row| row.topic.as_ref());
+            let of_dialect = (kind.dialect == Some(DialectName::Sparkplug)).then_some(&sparkplug);
+            let all = up.chain(down).chain(of_dialect);
+            filters.extend(all.filter_map(|template| template.filter_with(CHILD, name)));
+        }
+        filters
+    }
+
     /// Only the copy at home is delivered. It is the device's telemetry itself if the device owns the topic.
     pub fn posts(
         &self,

@@ -13,6 +13,8 @@ use crate::template::{DEVICE, DEVICE_PARTS, Template};
 pub(crate) const NAME: &str = "name";
 pub(crate) const CHILD: &str = "child";
 pub(crate) const ID: &str = "id";
+/// Each message repeats the separator for each level of its topic.
+const JOIN_BYTES_MAX: usize = 16;
 
 #[derive(Debug, Clone)]
 pub struct UpRow {
@@ -23,6 +25,9 @@ pub struct UpRow {
     pub(crate) omit: Vec<Member>,
     /// Replacements for texts in the value.
     pub(crate) map: Object,
+    /// Members that mark the object around them as a failed measurement.
+    pub(crate) invalid: Object,
+    pub(crate) faults: Option<Faults>,
     /// Makes one key of the levels of `{name...}`.
     pub(crate) join: Option<String>,
     pub(crate) to: Vec<Target>,
@@ -32,6 +37,14 @@ pub struct UpRow {
     pub(crate) id: Option<Member>,
     /// Whether a reply rejects its command.
     pub(crate) error: Option<Condition>,
+}
+
+/// Where each component of a value lists its faults.
+#[derive(Debug, Clone)]
+pub(crate) struct Faults {
+    pub(crate) key: String,
+    /// A component without the list has no faults. Otherwise its faults are unchanged.
+    pub(crate) is_complete: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +91,11 @@ impl UpRow {
             pick: parsed(&mut members, "pick", Member::parse)?,
             omit: all_parsed(&mut members, "omit", Member::parse)?,
             map: members.object("map")?.cloned().unwrap_or_default(),
+            invalid: members.object("invalid")?.cloned().unwrap_or_default(),
+            faults: members
+                .take("faults")
+                .map(|it| within("faults", it, Faults::read))
+                .transpose()?,
             join: members.text("join")?.map(str::to_owned),
             to: if document.contains_key("to") { to } else { vec![Target::Readings] },
             report: all_parsed(&mut members, "report", Member::parse)?,
@@ -93,6 +111,12 @@ impl UpRow {
         {
             return Err(violation("map", "replace each text with a boolean, an integer or null"));
         }
+        if !row.invalid.values().all(|it| matches!(it, Value::Bool(_) | Value::Integer(_))) {
+            return Err(violation("invalid", "give a boolean or an integer for each key"));
+        }
+        if row.join.as_ref().is_some_and(|join| join.len() > JOIN_BYTES_MAX) {
+            return Err(violation("join", format!("use at most {JOIN_BYTES_MAX} bytes")));
+        }
         if !row.report.is_empty() && !row.goes_to(Target::Reported) {
             return Err(violation("report", "add reported to the list in to"));
         }
@@ -104,6 +128,20 @@ impl UpRow {
 
     pub(crate) fn goes_to(&self, target: Target) -> bool {
         self.to.contains(&target)
+    }
+}
+
+impl Faults {
+    /// The key may be added to each component of a message.
+    const KEY_BYTES_MAX: usize = 32;
+
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let key = members.text("key")?.filter(|key| key.len() <= Self::KEY_BYTES_MAX);
+        let advice = format!("give the key of the list, in at most {} bytes", Self::KEY_BYTES_MAX);
+        let key = key.ok_or_else(|| violation("key", advice))?.to_owned();
+        let is_complete = members.flag("complete", false)?;
+        members.end().map(|()| Self { key, is_complete })
     }
 }
 

@@ -179,6 +179,24 @@ impl Template {
         Ok(filled)
     }
 
+    /// A filter for the topics with this value in the place of a placeholder. `None`: there are none.
+    pub(crate) fn filter_with(&self, placeholder: &str, value: &str) -> Option<String> {
+        let is_wanted =
+            |it: &Level| matches!(it, Level::One(name) | Level::Many(name) if name == placeholder);
+        let place = self.levels.iter().position(is_wanted)?;
+        let is_level = matches!(self.levels[place], Level::One(_));
+        if value.contains(['+', '#']) || is_level && value.contains('/') {
+            return None;
+        }
+        let mut levels: Vec<_> = self.levels.iter().map(Level::in_filter).collect();
+        levels[place] = value;
+        if is_level {
+            levels.truncate(place + 1);
+            levels.push("#");
+        }
+        Some(levels.join("/"))
+    }
+
     /// Whether all topics of a filter fit, with this device in the place of `{device}`. A topic is a filter, too.
     pub(crate) fn allows(&self, device: &DeviceId, filter: &str) -> bool {
         topic::covers(&self.filter, filter)
@@ -253,6 +271,19 @@ mod tests {
         let id = |topic| template.read(topic).and_then(|it| it.device()).map(|it| it.to_string());
         assert_eq!(id("s/a:b/N/c d").as_deref(), Some("a%3Ab:c%20d"));
         assert_eq!(id("s/a/N/b:c d").as_deref(), Some("a:b%3Ac%20d"));
+    }
+
+    #[test]
+    fn a_filter_has_a_value_only_in_the_place_of_its_placeholder() {
+        for (text, value, expected) in [
+            ("a/{device}/{child}/{id}", "1", Some("a/+/1/#")),
+            ("a/{child...}/set", "x/y", Some("a/x/y/set")),
+            ("a/{child}", "x/y", None),
+            ("a/{child}", "+", None),
+            ("a/{name}", "1", None),
+        ] {
+            assert_eq!(template(text).filter_with("child", value).as_deref(), expected, "{text}");
+        }
     }
 
     #[test]

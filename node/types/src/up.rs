@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use drover_cluster::wire::publication::{Meaning, Publication};
+use drover_core::broker::topic::check_topic;
 use drover_core::document::{self, Object, Value};
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::Datum;
@@ -14,12 +15,14 @@ use crate::device_type::Type;
 use crate::formats::{Context, Decoders, Format, Input};
 use crate::keys;
 use crate::metrics::DECODE_ERRORS;
-use crate::rows::{CHILD, ID, NAME, Target, UpRow};
+use crate::rows::{CHILD, Faults, ID, NAME, Target, UpRow};
 use crate::template::Captures;
 
 /// The user property with LoRaWAN's port.
 pub const PORT: &str = "fPort";
 const ERROR_CHARACTERS_MAX: usize = 256;
+/// As for a packet of MQTT.
+const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 /// What a publication means.
 #[derive(Debug, Clone, Default)]
@@ -67,15 +70,25 @@ impl<'a> Input<'a> {
 
 impl Decoders {
     pub async fn up(&self, kind: &Type, context: Context<'_>, publication: &Publication) -> Up {
-        let up = self.interpret(kind, context, Input::of(publication)).await;
+        let up = self.apply_rows(kind, context, Input::of(publication)).await;
         if up.meaning.error.is_some() {
             counter!(DECODE_ERRORS).increment(1);
         }
         up
     }
 
-    /// The same for examples and trials, which no metric counts.
+    /// The same for examples and trials, which no metric counts. No protocol has checked their input, and the topic may be empty.
     pub async fn interpret(&self, kind: &Type, context: Context<'_>, input: Input<'_>) -> Up {
+        if let (Err(wrong), false) = (check_topic(input.topic), input.topic.is_empty()) {
+            return failed(&wrong.to_string());
+        }
+        if input.payload.len() > PAYLOAD_BYTES_MAX {
+            return failed(&format!("the payload is larger than {PAYLOAD_BYTES_MAX} bytes"));
+        }
+        self.apply_rows(kind, context, input).await
+    }
+
+    async fn apply_rows(&self, kind: &Type, context: Context<'_>, input: Input<'_>) -> Up {
         // Rows that differ only in their conditions decode once.
         let mut last: Option<(&Format, Body)> = None;
         for (index, row) in kind.up.iter().enumerate() {
@@ -87,7 +100,13 @@ impl Decoders {
             let body = match last.take() {
                 Some((format, body)) if *format == row.format => Ok(body),
                 Some(_) | None => {
-                    let json = self.transcode(&row.format, input, context).await;
+                    // An overrun of a script counts against the child, so that its siblings are still decoded.
+                    let name =
+                        fit.captures.get(CHILD).filter(|_| matches!(row.format, Format::Js(_)));
+                    let child = name.and_then(|name| context.device.child(name).ok());
+                    let device = child.as_ref().unwrap_or(context.device);
+                    let json =
+                        self.transcode(&row.format, input, Context { device, ..context }).await;
                     json.map(|json| Body { json, parsed: None })
                 }
             };
@@ -151,7 +170,11 @@ impl Fit<'_> {
 
     fn apply(&self, mut body: Body) -> Result<Up, String> {
         let (row, mut up) = (self.row, Up::default());
-        let reshapes = row.pick.is_some() || !row.omit.is_empty() || !row.map.is_empty();
+        let reshapes = row.pick.is_some()
+            || !row.omit.is_empty()
+            || !row.map.is_empty()
+            || !row.invalid.is_empty()
+            || row.faults.is_some();
         if reshapes || row.to != [Target::Readings] {
             let whole = body.parse()?;
             up.reply = row.goes_to(Target::Reply).then(|| self.reply(whole));
@@ -180,6 +203,12 @@ impl Fit<'_> {
         };
         for member in &self.row.omit {
             member.remove(&mut value);
+        }
+        if !self.row.invalid.is_empty() {
+            drop_invalid(&mut value, &self.row.invalid);
+        }
+        if let (Some(faults), Value::Object(components)) = (&self.row.faults, &mut value) {
+            join_faults(components, faults);
         }
         Some(value)
     }
@@ -249,6 +278,42 @@ fn mapped(value: Value, map: &Object) -> Value {
     }
 }
 
+/// Replaces each object that has one of these members with null, at any depth.
+fn drop_invalid(value: &mut Value, marks: &Object) {
+    let is_mark = |(key, member): (&String, &Value)| match (marks.get(key), member) {
+        (Some(Value::Integer(mark)), Value::Decimal(number)) => {
+            number.as_str().trim_end_matches('0') == format!("{mark}.")
+        }
+        (mark, _) => mark == Some(member),
+    };
+    if matches!(&*value, Value::Object(members) if members.iter().any(is_mark)) {
+        *value = Value::Null;
+    } else if let Value::Object(members) = value {
+        for member in members.values_mut() {
+            drop_invalid(member, marks);
+        }
+    } else if let Value::Array(items) = value {
+        for item in items {
+            drop_invalid(item, marks);
+        }
+    }
+}
+
+/// Makes one text of each list of faults. An empty list would give no reading, so it could not clear an alarm.
+fn join_faults(components: &mut Object, faults: &Faults) {
+    for component in components.values_mut() {
+        let Value::Object(members) = component else { continue };
+        let texts: Vec<_> = match members.get(&faults.key) {
+            Some(Value::Array(items)) => items.iter().filter_map(Value::as_text).collect(),
+            Some(Value::Null) => Vec::new(),
+            None if faults.is_complete && !members.is_empty() => Vec::new(),
+            Some(_) | None => continue,
+        };
+        let joined = Value::Text(texts.join(","));
+        members.insert(faults.key.clone(), joined);
+    }
+}
+
 /// A decoded value as an object. Of several samples, later ones count.
 fn state(value: Value) -> Object {
     match value {
@@ -285,7 +350,7 @@ mod tests {
     use drover_core::json::parse_object;
 
     use super::*;
-    use crate::codec::Codecs;
+    use crate::codec::{Codec, Codecs};
 
     const TYPE: &str = r#"{"up": [
         {"topic": "g/{child}/online", "decode": "text", "to": ["presence"]},
@@ -326,5 +391,33 @@ mod tests {
         assert_eq!(up("g/re/7", r#"{"ok":true,"result":3}"#).await.reply, Some(reply));
         let rejection = up("g/re/7", r#"{"ok":false}"#).await.reply.expect("it is a reply");
         assert_eq!(rejection.error.as_deref(), Some(r#"{"ok":false}"#));
+    }
+
+    #[tokio::test]
+    async fn a_child_that_breaks_the_limits_of_a_codec_does_not_suspend_its_siblings() {
+        let object = |text: &str| parse_object(text.as_bytes()).expect("it is JSON");
+        let codec = r#"{"javascript": "decodeUplink = ({ topic }) => ({ data: { a: 'x'.repeat(topic == 'g/bad' ? 3e5 : 1) } })"}"#;
+        let codecs =
+            Codecs::from([("c".to_owned(), Codec::read(&object(codec)).expect("a codec"))]);
+        let document = object(r#"{"up": [{"topic": "g/{child}", "decode": "js:c"}]}"#);
+        let kind = Type::read("t", &document, &codecs).expect("it is valid");
+        let device = "g".parse().expect("a legal id");
+        let context = Context { device: &device, now: LogTime::new(1), variables: None };
+        let (decoders, payload, mut errors) = (Decoders::default(), Bytes::new(), Vec::new());
+        for topic in ["g/bad", "g/bad", "g/bad", "g/bad", "g/good"] {
+            let input = Input { topic, payload: &payload, port: None };
+            let up = decoders.interpret(&kind, context, input).await;
+            errors.push(up.meaning.error.unwrap_or_default());
+        }
+        assert!(errors[3].contains("suspended") && errors[4].is_empty(), "{errors:?}");
+    }
+
+    /// Each level of `{name...}` nests the value once more.
+    #[tokio::test]
+    async fn a_trial_has_the_limits_of_a_real_message() {
+        let error = up(&"g/".repeat(40), "1").await.meaning.error;
+        assert_eq!(error.as_deref(), Some("the topic has more than 32 levels"));
+        let error = up("g/json", &" ".repeat(PAYLOAD_BYTES_MAX + 1)).await.meaning.error;
+        assert!(error.is_some_and(|it| it.contains("larger than")));
     }
 }

@@ -148,6 +148,7 @@ module.exports = {
     const unusual = { updated_at: '2026-01-02T03:04:05.678Z', address: [], amr: 'pwd', email: ['a@plant', 'b@plant'], email_verified: 'true' };
     provider.forge = (claims, key) => token({ ...claims, ...unusual, aud: ['project', claims.aud], azp: claims.aud }, key);
     Object.assign(accounts.grace, unusual);
+    provider.refusesBasic = true;
     await grace.at(`/console/sso/start?provider=company&next=${encodeURIComponent('/\\elsewhere.example')}`);
     await grace.link('Grace Hopper').waitFor();
     assert.equal(grace.url(), `${given.url}/`);

@@ -262,15 +262,29 @@ async fn a_device_with_the_name_of_a_first_level_does_not_get_its_topics() -> Re
     }
 
     // No type reserves these levels.
-    let ada =
-        crate::users::Terminal::of(&nodes, "ada", "--role engineer --scope tags.site='north'")
-            .await?;
-    let mut ada = Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&ada.authorization()?))?;
-    for id in ["plant", "orders"] {
-        let (id, tags) = (id.to_owned(), json!({ "site": "north" }).to_string());
-        let request = CreateDeviceRequest { id, tags, ..CreateDeviceRequest::default() };
-        let refused = ada.devices.create_device(request).await.expect_err("its topics are in use");
-        assert!(refused.message().contains("back ends use the topics"), "{refused}");
+    let engineer = async |name: &str, scope: &str| -> Result<Admin> {
+        let options = format!("--role engineer --scope {scope}");
+        let user = crate::users::Terminal::of(&nodes, name, &options).await?;
+        Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&user.authorization()?))
+    };
+    let mut ada = engineer("ada", "tags.site='north'").await?;
+    let mut bob = engineer("bob", "deviceId>'b'").await?;
+    let mut home = Client::connect(nodes.mqtt(0), &login).await?;
+    nodes.drover(0, &["devices", "create", "lamp"]).await?;
+    for topic in ["nodered/flow", "application/7", "lamp/set"] {
+        home.publish(topic, "not retained").await?;
     }
+    nodes.drover(0, &["devices", "delete", "lamp"]).await?;
+    let request = |id: &str| {
+        let (id, tags) = (id.to_owned(), json!({ "site": "north" }).to_string());
+        CreateDeviceRequest { id, tags, ..CreateDeviceRequest::default() }
+    };
+    for id in ["plant", "orders", "nodered", "chirpstack"] {
+        let refused = bob.devices.create_device(request(id)).await.expect_err(id);
+        assert!(refused.message().contains("back ends may use the topics"), "{refused}");
+    }
+    let refused = ada.devices.create_device(request("unused")).await.expect_err("# covers it");
+    assert!(refused.message().contains("the scope reserves no ids"), "{refused}");
+    bob.devices.create_device(request("lamp")).await?;
     Ok(())
 }

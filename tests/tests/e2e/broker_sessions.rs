@@ -48,7 +48,8 @@ fn user_property<'a>(publish: &'a Publish, wanted: &str) -> Option<&'a str> {
 
 #[tokio::test]
 async fn subscriptions_span_nodes_and_outlive_the_node_of_their_connection() -> Result<()> {
-    let mut nodes = Nodes::start_with(3, &CALM).await?;
+    let mut nodes =
+        Nodes::start_with(3, &[CALM[0], CALM[1], ("presence.reconnect_grace", "1s")]).await?;
     let user = create_user(&nodes).await?;
     retained_messages_join_the_stream_without_a_gap(&nodes, &user).await?;
     a_group_shares_the_work_and_keeps_it_for_its_members(&nodes, &user).await?;

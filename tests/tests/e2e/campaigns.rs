@@ -307,6 +307,12 @@ async fn a_campaign_outlives_its_leader_and_its_cluster() -> Result<()> {
     for pump in &mut pumps {
         pump.address = hub.nodes.mqtt(0);
     }
+    // The planner sets this metric when it decides which campaigns run.
+    let running = "drover_firmware_campaigns{status=\"running\"}";
+    let page = async || hub.nodes.get(0, "/metrics").await.unwrap_or_default();
+    until("the planner", page, |page| metric(page, running) == Some(1.0)).await;
+    let held = hub.nodes.drover(0, &["cluster", "resume"]).await?;
+    assert!(held.contains("spring"), "{held}");
     assert_no_offer(&mut pumps).await;
     resume(&hub.nodes, 0).await?;
     updated.extend(update(&mut pumps, 2).await);

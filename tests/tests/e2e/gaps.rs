@@ -12,6 +12,7 @@ use drover_tests::{needs, until};
 use serde_json::{Value, json};
 
 use crate::broker_sessions::connect;
+use crate::health::{ALARMS, until_alarm};
 use crate::rules::run;
 
 /// The missed messages of each listed reader.
@@ -84,5 +85,37 @@ async fn readers_are_warned_of_retention_and_their_gaps_are_counted_durably() ->
     assert_eq!(gaps(&nodes).await, BTreeMap::from(readers.map(|it| (it.to_owned(), 136))));
     let route = run(&nodes, 0, "routes get erp").await?.remove(0);
     assert_eq!((&route["state"], &route["shards"][0]["missed"]), (&json!("degraded"), &json!(136)));
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn an_unacknowledged_message_that_retention_deletes_raises_both_alarms() -> Result<()> {
+    let layout = Layout { shards: 1, groups: 1 };
+    let nodes = Nodes::start_in(1, layout, &[("retention.bytes", "2MiB"), ALARMS]).await?;
+    let mut meter = connect(&nodes, 0, &create_device(&nodes, "meter", "generic").await?).await;
+    let user =
+        create_user(&nodes, "app", json!({"subscribe": ["#"]})).await?.id("one").persistent();
+    let mut session = connect(&nodes, 0, &user).await;
+    session.subscribe_all(&[("meter/door", 1), ("meter/n", 1)], &[]).await?;
+    meter.publish("meter/door", "open").await?;
+    session.receive_unacknowledged().await?;
+    run(&nodes, 0, "messages read --group witness --commit").await?;
+
+    // The session receives all later messages, so only its open delivery is overtaken.
+    let body = format!("\"{}\"", "x".repeat(16 * 1024));
+    for number in 1..=80 {
+        meter.publish("meter/n", &body).await?;
+        session.receive().await?;
+        if number == 40 {
+            until_alarm(&nodes, "reader-behind:mqtt-session", true).await;
+        }
+    }
+    session.disconnect().await?;
+    let has_cut = |all: &BTreeMap<String, u64>| all.get("consumer-group witness") > Some(&0);
+    until("retention", async || gaps(&nodes).await, has_cut).await;
+    let _session = connect(&nodes, 0, &user).await;
+    until_alarm(&nodes, "reader-gap:mqtt-session", true).await;
+    assert_eq!(gaps(&nodes).await["mqtt-session app one"], 1);
     Ok(())
 }

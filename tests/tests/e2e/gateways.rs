@@ -1,10 +1,11 @@
 //! Tests gateways, their children and the dialects: with the real clients, and with scripts for what those never send.
 
+mod erasure;
 mod home;
+mod memory;
+mod once;
 
 use anyhow::{Context, Result, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{
     Acknowledgement, CommandState, GetDeviceRequest, Message, Property, PutDefinitionRequest,
@@ -225,6 +226,7 @@ async fn a_gateway_has_children_within_its_limit_and_their_commands_end_as_their
     until_state(&admin, "gw~a", "s", CommandState::Completed).await;
 
     successor.publish("bus/gw/online/a", "offline").await?;
+    successor.publish("bus/gw/re/a", r#"{"id":9,"error":"timeout"}"#).await?;
     assert_eq!(is_connected(&admin, "gw~a").await, Some(false));
     successor.publish("bus/gw/online/a", "online").await?;
     assert_eq!(is_connected(&admin, "gw~a").await, Some(true));
@@ -337,6 +339,12 @@ async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
     let sent = json!({"queueItemId": down["id"]});
     server.publish(&format!("{topic}/event/txack"), sent.to_string()).await?;
     assert_eq!(admin.command(sensor, "7").await?.state(), CommandState::Completed);
+
+    send(&admin, sensor, "interval", "8").await?;
+    server.receive().await?;
+    let said = nodes.drover(0, &["commands", "cancel", sensor, "8"]).await?;
+    assert!(said.contains("may still get it"), "{said}");
+    assert!(admin.command(sensor, "8").await?.unconfirmed);
     the_things_stack(&nodes, &admin).await
 }
 
@@ -351,7 +359,7 @@ async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
     put(admin, "device-type", "ttn", ttn.clone()).await?;
     let sensor = "things~00000000000000ab";
     let mut webhook = Https::connect(nodes.https(0), &nodes.tls()?).await?;
-    let login = format!("Authorization: Basic {}", STANDARD.encode(format!("things:{PASSWORD}")));
+    let login = broker::basic_header("things");
     for level in [1, 2] {
         let message =
             json!({"f_port": 1, "frm_payload": "Kg==", "decoded_payload": {"level": level}});
@@ -459,4 +467,19 @@ mod large {
         bridge.arg(nodes.mqtt(0).port().to_string()).arg(PASSWORD);
         whole_way(&nodes, &mut bridge, "zigbee2mqtt~0x00124b0012345678").await
     }
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_sparkplug_device_that_a_rebirth_leaves_out_is_disconnected() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let (admin, login) =
+        (nodes.admin(0)?, broker::create_device(&nodes, "g:n", "sparkplug").await?);
+    let mut edge = Client::connect(nodes.mqtt(0), &login).await?;
+    for path in ["NBIRTH/n", "DBIRTH/n/a", "DBIRTH/n/b", "NBIRTH/n", "DBIRTH/n/a"] {
+        edge.publish(&format!("spBv1.0/g/{path}"), "").await?;
+    }
+    let look = async || [is_connected(&admin, "g:n~a").await, is_connected(&admin, "g:n~b").await];
+    until("only the reborn device is connected", look, |it| *it == [Some(true), Some(false)]).await;
+    Ok(())
 }

@@ -88,6 +88,22 @@ async fn a_flipped_bit_in_a_segment_is_never_served_and_is_repaired_from_a_peer(
 
 #[needs("time")]
 #[tokio::test]
+async fn damage_is_still_reported_after_a_restart() -> Result<()> {
+    let mut nodes =
+        Nodes::start_in(1, ONE_SHARD, &[SEALED_SOON[0], SEALED_SOON[1], UNMERGED]).await?;
+    damage(&nodes, 0, &sealed(&nodes, "logger", 1).await?[0])?;
+    run(&nodes, 0, "history scrub").await?;
+    let lost = async || metric(&nodes, 0, "history_lost_files").await;
+    until("the file to count as lost", lost, |count| *count > 0).await;
+    nodes.stop(0)?;
+    nodes.set(0, ALARMS.0, ALARMS.1);
+    nodes.restart(0)?;
+    until_alarm(&nodes, "data-damaged:1", true).await;
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
 async fn a_lost_file_fails_only_its_own_range_until_its_gap_is_accepted() -> Result<()> {
     let nodes =
         Nodes::start_in(1, ONE_SHARD, &[SEALED_SOON[0], SEALED_SOON[1], UNMERGED, ALARMS]).await?;

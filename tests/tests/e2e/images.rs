@@ -252,6 +252,8 @@ async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
         "other --name pump --version 1",
         "image --name fan --version 1",
         "image --name pump --version 0",
+        "image --name pump --version 1 --hardware rev-b",
+        "image --name pump --version 1 --from 0",
     ] {
         let sign = format!("drover firmware sign {other} --key release.key");
         hub.write("other.sig", hub.run(&sign).await?)?;
@@ -274,6 +276,12 @@ async fn a_hub_with_a_key_takes_only_signed_images() -> Result<()> {
     // Ed25519 is deterministic, so both programs make the same signature.
     let sign = "drover firmware sign image --name pump --version 2 --key vault.key";
     assert_eq!(stored["signature"], hub.run(sign).await?.trim());
+    hub.run(&upload("3 --hardware rev-b --key release.key")).await?;
+    for change in ["3 --hardware rev-c", "3 --from 1", "3 --from 1 --key release.key"] {
+        hub.refuses(&upload(change), "sign again").await?;
+    }
+    let changed = hub.json(&upload("3 --hardware rev-c --key release.key")).await?;
+    assert_eq!(changed["hardware"][0], "rev-c");
     deltas_need_their_own_signatures(&hub).await
 }
 

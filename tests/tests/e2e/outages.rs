@@ -8,6 +8,8 @@ use drover_tests::certificates::Authority;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backup::restore;
@@ -15,6 +17,8 @@ use crate::disk::fill_up;
 use crate::rules::alarms;
 
 const WHEN: &str = "missing(n, '15s')";
+/// The fatal alert of a client (RFC 8446, section 6).
+const CERTIFICATE_EXPIRED: [u8; 7] = [21, 3, 3, 0, 2, 2, 45];
 /// Longer than the rule allows.
 pub(crate) const OUTAGE: Duration = Duration::from_secs(16);
 
@@ -159,15 +163,31 @@ async fn the_time_while_a_device_was_disabled_is_no_silence() -> Result<()> {
 #[needs("time")]
 #[tokio::test]
 async fn an_expired_certificate_reboots_no_healthy_device() -> Result<()> {
-    only_the_dead_device_is_found(Nodes::start(1).await?, async |nodes| {
-        let path = nodes.folder().join("server.pem");
-        let valid = fs::read_to_string(&path)?;
-        let expired = Authority::new("old")?.sign_expired("intermediate")?.certificate;
-        fs::write(&path, format!("{valid}{expired}"))?;
-        nodes.hang_up(0)?;
+    only_the_dead_device_is_found(Nodes::start(3).await?, async |nodes| {
+        // Only the first node reloads it, whichever nodes lead the shards of its devices.
+        let valid = expire_certificate(nodes)?;
+        let mut device = TcpStream::connect(nodes.https(0)).await?;
+        device.write_all(&CERTIFICATE_EXPIRED).await?;
         sleep(OUTAGE).await;
-        fs::write(&path, valid)?;
+        fs::write(nodes.folder().join("server.pem"), valid)?;
         nodes.hang_up(0)
     })
     .await
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn an_expired_certificate_that_no_device_refuses_hides_no_silence() -> Result<()> {
+    let expire = async |nodes: &mut Nodes| expire_certificate(nodes).map(drop);
+    only_the_dead_device_is_found(Nodes::start(1).await?, expire).await
+}
+
+/// Adds an expired certificate to the first node's chain, which the clients of the tests ignore. Returns the former chain.
+fn expire_certificate(nodes: &Nodes) -> Result<String> {
+    let path = nodes.folder().join("server.pem");
+    let valid = fs::read_to_string(&path)?;
+    let expired = Authority::new("old")?.sign_expired("intermediate")?.certificate;
+    fs::write(&path, format!("{valid}{expired}"))?;
+    nodes.hang_up(0)?;
+    Ok(valid)
 }

@@ -285,7 +285,15 @@ async fn a_node_that_was_behind_is_recovered_with_the_same_care() -> Result<()> 
     nodes.kill(0)?;
     nodes.restart(0)?;
     nodes.until_ready().await;
-    plant.check_held(&nodes, "recovered").await.map(drop)
+    plant.check_held(&nodes, "recovered").await?;
+    // The pump has carried out the first command, but this node has no record of that.
+    let admin = nodes.admin(0)?;
+    admin.send_command("pump", "new").await?;
+    for (command, text) in admin.mailbox("pump").await?.iter().zip(["may already", "never sent"]) {
+        let said = nodes.drover(0, &["commands", "cancel", "pump", &command.message_id]).await?;
+        assert!(said.contains(text), "{said}");
+    }
+    Ok(())
 }
 
 #[needs("time")]
@@ -368,6 +376,8 @@ async fn rules_configurations_and_device_types_send_no_desired_property_during_t
         let mut pump = [Device::connect(nodes.mqtt(0), "pump", &key).await?];
         send_until(&nodes, &mut pump, 9, 1).await?;
         until("the action to wait", alarms, |it| it.contains("waiting")).await;
+        let shown = nodes.drover(0, &["cluster", "resume"]).await?;
+        assert!(shown.contains("warm") && shown.contains("0 jobs"), "{shown}");
         let held = twin().await;
         assert!(!held.contains("cooling") && !held.contains("pacing"), "{held}");
         assert_eq!(plug.ping().await?, 0, "the hub is held");

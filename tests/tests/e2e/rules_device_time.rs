@@ -100,6 +100,37 @@ async fn a_day_has_the_same_chart_and_alarms_however_it_arrives_and_sends_no_lat
     tells_what_it_cannot_know(&nodes).await
 }
 
+#[needs("time")]
+#[tokio::test]
+async fn a_lasting_shift_stays_unusual_and_the_noise_of_a_new_device_is_not() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let midnight_ms = (unix_ms() / (1_440 * MINUTE_MS) - 3) * 1_440 * MINUTE_MS;
+    for (id, every_ms, count, expected) in
+        [("shifted", 1_000, 5_400_u64, 1), ("noisy", 3 * MINUTE_MS, 1_440, 0)]
+    {
+        let key = nodes.admin(0)?.create_device(id).await?;
+        let mut device = Device::connect(nodes.mqtt(0), id, &key).await?;
+        let mut state = 3_u32;
+        let mut uniform = || {
+            state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            f64::from(state) / f64::from(u32::MAX) - 0.5
+        };
+        let sample = |number: u64| {
+            let noise = (0..12).map(|_| uniform()).sum::<f64>() / 2.0;
+            let level = if number < 3_600 { 20.0 } else { 60.0 };
+            json!({ "ts": midnight_ms + number * every_ms, "x": level + noise })
+        };
+        let samples: Vec<_> = (0..count).map(sample).collect();
+        for batch in samples.chunks(90) {
+            device.send(&json!(batch).to_string()).await?;
+        }
+        let test = tested(&nodes, id, "unusual(x)").await?;
+        assert!(test["messages"] == count && test["alarmCount"] == expected, "{id}: {test}");
+        assert!(test["alarms"][0]["cleared"].is_null(), "{id}: {test}");
+    }
+    Ok(())
+}
+
 /// Returns the back-test.
 async fn same_chart_and_test(nodes: &Nodes) -> Result<Value> {
     let only = run(nodes, 0, "readings singly co2 --since 30h --every 1h").await?;

@@ -21,7 +21,7 @@ async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
 }
 
 /// `psql` as a user, with this password.
-fn psql(nodes: &Nodes, node: usize, user: &str, password: &str) -> Command {
+pub(crate) fn psql(nodes: &Nodes, node: usize, user: &str, password: &str) -> Command {
     let mut psql = Command::new("psql");
     let port = nodes.sql(node).port().to_string();
     psql.args([
@@ -76,16 +76,21 @@ impl<'a> Reader<'a> {
 
 /// A script that connects as a reader.
 async fn driver(nodes: &Nodes, script: &str) -> Result<Running> {
+    Running::start(programs::python(script).arg(connection(nodes, "serviceRead").await?))
+}
+
+/// The arguments of `psycopg.connect`, as JSON.
+async fn connection(nodes: &Nodes, user: &str) -> Result<String> {
     let given = json!({
         "host": HOST,
         "port": nodes.sql(0).port(),
-        "user": "serviceRead",
-        "password": policy(nodes, "serviceRead").await?.primary_key,
+        "user": user,
+        "password": policy(nodes, user).await?.primary_key,
         "dbname": "hub",
         "sslmode": "verify-full",
         "sslrootcert": nodes.ca(),
     });
-    Running::start(programs::python(script).arg(given.to_string()))
+    Ok(given.to_string())
 }
 
 async fn with_readings(nodes: &Nodes) -> Result<Device> {
@@ -267,7 +272,7 @@ async fn a_bad_statement_gets_a_clear_answer_and_devices_go_on() -> Result<()> {
     let mut pump = with_readings(&nodes).await?;
     let nested = format!("SELECT {}1{}", "(".repeat(10_000), ")".repeat(10_000));
     let chain = format!("SELECT {}1", "1+".repeat(2_000));
-    let (arrays, doubling) = (format!("SELECT 1::int{}", "[]".repeat(1_000)), doubling());
+    let (arrays, doubling) = (format!("SELECT 1::int{}", "[]".repeat(900)), doubling());
     let many = "generate_series(1, 1000000)";
     let everything = format!("SELECT count(*) FROM {many} a(x) JOIN {many} b(y) ON x * y % 7 = 8");
     for (statement, code, advice) in [
@@ -441,15 +446,95 @@ async fn an_engine_that_is_stuck_is_killed() -> Result<()> {
         assert!(refused.contains("longer than 2s"), "{refused:.500}");
         until("the engine is gone", async || nodes.engine(0), Option::is_none).await;
     }
-    let nested = format!("SELECT 1::int{} IS NULL", "[]".repeat(30_000));
-    let refused = reader.refused(&nested).await;
-    assert!(
-        refused.contains("one dimension")
-            || refused.contains("longer than 2s")
-            || refused.contains("ran out of memory"),
-        "{refused:.500}"
-    );
     assert_eq!(reader.ask(0, "SELECT 1").await?, ["1"]);
+    Ok(())
+}
+
+/// A start, a part that is repeated, a middle, and a second repeated part.
+const REPETITIONS: [[&str; 4]; 39] = [
+    ["SELECT 1::int", "[]", "", ""],
+    ["SELECT 1::", "ARRAY<", "int", " >"],
+    ["SELECT 1::", "TABLE(a ", "int", ")"],
+    ["SELECT x", "::int", "", ""],
+    ["SELECT x", "+x", "", ""],
+    ["SELECT x", " NOTNULL", "", ""],
+    ["SELECT x", ".x", "", ""],
+    ["SELECT x", ".x[1]", "", ""],
+    ["SELECT to_jsonb(x)", "[1]", "", ""],
+    ["SELECT to_timestamp(x)", " AT TIME ZONE 'Z'", "", ""],
+    ["SELECT (x=1)", " IN (true,false)", "", ""],
+    ["SELECT (x=1)", " BETWEEN false AND true", "", ""],
+    ["SELECT ", "INTERVAL ", "'1'", ""],
+    ["SELECT ", "INTERVAL DAY ", ",", ""],
+    ["SELECT ", "- ", "x", ""],
+    ["SELECT ", "(", "x", ")"],
+    ["SELECT ", "ARRAY[", "x", "]"],
+    ["SELECT ", "abs(", "x", ")"],
+    ["SELECT ", "nullif(", "x", ",x)"],
+    ["SELECT ", "coalesce(", "x", ",x)"],
+    ["SELECT ", "CAST(", "x", ")"],
+    ["SELECT ", "position(", "x", ")"],
+    ["SELECT ", "CASE ", "x", " WHEN 1 THEN 1 WHEN 2 THEN 2 END"],
+    ["SELECT ", "1/x=1 OR (", "1/x=1", ")"],
+    ["SELECT ", "(SELECT ", "1", ")"],
+    ["SELECT ", "(SELECT 1),", "1", ""],
+    ["SELECT x IN (", "x,", "x)", ""],
+    ["SELECT (x,x) IN (", "(1,1),", "(1,1))", ""],
+    ["SELECT x > ALL('{", "1,", "1}')", ""],
+    ["SELECT 1 FROM ", "(SELECT 1),", "t UNION SELECT 1", ""],
+    ["SELECT 1", " UNION ALL SELECT 1", "", ""],
+    ["SELECT 1", " MINUS SELECT 1", "", ""],
+    ["SELECT '", "[", "'::jsonb", ""],
+    ["SELECT '", "{", "'::int[]", ""],
+    ["SELECT (concat('", "[", "', repeat(']', COUNT)))::jsonb", ""],
+    ["SELECT (concat('", "[", "', repeat(']', COUNT)))::json->0", ""],
+    ["SELECT 'a' ~ concat('", "(", "', repeat(')', COUNT))", ""],
+    ["SELECT 'a' ~ 'a", "{9}", "'", ""],
+    ["SELECT 1 ", "/* ", "", "*/ "],
+];
+
+#[needs("time")]
+#[tokio::test]
+async fn no_repetition_of_a_construct_ends_the_engine() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    nodes.drover(0, &["sql", "SELECT 1"]).await?;
+    let engine = nodes.engine(0).context("no engine")?;
+    for [start, open, middle, close] in REPETITIONS {
+        // Just within the limit of nesting, and as many as fit into a statement.
+        for count in [23, 65_000 / (open.len() + close.len())] {
+            let middle = middle.replace("COUNT", &count.to_string());
+            let (open, close) = (open.repeat(count), close.repeat(count));
+            let statement =
+                format!("WITH t(x) AS (VALUES (1), (2)) {start}{open}{middle}{close} FROM t");
+            // Rows and a refusal are both right.
+            nodes.drover(0, &["sql", &statement]).await.ok();
+            assert_eq!(nodes.engine(0), Some(engine), "{count} times: {statement:.100}");
+        }
+    }
+    assert!(!nodes.log(0).contains("the SQL engine ended"));
+    Ok(())
+}
+
+#[needs("python:psycopg")]
+#[tokio::test]
+async fn crashes_delay_their_sender_and_end_no_query_of_another_policy() -> Result<()> {
+    let settings = [("sql.engines", "2"), ("sql.time", "5m")];
+    let nodes = Nodes::start_with(1, &settings).await?;
+    let mut script = programs::python("sql_identities.py");
+    for user in ["serviceRead", "service", "iothubowner"] {
+        script.arg(connection(&nodes, user).await?);
+    }
+    let mut driver = Running::start(&mut script)?;
+    for _ in 0..7 {
+        assert_eq!(driver.says_json("crash").await?, "53200");
+    }
+    let waited = driver.says_json("seconds until the next engine").await?;
+    assert!(waited.as_f64().is_some_and(|seconds| seconds >= 10.0), "{waited}");
+    assert_eq!(driver.says_json("resumed").await?, json!(["50s"]));
+    assert_eq!(driver.says_json("same transaction").await?, json!(true));
+    assert_eq!(driver.says_json("rows").await?, 50_000);
+    // One for the reader, eight for the culprit, and two that have replaced an idle one.
+    assert_eq!(nodes.log(0).matches("started the SQL engine").count(), 11);
     Ok(())
 }
 

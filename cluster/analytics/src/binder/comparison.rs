@@ -3,6 +3,7 @@
 use datafusion::logical_expr::{Expr, Operator, binary_expr, case, lit, when};
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast};
 
+use super::size::check_chain;
 use super::typed::Typed;
 use super::{Binder, SEE_GUIDE, call, names, unsupported};
 use crate::error::{Error, Result, SYNTAX, UNKNOWN_FUNCTION, WRONG_TYPE};
@@ -111,6 +112,7 @@ impl Binder<'_> {
         if left.len() != right.len() || left.is_empty() {
             return Err(Error::new(SYNTAX, "both rows must have the same number of values"));
         }
+        check_chain(left.len())?;
         let (left, right) = (self.expressions(left)?, self.expressions(right)?);
         let mut result = None;
         for (left, right) in left.into_iter().zip(right).rev() {
@@ -223,6 +225,7 @@ impl Binder<'_> {
     fn in_list(&mut self, value: &Ast, list: &[Ast]) -> Result<Expr> {
         let mut matches = Vec::new();
         if let Ast::Tuple(row) = value {
+            check_chain(list.len())?;
             for other in list {
                 let Ast::Tuple(other) = other else {
                     return Err(Error::new(SYNTAX, "a row can only be in a list of rows"));
@@ -240,6 +243,7 @@ impl Binder<'_> {
                 Some(of) => (Some(self.one_of(value.clone(), constants, of)?), others),
                 None => (None, [constants, others].concat()),
             };
+            check_chain(single.len())?;
             matches.extend(listed);
             for item in single {
                 matches.push(self.compare(Operator::Eq, value.clone(), item)?.expr);
@@ -310,6 +314,7 @@ impl Binder<'_> {
         if is_membership {
             return Ok(negate(self.one_of(value, items, of)?, is_all));
         }
+        check_chain(items.len())?;
         let results = items
             .into_iter()
             .map(|item| self.operate(value.clone(), written, item).map(|result| result.expr));

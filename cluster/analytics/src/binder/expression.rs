@@ -29,6 +29,12 @@ impl Binder<'_> {
     }
 
     pub(super) fn expression(&mut self, expression: &Ast) -> Result<Typed> {
+        let bound = self.unmeasured(expression)?;
+        self.size.add_expression(&bound.expr)?;
+        Ok(bound)
+    }
+
+    fn unmeasured(&mut self, expression: &Ast) -> Result<Typed> {
         match expression {
             Ast::Nested(inner) => self.expression(inner),
             Ast::Identifier(name) => self.name(std::slice::from_ref(name)),
@@ -56,6 +62,10 @@ impl Binder<'_> {
             Ast::BinaryOp { left, op, right } => self.binary(left, op, right),
             Ast::Case { operand, conditions, else_result, .. } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref())
+            }
+            Ast::AtTimeZone { timestamp, time_zone } => {
+                let arguments = self.expressions([&**time_zone, &**timestamp])?;
+                self.call("timezone", arguments)
             }
             Ast::Function(call) => self.function(call),
             Ast::Subquery(query) => self.scalar_subquery(query),
@@ -379,9 +389,6 @@ fn special_call(expression: &Ast) -> Option<(&'static str, Vec<Ast>)> {
     let one = Ast::value(Value::Number("1".to_owned(), false));
     let all = |arguments: &[Option<&Ast>]| arguments.iter().flatten().copied().cloned().collect();
     Some(match expression {
-        Ast::AtTimeZone { timestamp, time_zone } => {
-            ("timezone", all(&[Some(time_zone), Some(timestamp)]))
-        }
         Ast::Extract { field: DateTimeField::Custom(name), expr, .. } => {
             ("extract", vec![text(name.value.clone()), *expr.clone()])
         }

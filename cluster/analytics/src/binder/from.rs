@@ -12,6 +12,7 @@ use super::query::Output;
 use super::relation::{Node, Relation};
 use super::scope::{self, Named};
 use super::select::conjuncts;
+use super::size::check_chain;
 use super::typed::{Order, Typed};
 use super::{Binder, SEE_GUIDE, call, names, unsupported};
 use crate::catalog::SCHEMA;
@@ -172,6 +173,7 @@ impl Binder<'_> {
         first: usize,
         second: usize,
     ) -> Result<Option<Expr>> {
+        check_chain(shared.len())?;
         let mut columns = self.level().scope.columns.split_off(first);
         let (mut merged, mut conditions) = (Vec::new(), Vec::new());
         for name in shared {
@@ -203,6 +205,7 @@ impl Binder<'_> {
 
     /// Adds a table to the scope. A function is applied to each row of `input`.
     fn factor(&mut self, factor: &TableFactor, input: Option<Relation>) -> Result<Relation> {
+        self.size.add_relation()?;
         let (name, alias, mut output) = match (factor, function(factor)?) {
             (_, Some((function, alias))) => {
                 let column =

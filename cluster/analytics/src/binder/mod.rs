@@ -12,6 +12,7 @@
 //! | [`scope`], [`names`], [`precedence`] | the names of columns; repairs of the parser's trees |
 //! | [`gapfill`] | rows for empty buckets of time |
 //! | [`grafana`] | a fast way for the expression that most dashboards group by |
+//! | [`size`] | the limits of the result |
 //! | [`relation`], [`lower`] | the result, and its translation for DataFusion |
 
 mod aggregate;
@@ -30,6 +31,7 @@ mod query;
 mod relation;
 mod scope;
 mod select;
+mod size;
 mod subquery;
 mod typed;
 mod window;
@@ -46,6 +48,7 @@ pub(crate) use self::call::signatures;
 
 use self::query::Cte;
 use self::scope::Level;
+use self::size::Size;
 use crate::catalog::Catalog;
 use crate::error::{Error, NOT_SUPPORTED, Result};
 use crate::tables::Tables;
@@ -99,6 +102,7 @@ pub(crate) fn bind(
         names: 0,
         read: Vec::new(),
         conditions: 0,
+        size: Size::default(),
     };
     let output = binder.query(&query)?;
     let output = binder.materialize(output)?;
@@ -128,6 +132,7 @@ struct Binder<'a> {
     read: Vec<String>,
     /// How many expressions around this one may skip it, as `CASE` does.
     conditions: usize,
+    size: Size,
 }
 
 impl Binder<'_> {

@@ -75,6 +75,7 @@ impl Binder<'_> {
 
     /// Runs `bind` within a new level.
     pub(super) fn nested<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.size.add_relation()?;
         self.levels.push(Level::default());
         let bound = bind(self);
         self.levels.pop();

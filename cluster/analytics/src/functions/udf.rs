@@ -14,10 +14,13 @@ use datafusion::logical_expr::{
 };
 
 use super::{Instance, Kind};
+use crate::cancellation::Cancellation;
 use crate::values::Datum;
 use crate::values::arrow::Builder;
 
 pub(crate) const LIST: &str = "#list";
+/// A check for cancellation costs as much as a cheap function, so not every row has one.
+const ROWS_PER_CHECK: usize = 64;
 
 /// The binder has cast all arguments, so DataFusion must not.
 pub(super) fn any_arguments(is_volatile: bool) -> &'static Signature {
@@ -66,6 +69,9 @@ impl Instance {
                 result = self.call(&values)?;
             }
             push(&result);
+            if row.is_multiple_of(ROWS_PER_CHECK) {
+                Cancellation::check_current()?;
+            }
         }
         Ok(())
     }

@@ -65,7 +65,8 @@ impl Connection {
     async fn open(engine: &Engine, open: Open, outputs: Outputs) -> io::Result<Self> {
         let saved = SessionState::decode(open.state)?;
         let status = TransactionStatus::try_from(open.transaction as u8)?;
-        let session = engine.session(&open.user, open.may_audit);
+        let mut session = engine.session(&open.user, open.may_audit);
+        session.transaction_start = open.transaction_start;
         let mut client = Client::new(session, Socket::new(outputs), status);
         for (name, message) in saved.statements.clone() {
             client.store.statements.insert(name, Statement { message, prepared: None });
@@ -130,6 +131,9 @@ impl Connection {
         let mut done = Done {
             state: None,
             can_resume: state.encoded_len() <= STATE_BYTES_MAX,
+            is_pinned: self.client.store.has_open_portals()
+                || self.client.transaction.has_savepoints(),
+            transaction_start: self.client.session.transaction_start,
             transaction: self.client.transaction.status as u32,
             awaits_sync: self.awaits_sync,
             is_closed: self.is_closed,

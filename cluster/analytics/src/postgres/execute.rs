@@ -59,6 +59,7 @@ impl Client {
             }
             (action, None) => Some(self.change_session(action)?.to_owned()),
         };
+        portal.is_complete = tag.is_some();
         let reply = match tag {
             Some(tag) => Reply::CommandComplete(CommandComplete::new(tag)),
             None => Reply::PortalSuspended(PortalSuspended::new()),

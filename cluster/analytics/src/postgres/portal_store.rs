@@ -38,6 +38,8 @@ pub(super) struct Portal {
     pub(super) format: Format,
     /// It outlives its transaction.
     pub(super) is_held: bool,
+    /// The client was told that it has no more rows.
+    pub(super) is_complete: bool,
     /// The size of its text and its parameters.
     pub(super) bytes: usize,
     /// The rows that it has fetched from a cursor.
@@ -52,11 +54,25 @@ impl Portal {
         format: Format,
         bytes: usize,
     ) -> Self {
-        Self { statement, rows, format, is_held: false, bytes, fetched: 0, number: 0 }
+        Self {
+            statement,
+            rows,
+            format,
+            is_held: false,
+            is_complete: false,
+            bytes,
+            fetched: 0,
+            number: 0,
+        }
     }
 }
 
 impl PortalStore {
+    /// Drivers leave the unnamed portal behind when it is complete.
+    pub(super) fn has_open_portals(&self) -> bool {
+        self.portals.iter().any(|(name, portal)| !name.is_empty() || !portal.is_complete)
+    }
+
     pub(super) fn add_statement(&mut self, name: &str, statement: Statement) -> Result<()> {
         if self.statements.contains_key(name) {
             let text = format!("prepared statement \"{name}\" already exists: deallocate it first");

@@ -33,6 +33,10 @@ impl Transaction {
         self.status != TransactionStatus::Idle
     }
 
+    pub(super) fn has_savepoints(&self) -> bool {
+        !self.savepoints.is_empty()
+    }
+
     /// After an error, a transaction only accepts its end.
     pub(super) fn check(&self, action: &Action) -> Result<()> {
         let ends = matches!(

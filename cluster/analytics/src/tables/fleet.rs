@@ -129,7 +129,7 @@ impl Part {
     }
 
     fn push(&self, device: &DeviceId, row: &str, batch: &mut Batch<usize>) {
-        let values: BTreeMap<&str, &RawValue> = serde_json::from_str(row).unwrap_or_default();
+        let values: BTreeMap<&str, &RawValue> = json::from_str(row).unwrap_or_default();
         batch.push(|number| {
             let attribute = self.columns[number].2;
             let (owner, module) = device.names();
@@ -146,7 +146,7 @@ impl Part {
 }
 
 fn cell(attribute: Attribute, value: &RawValue) -> Datum {
-    let text = || serde_json::from_str::<String>(value.get()).ok();
+    let text = || json::from_str::<String>(value.get()).ok();
     match attribute {
         Attribute::Text(_) => text().into(),
         Attribute::Integer(_) => value.get().parse().map_or(Datum::Null, integer),

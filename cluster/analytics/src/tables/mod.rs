@@ -30,6 +30,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use drover_cluster::hub::summaries::{ReadSummary, Summary};
 use drover_core::ids::{DeviceId, ShardCount, ShardId};
+use drover_core::message::StoredMessage;
 use futures::{StreamExt as _, stream};
 
 pub(crate) use self::device_numbers::group_by_numbers;
@@ -43,6 +44,9 @@ use self::items::{Items, Rows};
 use self::scan::{Page, Scan};
 use crate::store::Store;
 use crate::values::Type;
+
+/// A batch ends with the item that brings it to this. A page can have a reading for every two of its bytes, each with a long name.
+const BATCH_ROWS: usize = 16 * 1024;
 
 const TABLES: [(&str, Content); 10] = [
     ("devices", Content::Fleet(Fleet::Devices)),
@@ -340,7 +344,7 @@ impl ItemsPart {
         let wanted =
             columnar::ColumnarRead::of(self.items, &self.columns, sealed, self.names.as_ref());
         let scan = Scan::new(self.store.clone(), &self.quota, self.part.clone(), wanted);
-        let state = Some(Reading { scan, rows, sealed: None });
+        let state = Some(Reading { scan, rows, sealed: None, items: Vec::new().into_iter() });
         let batches = stream::try_unfold(state, |state| async move {
             let Some(mut reading) = state else { return Ok(None) };
             let (batch, has_more) = reading.next().await?;
@@ -356,6 +360,8 @@ struct Reading {
     rows: Rows,
     /// Rows of a sealed part that come before the next page.
     sealed: Option<columnar::Rows>,
+    /// The rest of the last page.
+    items: std::vec::IntoIter<StoredMessage>,
 }
 
 impl Reading {
@@ -367,18 +373,19 @@ impl Reading {
                 return Ok((batch?, true));
             }
             self.sealed = None;
+            while self.rows.batch().rows() < BATCH_ROWS
+                && let Some(item) = self.items.next()
+            {
+                self.rows.add(&item)?;
+            }
+            if self.rows.batch().rows() > 0 {
+                return Ok((self.rows.batch().take()?, true));
+            }
             // Many parts in a row may have no matching row, and the query must still notice a cancellation.
             tokio::task::consume_budget().await;
             match self.scan.page().await? {
                 Some(Page::Rows(sealed)) => self.sealed = Some(*sealed),
-                Some(Page::Items(items)) => {
-                    for item in &items {
-                        self.rows.add(item)?;
-                    }
-                    if self.rows.batch().rows() > 0 {
-                        return Ok((self.rows.batch().take()?, true));
-                    }
-                }
+                Some(Page::Items(items)) => self.items = items.into_iter(),
                 None => {
                     self.rows.finish();
                     return Ok((self.rows.batch().take()?, false));

@@ -203,6 +203,9 @@ impl Reading {
                 };
                 self.complete.extend(former.filter(is_other).map(|former| (device, former)));
             }
+            Entry::Postponed(from) => {
+                self.open.retain(|(id, midnight, _), _| *id != device || *midnight < from);
+            }
             Entry::Deleted(at) => {
                 for (_, entry) in self.open.range_mut((device, LogTime::default(), String::new())..)
                 {
@@ -248,7 +251,7 @@ impl Reading {
             Entry::Alarm(alarm) => {
                 row(alarm.raised, &alarm.rule, &|attribute| of_alarm(alarm, attribute));
             }
-            Entry::Deleted(_) => {}
+            Entry::Deleted(_) | Entry::Postponed(_) => {}
         }
     }
 }

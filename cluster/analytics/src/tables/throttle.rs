@@ -4,6 +4,7 @@
 //! way. So a scan works in short slices and pauses between them. The pauses follow the generic cell rate algorithm (ITU-T I.371).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ const QUIET: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone)]
 pub(crate) struct CpuQuota {
     cores: f64,
+    /// Each of these engines gets an equal part of the cores, too.
+    other_engines: Arc<AtomicU32>,
     /// When the quota will have covered all work so far.
     paid_at: Arc<Mutex<Instant>>,
 }
@@ -38,7 +41,11 @@ pub(super) struct Throttle {
 impl CpuQuota {
     /// `cores` is above zero.
     pub(crate) fn new(cores: f64) -> Self {
-        Self { cores, paid_at: Arc::new(Mutex::new(Instant::now())) }
+        Self { cores, other_engines: Arc::default(), paid_at: Arc::new(Mutex::new(Instant::now())) }
+    }
+
+    pub(crate) fn share_with(&self, other_engines: u32) {
+        self.other_engines.store(other_engines, Ordering::Relaxed);
     }
 
     /// `appended`: a number that changes with each item that this node stores.
@@ -49,8 +56,9 @@ impl CpuQuota {
 
     /// Charges work that has just ended. Returns when the quota will have covered it.
     fn charge(&self, worked: Duration, now: Instant) -> Instant {
+        let cores = self.cores / f64::from(1 + self.other_engines.load(Ordering::Relaxed));
         let mut paid_at = self.paid_at.lock();
-        *paid_at = (*paid_at).max(now - worked) + worked.div_f64(self.cores);
+        *paid_at = (*paid_at).max(now - worked) + worked.div_f64(cores);
         *paid_at
     }
 }
@@ -95,6 +103,13 @@ mod tests {
         };
         join_all((0..scans).map(|_| scan(quota.throttle(0)))).await;
         began.elapsed().as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_engines_divide_the_quota() {
+        let (quota, began, work) = (CpuQuota::new(0.5), Instant::now(), Duration::from_secs(1));
+        quota.share_with(1);
+        assert_eq!(quota.charge(work, began + work), began + 4 * work);
     }
 
     #[tokio::test(start_paused = true)]

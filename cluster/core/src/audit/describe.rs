@@ -18,6 +18,7 @@ use crate::json;
 use crate::level::LevelChange;
 use crate::membership::{Departure, MembershipChange};
 use crate::meta::MetaChange;
+use crate::operations::UpdateTwin;
 use crate::restore::{Restore, Stage};
 
 /// A detail has the values of this many members of a definition. It names all.
@@ -80,12 +81,9 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         D::Undelete(it) => (Registry, "device.undelete", replaced(it.replaces)),
         D::ForgetRegistration(_) => (Registry, "registration.delete", none()),
         D::EndConnection(_) => (Operation, "device.disconnect", none()),
-        D::UpdateTwin(update) => {
-            let is_merge = update.mode == TwinUpdate::Merge;
-            let sections = [("tags", update.tags.as_ref()), ("desired", update.desired.as_ref())];
-            (Operation, if is_merge { "twin.update" } else { "twin.replace" }, names(sections))
-        }
+        D::UpdateTwin(update) => of_twin(update),
         D::SendCommand(new) => (Operation, "command.send", command(new.id.as_str())),
+        D::Once(once) => return of_device(actor, id, &once.plain()),
         D::CancelCommand(it) => (Operation, "command.cancel", command(it.command.as_str())),
         D::PurgeCommands(_) => (Operation, "command.purge", none()),
         D::Import(it) => (Operation, "readings.import", counted("messages", it.messages.len())),
@@ -122,7 +120,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         | D::Leave(_)
         | D::RunSessionTimer(_)
         | D::Interrupt(_)
-        | D::HoldCommand(_)
+        | D::HandOverCommand(_)
         | D::PatchShadow(_)
         | D::ConcludeCommand(_)
         | D::RevokeLogin(_)
@@ -140,6 +138,12 @@ fn counted(name: &str, count: usize) -> Object {
 
 fn replaced(generation: Option<GenerationId>) -> Object {
     texts([("replaced", generation.map(|it| it.to_string()).as_deref())])
+}
+
+fn of_twin(update: &UpdateTwin) -> (Category, &'static str, Object) {
+    let action = if update.mode == TwinUpdate::Merge { "twin.update" } else { "twin.replace" };
+    let sections = [("tags", update.tags.as_ref()), ("desired", update.desired.as_ref())];
+    (Category::Operation, action, names(sections))
 }
 
 fn of_alarm(handling: &Handling) -> (&'static str, Object) {
@@ -164,9 +168,14 @@ fn of_shard(actor: &Actor, change: &StreamChange) -> Option<Record> {
         let target = format!("{what} at offsets {} to {}", offsets.start, offsets.end);
         return Some(Record::new(actor.clone(), Category::Registry, "history.accept_gap", &target));
     }
-    let StreamChange::Erase(step) = change else { return None };
-    let device = step.thinning.devices.first().filter(|_| step.bytes > 0 || step.is_last)?;
-    let detail = members([("bytes", number(step.bytes)), ("last", Value::Bool(step.is_last))]);
+    let (device, bytes, is_last) = if let StreamChange::EraseItems(step) = change {
+        (step.child.as_ref()?, step.bytes(), false)
+    } else {
+        let StreamChange::Erase(step) = change else { return None };
+        let device = step.thinning.devices.first().filter(|_| step.bytes > 0 || step.is_last)?;
+        (device, step.bytes, step.is_last)
+    };
+    let detail = members([("bytes", number(bytes)), ("last", Value::Bool(is_last))]);
     let record = Record::new(actor.clone(), Category::Registry, "device.erase", device.as_str());
     Some(record.with(&detail))
 }

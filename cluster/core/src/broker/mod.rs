@@ -4,6 +4,7 @@
 //! The operations are in `shard/operations/publish.rs` and `sessions.rs`, and in `shard/shard_operations/broker.rs`.
 
 mod post;
+mod receipts;
 mod records;
 mod relay;
 mod retained;
@@ -15,6 +16,7 @@ pub mod topic;
 mod tests;
 
 pub use post::{Post, Retain};
+pub use receipts::{Receipts, Ticket};
 pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};
 pub use relay::{Outbox, Parcel, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};

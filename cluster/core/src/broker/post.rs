@@ -28,6 +28,9 @@ pub struct Retain {
     /// The payload is empty: the topic's retained message is deleted.
     #[n(2)]
     pub is_empty: bool,
+    /// Makes the post conditional: its home drops it if an account other than this one or the sender's retains the topic.
+    #[n(3)]
+    pub replaces: Option<String>,
 }
 
 impl Post {

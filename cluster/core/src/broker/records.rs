@@ -1,8 +1,11 @@
 //! The broker's records as apply sees them: those that the shell loads for a change, and the writes that it gets back.
 
+use std::collections::BTreeMap;
+
 use minicbor::{Decode, Encode};
 
 use super::post::Post;
+use super::receipts::Receipts;
 use super::relay::{Parcel, RelayNumber};
 use super::retained::{Holdings, Retained};
 use super::session::Entry;
@@ -15,6 +18,12 @@ pub struct BrokerRecords {
     pub will: Vec<Post>,
     /// For the messages that the change retains in this shard.
     pub holdings: Holdings,
+    /// The account that retains the topic of each conditional post of a parcel.
+    pub retainers: BTreeMap<String, String>,
+    /// The children that do not accept their parts of the change.
+    pub refusing: Vec<DeviceId>,
+    /// Of the session that asks for the change.
+    pub receipts: Receipts,
 }
 
 /// A change of the broker's records. Sessions are those of the changed identity.
@@ -26,6 +35,8 @@ pub enum BrokerWrite {
     DropRetained,
     Parcel(ShardId, RelayNumber, Parcel),
     Entry(Entry),
+    /// Replaces the receipts of a back end's session.
+    Receipts(DeviceId, Receipts),
     /// No posts: there is no will.
     Will(Vec<Post>),
     /// Deletes the will and all entries.
@@ -44,6 +55,9 @@ pub enum Timer {
     /// The expiry of a topic's retained message.
     #[n(1)]
     Retained(#[n(0)] String),
+    /// The expiry of a session's receipts.
+    #[n(2)]
+    Receipts(#[n(0)] DeviceId),
 }
 
 /// The task of the broker that has work at the leader of a shard.

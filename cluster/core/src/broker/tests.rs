@@ -10,6 +10,7 @@ use crate::operations::{
     Connect, Connected, Create, Disconnect, EndConnection, Interrupt, Join, Leave, Publish,
     RevokeLogin, RunSessionTimer, UpdateTwin,
 };
+use crate::shard::packed_patch::PackedPatch;
 use crate::shard::{Records, Stream};
 use crate::shard_operations::Relay;
 use crate::testing::{apply_all, apply_stream, object, spec};
@@ -157,7 +158,7 @@ fn an_interrupted_connection_has_a_will_only_if_its_client_stays_away() {
     for returns in [true, false] {
         let mut shard = Shard::of(DeviceId::client("user", "one"));
         shard.join(0, true, Terms { will: vec![post("gone")], ..Terms::default() });
-        shard.apply(1, Interrupt { epoch: shard.epoch }).expect("it is live");
+        shard.apply(1, Interrupt { epoch: shard.epoch, survived: None }).expect("it is live");
         if returns {
             shard.join(2, true, Terms::default());
         }
@@ -242,8 +243,11 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
         sender: Sender::Request(Etag::new(1)),
         shards: one_shard(),
         posts: vec![post("on")],
-        reported: ["{a:1}", "{a:1}", "{$version:1}", "{b:null}"].map(object).into(),
+        reported: ["{a:1}", "{a:1}", "{$version:1}", "{b:null}"]
+            .map(|it| PackedPatch::new(&object(it)))
+            .into(),
         entries: Vec::new(),
+        children: None,
     };
     shard.apply(1, publish).expect("accepted");
     let reported = &shard.records[&shard.id].twin.as_ref().expect("a twin").reported;

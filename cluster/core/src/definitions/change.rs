@@ -13,8 +13,16 @@ use super::{
 use crate::device::Condition;
 use crate::document::{self, Object, Violation};
 use crate::ids::{Etag, LogTime};
+use crate::json::object_footprint;
 use crate::level::FeatureLevel;
 use crate::meta::MetaRefusal;
+
+/// The memory of one document. A job with the largest patches takes less than 4 MiB.
+const FOOTPRINT_MAX: usize = 6 << 20;
+/// The memory of all documents that take more than [`SMALL_BYTES`]. Each node holds them all.
+const ALL_FOOTPRINTS_MAX: usize = 256 << 20;
+/// Smaller documents are limited by their number, so that a sign-in or an enrollment need not read all definitions.
+const SMALL_BYTES: usize = 32 << 10;
 
 /// Creates, replaces or deletes the definition of a name.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -59,13 +67,29 @@ impl Change {
 
 /// Checks a change with the rules of this build, before it is proposed.
 pub fn admit(all: &All, change: &Change) -> Result<Guard, MetaRefusal> {
-    current(all, change)?;
+    let before = current(all, change)?.map_or(0, |known| known.content.footprint);
     let existing = Existing::new(all);
     match change.validate()? {
-        Some(content) => content.spec.admit(&change.name, &existing)?,
+        Some(content) => {
+            check_room(all, change.kind, content.footprint.saturating_sub(before))?;
+            content.spec.admit(&change.name, &existing)?;
+        }
         None => change.kind.dismiss(&change.name, &existing)?,
     }
     Ok(Guard { total_max: Some(DEFINITIONS_MAX as u64), ..existing.guard() })
+}
+
+/// A small growth always passes, because the hub must be able to add its own members to a job or a campaign.
+fn check_room(all: &All, kind: Kind, growth: usize) -> Result<(), MetaRefusal> {
+    let large = all.values().map(|known| known.content.footprint).filter(|it| *it > SMALL_BYTES);
+    if growth <= SMALL_BYTES || large.sum::<usize>() + growth <= ALL_FOOTPRINTS_MAX {
+        return Ok(());
+    }
+    let problem = format!(
+        "large definitions may take {} MiB of memory together: delete some first",
+        ALL_FOOTPRINTS_MAX >> 20
+    );
+    Err(MetaRefusal::InvalidDefinition { path: kind.name().to_owned(), problem })
 }
 
 /// The definition after a committed change; `None` if the change deletes it. `etag` must be higher than all that definitions have.
@@ -128,6 +152,7 @@ fn check_condition(change: &Change, current: Option<Etag>) -> Result<(), MetaRef
 }
 
 pub(super) fn checked(kind: Kind, document: &Object) -> Result<Content, Violation> {
+    document::check_footprint(object_footprint(document), FOOTPRINT_MAX)?;
     if matches!(kind, Kind::Codec | Kind::Drawing) {
         // They have limits of their own, and the examples of a codec have any keys.
         return Content::read(kind, document.clone());
@@ -175,6 +200,20 @@ mod tests {
         let change = Change { document: Some(route()), ..put("erp", "{}") };
         let made = admit_and_apply(&All::new(), &change, Etag::new(7), AT).expect("legal");
         All::from([((Kind::Route, "erp".to_owned()), Arc::new(made.expect("it is there")))])
+    }
+
+    #[test]
+    fn definitions_have_limits_of_memory_each_and_together() {
+        let items = Value::Array(vec![Value::Object(object("{a:{}}")); 10_000]);
+        let fat = Object::from([("a".to_owned(), items)]);
+        for kind in Kind::ALL {
+            assert!(checked(*kind, &fat).unwrap_err().problem.contains("KiB of memory"));
+        }
+        let mut all = one();
+        check_room(&all, Kind::Board, FOOTPRINT_MAX).unwrap();
+        Arc::make_mut(all.values_mut().next().unwrap()).content.footprint = ALL_FOOTPRINTS_MAX;
+        check_room(&all, Kind::Board, SMALL_BYTES).unwrap();
+        check_room(&all, Kind::Board, SMALL_BYTES + 1).unwrap_err();
     }
 
     #[test]

@@ -98,6 +98,7 @@ impl Contact {
                 "url",
                 "this address is a secret: move the part after the host to password, and write {password} in its place",
             ),
+            _ if route.url.matches(PASSWORD_IN_URL).count() > 1 => ("url", "use {password} once"),
             Channel::Ntfy if route.password.is_none() => ("password", "give the topic"),
             Channel::PagerDuty if route.password.is_none() => {
                 ("password", "give the integration key")

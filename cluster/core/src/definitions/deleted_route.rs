@@ -50,7 +50,7 @@ impl Definition {
     /// What the hub keeps when this definition is deleted. `None`: it is not a route.
     pub fn deleted(&self, etag: Etag, at: LogTime) -> Option<Self> {
         let spec = Spec::DeletedRoute(DeletedRoute(self.route()?.clone()));
-        let content = Content { document: self.content.document.clone(), spec };
+        let content = Content { document: self.content.document.clone(), spec, ..self.content };
         let name = format!("{}@{}", self.name, self.origin);
         Some(Self { kind: Kind::DeletedRoute, name, etag, changed: at, content, ..*self })
     }
@@ -58,8 +58,11 @@ impl Definition {
     /// The route that it was. `None`: it is not a deleted route.
     pub fn undeleted(&self) -> Option<Self> {
         let Spec::DeletedRoute(DeletedRoute(route)) = &self.content.spec else { return None };
-        let content =
-            Content { document: self.content.document.clone(), spec: Spec::Route(route.clone()) };
+        let content = Content {
+            document: self.content.document.clone(),
+            spec: Spec::Route(route.clone()),
+            ..self.content
+        };
         let name = DeletedRoute::route_name(&self.name).to_owned();
         Some(Self { kind: Kind::Route, name, content, ..*self })
     }

@@ -20,6 +20,8 @@ use crate::meta::{MetaRefusal, is_legal_name};
 const FIRMWARE_LIST_MAX: usize = 32;
 /// The longest hardware or version in those lists. DDI's attributes have the same limit.
 const FIRMWARE_TEXT_BYTES_MAX: usize = 128;
+/// The offer of a signed image has both lists in one string of the twin.
+const COMPATIBILITY_BYTES_MAX: usize = 4_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Firmware {
@@ -36,7 +38,7 @@ pub struct Firmware {
     pub device_update: Option<Manifest>,
 }
 
-/// An Ed25519 signature that covers the product, the version and the SHA-256.
+/// An Ed25519 signature that covers the product, the version, the SHA-256 and an image's compatibility.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Signature {
     /// The name of the signing key.
@@ -107,6 +109,15 @@ impl Firmware {
         document
     }
 
+    /// Both lists as a signature covers them, such as `hardware=rev-b from=2.4.*`.
+    pub fn compatibility(hardware: &[String], from: &[String]) -> String {
+        let word = |key: &str, value: &str| {
+            format!("{key}={}", value.replace('%', "%25").replace(' ', "%20"))
+        };
+        let words = hardware.iter().map(|it| word("hardware", it));
+        words.chain(from.iter().map(|it| word("from", it))).collect::<Vec<_>>().join(" ")
+    }
+
     /// Whether a list of hardware or versions allows what a device reports.
     pub fn allows(list: &[String], actual: Option<&str>) -> bool {
         let fits = |pattern: &String, actual: &str| {
@@ -171,6 +182,10 @@ impl Firmware {
         let signed =
             |it: &Signature| members([("signature", text(&it.value)), ("key", text(&it.key))]);
         offer.extend(self.signature.iter().flat_map(signed));
+        let compatibility = Self::compatibility(&self.hardware, &self.from);
+        if self.signature.is_some() && !compatibility.is_empty() {
+            offer.insert("compatibility".to_owned(), text(compatibility));
+        }
         if let Some(delta) = self.deltas.iter().find(|it| Some(&it.from) == device.version.as_ref())
         {
             let mut patch = file(&delta.artifact, ".zst", ("from", &delta.from));
@@ -288,6 +303,12 @@ impl Define for Firmware {
                 );
                 return Err(violation(key, problem));
             }
+        }
+        if Self::compatibility(&firmware.hardware, &firmware.from).len() > COMPATIBILITY_BYTES_MAX {
+            return Err(violation(
+                "hardware",
+                "the lists are too long: shorten them with a final *",
+            ));
         }
         Ok(firmware)
     }

@@ -45,6 +45,11 @@ impl IdentityProvider {
         self.groups.iter().find(|(group, _)| applies(group)).map(|(_, rights)| rights)
     }
 
+    /// Whether a person's groups can change their rights.
+    pub fn needs_groups(&self) -> bool {
+        self.groups.iter().any(|(group, _)| group != "*")
+    }
+
     /// Whether secrets and tokens may be sent to this URL: it has TLS, or names this machine.
     pub fn is_safe_url(url: &str) -> bool {
         let host = url.strip_prefix("http://").and_then(|rest| rest.split('/').next());

@@ -270,12 +270,15 @@ impl<'b, C> Decode<'b, C> for Definition {
 pub struct Content {
     document: Object,
     spec: Spec,
+    /// The memory of the document, in bytes.
+    footprint: usize,
 }
 
 impl Content {
     pub fn read(kind: Kind, document: Object) -> Result<Self, Violation> {
         let spec = kind.read(&document)?;
-        Ok(Self { document, spec })
+        let footprint = crate::json::object_footprint(&document);
+        Ok(Self { document, spec, footprint })
     }
 
     pub fn document(&self) -> &Object {

@@ -13,6 +13,7 @@ use crate::alarm::{Budget, Severity};
 use crate::document::{self, Object, Value, Violation};
 use crate::firmware::reserved;
 use crate::ids::DeviceId;
+use crate::json::{object_footprint, value_footprint};
 use crate::message::Source;
 use crate::meta::MetaRefusal;
 use crate::query::fleet::Attribute;
@@ -29,6 +30,10 @@ const BUDGET: Budget = Budget { count: 12, per_ms: 3_600_000 };
 const COMMAND_BYTES_MAX: usize = 32 * 1024;
 /// Limit of [`Rule::action_bytes`] of all enabled rules together. One message can raise all of them, in one log entry of 1 MiB.
 pub const ACTIONS_BYTES_MAX: usize = 900 * 1024;
+/// Limit of the memory that all enabled rules take in each shard.
+const FOOTPRINT_MAX: usize = 8 * 1024 * 1024;
+/// The memory of a parsed condition, for each byte of its text.
+const CONDITION_FACTOR: usize = 24;
 /// Limit of the functions over time in all enabled rules. What they remember of one device is saved in one log entry.
 pub const STATES_MAX: usize = 2_000;
 /// The most that a decision, a command, a group or a finding adds to a log entry for its ids and fixed texts.
@@ -200,6 +205,14 @@ impl Rule {
         fixed + self.text.len() + self.advice.len() + self.command_bytes() + desired
     }
 
+    /// The memory of the copy that a shard runs.
+    fn footprint(&self) -> usize {
+        let texts = self.conditions().map(Condition::text).chain(self.devices.as_deref());
+        CONDITION_FACTOR * texts.map(str::len).sum::<usize>()
+            + self.command.as_ref().map_or(0, value_footprint)
+            + self.desired.as_ref().map_or(0, object_footprint)
+    }
+
     fn command_bytes(&self) -> usize {
         self.command.as_ref().map_or(0, document::json_size_of)
     }
@@ -214,6 +227,7 @@ impl Rule {
         let bytes: usize = all.iter().map(|rule| rule.action_bytes()).sum();
         let states: usize =
             all.iter().flat_map(|rule| rule.conditions()).map(Condition::states).sum();
+        let footprint: usize = all.iter().map(|rule| rule.footprint()).sum();
         let (path, problem) = if own().any(|rule| rule.command_bytes() > COMMAND_BYTES_MAX) {
             ("command", format!("use at most {COMMAND_BYTES_MAX} bytes of JSON"))
         } else if self.is_enabled && bytes > ACTIONS_BYTES_MAX {
@@ -228,6 +242,13 @@ impl Rule {
                 "rule",
                 format!(
                     "all enabled rules may have {STATES_MAX} functions over time together: simplify or disable some"
+                ),
+            )
+        } else if self.is_enabled && footprint > FOOTPRINT_MAX {
+            (
+                "rule",
+                format!(
+                    "the conditions and actions of all enabled rules would take {footprint} bytes of memory, and may take {FOOTPRINT_MAX}: simplify or disable some"
                 ),
             )
         } else {
@@ -488,6 +509,8 @@ mod tests {
         };
         let command = ("command", text(&"x".repeat(30_000)));
         assert_eq!(admitted(&[("when", text("x")), command]), 29);
+        let nested = Value::Array(vec![Value::Object(object("{a:{a:{a:{a:1}}}}")); 1_000]);
+        assert_eq!(admitted(&[("when", text("x")), ("command", nested)]), 3);
         assert_eq!(admitted(&[("when", text(&["x for '1s'"; 8].join(" OR ")))]), STATES_MAX / 8);
     }
 

@@ -8,7 +8,8 @@ pub(super) const PLAIN: &str = "firmware";
 pub(super) const COMPONENT: &str = "deviceUpdate";
 const MEMBERS: [&str; 2] = [PLAIN, COMPONENT];
 /// The members that make the property of the plain convention an offer.
-const OFFER_MEMBERS: [&str; 6] = ["id", "url", "sha256", "signature", "key", "delta"];
+const OFFER_MEMBERS: [&str; 7] =
+    ["id", "url", "sha256", "signature", "key", "compatibility", "delta"];
 
 /// Whether a device could take this key for that of an offer.
 pub fn is_reserved(key: &str) -> bool {

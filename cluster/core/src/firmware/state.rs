@@ -170,7 +170,7 @@ impl State {
     }
 
     pub fn read(document: &Object) -> Result<Self, String> {
-        serde_json::from_str(&json::render_object(document)).map_err(|wrong| wrong.to_string())
+        json::from_str(&json::render_object(document)).map_err(|wrong| wrong.to_string())
     }
 
     pub fn document(&self) -> Object {

@@ -1,5 +1,6 @@
 //! The differences between two past states of a device.
 
+use super::partial::PATH_BYTES_MAX;
 use super::{OpenAlarm, PastState};
 use crate::document::{Object, Value};
 use crate::documents::{self, members, text};
@@ -86,7 +87,9 @@ fn differ(path: &str, before: &Object, after: &Object, found: &mut Vec<Differenc
     for key in keys {
         let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
         match (before.get(key), after.get(key)) {
-            (Some(Value::Object(before)), Some(Value::Object(after))) => {
+            (Some(Value::Object(before)), Some(Value::Object(after)))
+                if path.len() <= PATH_BYTES_MAX =>
+            {
                 differ(&path, before, after, found);
             }
             (before, after) if before == after => {}

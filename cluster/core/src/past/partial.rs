@@ -8,6 +8,15 @@ use std::collections::BTreeMap;
 use crate::document::{Object, Value};
 use crate::twin::TwinUpdate;
 
+/// An object with a longer path is named as a whole, because each of its members would repeat that path.
+pub(super) const PATH_BYTES_MAX: usize = 256;
+/// The memory of the keys that later writes have touched. It has room for those of any one twin, but a device can invent new
+/// keys without end. The section then counts as replaced.
+const TOUCHED_BYTES_MAX: usize = 6 << 20;
+/// The memory of an object's first touched key, and of each further one, without their texts.
+const FIRST_KEY_BYTES: usize = 768;
+const KEY_BYTES: usize = 136;
+
 /// The known state of a member.
 #[derive(Debug, Clone, PartialEq)]
 enum Known {
@@ -35,12 +44,14 @@ pub(super) struct Touched {
     /// Members were merged into it.
     is_merged: bool,
     members: BTreeMap<String, Touched>,
+    /// The memory of `members`.
+    bytes: usize,
 }
 
 static UNTOUCHED: Touched =
-    Touched { is_replaced: false, is_merged: false, members: BTreeMap::new() };
+    Touched { is_replaced: false, is_merged: false, members: BTreeMap::new(), bytes: 0 };
 static REPLACED: Touched =
-    Touched { is_replaced: true, is_merged: false, members: BTreeMap::new() };
+    Touched { is_replaced: true, is_merged: false, members: BTreeMap::new(), bytes: 0 };
 
 impl Default for Touched {
     fn default() -> Self {
@@ -55,17 +66,26 @@ impl Touched {
             TwinUpdate::Merge => self.merge(properties),
             TwinUpdate::Replace => *self = REPLACED.clone(),
         }
+        if self.bytes > TOUCHED_BYTES_MAX {
+            *self = REPLACED.clone();
+        }
     }
 
     fn merge(&mut self, patch: &Object) {
         self.is_merged = true;
         for (key, value) in patch.iter().filter(|_| !self.is_replaced) {
+            if !self.members.contains_key(key) {
+                let slot = if self.members.is_empty() { FIRST_KEY_BYTES } else { KEY_BYTES };
+                self.bytes += slot + key.len();
+            }
             let member = self.members.entry(key.clone()).or_default();
+            self.bytes -= member.bytes;
             if let Value::Object(patch) = value {
                 member.merge(patch);
             } else {
                 *member = REPLACED.clone();
             }
+            self.bytes += member.bytes;
         }
     }
 
@@ -135,6 +155,12 @@ impl Members {
                 }
                 Known::Absent => continue,
                 Known::Value(value) => value,
+                Known::Members(members) if path.len() > PATH_BYTES_MAX => {
+                    let mut below = Vec::new();
+                    let inner = members.into_object("", &mut below);
+                    unknown.extend((!below.is_empty()).then_some(path));
+                    Value::Object(inner)
+                }
                 Known::Members(members) => Value::Object(members.into_object(&path, unknown)),
             };
             object.insert(key, value);
@@ -233,6 +259,16 @@ mod tests {
         let mut unknown = Vec::new();
         assert_eq!(members.into_object("t", &mut unknown), object("{a:1}"));
         assert_eq!(unknown, ["t"], "there may have been others");
+    }
+
+    #[test]
+    fn only_ever_new_keys_count_as_a_replacement() {
+        let (mut same, mut new) = (Touched::default(), Touched::default());
+        for number in 0..10_000 {
+            same.write(TwinUpdate::Merge, &object("{k:{a:1}}"));
+            new.write(TwinUpdate::Merge, &object(&format!("{{k{number}:{{a:1}}}}")));
+        }
+        assert!(!same.is_replaced && new.is_replaced && new.members.is_empty());
     }
 
     proptest! {

@@ -275,6 +275,22 @@ fn two_times_are_compared_value_by_value() {
     assert_eq!(turned_off.unknown, ["status"], "creation does not tell the status");
 }
 
+#[test]
+fn a_comparison_does_not_repeat_a_long_path() {
+    let (mut story, key) = (Story::new(), "k".repeat(300));
+    for value in [1, 2] {
+        story.write(
+            TwinUpdate::Merge,
+            "{site:north}",
+            &format!("{{{key}:{{a:{value},b:{value}}}}}"),
+        );
+    }
+    let [before, after] = [2, 3].map(|second| story.told(second, 0).expect("it existed"));
+    let paths: Vec<_> =
+        compare(&before, &after).differences.into_iter().map(|it| it.path).collect();
+    assert_eq!(paths, [format!("properties.desired.{key}")]);
+}
+
 proptest! {
     /// Whichever events are lost at the beginning, what is told was so.
     #[test]

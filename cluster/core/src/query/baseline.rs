@@ -14,13 +14,14 @@
 //! Croux: Robust forecasting with exponential and Holt-Winters smoothing, Journal of Forecasting 29, 2010). A fault is hardly
 //! learnt, and a new normal becomes usual after some days. Readings count by the time that they stand for, not by their number.
 //!
-//! The calculation uses the four basic operations on [`f32`] alone, which have the same results on all platforms (IEEE 754).
+//! The calculation uses the four basic operations and the square root of [`f32`] alone, which have the same results on all platforms (IEEE 754).
 
 use minicbor::{Decode, Encode};
 
 #[cfg(test)]
 mod accuracy;
 pub mod extremes;
+mod noise;
 
 use std::ops::RangeInclusive;
 
@@ -60,7 +61,7 @@ const CHANGES_MIN: u8 = 50;
 const VALUE_MAX: f32 = 1e20;
 const SCORE_MAX: f32 = 1e6;
 
-/// The statistics of one reading of one device. They take at most 240 bytes, however many values arrive.
+/// The statistics of one reading of one device. They take at most 248 bytes, however many values arrive.
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
 pub struct Baseline {
     /// The usual value at each full hour of the day, in UTC. In between it changes evenly.
@@ -202,17 +203,17 @@ impl Baseline {
         let passed =
             hours((at.get() / MINUTE_MS).saturating_sub(self.at.get() / MINUTE_MS) * MINUTE_MS);
         let was_unusual = self.is_unusual();
+        let before = self.extremes.unwrap_or_default();
+        let cautious = factor * before.caution(passed);
         // An anomaly ends when the value is as on ordinary days, so that the alarm does not flap near the limit.
-        let factor = if was_unusual {
-            1.0
-        } else {
-            factor * self.extremes.unwrap_or_default().caution(passed)
-        };
-        self.take_by_hour(factor, at, value);
+        let factor = if was_unusual { 1.0 } else { cautious };
+        let previous = self.newest;
+        // An outlier of the extremes does not narrow the limits of the hour, which would then prolong it.
+        self.take_by_hour(if before.outlier.is_some() { cautious } else { factor }, at, value);
 
         // A finding about the hour of the day takes precedence.
         let mut extremes = self.extremes.unwrap_or_default();
-        let left = extremes.take(tuning, factor, value, self.step, passed);
+        let left = extremes.take(tuning, factor, [previous, value], self.step, passed);
         if self.is_unusual() {
             extremes.outlier = None;
         } else if let Some(usual) = left {
@@ -221,6 +222,10 @@ impl Baseline {
             self.finding = Finding::Usual;
         }
         extremes.anomalies += f32::from(self.is_unusual() && !was_unusual);
+        if was_unusual && !self.is_unusual() {
+            // The last hour still contains the fault. With it, mere noise would raise the alarm again.
+            self.lately = 0.0;
+        }
         self.extremes = Some(extremes);
     }
 

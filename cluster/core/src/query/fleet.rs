@@ -162,6 +162,13 @@ impl Attribute {
         Some(Self { fact, rest })
     }
 
+    /// Whether the value of `part` is its own value, or lies within it.
+    pub(super) fn contains(&self, part: &Self) -> bool {
+        let is_section = matches!(part.fact, Fact::Desired | Fact::Reported);
+        (self.fact == part.fact && part.rest.starts_with(&self.rest))
+            || (self.fact == Fact::Properties && is_section)
+    }
+
     /// The path below `tags`, if it leads there.
     pub(super) fn tag(&self) -> Option<&[Segment]> {
         (self.fact == Fact::Tags).then_some(&self.rest[..])

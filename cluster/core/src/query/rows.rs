@@ -101,7 +101,8 @@ impl Groups {
     fn partials(&mut self, key: Vec<Option<Value>>, columns: usize) -> &mut Vec<Partial> {
         let bytes = &mut self.bytes;
         self.by_key.entry(key).or_insert_with_key(|key| {
-            let values = key.iter().flatten().map(json_size_of).sum::<usize>();
+            let size = |value: &Value| json_size_of(value).max(crate::json::value_footprint(value));
+            let values = key.iter().flatten().map(size).sum::<usize>();
             *bytes += values + (key.len() + columns) * size_of::<Partial>();
             vec![Partial::default(); columns]
         })
@@ -125,12 +126,12 @@ impl Groups {
     }
 
     /// The rows of the result. Without `GROUP BY` there is always one.
-    pub fn into_rows(mut self, query: &Query) -> Vec<Object> {
+    pub fn into_rows(mut self, query: &Query) -> impl Iterator<Item = Object> {
         let items = columns(query);
         if query.group_by.is_empty() {
             self.partials(Vec::new(), items.len());
         }
-        let row = |(key, partials): (Vec<Option<Value>>, Vec<Partial>)| {
+        let row = move |(key, partials): (Vec<Option<Value>>, Vec<Partial>)| -> Object {
             let value = |item: &Item, partial: &Partial| match &item.column {
                 Column::Attribute(attribute) => {
                     let place = query.group_by.iter().position(|one| one == attribute)?;
@@ -142,7 +143,7 @@ impl Groups {
             let named = items.iter().zip(&partials);
             named.filter_map(|(item, part)| Some((item.name.clone(), value(item, part)?))).collect()
         };
-        self.by_key.into_iter().map(row).collect()
+        self.by_key.into_iter().map(row)
     }
 }
 
@@ -221,7 +222,7 @@ mod tests {
         for groups in shards {
             all.merge(groups.into_groups());
         }
-        all.into_rows(&query)
+        all.into_rows(&query).collect()
     }
 
     const TAGS: &[&str] =

@@ -1,11 +1,14 @@
 //! `SELECT` over devices and modules (Azure IoT Hub: query language).
 
+use std::collections::BTreeMap;
+
 use super::budget::OverBudget;
 use super::fleet::{Attribute, Row};
 use super::parser::Parser;
 use super::path::Path;
 use super::{Expression, Name, ParseError, Scope, Segment};
 use crate::document::{Object, Value};
+use crate::json::{render_object, render_value};
 use crate::named::named;
 
 /// A device or module that a query looks at: as it is, or as it was.
@@ -84,6 +87,8 @@ const KEYWORDS: &[&str] = &["SELECT", "FROM", "WHERE", "GROUP", "BY", "AS", "TOP
 
 /// Columns, and names after `GROUP BY`.
 const NAMES_MAX: usize = 64;
+/// How many of these names may contain the same part of a twin. Each one copies it.
+const COPIES_MAX: usize = 4;
 
 /// A column as it is written, before `FROM` says what its name refers to.
 struct Written {
@@ -134,6 +139,7 @@ impl Query {
             group_by.push(resolved(&parser.path(KEYWORDS)?)?);
         }
         parser.end()?;
+        check_copies(&group_by.iter().collect::<Vec<_>>(), at)?;
         let select = match written {
             None if is_grouped => {
                 return Err(ParseError {
@@ -199,15 +205,34 @@ impl Query {
         items.iter().any(attribute) || self.group_by.iter().any(Attribute::is_activity_time)
     }
 
-    /// The row of a query that does not aggregate. Values that are not there are left out.
-    pub fn project(&self, row: &impl Selectable) -> Object {
-        let Select::Items(items) = &self.select else { return row.whole() };
-        let value = |item: &Item| match &item.column {
-            Column::Attribute(attribute) => Some((item.name.clone(), row.column(attribute)?)),
-            Column::Count | Column::Aggregate(..) => None,
-        };
-        items.iter().filter_map(value).collect()
+    /// The row of a query that does not aggregate, as JSON. Values that are not there are left out.
+    pub fn project(&self, row: &impl Selectable) -> String {
+        let Select::Items(items) = &self.select else { return render_object(&row.whole()) };
+        // A value takes far more memory than its text, so only one exists at a time.
+        let members = items.iter().filter_map(|item| {
+            let value = render_value(&row.column(item.attribute()?)?);
+            let name = render_value(&Value::Text(item.name.clone()));
+            Some((&item.name, format!("{name}:{value}")))
+        });
+        let sorted: BTreeMap<_, _> = members.collect();
+        format!("{{{}}}", sorted.into_values().collect::<Vec<_>>().join(","))
     }
+}
+
+impl Item {
+    /// `None`: it is an aggregate.
+    fn attribute(&self) -> Option<&Attribute> {
+        if let Column::Attribute(attribute) = &self.column { Some(attribute) } else { None }
+    }
+}
+
+fn check_copies(names: &[&Attribute], at: usize) -> Result<(), ParseError> {
+    let copies = |part: &Attribute| names.iter().filter(|name| name.contains(part)).count();
+    if names.iter().any(|name| name.is_of_twin() && copies(name) > COPIES_MAX) {
+        let problem = format!("name each part of the twin at most {COPIES_MAX} times");
+        return Err(ParseError { at, problem });
+    }
+    Ok(())
 }
 
 fn count(parser: &mut Parser<'_>) -> Result<u64, ParseError> {
@@ -275,6 +300,7 @@ fn items(
 ) -> Result<Vec<Item>, ParseError> {
     let is_aggregate = |written: &Written| written.function != Function::None;
     let aggregates = !group_by.is_empty() || written.iter().any(is_aggregate);
+    let start = written.first().map_or(1, |first| first.at);
     let mut items: Vec<Item> = Vec::with_capacity(written.len());
     for Written { at, function, path, alias } in written {
         let attribute = path.as_ref().map(&resolved).transpose()?;
@@ -301,6 +327,7 @@ fn items(
         }
         items.push(Item { column, name });
     }
+    check_copies(&items.iter().filter_map(Item::attribute).collect::<Vec<_>>(), start)?;
     Ok(items)
 }
 
@@ -395,6 +422,8 @@ mod tests {
             ("SELECT * FROM devices GROUP BY tags.a", 8, "name the columns"),
             ("SELECT TOP 3 * FROM devices GROUP BY tags.a", 14, "name the columns"),
             ("SELECT tags.a, properties.reported.a FROM devices", 16, "two columns are named a"),
+            ("SELECT tags.x, tags a, tags b, tags c, tags d FROM devices", 8, "at most 4 times"),
+            ("SELECT COUNT() FROM devices GROUP BY tags, tags, tags, tags, tags", 8, "4 times"),
             ("SELECT MEDIAN(tags.a) FROM devices", 8, "use COUNT, AVG"),
             ("SELECT site FROM devices", 8, "there is no site"),
             ("SELECT TOP x deviceId FROM devices", 12, "x is no number"),

@@ -58,7 +58,7 @@ impl Layout {
     pub fn decode(text: &str) -> Option<Self> {
         type Stored =
             (Option<String>, serde_json::Value, Option<String>, Vec<(u32, i16)>, Option<Encoded>);
-        let (array, time, unit, offsets, tag_list) = serde_json::from_str::<Stored>(text).ok()?;
+        let (array, time, unit, offsets, tag_list) = crate::json::from_str::<Stored>(text).ok()?;
         let path = |name: &str| Path::parse(name).ok().map(|path| path.segments);
         let time = match time.as_bool() {
             Some(true) => TimeField::Usual,

@@ -1,22 +1,31 @@
 //! Rollups: the statistics of a device's readings for each hour. They outlive the messages, and late samples merge into them.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use minicbor::bytes::ByteVec;
 use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
-use super::{Bucket, is_double, number, shortest};
+use super::samples::Sample;
+use super::{Bucket, is_double, number, shortest, visit};
 use crate::document::Value;
 use crate::encoding::{Decoded, Encoded, Write};
-use crate::ids::{LogTime, Offset};
+use crate::ids::{LogTime, Offset, stable_hash};
 use crate::query::Partial;
 
 pub const HOUR_MS: u64 = 3_600_000;
 pub const DAY_MS: u64 = 24 * HOUR_MS;
 /// Names of one device with rollups in one day. Further names are only in the messages.
 pub const NAMES_MAX: usize = 256;
+/// The memory of a name in a [`Day`], without its text and its hours.
+const NAME_BYTES: usize = 96;
+/// The same in [`Admitted`].
+const HASH_BYTES: usize = 24;
+/// The memory of [`Hours`] with one hour, which takes a whole node of the map, and of each further hour.
+const FIRST_HOUR_BYTES: usize = 1_536;
+const HOUR_BYTES: usize = 192;
 
 /// The stored rollups of one device and one day in UTC.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -28,8 +37,22 @@ pub struct Day {
     #[n(1)]
     pub has_others: bool,
     /// The encoded total and [`Hours`] of each name, so that a chart decodes only its own.
-    #[n(2)]
+    #[cbor(n(2), with = "front_coded")]
     names: BTreeMap<String, ByteVec>,
+}
+
+/// The names that have room in one day, as hashes: a paged read carries them from page to page.
+#[derive(Debug, Clone, Default, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Admitted(#[n(0)] BTreeSet<u64>);
+
+/// Collects the samples of one day that are not in its stored rollups yet.
+#[derive(Debug)]
+pub struct OpenDay {
+    admitted: Admitted,
+    has_others: bool,
+    added: BTreeMap<String, Hours>,
+    bytes: usize,
 }
 
 /// The hours of one day that have readings of one name.
@@ -77,6 +100,15 @@ impl Day {
         self.names.keys().map(String::as_str)
     }
 
+    pub fn admitted(&self) -> Admitted {
+        Admitted(self.names().map(|name| stable_hash(name.bytes())).collect())
+    }
+
+    /// An estimate of its memory.
+    pub fn bytes(&self) -> usize {
+        self.names.iter().map(|(name, hours)| NAME_BYTES + name.len() + hours.len()).sum()
+    }
+
     /// Drops the rollups of all other names.
     pub fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
         self.names.retain(|name, _| is_wanted(name));
@@ -119,6 +151,119 @@ impl Day {
         }
         let encoded = [total, hours].map(|it| minicbor::to_vec(it).expect("a vector takes all"));
         self.names.insert(name.to_owned(), encoded.concat().into());
+    }
+}
+
+impl Admitted {
+    /// An estimate of its memory, with its midnight.
+    pub fn bytes(&self) -> usize {
+        NAME_BYTES + self.0.len() * HASH_BYTES
+    }
+}
+
+impl OpenDay {
+    /// `admitted`: the names of the day's earlier samples.
+    pub fn after(admitted: Admitted) -> Self {
+        let bytes = FIRST_HOUR_BYTES + admitted.0.len() * HASH_BYTES;
+        Self { admitted, has_others: false, added: BTreeMap::new(), bytes }
+    }
+
+    pub fn admitted(&self) -> &Admitted {
+        &self.admitted
+    }
+
+    /// An estimate of its memory, without the texts among its readings: those are copies of the input.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns by how much [`Self::bytes`] has grown. Names that are not wanted only take their room.
+    pub fn add(&mut self, sample: &Sample, is_wanted: impl Fn(&str) -> bool) -> usize {
+        let mut grown = 0;
+        visit(&sample.values, &mut |name, value| {
+            if let Some(hours) = self.added.get_mut(name) {
+                let before = hours.0.len();
+                hours.add(sample.time, value);
+                grown += (hours.0.len() - before) * HOUR_BYTES;
+                return ControlFlow::Continue(());
+            }
+            let hash = stable_hash(name.bytes());
+            if self.admitted.0.len() < NAMES_MAX && self.admitted.0.insert(hash) {
+                grown += HASH_BYTES;
+            }
+            // A device can choose many names with one hash.
+            if self.added.len() >= NAMES_MAX || !self.admitted.0.contains(&hash) {
+                self.has_others = true;
+            } else if is_wanted(name) {
+                self.added.entry(name.to_owned()).or_default().add(sample.time, value);
+                grown += FIRST_HOUR_BYTES + name.len();
+            }
+            ControlFlow::Continue(())
+        });
+        self.bytes += grown;
+        grown
+    }
+
+    /// The rollups of the added samples.
+    pub fn close(self, until: Offset) -> Day {
+        let mut day = Day { until, has_others: self.has_others, names: BTreeMap::new() };
+        for (name, hours) in self.added {
+            day.merge(&name, hours);
+        }
+        day
+    }
+}
+
+/// Front coding: a name does not repeat a long prefix of the one before. A body has the key of an array once, and each of its
+/// elements has a name that begins with that key.
+mod front_coded {
+    use super::{BTreeMap, ByteVec, Decoded, Decoder, Encoded, Encoder, Type, Write};
+
+    /// Shorter prefixes are left to the compression of the file.
+    const PREFIX_BYTES_MIN: usize = 16;
+
+    pub(super) fn encode<C, W: Write>(
+        names: &BTreeMap<String, ByteVec>,
+        encoder: &mut Encoder<W>,
+        _: &mut C,
+    ) -> Encoded<W> {
+        encoder.map(names.len() as u64)?;
+        let mut former = "";
+        for (name, hours) in names {
+            let pairs = former.bytes().zip(name.bytes());
+            let mut shared = pairs.take_while(|(one, other)| one == other).count();
+            while !name.is_char_boundary(shared) {
+                shared -= 1;
+            }
+            if shared < PREFIX_BYTES_MIN {
+                encoder.str(name)?;
+            } else {
+                encoder.array(2)?.u32(shared as u32)?.str(&name[shared..])?;
+            }
+            encoder.bytes(hours)?;
+            former = name.as_str();
+        }
+        Ok(())
+    }
+
+    pub(super) fn decode<C>(
+        decoder: &mut Decoder<'_>,
+        _: &mut C,
+    ) -> Decoded<BTreeMap<String, ByteVec>> {
+        let invalid = || minicbor::decode::Error::message("invalid names of rollups");
+        let mut names = BTreeMap::<String, ByteVec>::new();
+        for _ in 0..decoder.map()?.ok_or_else(invalid)? {
+            let name = if decoder.datatype()? == Type::Array {
+                let (shared, rest): (u32, &str) = decoder.decode()?;
+                let former = names.keys().next_back();
+                let prefix = former.and_then(|former| former.get(..shared as usize));
+                [prefix.ok_or_else(invalid)?, rest].concat()
+            } else {
+                decoder.str()?.to_owned()
+            };
+            names.insert(name, decoder.bytes()?.to_vec().into());
+        }
+        Ok(names)
     }
 }
 
@@ -290,6 +435,19 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn names_are_stored_without_their_common_prefix(
+            prefix in "[xä]{0,200}", rests in prop::collection::vec("[äöx]{0,3}", 0..40),
+        ) {
+            let mut day = Day::default();
+            for rest in &rests {
+                day.merge(&format!("{prefix}{rest}"), Hours::default());
+            }
+            let bytes = minicbor::to_vec(&day).expect("a vector takes all");
+            prop_assert!(bytes.len() <= 16 + prefix.len() + 32 * rests.len());
+            prop_assert_eq!(minicbor::decode::<Day>(&bytes).expect("it was encoded"), day);
+        }
+
         #[test]
         fn rollups_that_grow_in_any_order_are_the_buckets_of_their_samples(
             parts in prop::collection::vec(prop::collection::vec((0_u64..24, value()), 0..9), 1..5),

@@ -386,6 +386,15 @@ impl Alarm {
         Some(step)
     }
 
+    /// The ended alarm that keeps the rule's budget while its device is deleted. `None`: the rule has not acted.
+    pub(crate) fn after_deletion(&self, at: LogTime) -> Option<Self> {
+        (self.spending.count > 0).then(|| {
+            let mut ended = Self { grouping: Grouping::Alone, notices: None, ..self.clone() };
+            ended.withdraw("the device was deleted", self.cause, at);
+            ended
+        })
+    }
+
     pub fn is_open(&self) -> bool {
         self.cleared.is_none()
     }

@@ -119,6 +119,21 @@ pub enum Settlement {
     Abandon,
 }
 
+/// The terms on which a typed device or its gateway gets a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Handover {
+    /// If the command is not settled, the next connection gets it again.
+    #[n(0)]
+    Repeatable,
+    /// This is its last delivery, because a second run could do harm.
+    #[n(1)]
+    Once,
+    /// The receiver may keep it for hours, and drops it at its expiry. The next connection gets it again.
+    #[n(2)]
+    Expiring,
+}
+
 /// The request of a sender.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct NewCommand {
@@ -178,6 +193,11 @@ pub struct Limits {
 }
 
 impl Command {
+    /// `restored`: the time of the last restore or recovery, which may have lost the record of a delivery.
+    pub fn may_have_been_delivered(&self, restored: Option<LogTime>) -> bool {
+        self.deliveries > 0 || restored.is_some_and(|at| self.queued <= at)
+    }
+
     pub fn is_waiting(&self) -> bool {
         match self.state {
             State::Queued | State::Locked { .. } => true,
@@ -191,6 +211,24 @@ impl Command {
 
     pub(crate) fn is_completed(&self) -> bool {
         matches!(self.state, State::Ended { ending: Ending::Completed, .. })
+    }
+
+    /// How it ends at its expiry. `Expired` would hide that its receiver can still run it.
+    pub(crate) fn ending_at_expiry(&self) -> Ending {
+        if self.remark == Some(Remark::Unconfirmed) {
+            Ending::DeliveryCountExceeded
+        } else {
+            Ending::Expired
+        }
+    }
+
+    /// Its remark once it has ended. Only the expiry removes a command from the queue of its receiver.
+    pub(crate) fn remark_at(&self, ending: Ending) -> Option<Remark> {
+        if self.remark == Some(Remark::Forwarded) {
+            (ending != Ending::Expired).then_some(Remark::Unconfirmed)
+        } else {
+            self.remark.clone()
+        }
     }
 
     pub(crate) fn is_ready(&self, at: LogTime) -> bool {

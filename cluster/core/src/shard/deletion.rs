@@ -6,9 +6,10 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
+use crate::alarm::Alarm;
 use crate::device::Device;
 use crate::ids::{DeviceId, GenerationId, LogTime, Offset};
-use crate::twin::Twin;
+use crate::shard::packed_twin::PackedTwin;
 
 /// How many identities of one id a shard keeps, including the present one.
 const GENERATIONS_MAX: usize = 4;
@@ -26,7 +27,7 @@ pub struct Deletion {
     #[n(1)]
     pub device: Device,
     #[n(2)]
-    pub twin: Twin,
+    pub twin: PackedTwin,
     /// The device of a module, or the gateway that a child had when it was deleted.
     #[n(3)]
     pub owner: Option<GenerationId>,
@@ -41,6 +42,9 @@ pub struct Deletion {
     /// `None`: no other identity has had the id since.
     #[n(7)]
     pub successor: Option<Successor>,
+    /// The ended alarms of rules that have acted on it. Without their budgets, a rule could repeat a command after an undelete.
+    #[n(8)]
+    pub alarms: Option<Vec<Alarm>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

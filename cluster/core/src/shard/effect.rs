@@ -31,6 +31,8 @@ pub enum Effect {
     Appended { first: Offset, count: u64 },
     /// Publications were appended; `next` is the new end of the stream.
     Published { next: Offset },
+    /// A message was stored, but the twin has refused its patch. List that among the problems of the device.
+    PatchRefused { device: DeviceId, reason: String },
     /// An outbox has new parcels, or there is a new timer.
     Wakeup(Wakeup),
     /// Tell live readers what happened to a device.

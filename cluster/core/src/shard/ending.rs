@@ -14,7 +14,7 @@ pub enum Ending {
     Rejected,
     #[n(2)]
     Expired,
-    /// It used up its deliveries and was never completed.
+    /// It was never completed: it used up its deliveries, or its time ran out after its handover.
     #[n(3)]
     DeliveryCountExceeded,
     #[n(4)]
@@ -29,12 +29,15 @@ pub enum Ending {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum Remark {
-    /// It is complete because it was sent. Nothing shows that the device has it.
+    /// It has left the hub. Nothing shows whether the device has run it.
     #[n(0)]
     Unconfirmed,
     /// Why it was rejected.
     #[n(1)]
     Reason(#[n(0)] String),
+    /// It waits in the queue of a receiver that drops it at its expiry. No ended command has this remark.
+    #[n(2)]
+    Forwarded,
 }
 
 impl Ending {

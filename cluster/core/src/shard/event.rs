@@ -9,6 +9,7 @@ use crate::device::Status;
 use crate::document::Object;
 use crate::firmware::action::ActionState;
 use crate::ids::{CommandId, DeviceId, LogTime, NodeId, SessionEpoch, Version};
+use crate::json::object_footprint;
 use crate::message::Source;
 use crate::shard::ending::Ending;
 use crate::shard::payload::Message;
@@ -142,6 +143,31 @@ impl Event {
     /// Whether it is a write of tags.
     pub fn changes_tags(&self) -> bool {
         matches!(self, Self::TwinChanged(change) if change.tags.is_some())
+    }
+
+    /// The memory of the tags and properties in it.
+    pub fn footprint(&self) -> usize {
+        if let Self::Created(twin) | Self::Deleted(twin) = self {
+            return twin.footprint();
+        }
+        let Self::TwinChanged(change) = self else { return 0 };
+        let sections = change.desired.iter().chain(&change.reported).map(|it| &it.properties);
+        sections.chain(&change.tags).map(object_footprint).sum()
+    }
+
+    /// Removes the properties, and the values of written tags. Live readers need neither, and their queues count only events.
+    pub fn drop_values(&mut self) {
+        if let Self::Created(twin) | Self::Deleted(twin) = self {
+            let Twin { desired, reported, .. } = Arc::make_mut(twin);
+            for section in [desired, reported] {
+                section.properties.clear();
+                section.metadata.members.clear();
+            }
+        } else if let Self::TwinChanged(change) = self {
+            let TwinChange { tags, desired, reported, .. } = Arc::make_mut(change);
+            let sections = desired.iter_mut().chain(reported).map(|it| &mut it.properties);
+            sections.chain(tags).for_each(Object::clear);
+        }
     }
 
     pub fn source(&self) -> Source {

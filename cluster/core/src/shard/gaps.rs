@@ -173,7 +173,8 @@ mod tests {
             (Gaps::default(), Stream::default(), ReaderKind::Route.named("erp"));
         let last = Restore { at: stream.at, stage: Stage::Held, discards_until: None };
         let (offsets, feedback) = (Jumps::new(Some(100..900)), Jumps::default());
-        stream.restored = Some(Box::new(Restored { last, offsets, feedback }));
+        stream.restored =
+            Some(Box::new(Restored { last, offsets, feedback, formerly_discarded: None }));
         let mut read = |stream: &Stream, offsets: [u64; 3], removed| {
             let [from, first, next] = offsets.map(Offset::new);
             let page = StreamPage { messages: Vec::new(), next, first, removed };

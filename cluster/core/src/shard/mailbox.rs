@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 
 pub use crate::command::{
-    ATTEMPTS_MAX, Ack, Attempt, Command, Expiry, Limits, NewCommand, Settlement, State,
+    ATTEMPTS_MAX, Ack, Attempt, Command, Expiry, Handover, Limits, NewCommand, Settlement, State,
 };
 use crate::device::Device;
 use crate::event::Event;
@@ -163,7 +163,7 @@ pub struct Queued {
 pub struct Purged {
     #[n(0)]
     pub count: u32,
-    /// How many of them have been sent before: the device may have them.
+    /// How many of them the device may have.
     #[n(1)]
     pub sent: u32,
 }
@@ -228,25 +228,34 @@ impl<'a> Mailbox<'a> {
         if command.epoch() != Some(epoch) {
             return Err(Refusal::CommandNotLocked);
         }
-        if let Some(command) = self.commands.loaded.get_mut(&sequence) {
-            command.remark = remark.cloned();
-        }
         // Even if its lock has run out, the device has the command.
-        self.conclude(sequence, settlement);
+        self.conclude(sequence, settlement, remark);
         Ok(())
     }
 
-    /// Keeps a command locked until it expires.
-    pub(crate) fn hold(
+    /// Lets a connection write a command that is still locked for it.
+    pub(crate) fn hand_over(
         &mut self,
         epoch: SessionEpoch,
         sequence: CommandSequence,
+        handover: Handover,
     ) -> Result<(), Refusal> {
+        self.check_waiting(self.commands.get(sequence).ok_or(Refusal::CommandNotLocked)?)?;
         let command = self.commands.loaded.get_mut(&sequence);
         let command = command.filter(|it| it.is_locked() && it.epoch() == Some(epoch));
         let command = command.ok_or(Refusal::CommandNotLocked)?;
-        command.lock_ms = command.expires.since_ms(self.at);
-        command.state = State::Locked { until: command.expires };
+        if handover == Handover::Expiring {
+            command.remark.get_or_insert(Remark::Forwarded);
+        } else {
+            command.remark = Some(Remark::Unconfirmed);
+        }
+        if handover == Handover::Once {
+            command.deliveries_max = command.deliveries;
+        }
+        if handover != Handover::Repeatable {
+            command.lock_ms = command.expires.since_ms(self.at);
+            command.state = State::Locked { until: command.expires };
+        }
         self.writes.touched.insert(sequence);
         Ok(())
     }
@@ -280,7 +289,7 @@ impl<'a> Mailbox<'a> {
         if !holds || command.epoch().is_some() || command.deliveries != deliveries {
             return Err(Refusal::CommandNotLocked);
         }
-        self.conclude(sequence, settlement);
+        self.conclude(sequence, settlement, None);
         Ok(())
     }
 
@@ -290,17 +299,20 @@ impl<'a> Mailbox<'a> {
         self.check_waiting(command)?;
         let sequence = command.sequence;
         let ended = State::Ended { ending: Ending::Cancelled, at: self.at };
-        let cancelled = Command { state: ended, ..command.clone() };
+        let remark = command.remark_at(Ending::Cancelled);
+        let cancelled = Command { state: ended, remark, ..command.clone() };
         self.end(sequence, Ending::Cancelled);
         Ok(Box::new(cancelled))
     }
 
     /// Ends the waiting commands. Those that were queued after `until` stay.
-    pub(crate) fn purge(&mut self, until: Option<LogTime>) -> Purged {
+    pub(crate) fn purge(&mut self, until: Option<LogTime>, restored: Option<LogTime>) -> Purged {
         self.run_timers();
         let waiting =
             self.sequences(|it| it.is_waiting() && until.is_none_or(|until| it.queued <= until));
-        let was_sent = |sequence: &&CommandSequence| self.commands.loaded[*sequence].deliveries > 0;
+        let was_sent = |sequence: &&CommandSequence| {
+            self.commands.loaded[*sequence].may_have_been_delivered(restored)
+        };
         let sent = waiting.iter().filter(was_sent).count() as u32;
         for sequence in &waiting {
             self.end(*sequence, Ending::Purged);
@@ -320,7 +332,8 @@ impl<'a> Mailbox<'a> {
             match command.state {
                 State::Ended { .. } => self.forget(sequence),
                 State::Queued | State::Locked { .. } if command.expires <= at => {
-                    self.end(sequence, Ending::Expired);
+                    let ending = command.ending_at_expiry();
+                    self.end(sequence, ending);
                 }
                 State::Locked { .. } => self.unlock(sequence),
                 State::Queued => {}
@@ -346,7 +359,15 @@ impl<'a> Mailbox<'a> {
 
     // ------------------------------------------------------------ steps
 
-    fn conclude(&mut self, sequence: CommandSequence, settlement: Settlement) {
+    fn conclude(
+        &mut self,
+        sequence: CommandSequence,
+        settlement: Settlement,
+        remark: Option<&Remark>,
+    ) {
+        if let Some(command) = self.commands.loaded.get_mut(&sequence) {
+            command.remark = remark.cloned();
+        }
         match settlement {
             Settlement::Complete if is_planted(Mutation::CompletedAgain) => self.unlock(sequence),
             Settlement::Complete => self.end(sequence, Ending::Completed),
@@ -430,6 +451,7 @@ impl<'a> Mailbox<'a> {
         let Some(command) = self.commands.loaded.get_mut(&sequence) else { return };
         self.head.locked = self.head.locked.saturating_sub(u32::from(command.is_sent()));
         command.state = State::Ended { ending, at: self.at };
+        command.remark = command.remark_at(ending);
         if ending == Ending::Expired && is_planted(Mutation::ExpiresTwice) {
             command.state = State::Queued;
             command.expires = self.at.plus_ms(1);
@@ -486,7 +508,7 @@ impl<'a> Mailbox<'a> {
             State::Ended { ending, .. } => Err(Refusal::CommandEnded { ending }),
             // It has expired, though no timer has run yet.
             State::Queued | State::Locked { .. } if command.expires <= self.at => {
-                Err(Refusal::CommandEnded { ending: Ending::Expired })
+                Err(Refusal::CommandEnded { ending: command.ending_at_expiry() })
             }
             State::Queued | State::Locked { .. } => Ok(()),
         }

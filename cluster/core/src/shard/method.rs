@@ -9,8 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
+use crate::cluster_time::APART_MS_MAX;
 use crate::encoding::encoded_as;
-use crate::ids::CallId;
+use crate::ids::{CallId, LogTime};
 use crate::refusals;
 
 /// The longest name of a method, in characters (Azure IoT Hub, direct methods).
@@ -80,6 +81,24 @@ pub struct Call {
     /// JSON text.
     #[cbor(n(2), with = "crate::encoding::bytes")]
     pub payload: Bytes,
+    /// When the caller stops waiting. The call is not written after that.
+    #[n(3)]
+    pub expires: LogTime,
+    /// How long the caller waits for the answer.
+    #[n(4)]
+    pub timeout_ms: u64,
+}
+
+impl Call {
+    /// Converts the expiry to the clock of another node, which may differ by more than the timeout.
+    pub fn arrive(&mut self, now: LogTime) {
+        self.expires = now.plus_ms(self.timeout_ms).min(self.expires.plus_ms(APART_MS_MAX));
+    }
+
+    /// `None`: the caller has timed out.
+    pub fn left_ms(&self, now: LogTime) -> Option<u64> {
+        (now < self.expires).then(|| self.expires.since_ms(now))
+    }
 }
 
 /// A device's answer to a call.
@@ -138,6 +157,17 @@ refusals! {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_call_survives_clock_skew_but_not_a_long_way() {
+        let (id, expires) = (CallId::new(1), LogTime::new(105_000));
+        for (now_s, left_s) in [(92, Some(5)), (108, Some(5)), (113, Some(2)), (115, None)] {
+            let (name, now) = ("a".parse().expect("legal"), LogTime::new(now_s * 1_000));
+            let mut call = Call { id, name, payload: Bytes::new(), expires, timeout_ms: 5_000 };
+            call.arrive(now);
+            assert_eq!(call.left_ms(now).map(|ms| ms / 1_000), left_s, "{now_s}");
+        }
+    }
 
     #[test]
     fn a_name_has_1_to_100_characters_that_a_topic_can_carry() {

@@ -21,6 +21,8 @@ pub mod method;
 pub mod module;
 pub mod operations;
 pub mod outages;
+pub mod packed_patch;
+pub mod packed_twin;
 pub(crate) mod payload;
 pub mod presence;
 pub mod provisioning;

@@ -41,19 +41,39 @@ impl Shares {
         }
     }
 
-    /// The heavy devices: the largest, and those with at least half as much.
+    /// The heavy devices. A device counts together with its modules and children, and the largest of them are returned.
     pub fn heavy(&self) -> BTreeSet<DeviceId> {
-        let largest = self.0.values().copied().max().unwrap_or_default();
-        let least = largest.div_ceil(2).max(self.0.values().sum::<u64>() / PART);
-        let light = || self.0.values().filter(|bytes| **bytes < least);
-        let light_bytes: u64 = light().sum();
-        if largest.saturating_mul(light().count() as u64) <= light_bytes.saturating_mul(TIMES_LIGHT)
-        {
-            return BTreeSet::new();
+        // The total of each family, and its largest member.
+        let mut families = BTreeMap::<&str, (u64, u64)>::new();
+        for (device, bytes) in &self.0 {
+            let (total, largest) = families.entry(device.family()).or_default();
+            (*total, *largest) = (*total + *bytes, (*largest).max(*bytes));
         }
-        let heavy = self.0.iter().filter(|(_, bytes)| **bytes >= least);
-        heavy.map(|(device, _)| device.clone()).collect()
+        let is_alone = families.len() == 1;
+        let sizes: Vec<u64> = if is_alone {
+            self.0.values().copied().collect()
+        } else {
+            families.values().map(|(total, _)| *total).collect()
+        };
+        let Some(least) = least_heavy(&sizes) else { return BTreeSet::new() };
+        let mut heavy: Vec<_> = self.0.iter().map(|(device, bytes)| (*bytes, device)).collect();
+        heavy.retain(|(bytes, device)| {
+            let (total, largest) = families[device.family()];
+            if is_alone { *bytes >= least } else { total >= least && *bytes >= largest / 2 }
+        });
+        heavy.sort_unstable();
+        heavy.into_iter().rev().take(PART as usize).map(|(_, device)| device.clone()).collect()
     }
+}
+
+/// The size from which on a share is heavy: at least half of the largest. `None`: that is not far larger than the others.
+fn least_heavy(sizes: &[u64]) -> Option<u64> {
+    let largest = sizes.iter().copied().max()?;
+    let least = largest.div_ceil(2).max(sizes.iter().sum::<u64>() / PART);
+    let light = || sizes.iter().filter(|bytes| **bytes < least);
+    let light_bytes: u64 = light().sum();
+    (largest.saturating_mul(light().count() as u64) > light_bytes.saturating_mul(TIMES_LIGHT))
+        .then_some(least)
 }
 
 impl Retention {
@@ -125,6 +145,17 @@ mod tests {
         let fleet = |bytes| names.iter().map(|name| (name.as_str(), 100)).chain([(FLOOD, bytes)]);
         assert_eq!(heavy(fleet(1_000)), [""; 0], "ten times as talkative, a hundredth of all");
         assert_eq!(heavy(fleet(2_000)), [FLOOD]);
+    }
+
+    #[test]
+    fn a_gateway_gets_no_larger_share_by_having_many_children() {
+        let names: Vec<String> = (0..170).map(|number| format!("hall~{number}")).collect();
+        let children = || names.iter().map(|name| (name.as_str(), 100));
+        let found = heavy(children().chain([("pump", 1_000)]));
+        assert!(found.len() == 64 && found.iter().all(|id| id.starts_with("hall~")), "{found:?}");
+        assert_eq!(heavy(children()), [""; 0], "no other device to protect");
+        assert_eq!(heavy(children().chain([("hall~x", 9_000)])), ["hall~x"]);
+        assert_eq!(heavy(children().chain([("hall~x", 9_000), ("pump", 1)])), ["hall~x"]);
     }
 
     /// A stream with a model of its chunks in place of a store.

@@ -13,6 +13,7 @@ use crate::feedback::FeedbackLog;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
+use crate::readings::horizons::Horizons;
 use crate::restore::{Jumps, Restore, Restored};
 use crate::shard::effect::Effect;
 use crate::shard::payload::Message;
@@ -78,6 +79,9 @@ pub struct Stream {
     /// For each source, the offset before which thinning or the loss of a file has removed items.
     #[n(18)]
     pub holes: Option<BTreeMap<Source, Offset>>,
+    /// `None`: the rollups have never exceeded their size.
+    #[n(19)]
+    pub horizons: Option<Box<Horizons>>,
 }
 
 /// How far a stream is sealed.
@@ -163,6 +167,11 @@ impl Stream {
         self.restored.as_ref().map(|it| it.last)
     }
 
+    /// Whether a publication at this offset was discarded after any restore.
+    pub fn has_discarded(&self, offset: Offset) -> bool {
+        self.restored.as_ref().is_some_and(|it| Some(offset) < it.discarded())
+    }
+
     /// The offsets that restores have skipped.
     pub fn jumps(&self) -> &Jumps {
         self.restored.as_ref().map_or(Jumps::NONE, |it| &it.offsets)
@@ -171,6 +180,11 @@ impl Stream {
     /// Grows with every change of stored items or of the manifest. Appending is no such change.
     pub fn history_version(&self) -> u64 {
         self.cuts.get().saturating_add(self.sealed.changes)
+    }
+
+    /// The midnight before which a device has no rollups, for lack of room.
+    pub fn horizon(&self, device: &DeviceId) -> LogTime {
+        self.horizons.as_ref().map(|horizons| horizons.time(device)).unwrap_or_default()
     }
 
     pub fn relays(&mut self) -> &mut Relays {

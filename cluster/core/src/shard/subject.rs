@@ -1,7 +1,7 @@
 //! The identity that an operation works on, with its records and the results so far.
 
 use crate::alarm::{Alarm, Alarms};
-use crate::broker::{BrokerWrite, Holdings, Post};
+use crate::broker::{BrokerRecords, BrokerWrite, Post};
 use crate::deletion::{Deletion, FormerOffsets};
 use crate::device::Device;
 use crate::event::{Event, Happened};
@@ -156,12 +156,17 @@ impl<'a> Subject<'a> {
         self.records.device.set(client);
     }
 
-    pub(crate) fn take_will_posts(&mut self) -> Vec<Post> {
-        self.records.broker.take().map(|loaded| loaded.will).unwrap_or_default()
+    pub(crate) fn take_broker(&mut self) -> BrokerRecords {
+        self.records.broker.take().map(|loaded| *loaded).unwrap_or_default()
     }
 
-    pub(crate) fn take_holdings(&mut self) -> Holdings {
-        self.records.broker.take().map(|loaded| loaded.holdings).unwrap_or_default()
+    /// Whether the condition of a post of this account holds.
+    pub(crate) fn admits(&self, post: &Post, account: &str) -> bool {
+        let Some((retain, loaded)) = post.retain.as_ref().zip(self.records.broker.as_ref()) else {
+            return true;
+        };
+        let names = loaded.retainers.get(&retain.topic).zip(retain.replaces.as_ref());
+        names.is_none_or(|(found, expected)| found == expected || found == account)
     }
 
     pub(crate) fn write_broker(&mut self, write: BrokerWrite) {

@@ -13,8 +13,12 @@ use crate::encoding::{self, Decoded};
 use crate::firmware::action::Updates;
 use crate::firmware::reserved;
 use crate::ids::{Etag, LogTime, Version};
+use crate::json::object_footprint;
 use crate::refusal::Refusal;
 use crate::restore::{Floor, Jumps};
+
+/// How many times its limit by [`document::size`] a part may take in memory. A part that is full of `{"a":1}` takes 80 times.
+const FOOTPRINT_FACTOR: usize = 96;
 
 /// The twin of a device, created and deleted together with it.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -139,7 +143,12 @@ impl Part {
     fn check_size(self, document: &Object) -> Result<(), Refusal> {
         document::check_size(document, self.bytes_max())
             .and_then(|()| document::check_json_size(document, JSON_FACTOR * self.bytes_max()))
+            .and_then(|()| self.check_footprint(document))
             .map_err(|violation| self.refuse(violation))
+    }
+
+    fn check_footprint(self, document: &Object) -> Result<(), Violation> {
+        document::check_footprint(object_footprint(document), FOOTPRINT_FACTOR * self.bytes_max())
     }
 
     fn refuse(self, violation: Violation) -> Refusal {
@@ -162,6 +171,7 @@ impl Part {
         if document::check_content(patch).is_ok()
             && fits(document::size, self.bytes_max())
             && fits(document::json_size, JSON_FACTOR * self.bytes_max())
+            && fits(object_footprint, FOOTPRINT_FACTOR * self.bytes_max())
         {
             document::merge(base, patch);
         } else {
@@ -208,6 +218,12 @@ impl Twin {
     pub fn json_size(&self) -> u64 {
         let size = |section: &Section| document::json_size(&section.properties) as u64;
         size(&self.desired) + size(&self.reported)
+    }
+
+    /// The memory of its tags and properties. The metadata can take as much again.
+    pub fn footprint(&self) -> usize {
+        let parts = [&*self.tags, &self.desired.properties, &self.reported.properties];
+        parts.into_iter().map(object_footprint).sum()
     }
 
     /// Turns desired properties from any writer but a campaign into a write that leaves the offers as they are. The writer may
@@ -297,6 +313,7 @@ pub(crate) fn check_patch(
         let Some(patch) = patch else { continue };
         document::check_content(patch)
             .and_then(|()| document::check_size(patch, part.bytes_max()))
+            .and_then(|()| part.check_footprint(patch))
             .map_err(|violation| violation.under(name))?;
     }
     desired.map_or(Ok(()), reserved::check).map_err(|violation| violation.under("desired"))
@@ -475,6 +492,18 @@ mod tests {
         };
         twin.report(None, &part("a"), LogTime::new(11)).expect("75 KB as JSON");
         twin.report(None, &part("b"), LogTime::new(12)).expect_err("150 KB as JSON");
+    }
+
+    #[test]
+    fn small_patches_cannot_add_up_to_more_memory_than_the_limit() {
+        let part = |key: &str, item: Object, count: usize| {
+            Object::from([(key.to_owned(), Value::Array(vec![Value::Object(item); count]))])
+        };
+        check_reported(&part("a", object("{a:1}"), 3_640)).expect("32 KB as Azure counts");
+        let (mut twin, fat) = (twin("{}"), || object("{a:{a:{a:{}}}}"));
+        twin.report(None, &part("a", fat(), 1_000), LogTime::new(11)).expect("2 MB");
+        let refusal = twin.report(None, &part("b", fat(), 1_000), LogTime::new(12)).unwrap_err();
+        assert!(refusal.to_string().contains("KiB of memory"), "{refusal}");
     }
 
     #[test]

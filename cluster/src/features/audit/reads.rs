@@ -4,7 +4,7 @@ use drover_core::audit::{Filter, Page, Place, Version};
 use drover_core::definitions::Kind;
 use minicbor::{Decode, Encode};
 
-use crate::reads::{Read, ReadError, ShardView};
+use crate::reads::{Cost, Read, ReadError, ShardView};
 use crate::storage::{at_length, audit};
 
 /// Up to `limit` records before a place, the newest first.
@@ -24,6 +24,7 @@ pub struct ReadAudit {
 
 impl Read for ReadAudit {
     type Answer = Page;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Page, ReadError> {
         let (Self { filter, before, limit, .. }, shard) = (self, view.shard);
@@ -45,6 +46,7 @@ pub(crate) struct ListVersions {
 
 impl Read for ListVersions {
     type Answer = Vec<Version>;
+    const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Vec<Version>, ReadError> {
         let mut all = at_length(|| audit::versions(view.store, view.shard, self.kind, &self.name))?;

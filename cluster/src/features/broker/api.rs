@@ -1,5 +1,8 @@
 //! The broker: methods of the [`Cluster`] handle to publish, and to read retained messages, sessions, children and hints.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,18 +12,20 @@ use drover_core::change::{DeviceSpec, Refusal, Sender};
 use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
 use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
-use drover_core::operations::{Create, CreateChild, Publish, Published};
+use drover_core::operations::{ChildPart, Create, CreateChild, Publish, Published};
 use drover_core::outages::Outages;
 use drover_core::readings::repeats::HighWaterMark;
+use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
-    AwaitParcel, CheckQuota, GetHint, ListChildren, ListClients, ReadEntries, ReadRetained,
-    RetainedPage,
+    AwaitParcel, CheckQuota, FindRetainers, GetHint, ListChildren, ListClients, ReadEntries,
+    ReadRetained, RetainedPage,
 };
 use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
@@ -30,6 +35,15 @@ use crate::shard::serve::serving;
 
 /// Pause before a home is asked again, after an error.
 const AWAIT_PAUSE: Duration = Duration::from_millis(50);
+/// The part of a child may need reads. This many are prepared at once.
+const CHILDREN_AT_ONCE: usize = 64;
+
+/// The changes of one device that are committed together.
+#[derive(Debug, Clone, Default)]
+pub struct Writes {
+    pub posts: Vec<Post>,
+    pub reported: Vec<PackedPatch>,
+}
 
 /// The session of a back end.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +84,7 @@ pub(super) struct Publisher<'a> {
     pub(super) device: &'a DeviceId,
     pub(super) sender: Sender,
     pub(super) is_gateway: bool,
-    pub(super) rate_limit: Option<&'a RateLimit>,
+    pub(super) rate_limit: Option<Arc<RateLimit>>,
     pub(super) mark: Option<&'a Mutex<HighWaterMark>>,
 }
 
@@ -86,14 +100,35 @@ impl Session {
         reported: Vec<Object>,
         entries: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<Offset, Error> {
-        let publisher = Publisher {
+        let writes = Writes { posts, reported: reported.iter().map(PackedPatch::new).collect() };
+        Ok(Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, Vec::new()))
+            .await?
+            .first)
+    }
+
+    /// The same, in one change with the telemetry and the patches of children.
+    ///
+    /// Returns the children whose sessions have ended. If there are any, nothing was changed.
+    pub async fn publish_with_children(
+        &self,
+        writes: Writes,
+        entries: Vec<(Box<str>, Option<Bytes>)>,
+        children: &[(Arc<Self>, Writes)],
+    ) -> Result<Vec<DeviceId>, Error> {
+        let children = children.iter().map(|(child, it)| (child.publisher(), it.clone())).collect();
+        Ok(Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, children))
+            .await?
+            .refusing)
+    }
+
+    fn publisher(&self) -> Publisher<'_> {
+        Publisher {
             device: &self.device,
             sender: Sender::Session(self.epoch()),
             is_gateway: self.is_gateway,
-            rate_limit: self.rate_limit.as_deref(),
+            rate_limit: self.rate_limit.clone(),
             mark: Some(&self.mark),
-        };
-        Box::pin(self.cluster.publish_as(publisher, posts, reported, entries)).await
+        }
     }
 
     /// The entries of a session that was resumed, sorted by name. A new session has none, and asks no other node.
@@ -117,77 +152,102 @@ impl Cluster {
         age_ms.and_then(|ms| u32::try_from(ms / 1_000).ok()).unwrap_or(u32::MAX)
     }
 
-    /// Like [`Session::publish`], for a single request.
+    /// Like [`Session::publish_with_children`], for a single request.
     pub async fn publish(
         &self,
         proven: &ProvenDevice,
-        posts: Vec<Post>,
-        reported: Vec<Object>,
-    ) -> Result<Offset, Error> {
+        writes: Writes,
+        children: &[(ProvenDevice, Writes)],
+    ) -> Result<Vec<DeviceId>, Error> {
+        let children =
+            children.iter().map(|(child, it)| (self.publisher(child), it.clone())).collect();
+        Ok(Box::pin(self.publish_as(self.publisher(proven), writes, Vec::new(), children))
+            .await?
+            .refusing)
+    }
+
+    fn publisher<'a>(&self, proven: &'a ProvenDevice) -> Publisher<'a> {
         let (device, sender) = (&proven.device, Sender::Request(proven.credentials));
         let rate_limit = self.shared.rate_limits.of(device, Instant::now());
-        let rate_limit = rate_limit.as_deref();
-        let publisher = Publisher { device, sender, is_gateway: false, rate_limit, mark: None };
-        Box::pin(self.publish_as(publisher, posts, reported, Vec::new())).await
+        Publisher { device, sender, is_gateway: false, rate_limit, mark: None }
+    }
+
+    /// Charges the rate limit, and adds the properties that readers of samples need.
+    async fn prepare_writes(
+        &self,
+        shard: ShardId,
+        Publisher { device, rate_limit, mark, .. }: Publisher<'_>,
+        Writes { mut posts, mut reported }: Writes,
+    ) -> Result<Writes, Error> {
+        reported.retain(|patch| {
+            let Err(refusal) = check_reported(&patch.unpack()) else { return true };
+            let reason = format!("a message was not reported to the twin: {refusal}");
+            self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), &reason);
+            false
+        });
+        pay(rate_limit.as_deref(), &posts, &reported)?;
+        let own: Vec<_> =
+            posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
+        self.annotate(shard, device, mark, own).await?;
+        Ok(Writes { posts, reported })
+    }
+
+    fn child_part<'a>(
+        &'a self,
+        shard: ShardId,
+        publisher: Publisher<'a>,
+        writes: Writes,
+    ) -> BoxFuture<'a, Result<ChildPart, Error>> {
+        let (child, sender) = (publisher.device.clone(), publisher.sender);
+        Box::pin(async move {
+            let Writes { posts, reported } = self.prepare_writes(shard, publisher, writes).await?;
+            let messages = posts.into_iter().map(|post| post.message).collect();
+            Ok(ChildPart { child, sender, messages, reported })
+        })
+    }
+
+    fn child_parts<'a>(
+        &'a self,
+        shard: ShardId,
+        children: Vec<(Publisher<'a>, Writes)>,
+    ) -> BoxFuture<'a, Result<Vec<ChildPart>, Error>> {
+        let parts = children.into_iter().map(move |(child, it)| self.child_part(shard, child, it));
+        Box::pin(stream::iter(parts).buffered(CHILDREN_AT_ONCE).try_collect::<Vec<_>>())
     }
 
     pub(super) async fn publish_as(
         &self,
-        Publisher { device, sender, is_gateway, rate_limit, mark }: Publisher<'_>,
-        mut posts: Vec<Post>,
-        mut reported: Vec<Object>,
+        publisher: Publisher<'_>,
+        writes: Writes,
         entries: Vec<(Box<str>, Option<Bytes>)>,
-    ) -> Result<Offset, Error> {
+        children: Vec<(Publisher<'_>, Writes)>,
+    ) -> Result<Published, Error> {
+        let Publisher { device, sender, is_gateway, .. } = publisher;
         let shards = self.shard_count()?;
         let shard = ShardId::of(device, shards);
-        reported.retain(|patch| check_reported(patch).is_ok());
-        pay(rate_limit, &posts, &reported)?;
-        if self.shared.groups.has_layouts() && !device.is_client() {
-            self.add_layout(shard, device, &mut posts).await?;
-        }
-        if self.may_repeat(mark, posts.iter().filter(|it| it.key.is_none()).map(|it| &it.message)) {
-            let own: Vec<_> =
-                posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
-            Box::pin(self.mark_repeats(shard, device, mark, own)).await?;
-        }
+        let Writes { posts, reported } = self.prepare_writes(shard, publisher, writes).await?;
+        let children =
+            if children.is_empty() { None } else { Some(self.child_parts(shard, children).await?) };
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
-        let publish = Publish { sender, shards, posts, reported, entries };
+        let publish = Publish { sender, shards, posts, reported, entries, children };
         let elsewhere = publish.claims(device).into_iter().filter(|(home, _)| *home != shard);
         let checks = elsewhere.map(|(home, claims)| {
             self.read(home, CheckQuota { account: Account::of(device, is_gateway), claims })
         });
         try_join_all(checks.collect::<Vec<_>>()).await?;
-        let Published { first, parcels } =
-            match self.with_permit(shard, || self.ask(device, publish)).await {
-                Err(Error::Refused(Refusal::OutboxFull { home })) => {
-                    return Err(Error::Busy { what: format!("the outbox for shard {home}") });
-                }
-                published => published?,
-            };
-        if !parcels.is_empty() {
+        let published = match self.with_permit(shard, || self.ask(device, publish)).await {
+            Err(Error::Refused(Refusal::OutboxFull { home })) => {
+                return Err(Error::Busy { what: format!("the outbox for shard {home}") });
+            }
+            published => published?,
+        };
+        if !published.parcels.is_empty() {
+            let parcels = published.parcels.clone();
             let waits = parcels.into_iter().map(|(home, last)| self.arrival(shard, home, last));
             let waits = try_join_all(waits.collect::<Vec<_>>());
             timeout_at(self.deadline(), waits).await.map_err(|_| Error::Timeout)??;
         }
-        Ok(first)
-    }
-
-    /// Adds the layout of the device's type to its telemetry.
-    async fn add_layout(
-        &self,
-        shard: ShardId,
-        device: &DeviceId,
-        posts: &mut [Post],
-    ) -> Result<(), Error> {
-        let own: Vec<_> = posts.iter_mut().filter(|post| post.key.is_none()).collect();
-        if !own.is_empty() {
-            let messages = own.iter().map(|post| post.message.clone()).collect();
-            let messages = Box::pin(self.with_layout(shard, device, messages)).await?;
-            for (post, message) in own.into_iter().zip(messages) {
-                post.message = message;
-            }
-        }
-        Ok(())
+        Ok(published)
     }
 
     /// Waits until a home has committed a parcel. The parcel will arrive in any case, so no error may say that nothing changed.
@@ -216,6 +276,34 @@ impl Cluster {
     ) -> Result<RetainedPage, Error> {
         let read = ReadRetained { filter: filter.to_owned(), after: after.map(str::to_owned) };
         self.read(shard, read).await
+    }
+
+    /// For each of these topics of a key, the account whose retained message a device may replace: its own, or a deleted device's.
+    /// `None`: a back end or another device retains a message there.
+    pub async fn replaceable_accounts(
+        &self,
+        device: &DeviceId,
+        key: &DeviceId,
+        topics: Vec<String>,
+    ) -> Result<BTreeMap<String, Option<String>>, Error> {
+        let own = Account::of(device, false).name;
+        let mut all: BTreeMap<_, _> =
+            topics.iter().map(|it| (it.clone(), Some(own.clone()))).collect();
+        let mut found = self.read(self.shard_of(key)?, FindRetainers { topics }).await?;
+        found.retain(|(_, account)| *account != own);
+        let accounts: BTreeSet<_> = found.iter().map(|(_, account)| account.clone()).collect();
+        let mut deleted = BTreeSet::new();
+        for account in accounts {
+            // The account of a back end is no device id.
+            let Ok(other) = account.parse::<DeviceId>() else { continue };
+            if self.credentials(&other).await?.is_none() {
+                deleted.insert(account);
+            }
+        }
+        for (topic, account) in found {
+            all.insert(topic, deleted.contains(&account).then_some(account));
+        }
+        Ok(all)
     }
 
     /// All entries of the session of a device or of a hidden identity, sorted by name.
@@ -288,11 +376,15 @@ impl Cluster {
 }
 
 /// Counts a publish towards the device's rate. Every message of a device has one post without a key, and entries are free.
-fn pay(rate_limit: Option<&RateLimit>, posts: &[Post], reported: &[Object]) -> Result<(), Error> {
+fn pay(
+    rate_limit: Option<&RateLimit>,
+    posts: &[Post],
+    reported: &[PackedPatch],
+) -> Result<(), Error> {
     check_rate(rate_limit, |rate_limit, now| {
         let own = || posts.iter().filter(|post| post.key.is_none());
         let count = own().count().max(reported.len()) as u64;
-        let patches = reported.iter().map(json_size).sum::<usize>() as u64;
+        let patches = reported.iter().map(|patch| json_size(&patch.unpack())).sum::<usize>() as u64;
         let bytes = own().map(|post| post.message.bytes()).sum::<u64>().max(patches);
         count == 0 || rate_limit.spend(count, bytes, now)
     })

@@ -1,12 +1,15 @@
 //! The cluster's side of the MQTT broker: publications, retained messages, sessions and subscriptions.
 
 mod api;
+mod erasure;
 mod logins;
+mod open_requests;
 pub(crate) mod reads;
 pub(crate) mod subscriptions;
 mod tasks;
 
-pub use api::ClientSession;
+pub use api::{ClientSession, Writes};
+pub use open_requests::{Attempt, OpenRequests};
 pub use reads::{RetainedMessage, RetainedPage};
 pub use subscriptions::StreamFollower;
 

@@ -119,6 +119,25 @@ impl Read for CheckQuota {
     }
 }
 
+/// Each of these topics that has a retained message, with the name of its account.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct FindRetainers {
+    #[n(0)]
+    pub(crate) topics: Vec<String>,
+}
+
+impl Read for FindRetainers {
+    type Answer = Vec<(String, String)>;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        let (ledger, mut found) = (ledger(view), Vec::new());
+        for topic in &self.topics {
+            found.extend(ledger.retained(topic)?.map(|it| (topic.clone(), it.account.name)));
+        }
+        Ok(found)
+    }
+}
+
 /// Whether a parcel has been committed here. Waits for it for some time.
 #[derive(Debug, Clone, Copy, Encode, Decode)]
 pub(crate) struct AwaitParcel {

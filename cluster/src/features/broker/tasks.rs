@@ -152,7 +152,7 @@ async fn run_due(cluster: &Cluster, leader: &ShardLeader, timers: Vec<Timer>) ->
     let sessions = leader.read(|store, shard| {
         let found = timers.iter().filter_map(|timer| match timer {
             Timer::Session(id) => state::device(store, shard, id).transpose(),
-            Timer::Retained(_) => None,
+            Timer::Retained(_) | Timer::Receipts(_) => None,
         });
         found.collect::<Result<Vec<_>, _>>()
     })?;

@@ -105,7 +105,7 @@ impl Cluster {
     /// The groups of a query with `COUNT()`, each with its count.
     async fn counts(&self, query: &str) -> Result<Vec<(Value, u64)>, Error> {
         let counted = |row: &String| {
-            let group: Value = serde_json::from_str(row).ok()?;
+            let group: Value = drover_core::json::from_str(row).ok()?;
             let count = group["count"].as_u64()?;
             Some((group, count))
         };

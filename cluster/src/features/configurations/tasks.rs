@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Kind, Ranking};
-use drover_core::device::Device;
 use drover_core::ids::{DeviceId, Etag, Offset};
-use drover_core::operations::Configure;
 use drover_core::query::fleet::Row;
 use drover_core::shard_operations::{ConfigureTwins, SavePosition};
 use futures::future::BoxFuture;
@@ -117,13 +115,14 @@ impl Runner {
         let mut after = None;
         loop {
             let look = async {
-                let page = self.worker.leader.read(|store, shard| {
+                self.worker.leader.read(|store, shard| {
                     state::identities_after(store, shard, after.as_ref(), TWINS_AT_ONCE)
-                })?;
-                Ok::<_, Error>((self.plan(&page)?, page.last().map(|last| last.id.clone())))
+                })
             };
-            let (plans, Some(last)) = self.worker.pace.paced(look).await? else { break };
-            self.commit(&plans).await?;
+            let page = self.worker.pace.paced(look).await?;
+            let mut ids: Vec<DeviceId> = page.into_iter().map(|device| device.id).collect();
+            self.configure(&ids).await?;
+            let Some(last) = ids.pop() else { break };
             after = Some(last);
         }
         for former in self.cursors()? {
@@ -178,44 +177,51 @@ impl Runner {
                 next = page.next;
                 tokio::task::yield_now().await;
             }
-            let look = async { self.plan(&self.devices(&changed)?) };
-            self.commit(&worker.pace.paced(look).await?).await?;
+            let ids: Vec<DeviceId> = changed.into_iter().collect();
+            self.configure(&ids).await?;
         }
     }
 
-    /// Those of them that still exist.
-    fn devices(&self, ids: &BTreeSet<DeviceId>) -> Result<Vec<Device>, Error> {
-        self.worker.leader.read(|store, shard| {
-            ids.iter().filter_map(|id| state::device(store, shard, id).transpose()).collect()
-        })
-    }
-
-    fn plan(&self, devices: &[Device]) -> Result<Vec<(DeviceId, Configure)>, Error> {
-        self.worker.leader.read(|store, shard| {
-            let mut plans = Vec::new();
-            for device in devices {
-                let twin = state::twin(store, shard, &device.id)?;
-                let cluster = &self.worker.cluster;
-                let skip = |name: &str| {
-                    cluster.shared.note_over_budget(shard, Kind::Configuration, name, &device.id);
-                };
-                let plan =
-                    twin.and_then(|twin| self.ranking.plan(&Row { device, twin: &twin }, skip));
-                plans.extend(plan.map(|plan| (device.id.clone(), plan)));
-            }
-            Ok(plans)
-        })
-    }
-
-    async fn commit(&self, plans: &[(DeviceId, Configure)]) -> Result<(), Error> {
-        let at_once = plans.iter().map(|(_, plan)| twins_per_step(&plan.desired)).min();
-        for step in plans.chunks(at_once.unwrap_or(1)) {
-            self.worker
-                .pace
-                .paced(self.worker.leader.commit(ConfigureTwins { plans: step.to_vec() }))
-                .await?;
+    /// Each plan has a copy of the contents. So a step is planned only in its turn, and a node has the plans of one step in memory.
+    async fn configure(&self, mut ids: &[DeviceId]) -> Result<(), Error> {
+        while !ids.is_empty() {
+            let done = self.worker.pace.paced(self.step(ids)).await?;
+            ids = &ids[done..];
         }
         Ok(())
+    }
+
+    /// Brings the first of these twins up to date. Returns how many, which is at least one.
+    async fn step(&self, ids: &[DeviceId]) -> Result<usize, Error> {
+        let (plans, done) = self.worker.leader.read(|store, shard| {
+            let (mut plans, mut room) = (Vec::new(), usize::MAX);
+            for (done, id) in ids.iter().enumerate() {
+                let device = state::device(store, shard, id)?;
+                let Some((device, twin)) = device.zip(state::twin(store, shard, id)?) else {
+                    continue;
+                };
+                let skip = |name: &str| {
+                    self.worker.cluster.shared.note_over_budget(
+                        shard,
+                        Kind::Configuration,
+                        name,
+                        id,
+                    );
+                };
+                let row = Row { device: &device, twin: &twin };
+                let Some(plan) = self.ranking.plan(&row, skip) else { continue };
+                room = room.min(twins_per_step(&plan.desired));
+                if plans.len() >= room {
+                    return Ok((plans, done));
+                }
+                plans.push((device.id, plan));
+            }
+            Ok((plans, ids.len()))
+        })?;
+        if !plans.is_empty() {
+            self.worker.leader.commit(ConfigureTwins { plans }).await?;
+        }
+        Ok(done)
     }
 
     fn cursors(&self) -> Result<Vec<String>, Error> {

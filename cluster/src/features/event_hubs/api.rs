@@ -73,9 +73,10 @@ impl BuiltInEndpoint {
         shard: ShardId,
         group: &str,
         from: Offset,
+        bytes_max: u32,
         wait_ms: u32,
     ) -> Result<EventPage, Error> {
-        self.read_up_to(shard, Some(group), from, PAGE_MESSAGES_MAX, wait_ms).await
+        self.read_up_to(shard, Some(group), from, PAGE_MESSAGES_MAX, bytes_max, wait_ms).await
     }
 
     /// The first offset of a shard, and the last message of the endpoint.
@@ -108,7 +109,14 @@ impl BuiltInEndpoint {
             let (mut next, mut last) = (start, None);
             while next < end {
                 let page = self
-                    .read_up_to(shard, None, next, PAGE_MESSAGES_MAX.min(width as u32), 0)
+                    .read_up_to(
+                        shard,
+                        None,
+                        next,
+                        PAGE_MESSAGES_MAX.min(width as u32),
+                        PAGE_BYTES_MAX,
+                        0,
+                    )
                     .await?;
                 last = page.events.last().map(|it| (it.stored.offset, it.stored.at)).or(last);
                 next = if page.next > next { page.next } else { end };
@@ -127,10 +135,11 @@ impl BuiltInEndpoint {
         group: Option<&str>,
         from: Offset,
         messages_max: u32,
+        bytes_max: u32,
         wait_ms: u32,
     ) -> Result<EventPage, Error> {
         let sources = self.routing()?.sources();
-        let limits = ReadLimits { messages_max, bytes_max: PAGE_BYTES_MAX, wait_ms, sources };
+        let limits = ReadLimits { messages_max, bytes_max, wait_ms, sources };
         let read = self.cluster.read_stream(shard, from, limits).await?;
         if let Some(group) = group
             && let Some(gap) =

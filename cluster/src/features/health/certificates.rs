@@ -1,5 +1,6 @@
 //! Finds certificates that expire: those that each node serves, the hub's CA, and the CAs of devices.
 
+use bytes::Bytes;
 use drover_core::alarm::Severity;
 use drover_core::alarm::hub::{Check, Finding, Findings};
 use drover_core::definitions::Kind;
@@ -9,13 +10,14 @@ use time::OffsetDateTime;
 
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ClusterStatus;
-use crate::shard::summary::ServedCertificates;
+use crate::shard::summary::{Lockouts, ServedCertificates};
 use crate::wire::request::Validity;
 
 const CERTIFICATE_EXPIRING: Check = Check {
     name: "certificate-expiring",
     severity: Severity::High,
-    advice: "Replace the files, and reload the node. If the node should renew the certificate itself, read its log.",
+    advice: "Replace the files, and reload the node. If the node should renew the certificate itself, read its log. \
+             While clients refuse an expired certificate, rules find no silent device.",
 };
 const CA_EXPIRING: Check = Check {
     name: "ca-expiring",
@@ -31,12 +33,32 @@ const MONTH_S: i64 = 30 * 86_400;
 const YEAR_S: i64 = 365 * 86_400;
 
 impl Cluster {
-    /// Sets the chains that this node serves, each with its purpose.
-    pub fn report_certificates(&self, chains: &[(&str, Vec<CertificateDer<'_>>)]) {
+    /// Sets the chains that this node serves, each with its purpose. Returns whether one for devices has expired.
+    pub fn report_certificates(&self, chains: &[(&str, Vec<CertificateDer<'_>>)]) -> bool {
         let all =
             chains.iter().filter_map(|(name, chain)| Some(((*name).to_owned(), validity(chain)?)));
         *self.shared.state::<ServedCertificates>().0.lock() = all.collect();
+        let (meta, now_s) = (self.meta(), self.now_s().cast_signed());
+        let roots: Vec<_> = meta.iter().flat_map(|it| it.membership.authorities()).collect();
+        chains.iter().any(|(name, chain)| {
+            *name != "peer" && path_validity(chain, &roots).is_some_and(|it| it.until_s < now_s)
+        })
     }
+
+    /// Says whether devices refuse an expired certificate of this node. While they do, all shards have an outage.
+    pub fn report_lockout(&self, is_locked_out: bool) {
+        self.shared.state::<Lockouts>().note(self.shared.config.node, is_locked_out);
+    }
+}
+
+/// The validity of a chain together with its root, if that is one of these.
+fn path_validity(chain: &[CertificateDer<'_>], roots: &[&Bytes]) -> Option<Validity> {
+    let (_, last) = x509_parser::parse_x509_certificate(chain.last()?).ok()?;
+    let root = roots.iter().map(|der| &der[..]).find(|der| {
+        x509_parser::parse_x509_certificate(der)
+            .is_ok_and(|(_, root)| root.subject().as_raw() == last.issuer().as_raw())
+    });
+    validity(chain.iter().map(|der| &der[..]).chain(root))
 }
 
 pub(super) fn check(cluster: &Cluster, status: &ClusterStatus, findings: &mut Findings) {
@@ -102,6 +124,21 @@ fn expiry(title: &str, validity: Validity, notice_s: i64, now_s: i64) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_chain_expires_with_its_own_root_and_no_other() {
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let issued_by = |name: &str, year: i32| {
+            let mut params = rcgen::CertificateParams::default();
+            params.distinguished_name.push(rcgen::DnType::CommonName, name);
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            params.self_signed(&key).expect("a certificate").der().clone()
+        };
+        let root = Bytes::from(issued_by("hub", 2030).to_vec());
+        let (own, foreign) = ([issued_by("hub", 2031)], [issued_by("other", 2031)]);
+        assert_eq!(path_validity(&own, &[&root]), validity([&root]));
+        assert_eq!(path_validity(&foreign, &[&root]), validity(&foreign));
+    }
 
     #[test]
     fn a_short_lived_certificate_is_reported_only_after_its_renewal_was_due() {

@@ -5,7 +5,7 @@ use drover_core::alarm::hub::{Check, Finding, Findings};
 use drover_core::ids::NodeId;
 
 use crate::hub::status::ClusterStatus;
-use crate::wire::request::NodeSummary;
+use crate::wire::request::{NodeSummary, Occupancy};
 
 const NODE_DOWN: Check = Check {
     name: "node-down",
@@ -36,6 +36,11 @@ const HISTORY_CAPPED: Check = Check {
     name: "history-capped",
     severity: Severity::High,
     advice: "Free space or enlarge the disks, until three times storage.reserve is free.",
+};
+const ROLLUPS_FULL: Check = Check {
+    name: "rollups-full",
+    severity: Severity::Medium,
+    advice: "Raise retention.rollups_percent, or enlarge the disks. This alarm clears a day after the last deletion.",
 };
 const DATA_DAMAGED: Check = Check {
     name: "data-damaged",
@@ -70,7 +75,10 @@ pub(super) fn check(status: &ClusterStatus, earlier: &ClusterStatus, findings: &
             findings.add(check, &number, finding);
         }
     }
-    findings.add(HISTORY_CAPPED, "hub", capped(status));
+    let capped = "History has no room to grow: new messages displace the oldest ones";
+    findings.add(HISTORY_CAPPED, "hub", in_any_shard(status, capped, |it| it.is_capped));
+    let full = "Rollups have reached their limit: the largest senders have lost their oldest days";
+    findings.add(ROLLUPS_FULL, "hub", in_any_shard(status, full, |it| it.has_lost_rollups));
     findings.add(HISTORY_LOST, "hub", lost(status));
     let held = "Commands, jobs and campaigns are held after a restore or a recovery";
     findings.add(COMMANDS_HELD, "hub", status.meta.hold().map(|_| held.to_owned()));
@@ -119,10 +127,9 @@ fn lost(status: &ClusterStatus) -> Finding {
     }
 }
 
-fn capped(status: &ClusterStatus) -> Finding {
+fn in_any_shard(status: &ClusterStatus, text: &str, has_problem: fn(Occupancy) -> bool) -> Finding {
     let all = || status.shards.iter().filter(|it| it.shard.is_some()).map(|it| it.occupancy);
-    if all().flatten().any(|it| it.is_capped) {
-        let text = "History has no room to grow: new messages displace the oldest ones";
+    if all().flatten().any(has_problem) {
         Finding::Problem(text.to_owned())
     } else if all().any(|it| it.is_none()) {
         Finding::Unknown

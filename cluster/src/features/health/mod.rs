@@ -5,6 +5,7 @@
 mod backups;
 mod certificates;
 mod checks;
+mod readers;
 mod routes;
 mod tasks;
 

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use super::{backups, certificates, checks, routes};
+use super::{backups, certificates, checks, readers, routes};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ClusterStatus;
@@ -84,6 +84,7 @@ impl Rounds {
         checks::check(&status, self.earlier.as_ref().unwrap_or(&status), &mut findings);
         backups::check(&status, cluster.now(), &mut findings);
         certificates::check(cluster, &status, &mut findings);
+        readers::check(&status, cluster.now(), &mut findings);
         routes::check(cluster, self.delay, &mut findings).await;
         let has_leaders = status.groups().all(|group| status.is_led(group));
         self.earlier = Some(status);

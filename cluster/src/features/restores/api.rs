@@ -1,8 +1,9 @@
 //! Methods of the [`Cluster`] handle that show what a restored hub holds, and resume it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drover_core::alarm::Response;
 use drover_core::definitions::{Definition, Kind};
 use drover_core::meta::MetaChange;
 use drover_core::restore::{Restore, Stage};
@@ -10,6 +11,7 @@ use drover_core::restore::{Restore, Stage};
 use super::publications::{HeldPublications, ListHeldPublications, ListUnreceived};
 use super::reads::{HeldCommand, ListHeldCommands};
 use crate::error::Error;
+use crate::features::broker::subscriptions::interest::Interests;
 use crate::hub::cluster::{Cluster, PageStart};
 
 /// What becomes of the commands that a restored hub holds.
@@ -31,6 +33,21 @@ impl Cluster {
         kinds.flat_map(|kind| self.all_definitions(kind)).filter(is_open).collect()
     }
 
+    /// The rules that have an alarm whose actions wait.
+    pub async fn waiting_rules(&self) -> Result<Vec<Arc<Definition>>, Error> {
+        let (mut names, mut from) = (BTreeSet::new(), None);
+        loop {
+            let page = self.alarms(from, 1_000).await?;
+            let alarms = page.alarms.into_iter().map(|(_, alarm)| alarm);
+            names.extend(alarms.filter(|it| it.response == Response::Waiting).map(|it| it.rule));
+            from = page.next;
+            if from.is_none() {
+                let rules = self.all_definitions(Kind::Rule).into_iter();
+                return Ok(rules.filter(|it| names.contains(&it.name)).collect());
+            }
+        }
+    }
+
     /// A page has whole mailboxes, so it can exceed `limit`.
     pub async fn held_commands(
         &self,
@@ -42,13 +59,14 @@ impl Cluster {
 
     /// Counts the held MQTT publications, and lists the first ones.
     pub async fn held_publications(&self) -> Result<HeldPublications, Error> {
-        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
+        let mut by_shard = BTreeMap::<_, Interests>::new();
         let found = self.read_all(ListUnreceived).await?;
         let shards: Vec<_> = found.iter().map(|(shard, _)| *shard).collect();
-        for it in found.into_iter().flat_map(|(_, all)| all) {
-            by_shard.entry(it.shard).or_default().push(it);
+        let is_partial = found.iter().any(|(_, it)| it.is_partial);
+        for it in found.into_iter().flat_map(|(_, it)| it.all) {
+            by_shard.entry(it.shard).or_default().add(it);
         }
-        let mut held = HeldPublications::default();
+        let mut held = HeldPublications { is_partial, ..HeldPublications::default() };
         for shard in shards {
             let unreceived = by_shard.remove(&shard).unwrap_or_default();
             held.merge(self.read(shard, ListHeldPublications { unreceived }).await?);

@@ -13,6 +13,7 @@ use drover_core::operations::UpdateTwin;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::reads::scopes::AreTopicsUsed;
 
 /// How often a write of tags is checked and tried while others write the same twin.
 const ATTEMPTS_MAX: usize = 8;
@@ -103,32 +104,41 @@ impl Cluster {
             return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
         }
         self.check_type(scope, tags)?;
-        Box::pin(self.check_topics(scope, id)).await
+        Box::pin(self.check_topics(scope, id, tags)).await
     }
 
-    /// A new device gets the topics below its id. Refuses an id that back ends already use as a first level.
-    async fn check_topics(&self, scope: &Scope, id: &DeviceId) -> Result<(), Error> {
+    /// A new device gets the topics of its id. Refuses an id whose topics back ends have used, or may use later.
+    async fn check_topics(&self, scope: &Scope, id: &DeviceId, tags: &Object) -> Result<(), Error> {
+        // A scope that limits ids has reserved them. It does not cover the same device under an arbitrary id.
+        let arbitrary: DeviceId = "_".parse().expect("it is a legal id");
+        let is_unreserved = !id.is_child()
+            && self.would_cover(scope, &arbitrary, Arc::new(merged(&Object::new(), tags))).await?;
         let is_granted = self.trust().mqtt_users.values().any(|user| {
             let Some(Role::BackEnd(grants)) = user.mqtt_user().map(|it| &it.role) else {
                 return false;
             };
             let mut filters = grants.publish.iter().chain(&grants.subscribe);
             filters.any(|filter| filter.split('/').next() == Some(id.as_str()))
+                || is_unreserved && grants.publish.iter().any(|it| it.starts_with(['+', '#']))
         });
-        let (shard, filter) = (self.shard_of(id)?, format!("{id}/#"));
-        let unscoped = self.unscoped();
-        let retained = unscoped.retained(shard, &filter, None).await?;
-        let is_used = is_granted || retained.messages.iter().any(|message| message.key == *id);
+        let is_named = is_granted
+            || DeviceType::is_owner(id.as_str(), &self.applied()?.all_of(Kind::DeviceType));
+        let (shard, unscoped) = (self.shard_of(id)?, self.unscoped());
+        let is_used = is_named || unscoped.read(shard, AreTopicsUsed(id.clone())).await?;
         // Apply refuses an existing id in its usual words.
         if is_used && unscoped.credentials(id).await?.is_none() {
-            return Err(reaches_beyond(scope, format!("back ends use the topics {filter}")));
+            let hint = if is_unreserved { " (the scope reserves no ids)" } else { "" };
+            return Err(reaches_beyond(
+                scope,
+                format!("back ends may use the topics of {id}{hint}"),
+            ));
         }
         Ok(())
     }
 
     /// The same for a deleted identity that the scope has covered. Its gateway and its children may be others by now.
     pub(in crate::hub) async fn check_undelete(&self, deletion: &Deletion) -> Result<(), Error> {
-        let (id, tags) = (&deletion.device.id, Arc::clone(&deletion.twin.tags));
+        let (id, tags) = (&deletion.device.id, deletion.twin.tags());
         // Apply gives a module only to the device that had it.
         let Some(scope) = self.scope().filter(|_| !id.is_module()) else { return Ok(()) };
         if let Some(gateway) = id.gateway() {

@@ -7,4 +7,5 @@ mod device_time;
 mod groups;
 mod mailbox_cost;
 mod peers;
+mod rollups;
 mod sealed;

@@ -114,13 +114,20 @@ pub(super) struct Replica {
     pub(super) storage: SimulatedStorage,
     index: u64,
     pub(super) at: u64,
+    pub(super) rollup_bytes_max: usize,
 }
 
 impl Replica {
     pub(super) fn new() -> Self {
         let storage = SimulatedDisk::new(1, DISK).open();
         let opened = StateMachine::open(Arc::new(storage.clone()), GroupId::Shard(ShardId::FIRST));
-        Self { machine: opened.expect("an empty group").0, storage, index: 0, at: 0 }
+        Self {
+            machine: opened.expect("an empty group").0,
+            storage,
+            index: 0,
+            at: 0,
+            rollup_bytes_max: usize::MAX,
+        }
     }
 
     pub(super) async fn apply(&mut self, change: Change) {
@@ -183,7 +190,8 @@ impl Replica {
 
     /// Does all of a job but its last operation.
     pub(super) fn prepare(&mut self, job: &Job) -> Replace {
-        let replace = seal::write(&self.storage, job).expect("written").expect("current");
+        let written = seal::write_within(&self.storage, job, self.rollup_bytes_max);
+        let replace = written.expect("written").expect("current");
         if job.kind == JobKind::Seal {
             for widened in manifest::widened_extents(&self.storage, ShardId::FIRST, &replace)
                 .expect("readable")
@@ -194,13 +202,13 @@ impl Replica {
         replace
     }
 
-    fn put(&mut self, job: &Job) {
+    pub(super) fn put(&mut self, job: &Job) {
         let replace = self.prepare(job);
         self.commit(replace);
         assert!(self.stream().history_version() > job.version, "nothing has changed it");
     }
 
-    fn commit(&mut self, change: impl Into<StreamChange>) {
+    pub(super) fn commit(&mut self, change: impl Into<StreamChange>) {
         self.apply(Change::Stream(change.into())).now_or_never().expect("apply never waits");
     }
 

@@ -3,7 +3,7 @@
 //! A file of rollups consists of them, and a segment has its index by device in this form.
 
 use std::cell::RefCell;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
@@ -63,17 +63,36 @@ impl Checked {
         files: &Files,
         keys: Range<&[u8]>,
     ) -> Result<Vec<record::Pair>, Error> {
+        let mut found = Vec::new();
+        self.visit(files, keys, |pair| {
+            found.push(pair.clone());
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(found)
+    }
+
+    /// Shows the same records until `look` returns `Break`. It holds one block at a time.
+    pub(in crate::storage) fn visit(
+        &self,
+        files: &Files,
+        keys: Range<&[u8]>,
+        mut look: impl FnMut(&record::Pair) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
         let before = |pairs: &[record::Pair], key| pairs.partition_point(|it| &it.key[..] < key);
-        let (directory, mut found) = (self.cached(files, self.directory())?, Vec::new());
+        let directory = self.cached(files, self.directory())?;
         for last in &directory[before(&directory, keys.start)..] {
             let block = self.cached(files, self.place(last.value.clone())?)?;
             let wanted = block.get(before(&block, keys.start)..before(&block, keys.end));
-            found.extend_from_slice(wanted.unwrap_or_default());
+            for pair in wanted.unwrap_or_default() {
+                if look(pair)?.is_break() {
+                    return Ok(());
+                }
+            }
             if &last.key[..] >= keys.end {
                 break;
             }
         }
-        Ok(found)
+        Ok(())
     }
 
     /// All records in order, from the disk.
@@ -88,6 +107,18 @@ impl Checked {
             all.extend(self.decode(block)?);
         }
         Ok(all)
+    }
+
+    /// The last key and the compressed size of each block.
+    pub(in crate::storage) fn block_sizes(
+        &self,
+        files: &Files,
+    ) -> Result<Vec<(Bytes, u64)>, Error> {
+        let directory = self.decode(&self.read(files, self.directory())?)?;
+        directory
+            .into_iter()
+            .map(|last| Ok((last.key, self.place(last.value)?.len() as u64)))
+            .collect()
     }
 
     fn directory(&self) -> Range<usize> {

@@ -7,6 +7,7 @@ use std::ops::Range;
 use drover_core::change::Thinning;
 use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::Sources;
+use drover_core::shard_operations::EraseItems;
 use drover_proto::record;
 
 use super::corrupt;
@@ -48,6 +49,41 @@ pub fn thin_segment(
     Some(record::Chunk { segment: Some(segment), ..chunk.clone() })
 }
 
+/// Notes the items of a step that are in a segment with these offsets.
+pub fn erase_items(segment: &mut record::Segment, offsets: Range<Offset>, step: &EraseItems) {
+    let items = step.items.range(offsets);
+    segment.has_erased = true;
+    segment.removals.push(record::Removal {
+        devices: vec![step.key.as_str().to_owned()],
+        sources: Sources::of(step.source).bits(),
+        offsets: items.clone().map(|(offset, _)| offset.get()).collect(),
+        bytes: items.map(|(_, bytes)| *bytes).fold(0, u64::saturating_add),
+        ..record::Removal::default()
+    });
+}
+
+/// The record of a segment that must be written anew, because its file may have messages of `key` that retention has only hidden.
+/// The stream begins at `first`.
+pub fn erase_hidden(
+    mut chunk: record::Chunk,
+    key: &DeviceId,
+    first: Offset,
+) -> Option<record::Chunk> {
+    let (from, sources) =
+        (Offset::new(chunk.first_offset), Sources::TELEMETRY.and(Sources::PUBLICATIONS));
+    let segment = chunk.segment.as_mut()?;
+    if from < first {
+        let devices = [key.clone()].into();
+        add(&mut segment.removals, &Thinning { from, before: first, devices, sources });
+    }
+    let has_hidden = segment.removals.iter().any(|removal| {
+        removal.sources & sources.bits() != 0
+            && (removal.devices.is_empty() || removal.devices.iter().any(|id| id == key.as_str()))
+    });
+    segment.has_erased = true;
+    has_hidden.then_some(chunk)
+}
+
 /// Notes what is removed. It extends an earlier removal that it continues.
 fn add(removals: &mut Vec<record::Removal>, thinning: &Thinning) {
     let removal = record::Removal {
@@ -55,10 +91,14 @@ fn add(removals: &mut Vec<record::Removal>, thinning: &Thinning) {
         before: thinning.before.get(),
         devices: thinning.devices.iter().map(|device| device.as_str().to_owned()).collect(),
         sources: thinning.sources.bits(),
+        ..record::Removal::default()
     };
     let continued = removals.iter_mut().find(|earlier| {
         let is_alike = earlier.devices == removal.devices && earlier.sources == removal.sources;
-        is_alike && earlier.before >= removal.from && earlier.from <= removal.from
+        is_alike
+            && earlier.offsets.is_empty()
+            && earlier.before >= removal.from
+            && earlier.from <= removal.from
     });
     match continued {
         Some(earlier) => earlier.before = earlier.before.max(removal.before),

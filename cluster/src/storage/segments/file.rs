@@ -16,11 +16,22 @@ use super::schema::{self, Form};
 use super::shapes::{Known, Shaper};
 use super::{deltas, index};
 use crate::storage::files::blocks;
-use crate::wire::message::{Content, Property};
+use crate::wire::message::{Content, Property, count_properties};
 use crate::wire::notifications;
 
-/// Limit of the properties in one file, and of its JSON objects. Writing takes more than 100 bytes of memory for each.
-pub(crate) const PROPERTIES_MAX: usize = 512 * 1024;
+/// Limit of the [`parts`] of one file. Writing takes more than 100 bytes of memory for each.
+pub(crate) const PARTS_MAX: usize = 512 * 1024;
+/// This many values of JSON take about as much memory as one object.
+const VALUES_PER_PART: usize = 4;
+
+/// What an encoded message costs while its file is written: its properties, its JSON objects or its values, whichever cost most.
+/// No body has more samples.
+#[expect(clippy::naive_bytecount, reason = "a library would save little of the sealing")]
+pub(crate) fn parts(message: &[u8]) -> usize {
+    let objects = message.iter().filter(|byte| **byte == b'{').count();
+    let values = message.iter().filter(|byte| **byte == b',').count();
+    count_properties(message).max(objects).max(values / VALUES_PER_PART)
+}
 
 /// A file, and where its parts are.
 pub struct File {

@@ -109,7 +109,10 @@ impl Segment<'_> {
     fn decoded(&self, pairs: Vec<record::Pair>) -> Result<Vec<SegmentRun>, Error> {
         let run = |pair: record::Pair| {
             let run = SegmentRun::decode(pair.value).map_err(|error| self.file.malformed(error))?;
-            Ok(SegmentRun { device: String::from_utf8_lossy(&pair.key).into_owned(), ..run })
+            let run = SegmentRun { device: String::from_utf8_lossy(&pair.key).into_owned(), ..run };
+            let erased = self.record.removals.iter().filter(|it| it.bytes > 0 && names(it, &run));
+            let bytes = erased.map(|it| it.bytes).fold(run.bytes, u64::saturating_sub);
+            Ok(SegmentRun { bytes, ..run })
         };
         pairs.into_iter().map(run).collect()
     }

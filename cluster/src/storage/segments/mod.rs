@@ -143,6 +143,11 @@ impl<'a> Segment<'a> {
     /// The bytes that are left of each source. While the file is missing, those of removed devices still count.
     pub(super) fn source_bytes(&self) -> BTreeMap<Source, u64> {
         let mut left: BTreeMap<_, _> = self.sources().collect();
+        for (source, bytes) in &mut left {
+            let removals = self.record.removals.iter();
+            let own = removals.filter(|it| Sources::from_bits(it.sources).has(*source));
+            *bytes = own.map(|it| it.bytes).fold(*bytes, u64::saturating_sub);
+        }
         let devices: BTreeSet<_> = self.whole_removals().flat_map(|it| &it.devices).collect();
         let runs = devices.into_iter().flat_map(|device| self.runs_of(device).unwrap_or_default());
         for run in runs.filter(|run| self.is_removed(run)) {
@@ -204,7 +209,10 @@ impl<'a> Segment<'a> {
         let rows = file.item_from(rows.start)?..file.item_from(rows.end)?;
         let mut messages = file.read(0.., &rows, |file, rows| file.messages(self.shard, rows))?;
         let thinnings = cut::thinnings(self.shard, &self.record)?;
-        messages.retain(|message| !is_removed(&thinnings, message));
+        let is_listed = |offset: u64| {
+            self.record.removals.iter().any(|it| it.offsets.binary_search(&offset).is_ok())
+        };
+        messages.retain(|it| !is_removed(&thinnings, it) && !is_listed(it.offset.get()));
         Ok(messages)
     }
 

@@ -6,7 +6,9 @@
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::readings::horizons::Horizons;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
+use drover_core::shard_operations::Replace;
 use drover_core::stream::Stream;
 use drover_proto::record;
 use minicbor::{Decode, Encode};
@@ -42,6 +44,8 @@ pub struct Sealing {
     pub merge_ms_max: u64,
     /// How long rollups are kept, in milliseconds.
     pub rollups_ms: u64,
+    /// The disk that rollups may take, in percent of what messages may take.
+    pub rollups_percent: u64,
 }
 
 impl Default for Sealing {
@@ -53,6 +57,7 @@ impl Default for Sealing {
             bytes_max: 32 * 1024 * 1024,
             merge_ms_max: 7 * DAY_MS,
             rollups_ms: 3_653 * DAY_MS,
+            rollups_percent: 50,
         }
     }
 }
@@ -212,6 +217,64 @@ pub fn rewrites(
         let rolled = due(&rolled, sealing, |at| closed(at, u64::MAX).or(Some(open(at))));
         let segments = segments.into_iter().map(|members| job(JobKind::Segments, members));
         Ok(segments.chain(rolled.into_iter().map(|it| job(JobKind::Rollups(day), it))).collect())
+    })
+}
+
+/// How the rollups of a shard get back within their size.
+#[derive(Debug)]
+pub struct Trimming {
+    /// Raises the horizons. `None`: they are late enough.
+    pub replace: Option<Replace>,
+    /// The files with days before the horizons. The last one has the most.
+    pub files: Vec<FileName>,
+}
+
+/// Plans to keep `bytes_max`. It opens every file.
+pub fn trimming(
+    storage: &dyn Storage,
+    shard: ShardId,
+    bytes_max: u64,
+    now: LogTime,
+) -> Result<Trimming, Error> {
+    between_cuts(storage, shard, |View { stream, .. }| {
+        let all = rollups::manifest(storage, shard)?;
+        let former = stream.horizons.clone().unwrap_or_default();
+        let horizons = former.raised(bytes_max, rollups::day_of(now), |look| {
+            for record in &all {
+                rollups::weigh(storage, shard, record, look);
+            }
+        });
+        let mut files = Vec::new();
+        for record in &all {
+            let mut freed = 0_u64;
+            rollups::weigh(storage, shard, record, &mut |device, day, bytes| {
+                freed += if day < horizons.day(device) { bytes } else { 0 };
+            });
+            files.extend((freed > 0).then(|| (freed, rollups::file_of(shard, record).listed.name)));
+        }
+        files.sort_unstable();
+        let replace = (horizons != *former).then(|| Replace {
+            version: stream.history_version(),
+            horizons: Some(Box::new(Horizons { at: now, ..horizons })),
+            ..Replace::default()
+        });
+        Ok(Trimming { replace, files: files.into_iter().map(|(_, name)| name).collect() })
+    })
+}
+
+/// The job that writes a file of rollups anew. `None`: another job has replaced it.
+pub fn rewrite_of(storage: &dyn Storage, file: FileName) -> Result<Option<Job>, Error> {
+    let (shard, kind) = (file.shard, JobKind::Rollups(0));
+    between_cuts(storage, shard, |View { stream, .. }| {
+        let (all, version) = (rollups::manifest(storage, shard)?, stream.history_version());
+        let is_listed = all.iter().any(|it| rollups::file_of(shard, it).listed.name == file);
+        Ok(is_listed.then(|| Job {
+            shard,
+            version,
+            offsets: file.offsets(),
+            kind,
+            inputs: vec![file],
+        }))
     })
 }
 

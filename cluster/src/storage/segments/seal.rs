@@ -29,27 +29,27 @@ use crate::wire::record::{chunk_end, source_to_record};
 
 /// The runs that [`clean`] deletes in one batch: others must not wait for long.
 const RUNS_AT_ONCE: ScanLimit = ScanLimit::records(256);
+/// The memory of a segment's encoded rollups. Those of a single chunk are smaller, whatever it has.
+const ROLLUP_BYTES_MAX: usize = 48 << 20;
 
 /// What the messages of a segment cost while its file is written.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Size {
     pub(super) bytes: u64,
-    /// Properties or JSON objects, whichever a message has more of. No body has more samples.
+    /// See [`file::parts`].
     pub(super) parts: u64,
 }
 
 impl Size {
-    #[expect(clippy::naive_bytecount, reason = "a library would save little of the sealing")]
     pub(super) fn add(&mut self, source: Source, message: &[u8]) {
         self.bytes += message.len() as u64;
         if source.has_samples() {
-            let objects = message.iter().filter(|byte| **byte == b'{').count();
-            self.parts += wire::message::count_properties(message).max(objects) as u64;
+            self.parts += file::parts(message) as u64;
         }
     }
 
     pub(super) fn exceeds(self, sealing: &Sealing) -> bool {
-        self.bytes > sealing.bytes_max || self.parts > file::PROPERTIES_MAX as u64
+        self.bytes > sealing.bytes_max || self.parts > file::PARTS_MAX as u64
     }
 }
 
@@ -64,7 +64,17 @@ pub struct Encoded {
 }
 
 /// Does a job. Success: its files are durable here. `None`: this replica is not at the job's version.
+///
+/// Only the writer learns how large rollups become. If they are too large, it seals only a prefix of the job's chunks.
 pub fn write(storage: &dyn Storage, job: &Job) -> Result<Option<Replace>, Error> {
+    write_within(storage, job, ROLLUP_BYTES_MAX)
+}
+
+pub(crate) fn write_within(
+    storage: &dyn Storage,
+    job: &Job,
+    rollup_bytes_max: usize,
+) -> Result<Option<Replace>, Error> {
     let is_current = || {
         let stream = state::stream(storage, job.shard)?;
         Ok::<_, Error>(stream.history_version() == job.version && job.offsets.end <= stream.next)
@@ -72,7 +82,7 @@ pub fn write(storage: &dyn Storage, job: &Job) -> Result<Option<Replace>, Error>
     if !is_current()? {
         return Ok(None);
     }
-    let encoded = encode_job(storage, job);
+    let encoded = encode_job(storage, job, rollup_bytes_max);
     if !is_current()? {
         return Ok(None);
     }
@@ -87,7 +97,11 @@ pub fn write(storage: &dyn Storage, job: &Job) -> Result<Option<Replace>, Error>
 }
 
 /// `None`: a snapshot has replaced the records while they were read.
-fn encode_job(storage: &dyn Storage, job: &Job) -> Result<Option<Encoded>, Error> {
+fn encode_job(
+    storage: &dyn Storage,
+    job: &Job,
+    rollup_bytes_max: usize,
+) -> Result<Option<Encoded>, Error> {
     let Job { shard, version, ref offsets, kind, ref inputs } = *job;
     if let JobKind::Rollups(first_day) = kind {
         let mut sources = rollups::manifest(storage, shard)?;
@@ -110,7 +124,23 @@ fn encode_job(storage: &dyn Storage, job: &Job) -> Result<Option<Encoded>, Error
         let replace = Replace { version, segment: Some(replacement(chunk)), ..Replace::default() };
         return Ok(Some(Encoded { replace, ..Encoded::default() }));
     }
-    encode(storage, shard, version, chunks, sealed_until(storage, shard)?).map(Some)
+    let unrolled = sealed_until(storage, shard)?;
+    let bytes_max = if chunks.len() > 1 { rollup_bytes_max } else { usize::MAX };
+    if let Some(encoded) = encode_within(storage, shard, version, chunks, unrolled, bytes_max)? {
+        return Ok(Some(encoded));
+    }
+    let Some(end) = middle(&manifest::chunks(storage, shard, offsets)?) else { return Ok(None) };
+    encode_job(storage, &Job { offsets: offsets.start..end, ..job.clone() }, rollup_bytes_max)
+}
+
+/// Where the chunk with the middle byte begins, or else the second one.
+fn middle(chunks: &[record::Chunk]) -> Option<Offset> {
+    let (all, mut bytes) = (chunks.iter().map(record::Chunk::encoded_len).sum::<usize>(), 0);
+    let place = chunks.iter().position(|chunk| {
+        bytes += chunk.encoded_len();
+        bytes > all / 2
+    });
+    chunks.get(place?.max(1)).map(|chunk| Offset::new(chunk.first_offset))
 }
 
 impl Encoded {
@@ -156,8 +186,20 @@ pub fn encode(
     chunks: Vec<record::Chunk>,
     unrolled: Offset,
 ) -> Result<Encoded, Error> {
+    Ok(encode_within(storage, shard, version, chunks, unrolled, usize::MAX)?.unwrap_or_default())
+}
+
+/// `None`: the rollups are too large.
+fn encode_within(
+    storage: &dyn Storage,
+    shard: ShardId,
+    version: u64,
+    chunks: Vec<record::Chunk>,
+    unrolled: Offset,
+    rollup_bytes_max: usize,
+) -> Result<Option<Encoded>, Error> {
     let Some((first, last)) = chunks.first().zip(chunks.last()) else {
-        return Ok(Encoded::default());
+        return Ok(Some(Encoded::default()));
     };
     let offsets = Offset::new(first.first_offset)..chunk_end(last);
     let (first_at, last_at) = (LogTime::new(first.at_ms), last_at(last));
@@ -173,10 +215,11 @@ pub fn encode(
     if messages.is_empty() {
         let replace =
             Replace { version, segment: Some(gap(&offsets, first_at)), ..Replace::default() };
-        return Ok(Encoded { replace, ..Encoded::default() });
+        return Ok(Some(Encoded { replace, ..Encoded::default() }));
     }
     let prompt = arrange(&mut messages, first_at);
-    let mut roller = Roller::new(storage, shard, unrolled.max(offsets.start)..offsets.end)?;
+    let mut roller =
+        Roller::new(storage, shard, unrolled.max(offsets.start)..offsets.end, rollup_bytes_max)?;
     let file =
         file::write_as(Form::Segment, &messages, &mut |stored, sample| roller.add(stored, sample));
     let file =
@@ -184,7 +227,9 @@ pub fn encode(
     let name = FileName::of(shard, offsets.clone(), version, FileKind::Segment, &file.bytes);
     let segment =
         record::Segment { last_at_ms: last_at.get(), ..describe(&name, &file, &messages, prompt) };
-    let mut encoded = roller.finish(version, [first_at.get(), last_at.get()])?;
+    let Some(mut encoded) = roller.finish(version, [first_at.get(), last_at.get()])? else {
+        return Ok(None);
+    };
     encoded.replace.segment = Some(replacement(&record::Chunk {
         first_offset: offsets.start.get(),
         at_ms: first_at.get(),
@@ -192,7 +237,7 @@ pub fn encode(
         segment: Some(segment),
     }));
     encoded.files.push((name, file.bytes));
-    Ok(Encoded { messages, ..encoded })
+    Ok(Some(Encoded { messages, ..encoded }))
 }
 
 /// Sorts the messages, and moves the devices with samples from before `first_at` to the end. Returns where they begin.

@@ -280,7 +280,7 @@ fn baseline() -> impl Strategy<Value = Baseline> {
             // The fields of the extremes are private, so they are learnt. The last reading is an outlier of either kind, or none.
             let mut learner = Baseline::default();
             let tuning = Tuning { margins: [0.1; 2], mean_readings: 4, settle_readings: 64 };
-            let last = [[0.0; 4], [900.0; 4], [9.0; 4]][usize::from(days % 3)];
+            let last = [[0.0; 4], [900.0; 4], [48.0; 4]][usize::from(days % 3)];
             let readings = (0..400).map(|number| f64::from(number % 2 * 18 - 9)).chain(last);
             for (hour, reading) in (0..).zip(readings) {
                 learner.take_tuned(&tuning, FACTOR, LogTime::new(hour * 900_000), reading);

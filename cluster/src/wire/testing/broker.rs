@@ -2,20 +2,26 @@
 
 use drover_core::broker::{
     Account, Entry, Login, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained,
-    SessionState, Terms, Timer, Usage,
+    SessionState, Terms, Ticket, Timer, Usage,
 };
 use drover_core::change::{DeviceChange, StreamChange};
-use drover_core::ids::{Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId};
-use drover_core::operations::{
-    Connect, CreateChild, Interrupt, Join, JoinChild, Leave, Publish, RevokeLogin, RunSessionTimer,
+use drover_core::ids::{
+    CutCount, Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId,
 };
+use drover_core::message::Source;
+use drover_core::operations::{
+    ChildPart, Connect, CreateChild, HubRequest, Interrupt, Join, JoinChild, Leave, Once, Publish,
+    RevokeLogin, RunSessionTimer,
+};
+use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::{
-    PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
+    EraseItems, PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
+use super::mailbox::new_command;
 use super::{create, device_id, message, object, sender};
 
 fn shards() -> ShardCount {
@@ -43,8 +49,13 @@ fn login(seed: u64) -> Login {
 }
 
 fn posts() -> BoxedStrategy<Vec<Post>> {
-    let retain = (".{0,4}", time(), any::<bool>());
-    let retain = retain.prop_map(|(topic, expires, is_empty)| Retain { topic, expires, is_empty });
+    let retain = (".{0,4}", time(), any::<bool>(), option::of(".{0,4}"));
+    let retain = retain.prop_map(|(topic, expires, is_empty, replaces)| Retain {
+        topic,
+        expires,
+        is_empty,
+        replaces,
+    });
     let post = (option::of(device_id()), message(), option::of(retain));
     vec(post.prop_map(|(key, message, retain)| Post { key, message, retain }), 0..2).boxed()
 }
@@ -55,6 +66,17 @@ fn parcel() -> impl Strategy<Value = Parcel> {
         account,
         posts,
     })
+}
+
+fn once() -> BoxedStrategy<DeviceChange> {
+    let parts = (device_id(), any::<[u64; 3]>(), new_command());
+    let once = parts.prop_map(|(session, [epoch, token, keep_ms], command)| {
+        let (epoch, open) = (SessionEpoch::new(epoch), vec![token]);
+        let ticket = Ticket { session, epoch, token, open, keep_ms };
+        let request = HubRequest::Command(Box::new(command));
+        DeviceChange::from(Box::new(Once { ticket, request }))
+    });
+    once.boxed()
 }
 
 pub(super) fn change() -> BoxedStrategy<DeviceChange> {
@@ -78,12 +100,21 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             shards: shards(),
         })
     });
+    let child = (device_id(), sender(), vec(message(), 0..2), patches());
+    let child = child.prop_map(|(child, sender, messages, reported)| ChildPart {
+        child,
+        sender,
+        messages,
+        reported,
+    });
+    let children = option::of(vec(child, 1..2)).boxed();
     prop_oneof![
-        (sender(), posts(), vec(object(), 0..2), vec(entry, 0..2)).prop_map(
-            |(sender, posts, reported, entries)| {
-                Publish { sender, shards: shards(), posts, reported, entries }.into()
+        (sender(), posts(), patches(), vec(entry, 0..2), children).prop_map(
+            |(sender, posts, reported, entries, children)| {
+                Publish { sender, shards: shards(), posts, reported, entries, children }.into()
             }
         ),
+        once(),
         parcel().prop_map(DeviceChange::from),
         join.prop_map(DeviceChange::from),
         any::<(u64, u64)>().prop_map(|(epoch, node)| {
@@ -93,8 +124,10 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             Leave { epoch: SessionEpoch::new(epoch), publish_will, expiry_s }.into()
         }),
         Just(DeviceChange::from(RunSessionTimer)),
-        any::<u64>()
-            .prop_map(|epoch| DeviceChange::from(Interrupt { epoch: SessionEpoch::new(epoch) })),
+        any::<u64>().prop_map(|epoch| DeviceChange::from(Interrupt {
+            epoch: SessionEpoch::new(epoch),
+            survived: Some(LogTime::new(epoch))
+        })),
         any::<(u64, bool)>().prop_map(|(seed, is_deleted)| {
             DeviceChange::from(RevokeLogin { login: login(seed), is_deleted })
         }),
@@ -105,9 +138,15 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
     .boxed()
 }
 
+fn patches() -> impl Strategy<Value = Vec<PackedPatch>> {
+    vec(object().prop_map(|patch| PackedPatch::new(&patch)), 0..2)
+}
+
 pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
     let timers = (device_id(), ".{0,4}");
-    let timers = timers.prop_map(|(id, topic)| vec![Timer::Session(id), Timer::Retained(topic)]);
+    let timers = timers.prop_map(|(id, topic)| {
+        vec![Timer::Receipts(id.clone()), Timer::Session(id), Timer::Retained(topic)]
+    });
     let share = prop_oneof![
         any::<Option<u64>>().prop_map(|next| ShareRecord::Cursor(next.map(Offset::new))),
         (".{0,4}", time()).prop_map(|(member, until)| ShareRecord::Member(member, until)),
@@ -120,6 +159,15 @@ pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
         }
         .into()),
         btree_map(shard(), number(), 0..3).prop_map(|through| TrimOutboxes { through }.into()),
+        (device_id(), any::<u64>(), message()).prop_map(|(key, seed, message)| {
+            StreamChange::from(Box::new(EraseItems {
+                items: [(Offset::new(seed / 2), seed / 3)].into(),
+                rests: vec![message.clone()],
+                retained: vec![("a".to_owned(), Offset::new(seed), Some(message))],
+                child: Some(key.clone()),
+                ..EraseItems::new(CutCount::new(seed), &key, Source::Telemetry)
+            }))
+        }),
         timers.prop_map(|timers| RunTimers { timers }.into()),
         (any::<[u8; 32]>(), option::of(device_id())).prop_map(|(hash, device)| PutHint {
             hash,

@@ -8,10 +8,11 @@ use drover_core::ids::{
     SessionEpoch,
 };
 use drover_core::mailbox::{
-    Ack, Attempt, Command, Ending, Expiry, Head, Limits, NewCommand, Remark, Settlement, State,
+    Ack, Attempt, Command, Ending, Expiry, Handover, Head, Limits, NewCommand, Remark, Settlement,
+    State,
 };
 use drover_core::operations::{
-    CancelCommand, ConcludeCommand, FetchCommand, HoldCommand, Lock, PurgeCommands,
+    CancelCommand, ConcludeCommand, FetchCommand, HandOverCommand, Lock, PurgeCommands,
     RunCommandTimers, SettleCommand, SettleFetched,
 };
 use proptest::prelude::*;
@@ -34,8 +35,13 @@ fn ending() -> impl Strategy<Value = Ending> {
     prop::sample::select(&Ending::ALL[..])
 }
 
+fn handover() -> impl Strategy<Value = Handover> {
+    prop::sample::select(vec![Handover::Repeatable, Handover::Once, Handover::Expiring])
+}
+
 fn remark() -> impl Strategy<Value = Remark> {
-    text().prop_map(|reason| reason.map_or(Remark::Unconfirmed, Remark::Reason))
+    let plain = prop::sample::select(vec![Remark::Unconfirmed, Remark::Forwarded]);
+    (text(), plain).prop_map(|(reason, plain)| reason.map_or(plain, Remark::Reason))
 }
 
 pub(super) fn event() -> impl Strategy<Value = Event> {
@@ -74,9 +80,9 @@ pub(super) fn change() -> impl Strategy<Value = DeviceChange> {
             DeviceChange::SettleCommand(SettleCommand { epoch: SessionEpoch::new(epoch), sequence, settlement })
         }),
         1 => command_id().prop_map(|command| DeviceChange::CancelCommand(CancelCommand { command })),
-        1 => any::<[u64; 2]>().prop_map(|[epoch, sequence]| {
+        1 => (any::<[u64; 2]>(), handover()).prop_map(|([epoch, sequence], handover)| {
             let (epoch, sequence) = (SessionEpoch::new(epoch), CommandSequence::new(sequence));
-            DeviceChange::HoldCommand(HoldCommand { epoch, sequence })
+            DeviceChange::HandOverCommand(HandOverCommand { epoch, sequence, handover })
         }),
         1 => (any::<[u64; 2]>(), remark()).prop_map(|([epoch, sequence], remark)| {
             let (epoch, sequence) = (SessionEpoch::new(epoch), CommandSequence::new(sequence));

@@ -16,7 +16,7 @@ use crate::error::{Condition, Error};
 use crate::link::Link;
 use crate::transport::Incoming;
 
-/// How long a call waits for the device's credit. It is the shortest timeout that a caller can choose.
+/// The longest time that a call waits for the device's credit.
 const CREDIT_WAIT: Duration = Duration::from_secs(5);
 
 /// The middle of a call's id. It makes the id a legal UUID of version 4, which the SDK for Node needs.
@@ -24,6 +24,7 @@ const UUID_MIDDLE: [u8; 8] = [0, 0, 0x40, 0, 0x80, 0, 0, 0];
 
 /// Sends a call at most once. Otherwise the caller learns that the device was not called.
 pub(super) async fn call(device: &Device, call: Call) -> Result<(), Error> {
+    let Some(left_ms) = call.left_ms(device.client.hub.cluster.now()) else { return Ok(()) };
     let request = message::encode(|message| {
         Properties { correlation_id: Some(Id::Uuid(uuid(call.id))), ..Properties::default() }
             .write(message);
@@ -33,7 +34,10 @@ pub(super) async fn call(device: &Device, call: Call) -> Result<(), Error> {
         message.described(section::DATA).binary(&call.payload);
     });
     let sending = async { device.outlet(Outlet::Calls)?.send(&request).await };
-    if !matches!(timeout(CREDIT_WAIT, sending).await, Ok(Some(_))) {
+    let wait = CREDIT_WAIT.min(Duration::from_millis(left_ms));
+    // A call that is given back may be sent again, so one that has timed out is only dropped.
+    let sent = timeout(wait, sending).await;
+    if matches!(sent, Ok(None)) || (sent.is_err() && wait == CREDIT_WAIT) {
         report(device, call.id, CallReport::NotSent).await;
     }
     Ok(())

@@ -59,6 +59,7 @@ pub(crate) async fn serve(
                 return refuse_waiting(&mut inbox, &error);
             }
         };
+    let _session = client.open_session();
     {
         let mut tasks = FuturesUnordered::from_iter([attach(&device, *first)]);
         if let Err(error) = run(&device, &mut tasks, &mut inbox, &mut deliveries).await {

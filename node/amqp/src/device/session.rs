@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use drover_base::client_log;
+use drover_cluster::admission::{Holder, Lease};
 use drover_cluster::hub::session::Session;
 use drover_cluster::sessions::back_off::patiently;
 use drover_core::change::Refusal;
@@ -13,7 +14,7 @@ use drover_core::method::CallReport;
 use drover_edge::auth::requests::{RequestError, is_about_identity};
 use drover_edge::auth::{Claim, OpenError};
 use parking_lot::Mutex;
-use tokio::sync::{SemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
 use super::commands::Commands;
 use super::twin::Patches;
@@ -53,16 +54,16 @@ pub(super) struct Device {
 
 impl Device {
     /// Makes this the device's live connection. The permit counts it at this node.
-    pub(super) async fn open<'a>(
-        client: &'a Arc<Client>,
+    pub(super) async fn open(
+        client: &Arc<Client>,
         id: &DeviceId,
         attach: &Attach,
-    ) -> Result<(Self, Deliveries, SemaphorePermit<'a>), Error> {
+    ) -> Result<(Self, Deliveries, Lease), Error> {
         let token = token(client, id).await?;
         let full = |_| {
             Condition::ServerBusy.because("this node has too many devices: connect to another one")
         };
-        let permit = client.hub.devices.try_acquire().map_err(full)?;
+        let permit = client.hub.devices.try_take(&Holder::device(id), 1).map_err(full)?;
         let model_id = attach
             .property("com.microsoft:model-id")
             .text()

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_cluster::admission::Holder;
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_core::delivery::EndReason;
 use drover_core::document::Object;
@@ -178,8 +179,11 @@ async fn carry_out(device: &Device, request: &Message<'_>) -> Result<Done, Failu
         }
         ("PATCH", "/properties/reported") => {
             let body = request.body().map_err(|problem| Failure::Invalid(problem.to_string()))?;
+            let (cluster, bytes) = (&device.client.hub.cluster, json::footprint(&body));
+            let lease = cluster.lease_json(|| Holder::device(device.id()), bytes).await;
+            let _memory = lease.map_err(Failure::Cluster)?;
             let patch =
-                json::parse_object(&body).map_err(|invalid| Failure::Invalid(invalid.problem))?;
+                json::parse_document(&body).map_err(|invalid| Failure::Invalid(invalid.problem))?;
             let expected = request.annotations.get("version").uint().map(Version::new);
             let version = device.session.patch_reported(expected, patch).await;
             Ok((Some(version.map_err(Failure::Cluster)?), Vec::new()))

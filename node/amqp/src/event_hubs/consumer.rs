@@ -7,6 +7,7 @@ use std::time::Duration;
 use drover_cluster::features::event_hubs::{Access, Denial, EventPage, Lease, Mark};
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_edge::service::stream_guard::Guard;
 use tokio::task::consume_budget;
 use tokio::time::Instant;
 
@@ -62,7 +63,7 @@ pub(crate) async fn serve(link: Link, attach: Box<Attach>, group: String, partit
 impl Consumer<'_> {
     async fn run(&self, attach: &Attach) -> Result<(), Error> {
         let Self { link, hub, group, shard, .. } = *self;
-        let _permit = hub.readers.guard(&caller(&link.client, Need::Partition(group, shard))?)?;
+        let guard = hub.readers.guard(&caller(&link.client, Need::Partition(group, shard))?)?;
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"$-._".contains(&byte);
         if !(1..=GROUP_BYTES_MAX).contains(&group.len()) || !group.bytes().all(is_legal) {
             let problem = format!(
@@ -80,7 +81,7 @@ impl Consumer<'_> {
             biased;
             () = link.detached() => Ok(()),
             denial = lease.keep() => Err(denied(denial)),
-            ended = self.follow(&lease, from) => ended,
+            ended = self.follow(&guard, &lease, from) => ended,
         };
         lease.release().await;
         ended
@@ -130,15 +131,17 @@ impl Consumer<'_> {
         Err(Condition::OutOfRange.because(problem))
     }
 
-    async fn follow(&self, lease: &Lease, mut from: Offset) -> Result<(), Error> {
+    async fn follow(&self, guard: &Guard, lease: &Lease, mut from: Offset) -> Result<(), Error> {
         let (hub, shard, hub_name) = (self.hub, self.shard, self.hub.config.hub_name());
         let mut end: Option<(Instant, Option<Mark>)> = None;
         // Retention may run between the attach and the first read. That is no gap for a consumer that has just begun.
         let mut has_begun = false;
         loop {
             lease.advance(from);
-            let EventPage { events, next, first, is_full } =
-                retrying(|| hub.endpoint.read(shard, self.group, from, WAIT_MS)).await?;
+            let EventPage { events, next, first, is_full } = retrying(|| {
+                hub.endpoint.read(shard, self.group, from, guard.page_bytes(), WAIT_MS)
+            })
+            .await?;
             if std::mem::replace(&mut has_begun, true) {
                 self.check_gap(from, first)?;
             }

@@ -41,7 +41,8 @@ async fn read(client: &Client, request: &Message<'_>) -> Result<Members, Error> 
     if client.may(Need::Management).is_none() && !field("security_token").is_empty() {
         put_policy(client, &field("security_token"))?;
     }
-    caller(client, Need::Management)?;
+    let holder = caller(client, Need::Management)?.holder();
+    hub.cluster.back_ends().pace(&holder, 1).await;
     match (&*field("operation"), &*field("type")) {
         ("READ", EVENT_HUB) => {
             let ids: Vec<String> =

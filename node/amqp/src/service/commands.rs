@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drover_cluster::Cluster;
+use drover_cluster::admission::METERED_BYTES;
 use drover_cluster::hub::audit::acting;
 use drover_cluster::hub::commands::SendCommand;
 use drover_core::audit::Protocol;
@@ -39,6 +40,8 @@ pub(crate) async fn serve(link: Link) {
             let sender = caller(&link.client, Need::Commands)?;
             let cluster = link.client.hub.cluster.within(sender.scope());
             let actor = actor(&sender, link.client.peer.address, Protocol::Amqp);
+            let count = transfers.iter().map(|it| 1 + it.payload.len() / METERED_BYTES).sum();
+            cluster.back_ends().pace(&sender.holder(), count).await;
             acting(actor, send_all(&link, &cluster, transfers)).await;
         }
         Ok(())

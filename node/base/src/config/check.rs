@@ -91,15 +91,7 @@ impl Config {
         if self.audit.bytes.bytes() < 1 << 20 || self.audit.age.as_millis() < 3_600_000 {
             problems.push("audit.bytes must be at least 1 MiB, and audit.age 1 hour".to_owned());
         }
-        if !(1..=90).contains(&self.retention.disk_percent) {
-            problems.push("retention.disk_percent must be between 1 and 90".to_owned());
-        }
-        let sources = Source::ALL.map(Source::name);
-        for name in self.retention.sources.keys().filter(|name| !sources.contains(&name.as_str())) {
-            let known = sources.join(", ");
-            problems
-                .push(format!("retention.sources.{name}: there is no such source, only {known}"));
-        }
+        problems.extend(self.retention_problems());
         problems.extend(self.key_file_problem());
         let span = self.storage.segment_span.as_millis();
         if span == 0 || !Span::days(1).as_millis().is_multiple_of(span) {
@@ -132,10 +124,36 @@ impl Config {
         problems
     }
 
+    fn retention_problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        if !(1..=90).contains(&self.retention.disk_percent) {
+            problems.push("retention.disk_percent must be between 1 and 90".to_owned());
+        }
+        if self.retention.rollups_percent == 0 {
+            problems.push("retention.rollups_percent must be at least 1".to_owned());
+        }
+        let (messages, rollups) = (self.retention.disk_percent, self.retention.rollups_percent);
+        let rollups_max = 95 * 100 / messages.clamp(1, 90) - 100;
+        if self.retention.bytes.bytes() == 0 && rollups > rollups_max {
+            problems.push(format!(
+                "messages and rollups together would take over 95% of the disk: lower \
+                 retention.disk_percent, or set retention.rollups_percent to at most {rollups_max}"
+            ));
+        }
+        let sources = Source::ALL.map(Source::name);
+        for name in self.retention.sources.keys().filter(|name| !sources.contains(&name.as_str())) {
+            let known = sources.join(", ");
+            problems
+                .push(format!("retention.sources.{name}: there is no such source, only {known}"));
+        }
+        problems
+    }
+
     fn limit_problems(&self) -> Vec<String> {
         let limits = &self.limits;
         let counts = [
             ("connections", limits.connections),
+            ("connections_per_device", limits.connections_per_device),
             ("handshakes", limits.handshakes),
             ("window_messages", limits.window_messages),
             ("requests", limits.requests),
@@ -193,9 +211,10 @@ impl Config {
     }
 
     fn sql_problems(&self) -> Vec<String> {
-        let Sql { connections, queries, cpu_percent, memory, rows, .. } = self.sql;
+        let Sql { connections, engines, queries, cpu_percent, memory, rows, .. } = self.sql;
         let least = [
             ("connections", u64::from(connections), 1),
+            ("engines", u64::from(engines), 1),
             ("queries", u64::from(queries), 1),
             ("cpu_percent", u64::from(cpu_percent), 1),
             // Less is not enough for the system tables that clients ask for.

@@ -224,4 +224,13 @@ mod tests {
         let config = Sources { file: Some(path), flags }.load().expect("a valid configuration");
         assert_eq!(config.node.number, 3);
     }
+
+    #[test]
+    fn messages_and_rollups_together_leave_a_twentieth_of_the_disk() {
+        let with = |keys: &str| load(format!("[retention]\ndisk_percent = 76\n{keys}"));
+        with("rollups_percent = 25").expect("exactly 95%");
+        let error = with("rollups_percent = 26").expect_err("over 95%");
+        assert!(error.to_string().contains("rollups_percent to at most 25"), "{error}");
+        with("rollups_percent = 26\nbytes = '1GiB'").expect("the size replaces the percentage");
+    }
 }

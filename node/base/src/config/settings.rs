@@ -139,6 +139,8 @@ settings! {
     limits: Limits {
         /// Devices that can be connected to this node at once. Each needs 40 KB of memory, so the default needs 2 GB.
         connections: u32 = 50_000,
+        /// Connections of one device to this node, over all protocols. Those of its modules and children count too.
+        connections_per_device: u32 = 128,
         /// Further connections, of clients that have not authenticated yet. When all are taken, a new connection
         /// replaces an older one: the oldest that has sent nothing, or else one from the address that has the most (see
         /// [Connection limits](ports.md#connection-limits)).
@@ -167,6 +169,11 @@ settings! {
         /// Bytes that a device may send at once after a pause, before `limits.device_bytes_per_second` applies: a log,
         /// or data that it collected while it was offline.
         device_bytes_burst: ByteSize = ByteSize::kib(16 * 1024),
+        /// Requests per second at this node from one policy, user or MQTT user (see
+        /// [The rate of a back end](pools.md#the-rate-of-a-back-end)). 0: no limit.
+        back_end_requests_per_second: u32 = 5_000,
+        /// Requests that a back end may send at once after a pause, before `limits.back_end_requests_per_second` applies.
+        back_end_burst: u32 = 20_000,
         /// Requests in progress at this node. Each one needs a task.
         requests: u32 = 50_000,
         /// Total size of the requests in progress at this node. It limits the memory that a flood of large messages can
@@ -183,7 +190,7 @@ settings! {
         /// Sessions per second that a drained node ends. Each of the other nodes can handle a few hundred logins per
         /// second.
         drained_sessions_per_second: u32 = 100,
-        /// Connections of API clients with a valid credential. One address can have half of them.
+        /// Connections of API clients with a valid credential. One policy or user can have half of them.
         grpc_connections: u32 = 512,
         /// Concurrent gRPC calls on one connection. Further calls wait at the client.
         grpc_requests: u32 = 256,
@@ -252,6 +259,9 @@ settings! {
         bytes: ByteSize = ByteSize::kib(0),
         /// How long hourly rollups of readings are kept.
         rollups_age: Span = Span::days(3_653),
+        /// The disk that rollups may take in addition to messages, in percent of the limit of messages. Beyond that
+        /// the largest senders lose their oldest days.
+        rollups_percent: u32 = 50,
         /// How long deleted devices and routes can be [undeleted](../guides/undelete.md).
         deleted_age: Span = Span::days(7),
         /// Stricter limits for single sources, each with `age`, `bytes` or both: `telemetry`, `twin-changes`,
@@ -334,9 +344,11 @@ settings! {
 
     /// The budget of queries.
     sql: Sql {
-        /// Clients of `listen.sql` that can be connected at once. One address can have half of them.
+        /// Clients of `listen.sql` that can be connected at once. One policy can have half of them.
         connections: u32 = 64,
-        /// Maximum number of concurrent queries at this node. Further queries wait. Their threads give way to devices.
+        /// Users and policies that can run queries at this node at once. Each has an engine process of its own.
+        engines: u32 = 4,
+        /// Maximum number of concurrent queries of one user or policy at this node. Further queries wait. Their threads give way to devices.
         queries: u32 = 2,
         /// Part of the cores that all scans together may use while devices send, in percent. Higher values make long
         /// queries quicker, and some acknowledgements slower. 100: no limit.
@@ -396,8 +408,8 @@ settings! {
         format: LogFormat = LogFormat::Text,
         /// Log filter: a level, or `target=level` pairs as in `RUST_LOG`.
         // openraft logs an error for each call that is in flight when a replica stops in order. It also returns every
-        // error, and the node logs those that matter.
-        filter: String = "info,openraft=off,rumqttd=off".to_owned(),
+        // error, and the node logs those that matter. rustls warns of odd handshakes, so any client could fill the log.
+        filter: String = "info,openraft=off,rumqttd=off,rustls=error".to_owned(),
     }
 
     /// [Scheduled backups](../operate/backups.md#schedule-backups).

@@ -160,7 +160,8 @@ impl Update<'_> {
 /// Checks that a manifest describes this version and no other file. Returns what is wrong.
 pub fn check_manifest(manifest: &str, version: &str, file: File<'_>) -> Result<(), &'static str> {
     require(manifest.len() <= TEXT_BYTES_MAX, "the manifest is longer than 4096 bytes")?;
-    let manifest: Value = serde_json::from_str(manifest).or(Err("the manifest is not JSON"))?;
+    let manifest: Value =
+        drover_core::json::from_str(manifest).or(Err("the manifest is not JSON"))?;
     // A device reports the `updateId` that it has installed, and the hub takes its version from that.
     require(manifest["updateId"]["version"] == version, "the manifest is for another version")?;
     let files: Vec<_> =
@@ -200,9 +201,10 @@ fn root_keys(package: &str) -> Result<BTreeMap<String, Vec<u8>>, &'static str> {
     }
     const UNREADABLE: &str = "the root key package needs protected.rootKeys and signatures";
     require(package.len() <= PACKAGE_BYTES_MAX, "the root key package is longer than 16 KiB")?;
-    let Package { protected, signatures } = serde_json::from_str(package).or(Err(UNREADABLE))?;
+    let Package { protected, signatures } =
+        drover_core::json::from_str(package).or(Err(UNREADABLE))?;
     let signed: String = protected.get().split_whitespace().collect();
-    let protected: Value = serde_json::from_str(&signed).or(Err(UNREADABLE))?;
+    let protected: Value = drover_core::json::from_str(&signed).or(Err(UNREADABLE))?;
     let roots = protected["rootKeys"].as_object().ok_or(UNREADABLE)?;
     let is_small = roots.len().max(signatures.len()) <= ROOT_KEYS_MAX;
     require(is_small, "the root key package has more than 4 keys")?;
@@ -227,7 +229,7 @@ impl<'a> Jws<'a> {
     fn parse(compact: &'a str) -> Option<Self> {
         let (signed, signature) = compact.rsplit_once('.')?;
         let (header, payload) = signed.split_once('.')?;
-        let json = |part| serde_json::from_slice::<Value>(&base64url(part)?).ok();
+        let json = |part| drover_core::json::from_slice::<Value>(&base64url(part)?).ok();
         let header = json(header).filter(|header| header["alg"] == ALGORITHM)?;
         Some(Self { header, payload: json(payload)?, signed, signature })
     }

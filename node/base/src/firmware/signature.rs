@@ -7,7 +7,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use drover_core::definitions::SigningKey;
+use drover_core::definitions::{Firmware, SigningKey};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 
 use crate::tls::{self, Error};
@@ -19,8 +19,10 @@ const PRIVATE_KEY_PREFIX: &[u8] =
     b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// The text that is signed for an image. `id` is `name:version`, and `sha256` is lower-case hex.
-pub fn image_statement(id: &str, sha256: &str) -> String {
-    format!("drover-firmware {id} {sha256}")
+pub fn image_statement(id: &str, sha256: &str, hardware: &[String], from: &[String]) -> String {
+    let compatibility = Firmware::compatibility(hardware, from);
+    let space = if compatibility.is_empty() { "" } else { " " };
+    format!("drover-firmware {id} {sha256}{space}{compatibility}")
 }
 
 /// The text that is signed for a delta from the version `from`.
@@ -84,14 +86,21 @@ mod tests {
     #[test]
     fn a_signature_holds_for_one_key_product_version_and_hash() {
         let [(key, _), (other, _)] = [(); 2].map(|()| PrivateKey::generate());
-        let (public, signed) = (key.0.public_key().as_ref(), image_statement("pump:1", "aa"));
+        let (public, signed) =
+            (key.0.public_key().as_ref(), image_statement("pump:1", "aa", &[], &[]));
         let signature = key.sign(&signed);
         assert!(verifies(public, &signed, &signature));
         for (id, sha256) in [("fan:1", "aa"), ("pump:2", "aa"), ("pump:1", "bb")] {
-            assert!(!verifies(public, &image_statement(id, sha256), &signature));
+            assert!(!verifies(public, &image_statement(id, sha256, &[], &[]), &signature));
         }
         assert!(!verifies(other.0.public_key().as_ref(), &signed, &signature));
         assert!(!verifies(public, &signed, ""));
+    }
+
+    #[test]
+    fn a_name_of_hardware_cannot_pass_for_two_entries() {
+        let statement = image_statement("p:1", "aa", &["b from=1%".into()], &["2.*".into()]);
+        assert_eq!(statement, "drover-firmware p:1 aa hardware=b%20from=1%25 from=2.*");
     }
 
     #[test]

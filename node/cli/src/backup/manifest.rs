@@ -77,7 +77,8 @@ impl Group {
 
 impl Manifest {
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let manifest: Self = serde_json::from_slice(bytes)
+        // It becomes structs that are about as large as its text, which has a limit.
+        let manifest: Self = drover_core::json::from_slice_within(bytes, usize::MAX)
             .map_err(|error| format!("{MANIFEST} cannot be decoded: {error}"))?;
         manifest.check().map(|()| manifest)
     }

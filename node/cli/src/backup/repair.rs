@@ -23,8 +23,9 @@ pub(super) async fn repair(
         let nodes = client.cluster_status().await?.nodes;
         let lost = nodes.into_iter().filter_map(|node| node.history).flat_map(|it| it.lost);
         let lost = lost.filter(|file| seen.insert(file.name.clone()));
-        let mut lost: Lacking =
-            lost.map(|it| (it.name, format!("no backup has {}", it.content))).collect();
+        let mut lost: Lacking = lost
+            .map(|it| (it.name, format!("no backup has this file, with {}", it.content)))
+            .collect();
         if lost.is_empty() {
             seen.retain(|name| !lacking.contains_key(name));
             return Ok((Vec::from_iter(seen), lacking));

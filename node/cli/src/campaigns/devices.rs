@@ -38,7 +38,7 @@ pub(super) async fn call(
         Table::new(&["DEVICE", "VERSION", "PHASE", "STATE", "ROLLBACK", "SINCE", "DETAIL"]);
     while let Some(page) = pages.next().await? {
         for row in &page.rows {
-            let row: Value = serde_json::from_str(row).unwrap_or_default();
+            let row: Value = drover_core::json::from_str(row).unwrap_or_default();
             match out.form() {
                 Form::Json => out.json(&row)?,
                 Form::People => table.row(cells(&row)),

@@ -103,10 +103,11 @@ impl Plan {
     pub(super) fn document(&self) -> Result<String, Failure> {
         let Self { pace, safety, .. } = self;
         let gate = safety.gate.as_deref().map(object_argument).transpose()?;
-        let gate = gate.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_else(|| {
-            let readings: BTreeMap<_, _> = safety.gate_reading.iter().cloned().collect();
-            given(json!({ "readings": readings, "conditions": safety.gate_condition }))
-        });
+        let gate =
+            gate.and_then(|text| drover_core::json::from_str(&text).ok()).unwrap_or_else(|| {
+                let readings: BTreeMap<_, _> = safety.gate_reading.iter().cloned().collect();
+                given(json!({ "readings": readings, "conditions": safety.gate_condition }))
+            });
         let window = pace.window.as_ref().map(|(from, to)| {
             given(json!({ "from": from, "to": to, "days": pace.days, "zone": pace.zone }))
         });

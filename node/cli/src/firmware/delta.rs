@@ -47,7 +47,7 @@ pub(super) async fn add_for_fleet(
     let query = QueryDevicesRequest { query: VERSIONS.to_owned(), ..Default::default() };
     let rows = client.call(query).await?.rows;
     let mut rows: Vec<Value> =
-        rows.iter().filter_map(|row| serde_json::from_str(row).ok()).collect();
+        rows.iter().filter_map(|row| drover_core::json::from_str(row).ok()).collect();
     rows.sort_by_key(|row| Reverse(row["devices"].as_u64()));
     let running =
         rows.iter().filter_map(|row| stored.iter().find(|old| row["version"] == old.version));

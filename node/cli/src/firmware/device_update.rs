@@ -69,9 +69,12 @@ impl Options {
         else {
             return Ok(None);
         };
-        let chain: Chain = serde_json::from_str(&files::read_text(path)?).map_err(|error| {
-            Failure::Usage(format!("{path} is not the output of drover firmware certify: {error}"))
-        })?;
+        let chain: Chain =
+            drover_core::json::from_str(&files::read_text(path)?).map_err(|error| {
+                Failure::Usage(format!(
+                    "{path} is not the output of drover firmware certify: {error}"
+                ))
+            })?;
         let update = Update {
             provider,
             name: &image.name,

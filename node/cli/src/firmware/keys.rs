@@ -95,10 +95,17 @@ fn write_new(path: &str, mode: u32, text: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-pub(super) fn sign(file: &Path, id: &str, key: &Path, out: &mut Output<'_>) -> Result<(), Failure> {
+pub(super) fn sign(
+    file: &Path,
+    id: &str,
+    hardware: &[String],
+    from: &[String],
+    key: &Path,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
     let key = PrivateKey::read(key)?;
     let (_, hashes) = super::upload::open(file)?;
     let sha256 = hex::encode(hashes.sha256);
-    let signature = key.sign(&image_statement(id, &sha256));
+    let signature = key.sign(&image_statement(id, &sha256, hardware, from));
     out.either(&json!({ "sha256": sha256, "signature": signature }), &signature)
 }

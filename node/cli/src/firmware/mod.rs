@@ -76,6 +76,12 @@ pub(super) enum Command {
         /// The version, as in the upload.
         #[arg(long)]
         version: String,
+        /// The compatible hardware, as in the upload and in the same order.
+        #[arg(long, value_name = "HARDWARE")]
+        hardware: Vec<String>,
+        /// The compatible versions, as in the upload and in the same order.
+        #[arg(long, value_name = "VERSION")]
+        from: Vec<String>,
         /// PEM file with the private Ed25519 key.
         #[arg(long, value_name = "FILE")]
         key: PathBuf,
@@ -118,8 +124,8 @@ pub(super) async fn call(
             show(&firmware, out)
         }
         Command::Keygen { name } => keys::generate(&name, out),
-        Command::Sign { file, name, version, key } => {
-            keys::sign(&file, &format!("{name}:{version}"), &key, out)
+        Command::Sign { file, name, version, hardware, from, key } => {
+            keys::sign(&file, &format!("{name}:{version}"), &hardware, &from, &key, out)
         }
         Command::Keys(command) => keys::call(command, &connection.client()?, out).await,
         Command::Certify(arguments) => device_update::certify(arguments, out),

@@ -134,7 +134,12 @@ impl Arguments {
     fn signature(&self, hashes: &Hashes) -> Result<String, Failure> {
         if let Some(key) = &self.key {
             let id = format!("{}:{}", self.name, self.version);
-            let statement = signature::image_statement(&id, &hex::encode(&hashes.sha256));
+            let statement = signature::image_statement(
+                &id,
+                &hex::encode(&hashes.sha256),
+                &self.hardware,
+                &self.from,
+            );
             return Ok(PrivateKey::read(key)?.sign(&statement));
         }
         let Some(path) = &self.signature else { return Ok(String::new()) };

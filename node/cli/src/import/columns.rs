@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::names::{Place, places};
 use super::options::Options;
+use super::times::split_zone;
 
 /// The usual names of columns, in the order of preference. See [`find`] for the spelling.
 const TIME: &[&str] = &[
@@ -50,12 +51,15 @@ pub(super) const NAME: &[&str] = &[
 ];
 pub(super) const VALUE: &[&str] = &["_value", "value", "VarValue", "Wert"];
 /// A column that identifies an exporter, and the columns in which that exporter describes the export itself.
-const BOOKKEEPING: [(&str, &[&str]); 4] = [
+const BOOKKEEPING: [(&str, &[&str]); 5] = [
     ("_time", &["result", "table", "_start", "_stop"]),
     ("created_at", &["entry_id"]),
+    ("feed_id", &["id"]),
     ("TimeString", &["Time_ms"]),
     ("stream_offset", &["received", "shard", "stream_offset"]),
 ];
+/// The energy data of Home Assistant as a long table. Its file has the first three columns, and then one for each time.
+pub(super) const ENERGY: [&str; 5] = ["entity_id", "type", "unit", "time", "value"];
 
 pub(super) fn time_names(options: &Options) -> Vec<&str> {
     options.time_column.as_deref().map_or(TIME.into(), |name| vec![name])
@@ -85,6 +89,8 @@ pub(super) struct Header {
     pub(super) timestamp: Option<usize>,
     /// For each column, whether it identifies a series: the annotation `#group` of Flux.
     pub(super) groups: Vec<bool>,
+    /// The columns that the annotation `#datatype` declares as strings.
+    pub(super) strings: Vec<usize>,
 }
 
 #[derive(Debug)]
@@ -105,7 +111,7 @@ pub(super) struct Columns {
     /// The index of pandas. It is a reading unless it is the number of a row.
     pub(super) index: Option<usize>,
     pub(super) readings: Vec<Place>,
-    /// The columns of `--text-column`.
+    /// The columns of `--text-column`, and declared strings.
     pub(super) verbatim: Vec<usize>,
     /// The titles of the exporter's own columns.
     pub(super) left_out: Vec<String>,
@@ -140,6 +146,10 @@ impl Free<'_> {
 }
 
 impl Columns {
+    pub(super) fn is_of_wincc(&self) -> bool {
+        self.titles[self.time] == "TimeString"
+    }
+
     pub(super) fn new(header: &Header, options: &Options) -> Result<Self, String> {
         let title = |(number, title): (usize, &String)| {
             if title.is_empty() { format!("column{number}") } else { title.clone() }
@@ -188,11 +198,11 @@ impl Columns {
             free.remove(*column);
         }
         let date = free.find(DATE);
-        let [text, quality] = [["text", "vValue"], ["quality", "StatusCode"]]
-            .map(|names| value.and(free.find(&names)));
+        let text = value.and(free.find(&["text", "vValue"]));
+        let quality = value.and(free.find(&["quality", "StatusCode", "Validity"]));
         let readings = places(free.places.into_iter().zip(free.titles).collect())?;
-        let verbatim =
-            options.text_column.iter().filter_map(|name| find(&titles, &[name.as_str()])).collect();
+        let given = options.text_column.iter().filter_map(|name| find(&titles, &[name.as_str()]));
+        let verbatim = given.chain(header.strings.iter().copied()).collect();
         Ok(Self {
             titles,
             time,
@@ -231,7 +241,9 @@ fn take_time(
     }
     // A date beside a timestamp is the key of a partition.
     let is_better = |column: &usize| header.timestamp.is_none() || free.find(DATE) != Some(*column);
-    let time = free.find(TIME).filter(is_better).or(header.timestamp).or(index);
+    let stems = free.titles.iter().map(|title| split_zone(title).map_or("", |(stem, _)| stem));
+    let zoned = find(&stems.collect::<Vec<_>>(), TIME).map(|at| free.places[at]);
+    let time = free.find(TIME).filter(is_better).or(header.timestamp).or(zoned).or(index);
     let time = time.ok_or_else(|| header.lacks("times", "--time-column or --skip-lines"))?;
     free.remove(time);
     Ok(time)
@@ -255,6 +267,9 @@ fn take_device(
 /// The columns that tell the series of a table apart. A wide table has none.
 fn name_columns(header: &Header, value: Option<usize>, free: &Free<'_>) -> Vec<usize> {
     let exact = |title: &str| free.find(&[title]).filter(|_| header.has(title));
+    if header.titles == ENERGY {
+        return ["entity_id", "type"].into_iter().filter_map(exact).collect();
+    }
     if header.has("_time") {
         // Flux: the measurement, the tags in alphabetical order, and the field.
         let (measurement, field) = (exact("_measurement"), exact("_field"));

@@ -1,34 +1,41 @@
-//! Splits the records of CSV (RFC 4180) with the parser of the `csv` crate.
+//! Splits the records of CSV (RFC 4180) with the `csv` crate.
 //!
-//! That crate's reader never refuses input, so a stray quote would swallow the following lines without a report. Its
-//! parser, `csv_core`, shows where each field ends. So we can check the quotes, and a stray one costs only its own line.
+//! Its reader never refuses input, so a stray quote would swallow the following lines without a limit or a report. So it gets
+//! one record at a time, and its fields are compared with the text. A stray quote then costs only its own line.
 
 use std::borrow::Cow;
-use std::io::BufRead;
+use std::io::{BufRead, Cursor, SeekFrom};
 
-use csv_core::{ReadFieldResult, Reader, ReaderBuilder, Terminator};
+use csv::{Position, Reader, ReaderBuilder, StringRecord, Terminator};
 
 use super::lines::{LINE_BYTES_MAX, Lines};
 
 /// Limits the search for the end of a stray quote.
 const LINE_BREAKS_MAX: usize = 1000;
 const NOT_CLOSED: &str = "a quote is not closed";
+const CONTINUES: &str = "a field continues after its quotes";
+const INDENTED: &str = "a quote follows a space";
 
 /// The fields of a record, or why it is broken.
 type Fields<'a> = Result<Vec<Cow<'a, str>>, &'static str>;
 
 pub(super) struct Parser {
-    reader: Box<Reader>,
-    unquoted: Vec<u8>,
+    reader: Reader<Cursor<Vec<u8>>>,
+    last: StringRecord,
+    separator: char,
     /// The number of fields in the header, once it is known.
     pub(super) width: Option<usize>,
 }
 
 impl Parser {
     pub(super) fn new(separator: u8) -> Self {
-        let reader =
-            ReaderBuilder::new().delimiter(separator).terminator(Terminator::Any(b'\n')).build();
-        Self { reader: Box::new(reader), unquoted: Vec::new(), width: None }
+        let reader = ReaderBuilder::new()
+            .delimiter(separator)
+            .terminator(Terminator::Any(b'\n'))
+            .has_headers(false)
+            .flexible(true)
+            .from_reader(Cursor::new(Vec::new()));
+        Self { reader, last: StringRecord::new(), separator: separator.into(), width: None }
     }
 
     /// Returns the record that begins with `first`, and how many of the following lines belong to it.
@@ -43,39 +50,65 @@ impl Parser {
             && let Ok(fields) = self.fields(&text)
             && self.width.is_none_or(|width| width == fields.len())
         {
-            let owned = fields.into_iter().map(|field| Cow::Owned(field.into_owned()));
-            return Ok((Ok(owned.collect()), count));
+            return Ok((Ok(owned(fields)), count));
         }
         Ok((alone, 0))
     }
 
     /// Drops the spaces around each field. The text ends with `\n`.
-    pub(super) fn fields<'a>(&mut self, mut text: &'a str) -> Fields<'a> {
-        self.reader.reset();
-        self.unquoted.resize(text.len(), 0);
-        let mut fields = Vec::with_capacity(self.width.unwrap_or(0));
-        loop {
-            text = text.trim_start_matches(' ');
-            let (result, read, written) =
-                self.reader.read_field(text.as_bytes(), &mut self.unquoted);
-            let ReadFieldResult::Field { record_end } = result else { return Err(NOT_CLOSED) };
-            let raw = text[..read - 1].trim_end_matches(' ');
-            if raw.starts_with('"') {
-                let spaces = read - 1 - raw.len();
-                let field = String::from_utf8_lossy(&self.unquoted[..written - spaces]);
-                if !raw.ends_with('"') || quotes(raw) != 2 + 2 * quotes(&field) {
-                    return Err("a field continues after its quotes");
-                }
-                fields.push(Cow::Owned(field.into_owned()));
-            } else {
-                fields.push(Cow::Borrowed(raw));
-            }
-            if record_end {
-                return Ok(fields);
-            }
-            text = &text[read..];
+    pub(super) fn fields<'a>(&mut self, text: &'a str) -> Fields<'a> {
+        let fields = self.split(text);
+        if fields != Err(INDENTED) {
+            return fields;
         }
+        // The reader sees a quote only at the very start of a field.
+        let parts = text.split_inclusive(self.separator);
+        let text: String = parts.map(|part| from_quote(part).unwrap_or(part)).collect();
+        let fields = self.split(&text)?;
+        Ok(owned(fields))
     }
+
+    fn split<'a>(&mut self, text: &'a str) -> Fields<'a> {
+        let mut rest = text.trim_start_matches('\u{feff}');
+        rest.as_bytes().clone_into(self.reader.get_mut().get_mut());
+        self.reader.seek_raw(SeekFrom::Start(0), Position::new()).expect("it is in memory");
+        self.reader.read_record(&mut self.last).expect("it is text in memory");
+        let mut fields = Vec::with_capacity(self.last.len());
+        for field in &self.last {
+            let is_quoted = rest.starts_with('"');
+            let length = field.len() + if is_quoted { 2 + quotes(field) } else { 0 };
+            let Some((raw, after)) = rest.get(..length).zip(rest.get(length + 1..)) else {
+                return Err(if field.ends_with('\n') { NOT_CLOSED } else { CONTINUES });
+            };
+            if is_quoted {
+                fields.push(Cow::Owned(within_quotes(raw, field).ok_or(CONTINUES)?.to_owned()));
+            } else if from_quote(raw).is_some() {
+                return Err(INDENTED);
+            } else {
+                fields.push(Cow::Borrowed(raw.trim_matches(' ')));
+            }
+            rest = after;
+        }
+        if rest.is_empty() { Ok(fields) } else { Err(CONTINUES) }
+    }
+}
+
+/// The field without the spaces that follow its quotes in `raw`. `None`: other text follows them.
+fn within_quotes<'f>(raw: &str, field: &'f str) -> Option<&'f str> {
+    let quoted = raw.trim_end_matches(' ');
+    let value = field.strip_suffix(&raw[quoted.len()..])?;
+    let inner = quoted.strip_prefix('"')?.strip_suffix('"')?;
+    inner.split("\"\"").eq(value.split('"')).then_some(value)
+}
+
+/// The text without its leading spaces, if a quote follows them.
+fn from_quote(text: &str) -> Option<&str> {
+    let rest = text.trim_start_matches(' ');
+    rest.starts_with('"').then_some(rest)
+}
+
+fn owned(fields: Vec<Cow<'_, str>>) -> Vec<Cow<'static, str>> {
+    fields.into_iter().map(|field| Cow::Owned(field.into_owned())).collect()
 }
 
 /// Appends lines to `first` until one has an unpaired quote. Also returns their number.

@@ -9,8 +9,8 @@ use drover_core::json::render_value;
 use drover_core::readings::shortest;
 
 /// The ways in which programs write that there is no value.
-const MISSING: [&str; 11] =
-    ["", "null", "nan", "na", "<na>", "n/a", "#n/a", "#div/0!", "inf", "-inf", "\\N"];
+const MISSING: [&str; 12] =
+    ["", "null", "undefined", "nan", "na", "<na>", "n/a", "#n/a", "#div/0!", "inf", "-inf", "\\N"];
 /// Thousands separators that are never decimal separators.
 const GAPS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}'];
 const UNIT_CHARACTERS_MAX: usize = 8;

@@ -51,7 +51,7 @@ pub(super) fn read(file: File, options: &Options, batches: &mut Batches) -> Resu
     let (is_archive, has_zone) =
         (ARCHIVE.iter().all(|name| names.iter().any(|it| it == name)), options.zone.is_some());
     let timestamp = stamps.iter().position(Option::is_some);
-    let header = Header { titles: names, timestamp, groups: Vec::new() };
+    let header = Header { titles: names, timestamp, ..Header::default() };
     let (columns, mut table) = (Columns::new(&header, options)?, Table::new(options));
     if !is_archive {
         batches.leave_out(&columns.left_out);

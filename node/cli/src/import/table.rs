@@ -190,11 +190,11 @@ fn check(columns: &Columns, cells: &[Cell<'_>], name: &str) -> Result<(), String
     if name.is_empty() && !columns.names.is_empty() {
         return Err("its reading has no name".to_owned());
     }
-    // Numbers do not tell: 0 is bad in OPC DA, and good in OPC UA.
-    if let Some(column) = columns.quality
-        && cells[column].text().to_ascii_lowercase().starts_with("bad")
-    {
-        let title = &columns.titles[column];
+    let Some(column) = columns.quality else { return Ok(()) };
+    let (title, quality) = (&columns.titles[column], cells[column].text());
+    // Other numbers do not tell: 0 is bad in OPC DA, and good in OPC UA.
+    let is_invalid = title == "Validity" && columns.is_of_wincc() && quality != "1";
+    if is_invalid || quality.to_ascii_lowercase().starts_with("bad") {
         return Err(format!("its quality is bad: to import it, give --skip-column {title}"));
     }
     Ok(())

@@ -7,17 +7,20 @@ use drover_core::document::{Object, Value};
 use drover_core::json::{parse_object, render_object};
 
 use super::batches::{Batches, Row};
-use super::columns::{Columns, Header, NAME, VALUE, device_names, find, time_names};
+use super::columns::{Columns, ENERGY, Header, NAME, VALUE, device_names, find, time_names};
 use super::csv::Parser;
 use super::lines::Lines;
 use super::names::overlong;
 use super::options::Options;
 use super::table::{Cell, Table};
+use super::times::split_zone;
 use super::utf16;
 
 const SEPARATORS: [u8; 4] = *b"|,;\t";
 /// The lines before each header of Flux.
 const ANNOTATIONS: [&str; 3] = ["#group", "#datatype", "#default"];
+/// The first lines that Excel, Onset's loggers and Campbell's loggers put before a header.
+const PREAMBLES: [&str; 3] = ["sep=", "Plot Title:", "TOA5"];
 /// This many lines are searched for decimal commas before the first one is imported.
 const LOOKAHEAD_LINES: usize = 200;
 
@@ -49,8 +52,12 @@ pub(super) fn read(
 struct Csv {
     /// `None` before the first header.
     current: Option<(Parser, Columns)>,
-    /// The annotation `#group` for the next header.
-    groups: Vec<bool>,
+    /// The annotations for the next header.
+    next: Header,
+    /// The lines with units that follow the header.
+    unit_lines: usize,
+    /// The times in the header, if it is one of [`ENERGY`].
+    periods: Vec<String>,
 }
 
 impl Csv {
@@ -64,20 +71,37 @@ impl Csv {
         batches: &mut Batches,
     ) -> Result<(), String> {
         if line.split_once(',').is_some_and(|(first, _)| ANNOTATIONS.contains(&first)) {
+            let words = line.trim_end().split(',');
             if line.starts_with("#group") {
-                self.groups = line.trim_end().split(',').map(|flag| flag == "true").collect();
+                self.next.groups = words.map(|flag| flag == "true").collect();
+            } else if line.starts_with("#datatype") {
+                let strings = words.enumerate().filter(|(_, kind)| *kind == "string");
+                self.next.strings = strings.map(|(column, _)| column).collect();
             }
             return Ok(());
         }
         let Some((parser, columns)) = &mut self.current else {
             return self.begin(line, lines, options, table, batches);
         };
+        if self.unit_lines > 0 {
+            self.unit_lines -= 1;
+            return Ok(());
+        }
+        // Such a line notes a stop of the panel, or the length of the log.
+        if columns.is_of_wincc() && line.trim_start_matches('"').starts_with("$RT_") {
+            return Ok(());
+        }
         let (fields, count) = parser.record(line, lines)?;
         let outcome = match fields {
             Ok(fields) if is_header(&fields, columns) => {
                 return self.begin(line, lines, options, table, batches);
             }
             Ok(fields) if fields.iter().all(|field| field.is_empty()) => Ok(()),
+            Ok(fields) if !self.periods.is_empty() => {
+                each_period(&fields, &self.periods, |cells| {
+                    table.add(number, columns, cells, batches)
+                })
+            }
             Ok(mut fields) => {
                 // Home Assistant omits the attributes at the end that an entity does not have.
                 if columns.titles[columns.time] == "last_changed" {
@@ -118,8 +142,10 @@ impl Csv {
         }
         let (has_time, width, separator) =
             widths.into_iter().max_by_key(|it| (it.0, it.1)).expect("there are separators");
-        if line.trim_start_matches('"').starts_with("sep=") || (line.starts_with('#') && !has_time)
-        {
+        let preamble =
+            PREAMBLES.into_iter().find(|it| line.trim_start_matches('"').starts_with(*it));
+        if !has_time && (preamble.is_some() || line.starts_with('#')) {
+            self.unit_lines = if preamble == Some("TOA5") { 2 } else { 0 };
             return Ok(());
         }
         let mut parser = Parser::new(separator);
@@ -127,9 +153,15 @@ impl Csv {
         let (titles, count) = parser.record(line, lines)?;
         lines.skip(count);
         let titles = titles.map_err(|problem| format!("its header is broken: {problem}"))?;
-        let titles = titles.into_iter().map(Cow::into_owned).collect();
-        let header = Header { titles, timestamp: None, groups: std::mem::take(&mut self.groups) };
-        let columns = Columns::new(&header, options)?;
+        let mut titles: Vec<_> = titles.into_iter().map(Cow::into_owned).collect();
+        self.periods.clear();
+        if !has_time && titles.len() > 3 && titles[..3] == ENERGY[..3] {
+            self.periods = titles.split_off(3);
+            titles = ENERGY.map(str::to_owned).into();
+        }
+        let columns = Columns::new(&Header { titles, ..std::mem::take(&mut self.next) }, options)?;
+        let named = split_zone(&columns.titles[columns.time]).map(|(_, zone)| zone);
+        table.times.zone = named.or_else(|| options.zone.clone());
         batches.leave_out(&columns.left_out);
         table.numbers.has_semicolons = separator == b';';
         if self.current.is_none() {
@@ -143,6 +175,24 @@ impl Csv {
         self.current = Some((parser, columns));
         Ok(())
     }
+}
+
+/// Adds a row of [`ENERGY`] for each value of a line. Returns the first problem.
+fn each_period(
+    fields: &[Cow<'_, str>],
+    periods: &[String],
+    mut add: impl FnMut(&[Cell<'_>]) -> Result<(), String>,
+) -> Result<(), String> {
+    let (count, width) = (fields.len(), 3 + periods.len());
+    if count != width {
+        return Err(format!("it has {count} fields, and the header has {width}"));
+    }
+    let mut outcome = Ok(());
+    for (time, value) in periods.iter().zip(&fields[3..]).filter(|(_, value)| !value.is_empty()) {
+        let row: [&str; 5] = [&fields[0], &fields[1], &fields[2], time, value];
+        outcome = outcome.and(add(&row.map(|text| Cell::Untyped(text.into()))));
+    }
+    outcome
 }
 
 /// A file may have several tables. A later header repeats the title of the times, and has no time or number.

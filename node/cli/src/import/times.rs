@@ -35,7 +35,7 @@ type Parsed = (DateTime, Option<Offset>);
 
 #[derive(Debug)]
 pub(super) struct Times {
-    zone: Option<TimeZone>,
+    pub(super) zone: Option<TimeZone>,
     pub(super) format: Option<String>,
     /// The last time of each series that lay in a repeated hour.
     repeated: BTreeMap<(String, String), Timestamp>,
@@ -124,6 +124,17 @@ impl Times {
         }
         since_1970(time)
     }
+}
+
+/// Splits a title such as `Date/time UTC` or `Date Time, GMT-04:00` into its name and its zone.
+pub(super) fn split_zone(title: &str) -> Option<(&str, TimeZone)> {
+    let upper = title.to_ascii_uppercase();
+    let at = upper.rfind("UTC").or_else(|| upper.rfind("GMT"))?;
+    let digits = title[at + 3..].replace([' ', ':', ')', ']'], "");
+    let number = if digits.is_empty() { 0 } else { i32::from(digits.parse::<i16>().ok()?) };
+    let minutes = if digits.len() > 3 { number / 100 * 60 + number % 100 } else { number * 60 };
+    let zone = TimeZone::fixed(Offset::from_seconds(minutes * 60).ok()?);
+    Some((title[..at].trim_end_matches([' ', ',', '(', '[']), zone))
 }
 
 fn parse(text: &str) -> Option<Parsed> {

@@ -64,15 +64,16 @@ impl File {
 
 /// The error begins with the line.
 fn parse(text: &str) -> Result<Object, String> {
-    let syntax = serde_json::from_str::<BTreeMap<String, &RawValue>>(text);
+    let syntax = drover_core::json::from_str::<BTreeMap<String, &RawValue>>(text);
     syntax.map_err(|error| format!("{}: {error}", error.line()))?;
     parse_object(text.as_bytes()).map_err(|wrong| format!("1: {wrong}"))
 }
 
 /// The innermost value of a JSON text on a path such as `tiles[2].width`.
 fn member<'a>(text: &'a str, path: &str) -> &'a str {
-    let mut children: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
-    let items: Vec<&RawValue> = serde_json::from_str(text).unwrap_or_default();
+    let mut children: BTreeMap<String, &RawValue> =
+        drover_core::json::from_str(text).unwrap_or_default();
+    let items: Vec<&RawValue> = drover_core::json::from_str(text).unwrap_or_default();
     children.extend(items.into_iter().enumerate().map(|(n, item)| (format!("[{n}]"), item)));
     let found = children.into_iter().rev().find_map(|(key, value)| {
         let rest = path.strip_prefix(&key).filter(|rest| rest.starts_with(['.', '[', ':']))?;

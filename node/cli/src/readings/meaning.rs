@@ -22,7 +22,8 @@ pub(super) struct Meaning {
 pub(super) async fn of(client: &Client, device: &str, module: &str) -> BTreeMap<String, Meaning> {
     let read = async {
         let request = GetTwinRequest { device_id: device.to_owned(), module_id: module.to_owned() };
-        let tags: Value = serde_json::from_str(&client.call(request).await.ok()?.tags).ok()?;
+        let tags: Value =
+            drover_core::json::from_str(&client.call(request).await.ok()?.tags).ok()?;
         let (kind, name) =
             (Kind::DeviceType.name().to_owned(), tags[DeviceType::TAG].as_str()?.to_owned());
         let client = client.without_secrets();
@@ -73,7 +74,7 @@ pub(super) fn increase(buckets: &[Bucket]) -> f64 {
 
 /// A text that is a number counts as that number.
 fn number_in(json: &str) -> Option<f64> {
-    serde_json::from_str(json.trim_matches('"')).ok()
+    drover_core::json::from_str(json.trim_matches('"')).ok()
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, Extension, Request, State};
-use axum::http::header::{AUTHORIZATION, CACHE_CONTROL};
+use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -31,9 +31,10 @@ use drover_cluster::Cluster;
 use drover_core::audit::{ActorKind, Record};
 use drover_core::definitions::Kind;
 use drover_core::refusal::Class;
+use drover_edge::logins;
 use drover_edge::origin::is_from_here;
 use drover_edge::peer::Peer;
-use drover_edge::service::authorization::{Caller, unauthenticated};
+use drover_edge::service::authorization::{Caller, UsedKey, unauthenticated};
 use drover_edge::service::console_tokens::{is_revoked, revoke};
 use drover_edge::service::problem::Problem;
 use drover_edge::users::local;
@@ -109,11 +110,19 @@ async fn enter(
     State(sessions): State<Sessions>,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-    Json(entry): Json<Entry>,
+    body: axum::body::Bytes,
 ) -> Response {
     if !is_from_here(&headers) {
         return refuse(StatusCode::FORBIDDEN, "Web pages of other hosts cannot sign in.");
     }
+    // A form of another host cannot send this type.
+    if headers.get(CONTENT_TYPE).is_none_or(|it| !it.as_bytes().starts_with(b"application/json")) {
+        return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, "Send Content-Type: application/json.");
+    }
+    let Ok(entry) = drover_core::json::from_slice::<Entry>(&body) else {
+        let text = "Send JSON with user and password, with policy and key, or with link.";
+        return refuse(StatusCode::BAD_REQUEST, text);
+    };
     if sessions.cluster.meta().is_none() {
         let text = "There is no cluster yet. `drover cluster init` creates one.";
         return refuse(StatusCode::CONFLICT, text);
@@ -241,7 +250,8 @@ impl Sessions {
         let (name, expires_s) = (claims.policy.clone(), claims.ends_s);
         let policy = self.cluster.trust().policies.get(&name)?.clone();
         let cookie = claims.token(Purpose::Session, self.cluster.now_s() + IDLE_S);
-        let caller = Caller::Policy { name, policy, expires_s, session: Some(Arc::new(claims)) };
+        let session = Some(Arc::new(claims));
+        let caller = Caller::Policy { name, policy, key: UsedKey::Unknown, expires_s, session };
         Some(Signed { caller, cookie })
     }
 
@@ -268,7 +278,7 @@ impl Sessions {
     /// Sets the cookie of a session, and says who that is.
     fn welcome(&self, Signed { caller, cookie }: &Signed, peer: &Peer) -> Response {
         // If the port has no permit for it, the connection continues and may be closed for another one.
-        peer.permit.prove().ok();
+        logins::admit(&self.cluster, &peer.permit, caller).ok();
         let name = self.cluster.meta().map(|meta| meta.name.clone()).unwrap_or_default();
         let caller = caller.describe();
         let said = json!({

@@ -77,7 +77,7 @@ async fn finish(
     headers: HeaderMap,
 ) -> Response {
     let kept = ATTEMPT.get(&cluster, &headers);
-    let kept = kept.and_then(|kept| serde_json::from_str::<(Attempt, String)>(&kept).ok());
+    let kept = kept.and_then(|kept| drover_core::json::from_str::<(Attempt, String)>(&kept).ok());
     let Some((attempt, next)) = kept.filter(|(attempt, _)| attempt.has_state(&callback.state))
     else {
         let text = "this sign-in has expired, or began in another browser or tab: try again";

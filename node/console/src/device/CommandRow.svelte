@@ -32,12 +32,12 @@
       case EXPIRED:
         return 'expired';
       case DEAD:
-        return `failed after ${command.deliveryCount} deliveries`;
+        return command.unconfirmed ? 'sent, never answered' : `failed after ${command.deliveryCount} deliveries`;
       case PURGED:
       case CANCELLED:
-        return 'cancelled';
+        return command.unconfirmed ? 'cancelled, may still run' : 'cancelled';
       case SUPERSEDED:
-        return 'superseded';
+        return command.unconfirmed ? 'superseded, may still run' : 'superseded';
       default:
         return 'unknown';
     }

@@ -25,7 +25,7 @@
     act(async () => {
       const { mayHaveBeenDelivered } = await hub.commands.cancelCommand({ ...names, messageId });
       return mayHaveBeenDelivered
-        ? 'Cancelled, but the device may already have received it.'
+        ? 'Cancelled, but it may have been sent. The device may still run it.'
         : 'Cancelled before delivery.';
     });
   const purge = () =>

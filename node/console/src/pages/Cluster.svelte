@@ -75,6 +75,9 @@
     const fit = daysThatFit === undefined ? '' : ` At the present rate, there is room for ${days(daysThatFit)}.`;
     return `Messages take ${bytes(storedBytes)}${bytesMax ? ` of ${bytes(bytesMax)}` : ''}.${fit}${daysMax === undefined ? '' : ` They are kept for at most ${days(daysMax)}.`}`;
   }
+  function rollups({ rollupBytes, rollupBytesMax }: RetentionStatus): string {
+    return `Hourly rollups take ${bytes(rollupBytes)}${rollupBytesMax ? ` of ${bytes(rollupBytesMax)}` : ''}.`;
+  }
   function authority({ expires, previousExpires, waitingFor }: CaStatus): string {
     const current = `The hub’s CA is valid until ${time(ms(expires) ?? 0, 'day')}.`;
     if (!previousExpires) return current;
@@ -125,7 +128,7 @@
         />
       </div>
       {#if status.retention}<h2>Retention</h2>
-        <p class="received mid">{retention(status.retention)}</p>{/if}
+        <p class="received mid">{retention(status.retention)} {rollups(status.retention)}</p>{/if}
       <h2>Backups</h2>
       <p class="received mid">
         {#if status.backups}

@@ -12,7 +12,7 @@
   let { resumed }: { resumed: () => void } = $props();
 
   const SHOWN = 100;
-  const PAGES: Record<string, string> = { job: '/jobs', campaign: '/firmware' };
+  const PAGES: Record<string, string> = { job: '/jobs', campaign: '/firmware', rule: '/rules' };
   const CHOICES = [
     [HeldCommands.SEND, 'send'],
     [HeldCommands.DISCARD, 'discard'],
@@ -21,13 +21,13 @@
   const held = loaded(async (signal) => {
     const read = (pageToken: string) => hub.cluster.listHeld({ pageSize: SHOWN, pageToken }, { signal });
     let page = await read('');
-    const { publications } = page;
+    const { publications, work } = page;
     const commands = [...page.commands];
     while (page.nextPageToken && commands.length <= SHOWN) {
       page = await read(page.nextPageToken);
       commands.push(...page.commands);
     }
-    return { commands: commands.slice(0, SHOWN), work: page.work, publications, hasMore: commands.length > SHOWN };
+    return { commands: commands.slice(0, SHOWN), work, publications, hasMore: commands.length > SHOWN };
   });
   const amount = $derived(
     `${held.value?.hasMore ? 'more than ' : ''}${counted(held.value?.commands.length ?? 0, 'command')}`,

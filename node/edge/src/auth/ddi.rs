@@ -12,6 +12,7 @@ use drover_core::ids::DeviceId;
 use super::provisioning::Question;
 use super::requests::RequestError;
 use super::{Authenticator, Failure};
+use crate::logins::{self, Login};
 use crate::peer::Peer;
 
 /// The id scope for a group that accepts any.
@@ -46,6 +47,7 @@ impl Authenticator {
         token: &[u8],
     ) -> Result<Requests, Failure> {
         let proven = self.prove_with(peer, device, token, ddi::verify).await?;
+        logins::watch(&self.cluster, &peer.permit, Login::of_device(&proven, None));
         self.cluster.requests_of(proven).map_err(Failure::Refused)
     }
 

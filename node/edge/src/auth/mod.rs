@@ -245,7 +245,7 @@ impl Authenticator {
         let proof =
             verify(device, registry, presented, cluster.now_s()).map_err(Failure::Denied)?;
         // From here on, an unauthenticated connection cannot evict this one.
-        peer.permit.prove().map_err(Failure::NoPermit)?;
+        peer.permit.prove(&admission::Holder::device(device)).map_err(Failure::NoPermit)?;
         Ok(proof)
     }
 }

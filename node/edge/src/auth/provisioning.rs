@@ -10,6 +10,7 @@ use drover_base::credentials::enrollment::{
 };
 use drover_base::credentials::{Denied, Presented};
 use drover_base::tls;
+use drover_cluster::admission::Holder;
 use drover_core::definitions::{Attestation, GROUPS_MAX, Kind};
 use drover_core::device::Authentication;
 use drover_core::provisioning::{InvalidRegistrationId, Registration};
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::{Authenticator, Failure, OpenError, Refused};
 use crate::azure_error;
+use crate::logins::{self, Login};
 use crate::peer::Peer;
 use crate::provisioning::assignment::{Application, Assigned};
 use crate::provisioning::credential::{Credential, Request};
@@ -25,6 +27,8 @@ use crate::provisioning::{operation_id, records};
 
 /// When a client should repeat a request that failed for a passing reason.
 const RETRY_AFTER_S: u32 = 5;
+/// How long a connection may stay after its last question.
+pub const STAY_S: u64 = 10 * 60;
 
 /// What a device that registers wants to know.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,8 +60,8 @@ pub struct Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     pub id: String,
-    /// The result, if no other node knows it. New credentials, a webhook's payload and failures are not stored.
-    pub unstored: Option<Value>,
+    /// The result as JSON, if no other node knows it. New credentials, a webhook's payload and failures are not stored.
+    pub unstored: Option<String>,
 }
 
 impl Operation {
@@ -163,7 +167,14 @@ impl Authenticator {
         let admission = verify_applicant(applicant, enrollments, presented, cluster.now_s())
             .map_err(Failure::Denied)?;
         self.attempts.succeeded(peer.address, applicant.id.device());
-        peer.permit.prove().map_err(Failure::NoPermit)?;
+        // With a claim certificate, a client can name any id.
+        let holder = if admission.proof == Proof::Claim {
+            Holder::address(peer.address)
+        } else {
+            Holder::device(&admission.device)
+        };
+        peer.permit.prove(&holder).map_err(Failure::NoPermit)?;
+        logins::watch(cluster, &peer.permit, Login::Until(cluster.now_s() + STAY_S));
         Ok(admission)
     }
 
@@ -249,13 +260,14 @@ impl Authenticator {
         };
         let Assigned { registration, payload } = self.assigner.assign(application).await?;
         let mut state = self.shown(admission, &registration);
+        let payload: Value = drover_core::json::from_str(&payload).unwrap_or_default();
         let payload = (!payload.is_null()).then_some(("payload", payload));
         let is_own = admission.enrollment.may_have(Some(&registration), false);
         let is_stored = is_own && handed.is_none() && payload.is_none();
         for (member, value) in handed.into_iter().chain(payload) {
             state[member] = value;
         }
-        let unstored = (!is_stored).then(|| state.clone());
+        let unstored = (!is_stored).then(|| state.to_string());
         Ok(Answer::result(Operation { id: operation_id(&registration), unstored }, &state))
     }
 
@@ -278,7 +290,7 @@ impl Authenticator {
             "errorCode": problem.code,
             "errorMessage": problem.message,
         });
-        let operation = Operation { id: "failed".to_owned(), unstored: Some(state.clone()) };
+        let operation = Operation { id: "failed".to_owned(), unstored: Some(state.to_string()) };
         Ok(Answer::result(operation, &state))
     }
 

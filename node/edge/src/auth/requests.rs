@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use drover_base::client_log;
 use drover_base::credentials::{Denied, DeviceProof, Grant, Token};
-use drover_cluster::Error;
 use drover_cluster::hub::requests::Requests;
+use drover_cluster::{Error, admission};
 use drover_core::change::Refusal;
 use drover_core::ids::DeviceId;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq as _;
 
 use super::{Authenticator, Failure, Refused};
+use crate::logins::{self, Login};
 use crate::peer::Peer;
 
 /// The device that has last proved its identity over a connection. It is empty until the first request of a device.
@@ -42,6 +43,8 @@ pub enum RequestError {
     Unknown,
     /// The credential could not be checked: try again.
     Unavailable,
+    /// The device has used its share of the connections.
+    Crowded,
     /// The cluster has refused the request itself.
     Failed(Error),
 }
@@ -142,6 +145,7 @@ impl Authenticator {
         token: &[u8],
     ) -> Result<Caller, Failure> {
         let proof = self.prove(peer, device, token).await?;
+        logins::watch(&self.cluster, &peer.permit, Login::of_proof(&proof));
         let requests = self.cluster.requests_of(proof.proven).map_err(Failure::Refused)?;
         let requests = Arc::new(requests);
         let (expires_s, grant) = (proof.expires_s, proof.grant);
@@ -161,6 +165,7 @@ impl Authenticator {
             // The signature of a policy is checked before the device is looked for.
             Failure::Denied(Denied::UnknownDevice) if is_by_policy(token) => RequestError::Unknown,
             Failure::Denied(_) => RequestError::Denied,
+            Failure::NoPermit(admission::Refusal::Crowded) => RequestError::Crowded,
             Failure::Unchecked(_) | Failure::Refused(_) | Failure::NoPermit(_) => {
                 RequestError::Unavailable
             }

@@ -49,7 +49,8 @@ impl Draft<'_> {
         }
         document.remove("registrationState");
         if let Some(given @ document::Value::Object(_)) = document.get_mut("attestation") {
-            let mut attestation = serde_json::from_str(&render_value(given)).unwrap_or_default();
+            let mut attestation =
+                drover_core::json::from_str(&render_value(given)).unwrap_or_default();
             let known = known.map(records::document).unwrap_or_default();
             self.complete_attestation(&mut attestation, &known["attestation"])?;
             *given = parse_value(attestation.to_string().as_bytes())

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use drover_base::azure_json;
+use drover_cluster::admission::{Holder, Lease};
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::{
     Allocation, AllocationWebhook, Definition, Kind, LINKED_HUBS_MAX, LinkedHub,
 };
-use drover_core::json::parse_object;
+use drover_core::json::{footprint, parse_object};
 use drover_core::provisioning::RegistrationId;
 use reqwest::{Method, RequestBuilder};
 use serde::Deserialize;
@@ -15,6 +16,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
+use super::credential::json_text;
 use super::hub::Sections;
 use super::outbound::{Outbound, Unanswered};
 use super::problem::{ALLOCATION_FAILED, BUSY, Problem};
@@ -39,13 +41,15 @@ pub(super) struct Choice<'a> {
     pub(super) hub: Hub<'a>,
     /// Replaces the initial twin of the enrollment.
     pub(super) twin: Option<Sections>,
-    /// For the device.
-    pub(super) payload: Value,
+    /// For the twin and its copies.
+    pub(super) memory: Option<Lease>,
+    /// JSON for the device, or empty.
+    pub(super) payload: String,
 }
 
 impl<'a> From<Hub<'a>> for Choice<'a> {
     fn from(hub: Hub<'a>) -> Self {
-        Self { hub, twin: None, payload: Value::Null }
+        Self { hub, twin: None, memory: None, payload: String::new() }
     }
 }
 
@@ -103,6 +107,7 @@ impl<'a> Hubs<'a> {
     /// Sends `question` to the webhook, with the candidates as `linkedHubs`. It must choose one of them.
     pub(super) async fn ask(
         &self,
+        cluster: &Cluster,
         outbound: &Outbound,
         webhook: &AllocationWebhook,
         candidates: &[Hub<'_>],
@@ -110,18 +115,24 @@ impl<'a> Hubs<'a> {
     ) -> Result<Choice<'_>, Problem> {
         let names: Vec<_> = candidates.iter().map(|hub| hub.name).collect();
         question["linkedHubs"] = names.clone().into();
+        // Only the text waits for the webhook, because the parsed payload can take 2 MB.
+        let text = question.to_string();
+        drop(question);
         let Reply { iot_hub_host_name: name, initial_twin, payload } =
-            call(outbound, webhook, &question).await?;
+            call(outbound, webhook, text).await?;
         let hub = self.find(&name).filter(|hub| names.contains(&hub.name)).ok_or_else(|| {
             failed(format!(
                 "the webhook chose \"{name:.260}\": it must choose one of {}",
                 names.join(", ")
             ))
         })?;
+        // A webhook may echo the device's payload. One credential can register many ids, so all have one share.
+        let bytes = initial_twin.as_ref().map_or(0, |twin| footprint(twin.get().as_bytes()));
+        let memory = cluster.lease_json(|| Holder::Hub, 2 * bytes).await?;
         let twin = initial_twin.map(|twin| parse_object(twin.get().as_bytes())).transpose();
         let twin =
             twin.map_err(|invalid| failed(format!("the webhook's initialTwin: {invalid}")))?;
-        Ok(Choice { hub, twin: twin.map(Sections::of), payload })
+        Ok(Choice { hub, twin: twin.map(Sections::of), memory, payload })
     }
 }
 
@@ -130,17 +141,17 @@ impl<'a> Hubs<'a> {
 pub struct Reply {
     iot_hub_host_name: String,
     initial_twin: Option<Box<RawValue>>,
-    #[serde(default)]
-    payload: Value,
+    #[serde(default, deserialize_with = "json_text")]
+    payload: String,
 }
 
 pub async fn call(
     outbound: &Outbound,
     webhook: &AllocationWebhook,
-    question: &Value,
+    question: String,
 ) -> Result<Reply, Problem> {
     let AllocationWebhook { url, ca } = webhook;
-    let with_body = |request: RequestBuilder| request.body(question.to_string());
+    let with_body = |request: RequestBuilder| request.body(question);
     match outbound.call(Method::POST, url.expose(), ca.as_deref(), with_body).await {
         Ok((status, body)) if status.is_success() => azure_json::parse(&body).map_err(|error| {
             failed("the webhook must answer JSON with iotHubHostName".to_owned())
@@ -185,5 +196,14 @@ mod tests {
             moved += u32::from(after != before);
         }
         assert!((900..1100).contains(&moved), "{moved}");
+    }
+
+    #[test]
+    fn the_payload_of_a_webhook_waits_as_text() {
+        for (given, kept) in [(r#"{"A": [1]}"#, r#"{"A":[1]}"#), ("null", "")] {
+            let body = format!(r#"{{"iotHubHostName":"a","payload":{given}}}"#);
+            let reply: Reply = azure_json::parse(body.as_bytes()).expect("a reply");
+            assert_eq!(reply.payload, kept);
+        }
     }
 }

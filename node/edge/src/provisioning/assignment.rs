@@ -64,8 +64,8 @@ pub struct Application {
     pub id: RegistrationId,
     pub admission: Admission,
     pub credential: Credential,
-    /// For the webhook.
-    pub payload: Value,
+    /// JSON for the webhook, or empty.
+    pub payload: String,
     /// The certificate that the device has shown, as PEM. For the webhook.
     pub certificate: Option<String>,
 }
@@ -73,8 +73,8 @@ pub struct Application {
 /// A registration that is durable on a majority. The device exists at its hub.
 pub struct Assigned {
     pub registration: Registration,
-    /// From the webhook.
-    pub payload: Value,
+    /// JSON from the webhook, or empty.
+    pub payload: String,
 }
 
 /// How the device was registered before.
@@ -126,7 +126,7 @@ impl Assigner {
         let has_choice = hubs.others().next().is_some() || terms.allocation.webhook.is_some();
         if !has_choice && matches!(proof, Proof::Credential(_) | Proof::Tpm(_)) {
             let registration = self.place_here(&application, application.plan(None)).await?;
-            return Ok(Assigned { registration, payload: Value::Null });
+            return Ok(Assigned { registration, payload: String::new() });
         }
         let assigner = Arc::clone(self);
         let task = tokio::spawn(async move { assigner.in_steps(&application).await });
@@ -141,7 +141,8 @@ impl Assigner {
         let former = self.former(application, &hubs, known).await?;
         let former = former.as_ref();
         self.check_former(application, &hubs, former).await?;
-        let Choice { hub, twin, payload } = self.choose(application, &hubs, former).await?;
+        let Choice { hub, twin, memory: _memory, payload } =
+            self.choose(application, &hubs, former).await?;
         let plan = Plan { if_match, ..application.plan(twin) };
         let plan = self.with_former(application, plan, former, hub).await?;
         let resident = self.resident(application, former, hub).await?;
@@ -210,7 +211,7 @@ impl Assigner {
             return Ok(allocation::hashed(&application.id, &candidates).into());
         };
         let question = application.question(&self.cluster, former)?;
-        hubs.ask(&self.outbound, webhook, &candidates, question).await
+        hubs.ask(&self.cluster, &self.outbound, webhook, &candidates, question).await
     }
 
     /// Applies the reprovisioning policy to the plan for a new device.
@@ -403,7 +404,8 @@ impl Application {
             (Kind::Enrollment, "individualEnrollment")
         };
         let record = records::enrollment(&*cluster.definition(kind, &enrollment.name)?);
-        let mut context = json!({ "registrationId": self.id.as_str(), "payload": self.payload });
+        let payload: Value = drover_core::json::from_str(&self.payload).unwrap_or_default();
+        let mut context = json!({ "registrationId": self.id.as_str(), "payload": payload });
         let attestation = record["attestation"]["type"].as_str().unwrap_or_default();
         context[attestation] = match attestation {
             "x509" => json!({ "clientCertificate": self.certificate }),

@@ -12,7 +12,7 @@ use drover_cluster::Cluster;
 use drover_core::definitions::{Definition, Kind, Tpm};
 use drover_core::device::{Authentication, Key};
 use drover_core::provisioning::RegistrationId;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::problem::{BAD_REQUEST, INTERNAL, Problem};
@@ -26,8 +26,9 @@ const REQUEST_BYTES_MAX: usize = 16 * 1024;
 #[serde(rename_all = "camelCase", default)]
 pub struct Request {
     registration_id: Option<String>,
-    /// For the webhook.
-    pub payload: Value,
+    /// JSON for the webhook, or empty. It is text, because thousands of requests can wait (decision 85).
+    #[serde(deserialize_with = "json_text")]
+    pub payload: String,
     tpm: Option<TpmKeys>,
     csr: Option<String>,
 }
@@ -37,6 +38,10 @@ pub struct Request {
 struct TpmKeys {
     endorsement_key: String,
     storage_root_key: String,
+}
+
+pub(super) fn json_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    Value::deserialize(deserializer).map(|value| value.to_string())
 }
 
 impl Request {
@@ -164,5 +169,14 @@ mod tests {
         for illegal in ["{", r#"{"registrationId":"fan"}"#, r#"{"registrationId":7}"#] {
             assert_eq!(refused(illegal), Some(400), "{illegal}");
         }
+    }
+
+    #[test]
+    fn a_payload_waits_as_text() {
+        let id = "pump".parse().expect("a registration id");
+        let payload = |body: &str| Request::parse(&id, body.as_bytes()).ok().map(|it| it.payload);
+        assert_eq!(payload(r#"{"Payload": {"A": null}}"#).as_deref(), Some(r#"{"A":null}"#));
+        assert_eq!(payload("{}").as_deref(), Some(""));
+        assert_eq!(payload(r#"{"payload":1e999}"#), None);
     }
 }

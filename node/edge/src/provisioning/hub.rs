@@ -76,7 +76,8 @@ fn digest(of: &Value) -> String {
 }
 
 fn authentication(credential: &Authentication) -> Value {
-    serde_json::from_str(&render_value(&credentials(credential, Keys::Shown))).unwrap_or_default()
+    drover_core::json::from_str(&render_value(&credentials(credential, Keys::Shown)))
+        .unwrap_or_default()
 }
 
 /// The content of a twin, without versions and metadata.
@@ -225,7 +226,7 @@ impl Remote<'_> {
     }
 
     fn json(&self, body: &[u8]) -> Result<Value, Problem> {
-        let object = serde_json::from_slice(body).ok().filter(Value::is_object);
+        let object = drover_core::json::from_slice(body).ok().filter(Value::is_object);
         object.ok_or_else(|| {
             self.problem(HUB_REFUSED, "it does not answer like a hub: check its address")
         })

@@ -16,10 +16,10 @@ use serde_json::Value;
 const ID_BYTES_MAX: usize = 12 * 1024;
 
 /// The operation id for this result. `None` if it would be too long for an address.
-pub fn seal(trust: &Trust, id: &RegistrationId, state: &Value) -> Option<String> {
+pub fn seal(trust: &Trust, id: &RegistrationId, state: &str) -> Option<String> {
     let nonce: [u8; NONCE_LEN] = rand::random();
     let (unique, owner) = (Nonce::assume_unique_for_key(nonce), Aad::from(id.folded()));
-    let mut bytes = state.to_string().into_bytes();
+    let mut bytes = state.as_bytes().to_vec();
     key(trust)?.seal_in_place_append_tag(unique, owner, &mut bytes).ok()?;
     let operation = URL_SAFE_NO_PAD.encode([&nonce[..], &bytes[..]].concat());
     (operation.len() <= ID_BYTES_MAX).then_some(operation)
@@ -30,7 +30,7 @@ pub fn open(trust: &Trust, id: &RegistrationId, operation: &str) -> Option<Value
     let mut bytes = URL_SAFE_NO_PAD.decode(operation).ok()?;
     let (nonce, sealed) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
     let (nonce, owner) = (Nonce::assume_unique_for_key(*nonce), Aad::from(id.folded()));
-    serde_json::from_slice(key(trust)?.open_in_place(nonce, owner, sealed).ok()?).ok()
+    drover_core::json::from_slice(key(trust)?.open_in_place(nonce, owner, sealed).ok()?).ok()
 }
 
 /// Derived from the key of an administrator's policy: every node has it, and a cluster always has one.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drover_base::tls::trust::{self, explained};
 use drover_cluster::error::with_causes;
+use drover_core::json;
 use parking_lot::Mutex;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url, redirect};
@@ -76,6 +77,9 @@ impl Outbound {
                 return Err(Unanswered::Failed(problem));
             }
         }
+        // The library of OpenID Connect parses answers itself.
+        json::check(&body, json::DOCUMENT_FOOTPRINT_MAX)
+            .map_err(|invalid| Unanswered::Failed(format!("its answer is refused: {invalid}")))?;
         Ok((answer.status(), body))
     }
 

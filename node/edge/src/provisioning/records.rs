@@ -51,7 +51,7 @@ pub fn enrollment_with_keys(definition: &Definition) -> Value {
 }
 
 pub(crate) fn document(definition: &Definition) -> Value {
-    serde_json::from_str(&render_object(definition.content.document())).unwrap_or_default()
+    drover_core::json::from_str(&render_object(definition.content.document())).unwrap_or_default()
 }
 
 /// `host_names`: those of this hub.

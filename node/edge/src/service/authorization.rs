@@ -6,6 +6,7 @@ use drover_base::credentials::console::Claims;
 use drover_base::credentials::{self, Denied};
 use drover_base::tls::Proven;
 use drover_cluster::Cluster;
+use drover_cluster::admission::Holder;
 use drover_core::access::{self, Permission};
 use drover_core::definitions::{Kind, Policy, Scope, Trust, UserRole};
 use drover_core::refusal::Class;
@@ -25,13 +26,55 @@ pub enum Caller {
     /// The holder of the node's bootstrap token, or of the cluster's secret.
     Bootstrap,
     /// The holder of a key, a certificate or a console session of this policy. `policy` is its state when the call began.
-    Policy { name: String, policy: Policy, expires_s: u64, session: Option<Arc<Claims>> },
+    Policy {
+        name: String,
+        policy: Policy,
+        key: UsedKey,
+        expires_s: u64,
+        session: Option<Arc<Claims>>,
+    },
     /// A person with a session, with the rights that they had when the call began. Only the gRPC API accepts them.
     User(Arc<SignedIn>),
     /// The holder of a known join token, used or not.
     Joining { token: String },
     /// A caller of a method that needs no credential.
     Anyone,
+}
+
+/// The key of a policy that a credential depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UsedKey {
+    Primary,
+    Secondary,
+    /// The credential counts as revoked if either key is replaced.
+    Unknown,
+    /// The credential is a certificate.
+    Neither,
+}
+
+impl UsedKey {
+    /// For a verified token.
+    pub fn of_token(token: &str, policy: &Policy) -> Self {
+        if credentials::is_signed_by(token, &policy.primary) {
+            Self::Primary
+        } else if credentials::is_signed_by(token, &policy.secondary) {
+            Self::Secondary
+        } else {
+            Self::Unknown
+        }
+    }
+
+    /// Whether the policy still has the key, in either place.
+    fn remains(self, then: &Policy, now: &Policy) -> bool {
+        let [primary, secondary] = [&then.primary, &then.secondary]
+            .map(|key| *key == now.primary || *key == now.secondary);
+        match self {
+            Self::Primary => primary,
+            Self::Secondary => secondary,
+            Self::Unknown => primary && secondary,
+            Self::Neither => true,
+        }
+    }
 }
 
 impl Caller {
@@ -47,6 +90,15 @@ impl Caller {
             Self::Policy { name, .. } => name,
             Self::User(user) => &user.name,
             Self::Bootstrap | Self::Joining { .. } | Self::Anyone => "",
+        }
+    }
+
+    /// The identity whose shares the caller uses. A method that needs no credential must use the client's address instead.
+    pub fn holder(&self) -> Holder {
+        match self {
+            Self::Policy { name, .. } => Holder::Policy(name.as_str().into()),
+            Self::User(_) => Holder::User(self.name().into()),
+            Self::Bootstrap | Self::Joining { .. } | Self::Anyone => Holder::Hub,
         }
     }
 
@@ -154,7 +206,10 @@ impl Caller {
         match self {
             Self::User(user) => user.is_current(cluster),
             Self::Policy { session: Some(session), .. } if is_revoked(session, cluster) => false,
-            Self::Policy { .. } | Self::Bootstrap | Self::Joining { .. } | Self::Anyone => {
+            Self::Joining { token } => cluster
+                .meta()
+                .is_some_and(|meta| meta.membership.tokens.contains_key(token.as_str())),
+            Self::Policy { .. } | Self::Bootstrap | Self::Anyone => {
                 self.still_stands(&cluster.trust(), cluster.now_s())
             }
         }
@@ -169,6 +224,20 @@ impl Caller {
                 now_s < *expires_s && trust.policies.get(name) == Some(policy)
             }
         }
+    }
+
+    /// Whether the credential would still be accepted, so that its connection and its pending calls may continue.
+    pub(crate) fn is_authentic(&self, cluster: &Cluster, now_s: u64) -> bool {
+        let Self::Policy { expires_s, session, .. } = self else { return self.is_current(cluster) };
+        let is_signed_out = session.as_ref().is_some_and(|session| is_revoked(session, cluster));
+        now_s < *expires_s && !is_signed_out && self.has_valid_key(&cluster.trust())
+    }
+
+    /// Whether the caller's policy still exists, and has the key that the caller has used.
+    pub fn has_valid_key(&self, trust: &Trust) -> bool {
+        let Self::Policy { name, policy, key, session, .. } = self else { return false };
+        let key = if session.is_some() { UsedKey::Unknown } else { *key };
+        trust.policies.get(name).is_some_and(|now| key.remains(policy, now))
     }
 }
 
@@ -212,7 +281,9 @@ impl Authorizer {
         };
         let policy =
             trust.policies.get(&name).ok_or_else(|| unauthenticated(HOW_TO_AUTHENTICATE))?;
-        Ok(Caller::Policy { name, policy: policy.clone(), expires_s, session: None })
+        let key =
+            presented.authorization.map_or(UsedKey::Neither, |it| UsedKey::of_token(it, policy));
+        Ok(Caller::Policy { name, policy: policy.clone(), key, expires_s, session: None })
     }
 
     /// The error lists the hub's names. They are no secret: clients write them into every token.
@@ -235,7 +306,7 @@ pub fn permitted(
     expires_s: u64,
     permissions: &[Permission],
 ) -> Result<Caller, Problem> {
-    let caller = Caller::Policy { name, policy, expires_s, session: None };
+    let caller = Caller::Policy { name, policy, key: UsedKey::Unknown, expires_s, session: None };
     caller.require(permissions).map(|()| caller)
 }
 

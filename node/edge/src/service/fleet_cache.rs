@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_cluster::admission::Pool;
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::hub::fleet_history::PastFleet;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::LogTime;
@@ -23,14 +25,17 @@ pub struct FleetCache {
     cluster: Cluster,
     /// The newest first. Locked during a read, so that one moment is read at a time, and once.
     kept: Arc<Mutex<VecDeque<Kept>>>,
+    /// Callers get the lock in turn.
+    turns: Pool,
 }
 
 impl FleetCache {
     pub fn new(cluster: Cluster) -> Self {
-        Self { cluster, kept: Arc::default() }
+        Self { cluster, kept: Arc::default(), turns: Pool::new("reads of past fleets", 1) }
     }
 
     pub async fn at(&self, at: LogTime) -> Result<Arc<PastFleet>, Error> {
+        let _turn = self.turns.take(&current_holder(), 1).await;
         let mut kept = self.kept.lock().await;
         if let Some((_, known)) = kept.iter().find(|(asked, _)| *asked == at) {
             return known.clone();

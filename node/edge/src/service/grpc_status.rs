@@ -16,6 +16,9 @@ use tonic::{Code, Status};
 
 use super::problem::Problem;
 
+/// An error may quote megabytes of its request. A status has its text three times, and clients accept 8 KiB of headers.
+const TEXT_BYTES_MAX: usize = 1_500;
+
 /// The status of one item in a bulk call.
 pub fn bulk_error(status: &Status) -> BulkError {
     BulkError { code: status.code().into(), message: status.message().to_owned() }
@@ -31,6 +34,7 @@ impl From<Problem> for Status {
         let Problem { class, reason, text, retry_ms, invalid } = problem;
         let mut details = vec![any("google.rpc.ErrorInfo", &ErrorInfo::of(reason))];
         if let Some(Invalid { field, problem: description }) = invalid {
+            let (field, description) = (shortened(&field), shortened(&description));
             let field_violations = vec![FieldViolation { field, description }];
             details.push(any("google.rpc.BadRequest", &BadRequest { field_violations }));
         }
@@ -70,12 +74,23 @@ fn with_details(
     details: Vec<prost_types::Any>,
     retry_ms: Option<u64>,
 ) -> Status {
-    let rich = RpcStatus { code: code as i32, message: text.to_owned(), details };
+    let text = shortened(text);
+    let rich = RpcStatus { code: code as i32, message: text.clone(), details };
     let mut metadata = MetadataMap::new();
     if let Some(ms) = retry_ms {
         metadata.insert("grpc-retry-pushback-ms", MetadataValue::from(ms));
     }
     Status::with_details_and_metadata(code, text, Bytes::from(rich.encode_to_vec()), metadata)
+}
+
+/// Leaves out the middle of a long text, because the advice is at its end.
+fn shortened(text: &str) -> String {
+    if text.len() <= TEXT_BYTES_MAX {
+        return text.to_owned();
+    }
+    let kept = TEXT_BYTES_MAX / 4;
+    let [start, end] = [kept, text.len() - kept].map(|at| text.floor_char_boundary(at));
+    format!("{} … {}", &text[..start], &text[end..])
 }
 
 fn any(name: &str, message: &impl prost::Message) -> prost_types::Any {
@@ -196,5 +211,12 @@ mod tests {
             (Code::InvalidArgument, "page_size: at most 1000")
         );
         assert_eq!(rich(&status).details[1].type_url, "type.googleapis.com/google.rpc.BadRequest");
+    }
+
+    #[test]
+    fn an_error_that_quotes_a_large_value_fits_into_headers() {
+        let status = of(Invalid::new("name", format!("{}: use fewer", "ü".repeat(100_000))));
+        assert!(status.message().starts_with("name: ü") && status.message().ends_with("use fewer"));
+        assert!(status.details().len() < 2_000);
     }
 }

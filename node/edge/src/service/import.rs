@@ -5,17 +5,23 @@
 //! for `update`. The other modes are carried out, or refused, each time.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use drover_base::device_json::{Entry, Mode, stored};
+use drover_cluster::admission::Pool;
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::wire::Invalid;
 use drover_cluster::{Cluster, Error};
 use drover_core::change::{Condition, DeviceSpec, Refusal};
 use drover_core::device::{Authentication, Device, Status};
 use drover_core::document::{Object, difference};
 use drover_core::firmware::reserved::without_offers;
-use drover_core::ids::DeviceId;
+use drover_core::ids::{DeviceId, Etag};
+use drover_core::json::object_footprint;
 use drover_core::operations::{Supplement, Update, UpdateTwin};
 use drover_core::refusal::Class;
+use drover_core::shard::packed_patch::PackedPatch;
+use drover_core::twin::Twin;
 use futures::future::join_all;
 
 use super::authentication::{authentication, authentication_or_keys};
@@ -23,6 +29,10 @@ use super::problem::Problem;
 use super::{identities, parameters};
 
 const MANAGED_BY_BYTES_MAX: usize = 128;
+
+/// The lease for an entry does not cover its patch: an empty section removes each member of the twin by name.
+static PATCHES: LazyLock<Pool> =
+    LazyLock::new(|| Pool::new("patches of imports", 48 << 20).with_share(12 << 20));
 
 /// An entry that was carried out.
 pub struct Done {
@@ -32,6 +42,7 @@ pub struct Done {
 /// One outcome for each of up to [`device_json::BULK_MAX`] entries. Those of one device and its modules are carried out in their
 /// order, and all devices at the same time, so that they share fsyncs.
 pub async fn all(cluster: &Cluster, entries: &[Entry]) -> Vec<Result<Done, Problem>> {
+    cluster.pace_bulk(entries.len()).await;
     let mut by_device: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, entry) in entries.iter().enumerate() {
         by_device.entry(&entry.device).or_default().push(index);
@@ -115,24 +126,47 @@ async fn align(
     if is_changed {
         device = update(cluster, &id, if_match, entry).await?;
     }
-    let twin = cluster.twin(&id).await?;
-    let patch_for = |known: &Object, given: &Option<Object>| {
-        Some(difference(known, &stored(given.as_ref()?))).filter(|patch| !patch.is_empty())
-    };
-    let tags = patch_for(&twin.tags, &entry.tags);
-    let known = without_offers(twin.desired.properties.clone());
-    let desired = patch_for(&known, &entry.desired.clone().map(without_offers));
-    if tags.is_some() || desired.is_some() {
-        let if_match = Condition::Match(twin.etag);
+    let drift = cluster.twin(&id).await.map(|twin| Drift::of(&twin, entry))?;
+    if drift.patches.iter().any(Option::is_some) {
+        let _memory = PATCHES.take(&current_holder(), drift.footprint).await;
+        let [tags, desired] = drift.patches.map(|patch| patch.as_ref().map(PackedPatch::unpack));
+        let if_match = Condition::Match(drift.etag);
         cluster.ask(&id, UpdateTwin { if_match, ..UpdateTwin::merge(tags, desired) }).await?;
         is_changed = true;
     }
     let has_connected = device.presence.changed.or(device.presence.active).is_some();
-    if !has_connected && patch_for(&twin.reported.properties, &entry.reported).is_some() {
+    if !has_connected && drift.is_in_reported {
         supplement(cluster, device, entry, entry.reported.clone()).await?;
         is_changed = true;
     }
     Ok(Done { is_changed })
+}
+
+/// How a twin differs from an entry. Many wait at once, so it has neither the twin nor a decoded patch (decision 85).
+struct Drift {
+    etag: Etag,
+    /// For the tags and the desired properties.
+    patches: [Option<PackedPatch>; 2],
+    footprint: usize,
+    is_in_reported: bool,
+}
+
+impl Drift {
+    fn of(twin: &Twin, entry: &Entry) -> Self {
+        let patch_for = |known: &Object, given: &Option<Object>| {
+            Some(difference(known, &stored(given.as_ref()?))).filter(|patch| !patch.is_empty())
+        };
+        let known = without_offers(twin.desired.properties.clone());
+        let desired = patch_for(&known, &entry.desired.clone().map(without_offers));
+        let patches = [patch_for(&twin.tags, &entry.tags), desired];
+        let footprint = patches.iter().flatten().map(object_footprint).sum();
+        Self {
+            etag: twin.etag,
+            patches: patches.map(|patch| patch.as_ref().map(PackedPatch::new)),
+            footprint,
+            is_in_reported: patch_for(&twin.reported.properties, &entry.reported).is_some(),
+        }
+    }
 }
 
 fn check(entry: &Entry) -> Result<(), Problem> {

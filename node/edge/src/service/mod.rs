@@ -5,7 +5,7 @@
 //! | [`authorization`] | authenticates back ends and checks the permissions of their policies |
 //! | [`audit`] | names a caller for the audit log |
 //! | [`console_tokens`] | revokes links and sessions of the console |
-//! | [`stream_guard`], [`permits`] | limit the number of long reads, and end them when the credential expires |
+//! | [`stream_guard`] | limits the number of long reads, and ends them when the credential expires |
 //! | [`stream_reader`] | reads a stream, or the feedback of commands, page by page |
 //! | [`identities`] | read-modify-write changes of identities |
 //! | [`authentication`] | checks and generates keys and thumbprints |
@@ -34,7 +34,6 @@ pub mod import;
 pub mod messages;
 pub mod pages;
 pub mod parameters;
-mod permits;
 pub mod problem;
 pub mod secrets;
 pub mod stream_guard;

@@ -9,6 +9,7 @@
 //! | no answer in time, the leader was lost | timeout, unknown: read before you repeat |
 
 use drover_cluster::Error;
+use drover_cluster::admission::{Exhausted, Throttled, Unread};
 use drover_cluster::wire::Invalid;
 use drover_core::method::MethodFailure;
 use drover_core::refusal::{Class, Refuse};
@@ -58,6 +59,25 @@ impl From<Invalid> for Problem {
     fn from(invalid: Invalid) -> Self {
         let problem = Self::new(Class::Invalid, "INVALID_ARGUMENT", invalid.to_string());
         Self { invalid: Some(invalid), ..problem }
+    }
+}
+
+impl From<Throttled> for Problem {
+    fn from(throttled: Throttled) -> Self {
+        let retry_ms = throttled.retry_after.as_millis() as u64;
+        Self::new(Class::Exhausted, "RATE_LIMITED", throttled.to_string()).again(retry_ms)
+    }
+}
+
+impl From<Unread> for Problem {
+    fn from(unread: Unread) -> Self {
+        Self::new(Class::Unknown, "RESPONSE_DROPPED", unread.to_string())
+    }
+}
+
+impl From<Exhausted> for Problem {
+    fn from(exhausted: Exhausted) -> Self {
+        Self::new(Class::Exhausted, "TOO_MANY_CALLS", exhausted.to_string()).again(1_000)
     }
 }
 

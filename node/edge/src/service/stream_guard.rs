@@ -1,29 +1,33 @@
 //! Limits on long reads, whatever the protocol: each needs a permit at the node, and ends when its caller's credential
 //! expires or the node stops.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use drover_cluster::admission::{Lease, Pool};
 use drover_cluster::{Cluster, Error};
 use drover_core::refusal::Class;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::authorization::Caller;
-use super::permits::{Holder, Permit, Permits};
 use super::problem::Problem;
 use crate::users::sessions;
 
 /// How long a stream may continue after its credential has expired or its policy was changed.
 pub const RECHECK: Duration = Duration::from_secs(10);
 
-/// Streams that policies can have open at a node, and users as many. Each keeps a page of messages and an entry in a queue.
-const READERS_MAX: usize = 1_000;
+/// Streams that can be open at a node, and those of one caller. Each keeps a page of messages and an entry in a queue.
+const READERS_MAX: usize = 2_000;
+const READERS_PER_CALLER: usize = 600;
+/// A page and the largest message together fit into the 4 MB that gRPC clients accept by default.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+/// With more streams than this, a caller gets smaller pages.
+const FULL_PAGES_MAX: usize = 16;
 
 /// The open streams of a node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Readers {
-    permits: Arc<Permits>,
+    permits: Pool,
     cluster: Cluster,
     /// Cancelled when the node stops; it ends all streams.
     stop: CancellationToken,
@@ -31,15 +35,12 @@ pub struct Readers {
 
 impl Readers {
     pub fn new(cluster: Cluster, stop: CancellationToken) -> Self {
-        Self { permits: Arc::new(Permits::new(READERS_MAX)), cluster, stop }
+        let permits = Pool::new("open streams", READERS_MAX).with_share(READERS_PER_CALLER);
+        Self { permits, cluster, stop }
     }
 
     pub fn guard(&self, caller: &Caller) -> Result<Guard, Problem> {
-        let name = caller.name().to_owned();
-        let holder =
-            if caller.user().is_some() { Holder::User(name) } else { Holder::Policy(name) };
-        let policies = self.cluster.trust().policies.len();
-        let permit = self.permits.take(holder, policies).ok_or_else(|| {
+        let permit = self.permits.try_take(&caller.holder(), 1).map_err(|_| {
             let text = format!(
                 "{} has too many open streams at this node: close some, or use another node",
                 caller.name()
@@ -47,12 +48,7 @@ impl Readers {
             Problem::new(Class::Exhausted, "TOO_MANY_READERS", text)
         })?;
         let caller = caller.clone();
-        Ok(Guard {
-            caller,
-            cluster: self.cluster.clone(),
-            stop: self.stop.clone(),
-            _permit: permit,
-        })
+        Ok(Guard { caller, cluster: self.cluster.clone(), stop: self.stop.clone(), permit })
     }
 }
 
@@ -61,10 +57,16 @@ pub struct Guard {
     caller: Caller,
     cluster: Cluster,
     stop: CancellationToken,
-    _permit: Permit,
+    permit: Lease,
 }
 
 impl Guard {
+    /// The size of the stream's next page of messages, which stays in memory until the client reads it.
+    pub fn page_bytes(&self) -> u32 {
+        let streams = self.permit.used_by_holder().max(FULL_PAGES_MAX);
+        (PAGE_BYTES_MAX * FULL_PAGES_MAX / streams) as u32
+    }
+
     pub async fn unless_stopped<T, E: From<Problem>>(
         &self,
         next: impl Future<Output = Result<T, E>>,

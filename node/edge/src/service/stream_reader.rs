@@ -11,8 +11,6 @@ use drover_core::message::{Sources, StreamPage};
 use super::problem::Problem;
 use super::stream_guard::{Guard, RECHECK};
 
-/// A page and the largest message together fit into the 4 MB that gRPC clients accept by default.
-const PAGE_BYTES_MAX: u32 = 1 << 20;
 const PAGE_MESSAGES_MAX: u32 = 1_000;
 /// Feedback records of one page.
 const FEEDBACK_PAGE: u32 = 1_000;
@@ -104,7 +102,7 @@ impl StreamReader {
             if self.until.is_reached(self.next) {
                 return Ok(self.last_word());
             }
-            let page = self.cluster.read_stream(self.shard, self.next, self.limits()).await?;
+            let page = self.cluster.read_stream(self.shard, self.next, self.limits(guard)).await?;
             if let Some(group) = &self.group
                 && let Some(gap) = Gap::in_page(&page, self.next, self.sources, || group.clone())
             {
@@ -129,11 +127,11 @@ impl StreamReader {
         is_silent.then(|| StreamPage { messages: Vec::new(), next, first: next, removed: 0 })
     }
 
-    fn limits(&self) -> ReadLimits {
+    fn limits(&self, guard: &Guard) -> ReadLimits {
         let left = self.left.map_or(u32::MAX, |left| u32::try_from(left).unwrap_or(u32::MAX));
         ReadLimits {
             messages_max: left.min(PAGE_MESSAGES_MAX),
-            bytes_max: PAGE_BYTES_MAX,
+            bytes_max: guard.page_bytes(),
             wait_ms: self.until.wait_ms(),
             sources: self.sources,
         }

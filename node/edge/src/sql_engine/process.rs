@@ -7,19 +7,22 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use drover_cluster::admission::{Holder, Rates};
 use drover_cluster::socket_pair::{self, MESSAGE_BYTES_MAX};
-use drover_cluster::this_program;
+use drover_cluster::{confinement, this_program};
 use drover_proto::engine::engine_client::EngineClient;
 use drover_proto::engine::store_server::StoreServer;
-use drover_proto::engine::{Empty, Failure};
+use drover_proto::engine::{Failure, Load};
 use signal_hook::consts::{SIGABRT, SIGSEGV};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 use tonic::transport::Channel;
@@ -34,7 +37,7 @@ pub const ENGINE_COMMAND: &str = "sql-engine";
 /// Names another program to run as the engine.
 const PROGRAM_VARIABLE: &str = "DROVER_SQL_ENGINE";
 
-/// The time between two health checks, and the shortest time between two starts.
+/// The time between two health checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long an engine may be silent, beyond `sql.time`. It has the lowest priority, so it can be slow on a busy node.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -43,6 +46,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reads that the node serves at once. Each holds a page in memory.
 const READS_MAX: u32 = 64;
 const LOG_LINE_BYTES_MAX: u64 = 4_096;
+const REPLACED: &str =
+    "the idle SQL engine was stopped to make room: try again, or raise sql.engines";
 
 fn other_program() -> Option<PathBuf> {
     std::env::var_os(PROGRAM_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from)
@@ -57,13 +62,18 @@ pub fn is_being_built() -> bool {
 #[derive(Debug, Clone)]
 pub struct Process {
     pub client: EngineClient<Channel>,
-    pub(super) restart_at: Instant,
+    stop: CancellationToken,
     end: watch::Receiver<Option<Failure>>,
 }
 
 impl Process {
-    /// The engine is killed when the current runtime stops.
-    pub(super) fn start(store: Store) -> Result<Self, Failure> {
+    /// The engine is killed when the current runtime stops. If it fails, `crashes` counts that against its holder.
+    pub(super) fn start(
+        store: Store,
+        holder: Holder,
+        crashes: Arc<Rates>,
+        busy: Arc<()>,
+    ) -> Result<Self, Failure> {
         if is_being_built() {
             let text = "the SQL engine is still being built: try again in a few minutes";
             return Err(failure(UNAVAILABLE, text));
@@ -71,32 +81,42 @@ impl Process {
         let (mut child, requests, reads) = spawn(store.config.queries).map_err(|error| {
             failure(UNAVAILABLE, format!("the SQL engine cannot start ({error}): try another node"))
         })?;
-        info!(process = child.id(), "started the SQL engine");
+        info!(process = child.id(), %holder, "started the SQL engine");
         if let Some(errors) = child.stderr.take() {
             tokio::spawn(log_lines(errors));
         }
         let client = EngineClient::new(socket_pair::channel(requests))
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let checking = until_stuck(client.clone(), store.config.time.as_duration());
+        let checking = until_stuck(client.clone(), store.config.time.as_duration(), busy);
         let serving =
             socket_pair::serve(reads, Routes::new(StoreServer::new(store)), Some(READS_MAX));
         let (ended, end) = watch::channel(None);
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
         tokio::spawn(async move {
             let _serving = AbortOnDropHandle::new(tokio::spawn(serving));
             let failure = tokio::select! {
                 Ok(status) = child.wait() => exited(status),
                 failure = checking => failure,
+                () = stopped.cancelled() => failure(UNAVAILABLE, REPLACED),
             };
             // This fails only if it has already exited.
             child.kill().await.ok();
-            ended.send_replace(Some(failure.clone()));
-            warn!(reason = failure.text, "the SQL engine ended; the next query restarts it");
+            if !stopped.is_cancelled() {
+                crashes.charge(&holder, 1);
+                warn!(%holder, reason = failure.text, "the SQL engine ended; the next query restarts it");
+            }
+            ended.send_replace(Some(failure));
         });
-        Ok(Self { client, restart_at: Instant::now() + INTERVAL, end })
+        Ok(Self { client, stop, end })
+    }
+
+    pub(super) fn stop(&self) {
+        self.stop.cancel();
     }
 
     pub fn has_ended(&self) -> bool {
-        self.end.borrow().is_some()
+        self.stop.is_cancelled() || self.end.borrow().is_some()
     }
 
     /// Replaces the error of a call by the reason why the engine ended.
@@ -121,11 +141,12 @@ impl Process {
 fn spawn(queries: u32) -> io::Result<(Child, UnixStream, UnixStream)> {
     let ((requests, input), (reads, output)) = (UnixStream::pair()?, UnixStream::pair()?);
     // The memory limit counts mapped pages, so the allocator must unmap what it frees and must not spread it over many arenas.
-    let has_thread = cfg!(target_os = "linux");
-    let allocator = format!("retain:false,background_thread:{has_thread},narenas:{queries}");
+    let allocator = format!("retain:false,narenas:{queries}");
     let child = Command::new(other_program().map_or_else(this_program::path, Ok)?)
         .arg0("drover")
         .arg(ENGINE_COMMAND)
+        .env_clear()
+        .envs(confinement::environment(&["TZDIR", "DROVER_PANIC_FILE"]))
         .env("_RJEM_MALLOC_CONF", allocator)
         .stdin(OwnedFd::from(input.into_std()?))
         .stdout(OwnedFd::from(output.into_std()?))
@@ -138,11 +159,18 @@ fn spawn(queries: u32) -> io::Result<(Child, UnixStream, UnixStream)> {
 }
 
 /// A thread that does not yield cannot be cancelled, so only killing the process frees it.
-async fn until_stuck(mut client: EngineClient<Channel>, time: Duration) -> Failure {
-    while let Ok(Ok(health)) = timeout(time + SILENCE_MAX, client.check(Empty {})).await {
+///
+/// Each check also tells the engine how many others are busy, because they share `sql.cpu_percent`.
+async fn until_stuck(mut client: EngineClient<Channel>, time: Duration, busy: Arc<()>) -> Failure {
+    let mut own: Option<Weak<()>> = None;
+    loop {
+        let others = Arc::weak_count(&busy) - usize::from(own.is_some());
+        let checking = client.check(Load { other_engines: others as u32 });
+        let Ok(Ok(health)) = timeout(time + SILENCE_MAX, checking).await else { break };
+        own = health.get_ref().is_busy.then(|| Arc::downgrade(&busy));
         if Duration::from_millis(health.get_ref().blocked_ms) > time + INTERVAL {
             let text = format!(
-                "the SQL engine was stopped, because this statement or a concurrent one took longer than {time:?}: \
+                "the SQL engine was stopped, because this statement or another of yours took longer than {time:?}: \
                  try again, simplify the statement, or raise sql.time"
             );
             return failure(CANCELLED, text);
@@ -157,7 +185,7 @@ async fn until_stuck(mut client: EngineClient<Channel>, time: Duration) -> Failu
 fn exited(status: ExitStatus) -> Failure {
     // These signals follow a failed allocation and a stack overflow.
     if matches!(status.signal(), Some(SIGABRT | SIGSEGV)) {
-        let text = "the SQL engine ran out of memory in this statement or a concurrent one: \
+        let text = "the SQL engine ran out of memory in this statement or another of yours: \
                     try again, simplify the statement, or raise sql.memory";
         return failure(OUT_OF_MEMORY, text);
     }

@@ -29,7 +29,8 @@ pub(super) fn verify(
         return Err(format!("{INVALID}: let the provider sign it, and not encrypt it"));
     };
     let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(invalid);
-    let claims: Map<String, Value> = serde_json::from_slice(&decode(payload)?).map_err(invalid)?;
+    let claims: Map<String, Value> =
+        drover_core::json::from_slice(&decode(payload)?).map_err(invalid)?;
     let mut checked = claims.clone();
     checked.retain(|name, _| CHECKED_CLAIMS.contains(&name.as_str()));
     let checked = URL_SAFE_NO_PAD.encode(Value::Object(checked).to_string());

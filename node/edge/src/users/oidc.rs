@@ -137,8 +137,7 @@ impl Attempt {
                 provider.issuer
             ));
         }
-        let (request, form) = self.token_request(provider, &metadata, code)?;
-        let tokens = ask(provider, request, form)
+        let tokens = Box::pin(self.tokens(provider, &metadata, code))
             .await
             .map_err(|reason| format!("the identity provider did not redeem the code: {reason}"))?;
         let token = text(&tokens, "id_token").ok_or("the identity provider sent no ID token")?;
@@ -167,24 +166,43 @@ impl Attempt {
         Ok(person)
     }
 
-    /// The request that redeems a code, and its body (RFC 6749, sections 2.3.1 and 4.1.3).
-    fn token_request(
+    /// Providers list both ways to send a secret, but some accept only the one that was chosen for the client. A refused
+    /// client has not used up its code, so the other way is tried too.
+    async fn tokens(
         &self,
         provider: &IdentityProvider,
         metadata: &Metadata,
         code: &str,
-    ) -> Result<(Builder, String), String> {
-        let url = metadata.token_endpoint().ok_or("the identity provider has no token endpoint")?;
+    ) -> Result<Map<String, Value>, String> {
+        let url = metadata.token_endpoint().ok_or("it has no token endpoint")?.as_str();
+        let methods = metadata.token_endpoint_auth_methods_supported();
+        let is_basic = provider.client_secret.is_some()
+            && methods.is_none_or(|it| it.contains(&CoreClientAuthMethod::ClientSecretBasic));
+        let (request, form) = self.token_request(provider, url, code, is_basic);
+        match ask(provider, request, form).await {
+            Err(reason) if is_basic && (reason.contains("401") || reason.contains("_client")) => {
+                let (request, form) = self.token_request(provider, url, code, false);
+                ask(provider, request, form).await.map_err(|_| reason)
+            }
+            answer => answer,
+        }
+    }
+
+    /// The request that redeems a code, and its body (RFC 6749, sections 2.3.1 and 4.1.3).
+    fn token_request(
+        &self,
+        provider: &IdentityProvider,
+        url: &str,
+        code: &str,
+        is_basic: bool,
+    ) -> (Builder, String) {
         let mut request =
-            Request::post(url.as_str()).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+            Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let mut form = Serializer::new(String::new());
         form.append_pair("grant_type", "authorization_code")
             .append_pair("code", code)
             .append_pair("code_verifier", &self.derive("verifier"))
             .append_pair("redirect_uri", &self.callback);
-        let methods = metadata.token_endpoint_auth_methods_supported();
-        let is_basic =
-            methods.is_none_or(|it| it.contains(&CoreClientAuthMethod::ClientSecretBasic));
         let (id, secret) = (provider.client_id.as_str(), provider.client_secret.as_deref());
         if let Some(secret) = secret.filter(|_| is_basic) {
             let pair = [id, secret].map(|part| byte_serialize(part.as_bytes()).collect::<String>());
@@ -193,7 +211,7 @@ impl Attempt {
         } else {
             form.append_pair("client_id", id).extend_pairs(secret.map(|it| ("client_secret", it)));
         }
-        Ok((request, form.finish()))
+        (request, form.finish())
     }
 }
 
@@ -208,6 +226,7 @@ async fn complete(
     if has_groups && claims.contains_key("preferred_username") {
         return Ok(claims);
     }
+    let knows_role = has_groups || !provider.needs_groups();
     let request = Request::get(url).header(AUTHORIZATION, format!("Bearer {access_token}"));
     match ask(provider, request, String::new()).await {
         Ok(more) if more.get("sub") == claims.get("sub") => {
@@ -215,7 +234,7 @@ async fn complete(
         }
         Ok(_) => Err("the identity provider has described another user".to_owned()),
         // The endpoint of AD FS refuses most access tokens.
-        Err(_) if has_groups && user_name(&claims).is_some() => Ok(claims),
+        Err(_) if knows_role && user_name(&claims).is_some() => Ok(claims),
         Err(reason) => Err(format!("the identity provider did not describe the user: {reason}")),
     }
 }
@@ -231,7 +250,7 @@ async fn ask(
     let http = Http { ca: provider.ca.clone() };
     let response = http.call(request).await.map_err(|error| error.to_string())?;
     let status = response.status();
-    let answer: Map<String, Value> = serde_json::from_slice(response.body())
+    let answer: Map<String, Value> = drover_core::json::from_slice(response.body())
         .map_err(|_| format!("it has answered {status} without a JSON object"))?;
     if status.is_success() && text(&answer, "error").is_none() {
         return Ok(answer);
@@ -338,6 +357,9 @@ impl<'c> AsyncHttpClient<'c> for Http {
             let (status, body) = answer.await.map_err(|error| {
                 io::Error::other(error.to_string().replace(CA_OPTIONS, "the provider's member ca"))
             })?;
+            // If authentik signs with the client's secret, its key set lacks the member that the library requires.
+            let is_empty = body.trim_ascii() == b"{}";
+            let body = if is_empty { br#"{"keys":[]}"#.to_vec() } else { body };
             let mut response = HttpResponse::new(body);
             *response.status_mut() = status;
             Ok(response)

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHash, PasswordHasher as _, PasswordVerifier as _};
-use drover_cluster::admission::Subnet;
+use drover_cluster::admission::{Holder, Pool, Subnet};
+use drover_cluster::hub::audit::current_holder;
 use drover_cluster::wire::Invalid;
 use drover_core::refusal::Class;
 use parking_lot::Mutex;
@@ -34,7 +35,6 @@ const FAMILIAR_MAX: usize = 10_000;
 /// The longest wait for the pool. The gRPC API ends a call without a credential after five seconds.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-#[derive(Default)]
 pub(super) struct Hasher {
     /// Only its queues are used. It is not the broker's, so that devices cannot delay people.
     pool: Passwords,
@@ -42,17 +42,16 @@ pub(super) struct Hasher {
     /// Only completed checks count here, so a flood cannot fill the table.
     failures: Tally,
     /// The addresses with many failures that have a check under way.
-    queued: Mutex<HashSet<Subnet>>,
+    queued: Pool,
     /// The names and addresses of right passwords.
     familiar: Mutex<HashSet<(String, Subnet)>>,
 }
 
-/// The place of an address in the slow queue. Dropping it frees the place.
-struct Place<'a>(&'a Hasher, Subnet);
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        self.0.queued.lock().remove(&self.1);
+impl Default for Hasher {
+    fn default() -> Self {
+        let (pool, attempts, failures, familiar) = Default::default();
+        let queued = Pool::new("sign-ins of noisy addresses", usize::MAX).with_share(1);
+        Self { pool, attempts, failures, queued, familiar }
     }
 }
 
@@ -64,7 +63,7 @@ impl Hasher {
             return Err(Invalid::new(field, format!("use {min} to {max} characters")).into());
         }
         let password = password.to_owned();
-        self.run(|| false, move || hash(&password)).await
+        self.run(current_holder(), || false, move || hash(&password)).await
     }
 
     /// Whether `known` is the hash of the password. Fails if there were too many attempts, or if the node is too busy.
@@ -77,14 +76,17 @@ impl Hasher {
         let subnet = Subnet::of(address);
         let is_familiar = self.familiar.lock().contains(&(name.to_owned(), subnet));
         let is_noisy = || !is_familiar && self.failures.count(subnet) >= ADDRESS_FAILURES_MAX;
-        let _place = is_noisy().then(|| self.place(subnet)).transpose()?;
+        let holder = Holder::Address(subnet);
+        let place = is_noisy().then(|| self.queued.try_take(&holder, 1));
+        let _place = place.transpose().map_err(|_| too_many())?;
         // The attempt counts before the check, so that parallel guesses get no more than sequential ones.
         if self.attempts.add((name, subnet)) > ATTEMPTS_MAX {
             return Err(too_many());
         }
         let is_suspect = || is_noisy() || !is_familiar && self.failures.count(name) >= ATTEMPTS_MAX;
         let password = password.to_owned();
-        let is_right = self.run(is_suspect, move || verify(known.as_deref(), &password)).await?;
+        let is_right =
+            self.run(holder, is_suspect, move || verify(known.as_deref(), &password)).await?;
         if is_right {
             self.attempts.forget((name, subnet));
             let mut familiar = self.familiar.lock();
@@ -99,13 +101,9 @@ impl Hasher {
         Ok(is_right)
     }
 
-    fn place(&self, subnet: Subnet) -> Result<Place<'_>, Problem> {
-        let is_free = self.queued.lock().insert(subnet);
-        is_free.then(|| Place(self, subnet)).ok_or_else(too_many)
-    }
-
     async fn run<T: Send + 'static>(
         &self,
+        holder: Holder,
         is_suspect: impl Fn() -> bool,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Problem> {
@@ -113,8 +111,8 @@ impl Hasher {
             let text = "this node checks too many passwords now: try again";
             Problem::new(Class::Unavailable, "BUSY", text)
         };
-        let permit = timeout(WAIT_MAX, self.pool.turn(is_suspect)).await;
-        let permit = permit.ok().flatten().ok_or_else(busy)?;
+        let permit = timeout(WAIT_MAX, self.pool.turn(holder, is_suspect)).await;
+        let permit = permit.map_err(|_| busy())?;
         // The permit ends with the work, even if the client has gone.
         let work = move || {
             let _permit = permit;
@@ -200,7 +198,7 @@ mod tests {
         let (flood, beside_it, elsewhere) = tokio::join!(join_all(flood), ada(1), ada(2));
         assert_eq!(flood.iter().filter(|answer| **answer == Err(too_many())).count(), 99);
         assert_eq!((beside_it, elsewhere), (Ok(true), Ok(true)));
-        assert!(hasher.queued.lock().is_empty());
+        assert_eq!(hasher.queued.used(), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,13 +4,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::admission::Subnet;
+use drover_cluster::admission::{Holder, Pool, Subnet};
 use drover_cluster::hub::audit::acting;
 use drover_core::audit::ActorKind;
 use drover_core::change::Condition;
 use drover_core::definitions::{ABSENT, Definition, IdentityProvider, Kind, User};
 use drover_core::documents::{members, text};
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::oidc::{Attempt, Person};
@@ -26,7 +25,8 @@ const SUSPECT_PAUSE: Duration = Duration::from_millis(200);
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 static FAILURES: LazyLock<Tally> = LazyLock::new(Tally::default);
-static SUSPECTS: Semaphore = Semaphore::const_new(1);
+static SUSPECTS: LazyLock<Pool> = LazyLock::new(|| Pool::new("delayed sign-on callbacks", 1));
+static CALLBACKS: LazyLock<Pool> = LazyLock::new(|| Pool::new("sign-on callbacks", 32));
 
 /// The URL at the provider to which the browser goes.
 pub async fn begin(cluster: &Cluster, attempt: &Attempt) -> Result<String, Problem> {
@@ -47,6 +47,8 @@ pub async fn finish(
     let stored = cluster.definition(Kind::IdentityProvider, &attempt.provider)?;
     let subnet = Subnet::of(origin.address);
     slow_down(subnet).await?;
+    // Failures count only afterwards, so a burst must not reach the provider all at once.
+    let _turn = CALLBACKS.take_within(&Holder::Address(subnet), 1, WAIT_MAX).await?;
     let person = attempt.redeem(provider(&stored), code, issuer).await.map_err(|text| {
         FAILURES.add(subnet);
         unauthenticated(text)
@@ -58,7 +60,9 @@ pub async fn finish(
 /// Delays an address with many failures. It is not refused, because many people may share it.
 async fn slow_down(subnet: Subnet) -> Result<(), Problem> {
     if FAILURES.count(subnet) >= FAILURES_MAX {
-        let _turn = timeout(WAIT_MAX, SUSPECTS.acquire()).await.map_err(|_| too_many())?;
+        let _turn = timeout(WAIT_MAX, SUSPECTS.take(&Holder::Address(subnet), 1))
+            .await
+            .map_err(|_| too_many())?;
         sleep(SUSPECT_PAUSE).await;
     }
     Ok(())

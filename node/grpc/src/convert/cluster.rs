@@ -194,6 +194,8 @@ fn retention(shards: &[ShardStatus], meta: &Meta) -> Option<admin::RetentionStat
         days_that_fit: days_that_fit.min_by(f64::total_cmp),
         stored_bytes: all().map(|shard| shard.stored_bytes).sum(),
         bytes_max: all().filter_map(|shard| shard.bytes_max).fold(0, u64::saturating_add),
+        rollup_bytes: all().map(|shard| shard.rollup_bytes).sum(),
+        rollup_bytes_max: all().filter_map(|it| it.rollup_bytes_max).fold(0, u64::saturating_add),
     })
 }
 

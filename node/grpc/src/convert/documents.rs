@@ -10,7 +10,7 @@ pub(crate) fn object(field: &str, text: &str) -> Result<Option<Object>, Invalid>
     if text.is_empty() {
         return Ok(None);
     }
-    let object = json::parse_object(text.as_bytes());
+    let object = json::parse_document(text.as_bytes());
     object.map(Some).map_err(|invalid| Invalid::new(field, invalid.problem))
 }
 

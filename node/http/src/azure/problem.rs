@@ -1,9 +1,11 @@
 //! Errors with the codes of Azure IoT Hub. SDKs decide by the status, and people read the text.
 
+use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use drover_base::clock;
 use drover_cluster::Error;
+use drover_cluster::admission::{self, Exhausted};
 use drover_cluster::wire::Invalid;
 use drover_core::refusal::Class;
 use drover_edge::auth::requests::RequestError;
@@ -77,7 +79,8 @@ impl IntoResponse for Problem {
             format!("ErrorCode:{name};{text}")
         };
         let body = json!({ "Message": message, "ExceptionMessage": "" });
-        (self.status(), [(ERROR_CODE, name)], axum::Json(body)).into_response()
+        let retry = (self.code == THROTTLED).then_some([(RETRY_AFTER, "1")]);
+        (self.status(), [(ERROR_CODE, name)], retry, axum::Json(body)).into_response()
     }
 }
 
@@ -94,6 +97,7 @@ impl From<RequestError> for Problem {
             RequestError::Unavailable => {
                 Self::new(UNAVAILABLE, "the credential cannot be checked at the moment: try again")
             }
+            RequestError::Crowded => Self::new(THROTTLED, admission::Refusal::Crowded.to_string()),
             RequestError::Failed(error) => Self::from(error),
         }
     }
@@ -102,6 +106,12 @@ impl From<RequestError> for Problem {
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         service::problem::Problem::from(error).into()
+    }
+}
+
+impl From<Exhausted> for Problem {
+    fn from(exhausted: Exhausted) -> Self {
+        Self::new(THROTTLED, exhausted.to_string())
     }
 }
 

@@ -8,6 +8,7 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use bytes::{Bytes, BytesMut};
+use drover_cluster::admission::{Holder, Lease, Pool};
 use drover_edge::api_version::{HTTP_API_VERSION_MIN, is_served};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::{Instant, timeout};
@@ -82,6 +83,21 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Pro
         return Err(Problem::new(MESSAGE_TOO_LARGE, text));
     }
     Ok(read.freeze())
+}
+
+/// Like [`read_body`], once the holder has room for it in a pool. A body of unknown length needs `bytes_max` until it is read.
+pub(crate) async fn read_leased(
+    body: Body,
+    bytes_max: usize,
+    pool: &Pool,
+    holder: &Holder,
+    patience: Duration,
+) -> Result<(Bytes, Lease), Problem> {
+    let announced = body.size_hint().upper().map_or(bytes_max, |it| bytes_max.min(it as usize));
+    let mut lease = pool.take_within(holder, announced, patience).await?;
+    let body = read_body(body, bytes_max).await?;
+    lease.shrink_to(body.len());
+    Ok((body, lease))
 }
 
 /// The chunks of a body. Fails below the lowest rate; only the time spent waiting for the client counts.

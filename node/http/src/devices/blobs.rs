@@ -7,7 +7,9 @@ use axum::http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, LAST_MODIFIED};
 use axum::http::{HeaderMap, HeaderName, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use drover_cluster::admission::Holder;
 use drover_core::ids::{DeviceId, LogTime};
+use drover_edge::logins::{self, Login};
 use drover_edge::peer::Peer;
 use futures::{StreamExt as _, stream};
 use object_store::{Attribute, Attributes};
@@ -63,9 +65,10 @@ pub(super) async fn put(
     let stored = tokio::spawn(async move {
         let files = server.files.as_deref().ok_or(files::Error::Ended)?;
         let blob = admit(&server, &uri, &headers).await?;
-        peer.permit.prove().map_err(|refusal| {
+        peer.permit.prove(&Holder::device(&blob.device)).map_err(|refusal| {
             Refusal(StatusCode::SERVICE_UNAVAILABLE, "ServerBusy", refusal.to_string())
         })?;
+        logins::watch(&server.cluster, &peer.permit, Login::of_transfer(&blob.device));
         store(&server, files, &blob, &uri, &headers, body).await
     });
     match stored.await {

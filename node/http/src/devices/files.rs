@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use drover_base::{bucket, config};
+use drover_cluster::admission::{Holder, Pool};
 use drover_core::ids::DeviceId;
 use drover_core::upload::UploadId;
 use drover_edge::service::uploads::Uploads;
@@ -27,7 +28,7 @@ use tracing::{debug, warn};
 use url::Url;
 
 use super::quota::{OBJECT_BYTES, Quota, Usage};
-use super::transfer::{Slots, Transfer, prefetched};
+use super::transfer::{Transfer, prefetched, slots};
 use crate::azure::request::paced;
 
 /// The first part of a file's address, as Azure's storage clients build it.
@@ -55,7 +56,7 @@ pub struct Files {
     device_bytes_max: u64,
     /// How long a device may take for one file.
     pub(super) time: Duration,
-    slots: Slots,
+    slots: Pool,
     quotas: Mutex<BTreeMap<DeviceId, Arc<Quota>>>,
 }
 
@@ -118,7 +119,7 @@ impl Files {
             bytes_max: config.bytes.bytes(),
             device_bytes_max: config.device_bytes.bytes(),
             time: config.time.as_duration(),
-            slots: Slots::default(),
+            slots: slots(),
             quotas: Mutex::default(),
         }))
     }
@@ -284,8 +285,13 @@ impl Files {
             check(bytes).map(|()| chunk)
         });
         let kept = if self.is_local { Attributes::new() } else { attributes.clone() };
-        let transfer =
-            Transfer { store: &self.store, slots: &self.slots, path: &path, attributes: kept };
+        let transfer = Transfer {
+            store: &self.store,
+            slots: &self.slots,
+            holder: Holder::device(device),
+            path: &path,
+            attributes: kept,
+        };
         match part {
             Part::Joined(..=BLOCKS_AT_ONCE) => transfer.copy(content.boxed()).await?,
             Part::Whole | Part::Block(_) | Part::Joined(_) => {

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drover_cluster::wire::publication::Publication;
 use drover_core::broker::topic::check_topic;
+use drover_core::json::check_body;
 use drover_edge::auth::OpenError;
 use drover_edge::auth::requests::RequestError;
 use drover_edge::origin::is_from_here;
@@ -15,9 +16,8 @@ use drover_edge::peer::Peer;
 use drover_types::agent::{self, Verdict};
 use metrics::counter;
 
-use super::Server;
-use crate::azure::problem::{ARGUMENT_INVALID, Code, Problem, UNAUTHORIZED};
-use crate::azure::request::read_body;
+use super::{Server, bodies};
+use crate::azure::problem::{ARGUMENT_INVALID, Code, MESSAGE_TOO_LARGE, Problem, UNAUTHORIZED};
 use crate::metrics::HTTPS_MESSAGES;
 
 /// As for a packet of MQTT.
@@ -62,7 +62,8 @@ async fn store(
         OpenError::Denied => RequestError::Denied,
         OpenError::Unavailable => RequestError::Unavailable,
     })?;
-    let payload = read_body(body, BODY_BYTES_MAX).await?;
+    let (payload, _room) = bodies::read(cluster, &proven.device, body, BODY_BYTES_MAX).await?;
+    check_body(&payload).map_err(|invalid| Problem::new(MESSAGE_TOO_LARGE, invalid.problem))?;
     let content_type = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let publication = Publication {
         qos: 1,

@@ -13,8 +13,10 @@
 //! | [`blobs`] | receiving the file, as Azure's storage clients send it |
 //! | [`files`] | where uploaded files are kept |
 //! | [`quota`] | how much of that store a device uses |
+//! | [`bodies`] | how much memory the messages of a device take |
 
 mod blobs;
+mod bodies;
 mod commands;
 pub mod files;
 mod ingest;

@@ -14,10 +14,11 @@ use drover_edge::properties::{InvalidMessage, MESSAGE_BYTES_MAX, Properties};
 use metrics::counter;
 use serde::Deserialize;
 
+use super::bodies;
 use super::request::Call;
 use crate::azure::header_case::{APPLICATION, application_properties};
 use crate::azure::problem::{FORMAT_ERROR, MESSAGE_TOO_LARGE, Problem};
-use crate::azure::request::{header_text, read_body};
+use crate::azure::request::header_text;
 use crate::metrics::HTTPS_MESSAGES;
 
 /// The content type of a batch.
@@ -43,11 +44,11 @@ const SYSTEM: [(&str, &str); 10] = [
 pub(super) async fn send(call: Call, request: Request) -> Result<StatusCode, Problem> {
     call.check().await?;
     let (parts, body) = request.into_parts();
-    let messages = if is_batch(&parts.headers) {
-        batch(&read_body(body, BATCH_BYTES_MAX).await?)?
-    } else {
-        vec![message(&parts, &read_body(body, MESSAGE_BYTES_MAX).await?).await?]
-    };
+    let is_batch = is_batch(&parts.headers);
+    let bytes_max = if is_batch { BATCH_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+    let (body, _room) = bodies::read(&call.server.cluster, &call.device, body, bytes_max).await?;
+    let messages = if is_batch { batch(&body)? } else { vec![message(&parts, &body).await?] };
+    drop(body);
     if messages.is_empty() {
         return Ok(StatusCode::NO_CONTENT);
     }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_cluster::admission::{Holder, Pool};
 use futures::stream::{self, Fuse};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::buffered::BufWriter;
 use object_store::path::Path;
 use object_store::{Attributes, ObjectStore, ObjectStoreExt as _};
 use tokio::io::AsyncWriteExt as _;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::files::{Content, Error};
@@ -26,26 +26,16 @@ const SLOTS: usize = 16;
 /// How long a transfer that has a slot waits for its client.
 const CLIENT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The slots of a node. Transfers get them in the order in which they ask.
-#[derive(Debug)]
-pub(super) struct Slots(Semaphore);
-
-impl Default for Slots {
-    fn default() -> Self {
-        Self(Semaphore::new(SLOTS))
-    }
-}
-
-impl Slots {
-    async fn take(&self) -> SemaphorePermit<'_> {
-        self.0.acquire().await.expect("it is never closed")
-    }
+/// The slots of a node.
+pub(super) fn slots() -> Pool {
+    Pool::new("file uploads", SLOTS)
 }
 
 /// Writes one object. It appears whole or not at all.
 pub(super) struct Transfer<'a> {
     pub(super) store: &'a Arc<dyn ObjectStore>,
-    pub(super) slots: &'a Slots,
+    pub(super) slots: &'a Pool,
+    pub(super) holder: Holder,
     pub(super) path: &'a Path,
     pub(super) attributes: Attributes,
 }
@@ -64,7 +54,7 @@ impl Transfer<'_> {
 
     /// Writes content that comes from the store itself.
     pub(super) async fn copy(&self, content: Content<'_>) -> Result<(), Error> {
-        let _slot = self.slots.take().await;
+        let _slot = self.slots.take(&self.holder, 1).await;
         self.write(content).await
     }
 
@@ -78,7 +68,7 @@ impl Transfer<'_> {
             let mut part = Vec::new();
             // A client that sends next to nothing takes no slot.
             fill(&mut part, &mut content, READ_AHEAD_BYTES).await?;
-            let _slot = self.slots.take().await;
+            let _slot = self.slots.take(&self.holder, 1).await;
             timeout(CLIENT_TIME_MAX, fill(&mut part, &mut content, PART_BYTES))
                 .await
                 .unwrap_or(Ok(()))?;

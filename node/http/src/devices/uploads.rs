@@ -215,7 +215,7 @@ fn host(headers: &HeaderMap) -> Result<String, Problem> {
     if host.is_empty() || !host.chars().all(is_plain) {
         return Err(Problem::new(ARGUMENT_INVALID, "the header Host is not the name of a host"));
     }
-    Ok(host.to_owned())
+    Ok(host)
 }
 
 #[cfg(test)]

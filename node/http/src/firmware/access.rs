@@ -19,14 +19,13 @@ use subtle::ConstantTimeEq as _;
 use tokio::time::Instant;
 
 use super::Server;
-use super::limits::DeviceSlots;
 use super::refusal::Refusal;
 use crate::metrics::{DOWNLOAD_CHECKS, DOWNLOADS_REFUSED};
 
 /// A download can begin this long after its action was closed, or its device was disabled.
 const PERMISSION_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// The devices that have recently proved their token at this node, or still download.
+/// The devices that have recently proved their token at this node.
 pub(super) struct Permissions(Mutex<Table>);
 
 struct Table {
@@ -40,7 +39,7 @@ pub(super) struct Permission {
     token: Arc<str>,
     definition: Arc<Definition>,
     checked: Instant,
-    pub(super) slots: Arc<DeviceSlots>,
+    pub(super) device: DeviceId,
 }
 
 impl Permission {
@@ -106,13 +105,15 @@ impl Server {
         let definition = self.cluster.definition(Kind::Firmware, &offer.firmware)?;
         let (checked, mut table) = (Instant::now(), self.permissions.0.lock());
         if table.swept.elapsed() >= PERMISSION_AGE_MAX {
-            table.devices.retain(|_, known| known.is_fresh() || known.slots.is_used());
+            table.devices.retain(|_, known| known.is_fresh());
             table.swept = checked;
         }
-        let slots = table.devices.get(device).map(|known| Arc::clone(&known.slots));
-        let slots = slots.unwrap_or_else(|| Arc::new(self.limits.of_device()));
-        let permission =
-            Permission { token: offer.token.as_str().into(), definition, checked, slots };
+        let permission = Permission {
+            token: offer.token.as_str().into(),
+            definition,
+            checked,
+            device: device.clone(),
+        };
         table.devices.insert(device.clone(), permission.clone());
         Ok(permission)
     }

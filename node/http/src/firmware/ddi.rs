@@ -3,7 +3,7 @@
 //! Each request reads the device's twin, and shows its open action as a deployment. [`feedback`](super::feedback) decides what is
 //! written. Every success is 200 with a length, because the clients accept nothing else.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::body::Body;
 use axum::extract::{Extension, FromRequestParts, Path};
@@ -14,6 +14,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, RequestPartsExt as _, Router, extract::State};
 use drover_base::credentials::token::percent_encode;
+use drover_cluster::admission::{Holder, Lease, Pool};
 use drover_cluster::hub::requests::Requests;
 use drover_core::definitions::Kind;
 use drover_core::document::Object;
@@ -37,6 +38,10 @@ use crate::server::Connection;
 
 /// Feedback carries log lines, up to some 100 KB.
 const BODY_BYTES_MAX: usize = 512 * 1024;
+
+/// A request holds its twin while it waits for its body or its commit. Connections limit the total.
+static REQUESTS: LazyLock<Pool> =
+    LazyLock::new(|| Pool::new("DDI requests", usize::MAX).with_share(8));
 
 /// The hub has one tenant, which answers to any name. The id of an action is also that of its software module.
 pub(super) fn routes() -> Router<Arc<Server>> {
@@ -73,6 +78,7 @@ struct Client {
     action: Option<u32>,
     /// The URL of its poll, with the scheme, host and port that it has used.
     base: String,
+    _turn: Lease,
 }
 
 impl FromRequestParts<Arc<Server>> for Client {
@@ -94,6 +100,7 @@ impl FromRequestParts<Arc<Server>> for Client {
         let header =
             parts.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
         let requests = server.authenticator.ddi_client(peer, &device, header).await?;
+        let turn = REQUESTS.take(&Holder::device(&device), 1).await;
         let twin = requests.twin().await?;
         // Zephyr before 4.1 searches links for this spelling of the tenant.
         let (scheme, id) = (connection.scheme(), percent_encode(device.as_str()));
@@ -104,6 +111,7 @@ impl FromRequestParts<Arc<Server>> for Client {
             twin,
             action: names.action.parse().ok(),
             base,
+            _turn: turn,
         })
     }
 }

@@ -15,6 +15,7 @@ use drover_cluster::{Error, admission};
 use drover_core::definitions::{Definition, Kind};
 use drover_core::firmware::Artifact;
 use drover_core::ids::DeviceId;
+use drover_edge::logins::{self, Login};
 use drover_edge::peer::Peer;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -147,11 +148,12 @@ async fn body(
 ) -> Result<Body, Refusal> {
     let of_listener = request.extensions.get::<Peer>().zip(request.extensions.get::<Connection>());
     let (peer, connection) = of_listener.expect("the listener adds them to every request");
-    let own = permission.slots.take().await?;
+    let own = server.limits.admit(&permission.device)?;
     let full = |refusal: admission::Refusal| {
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, refusal.to_string())
     };
-    peer.permit.prove().map_err(full)?;
+    peer.permit.prove(own.holder()).map_err(full)?;
+    logins::watch(&server.cluster, &peer.permit, Login::of_transfer(&permission.device));
     let slot = server.limits.take(own, connection.clone()).await;
     connection.move_to(&server.threads);
     let reader = server.cluster.open_artifact(artifact.sha256.parse()?).await?;

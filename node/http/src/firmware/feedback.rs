@@ -24,6 +24,8 @@ const REFUSED_CANCEL: &str = "refusedCancel";
 const ATTRIBUTES_MAX: usize = 100;
 const ATTRIBUTE_BYTES_MAX: usize = 128;
 const ERROR_CHARACTERS_MAX: usize = 256;
+/// Room for a body that is full of log lines.
+const FOOTPRINT_MAX: usize = 4 << 20;
 
 /// Feedback on a deployment or a cancellation. Its other members are ignored.
 #[derive(Debug, Deserialize)]
@@ -80,7 +82,8 @@ enum Mode {
 /// SWUpdate copies log lines into JSON without escaping their control characters.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     let text = String::from_utf8_lossy(body).replace(char::is_control, " ");
-    serde_json::from_str(&text).map_err(|error| invalid(format!("the body is not valid: {error}")))
+    drover_core::json::from_slice_within(text.as_bytes(), FOOTPRINT_MAX)
+        .map_err(|error| invalid(format!("the body is not valid: {error}")))
 }
 
 fn invalid(text: String) -> Refusal {

@@ -8,10 +8,11 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use drover_base::config;
+use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_core::ids::DeviceId;
 use futures::stream::{self, Stream, StreamExt as _};
 use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -32,8 +33,9 @@ const BURST: Duration = Duration::from_millis(20);
 /// The limits of a node.
 #[derive(Debug)]
 pub(super) struct Limits {
-    slots: Arc<Semaphore>,
-    per_device: usize,
+    slots: Pool,
+    /// Running and waiting requests together.
+    admitted: Pool,
     /// 0: no limit.
     bytes_per_second: u64,
     /// When the bytes that were sent so far are paid for.
@@ -43,21 +45,6 @@ pub(super) struct Limits {
     waiting: Gauge,
 }
 
-/// The slots of one device at this node.
-#[derive(Debug)]
-pub(super) struct DeviceSlots {
-    running: Arc<Semaphore>,
-    /// Running and waiting requests together.
-    admitted: Arc<Semaphore>,
-}
-
-/// One of a device's slots.
-#[derive(Debug)]
-pub(super) struct DeviceSlot {
-    running: OwnedSemaphorePermit,
-    _admitted: OwnedSemaphorePermit,
-}
-
 /// A download that may send. Dropping it frees its slots.
 #[derive(Debug)]
 pub(super) struct Slot {
@@ -65,7 +52,7 @@ pub(super) struct Slot {
     /// Since when the client has not taken the last chunk. `None` while the node prepares the next one.
     stalled_since: Arc<Mutex<Option<Instant>>>,
     watchdog: JoinHandle<()>,
-    _held: (OwnedSemaphorePermit, DeviceSlot, Counted),
+    _held: (Lease, Lease, Counted),
 }
 
 /// Counts in a gauge until it is dropped.
@@ -85,30 +72,13 @@ impl Drop for Counted {
     }
 }
 
-async fn acquire(slots: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    Arc::clone(slots).acquire_owned().await.expect("it is never closed")
-}
-
-impl DeviceSlots {
-    pub(super) async fn take(&self) -> Result<DeviceSlot, Refusal> {
-        let admitted = Arc::clone(&self.admitted).try_acquire_owned().map_err(|_| {
-            let text = "this device has too many downloads at once: close some of them";
-            Refusal::new(StatusCode::TOO_MANY_REQUESTS, text)
-        })?;
-        Ok(DeviceSlot { running: acquire(&self.running).await, _admitted: admitted })
-    }
-
-    /// Whether a request holds a slot or waits for one.
-    pub(super) fn is_used(&self) -> bool {
-        Arc::strong_count(&self.admitted) > 1
-    }
-}
-
 impl Limits {
     pub(super) fn new(settings: &config::Downloads) -> Self {
+        let (slots, per_device) = (settings.connections as usize, settings.per_device as usize);
         Self {
-            slots: Arc::new(Semaphore::new(settings.connections as usize)),
-            per_device: settings.per_device as usize,
+            slots: Pool::new("downloads", slots).with_device_share(per_device),
+            admitted: Pool::new("download requests", usize::MAX)
+                .with_share(per_device + DEVICE_WAITING_MAX),
             bytes_per_second: settings.bytes_per_second.bytes(),
             paid: Mutex::new(Instant::now()),
             bytes: counter!(DOWNLOAD_BYTES),
@@ -117,20 +87,20 @@ impl Limits {
         }
     }
 
-    pub(super) fn of_device(&self) -> DeviceSlots {
-        DeviceSlots {
-            running: Arc::new(Semaphore::new(self.per_device)),
-            admitted: Arc::new(Semaphore::new(self.per_device + DEVICE_WAITING_MAX)),
-        }
+    pub(super) fn admit(&self, device: &DeviceId) -> Result<Lease, Refusal> {
+        self.admitted.try_take(&Holder::device(device), 1).map_err(|_| {
+            let text = "this device has too many downloads at once: close some of them";
+            Refusal::new(StatusCode::TOO_MANY_REQUESTS, text)
+        })
     }
 
-    /// Waits for a slot of the node. Downloads get them in the order in which they ask.
-    pub(super) async fn take(self: &Arc<Self>, own: DeviceSlot, connection: Connection) -> Slot {
+    /// Waits for a slot for a request that was admitted.
+    pub(super) async fn take(self: &Arc<Self>, own: Lease, connection: Connection) -> Slot {
         let waiting = Counted::new(&self.waiting);
-        let permit = acquire(&self.slots).await;
+        let permit = self.slots.take(own.holder(), 1).await;
         drop(waiting);
         let stalled_since = Arc::new(Mutex::new(Some(Instant::now())));
-        let shared = [&self.slots, own.running.semaphore()].map(Arc::clone);
+        let shared = (self.slots.clone(), own.holder().clone());
         let watchdog =
             tokio::spawn(close_if_stalled(connection, Arc::clone(&stalled_since), shared));
         let held = (permit, own, Counted::new(&self.active));
@@ -160,12 +130,11 @@ impl Limits {
 async fn close_if_stalled(
     connection: Connection,
     stalled_since: Arc<Mutex<Option<Instant>>>,
-    slots: [Arc<Semaphore>; 2],
+    (slots, holder): (Pool, Holder),
 ) {
     loop {
         sleep(STALL_CHECK_INTERVAL).await;
-        let is_full = slots.iter().any(|slots| slots.available_permits() == 0);
-        let limit = if is_full { STALL_MAX_WHEN_FULL } else { STALL_MAX };
+        let limit = if slots.has_room(&holder) { STALL_MAX } else { STALL_MAX_WHEN_FULL };
         if stalled_since.lock().is_some_and(|since| since.elapsed() >= limit) {
             counter!(DOWNLOADS_STALLED).increment(1);
             return connection.close();
@@ -207,8 +176,9 @@ mod tests {
         Arc::new(Limits::new(&config::Downloads { connections, per_device: 2, bytes_per_second }))
     }
 
-    async fn start(limits: &Arc<Limits>, device: &DeviceSlots) -> (Slot, Connection) {
-        let (own, connection) = (device.take().await.expect("admitted"), Connection::new(true));
+    async fn start(limits: &Arc<Limits>, device: u32) -> (Slot, Connection) {
+        let device = DeviceId::encoded(&device.to_string());
+        let (own, connection) = (limits.admit(&device).expect("admitted"), Connection::new(true));
         (limits.take(own, connection.clone()).await, connection)
     }
 
@@ -222,10 +192,9 @@ mod tests {
             [(1, 1, STALL_MAX_WHEN_FULL), (9, 2, STALL_MAX_WHEN_FULL), (9, 1, STALL_MAX)]
         {
             let (limits, began) = (limits(slots), Instant::now());
-            let device = limits.of_device();
             let mut started = Vec::new();
             for _ in 0..downloads {
-                started.push(start(&limits, &device).await);
+                started.push(start(&limits, 0).await);
             }
             started[0].1.closed().await;
             assert_eq!(began.elapsed(), patience);
@@ -235,8 +204,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn downloads_share_the_rate_and_waiting_for_it_is_no_stall() {
         let (limits, began) = (limits(100), Instant::now());
-        let download = |_| async {
-            let (slot, connection) = start(&limits, &limits.of_device()).await;
+        let limits = &limits;
+        let download = |device| async move {
+            let (slot, connection) = start(limits, device).await;
             assert_eq!(slot.send(chunks(2)).count().await, 2);
             assert!(connection.closed().now_or_never().is_none());
         };
@@ -246,14 +216,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn requests_of_a_device_wait_up_to_a_limit() {
-        let device = limits(1).of_device();
-        let running = [device.take().await, device.take().await];
-        let mut waiting: Vec<_> = (0..DEVICE_WAITING_MAX).map(|_| device.take().boxed()).collect();
+        let limits = limits(9);
+        let running = [start(&limits, 0).await, start(&limits, 0).await];
+        let mut waiting: Vec<_> =
+            (0..DEVICE_WAITING_MAX).map(|_| start(&limits, 0).boxed()).collect();
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
-        device.take().await.expect_err("too many");
+        limits.admit(&DeviceId::encoded("0")).expect_err("too many");
+        assert!(start(&limits, 1).now_or_never().is_some(), "another device does not wait");
         drop(running);
-        waiting.remove(0).await.expect("a slot is free");
+        waiting.remove(0).await;
         drop(waiting);
-        assert!(!device.is_used());
+        assert_eq!((limits.admitted.used(), limits.slots.used()), (0, 0));
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use drover_base::device_json::{BULK_MAX, Entry};
+use drover_base::device_json::{BULK_FOOTPRINT_MAX, BULK_MAX, Entry};
 use drover_core::access::Permission::RegistryWrite;
+use drover_core::json::{check, from_slice_within};
 use drover_edge::service::import;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -36,12 +37,16 @@ async fn change(call: Call) -> Answer {
 
 fn entries(call: &Call) -> Result<Vec<Entry>, Problem> {
     // Counting needs no memory, unlike reading the items.
-    let count = serde_json::from_slice::<Vec<IgnoredAny>>(call.text()).map_or(0, |all| all.len());
+    let count =
+        from_slice_within::<Vec<IgnoredAny>>(call.text(), usize::MAX).map_or(0, |all| all.len());
     if count > BULK_MAX {
         let text = format!("send at most {BULK_MAX} devices at once, not {count}");
         return Err(Problem::new(TOO_MANY_DEVICES, text));
     }
-    let items: Vec<Box<RawValue>> = call.json()?;
+    check(call.text(), BULK_FOOTPRINT_MAX).map_err(|wrong| invalid(wrong.problem))?;
+    // The second attempt only finds Azure's error for the body.
+    let items: Vec<Box<RawValue>> =
+        from_slice_within(call.text(), BULK_FOOTPRINT_MAX).or_else(|_| call.json())?;
     let (mut entries, mut seen) = (Vec::new(), BTreeSet::new());
     for (number, item) in (1..).zip(items) {
         let entry = Entry::parse(item.get().as_bytes());

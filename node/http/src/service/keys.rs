@@ -51,6 +51,7 @@ async fn regenerate(call: Call) -> Answer {
     if devices.len() > BULK_MAX {
         return Err(invalid(format!("send at most {BULK_MAX} devices at once")));
     }
+    call.cluster().pace_bulk(devices.len()).await;
     let (mut rotated, mut errors) = (Vec::new(), Vec::new());
     for item in &devices {
         match rotate(&call, item, policy_key).await {

@@ -91,13 +91,12 @@ impl Call {
     /// How many items a page may have: 1 to 1,000. Larger wishes are lowered, as Azure does it.
     pub(super) fn page_size(&self) -> Result<u32, Problem> {
         let wanted = self.header("x-ms-max-item-count").or_else(|| self.query("pageSize"));
-        wanted.map_or(Ok(PAGE_SIZE_DEFAULT), |wanted| count("the size of a page", &wanted))
+        count("the size of a page", wanted.as_deref(), PAGE_SIZE_DEFAULT)
     }
 
-    /// The query item `top`: 1 to 1,000, which is also the default. Some clients send 0 for the default.
+    /// The query item `top`: 1 to 1,000, which is also the default.
     pub(super) fn top(&self) -> Result<u32, Problem> {
-        let wanted = self.query("top").filter(|wanted| wanted != "0");
-        wanted.map_or(Ok(PAGE_SIZE_MAX), |wanted| count("top", &wanted))
+        count("top", self.query("top").as_deref(), PAGE_SIZE_MAX)
     }
 
     /// The token that came with the previous page.
@@ -126,8 +125,21 @@ pub(super) fn condition(etag: &str) -> Result<Condition, Problem> {
         .map_err(|invalid| Problem::new(PRECONDITION_FAILED, invalid.problem))
 }
 
-fn count(what: &str, wanted: &str) -> Result<u32, Problem> {
+/// Some clients send 0 or -1 for the default.
+fn count(what: &str, wanted: Option<&str>, default: u32) -> Result<u32, Problem> {
+    let Some(wanted) = wanted.filter(|it| !matches!(*it, "0" | "-1")) else { return Ok(default) };
     let count = wanted.parse::<u32>().ok().filter(|count| *count > 0);
     let invalid = || Problem::new(ARGUMENT_INVALID, format!("{what} must be a number from 1 on"));
     Ok(count.ok_or_else(invalid)?.min(PAGE_SIZE_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_of_zero_means_the_default() {
+        let counts = ["0", "-1", "5", "many"].map(|it| count("top", Some(it), 100).ok());
+        assert_eq!(counts, [Some(100), Some(100), Some(5), None]);
+    }
 }

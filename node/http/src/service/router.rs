@@ -4,20 +4,24 @@
 //! `query`, and the console has pages at the same addresses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT, AUTHORIZATION};
 use axum::http::request::Parts;
 use axum::middleware::from_fn;
-use axum::response::IntoResponse as _;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::post_service;
 use drover_base::device_json::ENTRY_BYTES_MAX;
 use drover_cluster::Error;
+use drover_cluster::admission::METERED_BYTES;
 use drover_cluster::hub::audit::acting;
 use drover_core::access::Permission;
 use drover_core::audit::{Actor, Protocol, Record};
+use drover_core::json::footprint;
+use drover_edge::logins;
 use drover_edge::peer::Peer;
 use drover_edge::service::audit::actor;
 use drover_edge::service::authorization::{Caller, Presented};
@@ -30,11 +34,15 @@ use super::request::Call;
 use super::response::Answer;
 use super::{Server, commands};
 use crate::azure::paths::{fits, segments, variable};
-use crate::azure::problem::{Code, NOT_FOUND, Problem, THROTTLED, UNAUTHORIZED};
-use crate::azure::request::{check_version, query_item, read_ahead, read_body};
+use crate::azure::problem::{Code, NOT_FOUND, Problem, THROTTLED, UNAUTHORIZED, UNAVAILABLE};
+use crate::azure::request::{check_version, query_item, read_ahead, read_leased};
 
 /// Enough for a bulk call of 100 devices, each with the largest tags and desired properties.
 const BULK_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// How long a body waits while other bodies fill its caller's share.
+const ROOM_PATIENCE: Duration = Duration::from_secs(5);
+/// A stream that runs at the full rate keeps its policy slightly in debt. Without this wait, all its other requests would be refused.
+const RATE_PATIENCE: Duration = Duration::from_millis(250);
 const PEER: &str = "the listener adds it to every request";
 const METHOD_NOT_ALLOWED: Code = Code(405_000, "GenericMethodNotAllowed");
 
@@ -112,7 +120,12 @@ async fn call(
 ) -> Answer {
     caller.require(operation.permissions)?;
     let peer = parts.extensions.get::<Peer>().expect(PEER);
-    peer.permit.prove().map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
+    logins::admit(&api.server.cluster, &peer.permit, &caller)
+        .map_err(|refusal| Problem::new(THROTTLED, refusal.to_string()))?;
+    let (limits, holder) = (api.server.cluster.back_ends(), caller.holder());
+    let _slot = limits.calls.try_take(&holder, 1)?;
+    let allowed = limits.throttle(&holder, RATE_PATIENCE).await;
+    allowed.map_err(|throttled| Problem::new(THROTTLED, throttled.to_string()))?;
     let server =
         Server { cluster: api.server.cluster.within(caller.scope()), ..api.server.clone() };
     if !operation.is_filtered {
@@ -124,8 +137,19 @@ async fn call(
     } else {
         ENTRY_BYTES_MAX
     };
-    let body = read_body(body, bytes_max).await?;
-    (operation.answer)(Call { server, caller, parts, names, body }).await
+    let (body, _room) =
+        read_leased(body, bytes_max, &limits.bodies, &holder, ROOM_PATIENCE).await?;
+    limits.pace(&holder, body.len() / METERED_BYTES).await;
+    // A method's payload stays text, and its call may wait for minutes.
+    let is_method = operation.path.ends_with("/methods") || operation.path.ends_with("/{command}");
+    let bytes = if is_method { 0 } else { footprint(&body) };
+    let _memory = server.cluster.lease_json(|| caller.holder(), bytes).await?;
+    let response = (operation.answer)(Call { server, caller, parts, names, body }).await?;
+    let (head, body) = response.into_parts();
+    let body = to_bytes(body, usize::MAX).await.expect("no operation streams its response");
+    let body = limits.hold_response(&holder, body);
+    let body = body.map_err(|unread| Problem::new(UNAVAILABLE, unread.to_string()))?;
+    Ok(Response::from_parts(head, Body::from(body)))
 }
 
 /// The variables of a path with their decoded values.

@@ -133,6 +133,7 @@ impl Connection {
             return Poll::Ready(next.map_or_else(Event::Ended, Event::Downlink));
         }
         if let Some(subscriber) = subscriber {
+            subscriber.is_paused = role.agent().is_some_and(|agent| agent.is_overdue());
             if let Poll::Ready(output) = subscriber.poll_next(context) {
                 return Poll::Ready(Event::Output(output));
             }
@@ -292,13 +293,14 @@ impl Connection {
 
     fn begin(&mut self, request: Request) -> Option<BoxFuture<'static, Done>> {
         let Client { in_cluster, rights, role, subscriber, .. } = &mut self.client;
-        Some(match (request, role.agent()) {
-            (Request::Publish(publications, marks), Some(agent)) => {
+        Some(match (request, &*role) {
+            (Request::Publish(publications, marks), Role::Device { agent, .. }) => {
                 requests::publish_of_device(agent, rights.clone(), publications, marks)
             }
-            (Request::Publish(publications, marks), None) => {
+            (Request::Publish(publications, marks), Role::BackEnd(_, open)) => {
                 let (shared, session) = (Arc::clone(&self.shared), Arc::clone(in_cluster));
-                let back_end = BackEnd { shared, session, rights: rights.clone() };
+                let back_end =
+                    BackEnd { shared, session, rights: rights.clone(), open: Arc::clone(open) };
                 Box::pin(back_end.publish(publications, marks))
             }
             (Request::Subscribe(wanted), _) => {

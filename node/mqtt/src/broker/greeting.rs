@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use drover_base::client_log::{self, Who};
 use drover_cluster::Error;
+use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_core::ids::DeviceId;
 use drover_edge::auth::OpenError;
@@ -136,7 +137,7 @@ async fn open(
         subscriber.filters().for_each(|(filter, qos)| agent.subscribed(plain_filter(filter), qos));
         Role::Device { agent: Box::new(agent), open: BTreeMap::new() }
     } else {
-        Role::BackEnd(deliveries)
+        Role::BackEnd(deliveries, Arc::new(OpenRequests::new(&entries, expiry_s)))
     };
     let sender = rights.sender().clone();
     let opened = Opened { sender, session_present, assigned_id, expiry_s, entries: &entries };

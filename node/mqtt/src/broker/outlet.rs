@@ -2,8 +2,10 @@
 //! client's packet ids and its Receive Maximum.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use drover_cluster::features::broker::OpenRequests;
 use drover_core::delivery::Delivery;
 use drover_types::agent::{self, Agent, Downlink, Next, Token};
 use tokio::sync::mpsc;
@@ -23,14 +25,14 @@ pub(super) enum Role {
         open: BTreeMap<u16, Token>,
     },
     /// A back end has no commands and no twin, so it only learns of its end.
-    BackEnd(mpsc::Receiver<Box<Delivery>>),
+    BackEnd(mpsc::Receiver<Box<Delivery>>, Arc<OpenRequests>),
 }
 
 impl Role {
     pub(super) fn agent(&mut self) -> Option<&mut Agent> {
         match self {
             Self::Device { agent, .. } => Some(agent),
-            Self::BackEnd(_) => None,
+            Self::BackEnd(..) => None,
         }
     }
 
@@ -43,7 +45,7 @@ impl Role {
         let next = match self {
             Self::Device { agent, .. } if has_room => agent.poll_next(context),
             Self::Device { agent, .. } => agent.poll_end(context).map(Next::End),
-            Self::BackEnd(deliveries) => {
+            Self::BackEnd(deliveries, _) => {
                 return deliveries.poll_recv(context).map(|delivery| {
                     let Some(&Delivery::End(reason)) = delivery.as_deref() else {
                         return Err(CloseReason::Gap);

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use drover_cluster::Error;
+use drover_cluster::admission::{Holder, METERED_BYTES};
+use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_cluster::sessions::back_off::patiently;
 use drover_cluster::wire::publication::{Meaning, Publication};
@@ -81,10 +83,17 @@ pub(super) struct BackEnd {
     pub(super) shared: Arc<ServerContext>,
     pub(super) session: Arc<ClusterSession>,
     pub(super) rights: Rights,
+    pub(super) open: Arc<OpenRequests>,
 }
 
 impl BackEnd {
     pub(super) async fn publish(self, publications: Vec<Publication>, marks: Marks) -> Done {
+        let holder = Holder::device(self.session.device());
+        let limits = self.shared.cluster.back_ends();
+        let bytes: usize = publications.iter().map(|it| it.topic.len() + it.payload.len()).sum();
+        limits.pace(&holder, publications.len() + bytes / METERED_BYTES).await;
+        // Otherwise the sessions of one user could fill the queues that devices need.
+        let _room = limits.bodies.take(&holder, bytes).await;
         Done::Published(match &publications[..] {
             [only] if hub_topics::is_hub_topic(&only.topic) => self.ask_hub(only, &marks).await,
             all => self.post(all, &marks).await,
@@ -119,8 +128,15 @@ impl BackEnd {
     }
 
     async fn ask_hub(&self, publication: &Publication, marks: &Marks) -> Result<Outcome, Error> {
-        let Self { shared, session, rights } = self;
-        let asking = || hub_topics::publish(&shared.feeds, session, rights, publication);
+        let Self { shared, session, rights, open } = self;
+        let attempt = match marks.added.get(&0) {
+            Some(mark) => {
+                Some(patiently(|| open.begin(session, mark, publication), || true).await?)
+            }
+            None => None,
+        };
+        let attempt = attempt.as_ref();
+        let asking = || hub_topics::publish(&shared.feeds, session, rights, publication, attempt);
         let reason = match patiently(asking, || true).await {
             Ok(true) => Reason::SUCCESS,
             Ok(false) => Reason::PUBLISH_DENIED,
@@ -130,9 +146,12 @@ impl BackEnd {
             }
             Err(error) => return Err(error),
         };
-        let reasons = vec![reason];
-        self.commit(&[], marks, 0, &reasons).await?;
-        Ok(reasons)
+        if let Some(attempt) = attempt {
+            let mut entries = marks.entries(0..1, |_| !reason.is_failure());
+            entries.push(open.finish(attempt));
+            patiently(|| session.publish(Vec::new(), Vec::new(), entries.clone()), || true).await?;
+        }
+        Ok(vec![reason])
     }
 
     /// Commits the part of a batch that begins at the place `first`. It has a reason for each of its messages.

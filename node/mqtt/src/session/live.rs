@@ -16,13 +16,12 @@ use drover_core::delivery::SentCommand;
 use drover_core::device::{Channel, Qos, Subscriptions};
 use drover_core::document::Object;
 use drover_core::ids::{CommandSequence, DeviceId, SessionEpoch, Version};
-use drover_core::json;
 use drover_core::mailbox::Settlement;
 use drover_core::method::{Call, CallReport};
 use drover_core::twin::Twin;
 use drover_edge::azure_error;
 use drover_edge::device::methods::method_report;
-use drover_edge::device::twin::{INVALID_TWIN, TwinStatus, render_patch, render_twin, twin_status};
+use drover_edge::device::twin::{TwinStatus, render_patch, render_twin, twin_status};
 use drover_edge::properties::{InvalidMessage, Properties};
 use mqtt_protocol_core::mqtt::result_code::ConnectReturnCode;
 use tokio::time::Instant;
@@ -283,17 +282,8 @@ impl Live {
                 Some(Request::ReadTwin)
             }
             Work::PatchReported { request, expected, payload } => {
-                match json::parse_object(&payload) {
-                    Ok(patch) => {
-                        self.in_flight = InFlight::PatchReported { request, bytes: payload.len() };
-                        Some(Request::PatchReported { expected, patch })
-                    }
-                    Err(invalid) => {
-                        self.release(payload.len());
-                        self.fail_twin(&request, INVALID_TWIN, &invalid.problem, now.unix_ms);
-                        None
-                    }
-                }
+                self.in_flight = InFlight::PatchReported { request, bytes: payload.len() };
+                Some(Request::PatchReported { expected, payload })
             }
             Work::ReportCall(reported) => self.begin_report(reported),
             Work::Subscribe(subscribe) => self.begin_subscribe(subscribe),
@@ -440,8 +430,11 @@ impl Live {
 
     fn acknowledge(&mut self, ack: Option<Ack>) {
         let Some(Ack { packet_id, received }) = ack else { return };
-        self.replies
-            .push_back(Outgoing { reply: Reply::Puback(packet_id), received: Some(received) });
+        self.replies.push_back(Outgoing {
+            reply: Reply::Puback(packet_id),
+            received: Some(received),
+            expires_ms: None,
+        });
     }
 
     fn grant(&mut self, subscribe: &Subscribe) {
@@ -572,6 +565,9 @@ impl Live {
         }
         let topic = topics::method_call(&call.name, call.id);
         self.publish(Channel::Methods, topic, || call.payload.to_vec());
+        if let Some(published) = self.replies.back_mut() {
+            published.expires_ms = Some(call.expires.get());
+        }
     }
 
     fn reported(&mut self, reported: &CallReported) {
@@ -704,7 +700,15 @@ impl Live {
     }
 
     pub(super) fn poll_reply(&mut self, now: Now) -> Option<Outgoing> {
-        self.replies.pop_front().or_else(|| self.next_command(now))
+        while let Some(outgoing) = self.replies.pop_front() {
+            if !outgoing.has_expired(now) {
+                return Some(outgoing);
+            }
+            if let Reply::Publish { packet_id: Some(id), .. } = outgoing.reply {
+                self.packet_ids.release(id);
+            }
+        }
+        self.next_command(now)
     }
 
     pub(super) fn into_rest(self) -> (Option<Message>, VecDeque<Outgoing>) {

@@ -8,7 +8,7 @@ use drover_core::change::Refusal;
 use drover_core::delivery::EndReason;
 use drover_core::delivery::SentCommand;
 use drover_core::device::Qos;
-use drover_core::document::Value;
+use drover_core::document::{Object, Value};
 use drover_core::ids::{DeliveryNumber, Etag, GroupId, LogTime};
 use drover_core::mailbox::{Ack, Attempt, Command, Ending, State};
 use drover_core::method::{Call, MethodResponse};
@@ -510,7 +510,8 @@ fn a_reported_patch_is_answered_with_its_version() {
     let mut device = Device::listening(&[(Channel::TwinResponses, Qos::AtMostOnce)]);
     let topic = "$iothub/twin/PATCH/properties/reported/?$rid=1&$version=4";
     device.send(publish(topic, None, b"{\"a\":7}"));
-    let expected = Request::PatchReported { expected: Some(version(4)), patch: patch(7) };
+    let payload = br#"{"a":7}"#.as_slice().into();
+    let expected = Request::PatchReported { expected: Some(version(4)), payload };
     assert_eq!(device.request(), Some(expected));
     device.answer(Outcome::Reported(Ok(version(5))));
     let topic = "$iothub/twin/res/204/?$rid=1&$version=5".to_owned();
@@ -526,6 +527,7 @@ fn a_failed_twin_request_has_a_status_and_a_body() {
     let group = GroupId::Meta;
     let cases = [
         (Error::Refused(invalid), 400, 400_004),
+        (Error::Invalid { field: "patch".into(), problem: "not JSON".into() }, 400, 400_004),
         (Error::Refused(Refusal::VersionMismatch { current: version(2) }), 412, 412_001),
         (Error::RateLimited, 429, 429_001),
         (Error::Busy { what: "shard 1".into() }, 429, 429_001),
@@ -545,20 +547,6 @@ fn a_failed_twin_request_has_a_status_and_a_body() {
         assert_eq!(topic, format!("$iothub/twin/res/{status}/?$rid=1"));
         assert_eq!(body["errorCode"], code);
         assert_eq!(body["message"], error.to_string());
-    }
-}
-
-#[test]
-fn a_patch_that_is_no_json_object_is_refused_without_asking() {
-    let deep = "[".repeat(10_000);
-    for payload in ["", "7", "[1]", "{\"a\":", deep.as_str()] {
-        let mut device = Device::listening(&[(Channel::TwinResponses, Qos::AtMostOnce)]);
-        let topic = "$iothub/twin/PATCH/properties/reported/?$rid=1";
-        device.send(publish(topic, None, payload.as_bytes()));
-        assert_eq!(device.request(), None);
-        let (topic, _, body) = published(&device.replies()).remove(0);
-        assert_eq!(topic, "$iothub/twin/res/400/?$rid=1");
-        assert_eq!(body["errorCode"], 400_004);
     }
 }
 
@@ -932,7 +920,19 @@ fn call(number: u64) -> Delivery {
         id: CallId::new(number),
         name: "reboot".parse().expect("a legal name"),
         payload: bytes::Bytes::from_static(br#"{"in":5}"#),
+        expires: LogTime::new(1_700_000_005_000),
+        timeout_ms: 5_000,
     })
+}
+
+#[test]
+fn a_call_that_waits_for_the_socket_is_dropped_when_its_caller_times_out() {
+    for (waited_ms, written) in [(4_999, 1), (5_000, 0)] {
+        let mut device = Device::listening(&[(Channel::Methods, Qos::AtLeastOnce)]);
+        device.session.handle_delivery(Some(call(1)));
+        device.pass(Duration::from_millis(waited_ms));
+        assert_eq!((device.replies().len(), device.closed()), (written, None));
+    }
 }
 
 fn answered(status: i32, payload: &'static [u8]) -> CallReport {

@@ -92,7 +92,7 @@ impl Templated {
         if body.len() > BODY_BYTES_MAX {
             return Err(format!("template: its output must have at most {BODY_BYTES_MAX} bytes"));
         }
-        if is_json && let Err(error) = serde_json::from_str::<IgnoredAny>(&body) {
+        if is_json && let Err(error) = drover_core::json::from_str::<IgnoredAny>(&body) {
             return Err(format!(
                 "template: its output is not JSON ({error}). Values bring their own quotes, as in {{\"text\": {{{{ title }}}}}}. For another format, set the header content-type"
             ));

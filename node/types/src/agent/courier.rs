@@ -11,15 +11,17 @@ use drover_cluster::wire::message::Content;
 use drover_core::delivery::SentCommand;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{CommandSequence, DeviceId, LogTime};
+use drover_core::mailbox::Handover;
 use drover_core::method::{Call, CallReport};
-use drover_core::operations::HoldCommand;
+use drover_core::operations::HandOverCommand;
 use drover_core::twin::Twin;
+use tokio::time::Instant;
 
 use super::encoder::Encoder;
 use super::hub::{Hub, patiently};
 use super::link::{self, Link};
 use super::orders::Origin;
-use super::queues::End;
+use super::queues::{Carried, Consent, End, Guard};
 use crate::device_type::Type;
 use crate::dialects::{Change, Completion, Dialect, Outgoing, values};
 use crate::down::command_value;
@@ -29,8 +31,8 @@ use crate::up::Reply;
 
 /// Calls that wait for a reply without an id to an earlier order.
 const CALLS_MAX: usize = 16;
-/// How often to look whether a restored hub is still held.
-const HELD_PAUSE: Duration = Duration::from_secs(2);
+/// Payloads of desired properties that wait to be sent. Each row of a type can repeat the same property.
+const OWED_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Courier<'a> {
     pub(super) hub: &'a Hub,
@@ -85,6 +87,12 @@ impl Courier<'_> {
                 continue;
             };
             let encoded = self.encoder().encode(Origin::Desired, Some(name), &wanted, None).await;
+            let owed: usize = self.link.owed.iter().map(|(_, it)| it.payload.len()).sum();
+            let encoded = encoded.and_then(|outgoing| {
+                let fits = owed + outgoing.payload.len() <= OWED_BYTES_MAX;
+                let problem = || format!("all rows together may send {OWED_BYTES_MAX} bytes");
+                fits.then_some(outgoing).ok_or_else(problem)
+            });
             match encoded {
                 Ok(outgoing) => self.link.owed.push((name.clone(), outgoing)),
                 Err(error) => {
@@ -107,14 +115,15 @@ impl Courier<'_> {
     /// Sends everything that can be sent now.
     pub(super) async fn send(&mut self) -> Result<(), Error> {
         if self.link.awaits_resume && self.hub.cluster.is_held() {
-            self.remind(Some(HELD_PAUSE));
+            self.hub.queues.await_release(&self.hub.cluster);
         } else if std::mem::take(&mut self.link.awaits_resume) {
             let session = Arc::clone(&self.link.session);
             let twin = Box::pin(patiently(|| session.twin())).await?;
             Box::pin(self.desire(&twin, None)).await;
         }
         let owed = std::mem::take(&mut self.link.owed).into_iter();
-        let owed = owed.filter(|(_, outgoing)| !self.queue(Origin::Desired, outgoing)).collect();
+        let owed =
+            owed.filter(|(_, outgoing)| !self.queue(Origin::Desired, outgoing, None)).collect();
         self.link.owed = owed;
         // Terminates, because each round removes a call or a command.
         loop {
@@ -145,6 +154,8 @@ impl Courier<'_> {
     }
 
     async fn send_call(&mut self, call: Call) {
+        let Some(left_ms) = call.left_ms(self.hub.cluster.now()) else { return };
+        let guard = Some(Guard::Call(Instant::now() + Duration::from_millis(left_ms)));
         let (origin, value) = (Origin::Call(call.id), command_value(&call.payload));
         let encoded = self.encoder().encode(origin, Some(call.name.as_str()), &value, None).await;
         let refusal = |status, error: String| {
@@ -155,7 +166,7 @@ impl Courier<'_> {
             Ok(outgoing) if outgoing.completion == Completion::Receipt => {
                 refusal(501, format!("{} has no reply: send it as a command", call.name))
             }
-            Ok(outgoing) if self.queue(origin, &outgoing) => return,
+            Ok(outgoing) if self.queue(origin, &outgoing, guard) => return,
             Ok(_) => CallReport::NotSent,
         };
         self.link.report(call.id, report).await;
@@ -172,7 +183,8 @@ impl Courier<'_> {
         let name = content.application.iter().find(|(key, _)| key == NAME);
         let (name, value) = (name.and_then(|(_, it)| it.as_deref()), command_value(&content.body));
         let mut encoded = self.encoder().encode(origin, name, &value, Some(expires)).await;
-        if let Some(unheard) = encoded.as_ref().ok().filter(|it| !self.queue(origin, it)) {
+        if let Some(unheard) = encoded.as_ref().ok().filter(|it| !self.queue_command(sequence, it))
+        {
             if let Some(wait) = self.link.orders.unheard(sequence, cluster.now()) {
                 self.remind(Some(wait));
                 return Ok(false);
@@ -180,29 +192,41 @@ impl Courier<'_> {
             encoded = Err(format!("the device has not subscribed to {}", unheard.topic));
         }
         self.link.commands.pop();
-        match encoded {
-            Err(error) => {
-                self.link.orders.ended(sequence);
-                let reply = Reply { id: None, value: Value::Null, error: Some(error) };
-                self.link.finish(cluster, origin, &reply).await?;
-            }
-            Ok(outgoing) if outgoing.completion == Completion::LateReply => {
-                let session = &self.link.session;
-                let hold = HoldCommand { epoch: session.epoch(), sequence };
-                let held = patiently(|| cluster.ask(session.device(), hold)).await;
-                if !is_settled(&held) {
-                    held?;
-                }
-            }
-            Ok(_) => {}
+        if let Err(error) = encoded {
+            self.link.orders.ended(sequence);
+            let reply = Reply { id: None, value: Value::Null, error: Some(error) };
+            self.link.finish(cluster, origin, &reply).await?;
         }
         Ok(true)
     }
 
+    /// Lets the connection take its first downlink, unless that command has ended.
+    pub(super) async fn hand_over(&mut self, carried: Carried) -> Result<(), Error> {
+        let Carried { sequence, handover, .. } = carried;
+        let (hub, session) = (self.hub, &self.link.session);
+        let request = HandOverCommand { epoch: session.epoch(), sequence, handover };
+        let handed = patiently(|| hub.cluster.ask(session.device(), request)).await;
+        if handed.is_ok() {
+            self.link.orders.handed_over(sequence, hub.cluster.now());
+            hub.queues.release_first();
+            return Ok(());
+        }
+        self.link.orders.withdrawn(sequence);
+        hub.queues.withdraw_first();
+        if is_settled(&handed) { self.send().await } else { handed }
+    }
+
+    fn queue_command(&mut self, sequence: CommandSequence, outgoing: &Outgoing) -> bool {
+        let handover =
+            self.dialect.as_deref().map_or(Handover::Repeatable, |it| it.handover(outgoing));
+        let carried = Carried { serial: self.link.serial, sequence, handover };
+        let guard = Guard::Command(carried, Consent::Missing);
+        self.queue(Origin::Command(sequence), outgoing, Some(guard))
+    }
+
     /// `false`: no subscription matches.
-    fn queue(&mut self, origin: Origin, outgoing: &Outgoing) -> bool {
-        let command_of = matches!(origin, Origin::Command(_)).then_some(self.link.serial);
-        let Some(token) = self.hub.queues.send(outgoing, command_of) else { return false };
+    fn queue(&mut self, origin: Origin, outgoing: &Outgoing, guard: Option<Guard>) -> bool {
+        let Some(token) = self.hub.queues.send(outgoing, guard) else { return false };
         let subject = self.dialect.as_deref().and_then(|dialect| dialect.subject(outgoing));
         self.link.orders.sent(origin, token, outgoing.completion, subject, self.hub.cluster.now());
         true

@@ -5,18 +5,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drover_cluster::features::broker::Writes;
 use drover_cluster::hub::session::Session;
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::DeviceId;
 use drover_core::twin::Twin;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 
-use super::hub::{Hub, patiently, together};
+use super::hub::{Hub, as_completed, patiently};
 use super::link::Link;
 use super::queues::{Deliveries, Serial};
 use super::roster::{Refused, Roster};
-use super::uplink::Writes;
+use super::uplink::Uplink;
 use crate::dialects::Dialect;
 
 #[derive(Default)]
@@ -44,9 +46,14 @@ impl Family {
         children: &[DeviceId],
         refused: &mut Refused,
     ) -> Result<(), Error> {
-        let requests: Vec<_> = children.iter().map(|id| open(&hub.cluster, gateway, id)).collect();
-        let opened = together(requests).await;
-        for (id, opened) in children.iter().zip(opened) {
+        let mut requests = Vec::with_capacity(children.len());
+        for id in children {
+            self.last += 1;
+            let (serial, cluster) = (self.last, &hub.cluster);
+            requests.push(async move { (serial, id, open(cluster, gateway, id).await) }.boxed());
+        }
+        let mut results = as_completed(requests);
+        while let Some((serial, id, opened)) = results.next().await {
             let name = id.child_name().unwrap_or_default();
             let (session, deliveries, twin) = match opened {
                 Err(Error::Refused(refusal)) => {
@@ -58,37 +65,29 @@ impl Family {
             if let Some(dialect) = dialect {
                 dialect.recall(&name, &twin.reported.properties);
             }
-            self.last += 1;
-            let mut link = Link::new(self.last, Arc::new(session));
+            let mut link = Link::new(serial, Arc::new(session));
             link.note_tags(&twin);
-            hub.queues.add_child(self.last, deliveries);
-            self.links.insert(self.last, link);
-            self.serials.insert(name, self.last);
+            hub.queues.add_child(serial, deliveries);
+            self.links.insert(serial, link);
+            self.serials.insert(name, serial);
         }
         Ok(())
     }
 
-    /// Commits the writes of connected children. `refused` gets those whose sessions have ended.
-    pub(super) async fn commit(
-        &mut self,
-        writes: BTreeMap<Serial, Writes>,
-        refused: &mut Refused,
-    ) -> Result<(), Error> {
-        let mut requests = Vec::new();
-        for (serial, writes) in writes {
-            if let Some(link) = self.links.get(&serial) {
-                requests.push(commit(serial, Arc::clone(&link.session), writes));
+    /// What each connected child stores of these uplinks.
+    pub(super) fn writes(&self, uplinks: &[Uplink]) -> Vec<(Arc<Session>, Writes)> {
+        let mut all = BTreeMap::<Serial, Writes>::new();
+        for share in uplinks.iter().flat_map(|uplink| &uplink.shares) {
+            if let Some(serial) = share.child.as_deref().and_then(|name| self.serial(name)) {
+                let writes = all.entry(serial).or_default();
+                writes.posts.extend_from_slice(&share.writes.posts);
+                writes.reported.extend_from_slice(&share.writes.reported);
             }
         }
-        for (serial, committed) in together(requests).await {
-            let Err(Error::Refused(refusal)) = &committed else {
-                committed?;
-                continue;
-            };
-            let name = self.lose(serial).and_then(|link| link.child);
-            refused.extend(name.map(|name| (name, refusal.to_string())));
-        }
-        Ok(())
+        all.into_iter()
+            .filter(|(_, writes)| !writes.posts.is_empty() || !writes.reported.is_empty())
+            .filter_map(|(serial, it)| Some((Arc::clone(&self.links.get(&serial)?.session), it)))
+            .collect()
     }
 
     pub(super) fn remove(&mut self, serial: Serial) -> Option<Link> {
@@ -113,17 +112,4 @@ async fn open(
     let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
     let session = patiently(|| gateway.open_child(child, sender.clone())).await?;
     Ok((session, deliveries, patiently(|| cluster.twin(child)).await?))
-}
-
-async fn commit(
-    serial: Serial,
-    session: Arc<Session>,
-    writes: Writes,
-) -> (Serial, Result<(), Error>) {
-    let Writes { posts, reported } = writes;
-    if posts.is_empty() && reported.is_empty() {
-        return (serial, Ok(()));
-    }
-    let publish = || session.publish(posts.clone(), reported.clone(), Vec::new());
-    (serial, patiently(publish).await.map(drop))
 }

@@ -111,11 +111,24 @@ impl Agent {
         self.work();
     }
 
+    /// Write a downlink at once: its command has just been checked.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Next> {
         if let Poll::Ready(end) = self.poll_end(context) {
             return Poll::Ready(Next::End(end));
         }
-        self.queues.next_downlink().map_or(Poll::Pending, |it| Poll::Ready(Next::Downlink(it)))
+        let next = self.queues.next_downlink();
+        self.work();
+        next.map_or(Poll::Pending, |it| Poll::Ready(Next::Downlink(it)))
+    }
+
+    /// Whether other messages have taken the room of a command during its handover. Then they must wait for the next handover.
+    pub fn is_overdue(&self) -> bool {
+        self.queues.is_overdue()
+    }
+
+    /// Whether downlinks wait, even if none is ready.
+    pub fn has_downlinks(&self) -> bool {
+        self.queues.has_downlinks()
     }
 
     /// For a connection that has no room for a downlink. It must always poll this or [`Self::poll_next`].

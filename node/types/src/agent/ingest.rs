@@ -3,8 +3,10 @@
 //! Nothing can be sent back, so replies and requests are only stored. Children are created, but do not count as connected.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use drover_cluster::admission::{Holder, Pool};
+use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
 use drover_core::access::ProvenDevice;
@@ -12,15 +14,19 @@ use drover_core::change::{Refusal, Sender};
 use drover_core::device::Status;
 use drover_core::ids::DeviceId;
 
+use super::claims;
 use super::hub::together;
 use super::roster::{self, Refused, Roster};
-use super::uplink::{Reader, Tags, Uplink, Verdict, Writes};
+use super::uplink::{Reader, Tags, Uplink, Verdict, footprint};
 use crate::catalogs::Catalogs;
 use crate::device_type::Type;
 use crate::dialects;
 use crate::formats::Decoders;
 
-/// Success: the message and the shares of its children are durable. After an error some of them may be stored.
+/// How much more memory than its estimate a message may keep.
+const EXCESS_BYTES_MAX: usize = 256 * 1024;
+
+/// Success: the message and the shares of its children are durable. They are one change.
 pub async fn ingest(
     cluster: &Cluster,
     catalogs: &Catalogs,
@@ -35,19 +41,34 @@ pub async fn ingest(
     if device_type.needs_variables() {
         tags = Tags::of(&cluster.twin(device).await?);
     }
-    let mut dialect = dialects::start(device_type, device);
-    let mut uplinks = [reader.read(device_type, &tags, &mut dialect, publication).await];
+    let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
+    let claimed = claims::look_up(cluster, &catalog, sender, one).await?;
+    let mut bytes = footprint(device_type, one);
+    // A compressed or encoded payload shows its size only when it is decoded. Then it waits again, without its values.
+    let (mut uplinks, _memory) = loop {
+        let memory = cluster.lease_json(|| Holder::device(device), bytes).await?;
+        let mut dialect = dialects::start(device_type, device);
+        let uplink = reader.read(device_type, &tags, &mut dialect, publication.clone()).await;
+        let actual = uplink.footprint();
+        if actual <= bytes + EXCESS_BYTES_MAX {
+            break ([uplink], memory);
+        }
+        bytes = actual.max(2 * bytes);
+    };
+    uplinks[0].claim(&claimed);
     let gateway = (device, Sender::Request(proven.credentials), &**device_type);
-    let children = children(cluster, reader, gateway, &mut uplinks).await?;
-    // The gateway comes first, because its entry checks its credential.
-    let mut writes = Writes::default();
-    uplinks[0].write(&catalog, &mut writes);
-    commit(cluster, proven, writes).await?;
-    let mut commits = Vec::new();
-    for (child, writes) in children {
-        commits.push(commit(cluster, child, writes));
+    let mut children = children(cluster, reader, gateway, &mut uplinks).await?;
+    // Each round has fewer children.
+    loop {
+        let mut writes = Writes::default();
+        uplinks[0].write(&catalog, &mut writes);
+        let refusing = cluster.publish(&proven, writes, &children).await?;
+        if refusing.is_empty() {
+            return Ok(uplinks[0].verdict());
+        }
+        children.retain(|(child, _)| !refusing.contains(&child.device));
+        roster::mark_refusing(&mut uplinks, &refusing);
     }
-    together(commits).await.into_iter().collect::<Result<(), _>>().map(|()| uplinks[0].verdict())
 }
 
 /// Creates the children of the uplink and decodes their shares. Marks it if one is refused.
@@ -67,10 +88,9 @@ async fn children(
         None if wanted.is_empty() => return Ok(Vec::new()),
         None => {
             // Requests at the same time would each see the whole room.
-            static TURNS: [tokio::sync::Mutex<()>; 64] =
-                [const { tokio::sync::Mutex::const_new(()) }; 64];
-            let sum: usize = gateway.0.as_str().bytes().map(usize::from).sum();
-            let turn = TURNS[sum % TURNS.len()].lock().await;
+            static TURNS: LazyLock<Pool> =
+                LazyLock::new(|| Pool::new("admissions of children", usize::MAX).with_share(1));
+            let turn = TURNS.take(&Holder::device(gateway.0), 1).await;
             let admitted = Roster::default().admit(cluster, gateway, &wanted, &mut refused).await?;
             drop(turn);
             let reads: Vec<_> = admitted.iter().map(|child| cluster.credentials(child)).collect();
@@ -99,12 +119,10 @@ async fn children(
         all.push((ProvenDevice { device: child, credentials: found.etag }, writes));
     }
     roster::mark(uplinks, &refused, |name| stored.contains(name));
-    Ok(all)
-}
-
-async fn commit(cluster: &Cluster, proven: ProvenDevice, writes: Writes) -> Result<(), Error> {
-    if writes.posts.is_empty() && writes.reported.is_empty() {
-        return Ok(());
+    // The writes have the patches now, which can be large.
+    let of_children = uplinks[0].shares.iter_mut().filter(|share| share.child.is_some());
+    for reported in of_children.filter_map(|share| share.reported.as_mut()) {
+        reported.clear();
     }
-    cluster.publish(&proven, writes.posts, writes.reported).await.map(drop)
+    Ok(all)
 }

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `handle`, `queues` | what the connection calls, and the queues between it and the worker |
 //! | `worker`, `publish` | make the requests to the cluster, one event or one batch of messages at a time |
+//! | `claims` | the common topics that belong to other clients |
 //! | `marks` | the entries of the session that are committed with each message |
 //! | `uplink` | turns a message into what it says about the device and its children |
 //! | `family`, `roster` | the connected children; those that exist, and their creation |
 //! | `link`, `orders` | the session of the device or of a child, and its open commands and calls |
 //! | `courier`, `encoder` | send commands, calls and desired properties, by a row or by the dialect |
 
+mod claims;
 mod courier;
 mod encoder;
 mod family;

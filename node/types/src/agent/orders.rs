@@ -104,6 +104,18 @@ impl Orders {
         self.open.push_back(Open { origin, token, completion, subject, sent: now });
     }
 
+    /// The time for the reply to a command counts from its handover.
+    pub(super) fn handed_over(&mut self, sequence: CommandSequence, now: LogTime) {
+        if let Some(open) = self.open.iter_mut().find(|it| it.origin == Origin::Command(sequence)) {
+            open.sent = now;
+        }
+    }
+
+    /// Forgets a command that was queued but not sent. If the cluster delivers it again, it is new.
+    pub(super) fn withdrawn(&mut self, sequence: CommandSequence) {
+        self.open.retain(|open| open.origin != Origin::Command(sequence));
+    }
+
     /// Ends the order whose downlink was written or acknowledged.
     pub(super) fn received(&mut self, token: Token) -> Option<Origin> {
         self.take(|open| open.token == token && open.completion == Completion::Receipt)
@@ -119,10 +131,8 @@ impl Orders {
     ) -> Option<Origin> {
         let id = id.and_then(|id| id.parse::<u32>().ok());
         let is_taken = |open: &Open| open.token.number < untaken;
-        let is_named = |open: &Open| {
-            matches!(open.completion, Completion::Reply | Completion::LateReply)
-                && id == Some(open.origin.id())
-        };
+        let is_named =
+            |open: &Open| open.completion == Completion::Reply && id == Some(open.origin.id());
         let is_next = |open: &Open| {
             open.awaits_ms(now).is_some() && open.subject.as_deref().is_none_or(&is_about)
         };
@@ -131,7 +141,7 @@ impl Orders {
     }
 
     /// Ends an order whose time has passed without a reply about its subject. Call it when the device shows that it is connected.
-    /// A dialect cannot know the reply to every command, and the next connection must not run the command again.
+    /// A dialect cannot know the reply to every command.
     pub(super) fn unanswered(&mut self, untaken: u64, now: LogTime) -> Option<Origin> {
         self.take(|open| {
             open.completion == Completion::NextReply

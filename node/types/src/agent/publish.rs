@@ -1,11 +1,13 @@
 //! Stores a batch of the device's messages, and then acts on them: replies, requests for twins, presence of children.
 //!
-//! Children are committed before their gateway. So once the gateway's entry exists, which recognises a repeat at QoS 2, no child
-//! lacks its data. Messages that name no child cost one entry and no read.
+//! A message, the parts of its children and its mark of QoS 2 are one change, so no failure stores one without the others.
+//! Messages that name no child cost no read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use drover_cluster::admission::Holder;
+use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::{Cluster, Error};
@@ -16,14 +18,15 @@ use drover_core::operations::PatchShadow;
 use drover_core::twin::check_reported;
 use tokio::time::Instant;
 
+use super::claims;
 use super::courier::Courier;
 use super::hub::{patiently, together};
 use super::link::Link;
 use super::marks::Marks;
 use super::orders::Origin;
-use super::queues::{OWN, Serial};
+use super::queues::OWN;
 use super::roster::{self, Refused};
-use super::uplink::{Reader, Share, Uplink, Verdict, Writes};
+use super::uplink::{Reader, Share, Uplink, Verdict, footprint};
 use super::worker::Worker;
 use crate::catalog::Catalog;
 use crate::dialects::{Dialect, Response};
@@ -51,6 +54,10 @@ impl Worker {
         if self.kind.needs_variables() {
             self.own.refresh_tags(&self.hub.cluster).await?;
         }
+        let sender = (self.own.session.device(), &*self.kind);
+        let claimed = claims::look_up(&self.hub.cluster, &catalog, sender, &publications).await?;
+        let (device, memory) = (self.own.session.device(), footprint(&self.kind, &publications));
+        let _memory = self.hub.cluster.lease_json(|| Holder::device(device), memory).await?;
         let (mut verdicts, mut part) = (Vec::new(), Vec::with_capacity(publications.len()));
         let (now, mut bytes, mut turn) = (self.hub.cluster.now(), 0, Instant::now());
         for publication in publications {
@@ -65,8 +72,9 @@ impl Worker {
                 turn = Instant::now();
             }
             let reader = Reader { catalog: &catalog, decoders: &self.hub.decoders, now };
-            let uplink =
+            let mut uplink =
                 reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication).await;
+            uplink.claim(&claimed);
             bytes += uplink.bytes();
             part.push(uplink);
         }
@@ -119,18 +127,21 @@ impl Worker {
         first: usize,
     ) -> Result<Vec<Verdict>, Error> {
         if uplinks.iter().any(|uplink| uplink.children().next().is_some()) {
-            Box::pin(self.store_children(catalog, &mut uplinks)).await?;
+            Box::pin(self.prepare_children(catalog, &mut uplinks)).await?;
         }
         let mut verdicts: Vec<_> = uplinks.iter().map(Uplink::verdict).collect();
-        if !self.commit(catalog, &uplinks, marks, first).await? {
+        if !self.commit(catalog, &mut uplinks, marks, first).await? {
             // Only some of the messages may be beyond the quota. Marks are removed even if all are.
-            Box::pin(self.commit(catalog, &[], marks, first)).await?;
+            Box::pin(self.commit(catalog, &mut [], marks, first)).await?;
             for (index, verdict) in verdicts.iter_mut().enumerate() {
-                let one = &uplinks[index..=index];
+                let one = &mut uplinks[index..=index];
                 if !Box::pin(self.commit(catalog, one, marks, first + index)).await? {
                     *verdict = Verdict::OverQuota;
                 }
             }
+        }
+        if uplinks.iter().any(Uplink::awaits_claim) {
+            Box::pin(self.deny_lost_claims(catalog, &uplinks, &mut verdicts)).await?;
         }
         if uplinks.iter().any(|uplink| !uplink.shares.is_empty() || !uplink.answers.is_empty()) {
             Box::pin(self.act(&uplinks)).await?;
@@ -138,33 +149,68 @@ impl Worker {
         Ok(verdicts)
     }
 
-    /// `false`: nothing was stored, because of the quota of retained messages.
-    async fn commit(
+    /// The home of a topic drops a claim without an answer, so only a second read shows that another client was faster.
+    async fn deny_lost_claims(
         &self,
         catalog: &Catalog,
         uplinks: &[Uplink],
+        verdicts: &mut [Verdict],
+    ) -> Result<(), Error> {
+        let sent: Vec<_> = uplinks.iter().map(|uplink| uplink.publication.clone()).collect();
+        let sender = (self.own.session.device(), &*self.kind);
+        let claimed = claims::look_up(&self.hub.cluster, catalog, sender, &sent).await?;
+        for (uplink, verdict) in uplinks.iter().zip(verdicts) {
+            if uplink.awaits_claim() && claimed.get(&uplink.publication.topic) == Some(&None) {
+                *verdict = Verdict::Denied;
+            }
+        }
+        Ok(())
+    }
+
+    /// `false`: nothing was stored, because of the quota of retained messages, or because the messages are too large together.
+    async fn commit(
+        &mut self,
+        catalog: &Catalog,
+        uplinks: &mut [Uplink],
         marks: &Marks,
         first: usize,
     ) -> Result<bool, Error> {
         let is_accepted = |index: usize| uplinks[index].verdict() == Verdict::Accepted;
         let entries = marks.entries(first..first + uplinks.len(), is_accepted);
-        let mut writes = Writes { posts: Vec::with_capacity(uplinks.len()), reported: Vec::new() };
-        for uplink in uplinks {
-            uplink.write(catalog, &mut writes);
-        }
-        if writes.posts.is_empty() && entries.is_empty() {
+        if uplinks.is_empty() && entries.is_empty() {
             return Ok(true);
         }
-        let (session, Writes { posts, reported }) = (&self.own.session, writes);
-        match patiently(|| session.publish(posts.clone(), reported.clone(), entries.clone())).await
-        {
-            Err(Error::Refused(Refusal::RetainedQuota { .. })) => Ok(false),
-            published => published.map(|_| true),
+        // Each round has fewer children.
+        loop {
+            let mut own = Writes { posts: Vec::with_capacity(uplinks.len()), reported: Vec::new() };
+            for uplink in &*uplinks {
+                uplink.write(catalog, &mut own);
+            }
+            let children = self.family.as_ref().map(|it| it.writes(uplinks)).unwrap_or_default();
+            let session = &self.own.session;
+            let published = patiently(|| {
+                session.publish_with_children(own.clone(), entries.clone(), &children)
+            })
+            .await;
+            let refusing = match published {
+                Err(Error::Refused(Refusal::RetainedQuota { .. })) => return Ok(false),
+                Err(Error::Invalid { .. }) if uplinks.len() > 1 => return Ok(false),
+                published => published?,
+            };
+            let Some(family) = self.family.as_mut().filter(|_| !refusing.is_empty()) else {
+                return Ok(true);
+            };
+            for child in &refusing {
+                if let Some(serial) = child.child_name().and_then(|name| family.serial(&name)) {
+                    family.lose(serial);
+                }
+            }
+            roster::mark_refusing(uplinks, &refusing);
         }
     }
 
-    /// Creates and connects the children, and commits their shares. Marks the uplinks of those that are refused.
-    async fn store_children(
+    /// Creates and connects the children, and decodes their shares. Marks the uplinks of those that are refused.
+    async fn prepare_children(
         &mut self,
         catalog: &Catalog,
         uplinks: &mut [Uplink],
@@ -179,8 +225,7 @@ impl Worker {
             family.connect(hub, (&own.session, dialect), &admitted, &mut refused).await?;
         }
         let reader = Reader { catalog, decoders: &hub.decoders, now: cluster.now() };
-        let mut writes = BTreeMap::<Serial, Writes>::new();
-        for Uplink { shares, publication, .. } in &*uplinks {
+        for Uplink { shares, publication, .. } in &mut *uplinks {
             for share in shares {
                 let Some(name) = share.child.as_deref() else { continue };
                 let Some(link) = family.link(name) else { continue };
@@ -191,12 +236,15 @@ impl Worker {
                 if let Some((dialect, reported)) = dialect.as_mut().zip(share.reported.as_ref()) {
                     dialect.recall(name, reported);
                 }
-                let (child, writes) =
-                    (link.session.device(), writes.entry(link.serial).or_default());
-                reader.write((child, &link.tags), share, publication, writes).await;
+                let (child, mut writes) = (link.session.device(), Writes::default());
+                reader.write((child, &link.tags), share, publication, &mut writes).await;
+                share.writes = writes;
+                // The writes have the patch now, which can be large.
+                if let Some(reported) = &mut share.reported {
+                    reported.clear();
+                }
             }
         }
-        family.commit(writes, &mut refused).await?;
         roster::mark(uplinks, &refused, |name| family.serial(name).is_some());
         Ok(())
     }
@@ -212,7 +260,8 @@ impl Worker {
                     (Some(name), family) => family.as_ref().and_then(|family| family.serial(name)),
                 };
                 let Some(serial) = serial else { continue };
-                is_offline.insert(serial, share.is_offline && serial != OWN);
+                let was_offline = share.is_only_reply() && is_offline.get(&serial) == Some(&true);
+                is_offline.insert(serial, was_offline || (share.is_offline && serial != OWN));
                 let Some(courier) = self.courier(serial) else { continue };
                 let acted = act(courier, share, publication).await;
                 self.tolerate(serial, acted)?;
@@ -226,6 +275,7 @@ impl Worker {
             }
         }
         together(closing).await;
+        self.close_absent().await;
         self.serve(online).await
     }
 }
@@ -272,7 +322,14 @@ async fn act(courier: Courier<'_>, share: &Share, request: &Publication) -> Resu
             if let Some(error) = dialect.as_deref().and_then(|it| it.failure(&reply)) {
                 reply.error = Some(error);
             }
-            link.finish(cluster, origin, &reply).await?;
+            let is_ambiguous = link.child.is_some()
+                && reply.error.is_none()
+                && dialect.as_deref().is_some_and(|it| it.is_ambiguous(&reply));
+            if is_ambiguous && let Origin::Command(sequence) = origin {
+                link.settle(cluster, sequence, Some(Remark::Unconfirmed)).await?;
+            } else {
+                link.finish(cluster, origin, &reply).await?;
+            }
         }
     }
     let Some(dialect) = dialect.as_mut().filter(|_| share.asks) else { return Ok(()) };

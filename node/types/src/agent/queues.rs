@@ -5,15 +5,16 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_cluster::Error;
+use drover_cluster::{Cluster, Error};
 use drover_core::broker::topic;
 use drover_core::delivery::{Delivery, EndReason};
-use drover_core::mailbox::Remark;
+use drover_core::ids::CommandSequence;
+use drover_core::mailbox::{Handover, Remark};
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, SelectAll, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::dialects::{Completion, Outgoing};
 
@@ -21,6 +22,8 @@ use crate::dialects::{Completion, Outgoing};
 const EVENTS_MAX: usize = 64;
 /// A device that leaves more unread is cut off.
 const DOWNLINK_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A connection that has not taken a command this long after its handover must ask again.
+const HANDOVER_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Numbers the sessions of a connection: 0 is the device's own, and a child gets a new number each time it connects.
 pub(super) type Serial = u64;
@@ -46,6 +49,30 @@ pub struct Token {
     pub(super) completes: Option<Serial>,
 }
 
+/// The command that a downlink carries.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Carried {
+    pub(super) serial: Serial,
+    pub(super) sequence: CommandSequence,
+    pub(super) handover: Handover,
+}
+
+/// What must hold when the connection takes a downlink.
+#[derive(Clone, Copy)]
+pub(super) enum Guard {
+    Command(Carried, Consent),
+    /// Its caller waits until then.
+    Call(Instant),
+}
+
+/// Whether the mailbox has agreed to the handover of a command.
+#[derive(Clone, Copy)]
+pub(super) enum Consent {
+    Missing,
+    Asked,
+    Given(Instant),
+}
+
 /// Why the connection must be closed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
@@ -60,12 +87,18 @@ pub(super) enum Event {
     Subscribed,
     /// A downlink was acknowledged or, with a remark, only written or refused.
     Received(Serial, Token, Option<Remark>),
+    /// The connection has room for the first downlink, which is this command.
+    HandOver(Carried),
     /// The gateway may have new children.
     Wake,
     /// `None`: the queue of the session was dropped.
     Delivery(Serial, Option<Box<Delivery>>),
     /// A command may have stopped waiting.
     Due(Serial),
+    /// The deadline of the dialect may have come.
+    Deadline,
+    /// A restored hub was resumed.
+    Released,
 }
 
 #[derive(Default)]
@@ -79,10 +112,13 @@ struct State {
     events: VecDeque<Event>,
     /// A task is taking the events.
     is_working: bool,
+    awaits_release: bool,
     /// The deliveries of children, and timers.
     sources: Option<Box<SelectAll<BoxStream<'static, Event>>>>,
-    downlinks: VecDeque<Downlink>,
+    downlinks: VecDeque<(Downlink, Option<Guard>)>,
     downlink_bytes: usize,
+    /// The number of the last downlink whose consent lapsed before the connection took it.
+    overdue: u64,
     last_token: u64,
     end: Option<End>,
     waker: Option<Waker>,
@@ -142,14 +178,38 @@ impl Queues {
         needs
     }
 
+    /// A command may have ended while it waited. So it holds up the queue until the worker has asked its mailbox.
     pub(super) fn next_downlink(&self) -> Option<Downlink> {
-        let mut state = self.0.lock();
-        let downlink = state.downlinks.pop_front()?;
-        state.downlink_bytes -= downlink.bytes();
-        if state.downlinks.is_empty() {
-            state.downlinks = VecDeque::new();
+        let mut locked = self.0.lock();
+        let state = &mut *locked;
+        while matches!(state.downlinks.front()?.1, Some(Guard::Call(end)) if end <= Instant::now())
+        {
+            state.pop_downlink();
         }
-        Some(downlink)
+        if let (first, Some(Guard::Command(carried, consent))) = state.downlinks.front_mut()? {
+            match *consent {
+                Consent::Given(at) if at.elapsed() < HANDOVER_AGE_MAX => {}
+                Consent::Asked => return None,
+                Consent::Missing | Consent::Given(_) => {
+                    if matches!(consent, Consent::Given(_)) {
+                        state.overdue = first.token.number;
+                    }
+                    *consent = Consent::Asked;
+                    state.events.push_back(Event::HandOver(*carried));
+                    return None;
+                }
+            }
+        }
+        state.pop_downlink()
+    }
+
+    pub(super) fn is_overdue(&self) -> bool {
+        let state = self.0.lock();
+        state.downlinks.front().is_some_and(|(first, _)| first.token.number == state.overdue)
+    }
+
+    pub(super) fn has_downlinks(&self) -> bool {
+        !self.0.lock().downlinks.is_empty()
     }
 
     pub(super) fn take_events(&self) -> VecDeque<Event> {
@@ -192,13 +252,16 @@ impl Queues {
         self.0.lock().filters.iter().any(|(known, _)| topic::overlaps(known, filter))
     }
 
-    /// Queues a downlink. `command_of` is the session whose command it carries. `None`: no subscription matches.
-    pub(super) fn send(&self, outgoing: &Outgoing, command_of: Option<Serial>) -> Option<Token> {
+    /// Queues a downlink. `None`: no subscription matches.
+    pub(super) fn send(&self, outgoing: &Outgoing, guard: Option<Guard>) -> Option<Token> {
         let mut state = self.0.lock();
         let matching = state.filters.iter().filter(|(it, _)| topic::matches(it, &outgoing.topic));
         let qos = matching.map(|(_, qos)| *qos).max()?.min(outgoing.qos);
         state.last_token += 1;
-        let completes = command_of.filter(|_| outgoing.completion == Completion::Receipt);
+        let completes = match guard.filter(|_| outgoing.completion == Completion::Receipt) {
+            Some(Guard::Command(carried, _)) => Some(carried.serial),
+            Some(Guard::Call(_)) | None => None,
+        };
         let token = Token { number: state.last_token, completes };
         let (topic, payload) = (outgoing.topic.clone(), outgoing.payload.clone());
         let downlink = Downlink { topic, payload, qos, token };
@@ -206,10 +269,26 @@ impl Queues {
             state.end.get_or_insert(End::Unread);
         } else {
             state.downlink_bytes += downlink.bytes();
-            state.downlinks.push_back(downlink);
+            state.downlinks.push_back((downlink, guard));
         }
         state.wake();
         Some(token)
+    }
+
+    /// Answers [`Event::HandOver`]: the connection may take the command.
+    pub(super) fn release_first(&self) {
+        let mut state = self.0.lock();
+        if let Some((_, Some(Guard::Command(_, consent)))) = state.downlinks.front_mut() {
+            *consent = Consent::Given(Instant::now());
+        }
+        state.wake();
+    }
+
+    /// Answers [`Event::HandOver`]: the command is not sent.
+    pub(super) fn withdraw_first(&self) {
+        let mut state = self.0.lock();
+        state.pop_downlink();
+        state.wake();
     }
 
     /// Queues answers. Those that no subscription matches are dropped, as by any broker.
@@ -221,7 +300,7 @@ impl Queues {
 
     /// The number of the first downlink that the connection has not taken.
     pub(super) fn first_untaken(&self) -> u64 {
-        self.0.lock().downlinks.front().map_or(u64::MAX, |first| first.token.number)
+        self.0.lock().downlinks.front().map_or(u64::MAX, |(first, _)| first.token.number)
     }
 
     pub(super) fn add_child(&self, serial: Serial, mut deliveries: Deliveries) {
@@ -232,6 +311,20 @@ impl Queues {
 
     pub(super) fn remind(&self, serial: Serial, wait: Duration) {
         self.add_source(stream::once(sleep(wait)).map(move |()| Event::Due(serial)).boxed());
+    }
+
+    pub(super) fn await_deadline(&self, wait: Duration) {
+        self.add_source(stream::once(sleep(wait)).map(|()| Event::Deadline).boxed());
+    }
+
+    /// Asks for [`Event::Released`]. One event serves all sessions of the connection.
+    pub(super) fn await_release(&self, cluster: &Cluster) {
+        let is_first = !std::mem::replace(&mut self.0.lock().awaits_release, true);
+        if is_first {
+            let cluster = cluster.clone();
+            let released = stream::once(async move { cluster.until_released().await });
+            self.add_source(released.map(|()| Event::Released).boxed());
+        }
     }
 
     /// The first reason counts.
@@ -249,6 +342,15 @@ impl Queues {
 }
 
 impl State {
+    fn pop_downlink(&mut self) -> Option<Downlink> {
+        let (downlink, _) = self.downlinks.pop_front()?;
+        self.downlink_bytes -= downlink.bytes();
+        if self.downlinks.is_empty() {
+            self.downlinks = VecDeque::new();
+        }
+        Some(downlink)
+    }
+
     fn review_filters(&mut self) {
         if !std::mem::replace(&mut self.has_new_filters, true) {
             self.events.push_back(Event::Subscribed);
@@ -265,5 +367,35 @@ impl State {
 impl Downlink {
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.topic.len() + self.payload.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dialects::values::Json;
+
+    #[test]
+    fn a_command_is_overdue_from_the_lapse_of_its_consent_until_it_leaves_the_queue() {
+        let (queues, sequence) = (Queues::default(), CommandSequence::new(1));
+        let carried = Carried { serial: OWN, sequence, handover: Handover::Repeatable };
+        queues.set_filter("#", Some(1));
+        let lapsed = Consent::Given(Instant::now() - HANDOVER_AGE_MAX);
+        for (consent, is_overdue) in [(lapsed, true), (Consent::Missing, false)] {
+            queues.send(&Outgoing::json("a", &Json::Null), Some(Guard::Command(carried, consent)));
+            assert_eq!((queues.next_downlink(), queues.is_overdue()), (None, is_overdue));
+            queues.withdraw_first();
+            assert!(!queues.is_overdue());
+        }
+    }
+
+    #[test]
+    fn a_call_is_dropped_when_its_caller_has_timed_out() {
+        let (queues, now) = (Queues::default(), Instant::now());
+        queues.set_filter("#", Some(1));
+        for (topic, end) in [("late", now), ("awaited", now + Duration::from_hours(1))] {
+            queues.send(&Outgoing::json(topic, &Json::Null), Some(Guard::Call(end)));
+        }
+        assert_eq!(queues.next_downlink().map(|it| it.topic).as_deref(), Some("awaited"));
     }
 }

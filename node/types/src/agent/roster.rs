@@ -95,6 +95,14 @@ pub(super) fn mark(uplinks: &mut [Uplink], refused: &Refused, is_stored: impl Fn
     }
 }
 
+/// Marks each uplink that has data of a child that has just refused it.
+pub(super) fn mark_refusing(uplinks: &mut [Uplink], refusing: &[DeviceId]) {
+    let names = refusing.iter().filter_map(DeviceId::child_name);
+    let refused: Refused =
+        names.map(|name| (name, "it was disabled, changed or deleted".to_owned())).collect();
+    mark(uplinks, &refused, |name| !refused.contains_key(name));
+}
+
 /// A child has no credential. `*` gives the type for all other profiles.
 fn spec(kind: &Type, profile: Option<&str>) -> DeviceSpec {
     let type_for = |profile: &str| kind.children.as_ref()?.types.get(profile).cloned();

@@ -3,19 +3,23 @@
 //! The dialect reads it first, and the rows of the type read what the dialect leaves.
 
 use bytes::Bytes;
+use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::{Meaning, Publication};
-use drover_core::broker::Post;
 use drover_core::definitions::DeviceType;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime};
+use drover_core::json;
+use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::twin::Twin;
 use metrics::counter;
 
+use super::claims::Claims;
 use crate::catalog::Catalog;
 use crate::device_type::Type;
 use crate::dialects::{Dialect, Outgoing, Part, Radio, values};
-use crate::formats::{Context, Decoders};
+use crate::formats::{Context, Decoders, Format};
 use crate::metrics::{CHILDREN_REFUSED, DECODE_ERRORS};
+use crate::rows::Target;
 use crate::up::{PORT, Reply, Up, shortened};
 
 /// The largest JSON that a dialect makes of one message for one device.
@@ -25,7 +29,7 @@ const READINGS_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Accepted,
-    /// The type does not grant its topic. It is stored and marked, but neither decoded nor delivered.
+    /// The device may not use its topic. It is stored and marked, but neither decoded nor delivered.
     Denied,
     /// It is not stored, because the device retains too many messages.
     OverQuota,
@@ -52,6 +56,8 @@ pub(super) struct Uplink {
     /// Empty for plain telemetry.
     pub(super) shares: Vec<Share>,
     pub(super) answers: Vec<Outgoing>,
+    /// If its topic is claimable: the account whose retained message it may replace.
+    replaces: Option<String>,
 }
 
 /// What an uplink says about one device. The fields are those of [`Part`].
@@ -67,13 +73,8 @@ pub(super) struct Share {
     pub(super) is_offline: bool,
     pub(super) reply: Option<Reply>,
     pub(super) asks: bool,
-}
-
-/// The changes of one device that are committed together.
-#[derive(Default)]
-pub(super) struct Writes {
-    pub(super) posts: Vec<Post>,
-    pub(super) reported: Vec<Object>,
+    /// What a connected child stores of it.
+    pub(super) writes: Writes,
 }
 
 impl Tags {
@@ -85,6 +86,12 @@ impl Tags {
 }
 
 impl Share {
+    /// A gateway also replies for a child that it has lost, such as with a timeout.
+    pub(super) fn is_only_reply(&self) -> bool {
+        let has_data = self.meaning.is_some() || self.readings.is_some() || self.reported.is_some();
+        self.reply.is_some() && !has_data
+    }
+
     /// Whether the type of the child decides how it is read.
     pub(super) fn needs_codec(&self) -> bool {
         self.radio.is_some()
@@ -100,10 +107,14 @@ impl Reader<'_> {
         publication: Publication,
     ) -> Uplink {
         let (meaning, shares, answers) = (Meaning::default(), Vec::new(), Vec::new());
-        let mut uplink = Uplink { publication, meaning, shares, answers };
+        let mut uplink = Uplink { publication, meaning, shares, answers, replaces: None };
         let Publication { sender, topic, payload, .. } = &uplink.publication;
         if !self.catalog.may_publish(kind, sender, topic) {
             uplink.meaning.is_denied = true;
+            return uplink;
+        }
+        if let Err(invalid) = json::check_body(payload) {
+            uplink.fail(&invalid.problem);
             return uplink;
         }
         match dialect.as_mut().map_or(Ok(None), |dialect| dialect.hear(topic, payload, self.now)) {
@@ -121,6 +132,7 @@ impl Reader<'_> {
             Err(error) => uplink.fail(&error),
         }
         uplink.meaning.etags.clone_from(&kind.etags);
+        uplink.meaning.child = uplink.only_child();
         uplink
     }
 
@@ -132,7 +144,7 @@ impl Reader<'_> {
         whole: &Publication,
         writes: &mut Writes,
     ) {
-        writes.reported.extend(share.reported.clone());
+        writes.reported.extend(share.reported.as_ref().map(PackedPatch::new));
         let of_child =
             |payload: &Bytes| Publication::new(child.clone(), &whole.topic, payload.clone());
         let kind = tags.device_type.as_deref().and_then(|name| self.catalog.get(name));
@@ -143,7 +155,7 @@ impl Reader<'_> {
             if up.row.is_some() {
                 let meaning = Meaning { etags: kind.etags.clone(), ..received(up.meaning, radio) };
                 writes.posts.push(publication.post(None, &meaning, false));
-                writes.reported.extend(up.reported);
+                writes.reported.extend(up.reported.as_ref().map(PackedPatch::new));
                 return;
             }
         }
@@ -174,9 +186,19 @@ impl Uplink {
         self.publication.payload.len() + decoded(&self.meaning) + shares
     }
 
+    /// The memory of its shares, without their readings.
+    pub(super) fn footprint(&self) -> usize {
+        let share = |it: &Share| {
+            size_of::<Share>()
+                + it.reported.as_ref().map_or(0, json::object_footprint)
+                + it.reply.as_ref().map_or(0, |reply| json::value_footprint(&reply.value))
+        };
+        self.shares.iter().map(share).sum()
+    }
+
     /// The children that it shows to be online.
     pub(super) fn children(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
-        let online = self.shares.iter().filter(|share| !share.is_offline);
+        let online = self.shares.iter().filter(|share| !share.is_offline && !share.is_only_reply());
         online.filter_map(|share| Some((share.child.as_deref()?, share.profile.as_deref())))
     }
 
@@ -189,13 +211,44 @@ impl Uplink {
     /// Adds what the sender itself stores.
     pub(super) fn write(&self, catalog: &Catalog, writes: &mut Writes) {
         let Self { publication, meaning, shares, .. } = self;
-        writes.posts.extend(catalog.posts(&publication.sender, true, publication, meaning));
+        let mut posts = catalog.posts(&publication.sender, true, publication, meaning);
+        for retain in posts.iter_mut().filter_map(|post| post.retain.as_mut()) {
+            retain.replaces.clone_from(&self.replaces);
+        }
+        writes.posts.extend(posts);
         let own = shares.iter().filter(|share| share.child.is_none());
-        writes.reported.extend(own.filter_map(|share| share.reported.clone()));
+        writes
+            .reported
+            .extend(own.filter_map(|share| share.reported.as_ref()).map(PackedPatch::new));
+    }
+
+    /// Withdraws its meaning if its topic belongs to another client.
+    pub(super) fn claim(&mut self, claims: &Claims) {
+        let Some(replaces) = claims.get(&self.publication.topic) else { return };
+        self.replaces.clone_from(replaces);
+        if replaces.is_none() {
+            self.meaning = Meaning { is_denied: true, ..Meaning::default() };
+            self.shares.clear();
+            self.answers.clear();
+        }
+    }
+
+    /// Whether its sender can be told of a lost claim. QoS 0 has no answer, and QoS 2 commits its verdict with the message.
+    pub(super) fn awaits_claim(&self) -> bool {
+        let Publication { qos, retain, payload, .. } = &self.publication;
+        self.replaces.is_some() && *qos == 1 && *retain && !payload.is_empty()
     }
 
     pub(super) fn verdict(&self) -> Verdict {
         if self.meaning.is_denied { Verdict::Denied } else { Verdict::Accepted }
+    }
+
+    /// The child that all shares are about. An erasure finds the message by it, and searches those without one.
+    fn only_child(&self) -> Option<String> {
+        let name = self.shares.first()?.child.as_ref()?;
+        let is_only = self.shares.iter().all(|share| share.child.as_ref() == Some(name));
+        // A property must suit every protocol.
+        is_only.then(|| shortened(name)).filter(|short| short == name)
     }
 
     fn add_part(&mut self, part: Part) {
@@ -205,13 +258,27 @@ impl Uplink {
         if readings.take_if(|json| json.len() > READINGS_BYTES_MAX).is_some() {
             self.fail(&format!("the readings are larger than {READINGS_BYTES_MAX} bytes"));
         }
+        if let Some(Err(invalid)) = readings.as_deref().map(json::check_body) {
+            readings = None;
+            self.fail(&invalid.problem);
+        }
         if child.is_none() && readings.is_some() {
             (self.meaning.decoded, self.meaning.has_readings) = (readings.take(), true);
         }
         let reported = reported.filter(|members| !members.is_empty()).map(values::patch);
-        let meaning = None;
-        let share =
-            Share { child, profile, meaning, readings, radio, reported, is_offline, reply, asks };
+        let (meaning, writes) = (None, Writes::default());
+        let share = Share {
+            child,
+            profile,
+            meaning,
+            readings,
+            radio,
+            reported,
+            is_offline,
+            reply,
+            asks,
+            writes,
+        };
         self.shares.push(share);
     }
 
@@ -231,6 +298,21 @@ impl Uplink {
     fn fail(&mut self, error: &str) {
         counter!(DECODE_ERRORS).increment(1);
         self.meaning.error = Some(shortened(error));
+    }
+}
+
+/// About the memory of the values that the uplinks of these publications keep. Readings stay text, and count nothing.
+pub(super) fn footprint(kind: &Type, publications: &[Publication]) -> usize {
+    let mut keeping = kind.up.iter().filter(|row| row.to != [Target::Readings]).peekable();
+    if kind.dialect.is_none() && keeping.peek().is_none() {
+        return 0;
+    }
+    let payloads = publications.iter().map(|publication| &publication.payload[..]);
+    if keeping.all(|row| matches!(row.format, Format::Json | Format::Text | Format::String)) {
+        payloads.map(json::footprint).sum()
+    } else {
+        // Another format cannot be measured before it is decoded.
+        payloads.map(|payload| payload.len() * json::EXPANSION_MAX).sum()
     }
 }
 

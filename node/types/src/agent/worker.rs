@@ -1,18 +1,20 @@
 //! The state of one connection's agent, and its handling of events. Messages from the device are in `publish`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_cluster::Error;
 use drover_cluster::hub::session::Session;
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::device::{Channel, Status};
 use drover_core::method::CallReport;
+use futures::{FutureExt as _, StreamExt as _};
 
 use super::courier::Courier;
 use super::family::Family;
-use super::hub::{Hub, patiently, together};
+use super::hub::{Hub, as_completed, patiently, together};
 use super::link::{self, Link};
-use super::queues::{End, Event, OWN, Serial};
+use super::queues::{Carried, End, Event, OWN, Serial};
 use super::roster::Refused;
 use crate::catalog::Catalog;
 use crate::device_type::Type;
@@ -32,6 +34,7 @@ pub(super) struct Worker {
     pub(super) family: Option<Box<Family>>,
     /// The dialect has not yet learnt what earlier connections have left.
     pub(super) is_new: bool,
+    awaits_deadline: bool,
 }
 
 impl Worker {
@@ -43,7 +46,8 @@ impl Worker {
     ) -> Self {
         let dialect = dialects::start(&kind, session.device());
         let is_new = dialect.is_some();
-        Self { hub, kind, awaited, dialect, own: Link::new(OWN, session), family: None, is_new }
+        let own = Link::new(OWN, session);
+        Self { hub, kind, awaited, dialect, own, family: None, is_new, awaits_deadline: false }
     }
 
     /// Takes up a new or changed type. A deleted one stays in effect until the connection ends.
@@ -68,6 +72,16 @@ impl Worker {
         let serial = match &event {
             Event::Subscribed => return self.prepare().await,
             Event::Wake => return Box::pin(self.wake()).await,
+            Event::Deadline => {
+                self.awaits_deadline = false;
+                Box::pin(self.close_absent()).await;
+                return Ok(());
+            }
+            Event::Released => {
+                self.hub.queues.review_filters();
+                return Ok(());
+            }
+            Event::HandOver(carried) => return self.hand_over(*carried).await,
             Event::Received(serial, ..) | Event::Delivery(serial, _) | Event::Due(serial) => {
                 *serial
             }
@@ -90,7 +104,7 @@ impl Worker {
 
     /// Subscribes these sessions to the channels that the device now listens to, and sends what waits for them.
     pub(super) async fn serve(&mut self, serials: Vec<Serial>) -> Result<(), Error> {
-        let (mut changed, mut requests) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
         for &serial in &serials {
             let Some(courier) = self.courier(serial) else { continue };
             let mut channels = CHANNELS.to_vec();
@@ -99,12 +113,13 @@ impl Worker {
             });
             if !channels.is_empty() {
                 courier.link.channels.extend(&channels);
-                requests.push(link::subscribe(Arc::clone(&courier.link.session), channels));
-                changed.push(serial);
+                let session = Arc::clone(&courier.link.session);
+                let request = async move { (serial, link::subscribe(session, channels).await) };
+                requests.push(request.boxed());
             }
         }
-        let subscribed = together(requests).await;
-        for (serial, subscribed) in changed.into_iter().zip(subscribed) {
+        let mut results = as_completed(requests);
+        while let Some((serial, subscribed)) = results.next().await {
             match (subscribed, self.courier(serial)) {
                 (Ok(Some(twin)), Some(mut courier)) => courier.desire(&twin, None).await,
                 (Ok(_), _) => {}
@@ -145,6 +160,23 @@ impl Worker {
         self.serve(serials).await
     }
 
+    /// Disconnects the children that have missed the deadline of the dialect, or sets a timer for it.
+    pub(super) async fn close_absent(&mut self) {
+        let (Some(dialect), Some(family)) = (&mut self.dialect, &mut self.family) else { return };
+        let Some(deadline) = dialect.deadline() else { return };
+        let left_ms = deadline.since_ms(self.hub.cluster.now());
+        if left_ms == 0 {
+            let mut closing = Vec::new();
+            for name in dialect.absent() {
+                let serial = family.serial(&name);
+                closing.extend(serial.and_then(|serial| family.remove(serial)).map(Link::close));
+            }
+            together(closing).await;
+        } else if !std::mem::replace(&mut self.awaits_deadline, true) {
+            self.hub.queues.await_deadline(Duration::from_millis(left_ms));
+        }
+    }
+
     /// `None`: the child has been disconnected.
     pub(super) fn courier(&mut self, serial: Serial) -> Option<Courier<'_>> {
         let Self { hub, kind, dialect, own, family, .. } = self;
@@ -180,7 +212,13 @@ impl Worker {
                         courier.link.report(call.id, CallReport::NotSent).await;
                     }
                 }
-                Event::Subscribed | Event::Wake | Event::Delivery(_, None) | Event::Due(_) => {}
+                Event::Subscribed
+                | Event::Wake
+                | Event::Deadline
+                | Event::Released
+                | Event::HandOver(_)
+                | Event::Delivery(_, None)
+                | Event::Due(_) => {}
             }
         }
         let children = self.family.map(|family| family.links).unwrap_or_default();
@@ -189,11 +227,26 @@ impl Worker {
         Ok(())
     }
 
+    /// The command of a child that has gone offline stays in its mailbox.
+    async fn hand_over(&mut self, carried: Carried) -> Result<(), Error> {
+        let queues = Arc::clone(&self.hub.queues);
+        let Some(mut courier) = self.courier(carried.serial) else {
+            queues.withdraw_first();
+            return Ok(());
+        };
+        let handed = Box::pin(courier.hand_over(carried)).await;
+        self.tolerate(carried.serial, handed)
+    }
+
     async fn handle_for(&mut self, serial: Serial, event: Event) -> Result<(), Error> {
         let Some(mut courier) = self.courier(serial) else { return Ok(()) };
         let hub = courier.hub;
         match event {
-            Event::Subscribed | Event::Wake => {}
+            Event::Subscribed
+            | Event::Wake
+            | Event::Deadline
+            | Event::Released
+            | Event::HandOver(_) => {}
             Event::Due(_) => courier.link.is_reminded = false,
             Event::Received(_, token, remark) => {
                 courier.link.received(&hub.cluster, token, remark).await?;

@@ -46,6 +46,10 @@ async fn the_messages_of_esphome_have_their_meanings() {
         d/sensor/t/state | 21.5 | {"t":21.5}
         d/sensor/t/state | nan
         d/sensor/t/state | None
+        d/sensor/t/state | -nan
+        d/sensor/t/state | inf
+        d/lock/a/state | UNKNOWN
+        d/cover/a/state | unknown
         d/sensor/mode/state | heat | {"mode":"heat"}
         d/sensor/mode/state | Off | {"mode":"Off"}
         d/sensor/fault/state | none | {"fault":"none"}
@@ -96,17 +100,32 @@ async fn the_messages_of_shelly_have_their_meanings() {
         shellies/d/ext_temperature/0 | -1 | {"ext_temperature_0":-1}
         shellies/d/sensor/humidity | 999.0
         shellies/d/relay/0/power | 999 | {"relay_0_power":999}
+        shellies/d/ext_temperatures | {"0":{"hwID":"28","tC":999},"1":{"tC":20.5}} | {"ext_temperatures":{"0":null,"1":{"tC":20.5}}}
+        shellies/d/ext_temperatures_f | {"0":{"tF":999.00},"1":{"tF":99.90}} | {"ext_temperatures_f":{"0":null,"1":{"tF":99.90}}}
+        shellies/d/ext_humidities | {"0":{"hum":999}} | {"ext_humidities":{"0":null}}
+        shellies/d/info | {"tmp":{"value":999,"is_valid":false},"lux":{"value":999}} | {"info":{"tmp":null,"lux":{"value":999}}}
+        shellies/d/info | {"meters":[{"power":0,"is_valid":false},{"power":999}]} | {"info":{"meters":[null,{"power":999}]}}
+        shellies/d/light/0/status | {"ison":false} | {"light_0_status":{"ison":false}}
+        shellies/d/overtemperature | 1 | {"overtemperature":1}
+        shellies/d/sensor/tilt | -1
         shellies/d/sensor/flood | false | {"sensor_flood":false}
         shellies/d/sensor/gas | heavy | {"sensor_gas":"heavy"}
+        shellies/d/sensor/gas | unknown | {"sensor_gas":null}
+        shellies/d/info | {"accel":{"tilt":-1}} | {"info":{"accel":null}}
         shellies/d/sensor/gas | none | {"sensor_gas":"none"}
     "#;
     check("shelly-gen1", first).await;
     let later = r#"
         d/online | false
         d/status/switch:0 | {"id":0,"output":true}
+        d/status | {"switch:0":{"output":true}}
+        shellies/announce | {"id":"d","gen":2}
         d/debug/log | shelly_notification:163 Status change
         d/drover/rpc | {"id":1,"error":{"code":404}}
-        d/events/rpc | {"method":"NotifyFullStatus","params":{"switch:0":{"output":false}}} | {"switch:0":{"output":false}} | =
+        d/events/rpc | {"method":"NotifyFullStatus","params":{"switch:0":{"output":false}}} | {"switch:0":{"output":false,"errors":""}} | {"switch:0":{"output":false}}
+        d/events/rpc | {"method":"NotifyStatus","params":{"switch:0":{"errors":["overtemp","overpower"]}}} | {"switch:0":{"errors":"overtemp,overpower"}}
+        d/events/rpc | {"method":"NotifyStatus","params":{"switch:0":{"errors":null}}} | {"switch:0":{"errors":""}}
+        d/events/rpc | {"method":"NotifyStatus","params":{"humidity:100":{"errors":[],"rh":40}}} | {"humidity:100":{"errors":"","rh":40}}
         d/events/rpc | {"method":"NotifyStatus","params":{"temperature:0":{"tC":null}}} | {"temperature:0":{"tC":null}}
         d/events/rpc | {"method":"NotifyEvent","params":{"events":[{"event":"sleep"}]}} | {"events":[{"event":"sleep"}]}
     "#;
@@ -126,6 +145,8 @@ async fn the_messages_of_tasmota_have_their_meanings() {
         tele/d/SENSOR | {"Switch1":"ON","AM2301":{"Temperature":null}} | =
         tele/d/MARGINS | {"MARGINS":{"PowerHigh":"ON"}} | =
         tele/d/RESULT | {"RfReceived":{"Data":"E5D80E"}} | =
+        tele/d/DEEPSLEEP | {"DeepSleep":{"Wakeup":1800000000}}
+        tele/d/PID | {"power":"0.500"}
         tele/d/HASS_STATE | {"Version":"9.1.0"}
         stat/d/POWER | ON | {"POWER":true} | =
         stat/d/POWER |

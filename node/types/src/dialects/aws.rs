@@ -37,7 +37,9 @@ impl Aws {
         }
         let current = document(twin);
         let previous = self.last.replace((version(twin), current.to_string().into()));
-        let previous = previous.and_then(|(_, text)| text.parse().ok()).unwrap_or_default();
+        let previous = previous
+            .and_then(|(_, text)| drover_core::json::from_str(&text).ok())
+            .unwrap_or_default();
         let body = [("previous", previous), ("current", current), ("timestamp", seconds(now))];
         Some(Outgoing::json(self.update_topic("documents"), &values::given(body).into()))
     }
@@ -161,6 +163,12 @@ impl<'a> Request<'a> {
     }
 
     fn rejected(&self, (code, message): (u16, &str)) -> Outgoing {
+        // The service for jobs names its codes.
+        let code = match (self.topic.split('/').nth(3), code) {
+            (Some("jobs"), 404) => json!("ResourceNotFound"),
+            (Some("jobs"), _) => json!("InvalidJson"),
+            _ => json!(code),
+        };
         self.answer("rejected", json!({"code": code, "message": message}))
     }
 

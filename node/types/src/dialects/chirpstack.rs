@@ -10,6 +10,7 @@ use drover_core::device::Channel;
 use drover_core::document::{Object, Value};
 use drover_core::documents::iso_time;
 use drover_core::ids::LogTime;
+use drover_core::mailbox::Handover;
 
 use super::dialect::{Completion, Dialect, Heard, Order, Outgoing, Part};
 use super::lorawan::{self, Uplink};
@@ -79,7 +80,11 @@ impl Dialect for Chirpstack {
         if let Some(expires) = order.expires {
             body["expiresAt"] = iso_time(expires).into();
         }
-        Ok(Outgoing { completion: Completion::LateReply, ..Outgoing::json(topic, &body) })
+        Ok(Outgoing { completion: Completion::Reply, ..Outgoing::json(topic, &body) })
+    }
+
+    fn handover(&self, _: &Outgoing) -> Handover {
+        Handover::Expiring
     }
 
     /// A sensor receives right after its uplink, so its commands must be at the server before.

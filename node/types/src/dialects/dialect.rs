@@ -7,6 +7,7 @@ use drover_core::change::Refusal;
 use drover_core::device::Channel;
 use drover_core::document::Object;
 use drover_core::ids::{LogTime, Version};
+use drover_core::mailbox::Handover;
 use drover_core::twin::Twin;
 
 use super::values::{Json, Members};
@@ -28,14 +29,24 @@ pub(crate) trait Dialect: Send + Sync {
         Err("the type has no row for this command".to_owned())
     }
 
+    /// The terms on which the device gets this command.
+    fn handover(&self, _command: &Outgoing) -> Handover {
+        Handover::Repeatable
+    }
+
     /// Whether the device never answers this command, even if its row expects a reply.
     fn is_silent(&self, _command: &Outgoing) -> bool {
         false
     }
 
-    /// The error in a reply that its row has taken for a success.
+    /// The error in a reply that looks like a success.
     fn failure(&self, _reply: &Reply) -> Option<String> {
         None
+    }
+
+    /// Whether the reply for a child could be a result as well as an error. Its command is then unconfirmed.
+    fn is_ambiguous(&self, _reply: &Reply) -> bool {
+        false
     }
 
     /// What the reply to a command without an id must be about. `None`: any reply counts.
@@ -56,6 +67,16 @@ pub(crate) trait Dialect: Send + Sync {
     /// Whether a new connection gets the desired properties that differ from the reported ones. Otherwise it asks for them.
     fn catches_up(&self) -> bool {
         false
+    }
+
+    /// When [`Self::absent`] is due. It never moves to an earlier time.
+    fn deadline(&self) -> Option<LogTime> {
+        None
+    }
+
+    /// Takes the children that the gateway had to name again by the deadline. They are offline.
+    fn absent(&mut self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Answers a message that has asked for a twin.
@@ -110,7 +131,7 @@ pub(crate) struct Part {
     pub(crate) readings: Option<Json>,
     pub(crate) radio: Option<Radio>,
     pub(crate) reported: Option<Members>,
-    /// The gateway declares the child offline. Any other part shows that it is online.
+    /// The gateway declares the child offline. Any other part shows that it is online, unless it has only a reply.
     pub(crate) is_offline: bool,
     pub(crate) reply: Option<Reply>,
     /// The message asks for this device's twin: see [`Dialect::answer`].
@@ -169,8 +190,6 @@ pub(crate) enum Completion {
     NextReply,
     /// At the reply with its id.
     Reply,
-    /// The same, but the reply may take until the command expires.
-    LateReply,
 }
 
 #[derive(Debug, PartialEq)]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, LogTime};
 
-use super::dialect::{Heard, Part};
+use super::dialect::{Dialect, Heard, Part};
 use crate::catalog::Catalog;
 use crate::formats::{Context, Decoders, Input};
 use crate::up::{Reply, Up};
@@ -21,11 +21,11 @@ async fn check(name: &str, device: &str, prefix: &str, table: &str) {
         let effects = match dialect.as_mut().map_or(Ok(None), |it| it.hear(&topic, &payload, now)) {
             _ if !catalog.may_publish(&kind, &device, &topic) => vec!["denied".to_owned()],
             Err(_) => vec!["error".to_owned()],
-            Ok(Some(heard)) => of_dialect(&heard),
+            Ok(Some(heard)) => of_dialect(&heard, dialect.as_deref()),
             Ok(None) => {
                 let context = Context { device: &device, now, variables: None };
                 let input = Input { topic: &topic, payload: &payload, port: None };
-                of_row(&decoders.interpret(&kind, context, input).await)
+                of_row(&decoders.interpret(&kind, context, input).await, dialect.as_deref())
             }
         };
         let effects = if effects.is_empty() { "stored".to_owned() } else { effects.join(" ") };
@@ -33,34 +33,47 @@ async fn check(name: &str, device: &str, prefix: &str, table: &str) {
     }
 }
 
-fn of_dialect(heard: &Heard) -> Vec<String> {
+fn of_dialect(heard: &Heard, dialect: Option<&dyn Dialect>) -> Vec<String> {
     let answers = heard.answers.iter().map(|_| "answered".to_owned());
-    heard.parts.iter().flat_map(of_part).chain(answers).collect()
+    heard.parts.iter().flat_map(|part| of_part(part, dialect)).chain(answers).collect()
 }
 
-fn of_part(part: &Part) -> Vec<String> {
+fn of_part(part: &Part, dialect: Option<&dyn Dialect>) -> Vec<String> {
+    let is_only_reply = part.reply.is_some() && part.reported.is_none();
     let flags = [
-        (part.child.is_some(), if part.is_offline { "offline" } else { "online" }),
+        (
+            part.child.is_some() && !is_only_reply,
+            if part.is_offline { "offline" } else { "online" },
+        ),
         (part.reported.as_ref().is_some_and(|it| !it.is_empty()), "reported"),
         (part.radio.is_some(), "codec"),
         (part.asks, "twin"),
     ];
-    let mut all = words(&flags, part.reply.as_ref());
+    let mut all = words(&flags, part.reply.as_ref(), dialect);
+    if part.reply.as_ref().zip(dialect).is_some_and(|(reply, it)| it.is_ambiguous(reply)) {
+        all.push("unconfirmed".to_owned());
+    }
     all.extend(part.readings.as_ref().map(ToString::to_string));
     all
 }
 
-fn of_row(up: &Up) -> Vec<String> {
+fn of_row(up: &Up, dialect: Option<&dyn Dialect>) -> Vec<String> {
     let flags = [
         (up.meaning.error.is_some(), "error"),
         (up.reported.is_some(), "reported"),
         (up.meaning.has_readings, "readings"),
     ];
-    words(&flags, up.reply.as_ref())
+    words(&flags, up.reply.as_ref(), dialect)
 }
 
-fn words(flags: &[(bool, &'static str)], reply: Option<&Reply>) -> Vec<String> {
-    let reply = reply.map(|it| if it.error.is_some() { "rejects" } else { "completes" });
+fn words(
+    flags: &[(bool, &'static str)],
+    reply: Option<&Reply>,
+    dialect: Option<&dyn Dialect>,
+) -> Vec<String> {
+    let is_error =
+        |reply: &Reply| reply.error.is_some() || dialect.and_then(|it| it.failure(reply)).is_some();
+    let reply = reply.map(|it| if is_error(it) { "rejects" } else { "completes" });
     flags.iter().filter(|it| it.0).map(|it| it.1).chain(reply).map(str::to_owned).collect()
 }
 
@@ -105,6 +118,7 @@ async fn every_message_of_the_things_stack_has_its_effect() {
         up | {"end_device_ids":{"dev_eui":"0102030405060A0B"},"uplink_message":{"f_port":1},"simulated":true} | online codec {}
         up | {"end_device_ids":{"dev_eui":"0102030405060A0B"},"uplink_message":{"f_port":1,"app_s_key":{"kek_label":"k"}}} | online {}
         up | {"end_device_ids":{"dev_eui":"0102030405060A0B"},"uplink_message":{}} | online {}
+        up | {"end_device_ids":{"dev_eui":"0102030405060A0B"},"received_at":"2027-01-15T08:00:00Z","uplink_message":{"received_at":"2027-01-15T07:00:00Z"}} | online {"time":"2027-01-15T07:00:00Z"}
         up | {"end_device_ids":{"device_id":"no-eui"},"uplink_message":{}} | error
         up | {"end_device_ids":{"dev_eui":"0102030405060A0B"},"uplink_normalized":{}} | stored
         up | {"end_device_ids":{"dev_eui":"0102030405060A0B"},"join_accept":{}} | stored
@@ -135,6 +149,7 @@ async fn every_message_of_sparkplug_has_its_effect() {
         g/DBIRTH/n/d | 0x12070a017020035009 | online {"p":9}
         g/DDATA/n/d | 0x12050a01705001 | online {"p":1}
         g/DDEATH/n/d | | offline
+        g/DDATA/n/d | 0x12070a017038015000 | stored
         g/DBIRTH/n/d | | online
         g/NDEATH/n | | offline
         g/NCMD/n | | stored
@@ -144,7 +159,7 @@ async fn every_message_of_sparkplug_has_its_effect() {
     check("sparkplug", "g:n", "spBv1.0/", table).await;
 }
 
-/// The topics of `tb-mqtt-client`, which the gateway also uses.
+/// The topics of `tb-mqtt-client`, which the gateway also uses, and the replies of the connectors of `thingsboard-gateway` 3.8.
 #[tokio::test]
 async fn every_message_of_thingsboard_has_its_effect() {
     let table = r#"
@@ -156,15 +171,38 @@ async fn every_message_of_thingsboard_has_its_effect() {
         v1/devices/me/rpc/response/1 | done | completes
         v1/devices/me/rpc/response/1 | {"success":false} | rejects
         v1/devices/me/rpc/response/1 | {"error":"no"} | rejects
+        v1/devices/me/rpc/response/1 | {"result":{"error":"no"}} | rejects
+        v1/devices/me/rpc/response/1 | {"error":null,"result":1} | completes
+        v1/devices/me/rpc/response/1 | {"code":200,"resp":"pong"} | completes
+        /provision/request | {} | denied
         v1/devices/me/claim | {"durationMs":1} | stored
         v1/gateway/connect | {"device":"a"} | online
         v1/gateway/telemetry | {"a":[{"t":1}]} | online [{"t":1}]
         v1/gateway/attributes | {"a":{"fw":1}} | online reported
         v1/gateway/attributes/request | {"device":"a","id":1} | online twin
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":true}} | online completes
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":false}} | online rejects
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"value":1}}} | online completes
-        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"error":"BadNotWritable"}}} | online rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":true}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"success":false}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"value":1}}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"error":"BadNotWritable"}}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'error': 'write-access-denied'}"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"METHOD NOT FOUND!"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"set":"Error during sending message to CANbus"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"get":"No node","code":400}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Expected 2 arguments, but got 1"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Failed to write value 1 to device a"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"[Errno 111] Connection refused"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":{"response":{"error":"TimeoutError()"}}}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":"{\"error\":\"Request timeout\", \"code\": 408}"} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":"\"{\\\"error\\\": \\\"550\\\"}\""} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"{'value': '1'}"}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"code":451}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"21.5"}} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":"Ok"} | completes
+        v1/gateway/rpc | {"device":"a","id":1,"data":"Not connected"} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"Characteristic 2a00 was not found!"}} | rejects
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":"None"}} | completes unconfirmed
+        v1/gateway/rpc | {"device":"a","id":1,"data":{"result":""}} | completes unconfirmed
+        v1/gateway/rpc | {"device":"a","id":1,"data":"<h1>Bad Gateway</h1>"} | completes unconfirmed
         v1/gateway/claim | {"a":{"durationMs":1}} | stored
         v1/gateway/disconnect | {"device":"a"} | offline
         v2/fw/request/1/chunk/0 | 1024 | denied
@@ -172,7 +210,7 @@ async fn every_message_of_thingsboard_has_its_effect() {
     check("thingsboard", "gw", "", table).await;
 }
 
-/// The services that the hub lacks are rejected, or their topics are denied.
+/// The requests of `awsiotsdk`. The services that the hub lacks are rejected, or their topics are denied.
 #[tokio::test]
 async fn every_message_of_an_aws_thing_has_its_effect() {
     let table = r#"
@@ -180,12 +218,18 @@ async fn every_message_of_an_aws_thing_has_its_effect() {
         things/d/shadow/update | {"state":{}} | twin
         things/d/shadow/delete | | twin
         things/d/shadow/name/n/get | {} | answered
+        things/d/shadow/name/n/update | {"state":{}} | answered
+        things/d/shadow/name/n/delete | {} | answered
+        things/d/shadow/update | {"state | answered
+        things/other/shadow/get | | denied
+        things/d/jobs/j/get | {} | answered
         things/d/jobs/get | {} | answered
         things/d/jobs/start-next | {} | answered
         things/d/jobs/j/update | {"status":"FAILED"} | answered
         things/d/defender/metrics/json | {} | answered
         rules/r | {"t":1} | readings
         certificates/create/json | {} | denied
+        certificates/create-from-csr/json | {} | denied
         provisioning-templates/t/provision/json | {} | denied
     "#;
     check("aws", "d", "$aws/", table).await;
@@ -223,4 +267,20 @@ async fn every_message_of_a_first_shelly_has_its_effect() {
         sensor/temperature | 21.5 | readings
     "#;
     check("shelly-gen1", "s", "shellies/s/", table).await;
+}
+
+/// It has no program of its own, so these are the forms that its guide names.
+#[tokio::test]
+async fn every_message_of_a_generic_device_has_its_effect() {
+    let table = r#"
+        d | 21.5 | readings
+        d/telemetry | {"t":1} | readings
+        d/telemetry | {"t | error
+        d/state | {"pump":true} | reported readings
+        d/state/pump | ON | reported readings
+        d/tank/level | nan | stored
+        d/tank/level | | stored
+        other/telemetry | 1 | denied
+    "#;
+    check("generic", "d", "", table).await;
 }

@@ -3,7 +3,7 @@
 //! Births give the names, aliases and types of metrics, which last as long as the connection. The hub listens beside the SCADA
 //! host and publishes no STATE. It ignores `bdSeq`, because the epoch already says which connection is live.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use super::dialect::{Change, Completion, Dialect, Heard, Order, Outgoing, Part};
 use super::sparkplug_payload::{BOOLEAN, Habits, Metric, Payload};
 use super::values::{Json, Members};
 
-/// Metrics in one message, the members of templates included.
+/// Metrics in one message, with the members of templates and the folders of their names.
 const METRICS_MAX: usize = 20_000;
 const NAME_BYTES_MAX: usize = 256;
 /// Templates within each other, and levels of a name.
@@ -26,6 +26,8 @@ const BIRTHS_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The memory of a metric or of a device, without its name.
 const ENTRY_BYTES: usize = 128;
 const REBIRTH_PAUSE_MS: u64 = 30_000;
+/// A rebirth is over this long after its last birth. Until then the devices stay connected, so it raises no alarm.
+const REBIRTH_QUIET_MS: u64 = 5_000;
 
 #[derive(Default)]
 pub(super) struct Sparkplug {
@@ -37,6 +39,9 @@ pub(super) struct Sparkplug {
     /// The `seq` that the next message must have.
     next: Option<u8>,
     rebirth_asked: Option<LogTime>,
+    /// The devices that have sent nothing since the last birth of their node.
+    awaited: BTreeSet<String>,
+    last_birth: LogTime,
     habits: Habits,
 }
 
@@ -111,8 +116,11 @@ impl Sparkplug {
     /// Forgets all births. The devices die with their node.
     fn die(&mut self) -> Heard {
         (self.births_bytes, self.next) = (0, None);
+        self.awaited.clear();
         let devices = std::mem::take(&mut self.births).into_keys().filter(|it| !it.is_empty());
-        Heard::of(devices.map(|device| Part { is_offline: true, ..Part::of(&device) }))
+        let parts = devices.map(|device| Part { is_offline: true, ..Part::of(&device) });
+        // The message is also about the node, so it is not erased with an only device.
+        Heard::of(parts.chain([Part::default()]))
     }
 
     fn ask_for_rebirth(&mut self, now: LogTime) -> Option<Outgoing> {
@@ -179,6 +187,13 @@ impl Dialect for Sparkplug {
         group.clone_into(&mut self.group);
         node.clone_into(&mut self.node);
         let payload = Payload::read(payload)?;
+        if verb == "NBIRTH" {
+            self.awaited = self.births.keys().cloned().collect();
+        }
+        if verb.ends_with("BIRTH") {
+            self.last_birth = now;
+        }
+        self.awaited.remove(device);
         let seq = payload.seq.map(|seq| seq as u8);
         let expected = std::mem::replace(&mut self.next, seq.map(|seq| seq.wrapping_add(1)));
         let has_gap = verb != "NBIRTH" && seq.is_some() && seq != expected;
@@ -189,7 +204,11 @@ impl Dialect for Sparkplug {
             self.read(device, verb.ends_with("BIRTH"), payload)?
         };
         let rebirth = if has_gap || has_unknown { self.ask_for_rebirth(now) } else { None };
-        Ok(Some(Heard { parts: vec![part], answers: rebirth.into_iter().collect() }))
+        // Data without a good value does not show that a dead device is back.
+        let is_dead =
+            verb == "DDATA" && part.readings.is_none() && !self.births.contains_key(device);
+        let parts = if is_dead { Vec::new() } else { vec![part] };
+        Ok(Some(Heard { parts, answers: rebirth.into_iter().collect() }))
     }
 
     /// Commands wait for the birth, which gives their types.
@@ -211,6 +230,18 @@ impl Dialect for Sparkplug {
         let metrics: Vec<_> = each.flatten().collect();
         let has_any = !metrics.is_empty();
         has_any.then(|| self.outgoing(change.child, metrics, change.now)).into_iter().collect()
+    }
+
+    fn deadline(&self) -> Option<LogTime> {
+        (!self.awaited.is_empty()).then(|| self.last_birth.plus_ms(REBIRTH_QUIET_MS))
+    }
+
+    fn absent(&mut self) -> Vec<String> {
+        let absent = std::mem::take(&mut self.awaited);
+        for device in &absent {
+            self.forget(device);
+        }
+        absent.into_iter().collect()
     }
 
     fn catches_up(&self) -> bool {
@@ -235,7 +266,9 @@ impl Reader<'_> {
         let is_parent_bad = self.is_bad;
         for bytes in metrics {
             if self.count > METRICS_MAX {
-                return Err("the message has too many samples with nested names".to_owned());
+                return Err(format!(
+                    "use at most {METRICS_MAX} metrics and levels of nested names"
+                ));
             }
             let mut metric = Metric::read(bytes)?;
             let Some((name, datatype)) = self.identify(&metric, parent)? else { continue };
@@ -288,33 +321,38 @@ impl Reader<'_> {
         match name.split_once('/') {
             Some(("Node Control" | "Device Control", _)) => {}
             None if name == "bdSeq" => {}
-            Some(("Properties", rest)) => drop(insert(&mut self.properties, rest, value)),
+            Some(("Properties", rest)) => {
+                drop(insert(&mut self.properties, rest, value, &mut self.count));
+            }
             _ => {
                 let left = match self.samples.last_mut() {
-                    Some((last, values)) if *last == time => insert(values, name, value),
+                    Some((last, values)) if *last == time => {
+                        insert(values, name, value, &mut self.count)
+                    }
                     _ => Some(value),
                 };
                 if let Some(value) = left {
                     let mut values = Members::new();
-                    insert(&mut values, name, value);
+                    insert(&mut values, name, value, &mut self.count);
                     self.samples.push((time, values));
-                    // Each level of a new sample is a map of its own.
-                    self.count += name.matches('/').count().min(DEPTH_MAX);
                 }
             }
         }
     }
 }
 
-/// Nests a value under the levels of its name. Returns it if the place is taken.
-fn insert(members: &mut Members, name: &str, value: Json) -> Option<Json> {
+/// Nests a value under the levels of its name. Returns it if the place is taken. Each new level is a map, and adds to `count`.
+fn insert(members: &mut Members, name: &str, value: Json, count: &mut usize) -> Option<Json> {
     let (mut members, mut levels) = (members, name.splitn(DEPTH_MAX, '/').peekable());
     while let Some(level) = levels.next() {
         if levels.peek().is_none() && !members.contains_key(level) {
             members.insert(level.to_owned(), value);
             return None;
         }
-        let inner = members.entry(level).or_insert_with(|| Members::new().into());
+        let inner = members.entry(level).or_insert_with(|| {
+            *count += 1;
+            Members::new().into()
+        });
         let Some(inner) = inner.as_object_mut() else { break };
         members = inner;
     }

@@ -163,7 +163,10 @@ impl Metric {
         let mut metric = Self { datatype: Some(datatype), ..Self::default() };
         let Some((bits, is_signed)) = integer(datatype) else {
             match datatype {
-                FLOAT => metric.float = Some(value.as_f64()? as f32),
+                FLOAT => {
+                    metric.float =
+                        Some(value.as_f64().map(|it| it as f32).filter(|it| it.is_finite())?);
+                }
                 DOUBLE => metric.double = Some(value.as_f64()?),
                 BOOLEAN => metric.boolean = Some(value.as_bool()?),
                 12 | 14 | 15 => metric.string = Some(value.as_str()?.to_owned()),

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use drover_core::document::Value;
 use drover_core::ids::LogTime;
+use drover_core::mailbox::Handover;
 
 use super::dialect::{Dialect, Heard, Outgoing};
 use crate::up::Reply;
@@ -24,10 +25,11 @@ const OTHER_KEYS: [(&str, &str); 9] = [
     ("ZB", "ZB"),
 ];
 /// How the texts of errors begin. `1 to restart` answers a wrong argument.
-const FAILURES: [&str; 11] = [
+const FAILURES: [&str; 12] = [
     "1 or >",
     "1 to ",
     "Busy",
+    "Connect failed",
     "Error",
     "Failed",
     "Invalid ",
@@ -47,7 +49,21 @@ impl Dialect for Tasmota {
         Ok(None)
     }
 
-    /// A forced restart ends the connection first. Each new connection would get it again.
+    /// Many commands restart the device or toggle something. Only those that are known to be idempotent are repeated.
+    fn handover(&self, command: &Outgoing) -> Handover {
+        let name = capitals(command.topic.rsplit('/').next().unwrap_or_default());
+        let value = capitals(&String::from_utf8_lossy(command.payload.trim_ascii()));
+        let is_idempotent = match indexed(&name).0 {
+            "POWER" => ["", "0", "1", "OFF", "ON"].contains(&value.as_str()),
+            "CT" | "DIMMER" | "SHUTTERPOSITION" | "STATE" | "STATUS" => {
+                value.bytes().all(|it| it.is_ascii_digit())
+            }
+            _ => false,
+        };
+        if is_idempotent { Handover::Repeatable } else { Handover::Once }
+    }
+
+    /// A forced restart ends the connection first.
     fn is_silent(&self, command: &Outgoing) -> bool {
         let name = capitals(command.topic.rsplit('/').next().unwrap_or_default());
         let is_forced = matches!(command.payload.trim_ascii(), b"99" | b"-1" | b"-2" | b"-3");
@@ -63,6 +79,8 @@ impl Dialect for Tasmota {
     }
 
     /// The name of the command in capitals. For `Status` it is the last level of the first reply's topic.
+    ///
+    /// For `Power`, a space and the opposite state follow. A locked relay or a button sends that state, which confirms nothing.
     fn subject(&self, command: &Outgoing) -> Option<String> {
         let payload = String::from_utf8_lossy(&command.payload);
         let mut words = payload.split([' ', ';', '=']).filter(|word| !word.is_empty());
@@ -72,6 +90,13 @@ impl Dialect for Tasmota {
             name = words.next().map_or(name, capitals);
         }
         let (stem, index) = indexed(&name);
+        if stem == "POWER" {
+            return Some(match words.next().map(capitals).as_deref() {
+                Some("1" | "ON" | "TRUE") => format!("{name} OFF"),
+                Some("0" | "OFF" | "FALSE") => format!("{name} ON"),
+                _ => name,
+            });
+        }
         if stem != "STATUS" || index == Some(0) {
             return Some(name);
         }
@@ -85,8 +110,17 @@ impl Dialect for Tasmota {
             return level == subject;
         }
         let Value::Object(members) = &reply.value else { return false };
-        // An error does not name its command.
-        reply.error.is_some() || members.keys().any(|key| names(&capitals(key), subject))
+        let (name, opposite) =
+            subject.split_once(' ').map_or((subject, None), |it| (it.0, Some(it.1)));
+        if reply.error.is_some() {
+            // Older versions do not name the command of an error.
+            let input = members.get("Input").and_then(Value::as_text);
+            let failed = input.and_then(|input| input.split_whitespace().next());
+            return failed.is_none_or(|failed| names(&capitals(failed), name));
+        }
+        members.iter().any(|(key, value)| {
+            names(&capitals(key), name) && (opposite.is_none() || value.as_text() != opposite)
+        })
     }
 }
 
@@ -157,6 +191,21 @@ mod tests {
     }
 
     #[test]
+    fn neither_the_opposite_state_nor_the_error_of_another_command_is_an_answer() {
+        let subject = Tasmota.subject(&Outgoing::json("cmnd/d/Power2", &Json::from(1))).unwrap();
+        for (key, text, expected) in [
+            ("POWER2", "ON", true),
+            ("POWER2", "OFF", false),
+            ("Input", "POWER2 1", true),
+            ("Input", "DIMER 40", false),
+        ] {
+            let value = Value::Object([(key.to_owned(), Value::Text(text.to_owned()))].into());
+            let reply = Reply { id: None, value, error: (key == "Input").then(String::new) };
+            assert_eq!(Tasmota.is_about(&subject, "stat/d/RESULT", &reply), expected, "{text}");
+        }
+    }
+
+    #[test]
     fn an_error_under_the_name_of_a_command_is_a_failure() {
         for (key, text, expected) in [
             ("WifiTest", "Error", true),
@@ -169,6 +218,22 @@ mod tests {
             let value = Value::Object([(key.to_owned(), Value::Text(text.to_owned()))].into());
             let failure = Tasmota.failure(&Reply { id: None, value, error: None });
             assert_eq!(failure.is_some(), expected, "{key}: {text}");
+        }
+    }
+
+    #[test]
+    fn only_idempotent_commands_are_repeated() {
+        for (name, payload, expected) in [
+            ("Power2", "on", Handover::Repeatable),
+            ("Dimmer", "40", Handover::Repeatable),
+            ("Power", "2", Handover::Once),
+            ("Dimmer", "+", Handover::Once),
+            ("Restart", "1", Handover::Once),
+            ("Backlog", "Power on; Restart 99", Handover::Once),
+        ] {
+            let command = Outgoing::json(format!("cmnd/d/{name}"), &Json::Null);
+            let command = Outgoing { payload: payload.into(), ..command };
+            assert_eq!(Tasmota.handover(&command), expected, "{name} {payload}");
         }
     }
 

@@ -15,7 +15,7 @@ use prost::Message;
 use serde_json::json;
 
 use super::dialect::{Change, Completion, Dialect, Heard, Order, Outgoing, Part, Response};
-use super::sparkplug_payload::{Metric, Payload, Template};
+use super::sparkplug_payload::{Habits, Metric, Payload, Template};
 use super::values::{self, Json};
 use crate::catalog::Catalog;
 use crate::formats::Encoded;
@@ -121,7 +121,7 @@ fn a_thingsboard_gateway_names_its_children_in_bodies() {
     for (data, error) in [(json!({"value": 3}), None), (json!(r#"{"error":"no"}"#), Some("no"))] {
         let heard = hear(dialect, "v1/gateway/rpc", json!({"device": "A", "id": 7, "data": data}));
         let reply = heard.parts[0].reply.as_ref().unwrap();
-        assert_eq!((reply.id.as_deref(), reply.error.as_deref()), (Some("7"), error));
+        assert_eq!((reply.id.as_deref(), dialect.failure(reply).as_deref()), (Some("7"), error));
     }
 }
 
@@ -163,6 +163,8 @@ fn a_shadow_is_the_twin_with_a_delta_and_one_version() {
     let named = sent(&hear(dialect, &format!("{shadow}/name/n/get"), json!({})).answers);
     assert_eq!(named[0][0], format!("{shadow}/name/n/get/rejected"));
     assert_eq!(named[0][1]["code"], 404);
+    let jobs = sent(&hear(dialect, "$aws/things/d/jobs/get", json!({})).answers);
+    assert_eq!(jobs[0][1]["code"], "ResourceNotFound");
 }
 
 #[test]
@@ -194,6 +196,16 @@ fn the_messages_of_zigbee2mqtt_have_their_meanings() {
         bridge/response/restart a/action a/temperature group group/availability";
     for path in only_stored.split(' ') {
         assert_eq!(dialect.hear(&format!("z/{path}"), &"{}".into(), NOW), Ok(None), "{path}");
+    }
+}
+
+#[test]
+fn a_zigbee_device_is_offline_while_it_is_disabled() {
+    let dialect = &mut *start("zigbee2mqtt", "z");
+    for is_disabled in [true, false] {
+        let list = json!([{"ieee_address": "0x1", "friendly_name": "a", "disabled": is_disabled}]);
+        assert_eq!(hear(dialect, "z/bridge/devices", list).parts[0].is_offline, is_disabled);
+        assert_eq!(hear(dialect, "z/a", json!({"t": 1})).parts[0].readings.is_none(), is_disabled);
     }
 }
 
@@ -342,6 +354,8 @@ fn sparkplug_reads_and_writes_metrics_as_the_birth_has_typed_them() {
         assert!(write(&*dialect, wrong).is_err());
     }
 
+    assert_eq!(Metric::of(9, &json!(1e39), Habits::default()), None, "it would be infinite");
+
     let data = vec![aliased(1, 65_531), Metric { timestamp: Some(6), ..aliased(1, 7) }];
     let heard = dialect.hear("spBv1.0/g/NDATA/n", &payload(1, data), NOW).unwrap().unwrap();
     let sample = |ts: u8, level: i8| json!({"ts": ts, "values": {"In": {"level": level}}});
@@ -351,7 +365,22 @@ fn sparkplug_reads_and_writes_metrics_as_the_birth_has_typed_them() {
     dialect.hear("spBv1.0/g/DBIRTH/n/d", &payload(2, vec![born("x", 9, 3)]), NOW).unwrap();
     assert_eq!(dialect.topics(Some("d"), Channel::Commands), ["spBv1.0/g/DCMD/n/d"]);
     let death = dialect.hear("spBv1.0/g/NDEATH/n", &Bytes::new(), NOW).unwrap().unwrap();
-    assert_eq!(death.parts, [Part { is_offline: true, ..Part::of("d") }]);
+    assert_eq!(death.parts, [Part { is_offline: true, ..Part::of("d") }, Part::default()]);
+}
+
+#[test]
+fn a_sparkplug_device_that_a_rebirth_leaves_out_is_absent() {
+    let mut dialect = start("sparkplug", "g:n");
+    for path in ["NBIRTH/n", "DBIRTH/n/a", "DBIRTH/n/b", "NBIRTH/n", "DBIRTH/n/a"] {
+        let heard =
+            dialect.hear(&format!("spBv1.0/g/{path}"), &Bytes::new(), NOW).unwrap().unwrap();
+        assert!(heard.parts.iter().all(|part| !part.is_offline), "{path}");
+    }
+    assert_eq!(dialect.deadline(), Some(NOW.plus_ms(5_000)));
+    assert_eq!(dialect.absent(), ["b"]);
+    assert!(
+        dialect.deadline().is_none() && dialect.topics(Some("b"), Channel::Commands).is_empty()
+    );
 }
 
 #[test]
@@ -396,6 +425,15 @@ fn a_sparkplug_metric_that_is_bad_or_stale_gives_no_reading() {
         let heard = dialect.hear("spBv1.0/g/NDATA/n", &data, NOW).unwrap().unwrap();
         assert_eq!(heard.parts[0].readings, Some(json!({"ts": 5, "values": {"p": 2}})));
     }
+}
+
+#[test]
+fn the_folders_of_sparkplug_metrics_count_towards_their_limit() {
+    let nested =
+        |alias| Metric { int: Some(1), ..born(&format!("{alias}/a/a/a/a/a/a/a"), alias, 3) };
+    let birth = payload(0, (0..5_000).map(nested).collect());
+    let refused = start("sparkplug", "g:n").hear("spBv1.0/g/NBIRTH/n", &birth, NOW).unwrap_err();
+    assert!(refused.contains("nested names"), "{refused}");
 }
 
 #[test]

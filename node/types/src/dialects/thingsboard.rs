@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use drover_core::device::Channel;
+use drover_core::document::Value;
 use drover_core::ids::LogTime;
+use drover_core::json::{parse_value, render_value};
 use drover_core::twin::{Section, Twin};
 use serde_json::json;
 
@@ -17,6 +19,50 @@ const ATTRIBUTES_REQUEST: &str = "v1/devices/me/attributes/request/";
 const RPC_REQUEST: &str = "v1/devices/me/rpc/request/";
 const CHILD_ATTRIBUTES: &str = "v1/gateway/attributes";
 const CHILD_RPC: &str = "v1/gateway/rpc";
+/// The gateway wraps a result in objects, and in strings of JSON.
+const WRAPPERS_MAX: usize = 5;
+/// Longer strings are not searched for an error, because no lease counts their JSON.
+const WRAPPED_BYTES_MAX: usize = 4096;
+/// How the errors begin that connectors send as plain results. The first three are Python's own forms.
+const FAILURES: [&str; 27] = [
+    "[Errno ",
+    "{'error':",
+    "{'response': {'error':",
+    "<ConversionError",
+    "<CouldNotParse",
+    "[org.bluez.Error",
+    "Cannot connect to ",
+    "Converted data is empty",
+    "Could not ",
+    "Device with address ",
+    "Device with name ",
+    "Error during ",
+    "Error processing ",
+    "Failed to ",
+    "Invalid priority value",
+    "METHOD NOT FOUND",
+    "Method name not found",
+    "Neither of configured ",
+    "No 'params' found",
+    "Not connected",
+    "Not enough ",
+    "Param \"port\"",
+    "RPC params are empty",
+    "Service Discovery has not",
+    "The arguments must ",
+    "Unsupported function code",
+    "You must either define ",
+];
+/// Parts of other such errors.
+const FAILURE_PARTS: [&str; 5] = [
+    " arguments, but got ",
+    " cannot be None",
+    " object has no attribute ",
+    " was not found!",
+    "ConnectionPool(host=",
+];
+/// Plain results that show a success, in any case.
+const SUCCESSES: [&str; 4] = ["done", "ok", "success", "true"];
 
 pub(super) struct Thingsboard;
 
@@ -51,6 +97,14 @@ impl Dialect for Thingsboard {
         let data = json!({"id": order.id, "method": method, "params": params});
         let outgoing = Outgoing::json(CHILD_RPC, &json!({"device": child, "data": data}));
         Ok(Outgoing { completion: Completion::Reply, ..outgoing })
+    }
+
+    fn failure(&self, reply: &Reply) -> Option<String> {
+        shows_success(&reply.value, WRAPPERS_MAX).err()
+    }
+
+    fn is_ambiguous(&self, reply: &Reply) -> bool {
+        shows_success(&reply.value, WRAPPERS_MAX) == Ok(false)
     }
 
     fn desired(&mut self, change: &Change<'_>) -> Vec<Outgoing> {
@@ -101,11 +155,11 @@ fn children(verb: &str, body: Members) -> Result<Vec<Part>, String> {
             body.into_iter().map(part).collect()
         }
         "attributes" => {
-            let part = |(child, it): (&String, &Json)| Part {
-                reported: it.as_object().cloned(),
-                ..Part::of(child)
+            let part = |(child, mut it): (String, Json)| Part {
+                reported: it.as_object_mut().map(std::mem::take),
+                ..Part::of(&child)
             };
-            body.iter().map(part).collect()
+            body.into_iter().map(part).collect()
         }
         _ => Vec::new(),
     })
@@ -115,13 +169,43 @@ fn reply(body: &Members) -> Option<Reply> {
     let id = body.get("id").map(text)?;
     let data = body.get("data").cloned().unwrap_or_default();
     // The gateway sends its errors as JSON in a string.
-    let inner = data.as_str().and_then(|it| it.parse().ok()).filter(Json::is_object);
+    let inner = data.as_str().and_then(|it| values::embedded(it.as_bytes()));
     let data = inner.unwrap_or(data);
-    // Its connectors put theirs under `result`.
-    let has_failed = |it: &&Json| it["success"] == false || !it["error"].is_null();
-    let failure = [&data, &data["result"]].into_iter().find(has_failed);
-    let error = failure.map(|it| text(it.get("error").unwrap_or(it)));
-    Some(Reply { id: Some(id), value: values::value(data), error })
+    Some(Reply { id: Some(id), value: values::value(data), error: None })
+}
+
+/// Reads a result, or returns its error. Each connector of the gateway has its own forms.
+///
+/// An unknown text shows nothing: BLE sends any exception as text, KNX sends `None` even without a bus, and REST sends any body.
+fn shows_success(result: &Value, wrappers: usize) -> Result<bool, String> {
+    let Some(wrappers) = wrappers.checked_sub(1) else { return Ok(false) };
+    if let Some(text) = result.as_text() {
+        if FAILURES.iter().any(|start| text.starts_with(*start))
+            || FAILURE_PARTS.iter().any(|part| text.contains(*part))
+        {
+            return Err(text.to_owned());
+        }
+        if text.len() <= WRAPPED_BYTES_MAX
+            && let Ok(inner) = parse_value(text.as_bytes())
+        {
+            return shows_success(&inner, wrappers);
+        }
+        let is_known = SUCCESSES.iter().any(|word| text.eq_ignore_ascii_case(word));
+        return Ok(is_known || text.starts_with("{'value':"));
+    }
+    let Value::Object(members) = result else { return Ok(*result != Value::Null) };
+    let shown = |it: &Value| it.as_text().map_or_else(|| render_value(it), str::to_owned);
+    let member = |key: &str| members.get(key).map(shown);
+    let error = member("error").filter(|it| !["", "0", "false", "null"].contains(&it.as_str()));
+    let has_bad_code = matches!(members.get("code"), Some(Value::Integer(400..=599)))
+        && members.values().any(|it| it.as_text().is_some());
+    if error.is_some() || has_bad_code || member("success").as_deref() == Some("false") {
+        return Err(error.unwrap_or_else(|| render_value(result)));
+    }
+    // The only member can have the name of the method.
+    let only = members.values().next().filter(|it| members.len() == 1 && it.as_text().is_some());
+    let inner = members.get("result").or_else(|| members.get("response")).or(only);
+    inner.map_or(Ok(true), |inner| shows_success(inner, wrappers))
 }
 
 fn text(json: &Json) -> String {

@@ -43,7 +43,8 @@ impl Dialect for Ttn {
             ..lorawan::sensor(ids["dev_eui"].as_str().unwrap_or_default())?
         };
         let uplink = Uplink {
-            time: &body["received_at"],
+            // The outer time is later if the uplink has waited for the application server.
+            time: message.get("received_at").unwrap_or(&body["received_at"]),
             port: &message["f_port"],
             data: &message["frm_payload"],
             is_encrypted: message["app_s_key"].is_object(),

@@ -13,10 +13,19 @@ pub(crate) fn parse(payload: &[u8]) -> Result<Members, String> {
     if payload.is_empty() {
         return Ok(Members::new());
     }
-    serde_json::from_slice(payload).map_err(|wrong| {
-        // The error of a wrong type would quote the whole payload.
+    drover_core::json::from_slice(payload).map_err(|wrong| {
+        // Only the refusals of the budget have no position. The error of a wrong type would quote the whole payload.
+        if wrong.line() == 0 {
+            return wrong.to_string();
+        }
         format!("the payload is not a JSON object: see column {}", wrong.column())
     })
+}
+
+/// Reads an object that a string of a payload contains. The payload's lease does not count it, so its budget is small.
+pub(crate) fn embedded(text: &[u8]) -> Option<Json> {
+    const BUDGET: usize = 1 << 20;
+    drover_core::json::from_slice_within(text, BUDGET).ok().filter(Json::is_object)
 }
 
 /// A patch for a twin, with the characters escaped that its keys forbid.
@@ -53,7 +62,9 @@ pub(crate) fn json(value: Value) -> Json {
         Value::Null => Json::Null,
         Value::Bool(flag) => flag.into(),
         Value::Integer(integer) => integer.into(),
-        Value::Decimal(number) => number.as_str().parse().unwrap_or_default(),
+        Value::Decimal(number) => {
+            number.as_str().parse::<serde_json::Number>().map_or(Json::Null, Json::Number)
+        }
         Value::Text(text) => text.into(),
         Value::Array(items) => items.into_iter().map(json).collect(),
         Value::Object(members) => members.into_iter().map(|(key, it)| (key, json(it))).collect(),

@@ -14,8 +14,12 @@ use super::values::{self, Json, Members};
 
 /// The bit of `access` that says that a property can be set.
 const SETTABLE: u64 = 2;
+/// The longest unit or address. Each state repeats them.
+const REPEATED_BYTES_MAX: usize = 128;
 /// The first state of a device that is back may precede its `online` by this long.
 const EARLY_MS_MAX: u64 = 2_000;
+/// The memory of such a state, which may be kept as long as the connection lasts.
+const WITHHELD_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Zigbee2mqtt {
     /// Its base topic.
@@ -34,6 +38,8 @@ enum Availability {
     Offline,
     /// From an earlier connection. A state ends it, because an `online` may have been lost since.
     WasOffline,
+    /// The bridge does not check a disabled device, but still repeats its last state.
+    Disabled,
 }
 
 struct Node {
@@ -51,7 +57,8 @@ impl Node {
             if exposed["access"].as_u64().is_some_and(|bits| bits & SETTABLE != 0) {
                 settable.insert(property.to_owned());
             }
-            if let Some(unit) = exposed["unit"].as_str() {
+            if let Some(unit) = exposed["unit"].as_str().filter(|it| it.len() <= REPEATED_BYTES_MAX)
+            {
                 units.insert(property.to_owned(), unit.to_owned());
             }
         }
@@ -97,8 +104,8 @@ impl Zigbee2mqtt {
 
     /// Replaces the list of devices. Those that have left the network go offline.
     fn list(&mut self, payload: &[u8]) -> Result<Vec<Part>, String> {
-        let listed: Vec<Json> =
-            serde_json::from_slice(payload).map_err(|_| "the list of devices is no JSON array")?;
+        let listed: Vec<Json> = drover_core::json::from_slice(payload)
+            .map_err(|_| "the list of devices is no JSON array")?;
         let former = std::mem::take(&mut self.nodes).into_values();
         let mut former: BTreeMap<_, _> = former.map(|it| (it.address, it.availability)).collect();
         self.names.clear();
@@ -106,7 +113,14 @@ impl Zigbee2mqtt {
         for device in listed.iter().filter(|device| device["type"] != "Coordinator") {
             let texts = ["ieee_address", "friendly_name"].map(|key| device[key].as_str());
             let [Some(address), Some(name)] = texts else { continue };
-            let availability = former.remove(address).unwrap_or(Availability::Online);
+            if address.len() > REPEATED_BYTES_MAX {
+                continue;
+            }
+            let availability = match former.remove(address) {
+                _ if device["disabled"] == true => Availability::Disabled,
+                None | Some(Availability::Disabled) => Availability::Online,
+                Some(known) => known,
+            };
             let (definition, is_offline) =
                 (&device["definition"], availability != Availability::Online);
             let node = Node::new(address, &definition["exposes"], availability);
@@ -142,8 +156,9 @@ impl Dialect for Zigbee2mqtt {
         }
         if let Some(node) = self.nodes.get_mut(path) {
             let state = node.state(payload, now);
-            if node.availability == Availability::Offline {
-                self.withheld = state.ok().map(|state| (now, state));
+            if matches!(node.availability, Availability::Offline | Availability::Disabled) {
+                let is_small = drover_core::json::footprint(payload) <= WITHHELD_BYTES_MAX;
+                self.withheld = state.ok().filter(|_| is_small).map(|state| (now, state));
                 return Ok(Some(Heard::of([node.presence()])));
             }
             let heard = Heard::of([state?]);
@@ -188,7 +203,9 @@ impl Dialect for Zigbee2mqtt {
     fn recall_retained(&mut self, topic: &str, payload: &[u8]) -> Option<&str> {
         let name = topic.split_once('/')?.1.strip_suffix("/availability")?;
         let node = self.nodes.get_mut(name).filter(|_| says_offline(payload) == Ok(true))?;
-        node.availability = Availability::WasOffline;
+        if node.availability != Availability::Disabled {
+            node.availability = Availability::WasOffline;
+        }
         Some(node.address.as_str())
     }
 }

@@ -57,7 +57,7 @@ impl Decoders {
         &self,
         format: &Format,
         Input { topic, payload, port }: Input<'_>,
-        Context { now, variables, .. }: Context<'_>,
+        Context { device, now, variables }: Context<'_>,
     ) -> Result<Option<Bytes>, String> {
         if payload.len() > BYTES_MAX && !matches!(format, Format::Json | Format::Text) {
             return Err(format!("the payload is larger than {BYTES_MAX} bytes"));
@@ -72,7 +72,7 @@ impl Decoders {
             Format::Senml => Some(senml::decode(payload, now)?.into()),
             Format::Protobuf(schema) => Some(protobuf::decode(schema, payload)?.into()),
             Format::Js(script) => {
-                let call = Call { script, now, variables };
+                let call = Call { script, device, now, variables };
                 // Boxed, so that the futures of other formats stay small.
                 Box::pin(self.runner.decode(call, topic, payload, port)).await?
             }
@@ -84,7 +84,7 @@ impl Decoders {
         &self,
         format: &Format,
         value: &Value,
-        Context { now, variables, .. }: Context<'_>,
+        Context { device, now, variables }: Context<'_>,
     ) -> Result<Encoded, String> {
         let (payload, port) = match format {
             Format::Json => (render_value(value).into_bytes(), None),
@@ -93,7 +93,7 @@ impl Decoders {
             Format::Senml => return Err("SenML is only decoded".to_owned()),
             Format::Protobuf(schema) => (protobuf::encode(schema, value)?, None),
             Format::Js(script) => {
-                Box::pin(self.runner.encode(Call { script, now, variables }, value)).await?
+                Box::pin(self.runner.encode(Call { script, device, now, variables }, value)).await?
             }
         };
         Ok(Encoded { payload: payload.into(), port })

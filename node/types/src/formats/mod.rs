@@ -10,3 +10,4 @@ mod text;
 
 pub use decoders::{Context, Decoders, Encoded, Input};
 pub use format::Format;
+pub(crate) use output::check_result;

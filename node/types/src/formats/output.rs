@@ -48,7 +48,7 @@ impl Output {
     }
 }
 
-pub(super) fn check_result(bytes: usize) -> Result<(), String> {
+pub(crate) fn check_result(bytes: usize) -> Result<(), String> {
     if bytes > BYTES_MAX {
         return Err(format!("the result is larger than {BYTES_MAX} bytes"));
     }

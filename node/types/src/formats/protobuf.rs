@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drover_core::document::Value as Json;
+use drover_proto::budget::{self, Layout};
 use prost::Message as _;
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage as _, Value,
@@ -14,6 +15,7 @@ use super::output::Output;
 use super::text;
 
 pub(super) fn decode(schema: &MessageDescriptor, payload: &[u8]) -> Result<Vec<u8>, String> {
+    budget::check(schema, Layout::Dynamic, payload)?;
     let decoded = DynamicMessage::decode(schema.clone(), payload).map_err(|it| it.to_string())?;
     let mut out = Output::for_payload(payload);
     write_message(&decoded, &mut out, 0)?;
@@ -192,6 +194,25 @@ mod tests {
         let import = |name: &str| schema(&format!("{SCHEMA} import \"{name}\";"));
         import("google/protobuf/timestamp.proto").expect("it is well known");
         assert!(import("Cargo.toml").expect_err("it is a file").contains("not found"));
-        assert!(schema(&"message A {".repeat(40_000)).expect_err("deep").contains("nest"));
+        for level in ["message A {", "message A { //}\n", "message A { /*}*/ reserved '\\'}';"] {
+            assert!(schema(&level.repeat(40_000)).expect_err(level).contains("nest"));
+        }
+        let long = SCHEMA.replace("acme", &["acme"; 60].join(" . "));
+        assert!(schema(&long).expect_err("each field would repeat it").contains("256 bytes"));
+    }
+
+    #[test]
+    fn a_payload_is_counted_before_it_is_decoded() {
+        let state = schema(SCHEMA).expect("it is valid");
+        // Nested messages, unknown fields and unknown groups.
+        for part in [&[0x42, 2, 0x3a, 0][..], &[0x48, 0], &[0x4b, 0x4c]] {
+            let error = decode(&state, &part.repeat(200_000 / part.len())).expect_err("too many");
+            assert!(error.contains("16 MiB"), "{error}");
+        }
+        let steps = [0x28, 0].repeat(50_000);
+        decode(&state, &steps).expect("a list of numbers is small");
+        // The decoder would read the inner message, and only then notice that it is longer than the outer one.
+        let overrun = [&[0x3a, 4, 0x3a, 0xa0, 0x8d, 0x06][..], &steps].concat();
+        assert_eq!(decode(&state, &overrun), Err("the message is not a valid State".to_owned()));
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn decode(payload: &Bytes) -> Result<Option<Bytes>, String> {
     let text = trimmed(payload)?;
     let is_one_of = |words: &[&str]| words.iter().any(|word| text.eq_ignore_ascii_case(word));
     let is_number = || Decimal::new(text).is_some_and(|number| number.is_within_doubles());
-    Ok(Some(if is_one_of(&["", "nan", "none"]) {
+    Ok(Some(if is_one_of(&["", "nan", "-nan", "inf", "-inf", "none"]) {
         return Ok(None);
     } else if text.starts_with('{') {
         return json(payload);

@@ -1,6 +1,7 @@
 //! The messages between a node and its decoder: a length of four bytes, then the content.
 //!
-//! The child sends one empty frame when it is ready. Then each request is two frames, the source and the input, and each answer
+//! The child sends one frame when it is ready, which is empty unless it warns of incomplete confinement.
+//! Then each request is two frames, the source and the input, and each answer
 //! one frame that begins with one of the marks below.
 
 /// JSON follows.

@@ -6,14 +6,16 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
+use std::sync::Once;
 use std::time::Duration;
 
-use drover_cluster::this_program;
+use drover_cluster::{confinement, this_program};
 use metrics::counter;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
 
 use super::frames::{OUTPUT_BYTES_MAX, OVERRUN, RETURNED, frame};
 use crate::metrics::DECODER_STARTS;
@@ -26,7 +28,7 @@ const ARGUMENTS: [&str; 1] = [DECODER_COMMAND];
 #[cfg(test)]
 const ARGUMENTS: [&str; 2] = ["a_codec_has_the_globals_of_node_and_a_fixed_clock", "--nocapture"];
 
-const CPU_MS_MAX: u64 = 200;
+pub(super) const CPU_MS_MAX: u64 = 200;
 /// The unit of times in `/proc`, on every Linux.
 const TICK_MS: u64 = 10;
 const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -57,9 +59,8 @@ impl Process {
         let child = Command::new(this_program::path()?)
             .arg0("drover")
             .args(ARGUMENTS)
-            // The environment may have secrets.
             .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+            .envs(confinement::environment(&[]))
             .env("TZ", "UTC0")
             .stdin(OwnedFd::from(theirs))
             .stdout(Stdio::null())
@@ -70,7 +71,12 @@ impl Process {
             .spawn()?;
         counter!(DECODER_STARTS).increment(1);
         // The CPU time of its start must not count for the first codec.
-        timeout(SILENCE_MAX, socket.read_u32()).await??;
+        let mut warning = vec![0; timeout(SILENCE_MAX, socket.read_u32()).await?? as usize];
+        if !warning.is_empty() {
+            static WARNED: Once = Once::new();
+            timeout(SILENCE_MAX, socket.read_exact(&mut warning)).await??;
+            WARNED.call_once(|| warn!("the decoder is {}", String::from_utf8_lossy(&warning)));
+        }
         Ok(Self { child, socket })
     }
 
@@ -78,9 +84,17 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Fails if the process ends or stays silent.
-    pub(super) async fn call(&mut self, source: &str, input: &str) -> io::Result<Answer> {
-        let stat = format!("/proc/{}/stat", self.child.id().unwrap_or_default());
+    pub(super) fn id(&self) -> u32 {
+        self.child.id().unwrap_or_default()
+    }
+
+    /// Returns the answer and its CPU time. Fails if the process ends or stays silent.
+    pub(super) async fn call(
+        &mut self,
+        source: &str,
+        input: &str,
+    ) -> io::Result<(Answer, Duration)> {
+        let stat = format!("/proc/{}/stat", self.id());
         let began = Instant::now();
         let used_ms = || {
             if cfg!(target_os = "linux") {
@@ -89,18 +103,22 @@ impl Process {
                 Ok(began.elapsed().as_millis() as u64)
             }
         };
-        let allowed = used_ms()? + CPU_MS_MAX;
+        let before = used_ms()?;
         let watching = async {
-            while used_ms()? <= allowed {
+            sleep(CHECK_EVERY).await;
+            while used_ms()? <= before + CPU_MS_MAX {
                 sleep(CHECK_EVERY).await;
             }
             Ok(Answer::Overrun(format!("{CPU_MS_MAX} ms of CPU time")))
         };
-        tokio::select! {
+        let answer: io::Result<Answer> = tokio::select! {
             biased;
             answer = timeout(SILENCE_MAX, self.exchange(source, input)) => answer?,
             overrun = watching => overrun,
-        }
+        };
+        // A short call can cross a tick.
+        let cost = Duration::from_millis(used_ms()?.saturating_sub(before)).min(began.elapsed());
+        Ok((answer?, cost))
     }
 
     async fn exchange(&mut self, source: &str, input: &str) -> io::Result<Answer> {

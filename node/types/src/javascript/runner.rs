@@ -1,47 +1,40 @@
-//! Calls `decodeUplink` and `encodeDownlink` of scripts. Scripts take turns, and one that keeps breaking limits must rest.
+//! Calls `decodeUplink` and `encodeDownlink` of scripts. Scripts take turns, and so do the senders of each.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_cluster::admission::Pool;
 use drover_core::document::Value;
-use drover_core::ids::LogTime;
+use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::render_value;
-use metrics::counter;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::sync::{Mutex, oneshot};
+use tokio::time::sleep;
 
-use super::process::{Answer, Process};
-use crate::metrics::CODEC_OVERRUNS;
+use super::process::{Answer, CPU_MS_MAX, Process};
+use super::script::{Direction, Script, Sender};
 
-/// After this many overruns in a row, a script rests.
-const OVERRUNS_MAX: u32 = 3;
-const REST: Duration = Duration::from_mins(1);
+/// After a call with more CPU time, its script and its sender leave as much time to those who were waiting. With turns alone, a slow codec
+/// would get almost all of the process.
+const QUICK: Duration = Duration::from_millis(10);
+/// The cost of an overrun, which includes a new process.
+const COST_MAX: Duration = Duration::from_millis(2 * CPU_MS_MAX);
 
-/// One version of a codec in JavaScript.
-pub struct Script {
-    source: Box<str>,
-    /// A call holds this lock while it waits for the process. So each script has one place in that queue, however busy it is.
-    record: Mutex<Record>,
-}
-
-#[derive(Debug, Default)]
-struct Record {
-    overruns: u32,
-    rests_until: Option<Instant>,
-}
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Runner {
-    process: Mutex<Option<Process>>,
+    /// One for each identity, over all scripts: each put of a codec brings a new script.
+    places: Pool,
+    process: Arc<Mutex<Option<Process>>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call<'a> {
-    pub(crate) script: &'a Script,
+    pub(crate) script: &'a Arc<Script>,
+    pub(crate) device: &'a DeviceId,
     pub(crate) now: LogTime,
     pub(crate) variables: Option<&'a Value>,
 }
@@ -56,21 +49,9 @@ struct Output {
     errors: Vec<String>,
 }
 
-impl Script {
-    pub(crate) fn new(source: &str) -> Self {
-        Self { source: source.into(), record: Mutex::default() }
-    }
-}
-
-impl PartialEq for Script {
-    fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self, other)
-    }
-}
-
-impl fmt::Debug for Script {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a script of {} bytes", self.source.len())
+impl Default for Runner {
+    fn default() -> Self {
+        Self { places: Pool::new("codec calls", usize::MAX).with_share(1), process: Arc::default() }
     }
 }
 
@@ -85,7 +66,7 @@ impl Runner {
     ) -> Result<Option<Bytes>, String> {
         let (bytes, port, topic) = (Listed(bytes), port.unwrap_or(1), json!(topic));
         let input = format!(r#""bytes":[{bytes}],"fPort":{port},"topic":{topic}"#);
-        let output = self.call(call, "decodeUplink", &input).await?;
+        let output = self.call(call, Direction::Up, &input).await?;
         Ok(output.data.map(|data| Bytes::copy_from_slice(data.get().as_bytes())))
     }
 
@@ -96,68 +77,103 @@ impl Runner {
         data: &Value,
     ) -> Result<(Vec<u8>, Option<u8>), String> {
         let input = format!(r#""data":{}"#, render_value(data));
-        let Output { bytes, port, .. } = self.call(call, "encodeDownlink", &input).await?;
+        let Output { bytes, port, .. } = self.call(call, Direction::Down, &input).await?;
         let port = port.map(|port| port.as_u64().and_then(|port| u8::try_from(port).ok()));
         let port = port.map(|port| port.ok_or("fPort is not from 0 to 255")).transpose()?;
         Ok((bytes.ok_or("encodeDownlink returned no bytes")?, port))
     }
 
     /// Checks that a script can be loaded, and has one of the two functions.
-    pub(crate) async fn check(&self, script: &Script) -> Result<(), String> {
-        self.run(script, r#"{"now":0}"#).await.map(drop)
+    pub(crate) async fn check(&self, script: &Arc<Script>) -> Result<(), String> {
+        self.run(script, Sender::new(None, Direction::Up), r#"{"now":0}"#.to_owned())
+            .await
+            .map(drop)
     }
 
     /// `members`: those of the function's argument, as JSON.
-    async fn call(&self, call: Call<'_>, function: &str, members: &str) -> Result<Output, String> {
-        let Call { script, now, variables } = call;
+    async fn call(
+        &self,
+        call: Call<'_>,
+        direction: Direction,
+        members: &str,
+    ) -> Result<Output, String> {
+        let Call { script, device, now, variables } = call;
+        let function = match direction {
+            Direction::Up => "decodeUplink",
+            Direction::Down => "encodeDownlink",
+        };
+        let sender = Sender::new(Some(device), direction);
         let variables = variables.map_or_else(|| "{}".to_owned(), render_value);
         let input = format!(
             r#"{{"call":"{function}","now":{now},"input":{{{members},"variables":{variables}}}}}"#
         );
-        let output: Output = serde_json::from_slice(&self.run(script, &input).await?)
+        let output: Output = drover_core::json::from_slice(&self.run(script, sender, input).await?)
             .map_err(|error| format!("the result of {function} cannot be read: {error}"))?;
         if output.errors.is_empty() { Ok(output) } else { Err(output.errors.join("; ")) }
     }
 
-    async fn run(&self, script: &Script, input: &str) -> Result<Vec<u8>, String> {
-        let mut record = script.record.lock().await;
-        if record.rests_until.is_some_and(|until| Instant::now() < until) {
-            return Err("the codec rests for a minute, because it keeps breaking limits".to_owned());
-        }
-        let mut slot = self.process.lock().await;
-        // The process leaves its slot for the call, so that a cancelled call leaves no half answer behind.
-        let running = slot.take().and_then(|mut it| it.is_running().then_some(it));
-        let mut process = match running {
-            Some(process) => process,
-            None => Process::start().await.map_err(|it| format!("no decoder can start: {it}"))?,
-        };
-        let result = match process.call(&script.source, input).await {
-            Ok(Answer::Returned(json)) => Ok(json),
-            Ok(Answer::Thrown(exception)) => Err(exception),
-            // A huge payload is its sender's fault, and must not rest the codec of other devices.
-            Ok(Answer::Overrun(limit)) if input.len() > 8 * 1024 => {
-                counter!(CODEC_OVERRUNS).increment(1);
-                return Err(format!("the codec needs more than {limit}"));
+    async fn run(
+        &self,
+        script: &Arc<Script>,
+        sender: Sender,
+        input: String,
+    ) -> Result<Vec<u8>, String> {
+        let place = self.places.take(&sender.identity, 1).await;
+        let turn = script.admit(&sender).await?;
+        let (script, process) = (Arc::clone(script), Arc::clone(&self.process));
+        let (reply, result) = oneshot::channel();
+        // In a task, so that a sender cannot avoid the cost by disconnecting.
+        tokio::spawn(async move {
+            let mut slot = process.lock().await;
+            let (result, cost) = execute(&mut slot, &script, &sender, &input).await;
+            drop(slot);
+            let is_awaited = process.try_lock().is_err();
+            reply.send(result).ok();
+            if cost > QUICK && is_awaited {
+                sleep(cost).await;
             }
-            Ok(Answer::Overrun(limit)) => {
-                return Err(record.overrun(format!("the codec needs more than {limit}")));
+            drop(turn);
+            if cost > QUICK && script.is_in_use() {
+                sleep(cost).await;
             }
-            Err(error) => return Err(record.overrun(format!("the decoder has failed: {error}"))),
-        };
-        (*slot, *record) = (Some(process), Record::default());
-        result
+            drop(place);
+        });
+        result.await.map_err(|_| "the node is stopping")?
     }
 }
 
-impl Record {
-    fn overrun(&mut self, problem: String) -> String {
-        counter!(CODEC_OVERRUNS).increment(1);
-        self.overruns = self.overruns.saturating_add(1);
-        if self.overruns >= OVERRUNS_MAX {
-            self.rests_until = Some(Instant::now() + REST);
-        }
-        problem
-    }
+/// Returns the result and its cost. After an overrun or a crash, the slot is empty.
+async fn execute(
+    slot: &mut Option<Process>,
+    script: &Script,
+    sender: &Sender,
+    input: &str,
+) -> (Result<Vec<u8>, String>, Duration) {
+    let mut process = slot.take().and_then(|mut it| it.is_running().then_some(it));
+    let problem = loop {
+        let is_new = process.is_none();
+        let mut running = match process.take() {
+            Some(running) => running,
+            None => match Process::start().await {
+                Ok(started) => started,
+                Err(error) => {
+                    return (Err(format!("no decoder can start: {error}")), Duration::ZERO);
+                }
+            },
+        };
+        let result = match running.call(&script.source, input).await {
+            Ok((Answer::Returned(json), cost)) => (Ok(json), cost),
+            Ok((Answer::Thrown(exception), cost)) => (Err(exception), cost),
+            Ok((Answer::Overrun(limit), _)) => break format!("the codec needs more than {limit}"),
+            Err(error) if is_new => break format!("the decoder has failed: {error}"),
+            // An earlier call may have damaged the process, or the system may have killed it.
+            Err(_) => continue,
+        };
+        *slot = Some(running);
+        return result;
+    };
+    script.count_overrun(sender);
+    (Err(problem), COST_MAX)
 }
 
 /// Bytes as numbers with commas between them.
@@ -173,16 +189,27 @@ impl fmt::Display for Listed<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
+    use drover_cluster::admission::Holder;
     use drover_core::json::parse_value;
+    use futures::FutureExt as _;
+    use rustix::process::{Pid, Signal, kill_process};
 
     use super::*;
     use crate::javascript::run_decoder;
 
-    fn call(script: &Script) -> Call<'_> {
-        Call { script, now: LogTime::new(1_800_000_000_000), variables: None }
+    static PUMP: LazyLock<DeviceId> = LazyLock::new(|| "pump".parse().expect("an id"));
+
+    fn codec(source: &str) -> Arc<Script> {
+        Arc::new(Script::new(source))
     }
 
-    async fn decode(runner: &Runner, script: &Script, bytes: &[u8]) -> Result<String, String> {
+    fn call(script: &Arc<Script>) -> Call<'_> {
+        Call { script, device: &PUMP, now: LogTime::new(1_800_000_000_000), variables: None }
+    }
+
+    async fn decode(runner: &Runner, script: &Arc<Script>, bytes: &[u8]) -> Result<String, String> {
         let json = runner.decode(call(script), "a/b", bytes, Some(2)).await?;
         Ok(String::from_utf8_lossy(&json.unwrap_or_default()).into_owned())
     }
@@ -195,7 +222,7 @@ mod tests {
             return;
         }
         let runner = Runner::default();
-        let script = Script::new(
+        let script = codec(
             r"
             const driver = { decodeUplink({ bytes, fPort, recvTime, topic }) {
               calls = (globalThis.calls ?? 0) + 1;
@@ -217,15 +244,15 @@ mod tests {
         assert_eq!(runner.encode(call(&script), &data).await, Ok((vec![1, 255], Some(7))));
         let thrown = runner.encode(call(&script), &Value::Null).await.expect_err("it has no text");
         assert!(thrown.starts_with("TypeError") && thrown.contains("codec.js:10"), "{thrown}");
-        let empty = runner.check(&Script::new("let x;")).await.expect_err("no function");
+        let empty = runner.check(&codec("let x;")).await.expect_err("no function");
         assert!(empty.contains("neither"), "{empty}");
     }
 
     #[tokio::test]
-    async fn a_codec_that_breaks_limits_rests_and_others_continue() {
+    async fn a_sender_that_breaks_limits_is_suspended_and_others_continue() {
         let runner = Runner::default();
-        let good = Script::new("function decodeUplink({ bytes }) { return { data: bytes[0] } }");
-        let bad = Script::new(
+        let good = codec("function decodeUplink({ bytes }) { return { data: bytes[0] } }");
+        let bad = codec(
             r"function decodeUplink({ bytes: [kind] }) {
               if (kind == 0) for (;;) try { /(a*)*b/.test('a'.repeat(99)) } catch {}
               if (kind == 1) for (const all = []; ; ) all.push(new Uint8Array(8e6));
@@ -239,14 +266,60 @@ mod tests {
             (3, "stack"),
             (1, "32 MiB of memory"),
             (2, "256 KiB of output"),
-            (0, "200 ms of CPU"),
-            (9, "rests"),
+            (9, "suspended for this sender"),
         ] {
             let error = decode(&runner, &bad, &[kind]).await.expect_err(problem);
             assert!(error.contains(problem), "{kind}: {error}");
             assert_eq!(decode(&runner, &good, &[kind]).await, Ok(kind.to_string()));
         }
-        bad.record.lock().await.rests_until = Some(Instant::now());
-        assert_eq!(decode(&runner, &bad, &[9]).await.as_deref(), Ok("9"));
+        let other = Call { device: &"valve".parse().expect("an id"), ..call(&bad) };
+        assert_eq!(runner.decode(other, "a/b", &[9], None).await, Ok(Some("9".into())));
+    }
+
+    #[tokio::test]
+    async fn a_call_is_repeated_if_the_system_kills_the_decoder() {
+        let process = Process::start().await.expect("it starts");
+        let id = Pid::from_raw(process.id().cast_signed()).expect("it runs");
+        kill_process(id, Signal::STOP).expect("it runs");
+        let (mut slot, script) = (Some(process), codec("function decodeUplink() {}"));
+        let sender = Sender::new(None, Direction::Up);
+        let calling = execute(&mut slot, &script, &sender, r#"{"now":0}"#);
+        let killing = async { kill_process(id, Signal::KILL).expect("it runs") };
+        let ((result, _), ()) = tokio::join!(biased; calling, killing);
+        assert_eq!(result, Ok(b"{}".to_vec()));
+    }
+
+    #[tokio::test]
+    async fn a_sender_that_disconnects_still_pays() {
+        let (runner, bad) = (Runner::default(), codec("function decodeUplink() { for (;;); }"));
+        for _ in 0..3 {
+            assert!(decode(&runner, &bad, &[0]).now_or_never().is_none());
+            // It waits for the end of that call.
+            drop(runner.places.take(&Holder::device(&PUMP), 1).await);
+        }
+        let error = decode(&runner, &bad, &[0]).await.expect_err("it is suspended");
+        assert!(error.contains("suspended"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_slow_codec_leaves_as_much_time_to_another() {
+        let (runner, bad) = (Runner::default(), codec("function decodeUplink() { for (;;); }"));
+        let good = codec("function decodeUplink() { return { data: 1 } }");
+        let slow = async {
+            decode(&runner, &bad, &[0]).await.expect_err("it loops");
+            assert!(bad.is_in_use(), "its next call must wait");
+        };
+        let other = Call { device: &"valve".parse().expect("an id"), ..call(&good) };
+        let ((), quick) = tokio::join!(biased; slow, runner.decode(other, "a/b", &[0], None));
+        assert_eq!(quick, Ok(Some("1".into())));
+    }
+
+    #[tokio::test]
+    async fn a_sender_with_many_codecs_has_one_place_in_the_queue() {
+        let (runner, scripts) = (Runner::default(), ["1", "2", "3"].map(codec));
+        for script in &scripts {
+            assert!(runner.check(script).now_or_never().is_none());
+        }
+        assert_eq!(scripts.map(|script| script.is_in_use()), [true, false, false]);
     }
 }

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+use drover_cluster::confinement::confine;
 use rquickjs::context::EvalOptions;
 use rquickjs::convert::Coerced;
 use rquickjs::{Context, Ctx, Function, Runtime, Value};
@@ -36,9 +37,10 @@ pub fn run_decoder() -> ExitCode {
 
 fn serve() -> io::Result<()> {
     let mut node = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let warning = confine(&[]).err().unwrap_or_default();
     end_with_the_node()?;
-    confine()?;
-    node.write_all(&frame(&[]))?;
+    set_limits()?;
+    node.write_all(&frame(warning.as_bytes()))?;
     loop {
         let (source, input) = (read(&mut node)?, read(&mut node)?);
         let (mark, text) = call(&source, &input);
@@ -59,8 +61,8 @@ fn end_with_the_node() -> io::Result<()> {
     thread::Builder::new().spawn(watch).map(drop)
 }
 
-/// After this the process can open no file and no socket.
-fn confine() -> io::Result<()> {
+/// After this the process can open no file and no socket, even on a system that cannot confine it.
+fn set_limits() -> io::Result<()> {
     for (resource, limit) in [
         (Resource::Nofile, 0),
         (Resource::Fsize, 0),

@@ -1,6 +1,8 @@
 //! Creates the identities that clients of the broker log in as.
 
 use anyhow::Result;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 pub use drover_chaos::mqtt::broker::PASSWORD;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{Authentication, CreateDeviceRequest, PutDefinitionRequest, Secret};
@@ -34,4 +36,9 @@ pub async fn create_user(nodes: &Nodes, name: &str, mut document: Value) -> Resu
     };
     nodes.admin(0)?.definitions.put_definition(request).await?;
     Ok(Connect::new(5, name, PASSWORD))
+}
+
+/// The HTTP header with which a device from [`create_device`] logs in.
+pub fn basic_header(id: &str) -> String {
+    format!("Authorization: Basic {}", STANDARD.encode(format!("{id}:{PASSWORD}")))
 }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-pub use self::identities::{PASSWORD, create_device, create_user};
+pub use self::identities::{PASSWORD, basic_header, create_device, create_user};
 pub use self::packets::*;
 use crate::{PATIENCE, Stream};
 

@@ -231,7 +231,8 @@ impl<H: History> Observer<'_, H> {
             return Ok(None);
         }
         let point = |sample: &Sample| {
-            Some((sample.time, readings::number(readings::find(&sample.values, path)?)?))
+            let number = readings::number(readings::find(&sample.values, path)?)?;
+            (!sample.is_repeat).then_some((sample.time, number))
         };
         let (mut earlier, mut later, mut sent) = (Vec::new(), Vec::new(), Vec::new());
         let times = state.start.minus_ms(USUAL_MS)..window.start;

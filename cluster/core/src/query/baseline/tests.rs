@@ -117,8 +117,8 @@ fn a_clock_that_jumps_is_forgotten() {
 }
 
 #[test]
-fn a_device_needs_at_most_240_bytes() {
-    assert!(size_of::<Baseline>() <= 240, "{}", size_of::<Baseline>());
+fn a_device_needs_at_most_248_bytes() {
+    assert!(size_of::<Baseline>() <= 248, "{}", size_of::<Baseline>());
 }
 
 /// Noise with a standard deviation of 0.5, which is always the same for a time.
@@ -170,6 +170,50 @@ fn a_shift_within_the_noise_raises_one_alarm() {
     let alarms = run(&mut machine(3_600), 150, |_| 49.4);
     let [(_, text)] = &alarms[..] else { panic!("{alarms:?}") };
     assert!(text.contains("; its average is below the usual 49."), "{text}");
+}
+
+#[test]
+fn a_lasting_shift_is_one_anomaly_that_ends_when_the_value_returns() {
+    for seconds in [600, 3_600, 10 * 86_400] {
+        let known = machine(seconds);
+        for level in [90.0, 52.0, 10.0] {
+            let mut shifted = known.clone();
+            let alarms = run(&mut shifted, 12 * 3_600, |_| level);
+            assert!(alarms.len() == 1 && shifted.is_unusual(), "{seconds} s, {level}: {alarms:?}");
+            let alarms = run(&mut shifted, 300, |_| 50.0);
+            assert!(alarms.is_empty() && !shifted.is_unusual(), "{seconds} s, {level}: {alarms:?}");
+        }
+    }
+}
+
+#[test]
+fn a_lasting_shift_becomes_usual_after_days_at_any_rate_and_magnitude() {
+    for (every_ms, level) in [(5_000, 20.0), (3 * MINUTE_MS, 20.0), (MINUTE_MS, 20_000.0)] {
+        let value = |at| level + noise(at) + if at < DAY_MS / 2 { 0.0 } else { 40.0 };
+        let findings = [3, 7].map(|days| after(days, every_ms, value).finding);
+        assert_eq!(findings, [Finding::Far, Finding::Usual], "{level} every {every_ms} ms");
+    }
+}
+
+#[test]
+fn noise_raises_few_alarms_in_the_first_three_days() {
+    for correlation in [0.0, 0.5, 0.8] {
+        let mut alarms = 0;
+        // Together, the devices run for 150 weeks.
+        for device in 0..350 {
+            let (mut baseline, mut value) = (Baseline::default(), 0.0);
+            for reading in 0..1_440 {
+                let at = (device * 1_447 + reading) * 3 * MINUTE_MS;
+                let was_unusual = baseline.is_unusual();
+                value = correlation * value + noise(at);
+                baseline.take(FACTOR, LogTime::new(at), 20.0 + value);
+                alarms += u32::from(baseline.is_unusual() && !was_unusual);
+            }
+        }
+        let rate = f64::from(alarms) / 150.0;
+        eprintln!("correlation {correlation}: {rate:.2} false alarms a week");
+        assert!(rate <= 0.4, "correlation {correlation}: {rate}");
+    }
 }
 
 #[test]
@@ -225,7 +269,7 @@ fn a_former_extreme_is_forgotten_within_months() {
     let value = |at: u64| if at == HOUR_MS { 90.0 } else { 50.0 + noise(at) };
     let is_outlier = |days| {
         let mut extremes = after(days, HOUR_MS, value).extremes.expect("it has readings");
-        extremes.take(&TUNING, FACTOR, 70.0, 0.0, 1.0);
+        extremes.take(&TUNING, FACTOR, [50.0, 70.0], 0.0, 1.0);
         extremes.outlier == Some(Outlier::Value)
     };
     assert_eq!([30, 200].map(is_outlier), [false, true]);
@@ -247,7 +291,7 @@ fn a_state_of_an_earlier_build_keeps_its_bytes_and_its_hours() {
     let hot = next(&read, HOUR_MS, 30.0);
     assert_eq!(hot.finding, Finding::Far);
     let longer = minicbor::to_vec(&hot).expect("it fits into memory");
-    assert!(longer.len() <= bytes.len() + 66, "the size of entries depends on it");
+    assert!(longer.len() <= bytes.len() + 77, "the size of entries depends on it");
     assert_eq!(minicbor::decode::<Baseline>(&longer).ok(), Some(hot));
 }
 

@@ -140,7 +140,8 @@ impl Operation for PurgeCommands {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Purged, Refusal> {
-        subject.mail(|mailbox| Ok(mailbox.purge(None)))
+        let restored = subject.stream.restore().map(|it| it.at);
+        subject.mail(|mailbox| Ok(mailbox.purge(None, restored)))
     }
 }
 

@@ -5,7 +5,7 @@ use minicbor::{Decode, Encode};
 use super::{Activity, Facts, Mail, Operation};
 use crate::device::{Channel, Subscriptions};
 use crate::event::Event;
-use crate::ids::{Etag, NodeId, SessionEpoch};
+use crate::ids::{Etag, LogTime, NodeId, SessionEpoch};
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
 use crate::shard::payload::Message;
@@ -79,6 +79,9 @@ pub struct Disconnect {
 pub struct Interrupt {
     #[n(0)]
     pub epoch: SessionEpoch,
+    /// Withdraws the interruption of this time instead, because the connection has survived it.
+    #[n(1)]
+    pub survived: Option<LogTime>,
 }
 
 impl Operation for Interrupt {
@@ -91,7 +94,11 @@ impl Operation for Interrupt {
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         subject.device()?.presence.check_live(self.epoch)?;
         let at = subject.at;
-        subject.device_mut().presence.interrupted.get_or_insert(at);
+        let mark = &mut subject.device_mut().presence.interrupted;
+        *mark = match self.survived {
+            Some(survived) => mark.filter(|since| *since != survived),
+            None => Some(at),
+        };
         Ok(())
     }
 }

@@ -11,6 +11,7 @@ mod end_connection;
 mod firmware;
 mod import;
 mod notices;
+mod once;
 mod properties;
 mod provision;
 mod publish;
@@ -28,14 +29,15 @@ pub use commands::{
 };
 pub use configure::Configure;
 pub use connection::{Connect, Connected, Disconnect, Interrupt, Subscribe, Unsubscribe};
-pub use dialects::{ConcludeCommand, HoldCommand, PatchShadow};
+pub use dialects::{ConcludeCommand, HandOverCommand, PatchShadow};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
 pub use import::{Import, ImportVersion};
 pub use notices::{Notify, RecordTold};
+pub use once::{HubRequest, Once};
 pub use properties::{PatchReported, Patched, UpdateTwin};
 pub use provision::{AssignElsewhere, ForgetRegistration, Provision, Registrant, Reprovisioning};
-pub use publish::{Publish, Published};
+pub use publish::{ChildPart, Publish, Published};
 pub use registration::{Create, Delete, DeleteCause, Update};
 pub use restore::FollowRestore;
 pub(crate) use sessions::needs_gateway;
@@ -56,6 +58,7 @@ use crate::device::{Device, Subscriptions};
 use crate::ids::{Offset, SessionEpoch};
 use crate::level::FeatureLevel;
 use crate::refusal::Refusal;
+use crate::shard::packed_twin::PackedTwin;
 use crate::subject::Subject;
 use crate::twin::Twin;
 
@@ -216,11 +219,12 @@ operations! {
     33 => Leave(Leave),
     170 => Interrupt(Interrupt),
     34 => RunSessionTimer(RunSessionTimer),
-    35 => HoldCommand(HoldCommand),
+    35 => HandOverCommand(HandOverCommand),
     36 => PatchShadow(PatchShadow),
     37 => ConcludeCommand(ConcludeCommand),
     38 => RevokeLogin(RevokeLogin),
     39 => CreateChild(Box<CreateChild>),
+    205 => Once(Box<Once>),
     50 => Notify(Box<Notify>),
     51 => RecordTold(Box<RecordTold>),
     120 => FollowRestore(FollowRestore),
@@ -262,7 +266,7 @@ answers! {
     0 => Finished(()),
     // The records after the change.
     1 => Device(Box<Device>),
-    2 => Twin(Box<Twin>),
+    2 => Twin(PackedTwin),
     3 => Subscribed(Subscriptions),
     // One command: as it was cancelled, or as it was locked for the device that asked for it. A cancelled one that was sent before
     // may be at the device, or be about to get there.
@@ -275,4 +279,16 @@ answers! {
     // The position of a cursor, or the first offset of the stream.
     10 => Offset(Offset),
     11 => Published(Published),
+}
+
+impl From<Box<Twin>> for Done {
+    fn from(twin: Box<Twin>) -> Self {
+        Self::Twin(PackedTwin::new(*twin))
+    }
+}
+
+impl Answer for Box<Twin> {
+    fn from_done(done: Done) -> Option<Self> {
+        PackedTwin::from_done(done).map(|twin| Self::new(twin.unpack()))
+    }
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use minicbor::{Decode, Decoder, Encode};
 
-use super::{Facts, Operation, firmware, properties};
+use super::{DeviceChange, Facts, Operation, firmware, properties};
 use crate::broker::{
-    Account, BrokerWrite, Claim, Entry, Parcel, Post, RelayNumber, Retain, Retained, Wakeup,
+    Account, BrokerRecords, BrokerWrite, Claim, Entry, Parcel, Post, RelayNumber, Retain, Retained,
+    Wakeup,
 };
 use crate::device::{Device, Sender};
 use crate::document::{self, Object};
@@ -16,6 +17,7 @@ use crate::ids::{DeviceId, Offset, ShardCount, ShardId};
 use crate::message::Item;
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
+use crate::shard::packed_patch::PackedPatch;
 use crate::shard::payload::Message;
 use crate::subject::Subject;
 
@@ -31,10 +33,41 @@ pub struct Publish {
     #[cbor(n(2), decode_with = "decode_posts")]
     pub posts: Vec<Post>,
     #[n(3)]
-    pub reported: Vec<Object>,
+    pub reported: Vec<PackedPatch>,
     /// They are ignored without a session of the broker.
     #[n(4)]
     pub entries: Vec<Entry>,
+    /// What the posts say about the sender's children. All of it is stored with them, or nothing.
+    #[n(5)]
+    pub children: Option<Vec<ChildPart>>,
+}
+
+/// The telemetry and the patches of one child, from messages of its gateway.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct ChildPart {
+    #[n(0)]
+    pub child: DeviceId,
+    #[n(1)]
+    pub sender: Sender,
+    #[n(2)]
+    pub messages: Vec<Message>,
+    #[n(3)]
+    pub reported: Vec<PackedPatch>,
+}
+
+impl ChildPart {
+    /// Whether the child with this record accepts it from this gateway.
+    pub fn is_accepted(&self, gateway: &DeviceId, record: Option<&Device>) -> bool {
+        self.child.gateway().as_ref() == Some(gateway)
+            && record.is_some_and(|child| child.check_sender(self.sender).is_ok())
+    }
+
+    fn change(&self, shards: ShardCount) -> (DeviceId, DeviceChange) {
+        let Self { child, sender, messages, reported } = self.clone();
+        let post = |message| Post { key: None, message, retain: None };
+        let (posts, entries) = (messages.into_iter().map(post).collect(), Vec::new());
+        (child, Publish { sender, shards, posts, reported, entries, children: None }.into())
+    }
 }
 
 /// Every replica decodes every post, so their messages are views of the input.
@@ -62,6 +95,9 @@ pub struct Published {
     /// The last parcel for each home in another shard.
     #[n(1)]
     pub parcels: BTreeMap<ShardId, RelayNumber>,
+    /// The children that do not accept their parts. If there are any, nothing was stored.
+    #[n(2)]
+    pub refusing: Vec<DeviceId>,
 }
 
 impl Publish {
@@ -94,30 +130,39 @@ impl Operation for Publish {
         let (id, device) = (subject.id, subject.device()?);
         device.check_sender(self.sender)?;
         let (account, has_session) = (device.account(), device.presence.session.is_some());
+        let BrokerRecords { holdings, refusing, .. } = subject.take_broker();
+        let first = subject.stream.next;
+        if !refusing.is_empty() {
+            return Ok(Published { first, parcels: BTreeMap::new(), refusing });
+        }
         if let Some(claims) = self.claims(id).get(&ShardId::of(id, self.shards)) {
-            subject.take_holdings().check(&account, claims)?;
+            holdings.check(&account, claims)?;
         }
         if let Some(relays) = &subject.stream.broker {
             let mut keys = self.posts.iter().filter_map(|post| post.key_for(id));
             keys.try_for_each(|key| relays.check_room(ShardId::of(&key, self.shards)))?;
         }
-        let first = subject.stream.next;
         let parcels = subject.post(&self.posts, &account, self.shards);
         for patch in self.reported.iter().filter(|_| !id.is_client()) {
-            report_if_new(subject, patch);
+            report_if_new(subject, &patch.unpack());
         }
         for entry in self.entries.iter().filter(|_| has_session) {
             subject.write_broker(BrokerWrite::Entry(entry.clone()));
         }
-        Ok(Published { first, parcels })
+        subject.follow(self.children.iter().flatten().map(|it| it.change(self.shards)).collect());
+        Ok(Published { first, parcels, refusing })
     }
 }
 
 fn report_if_new(subject: &mut Subject<'_>, patch: &Object) {
     let reported = &subject.twin().reported.properties;
-    if document::merged(reported, patch) != *reported
-        && properties::report(subject, None, patch).is_ok()
-    {
+    if document::merged(reported, patch) == *reported {
+        return;
+    }
+    if let Err(refusal) = properties::report(subject, None, patch) {
+        let (device, reason) = (subject.id.clone(), refusal.to_string());
+        subject.tell([Effect::PatchRefused { device, reason }]);
+    } else {
         firmware::hear(subject, patch);
         subject.device_mut().presence.active = Some(subject.at);
     }
@@ -132,8 +177,10 @@ impl Operation for Parcel {
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
-        subject.retain(&self.posts, &self.account);
-        let messages: Vec<_> = self.posts.iter().map(|post| post.message.clone()).collect();
+        let admitted = self.posts.iter().filter(|post| subject.admits(post, &self.account.name));
+        let posts: Vec<_> = admitted.cloned().collect();
+        subject.retain(&posts, &self.account);
+        let messages: Vec<_> = posts.into_iter().map(|post| post.message).collect();
         // Its effect is for live readers of telemetry.
         subject.stream.append(&messages);
         subject.applied.appended.extend(messages.into_iter().map(Item::Publication));

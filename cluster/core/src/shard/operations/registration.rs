@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use super::{Facts, Mail, Operation};
-use crate::alarm::hub;
+use crate::alarm::{Alarms, hub};
 use crate::deletion::{self, Deletion, DeletionStamp};
 use crate::device::{Authentication, Condition, Device, DeviceSpec, Revoked, Status, check_etag};
 use crate::event::Event;
@@ -15,6 +15,7 @@ use crate::module;
 use crate::provisioning::{Assignment, EnrollmentName, Registration};
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
+use crate::shard::packed_twin::PackedTwin;
 use crate::subject::Subject;
 use crate::twin::Twin;
 use crate::upload::Uploads;
@@ -81,15 +82,18 @@ impl Delete {
             Some(DeleteCause::Device(generation)) => Some(generation),
             Some(DeleteCause::Moved) => return,
         };
+        let alarms = subject.alarms().into_iter().flat_map(Alarms::values);
+        let alarms: Vec<_> = alarms.filter_map(|alarm| alarm.after_deletion(subject.at)).collect();
         let deletion = Deletion {
             stamp: DeletionStamp { at: subject.at, offset: subject.stream.next },
             device,
-            twin: subject.twin().clone(),
+            twin: PackedTwin::new(subject.twin().clone()),
             owner,
             is_with_device: self.cause.is_some(),
             has_revoked,
             former: subject.take_former(),
             successor: None,
+            alarms: (!alarms.is_empty()).then_some(alarms),
         };
         subject.change_deletions(|all| all.push(deletion));
     }
@@ -240,13 +244,13 @@ impl Operation for Delete {
         let due_before = device.mailbox.due;
         let writes = |forgotten| mailbox::Writes { forgotten, due_before, ..Default::default() };
         subject.applied.mailbox = forgotten.map(writes);
-        if subject.alarms().is_ok_and(|alarms| !alarms.is_empty()) {
-            subject.alarms_mut().clear();
-        }
         // The group would admit the device again. An individual enrollment can be deleted along with its device.
         let registration = device.registration.clone().or_else(|| self.membership(id, at));
         let registration = registration.filter(|it| it.enrollment.is_group);
         self.keep(subject, device, registration.is_some());
+        if subject.alarms().is_ok_and(|alarms| !alarms.is_empty()) {
+            subject.alarms_mut().clear();
+        }
         if let Some(mut registration) = registration {
             registration.revoke();
             subject.set_remote(Some(*registration));

@@ -50,7 +50,7 @@ impl Operation for FollowRestore {
         let head = &mut subject.device_mut().mailbox;
         head.held = None;
         let until = self.restore.discards_until.filter(|_| head.waiting > 0);
-        until.map_or(Ok(()), |until| subject.mail(|it| Ok(it.purge(Some(until)))).map(drop))
+        until.map_or(Ok(()), |until| subject.mail(|it| Ok(it.purge(Some(until), None))).map(drop))
     }
 }
 

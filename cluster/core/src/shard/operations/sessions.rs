@@ -336,7 +336,7 @@ impl Subject<'_> {
         if self.has_restored_connection() {
             return;
         }
-        let (will, account) = (self.take_will_posts(), self.device_mut().account());
+        let (will, account) = (self.take_broker().will, self.device_mut().account());
         self.post(&will, &account, session.shards);
         if is_planted(Mutation::WillTwice) {
             self.post(&will, &account, session.shards);

@@ -58,7 +58,7 @@ impl Operation for Undelete {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
-        Facts { twin: true, registers: true, remote: true, ..Facts::NONE }
+        Facts { twin: true, alarms: true, registers: true, remote: true, ..Facts::NONE }
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
@@ -80,7 +80,11 @@ impl Operation for Undelete {
             deletion
         });
         subject.set_former(deletion.former_until(subject.stream.next));
-        let Deletion { stamp, mut device, mut twin, has_revoked, .. } = deletion;
+        let Deletion { stamp, mut device, twin, has_revoked, alarms, .. } = deletion;
+        for alarm in alarms.into_iter().flatten() {
+            subject.alarms_mut().insert(alarm.rule.clone(), alarm);
+        }
+        let mut twin = twin.unpack();
         // It has missed the jump of the counters, and the hub may have forgotten an earlier undelete.
         if let Some(restore) = subject.stream.restore().filter(|it| stamp.at < it.at) {
             let floor = restore.device_floor();
@@ -147,6 +151,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::alarm::tests::alarm;
+    use crate::alarm::{Alarm, Alarms, Spending};
     use crate::firmware::action::CampaignKey;
     use crate::firmware::dialect::Dialect;
     use crate::ids::{DeviceId, LogTime};
@@ -249,5 +255,24 @@ mod tests {
         assert!(shard.records["pump"].remote.is_some());
         assert_eq!(shard.undelete("pump", None), Ok(()));
         assert!(!is_offered(&shard) && shard.records["pump"].remote.is_none());
+    }
+
+    #[test]
+    fn an_undeleted_device_has_no_open_alarm_and_rules_keep_their_spent_budgets() {
+        let mut shard = Shard::default();
+        shard.create("pump", 1);
+        let spending = Spending { since: LogTime::new(1), count: 1 };
+        let open = [Alarm { spending, ..alarm("dose", Etag::new(1)) }, alarm("warm", Etag::new(2))];
+        let open = Alarms::from(open.map(|it| (it.rule.clone(), it)));
+        shard.records.get_mut("pump").expect("it exists").alarms.set(Some(open));
+        let alarms = |shard: &Shard| -> Vec<(bool, u32)> {
+            let all = shard.records["pump"].alarms.as_ref().expect("loaded").values();
+            all.map(|it| (it.is_active || it.is_open(), it.spending.count)).collect()
+        };
+        shard.delete("pump");
+        shard.create("pump", 2);
+        assert!(alarms(&shard).is_empty(), "another device has its own budgets");
+        assert_eq!(shard.undelete("pump", Some(2)), Ok(()));
+        assert_eq!(alarms(&shard), [(false, 1)]);
     }
 }

@@ -96,6 +96,9 @@ impl ShardOperation for RunTimers {
                 Timer::Session(id) => {
                     transaction.follows.push((id.clone(), RunSessionTimer.into()));
                 }
+                Timer::Receipts(id) => {
+                    transaction.writes.push(ShardWrite::ExpireReceipts(id, transaction.at));
+                }
                 Timer::Retained(topic) => {
                     transaction.writes.push(ShardWrite::ExpireRetained(topic, transaction.at));
                 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
+use super::erase_items::count_erasure;
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::gaps::ReaderKind;
 use crate::ids::{CutCount, DeviceId, Offset};
@@ -58,12 +59,7 @@ impl ShardOperation for Erase {
         stream: &mut Stream,
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
-        if self.cuts != stream.cuts {
-            return Err(Refusal::HistoryChanged);
-        }
-        stream.cuts = self.cuts.next();
-        stream.erased = Some(stream.cuts);
-        stream.bytes = stream.bytes.saturating_sub(self.bytes);
+        count_erasure(stream, self.cuts, self.bytes)?;
         // A thinning without devices would mean all of them.
         if self.thinning.from < self.thinning.before && !self.thinning.devices.is_empty() {
             transaction.writes.push(ShardWrite::Erase(&self.thinning));

@@ -6,6 +6,7 @@ mod audit;
 mod broker;
 mod cursors;
 mod erase;
+mod erase_items;
 mod fleet;
 mod heartbeat;
 mod replace;
@@ -19,6 +20,7 @@ pub use cursors::{
     AddDeadLetter, CommitCursor, DeleteCursor, Log, RemoveDeadLetters, SavePosition, SeekCursor,
 };
 pub use erase::Erase;
+pub use erase_items::EraseItems;
 pub use fleet::{ConfigureTwins, ForgetJobs, MoveActions};
 pub use heartbeat::Heartbeat;
 pub use replace::{Extent, Replace, Replacement, SetExtents};
@@ -142,6 +144,7 @@ shard_operations! {
     12 => ConfigureTwins(ConfigureTwins),
     13 => MoveActions(MoveActions),
     14 => Erase(Erase),
+    206 => EraseItems(Box<EraseItems>),
     100 => Replace(Replace),
     101 => SetExtents(SetExtents),
     15 => Relay(Relay),

@@ -10,6 +10,7 @@ use minicbor::{Decode, Encode};
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::ids::{DeviceId, LogTime, Offset};
 use crate::message::{Source, Sources};
+use crate::readings::horizons::Horizons;
 use crate::refusal::Refusal;
 use crate::stream::Stream;
 
@@ -28,6 +29,9 @@ pub struct Replace {
     /// The times of the first and the last of them.
     #[n(4)]
     pub lost_times: Option<Range<LogTime>>,
+    /// Gives up the rollups before these days. Later operations remove them from the files.
+    #[n(5)]
+    pub horizons: Option<Box<Horizons>>,
 }
 
 /// One record of the manifest, which replaces all that begin at these offsets.
@@ -60,6 +64,9 @@ impl ShardOperation for Replace {
         stream.sealed.changes = stream.sealed.changes.saturating_add(1);
         if let Some(times) = &self.lost_times {
             stream.outages.get_or_insert_default().lose(times.clone());
+        }
+        if self.horizons.is_some() {
+            stream.horizons.clone_from(&self.horizons);
         }
         if self.lost_bytes > 0 {
             stream.note_holes(Sources::ALL, end);

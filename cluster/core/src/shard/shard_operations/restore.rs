@@ -22,6 +22,7 @@ pub struct AdvanceRestore {
 
 impl AdvanceRestore {
     fn renumber(&self, stream: &mut Stream) {
+        let formerly_discarded = stream.restored.as_deref().and_then(Restored::discarded);
         let former = stream.restored.take().map(|it| (it.offsets, it.feedback));
         let (mut offsets, mut feedback) = former.unwrap_or_default();
         let (floor, of_devices) = (self.restore.shard_floor(), self.restore.device_floor());
@@ -31,7 +32,8 @@ impl AdvanceRestore {
         // The shards share the 31 bits of an action's id.
         let of_actions = Floor(of_devices.0 / u64::from(self.shards.get()));
         stream.actions = Some(of_actions.lift(stream.actions.unwrap_or(0).into()) as u32);
-        stream.restored = Some(Box::new(Restored { last: self.restore, offsets, feedback }));
+        stream.restored =
+            Some(Box::new(Restored { last: self.restore, offsets, feedback, formerly_discarded }));
     }
 }
 
@@ -83,6 +85,19 @@ mod tests {
     use crate::broker::RelayNumber;
     use crate::ids::ShardId;
     use crate::restore::{EARLIEST, Stage};
+
+    #[test]
+    fn a_discard_outlasts_later_restores() {
+        let mut stream = Stream { next: Offset::new(5), ..Stream::default() };
+        for (after_ms, discards_until) in [(1, Some(EARLIEST)), (2, None), (3, None)] {
+            let restore =
+                Restore { at: EARLIEST.plus_ms(after_ms), stage: Stage::Resumed, discards_until };
+            let shards = ShardCount::new(2).expect("legal");
+            let step = AdvanceRestore { restore, shards, devices: Vec::new() };
+            assert_eq!(step.apply(&mut stream, &mut Transaction::default()), Ok(()));
+            assert!(stream.has_discarded(Offset::new(4)) && !stream.has_discarded(Offset::new(5)));
+        }
+    }
 
     #[test]
     fn only_parcels_from_before_the_restore_are_dropped() {

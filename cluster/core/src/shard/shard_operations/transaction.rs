@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use super::{Replace, SaveShare, SetExtents, TrimAudit};
+use super::{EraseItems, Replace, SaveShare, SetExtents, TrimAudit};
 use crate::audit::Pending;
 use crate::broker::RelayNumber;
 use crate::gaps::{Gap, Reader};
@@ -41,6 +41,7 @@ pub enum ShardWrite<'a> {
     EraseRollups(&'a Thinning),
     /// Removes the retained messages of a device.
     EraseDerived(&'a DeviceId),
+    EraseItems(&'a EraseItems),
     /// Removes the feedback before this offset.
     DropFeedback(Offset),
     /// The position of a consumer; `None` removes it.
@@ -62,6 +63,8 @@ pub enum ShardWrite<'a> {
     },
     /// Removes the retained message of a topic if it has expired at this time.
     ExpireRetained(&'a str, LogTime),
+    /// The same for the receipts of a session.
+    ExpireReceipts(&'a DeviceId, LogTime),
     Hint(&'a [u8; 32], Option<&'a DeviceId>),
     Share(&'a SaveShare),
     /// Adds a record to the audit log.

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::reads::ReadSelection;
 use crate::apply::stream_tail::StreamTail;
 use crate::error::Error;
-use crate::features::broker::api::{ClientSession, Publisher};
+use crate::features::broker::api::{ClientSession, Publisher, Writes};
 use crate::hub::cluster::Cluster;
 use crate::hub::streams::ReadLimits;
 use crate::reads;
@@ -142,7 +142,8 @@ impl Cluster {
         let sender = Sender::Session(epoch);
         let publisher =
             Publisher { device: client, sender, is_gateway: false, rate_limit: None, mark: None };
-        Box::pin(self.publish_as(publisher, posts, Vec::new(), Vec::new())).await.map(drop)
+        let writes = Writes { posts, reported: Vec::new() };
+        Box::pin(self.publish_as(publisher, writes, Vec::new(), Vec::new())).await.map(drop)
     }
 
     /// The lag of each of these sessions, in their order.

@@ -2,29 +2,24 @@
 //!
 //! An old position proves nothing, because most filters match few messages. So the leader of a session's shard searches the
 //! older half of each stream for a message that waits. A search continues where that of the last round has ended.
+//!
+//! A shard with many sessions reads them all only when a stream has aged notably. In between it follows those that are at risk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Range;
 use std::time::Duration;
 
-use bytes::Bytes;
-use drover_core::broker::topic::matches;
 use drover_core::gaps::{READERS_MAX, Reader, ReaderKind};
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::{Sources, StoredMessage};
+use drover_core::ids::{DeviceId, Offset, ShardId};
+use drover_core::message::Sources;
 use tokio::time::{Instant, sleep};
 
-use super::share_records;
+use super::interest::{Interest, waiting};
 use crate::hub::cluster::Cluster;
 use crate::reads::gaps::{GetWatermarks, Observed, Watermarks};
 use crate::shard::leader::ShardLeader;
+use crate::storage;
 use crate::storage::broker::Ledger;
-use crate::storage::{self, ScanLimit};
-use crate::wire::message::Content;
-use crate::wire::publication::Publication;
-use crate::wire::record;
-use crate::wire::selection::Selection;
-use crate::wire::subscription::{self, SHARE};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// After this much work, a round pauses [`PAUSE_FACTOR`] times as long. So more sessions make it longer, but add no load.
@@ -32,28 +27,31 @@ const SLICE: Duration = Duration::from_millis(2);
 const PAUSE_FACTOR: u32 = 50;
 /// Pages of one search in one round, so that other readers get their turn.
 const PAGES_MAX: usize = 256;
+/// A shard reads up to this many sessions in each round.
+const FEW_SESSIONS: usize = 64;
+/// Full scans while a message passes through the older half of its stream.
+const SCANS_MIN: u64 = 8;
+/// The longest pause between two full scans.
+const SCAN_PAUSE_MS_MAX: u64 = 600_000;
 
 /// Runs until the node stops.
 pub(crate) async fn watch(cluster: Cluster) {
-    let mut former = BTreeMap::new();
+    let mut scans = BTreeMap::<ShardId, Scan>::new();
     loop {
         sleep(INTERVAL).await;
-        let mut round = Round {
-            cluster: &cluster,
-            watermarks: BTreeMap::new(),
-            former,
-            searches: BTreeMap::new(),
-            resumed: Instant::now(),
-        };
+        let mut round =
+            Round { cluster: &cluster, watermarks: BTreeMap::new(), resumed: Instant::now() };
+        let mut former = std::mem::take(&mut scans);
         for leader in ShardLeader::all(&cluster.shared.arc()) {
-            match round.at_risk(leader.shard).await {
+            let mut scan = former.remove(&leader.shard).unwrap_or_default();
+            match round.at_risk(leader.shard, &mut scan).await {
                 Ok(found) => {
                     Observed::with(&leader.shared, leader.shard, |it| it.subscribers = found);
+                    scans.insert(leader.shard, scan);
                 }
                 Err(error) => leader.report_unreadable("backlogs of sessions", &error),
             }
         }
-        former = round.searches;
     }
 }
 
@@ -62,10 +60,20 @@ struct Round<'a> {
     cluster: &'a Cluster,
     /// Read on first use. `None`: the shard has not answered.
     watermarks: BTreeMap<ShardId, Option<Watermarks>>,
-    /// The searches of the last round and of this one, by [`Interest::fingerprint`].
-    former: BTreeMap<u64, Search>,
-    searches: BTreeMap<u64, Search>,
     resumed: Instant,
+}
+
+/// The results of the last full scan of one shard's sessions, and of the rounds since.
+#[derive(Default)]
+struct Scan {
+    /// `None`: the next round reads all sessions.
+    valid_until: Option<Instant>,
+    /// Where the older half of each stream that they read ended then.
+    ends: BTreeMap<ShardId, Offset>,
+    /// The sessions that are at risk, or whose search has not ended.
+    watched: BTreeSet<DeviceId>,
+    /// By [`Interest::fingerprint`].
+    searches: BTreeMap<u64, Search>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -76,59 +84,72 @@ struct Search {
     is_found: bool,
 }
 
-/// The filters of one reader in one shard.
-struct Interest {
-    /// The name of its shared subscription. `None`: the reader is the session.
-    group: Option<String>,
-    shard: ShardId,
-    /// That of the session. A group has its own cursor.
-    position: Offset,
-    filters: Vec<Filter>,
-}
-
-struct Filter {
-    start: Offset,
-    selection: Selection,
-    no_local: bool,
-}
-
 impl Round<'_> {
-    async fn at_risk(&mut self, home: ShardId) -> Result<Vec<Reader>, storage::Error> {
+    async fn at_risk(
+        &mut self,
+        home: ShardId,
+        scan: &mut Scan,
+    ) -> Result<Vec<Reader>, storage::Error> {
         let ledger = Ledger::new(&self.cluster.shared.storage, home);
-        let (mut found, mut last) = (BTreeMap::<ReaderKind, BTreeSet<Reader>>::new(), None);
-        while let Some(id) = ledger.session_after(last.as_ref())? {
-            let (entries, _) = ledger.entries_after(&id, None, ScanLimit::NONE)?;
-            for interest in interests(&id, entries) {
-                let reader = interest.reader(&id);
+        let is_full = self.is_outdated(scan).await;
+        let mut former = if is_full { std::mem::take(scan).searches } else { BTreeMap::new() };
+        let mut watched = std::mem::take(&mut scan.watched);
+        let mut next = |last: Option<&DeviceId>| {
+            if is_full { ledger.session_after(last) } else { Ok(watched.pop_first()) }
+        };
+        let mut found = BTreeMap::<ReaderKind, BTreeSet<Reader>>::new();
+        let (mut last, mut count) = (None, 0);
+        while let Some(id) = next(last.as_ref())? {
+            for interest in Interest::of_session(&ledger, &id)? {
+                let (reader, key) = (interest.reader(), interest.fingerprint());
+                scan.searches.extend(former.remove_entry(&key));
                 let listed = found.entry(reader.kind).or_default();
-                if listed.len() < READERS_MAX
-                    && !listed.contains(&reader)
-                    && self.is_at_risk(&id, &interest).await
-                {
-                    listed.insert(reader);
+                if listed.len() < READERS_MAX && !listed.contains(&reader) {
+                    let verdict = self.is_at_risk(&interest, key, scan).await;
+                    listed.extend((verdict == Some(true)).then_some(reader));
+                    scan.watched.extend((verdict != Some(false)).then(|| id.clone()));
                 }
             }
-            last = Some(id);
+            (last, count) = (Some(id), count + 1);
             self.pace().await;
+        }
+        if is_full && count > FEW_SESSIONS {
+            let age_ms = self.cluster.shared.config.retention.age_ms_max.unwrap_or(u64::MAX);
+            let pause_ms = (age_ms / 2 / SCANS_MIN).min(SCAN_PAUSE_MS_MAX);
+            scan.valid_until = Some(Instant::now() + Duration::from_millis(pause_ms));
+        } else if scan.watched.len() < count {
+            // Other sessions may take the free places in the list.
+            scan.valid_until = None;
         }
         Ok(found.into_values().flatten().collect())
     }
 
-    async fn is_at_risk(&mut self, id: &DeviceId, interest: &Interest) -> bool {
-        let (cluster, shard, key) = (self.cluster, interest.shard, interest.fingerprint(id));
-        let known = self.searches.get(&key).or(self.former.get(&key)).copied();
+    async fn is_outdated(&mut self, scan: &Scan) -> bool {
+        if scan.valid_until.is_none_or(|until| until <= Instant::now()) {
+            return true;
+        }
+        for (shard, end) in &scan.ends {
+            let marks = self.watermarks_of(*shard).await;
+            if marks.is_some_and(|it| has_aged(*end, it.first..it.of(Sources::ALL))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// `None`: the search must continue in the next round.
+    async fn is_at_risk(&mut self, interest: &Interest, key: u64, scan: &mut Scan) -> Option<bool> {
+        let (cluster, shard) = (self.cluster, interest.shard);
+        let known = scan.searches.get(&key).copied();
         let Some(marks) = self.watermarks_of(shard).await else {
-            self.searches.extend(known.map(|known| (key, known)));
-            return known.is_some_and(|known| known.is_found);
+            return known?.is_found.then_some(true);
         };
-        let selection = interest.selection(id);
+        scan.ends.entry(shard).or_insert(marks.of(Sources::ALL));
+        let selection = interest.selection();
         let (first, end) = (marks.first, marks.of(selection.sources));
-        let position = match &interest.group {
-            Some(group) => marks.shares.get(&share_records::name(group)).copied().unwrap_or(end),
-            None => interest.position,
-        };
+        let position = interest.position(|group| marks.shares.get(group).copied()).unwrap_or(end);
         if position >= end {
-            return false;
+            return Some(false);
         }
         let new = Search { next: position, is_found: false };
         let mut search = known.filter(|known| known.next >= position).unwrap_or(new);
@@ -141,7 +162,8 @@ impl Round<'_> {
             let read = Box::pin(cluster.read_selection(shard, from..end, selection.clone()));
             let Ok(page) = read.await else { break };
             let now = cluster.now();
-            let found = page.messages.iter().find(|it| interest.wants(id, it, now));
+            let found =
+                page.messages.iter().find(|it| interest.wants(it, waiting(it, now).as_ref()));
             search =
                 Search { next: found.map_or(page.next, |it| it.offset), is_found: found.is_some() };
             self.pace().await;
@@ -149,8 +171,9 @@ impl Round<'_> {
                 break;
             }
         }
-        self.searches.insert(key, search);
-        search.is_found && search.next < end
+        scan.searches.insert(key, search);
+        let has_ended = search.is_found || search.next.max(first) >= end;
+        has_ended.then_some(search.is_found && search.next < end)
     }
 
     async fn watermarks_of(&mut self, shard: ShardId) -> Option<&Watermarks> {
@@ -171,74 +194,22 @@ impl Round<'_> {
     }
 }
 
-fn interests(id: &DeviceId, entries: Vec<(String, Bytes)>) -> Vec<Interest> {
-    let entries: Vec<_> =
-        entries.into_iter().map(|(name, value)| (name.into_boxed_str(), value)).collect();
-    let is_shared = |text: &str| id.is_client() && text.starts_with(SHARE);
-    let mut positions = subscription::positions(&entries, |text| !is_shared(text));
-    // An unacknowledged message is read from the stream again.
-    let open = subscription::checkpoint(&entries).open.into_iter().filter_map(|it| it.message);
-    for address in open.filter(|address| address.retained.is_none()) {
-        positions.entry(address.shard).and_modify(|place| *place = address.place.min(*place));
-    }
-    let (user, _) = id.client_names().unwrap_or_default();
-    let mut all = BTreeMap::<(Option<String>, ShardId), Vec<Filter>>::new();
-    for (text, saved) in subscription::filters(&entries) {
-        let Some(selection) = saved.selection else { continue };
-        let group = is_shared(text).then(|| subscription::group(&user, text));
-        for (shard, start) in saved.starts {
-            let start = if group.is_some() { Offset::default() } else { start.offset() };
-            let filter =
-                Filter { start, selection: selection.clone(), no_local: saved.options.no_local };
-            all.entry((group.clone(), shard)).or_default().push(filter);
-        }
-    }
-    let interests = all.into_iter().map(|((group, shard), filters)| {
-        let position = positions.get(&shard).copied().unwrap_or_default().offset();
-        Interest { group, shard, position, filters }
-    });
-    interests.collect()
+/// Whether a notable part of a stream's older half lies beyond the offset up to which it was searched.
+fn has_aged(searched: Offset, older_half: Range<Offset>) -> bool {
+    let after = |offset: Offset| older_half.end.get().saturating_sub(offset.get());
+    after(searched) > after(older_half.start) / SCANS_MIN
 }
 
-impl Interest {
-    fn reader(&self, id: &DeviceId) -> Reader {
-        match &self.group {
-            Some(group) => ReaderKind::SharedSubscription.named(group),
-            None => Reader::session(id),
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Changes with the filters. The members of a group have the same one.
-    fn fingerprint(&self, id: &DeviceId) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        (self.group.as_deref().unwrap_or(id.as_str()), self.shard.number()).hash(&mut hasher);
-        for Filter { start, selection, no_local } in &self.filters {
-            (start.get(), record::encode(selection), no_local).hash(&mut hasher);
-        }
-        hasher.finish()
-    }
-
-    /// Covers all filters.
-    fn selection(&self, id: &DeviceId) -> Selection {
-        let all = || self.filters.iter().map(|filter| &filter.selection);
-        let is_wide = all().any(|it| it.keys.is_empty());
-        let keys: BTreeSet<_> = all().filter(|_| !is_wide).flat_map(|it| &it.keys).collect();
-        let sources = all().map(|it| it.sources).fold(Sources::NONE, Sources::and);
-        // A device that resumes does not read its own telemetry.
-        let sources = if id.is_client() { sources } else { Sources::PUBLICATIONS };
-        Selection { keys: keys.into_iter().cloned().collect(), sources, filter: None }
-    }
-
-    fn wants(&self, id: &DeviceId, stored: &StoredMessage, now: LogTime) -> bool {
-        let content = Content::decode(stored.message.clone()).ok();
-        let publication = content.and_then(|content| Publication::read(&content, &stored.device));
-        let kept = publication.filter(|it| it.qos > 0 && it.expires.is_none_or(|at| at > now));
-        self.filters.iter().any(|Filter { start, selection, no_local }| {
-            let kept = kept.as_ref().filter(|it| !*no_local || it.sender != *id);
-            let has_topic = |filter: &str| kept.is_some_and(|it| matches(filter, &it.topic));
-            *start <= stored.offset
-                && selection.has_origin(stored)
-                && selection.filter.as_deref().is_none_or(has_topic)
-        })
+    #[test]
+    fn a_full_scan_is_due_long_before_retention_reaches_unsearched_messages() {
+        let is_due = |first, end| has_aged(Offset::new(800), Offset::new(first)..Offset::new(end));
+        assert!(!is_due(800, 800), "no message is old");
+        assert!(is_due(800, 801), "the first one is");
+        assert!(!is_due(100, 900));
+        assert!(is_due(101, 901));
     }
 }

@@ -3,6 +3,7 @@
 mod api;
 pub(crate) mod backlogs;
 mod dispatcher;
+pub(crate) mod interest;
 pub(crate) mod reads;
 pub(crate) mod share_records;
 mod shared_subscriptions;

@@ -33,6 +33,9 @@ const BYTES_AT_ONCE: u32 = 4 * 1024 * 1024;
 const DEVICES_AT_ONCE: u32 = 1_000;
 const HISTORY_AT_ONCE: u32 = 1_000;
 const NEVER: LogTime = LogTime::new(u64::MAX);
+/// The memory of a shard's twins, beyond [`SMALL_TWIN_BYTES`] each.
+const TWINS_BYTES_MAX: usize = 128 << 20;
+const SMALL_TWIN_BYTES: usize = 32 << 10;
 
 type Records = Box<(Device, Twin)>;
 
@@ -49,6 +52,7 @@ pub(super) struct Replay<'a> {
     tester: &'a mut Backtester,
     /// With their records, if the rule reads twins. `None`: the rule does not concern it, or it is deleted.
     devices: BTreeMap<DeviceId, Option<(TestedDevice, Option<Records>)>>,
+    twins_bytes: usize,
 }
 
 fn row((device, twin): &(Device, Twin)) -> Row<'_> {
@@ -84,7 +88,7 @@ impl<'a> Replay<'a> {
             .local_store(shard)
             .filter(|store| state::stream(*store, shard).is_ok_and(|stream| stream.next >= end));
         let (former, devices) = Default::default();
-        Self { cluster, shard, end, until, current, former, rule, tester, devices }
+        Self { cluster, shard, end, until, current, former, rule, tester, devices, twins_bytes: 0 }
     }
 
     pub(super) async fn run(mut self) -> Result<(), Error> {
@@ -246,6 +250,15 @@ impl<'a> Replay<'a> {
                 let device = self.tester.meet(row(&records), at)?;
                 Some((device, self.tester.needs().twin.then_some(records)))
             });
+            if let Some((_, Some(records))) = &met {
+                self.twins_bytes += records.1.footprint().saturating_sub(SMALL_TWIN_BYTES);
+            }
+            if self.twins_bytes > TWINS_BYTES_MAX {
+                let problem = format!(
+                    "the twins of {id} and others are too large for a test: select fewer devices"
+                );
+                return Err(Error::Invalid { field: "devices".to_owned(), problem });
+            }
             self.devices.insert(id.clone(), met);
             tokio::task::coop::consume_budget().await;
         }

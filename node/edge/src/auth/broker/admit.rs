@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_base::credentials::{Denied, DeviceProof};
 use drover_cluster::Error;
+use drover_cluster::admission::Holder;
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::wire::publication::{Meaning, Publication};
@@ -25,6 +26,7 @@ use super::fleets;
 use super::identify::{Claimant, Login, Proved};
 use super::rights::{Rights, is_of_hub, type_in_effect};
 use crate::auth::{ATTEMPTS_MAX, Authenticator, Failure, OpenError, Revocation, revocation};
+use crate::logins;
 use crate::peer::Peer;
 
 /// The sessions of one back end, connected or stored.
@@ -117,6 +119,7 @@ impl Authenticator {
         let Proved::Device(proof) = self.prove_claim(peer, login, claimant).await? else {
             return Err(Failure::Denied(Denied::OtherAuthentication));
         };
+        logins::watch(&self.cluster, &peer.permit, logins::Login::of_proof(&proof));
         let (device_type, rights) = self.device_rights(peer, &proof.proven.device).await?;
         Ok((proof.proven, device_type, rights))
     }
@@ -155,6 +158,7 @@ impl Authenticator {
             hello.client_id,
         );
         let (device_type, id) = member.map_err(|denied| rejected(Failure::Denied(denied)))?;
+        peer.permit.prove(&Holder::device(&id)).map_err(|it| rejected(Failure::NoPermit(it)))?;
         let opened = match self.prove_member((&user.name, fleet), device_type, &id).await {
             Ok(proof) => self.open_device(peer, hello, proof, Some(&user)).await,
             Err(failure) => Err(failure),
@@ -207,6 +211,7 @@ impl Authenticator {
         let random_id = || format!("auto-{:032x}", rand::random::<u128>());
         let assigned_id = hello.client_id.is_empty().then(random_id);
         let id = DeviceId::client(&user.name, assigned_id.as_deref().unwrap_or(hello.client_id));
+        peer.permit.prove(&Holder::device(&id)).map_err(Failure::NoPermit)?;
         let _place = if self.cluster.credentials(&id).await.map_err(Failure::Refused)?.is_none() {
             let count = async {
                 let (sessions, _) =

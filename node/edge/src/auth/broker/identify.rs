@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drover_base::client_log;
 use drover_base::credentials::{Denied, DeviceProof, connectable, secret};
 use drover_cluster::Error;
+use drover_cluster::admission::Holder;
 use drover_core::access::ProvenDevice;
 use drover_core::definitions::Definition;
 use drover_core::device::{Authentication, Device};
@@ -134,8 +135,10 @@ impl Authenticator {
             Claimant::Token(device) => Proved::Device(proof_of(device)?),
             Claimant::Unknown(denied) => return Err(Failure::Denied(*denied)),
         };
-        // From here on, an unauthenticated connection cannot evict this one.
-        peer.permit.prove().map_err(Failure::NoPermit)?;
+        // From here on, an unauthenticated connection cannot evict this one. The client of a user follows when its id is known.
+        if let Proved::Device(proof) = &proved {
+            peer.permit.prove(&Holder::device(&proof.proven.device)).map_err(Failure::NoPermit)?;
+        }
         Ok(proved)
     }
 

@@ -8,15 +8,13 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use drover_base::credentials::secret::{self, NO_PASSWORD};
-use drover_cluster::admission::Subnet;
+use drover_cluster::admission::{Holder, Lease, Pool, Subnet};
 use drover_core::secret::{SecretHash, Secrets};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -33,15 +31,17 @@ type Digest = [u8; 32];
 
 #[derive(Debug)]
 pub(crate) struct Passwords {
-    pool: Arc<Semaphore>,
-    suspects: Semaphore,
+    pool: Pool,
+    suspects: Pool,
     /// Digests of passwords that were right, the newer generation first.
     cache: Mutex<[HashSet<Digest>; 2]>,
 }
 
 impl Default for Passwords {
     fn default() -> Self {
-        let (pool, suspects) = (Arc::new(Semaphore::new(THREADS)), Semaphore::new(1));
+        // All clients may be behind one address, so it may use all threads while no other waits.
+        let pool = Pool::new("password checks", THREADS).with_share(THREADS);
+        let suspects = Pool::new("delayed password checks", 1);
         Self { pool, suspects, cache: Mutex::default() }
     }
 }
@@ -69,7 +69,8 @@ impl Passwords {
         if self.is_cached(&here) {
             return Some(true);
         }
-        let permit = timeout(WAIT_MAX, self.turn(is_suspect)).await.ok()??;
+        let permit =
+            timeout(WAIT_MAX, self.turn(Holder::address(address), is_suspect)).await.ok()?;
         let password = password.to_vec();
         // The permit ends with the work, even if the client has gone.
         let stretch = move || {
@@ -84,15 +85,15 @@ impl Passwords {
     }
 
     /// A client may become a suspect while it waits, so a burst of guesses leaves the pool after its first failures.
-    pub(crate) async fn turn(&self, is_suspect: impl Fn() -> bool) -> Option<OwnedSemaphorePermit> {
-        let permit = Arc::clone(&self.pool).acquire_owned().await.ok()?;
+    pub(crate) async fn turn(&self, holder: Holder, is_suspect: impl Fn() -> bool) -> Lease {
+        let permit = self.pool.take(&holder, 1).await;
         if !is_suspect() {
-            return Some(permit);
+            return permit;
         }
         drop(permit);
-        let _first_in_line = self.suspects.acquire().await.ok()?;
+        let _first_in_line = self.suspects.take(&holder, 1).await;
         sleep(SUSPECT_PAUSE).await;
-        Arc::clone(&self.pool).acquire_owned().await.ok()
+        self.pool.take(&holder, 1).await
     }
 
     fn is_cached(&self, digest: &Digest) -> bool {
@@ -144,7 +145,7 @@ mod tests {
         assert_eq!(guesses, (Some(false), Some(true)));
         assert!(began.elapsed() >= 2 * SUSPECT_PAUSE, "the cache does not answer a guesser");
 
-        let _busy = passwords.pool.acquire_many(THREADS as u32).await;
+        let _busy = passwords.pool.take(&Holder::Hub, THREADS).await;
         assert_eq!(check(b"winter", HOME, true).now_or_never(), Some(Some(true)));
         assert_eq!(check(b"spring", HOME, false).await, None);
         let changed = Secrets { current: secret::hash("autumn"), former: None };
@@ -154,13 +155,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_guess_of_a_burst_leaves_the_pool_if_earlier_ones_have_failed_meanwhile() {
         let (passwords, has_failed) = (Passwords::default(), std::cell::Cell::new(false));
-        let busy = passwords.pool.acquire_many(THREADS as u32).await;
-        let mut turn = std::pin::pin!(passwords.turn(|| has_failed.get()));
+        let busy = passwords.pool.take(&Holder::Hub, THREADS).await;
+        let mut turn = std::pin::pin!(passwords.turn(Holder::address(HOME), || has_failed.get()));
         assert!(turn.as_mut().now_or_never().is_none());
         has_failed.set(true);
         drop(busy);
         assert!(turn.as_mut().now_or_never().is_none());
-        assert_eq!(passwords.pool.available_permits(), THREADS);
-        assert!(turn.await.is_some());
+        assert_eq!(passwords.pool.used(), 0);
+        assert_eq!(turn.await.holder(), &Holder::address(HOME));
     }
 }

@@ -153,7 +153,15 @@ impl Rights {
     }
 
     pub(super) fn may_leave_will(&self, topic: &str) -> bool {
-        self.check(Action::Publish, topic, "the will on")
+        // Another client may claim the topic before the will is due.
+        let is_claimable = self.decide(|grants, _| {
+            matches!(grants, Grants::Device(device, kind) if kind.is_claimable(device, topic))
+        });
+        if is_claimable {
+            let text = "a will on a common topic was denied: use a topic that names the device";
+            self.0.cluster.note_problem(self.sender(), self.0.address, text);
+        }
+        !is_claimable && self.check(Action::Publish, topic, "the will on")
     }
 
     /// Notes a publish that other code has denied.
@@ -232,6 +240,11 @@ impl<'a> Grants<'a> {
     fn objection(self, catalog: &Catalog, action: Action, topic: &str) -> String {
         match self {
             Self::Device(..) if is_of_hub(topic) => "only back ends may use $drover".to_owned(),
+            Self::Device(device, kind)
+                if action == Action::Publish && kind.is_claimable(device, topic) =>
+            {
+                "another client retains a message on it: clear that message first".to_owned()
+            }
             Self::Device(device, kind) => match catalog.classify(topic) {
                 Class::Owned(owner) if owner != *device => {
                     format!("the topic belongs to the device {owner}")

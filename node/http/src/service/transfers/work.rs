@@ -8,6 +8,7 @@ use drover_cluster::{Cluster, Error};
 use drover_core::change::Refusal;
 use drover_core::definitions::Transfer;
 use drover_core::device::Device;
+use drover_core::json::{DOCUMENT_FOOTPRINT_MAX, footprint};
 use drover_edge::definitions;
 use drover_edge::service::import;
 use futures::future::try_join_all;
@@ -18,6 +19,8 @@ use crate::azure::problem::FORMAT_ERROR;
 use crate::service::{bulk, configurations};
 
 const ERRORS_BLOB: &str = "importErrors.log";
+/// A page of an export has up to 5,100 devices and modules, and the line of each can take a megabyte.
+const TWINS_AT_ONCE: usize = 25;
 
 pub(super) struct Work<'a> {
     pub(super) cluster: &'a Cluster,
@@ -87,9 +90,12 @@ impl Work<'_> {
         let mut number = 0;
         while let Some(text) = file.next().await? {
             let lines: Vec<_> = text.lines().map(user_input::trimmed).collect();
-            for lines in lines.chunks(BULK_MAX) {
-                self.import_lines(number + 1, lines, errors).await?;
-                number += lines.len() as u64;
+            let mut rest = lines.as_slice();
+            while !rest.is_empty() {
+                let (batch, later) = rest.split_at(batch_length(rest));
+                self.import_lines(number + 1, batch, errors).await?;
+                number += batch.len() as u64;
+                rest = later;
             }
             self.advance(file.position());
         }
@@ -175,9 +181,14 @@ impl Work<'_> {
         loop {
             let page = self.cluster.devices(from, BULK_MAX as u32).await?;
             done += page.devices.len() as u64;
-            let lines = try_join_all(page.devices.into_iter().map(|device| self.lines(device)));
-            for line in lines.await?.concat() {
-                file.line(line).await?;
+            let families = try_join_all(page.devices.into_iter().map(|it| self.with_modules(it)));
+            let identities = families.await?.concat();
+            for batch in identities.chunks(TWINS_AT_ONCE) {
+                let lines = try_join_all(batch.iter().map(|identity| self.line(identity)));
+                let lines: Vec<String> = lines.await?.into_iter().flatten().collect();
+                for line in lines {
+                    file.line(line).await?;
+                }
             }
             self.advance((done, total));
             from = page.next;
@@ -187,19 +198,19 @@ impl Work<'_> {
         }
     }
 
-    /// The line of a device, and those of its modules.
-    async fn lines(&self, device: Device) -> Result<Vec<String>, Error> {
-        let keys = if self.transfer.excludes_keys { Keys::Hidden } else { Keys::Shown };
+    async fn with_modules(&self, device: Device) -> Result<Vec<Device>, Error> {
         let mut modules = Vec::new();
         if !device.modules.is_empty() {
             modules = unless_deleted(self.cluster.modules(&device.id).await)?.unwrap_or_default();
         }
-        let mut lines = Vec::new();
-        for identity in [device].into_iter().chain(modules) {
-            let twin = unless_deleted(self.cluster.twin(&identity.id).await)?;
-            lines.extend(twin.map(|twin| device_json::line(&identity, &twin, keys)));
-        }
-        Ok(lines)
+        Ok([device].into_iter().chain(modules).collect())
+    }
+
+    /// `None`: the identity was deleted meanwhile.
+    async fn line(&self, identity: &Device) -> Result<Option<String>, Error> {
+        let keys = if self.transfer.excludes_keys { Keys::Hidden } else { Keys::Shown };
+        let twin = unless_deleted(self.cluster.twin(&identity.id).await)?;
+        Ok(twin.map(|twin| device_json::line(identity, &twin, keys)))
     }
 
     /// Only a job that has ended shows 100.
@@ -208,11 +219,35 @@ impl Work<'_> {
     }
 }
 
+/// How many of these lines are parsed and imported together: at least one. A hub runs one job at a time, so it needs no lease.
+fn batch_length(lines: &[&str]) -> usize {
+    let mut bytes = 0;
+    let fitting = lines.iter().take(BULK_MAX).take_while(|line| {
+        bytes += footprint(line.as_bytes());
+        bytes <= DOCUMENT_FOOTPRINT_MAX
+    });
+    fitting.count().max(1)
+}
+
 fn unless_deleted<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     match read {
         Err(Error::Refused(Refusal::DeviceNotFound { .. } | Refusal::ModuleNotFound { .. })) => {
             Ok(None)
         }
         read => read.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_fewer_lines_if_they_take_much_memory() {
+        // An item takes 732 bytes.
+        for (items, expected) in [(10, BULK_MAX), (4_000, 4), (20_000, 1)] {
+            let line = format!("[{}1]", r#"{"a":1},"#.repeat(items));
+            assert_eq!(batch_length(&[line.as_str(); 200]), expected);
+        }
     }
 }

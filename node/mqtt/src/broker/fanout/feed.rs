@@ -7,6 +7,7 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
+use drover_cluster::admission::Pool;
 use drover_cluster::features::broker::StreamFollower;
 use drover_cluster::wire::publication::{self, Publication};
 use drover_cluster::wire::subscription::Place;
@@ -16,13 +17,13 @@ use drover_core::message::StoredMessage;
 use drover_types::{Catalog, Catalogs};
 use metrics::counter;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::allowance::Allowance;
+use super::allowance::Allowances;
 use super::filter::Filter;
 use super::inbox::{Inbox, Pushed};
 use super::item::{self, Item};
@@ -35,7 +36,7 @@ const PUSHES_AT_ONCE: usize = 1 << 18;
 /// Subscribers of a node that read from the store at the same time.
 const CATCH_UPS_MAX: usize = 8;
 /// Direct methods of MQTT clients that wait for their answers at a node.
-const CALLS_MAX: usize = 1_024;
+const CALLS_MAX: usize = 2_048;
 
 /// The fan-out of one node. Cheap to clone. Without subscribers it runs nothing.
 #[derive(Debug, Clone)]
@@ -46,16 +47,15 @@ pub(super) struct Node {
     pub(super) cluster: Cluster,
     catalogs: Arc<Catalogs>,
     feeds: Mutex<BTreeMap<ShardId, Weak<Feed>>>,
-    /// By the names of users.
-    allowances: Mutex<BTreeMap<String, Arc<Allowance>>>,
-    pub(super) catch_ups: Semaphore,
-    pub(super) calls: Arc<Semaphore>,
+    pub(super) allowances: Arc<Allowances>,
+    pub(super) catch_ups: Pool,
+    pub(super) calls: Pool,
 }
 
 impl Feeds {
     pub fn new(cluster: Cluster, catalogs: Arc<Catalogs>) -> Self {
-        let (catch_ups, calls) =
-            (Semaphore::new(CATCH_UPS_MAX), Arc::new(Semaphore::new(CALLS_MAX)));
+        let catch_ups = Pool::new("catch-up reads", CATCH_UPS_MAX).with_share(CATCH_UPS_MAX);
+        let calls = Pool::new("MQTT method calls", CALLS_MAX);
         let (feeds, allowances) = Default::default();
         Self(Arc::new(Node { cluster, catalogs, feeds, allowances, catch_ups, calls }))
     }
@@ -64,12 +64,6 @@ impl Feeds {
 impl Node {
     pub(super) fn catalog(&self) -> Arc<Catalog> {
         self.catalogs.current(&self.cluster)
-    }
-
-    /// `None`: for a device.
-    pub(super) fn allowance(&self, user: Option<&str>) -> Arc<Allowance> {
-        let Some(user) = user else { return Allowance::of_device() };
-        Arc::clone(self.allowances.lock().entry(user.to_owned()).or_insert_with(Allowance::of_user))
     }
 
     /// The end of a stream, linearizable.

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_cluster::Error;
+use drover_cluster::admission::Holder;
+use drover_cluster::features::broker::Attempt;
 use drover_cluster::hub::audit::acting;
 use drover_cluster::hub::commands::SendCommand;
 use drover_cluster::hub::methods::MethodCall;
@@ -21,7 +23,7 @@ use drover_core::ids::DeviceId;
 use drover_core::json;
 use drover_core::mailbox::{Ack, Expiry};
 use drover_core::method::{MethodFailure, MethodResponse};
-use drover_core::operations::UpdateTwin;
+use drover_core::operations::{HubRequest, UpdateTwin};
 use drover_core::refusal::{Class, Refuse as _};
 use drover_edge::auth::broker::Rights;
 use drover_edge::service::commands;
@@ -45,6 +47,7 @@ pub async fn publish(
     session: &Session,
     rights: &Rights,
     publication: &Publication,
+    attempt: Option<&Attempt>,
 ) -> Result<bool, Error> {
     let (true, Some(actor)) = (rights.may_publish(&publication.topic), rights.actor()) else {
         return Ok(false);
@@ -52,10 +55,14 @@ pub async fn publish(
     let cluster = &feeds.0.cluster;
     match publication.topic.split('/').collect::<Vec<_>>()[..] {
         [_, "devices", id, "send"] => {
-            acting(actor, cluster.send_command(&device(id)?, command(publication)?)).await?;
+            let request = HubRequest::Command(Box::new(cluster.new_command(command(publication)?)));
+            acting(actor, cluster.ask_once(&device(id)?, request, attempt)).await?;
         }
         [_, "devices", id, "desired"] => {
-            acting(actor, cluster.ask(&device(id)?, patch(publication)?)).await?;
+            let bytes = json::footprint(&publication.payload);
+            let _memory = cluster.lease_json(|| Holder::from(&actor), bytes).await?;
+            let request = HubRequest::Twin(patch(publication)?);
+            acting(actor, cluster.ask_once(&device(id)?, request, attempt)).await?;
         }
         [_, "devices", id, "methods", name] => {
             let checked = publication.response_topic.as_deref().map_or(Ok(()), check_topic);
@@ -63,7 +70,7 @@ pub async fn publish(
             if publication.response_topic.as_ref().is_some_and(|it| !rights.may_publish(it)) {
                 return Ok(false);
             }
-            call(feeds, session, actor, device(id)?, name, publication)?;
+            call(feeds, session, actor, device(id)?, name, publication, attempt)?;
         }
         _ => return Err(invalid("topic", "use $drover/devices/ID/send, desired or methods/NAME")),
     }
@@ -96,7 +103,8 @@ fn command(publication: &Publication) -> Result<SendCommand, Error> {
 }
 
 fn patch(publication: &Publication) -> Result<UpdateTwin, Error> {
-    let desired = json::parse_object(&publication.payload).map_err(|it| invalid("payload", it))?;
+    let desired =
+        json::parse_document(&publication.payload).map_err(|it| invalid("payload", it))?;
     Ok(UpdateTwin {
         if_match: Condition::Any,
         expected_desired: None,
@@ -114,7 +122,9 @@ fn call(
     device: DeviceId,
     name: &str,
     request: &Publication,
+    attempt: Option<&Attempt>,
 ) -> Result<(), Error> {
+    let is_repeat = attempt.is_some_and(|attempt| attempt.is_repeat);
     let node = Arc::clone(&feeds.0);
     let call = MethodCall {
         name: name.parse().map_err(|problem| invalid("method name", problem))?,
@@ -122,12 +132,15 @@ fn call(
         connect_timeout: Duration::ZERO,
         response_timeout: RESPONSE_TIMEOUT,
     };
-    let permit = Arc::clone(&node.calls).try_acquire_owned();
-    let permit =
-        permit.map_err(|_| Error::Busy { what: "this node's table of method calls".to_owned() })?;
+    let permit = node.calls.try_take(&Holder::from(&actor), 1)?;
     let (caller, epoch, request) = (session.device().clone(), session.epoch(), request.clone());
     tokio::spawn(async move {
-        let result = acting(actor, node.cluster.invoke_method(&device, call)).await;
+        // A method runs at most once, and the outcome of the earlier attempt is unknown.
+        let result = if is_repeat {
+            Err(Error::Timeout)
+        } else {
+            acting(actor, node.cluster.invoke_method(&device, call)).await
+        };
         if let Some(response) = response(request, result) {
             let posts = node.catalog().posts(&caller, false, &response, &Meaning::default());
             if let Err(error) = node.cluster.publish_answer(&caller, epoch, posts).await {

@@ -113,6 +113,8 @@ pub struct Subscriber {
     /// The source whose turn it is: a track, or after the last one the groups. Then how often it has delivered.
     turn: (u16, u8),
     window: Window,
+    /// It takes no new messages, which leaves the room to another sender.
+    pub is_paused: bool,
     /// Outputs in order, each with the number of the checkpoint that has to be committed before it.
     held: VecDeque<(u64, Output)>,
     fetch: Option<Fetch>,
@@ -236,7 +238,10 @@ impl Subscriber {
         if self.resends.is_some() {
             return self.resend();
         }
-        if !self.window.has_room() || self.saver.as_ref().is_some_and(|saver| saver.is_full()) {
+        if self.is_paused
+            || !self.window.has_room()
+            || self.saver.as_ref().is_some_and(|saver| saver.is_full())
+        {
             return Pulled::Nothing;
         }
         let sources = self.tracks.len() + 1;

@@ -414,12 +414,13 @@ impl History for Device {
         limit: usize,
         look: Look<'_>,
     ) -> Result<bool, Infallible> {
-        let mut messages = within(&self.messages, times);
+        let (mut messages, mut last) = (within(&self.messages, times), None);
         for (at, body) in messages.by_ref().take(limit) {
             let (properties, system) = ([].into(), &|_| Datum::Undefined);
             let message = &Message { properties, system, body: None, twin: None };
             let (source, values) = (TimeSource::Received, body.clone());
-            let samples = &[Sample { time: *at, source, claimed: None, values, is_repeat: false }];
+            let is_repeat = last.replace((at, body)) == Some((at, body));
+            let samples = &[Sample { time: *at, source, claimed: None, values, is_repeat }];
             look(*at, crate::rules::Item { source: Source::Telemetry, message, samples });
         }
         Ok(messages.next().is_some())
@@ -470,4 +471,21 @@ fn the_jump_of_the_epoch_at_an_undelete_is_no_reconnect() {
         Window { start: from, from, now, was_connected: true, reads_messages: false, draw: 0 };
     let Ok(observed) = observe(campaign, row, window, history);
     assert!(observed.scores[0].is_some_and(|connects| connects < 1.0), "{observed:?}");
+}
+
+#[test]
+fn a_repeat_does_not_move_the_mean_of_a_reading() {
+    let plan = r#"{"phases": ["50%", "100%"], "gate": {"readings": {"heat": "higher"}}}"#;
+    let mut fleet = Fleet::new(&[(1, Habit::Connected)]).started(0, plan);
+    let (from, definition) = (fleet.time(), fleet.definition());
+    let (before, after) = (from.minus_ms(HOUR), from.plus_ms(MINUTE));
+    let sent = [(before, 5), (before, 5), (before, 15), (after, 10), (after, 40), (after, 40)];
+    let body = |heat: i64| Value::Object(members([("heat", Value::Integer(heat))]));
+    fleet.devices[0].messages = sent.map(|(at, heat)| (at, body(heat))).into();
+    let (campaign, history) = (definition.campaign().expect("a campaign"), &fleet.devices[0]);
+    let now = from.plus_ms(HOUR);
+    let window =
+        Window { start: from, from, now, was_connected: true, reads_messages: true, draw: 0 };
+    let Ok(observed) = observe(campaign, history.row(), window, history);
+    assert!(observed.scores.contains(&Some(15.0)), "{observed:?}");
 }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use drover_base::client_log;
 use drover_cluster::Error;
+use drover_cluster::admission::Holder;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::selection::Selection;
@@ -108,13 +109,14 @@ impl Subscriber {
 /// Waits while a restored hub holds the first of these messages.
 async fn read_page(
     node: &Node,
+    holder: &Holder,
     shard: ShardId,
     within: &Range<Offset>,
     selection: &Selection,
 ) -> Result<StreamPage, Error> {
     loop {
         let page = patiently(|| async {
-            let _permit = node.catch_ups.acquire().await;
+            let _permit = node.catch_ups.take(holder, 1).await;
             node.cluster.read_selection(shard, within.clone(), selection.clone()).await
         })
         .await?;
@@ -134,7 +136,7 @@ async fn read_gap(
     selection: Selection,
 ) -> Result<Fetched, Error> {
     let within = gap.start.offset()..gap.end.offset();
-    let page = read_page(&node, shard, &within, &selection).await?;
+    let page = read_page(&node, &Holder::device(&reader), shard, &within, &selection).await?;
     if page.first > within.start && page.removed > 0 {
         client_log::overtaken(&reader, shard, page.removed);
         counter!(MQTT_OVERTAKEN).increment(1);
@@ -202,12 +204,13 @@ pub(super) async fn read_retained(
 /// Reads the first of these messages again.
 pub(super) async fn read_resends(
     node: Arc<Node>,
+    reader: DeviceId,
     allowance: Arc<Allowance>,
     addresses: Vec<Address>,
 ) -> Result<Fetched, Error> {
     let (mut items, mut bytes) = (Vec::new(), 0);
     for address in addresses {
-        let item = read_again(&node, &allowance, &address).await?;
+        let item = read_again(&node, &reader, &allowance, &address).await?;
         bytes += item.as_ref().map_or(0, |item| item.bytes);
         items.push(item);
         if bytes >= RESEND_BYTES_MAX {
@@ -219,6 +222,7 @@ pub(super) async fn read_resends(
 
 async fn read_again(
     node: &Node,
+    reader: &DeviceId,
     allowance: &Allowance,
     address: &Address,
 ) -> Result<Option<Arc<Item>>, Error> {
@@ -229,7 +233,11 @@ async fn read_again(
     }
     let all = Selection { keys: Vec::new(), sources: Sources::ALL, filter: None };
     let offset = place.offset();
-    let page = read_page(node, shard, &(offset..offset.next()), &all).await?;
+    let page = read_page(node, &allowance.holder, shard, &(offset..offset.next()), &all).await?;
+    if page.first > offset {
+        let missed = Gap::before(offset.next(), offset, Reader::session(reader));
+        patiently(|| node.cluster.record_gap(shard, missed.clone())).await?;
+    }
     let item = if place == Place::of(offset) { Item::published } else { Item::of_hub };
     Ok(page.messages.first().and_then(item))
 }

@@ -47,15 +47,16 @@ impl Feeds {
         let checkpoint = subscription::checkpoint(entries);
         let mut subscriber = Subscriber {
             node: Arc::clone(&self.0),
+            allowance: self.0.allowances.of(session.device()),
             session,
             inbox: Arc::new(Inbox::new(rights.is_device())),
-            allowance: self.0.allowance(rights.user()),
             rights,
             expiry_s: terms.expiry_s,
             filters: Filters::default(),
             tracks: Vec::new(),
             turn: (0, 0),
             window: Window::new(terms.receive_max),
+            is_paused: false,
             held: VecDeque::new(),
             fetch: None,
             saver: (terms.expiry_s > 0).then(|| Box::new(Saver::new(&checkpoint))),
@@ -165,7 +166,8 @@ impl Subscriber {
                 let first =
                     resends.due.iter().take(RESENDS_MAX).filter_map(|it| it.message.clone());
                 let (node, allowance) = (Arc::clone(&self.node), Arc::clone(&self.allowance));
-                let read = read_resends(node, allowance, first.collect());
+                let read =
+                    read_resends(node, self.session.device().clone(), allowance, first.collect());
                 self.fetch = Some(AbortOnDropHandle::new(tokio::spawn(read)));
             }
             return Pulled::Nothing;

@@ -1,0 +1,181 @@
+//! Searches for bodies whose rollups are far larger than they are, and tests that limits change no answer.
+
+use std::ops::Range;
+
+use drover_core::change::{Change, DeviceChange, Sender};
+use drover_core::ids::{DeviceId, Etag, LogTime, ShardId};
+use drover_core::operations::Telemetry;
+use drover_core::readings::rollup::{DAY_MS, HOUR_MS, NAMES_MAX};
+use drover_core::shard_operations::Retain;
+use drover_proto::record;
+use futures::executor::block_on;
+use proptest::prelude::*;
+use prost::Message as _;
+
+use super::changes::create;
+use super::sealed::Replica;
+use crate::storage::segments::plan::{self, Sealing};
+use crate::storage::{Order, ScanLimit, Storage as _, Table, keys, rollups};
+use crate::wire::message::Content;
+
+/// A midnight.
+const START_MS: u64 = 1_792_627_200_000;
+const DEVICES: [&str; 2] = ["flood", "room"];
+const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
+
+/// A message with one sample for each of the last days. Each has an array, and the reading `a`.
+#[derive(Debug, Clone)]
+struct Shape {
+    days: u64,
+    key: String,
+    element: &'static str,
+    elements: usize,
+}
+
+fn shape() -> impl Strategy<Value = Shape> {
+    let element = prop::sample::select(&["0", "1e99", "[[0]]", r#""""#, r#"{"":0}"#][..]);
+    let key = prop_oneof!["[k-m]", "[k-m]{240}", "ü{100}"];
+    (1_u64..6, key, element, prop_oneof![1_usize..4, 250_usize..300])
+        .prop_map(|(days, key, element, elements)| Shape { days, key, element, elements })
+}
+
+fn id(device: &str) -> DeviceId {
+    device.parse().expect("a legal id")
+}
+
+fn replica() -> Replica {
+    let mut replica = Replica::new();
+    replica.at = START_MS;
+    for device in DEVICES {
+        block_on(replica.apply(Change::Device(id(device), create())));
+    }
+    replica
+}
+
+/// Returns the size of the message.
+fn send(replica: &mut Replica, device: &str, shape: &Shape) -> u64 {
+    replica.at += 1;
+    let (key, array) = (&shape.key, vec![shape.element; shape.elements].join(","));
+    let sample =
+        |day: u64| format!(r#"{{"ts":{},"a":{day},"{key}":[{array}]}}"#, replica.at - day * DAY_MS);
+    let body = format!("[{}]", (0..shape.days).map(sample).collect::<Vec<_>>().join(","));
+    let message = Content { body: body.into(), ..Content::default() }.encode();
+    let bytes = message.bytes();
+    let telemetry = Telemetry { sender: Sender::Request(Etag::new(1)), messages: vec![message] };
+    block_on(replica.apply(Change::Device(id(device), DeviceChange::Telemetry(telemetry))));
+    bytes
+}
+
+fn seal(replica: &mut Replica) {
+    replica.at += 2 * DAY_MS;
+    while let Some(job) = replica.next_seal(Sealing::default(), LogTime::new(replica.at)) {
+        replica.put(&job);
+    }
+    assert_eq!(replica.stream().sealed.until, replica.stream().next);
+}
+
+fn files(replica: &Replica) -> Vec<record::Rollups> {
+    let range = keys::shard(ShardId::FIRST);
+    let all = replica.storage.scan(Table::Rollup, range, Order::Ascending, ScanLimit::NONE);
+    let all = all.expect("readable").into_iter();
+    all.map(|(_, value)| record::Rollups::decode(value).expect("a record")).collect()
+}
+
+fn days(replica: &Replica, device: &str, order: Order) -> Vec<rollups::Stored> {
+    rollups::some(&replica.storage, ShardId::FIRST, &id(device), &EVER, order, usize::MAX)
+        .expect("readable")
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn any_bodies_are_sealed_within_the_budget_and_keep_their_charts(
+        sent in prop::collection::vec((0..DEVICES.len(), shape()), 1..8), bytes_max in 0_u64..100_000,
+    ) {
+        let mut replica = replica();
+        replica.rollup_bytes_max = bytes_max as usize;
+        let bytes: u64 = sent.iter().map(|(device, shape)| send(&mut replica, DEVICES[*device], shape)).sum();
+        let charts = |replica: &Replica| DEVICES.map(|it| replica.buckets(it, "a", &EVER, HOUR_MS));
+        let before = charts(&replica);
+        seal(&mut replica);
+        for file in files(&replica) {
+            prop_assert!(file.day_bytes <= bytes_max || file.end == file.first + 1, "{:?}", file);
+        }
+        let rolled: u64 = files(&replica).iter().map(|file| file.day_bytes).sum();
+        prop_assert!(rolled <= 32 * bytes, "{} bytes became {}", bytes, rolled);
+        prop_assert_eq!(&charts(&replica), &before);
+        replica.rewrite(Sealing::default(), LogTime::default());
+        prop_assert_eq!(&charts(&replica), &before);
+    }
+}
+
+#[test]
+fn days_that_do_not_fit_into_memory_together_are_written_and_read_in_parts() {
+    let mut replica = replica();
+    for (letter, elements) in [("m", 250), ("k", 10), ("m", 1)] {
+        let shape = Shape { days: 88, key: letter.repeat(240), element: "1", elements };
+        send(&mut replica, "flood", &shape);
+    }
+    seal(&mut replica);
+    let mut midnights: Vec<_> = (0..88).map(|day| LogTime::new(START_MS - day * DAY_MS)).collect();
+    for order in [Order::Descending, Order::Ascending] {
+        let found = days(&replica, "flood", order);
+        assert_eq!(found.iter().map(|it| it.midnight).collect::<Vec<_>>(), midnights);
+        assert!(found.iter().all(|it| it.day.has_others && it.day.names().count() == NAMES_MAX));
+        midnights.reverse();
+    }
+    for (letter, place, count) in [("m", 0, 2), ("m", 249, 1), ("k", 0, 1), ("k", 9, 1)] {
+        let name = format!("{}[{place}]", letter.repeat(240));
+        let buckets = replica.buckets("flood", &name, &EVER, DAY_MS);
+        assert_eq!(buckets.iter().map(|it| it.count).collect::<Vec<_>>(), [count; 88]);
+    }
+}
+
+#[test]
+fn the_largest_sender_loses_its_oldest_rollups_and_its_charts_stay_right() {
+    let mut replica = replica();
+    // Each day is in two files.
+    for _ in 0..2 {
+        for (device, elements) in [("flood", 100), ("room", 1)] {
+            let shape = Shape { days: 40, key: "k".to_owned(), element: "1", elements };
+            send(&mut replica, device, &shape);
+        }
+        seal(&mut replica);
+    }
+    let size = |replica: &Replica| -> u64 {
+        files(replica).into_iter().filter_map(|it| it.file).map(|file| file.bytes).sum()
+    };
+    let charts = |replica: &Replica| DEVICES.map(|it| replica.buckets(it, "a", &EVER, 7 * DAY_MS));
+    let (before, bytes, now) = (charts(&replica), size(&replica), LogTime::new(replica.at));
+    let planned =
+        plan::trimming(&replica.storage, ShardId::FIRST, bytes * 9 / 20, now).expect("readable");
+    replica.commit(planned.replace.expect("the rollups do not fit"));
+    for file in planned.files {
+        assert_eq!(charts(&replica), before);
+        let job = plan::rewrite_of(&replica.storage, file).expect("readable");
+        replica.put(&job.expect("it is listed"));
+    }
+    assert_eq!(charts(&replica), before);
+    assert!(size(&replica) < bytes * 3 / 4, "{} of {bytes} bytes are left", size(&replica));
+    let [flood, room] = DEVICES.map(|device| days(&replica, device, Order::Ascending).len());
+    assert!((10..22).contains(&flood) && room == 42, "{flood} and {room} days");
+}
+
+#[test]
+fn a_chart_that_begins_before_the_kept_messages_has_the_days_without_room_for_its_name() {
+    let mut replica = replica();
+    let rare = Shape { days: 1, key: "k".to_owned(), element: "1", elements: 1 };
+    send(&mut replica, "flood", &rare);
+    seal(&mut replica);
+    let before = replica.stream().next;
+    send(&mut replica, "flood", &Shape { key: "m".to_owned(), elements: 300, ..rare });
+    for _ in 0..2 {
+        send(&mut replica, "flood", &rare);
+        seal(&mut replica);
+    }
+    let cuts = replica.stream().cuts;
+    replica.commit(Retain { cuts, before, bytes: 0 });
+    let buckets = replica.buckets("flood", "k[0]", &EVER, DAY_MS);
+    assert_eq!(buckets.iter().map(|it| it.count).collect::<Vec<_>>(), [1, 1, 1]);
+}

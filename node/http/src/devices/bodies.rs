@@ -1,0 +1,38 @@
+//! The pool of memory for the large messages that devices post (P6).
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use bytes::Bytes;
+use drover_cluster::Cluster;
+use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_core::ids::DeviceId;
+
+use crate::azure::problem::Problem;
+use crate::azure::request::{READ_AHEAD_BYTES, read_body, read_leased};
+
+/// A throttled MQTT connection waits equally long.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+struct Bodies(Pool);
+
+impl Default for Bodies {
+    fn default() -> Self {
+        Self(Pool::new("device request bytes", 512 << 20).with_share(32 << 20))
+    }
+}
+
+/// Reads the body of an authenticated device. A short one has been read already, and needs no lease.
+pub(super) async fn read(
+    cluster: &Cluster,
+    device: &DeviceId,
+    body: Body,
+    bytes_max: usize,
+) -> Result<(Bytes, Option<Lease>), Problem> {
+    if body.size_hint().upper().is_some_and(|bytes| bytes <= READ_AHEAD_BYTES as u64) {
+        return Ok((read_body(body, bytes_max).await?, None));
+    }
+    let (pool, holder) = (cluster.node_state::<Bodies>(), Holder::device(device));
+    let (body, lease) = read_leased(body, bytes_max, &pool.0, &holder, WAIT_MAX).await?;
+    Ok((body, Some(lease)))
+}

@@ -1,0 +1,88 @@
+//! The decoder and the SQL engine as processes: their confinement, and a device whose input makes a codec loop.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use anyhow::{Context as _, Result};
+use drover_node::{DECODER_COMMAND, ENGINE_COMMAND};
+use drover_tests::clients::broker::{self, Client};
+use drover_tests::nodes::{Nodes, program};
+use drover_tests::{needs, until};
+
+use crate::queries::lines;
+
+const CODEC: &str = "function decodeUplink({ bytes: [level] }) {
+    while (level == 255);
+    return { data: { level } };
+}";
+
+async fn define_tanks(nodes: &Nodes) -> Result<()> {
+    let path = nodes.folder().join("tank.js");
+    fs::write(&path, CODEC)?;
+    nodes.drover(0, &["codecs", "put", "tank", &path.to_string_lossy()]).await?;
+    let document = r#"{"own": ["tanks/{device}"], "up": [{"decode": "js:tank"}]}"#;
+    nodes.drover(0, &["types", "put", "tank", document]).await?;
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_device_that_makes_a_codec_loop_does_not_silence_the_alarms_of_others() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    define_tanks(&nodes).await?;
+    let rule = r#"{"when": "level > 90", "alarm": "high"}"#;
+    nodes.drover(0, &["definitions", "put", "rule", "full", rule]).await?;
+    for (device, levels) in [("bad", &[255_u8, 1, 255, 255, 255][..]), ("good", &[99][..])] {
+        let login = broker::create_device(&nodes, device, "tank").await?;
+        let mut client = Client::connect(nodes.mqtt(0), &login).await?;
+        for level in levels {
+            client.publish(&format!("tanks/{device}"), [*level]).await?;
+        }
+    }
+    let alarms = async || lines(&nodes, 0, &["alarms", "list"]).await.unwrap_or_default();
+    until("the alarm of the good device", alarms, |alarms| alarms.len() == 1).await;
+    let history = nodes.drover(0, &["messages", "history", "bad"]).await?;
+    let counts = ["200 ms of CPU", "suspended"].map(|error| history.matches(error).count());
+    assert_eq!(counts, [3, 1], "{history}");
+    Ok(())
+}
+
+/// The seccomp filters of each thread. A container adds its own.
+fn filters(process: u32) -> Result<Vec<u32>> {
+    let mut counts = Vec::new();
+    for thread in fs::read_dir(format!("/proc/{process}/task"))? {
+        // It may have ended.
+        let Ok(status) = fs::read_to_string(thread?.path().join("status")) else { continue };
+        let count = status.lines().find_map(|line| line.strip_prefix("Seccomp_filters:\t"));
+        counts.push(count.context("the kernel has no seccomp")?.parse()?);
+    }
+    Ok(counts)
+}
+
+#[tokio::test]
+async fn both_children_are_confined_and_lack_the_environment_of_their_node() -> Result<()> {
+    // Only root can read the environment of the engine, so a script notes it.
+    let folder = tempfile::tempdir()?;
+    let script = folder.path().join("engine");
+    let text =
+        format!("#!/bin/sh\nexport -p >\"$0.seen\"\nexec '{}' \"$@\"\n", program()?.display());
+    fs::write(&script, text)?;
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o700))?;
+    let nodes = Nodes::start_with(1, &[("sql_engine", &script.to_string_lossy())]).await?;
+    define_tanks(&nodes).await?;
+    let zoned = "SELECT timestamptz '2026-07-01 12:00+00' AT TIME ZONE 'Europe/Berlin'";
+    assert!(nodes.drover(0, &["sql", zoned]).await?.contains("14:00"));
+
+    let decoder = nodes.child(0, DECODER_COMMAND).context("no decoder")?;
+    let engine = nodes.child(0, ENGINE_COMMAND).context("no engine")?;
+    let inherited = filters(std::process::id())?[0];
+    for child in [decoder, engine] {
+        let threads = filters(child)?;
+        assert!(threads.len() > 1 && threads.iter().all(|it| *it == inherited + 1), "{threads:?}");
+    }
+    for path in [script.with_extension("seen"), format!("/proc/{decoder}/environ").into()] {
+        let variables = fs::read_to_string(&path)?.replace("DROVER_PANIC_FILE", "");
+        assert!(!variables.is_empty() && !variables.contains("DROVER_"), "{}", path.display());
+    }
+    Ok(())
+}
