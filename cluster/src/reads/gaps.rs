@@ -201,7 +201,13 @@ impl<'a> Readers<'a> {
             return Ok(self.recorded(&reader));
         }
         let is_at_risk = self.is_at_risk(sources, next.max(self.stream.first))?;
-        Ok(Loss { is_at_risk, ..self.with_pending(&Gap::before(self.stream.first, next, reader)) })
+        // Retention may have thinned the stream after its first offset. A page that cannot be read has an alarm of its own.
+        let limit = stream::PageLimit { messages: 100, bytes: 64 * 1024, sources };
+        let read = || at_length(|| stream::read(&*self.shared.storage, self.shard, next, limit));
+        let page = self.stream.may_lack(sources, next).then(read).and_then(Result::ok);
+        let gap = page.and_then(|page| Gap::in_page(&page, next, sources, || reader.clone()));
+        let gap = gap.unwrap_or_else(|| Gap::before(self.stream.first, next, reader));
+        Ok(Loss { is_at_risk, ..self.with_pending(&gap) })
     }
 
     /// The same for a route of the audit log.
