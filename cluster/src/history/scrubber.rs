@@ -134,7 +134,7 @@ impl History {
         info!("the scrubber has read all files and tables");
         storage.files().upkeep.notify_one();
         state.scrubbed = state.began.take();
-        state.save(storage)
+        state.save(storage).inspect(|()| storage.sync(Box::new(drop)))
     }
 
     /// Saves the time of new damage, so that a restart does not clear its alarm.
@@ -149,6 +149,8 @@ impl History {
             Ok(()) => *self.saved_damage.lock() = count,
             Err(error) => warn!(%error, "the time of a file's damage cannot be saved"),
         }
+        // An idle node syncs nothing by itself. The store reports its own failure.
+        self.storage.sync(Box::new(drop));
     }
 
     fn has_recent_damage(&self) -> bool {

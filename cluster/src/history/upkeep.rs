@@ -87,7 +87,6 @@ impl History {
 
     /// Returns whether it has fetched a file.
     async fn round(self: &Arc<Self>, meta: &Meta, done: &mut BTreeMap<ShardId, Done>) -> bool {
-        self.save_damage();
         self.announce_hold().await;
         let (mut missing, mut garbage) = (Vec::new(), BTreeMap::new());
         for shard in meta.shard_count.shards() {
@@ -107,6 +106,7 @@ impl History {
         }
         let names: BTreeSet<_> = missing.iter().map(|file| file.name).collect();
         self.storage.files().retain_lost(|name| names.contains(name));
+        self.save_damage();
         metrics::history(&self.summary());
         !missing.is_empty() && (self.fetch_some(missing).await || self.fetch_for_erasure().await)
     }
