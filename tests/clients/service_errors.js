@@ -47,7 +47,7 @@ async function ofRegistry() {
   await refused(400, 'ArgumentInvalid', 'ArgumentError', send('PUT', `/devices/one${VERSION}`, { deviceId: 'other' }));
   await refused(400, 'ArgumentInvalid', 'ArgumentError', registry.updateTwin('pump', { tags: { 'a.b': 1 } }, '*'));
   await refused(400, 'ArgumentInvalid', 'ArgumentError', registry.createQuery('SELECT FROM').next());
-  await refused(400, 'ArgumentInvalid', 'ArgumentError', registry.createQuery('SELECT * FROM devices', -1).next());
+  await refused(400, 'ArgumentInvalid', 'ArgumentError', registry.createQuery('SELECT * FROM devices', -2).next());
   await refused(400, 'ArgumentInvalid', 'ArgumentError', registry.createQuery('SELECT * FROM devices').next('no token'));
   await refused(400, 'ArgumentNull', 'ArgumentError', send('PUT', `/devices/one${VERSION}`));
   await refused(400, 'IotHubFormatError', 'ArgumentError', registry.updateTwin('pump', '{"tags":', '*'));
