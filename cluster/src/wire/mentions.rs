@@ -26,6 +26,8 @@ const BRIDGE: &str = "bridge";
 const BATCHES: &str = "v1/gateway/";
 /// Its topics about the gateway itself.
 const OWN: &str = "v1/devices/";
+/// Its gateway sends log lines as readings of its own, with this as the last word of their names.
+const LOGS: &str = "LOGS";
 
 /// The ways in which messages name one child.
 #[derive(Debug)]
@@ -88,7 +90,7 @@ impl Mentions {
         }
         let is_own = has_own_readings(content) || sent.topic.starts_with(OWN);
         if is_own && self.address.is_none() {
-            return Left::All;
+            return if sent.topic.starts_with(OWN) { self.left_of_logs(sent) } else { Left::All };
         }
         let mut levels = sent.topic.split('/');
         let verb = levels.nth(1).filter(|level| *level == BRIDGE).and(levels.next());
@@ -119,6 +121,51 @@ impl Mentions {
             return Left::All;
         }
         Left::Rest(Box::new(Publication { payload: render_value(&body).into(), ..sent }))
+    }
+
+    /// In a log line, the name counts wherever it is a whole word. A false match costs that line, and no data of a sibling.
+    fn left_of_logs(&self, sent: Publication) -> Left {
+        let Ok(mut body) = parse_value(&sent.payload) else { return Left::All };
+        let mut is_changed = false;
+        let has_rest = self.prune_logs(&mut body, &mut is_changed);
+        if !is_changed {
+            return Left::All;
+        }
+        if !has_rest {
+            return Left::Nothing;
+        }
+        Left::Rest(Box::new(Publication { payload: render_value(&body).into(), ..sent }))
+    }
+
+    /// Removes the log lines that name the child. Returns whether more than a timestamp is left.
+    fn prune_logs(&self, value: &mut Value, is_changed: &mut bool) -> bool {
+        match value {
+            Value::Array(items) => {
+                items.retain_mut(|item| self.prune_logs(item, is_changed));
+                !items.is_empty()
+            }
+            Value::Object(members) => {
+                members.retain(|key, it| {
+                    let is_named = key.rsplit('_').next() == Some(LOGS)
+                        && it.as_text().is_some_and(|line| self.is_word_in(line));
+                    *is_changed |= is_named;
+                    !is_named && (key != "values" || self.prune_logs(it, is_changed))
+                });
+                members.keys().any(|key| key != "ts")
+            }
+            Value::Null
+            | Value::Bool(_)
+            | Value::Integer(_)
+            | Value::Decimal(_)
+            | Value::Text(_) => true,
+        }
+    }
+
+    fn is_word_in(&self, line: &str) -> bool {
+        line.match_indices(self.name.as_str()).any(|(place, name)| {
+            !(line[..place].ends_with(char::is_alphanumeric)
+                || line[place + name.len()..].starts_with(char::is_alphanumeric))
+        })
     }
 
     /// The name must be the key of a list or an object, or the value of `device`.
@@ -275,6 +322,18 @@ mod tests {
             ("v1/gateway/rpc", r#"{"device": "a","#, ""),
         ] {
             assert_eq!(left("a", topic, payload), expected, "{topic} {payload}");
+        }
+    }
+
+    #[test]
+    fn a_gateways_own_readings_lose_the_log_lines_that_name_the_child() {
+        for (payload, expected) in [
+            (r#"[{"ts":1,"values":{"modbus_LOGS":"Tank 1: 7","LOGS":"'Tank 1' is off"}}]"#, ""),
+            (r#"[{"LOGS":"Tank 1"},{"LOGS":"Tank 2"}]"#, r#"[{"LOGS":"Tank 2"}]"#),
+            (r#"{"LOGS":"Tank 1","load":3}"#, r#"{"load":3}"#),
+            (r#"{"LOGS":"Tank 10, OilTank 1","place":"Tank 1"}"#, "="),
+        ] {
+            assert_eq!(left("Tank 1", "v1/devices/me/telemetry", payload), expected, "{payload}");
         }
     }
 
