@@ -113,7 +113,8 @@ async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()
     let before = count(&admin.all_messages().await?, kept);
     for verb in ["delete", "erase"] {
         for (id, _, [child, _]) in GATEWAYS {
-            run(&nodes, &format!("devices {verb} {id}~{child}")).await?;
+            let said = run(&nodes, &format!("devices {verb} {id}~{child}")).await?;
+            assert_eq!(said.contains("the gateway's own readings"), verb == "erase", "{said}");
         }
     }
     let all = admin.all_messages().await?;
