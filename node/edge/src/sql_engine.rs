@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Holder, Rate, Rates};
+use drover_cluster::admission::{Holder, Pool, Rate, Rates};
 use drover_core::access::Permission;
 use drover_core::refusal::Class;
 use drover_proto::engine::{self, Failure, Statement};
@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Streaming;
 
 pub use self::engines::Claim;
-use self::engines::Engines;
+use self::engines::{Engines, give_way, make_room, retry};
 pub use self::process::ENGINE_COMMAND;
 pub use self::process::{Process, is_being_built};
 use self::store::Store;
@@ -40,9 +40,8 @@ const INTERNAL: &str = "XX000";
 
 /// An identity whose engines keep failing waits ten seconds for each new one.
 const CRASHES: Rate = Rate { per_second: 0.1, burst: 6.0 };
-/// The longest wait for an engine, and the time between two attempts while all are in use.
+/// The longest wait for an engine.
 const WAIT_MAX: Duration = Duration::from_secs(20);
-const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 pub fn failure(code: &str, text: impl Into<String>) -> Failure {
     Failure { code: code.to_owned(), text: text.into() }
@@ -57,6 +56,8 @@ pub struct SqlEngine {
     /// Serves the engine's reads. The engine ends with these threads.
     readers: Handle,
     engines: Arc<Mutex<Engines>>,
+    /// One identity at a time looks for room, so that none overtakes another.
+    starts: Pool,
     crashes: Arc<Rates>,
     /// It has a weak reference for each engine that runs a query.
     busy: Arc<()>,
@@ -70,9 +71,15 @@ impl SqlEngine {
             starter: Handle::current(),
             readers,
             engines: Arc::new(Mutex::new(engines)),
+            starts: Pool::new("starts of SQL engines", 1),
             crashes: Arc::new(Rates::new("crashes of SQL engines", CRASHES)),
             busy: Arc::default(),
         }
+    }
+
+    /// Waits while the engine of an identity is being drained for another. The caller must hold no claim.
+    pub async fn give_way(&self, holder: &Holder) {
+        give_way(&self.engines, holder).await;
     }
 
     /// Returns the engine of an identity, if it is running.
@@ -82,19 +89,23 @@ impl SqlEngine {
 
     /// Returns the engine of an identity, or starts one. Call it only for authenticated clients.
     pub async fn engine(&self, holder: &Holder) -> Result<(Process, Claim), Failure> {
+        self.give_way(holder).await;
         if let Some(running) = self.running(holder) {
             return Ok(running);
         }
         let (this, holder) = (self.clone(), holder.clone());
         let starting = AbortOnDropHandle::new(self.starter.spawn(async move {
-            loop {
+            let in_turn = async {
                 if let Err(penalty) = this.crashes.try_spend(&holder, 0) {
                     sleep(penalty).await;
                 }
-                if let Some(started) = this.try_start(&holder).transpose() {
-                    return started;
-                }
-                sleep(RETRY_INTERVAL).await;
+                let _turn = this.starts.take(&holder, 1).await;
+                make_room(&this.engines, || this.try_start(&holder).transpose()).await
+            };
+            tokio::select! {
+                started = in_turn => started,
+                // Another connection of the identity was ahead in the queue.
+                running = retry(|| this.running(&holder)) => Ok(running),
             }
         }));
         let text = "other users and policies use all SQL engines of this node: try again, use another node, or raise sql.engines";

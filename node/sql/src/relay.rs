@@ -86,6 +86,9 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
     }
 
     pub(super) async fn answer(&mut self, kind: u8, body: &[u8]) -> Result<(), End> {
+        if self.claim.is_none() && !self.awaits_sync {
+            self.sql_engine.give_way(&self.holder).await;
+        }
         // After this claim, the engine of the link is either kept or has ended.
         self.claim = self.sql_engine.running(&self.holder).map(|(_, claim)| claim);
         let link = self.link.take().filter(|link| !link.process.has_ended());
@@ -118,6 +121,7 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
                 "the SQL engine was restarted and has lost the prepared statements: connect again";
             return Err(fatal("57P02", text));
         }
+        self.claim = None;
         let (mut process, claim) = self.sql_engine.engine(&self.holder).await?;
         self.claim = Some(claim);
         let (inputs, receiver) = mpsc::channel(2);

@@ -1,19 +1,24 @@
 //! One engine for each identity, so that a statement that crashes or blocks it ends no query of another identity (P6).
 //!
 //! When `sql.engines` are running, the least recently used idle one makes room. Its connections resume at a new engine.
+//! If none is idle, engines are drained: their new statements wait until one of them has become idle.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use drover_cluster::admission::Holder;
 use drover_proto::engine::Failure;
-use tokio::time::Instant;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::process::Process;
 
 /// A claim ends this long after `sql.time`, unless its identity uses the engine again. By then its statements have ended.
 const CLAIM_GRACE: Duration = Duration::from_secs(30);
+/// A waiting identity drains one more engine at this interval, because a long query or a cursor may keep the earlier ones.
+const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Keeps an engine from being replaced.
 #[derive(Debug)]
@@ -33,6 +38,43 @@ struct Running {
     process: Process,
     claims: Arc<()>,
     claimed_at: Instant,
+    started_at: Instant,
+    /// Alive while an identity waits for this engine to become idle.
+    waiter: Weak<()>,
+}
+
+/// Repeats an attempt to start an engine, and drains more and more engines meanwhile, the oldest first.
+pub(super) async fn make_room<T>(engines: &Mutex<Engines>, attempt: impl Fn() -> Option<T>) -> T {
+    let (waiter, mut drained_at) = (Arc::new(()), Instant::now());
+    retry(|| {
+        if drained_at.elapsed() >= DRAIN_INTERVAL {
+            drained_at = Instant::now();
+            let mut engines = engines.lock();
+            let serving = engines.running.values_mut().filter(|it| !it.is_draining());
+            if let Some(oldest) = serving.min_by_key(|it| it.started_at) {
+                oldest.waiter = Arc::downgrade(&waiter);
+            }
+        }
+        attempt()
+    })
+    .await
+}
+
+/// Waits while the identity's engine is being drained. That ends with the call of [`make_room`].
+pub(super) async fn give_way(engines: &Mutex<Engines>, holder: &Holder) {
+    let is_draining = || engines.lock().running.get(holder).is_some_and(Running::is_draining);
+    while is_draining() {
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+pub(super) async fn retry<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
+    loop {
+        if let Some(result) = attempt() {
+            return result;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
 }
 
 impl Engines {
@@ -64,7 +106,13 @@ impl Engines {
             };
             oldest.process.stop();
         }
-        let new = Running { process: start()?, claims: Arc::default(), claimed_at: Instant::now() };
+        let new = Running {
+            process: start()?,
+            claims: Arc::default(),
+            claimed_at: Instant::now(),
+            started_at: Instant::now(),
+            waiter: Weak::new(),
+        };
         Ok(Some(self.running.entry(holder.clone()).or_insert(new).claim()))
     }
 }
@@ -75,7 +123,46 @@ impl Running {
         (self.process.clone(), Claim { _count: Arc::clone(&self.claims) })
     }
 
+    fn is_draining(&self) -> bool {
+        self.waiter.strong_count() > 0
+    }
+
     fn is_claimed(&self) -> bool {
         Arc::strong_count(&self.claims) > 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_identity_with_overlapping_statements_makes_room_and_loses_none() {
+        let engines = Mutex::new(Engines::new(2, Duration::from_mins(1)));
+        let [reader, busy, late] = ["reader", "busy", "late"].map(|it| Holder::User(it.into()));
+        let start = |holder: &Holder| {
+            engines.lock().claim_or_start(holder, || Ok(Process::unconnected())).unwrap()
+        };
+        let (oldest, _cursor) = start(&reader).unwrap();
+        let connection = async |delay_ms: u64| {
+            sleep(Duration::from_millis(delay_ms)).await;
+            for _ in 0..100 {
+                give_way(&engines, &busy).await;
+                let Some((process, _claim)) = start(&busy) else { break };
+                sleep(Duration::from_millis(300)).await;
+                assert!(!process.has_ended());
+            }
+        };
+        let waiting = async {
+            sleep(Duration::from_millis(200)).await;
+            assert!(start(&late).is_none());
+            timeout(3 * DRAIN_INTERVAL, make_room(&engines, || start(&late))).await
+        };
+        let ((), (), started) = tokio::join!(connection(10), connection(150), waiting);
+        assert!(started.is_ok() && !oldest.has_ended());
+        assert!(give_way(&engines, &reader).now_or_never().is_some());
     }
 }

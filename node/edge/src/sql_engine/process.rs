@@ -111,6 +111,12 @@ impl Process {
         Ok(Self { client, stop, end })
     }
 
+    #[cfg(test)]
+    pub(super) fn unconnected() -> Self {
+        let client = EngineClient::new(Channel::from_static("http://engine").connect_lazy());
+        Self { client, stop: CancellationToken::new(), end: watch::channel(None).1 }
+    }
+
     pub(super) fn stop(&self) {
         self.stop.cancel();
     }
