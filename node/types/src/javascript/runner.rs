@@ -170,6 +170,7 @@ async fn execute(
             Err(_) => continue,
         };
         *slot = Some(running);
+        script.trust(sender);
         return result;
     };
     script.count_overrun(sender);

@@ -2,6 +2,7 @@
 //!
 //! An overrun counts against the sender of the input. The codec itself is never switched off, because other devices need it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,9 +19,11 @@ use crate::metrics::CODEC_OVERRUNS;
 const OF_SENDER: Rate = Rate { per_second: 1.0 / 60.0, burst: 2.0 };
 /// A gateway can invent children, so it also pays for them. Twenty bad children do not suspend their siblings.
 const OF_GATEWAY: Rate = Rate { per_second: 0.5, burst: 64.0 };
-/// A call fails if this many overruns happen while it waits. That takes as many identities, and limits the backlog of a codec
-/// that fails for a whole fleet.
+/// After an overrun of its own, an identity's call fails if this many others happen while it waits. That limits the backlog of a
+/// codec that fails for a whole fleet. An identity whose last call kept the limits never fails because of others.
 const OVERRUNS_AHEAD_MAX: u64 = 32;
+/// The same for an identity's first call: about a minute. A longer wait would keep a fleet's messages from being stored.
+const OVERRUNS_AHEAD_OF_FIRST_MAX: u64 = 256;
 
 /// One version of a codec in JavaScript.
 pub struct Script {
@@ -35,6 +38,8 @@ pub struct Script {
 struct Penalties {
     senders: Rates,
     gateways: Rates,
+    /// How many overruns the next call of each identity waits for.
+    patience: parking_lot::Mutex<BTreeMap<Holder, u64>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +73,7 @@ impl Script {
         let penalties = || Penalties {
             senders: Rates::new("codec overruns", OF_SENDER),
             gateways: Rates::new("codec overruns of gateways", OF_GATEWAY),
+            patience: parking_lot::Mutex::default(),
         };
         Self {
             source: source.into(),
@@ -86,7 +92,9 @@ impl Script {
         }
         let before = self.overruns.load(Ordering::Relaxed);
         let turn = Arc::clone(&self.turn).lock_owned().await;
-        if self.overruns.load(Ordering::Relaxed) - before >= OVERRUNS_AHEAD_MAX {
+        let patience = self.penalties(sender).patience.lock().get(&sender.identity).copied();
+        let ahead = self.overruns.load(Ordering::Relaxed) - before;
+        if ahead >= patience.unwrap_or(OVERRUNS_AHEAD_OF_FIRST_MAX) {
             return Err("the codec breaks limits for many devices: correct it".to_owned());
         }
         Ok(turn)
@@ -96,7 +104,13 @@ impl Script {
         self.turn.try_lock().is_err()
     }
 
+    /// Notes a call that has kept the limits.
+    pub(super) fn trust(&self, sender: &Sender) {
+        self.penalties(sender).patience.lock().insert(sender.identity.clone(), u64::MAX);
+    }
+
     pub(super) fn count_overrun(&self, sender: &Sender) {
+        self.penalties(sender).patience.lock().insert(sender.identity.clone(), OVERRUNS_AHEAD_MAX);
         counter!(CODEC_OVERRUNS).increment(1);
         self.overruns.fetch_add(1, Ordering::Relaxed);
         for (rates, holder) in self.accounts(sender) {
@@ -104,8 +118,12 @@ impl Script {
         }
     }
 
+    fn penalties(&self, sender: &Sender) -> &Penalties {
+        &self.penalties[sender.direction as usize]
+    }
+
     fn accounts<'a>(&'a self, sender: &'a Sender) -> [(&'a Rates, &'a Holder); 2] {
-        let Penalties { senders, gateways } = &self.penalties[sender.direction as usize];
+        let Penalties { senders, gateways, .. } = self.penalties(sender);
         [(senders, &sender.own), (gateways, &sender.identity)]
     }
 }
@@ -140,6 +158,10 @@ mod tests {
 
     fn up(device: &DeviceId) -> Sender {
         Sender::new(Some(device), Direction::Up)
+    }
+
+    fn fleet(size: u32) -> impl Iterator<Item = Sender> {
+        (0..size).map(|number| up(&id(&format!("pump-{number}"))))
     }
 
     /// Sends bad inputs at once. Returns how many of them have run.
@@ -184,8 +206,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_codec_that_fails_for_a_fleet_has_a_limited_backlog_and_stays_on() {
         let script = Script::new("");
-        let fleet = (0..100).map(|number| up(&id(&format!("pump-{number}"))));
-        assert_eq!(overruns(&script, fleet).await, 32);
+        assert_eq!(overruns(&script, fleet(300)).await, 256);
+        assert_eq!(overruns(&script, fleet(100)).await, 32);
         assert!(script.admit(&up(&id("pump-99"))).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_device_whose_last_call_kept_the_limits_runs_behind_any_flood() {
+        let (script, honest) = (Script::new(""), up(&id("valve")));
+        script.trust(&honest);
+        assert_eq!(overruns(&script, fleet(300).chain([honest])).await, 256 + 1);
     }
 }
