@@ -19,7 +19,7 @@ use drover_tests::clients::{Admin, Device, HOST};
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, programs, until};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use serde_json::json;
@@ -181,16 +181,19 @@ async fn an_identity_gets_its_share_of_connections_and_loses_them_when_it_is_del
 #[needs("time")]
 #[tokio::test]
 async fn a_back_end_above_its_rate_is_slowed_down_and_others_are_not() -> Result<()> {
-    let settings = [("limits.back_end_requests_per_second", "2"), ("limits.back_end_burst", "10")];
+    let settings = [
+        ("limits.back_end_requests_per_second", "2"),
+        ("limits.back_end_burst", "10"),
+        ("limits.connect_timeout", "5m"),
+    ];
     let hub = Hub::start(&settings).await?;
-    let (mut greedy, mut refused) = (hub.rest("greedy").await?, None);
-    for _ in 0..200 {
-        let answer = greedy.ask(GET_TWIN, &[], b"").await?;
-        if answer.status != 200 {
-            refused = Some(answer);
-            break;
-        }
+    // All at once: one after another, slow requests would stay below the rate.
+    let mut clients = Vec::new();
+    for _ in 0..64 {
+        clients.push(hub.rest("greedy").await?);
     }
+    let answers = try_join_all(clients.iter_mut().map(|it| it.ask(GET_TWIN, &[], b""))).await?;
+    let refused = answers.into_iter().find(|answer| answer.status != 200);
     let refused = refused.context("no request was refused")?;
     assert_eq!((refused.outcome(), refused.header("retry-after")), (THROTTLED, Some("1")));
     assert_eq!(hub.rest("modest").await?.ask(GET_TWIN, &[], b"").await?.status, 200);
@@ -314,7 +317,13 @@ async fn unread_responses_take_only_their_callers_shares_of_bytes_and_calls() ->
 #[needs("psql")]
 #[tokio::test]
 async fn floods_of_methods_bodies_and_sql_connections_leave_room_for_others() -> Result<()> {
-    let hub = Hub::start(&[("sql.connections", "2")]).await?;
+    let settings = [
+        ("sql.connections", "2"),
+        ("limits.connect_timeout", "5m"),
+        // The audit records of a thousand calls must be written in this time.
+        ("limits.request_timeout", "20s"),
+    ];
+    let hub = Hub::start(&settings).await?;
     let (nodes, owner) = (&hub.nodes, hub.nodes.admin(0)?);
 
     let sql = |policy: &str| psql(nodes, 0, policy, &hub.key);
@@ -329,16 +338,19 @@ async fn floods_of_methods_bodies_and_sql_connections_leave_room_for_others() ->
     let (key, mut stalled) = (owner.create_device("hog").await?, Vec::new());
     let batch = "Content-Type: application/vnd.microsoft.iothub.json";
     let headers = [batch, "Content-Length: 524288", "Expect: 100-continue"];
-    let stall = async || {
-        let mut client = hub.https("hog", &key).await?;
-        client.begin("POST /devices/hog/messages/events", &headers).await.map(|()| client)
-    };
+    // The handshakes come first, because the node waits only so long for a body.
     for _ in 0..64 {
-        let mut client = stall().await?;
-        assert_eq!(client.answer().await?.status, 100);
-        stalled.push(client);
+        stalled.push(hub.https("hog", &key).await?);
     }
-    let (mut waiting, mut pump) = (stall().await?, hub.https("pump", &hub.key).await?);
+    let mut waiting = hub.https("hog", &key).await?;
+    let mut pump = hub.https("pump", &hub.key).await?;
+    for client in &mut stalled {
+        client.begin("POST /devices/hog/messages/events", &headers).await?;
+    }
+    for client in &mut stalled {
+        assert_eq!(client.answer().await?.status, 100);
+    }
+    waiting.begin("POST /devices/hog/messages/events", &headers).await?;
     let posted = pump.ask("POST /devices/pump/messages/events", &[], &vec![0; 100_000]).await?;
     assert_eq!(posted.status, 204);
     assert!(waiting.answer().now_or_never().is_none(), "the device has announced 32 MiB");
