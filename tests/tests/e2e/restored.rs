@@ -289,7 +289,9 @@ async fn a_node_that_was_behind_is_recovered_with_the_same_care() -> Result<()> 
     // The pump has carried out the first command, but this node has no record of that.
     let admin = nodes.admin(0)?;
     admin.send_command("pump", "new").await?;
-    for (command, text) in admin.mailbox("pump").await?.iter().zip(["may already", "never sent"]) {
+    let (mailbox, texts) = (admin.mailbox("pump").await?, ["may already", "never sent"]);
+    assert_eq!(mailbox.len(), texts.len(), "{mailbox:?}");
+    for (command, text) in mailbox.iter().zip(texts) {
         let said = nodes.drover(0, &["commands", "cancel", "pump", &command.message_id]).await?;
         assert!(said.contains(text), "{said}");
     }
