@@ -371,6 +371,15 @@ fn encode(
     Encoded { replace, files, days, messages: Vec::new() }
 }
 
+/// What sealing knows of the names in the earlier parts of a day. It matters only if a name has no room.
+enum EarlierNames {
+    Known,
+    /// A file is lost, or was lost when another part was sealed.
+    Lost,
+    /// Another attempt or another node may read them.
+    Unreadable(Error),
+}
+
 /// Makes the rollups of a new segment. The samples of a device come one after the other.
 pub(super) struct Roller<'a> {
     storage: &'a dyn Storage,
@@ -380,8 +389,8 @@ pub(super) struct Roller<'a> {
     earlier: Vec<Rollups>,
     horizons: Option<Box<Horizons>>,
     device: Option<DeviceId>,
-    /// Days of that device. Each has the error if its earlier files could not be read, which matters only if a name has no room.
-    open: BTreeMap<Place, (OpenDay, Option<Error>)>,
+    /// Days of that device.
+    open: BTreeMap<Place, (OpenDay, EarlierNames)>,
     open_bytes: usize,
     /// Where `done` has parts of that device's days.
     closed: BTreeSet<(Place, usize)>,
@@ -445,12 +454,20 @@ impl<'a> Roller<'a> {
         }
     }
 
-    fn open_day(&self, device: &DeviceId, place: Place) -> (OpenDay, Option<Error>) {
+    fn open_day(&self, device: &DeviceId, place: Place) -> (OpenDay, EarlierNames) {
         let reader = Reader { storage: self.storage, shard: self.shard, device };
         let mut days = place.0..place.0 + 1;
-        let (mut known, error) = match reader.days(&self.earlier, &mut days, Order::Ascending) {
-            Ok(mut found) => (found.remove(&place).unwrap_or_default(), None),
-            Err(error) => (Day::default(), Some(error)),
+        let (mut known, earlier) = match reader.days(&self.earlier, &mut days, Order::Ascending) {
+            Ok(mut found) => {
+                let day = found.remove(&place).unwrap_or_default();
+                let earlier =
+                    if day.is_exclusive() { EarlierNames::Lost } else { EarlierNames::Known };
+                (day, earlier)
+            }
+            Err(Error::Missing(file)) if self.storage.files().is_lost(&file.name) => {
+                (Day::default(), EarlierNames::Lost)
+            }
+            Err(error) => (Day::default(), EarlierNames::Unreadable(error)),
         };
         for (_, index) in self.closed.range((place, 0)..(place, usize::MAX)) {
             let part: Day = record::decode(self.done[*index].value.clone()).unwrap_or_default();
@@ -458,15 +475,17 @@ impl<'a> Roller<'a> {
                 known.admit(name);
             }
         }
-        (OpenDay::after(known.admitted()), error)
+        (OpenDay::after(known.admitted()), earlier)
     }
 
     fn close_days(&mut self) {
         let Some(device) = &self.device else { return };
-        for (place, (day, error)) in std::mem::take(&mut self.open) {
-            let day = day.close(self.offsets.end);
-            if day.has_others && error.is_some() {
-                self.failure = error;
+        for (place, (day, earlier)) in std::mem::take(&mut self.open) {
+            let mut day = day.close(self.offsets.end);
+            match earlier {
+                EarlierNames::Lost => day.exclude_others(),
+                EarlierNames::Unreadable(error) if day.has_others => self.failure = Some(error),
+                EarlierNames::Known | EarlierNames::Unreadable(_) => {}
             }
             let pair = Pair { key: key(device, place).into(), value: record::encode(&day) };
             let bytes = size_of::<Pair>() + pair.encoded_len();

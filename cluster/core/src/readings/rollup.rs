@@ -39,6 +39,9 @@ pub struct Day {
     /// The encoded total and [`Hours`] of each name, so that a chart decodes only its own.
     #[cbor(n(2), with = "front_coded")]
     names: BTreeMap<String, ByteVec>,
+    /// Set if it may have dropped names that other parts of the day have. Then only its own names can be complete.
+    #[n(3)]
+    is_exclusive: Option<bool>,
 }
 
 /// The names that have room in one day, as hashes: a paged read carries them from page to page.
@@ -124,8 +127,24 @@ impl Day {
         has_room
     }
 
-    /// Adds the same day as later messages have it.
-    pub fn absorb(&mut self, later: Self) {
+    pub fn is_exclusive(&self) -> bool {
+        self.is_exclusive.is_some()
+    }
+
+    /// Notes that its names were chosen without knowing those of the day's other parts.
+    pub fn exclude_others(&mut self) {
+        self.is_exclusive = self.has_others.then_some(true);
+    }
+
+    /// Adds the same day as later messages have it. It drops the names that may be incomplete.
+    pub fn absorb(&mut self, mut later: Self) {
+        if self.is_exclusive() || later.is_exclusive() && self.has_others {
+            later.retain(|name| self.names.contains_key(name));
+        }
+        if later.is_exclusive() {
+            self.retain(|name| later.names.contains_key(name));
+            self.is_exclusive = later.is_exclusive;
+        }
         self.until = self.until.max(later.until);
         self.has_others |= later.has_others;
         if self.names.is_empty() {
@@ -133,7 +152,9 @@ impl Day {
             return;
         }
         for name in later.names() {
-            if let Some(hours) = later.hours(name).filter(|_| self.admit(name)) {
+            if !self.admit(name) {
+                self.exclude_others();
+            } else if let Some(hours) = later.hours(name) {
                 self.merge(name, hours);
             }
         }
@@ -206,7 +227,7 @@ impl OpenDay {
 
     /// The rollups of the added samples.
     pub fn close(self, until: Offset) -> Day {
-        let mut day = Day { until, has_others: self.has_others, names: BTreeMap::new() };
+        let mut day = Day { until, has_others: self.has_others, ..Day::default() };
         for (name, hours) in self.added {
             day.merge(&name, hours);
         }

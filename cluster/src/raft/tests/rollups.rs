@@ -14,8 +14,10 @@ use prost::Message as _;
 
 use super::changes::create;
 use super::sealed::Replica;
+use crate::storage::files::put;
 use crate::storage::segments::plan::{self, Sealing};
 use crate::storage::{Order, ScanLimit, Storage as _, Table, keys, rollups};
+use crate::wire::history::FileKind;
 use crate::wire::message::Content;
 
 /// A midnight.
@@ -178,4 +180,27 @@ fn a_chart_that_begins_before_the_kept_messages_has_the_days_without_room_for_it
     replica.commit(Retain { cuts, before, bytes: 0 });
     let buckets = replica.buckets("flood", "k[0]", &EVER, DAY_MS);
     assert_eq!(buckets.iter().map(|it| it.count).collect::<Vec<_>>(), [1, 1, 1]);
+}
+
+#[test]
+fn a_day_with_too_many_names_is_sealed_without_its_lost_file_and_is_right_after_the_repair() {
+    let mut replica = replica();
+    let shape =
+        |days, key: &str, elements| Shape { days, key: key.to_owned(), element: "1", elements };
+    send(&mut replica, "flood", &shape(1, "k", 1));
+    seal(&mut replica);
+    let storage = replica.storage.clone();
+    let all = storage.files().list(ShardId::FIRST).expect("readable");
+    let lost = all.into_iter().find(|it| it.name.kind == FileKind::Rollups).expect("a file");
+    let bytes = storage.files().get(&lost.name).expect("intact");
+    storage.files().remove(ShardId::FIRST, &[lost]).expect("removed");
+    storage.files().note_lost(lost.name);
+    send(&mut replica, "flood", &shape(3, "m", 300));
+    send(&mut replica, "flood", &shape(3, "k", 1));
+    seal(&mut replica);
+    put(&storage, &lost.name, &bytes).expect("repaired");
+    for (name, count) in [("a", 3), ("k[0]", 2), ("m[0]", 1), ("m[299]", 1)] {
+        assert_eq!(replica.buckets("flood", name, &EVER, DAY_MS)[0].count, count, "{name}");
+    }
+    assert!(days(&replica, "flood", Order::Ascending)[0].day.hours("a").is_some());
 }
