@@ -3,7 +3,7 @@
 //! It visits one device of a shard after the other. A page can end within a device, so the caller merges the entries of a device
 //! until [`Place::key`] has passed them.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -33,8 +33,6 @@ const ENTRIES_MAX: usize = 2_048;
 const DAYS_AT_ONCE: usize = 8;
 /// A step ends with the day or the message that brings its memory to this.
 const STEP_BYTES: usize = 4 << 20;
-/// Room for the names of 98 full days, which is more than telemetry can be late. Later days take another pass.
-const ADMITTED_BYTES_MAX: usize = 600 * 1024;
 const EVENTS_AT_ONCE: PageLimit = PageLimit {
     messages: 512,
     bytes: 1024 * 1024,
@@ -84,9 +82,6 @@ pub struct Place {
     /// Set once the rollups of some days are read.
     #[n(3)]
     unrolled: Option<Unrolled>,
-    /// By midnight. If each step chose its own names, a device with too many would have incomplete hours.
-    #[n(4)]
-    admitted: BTreeMap<LogTime, Admitted>,
 }
 
 /// The messages that those rollups lack.
@@ -104,7 +99,7 @@ struct Unrolled {
 #[derive(Debug, Encode, Decode)]
 #[cbor(flat)]
 pub enum Entry {
-    /// Some readings of the day that begins at this time.
+    /// Some readings of the day that begins at this time. With [`Day::has_others`], a wanted name may be missing.
     #[n(0)]
     Day(#[n(0)] LogTime, #[n(1)] Day),
     #[n(1)]
@@ -115,9 +110,6 @@ pub enum Entry {
     /// The device was deleted, and with it the alarms before this entry.
     #[n(3)]
     Deleted(#[n(0)] LogTime),
-    /// The device's days from this midnight on will be read again. The caller drops their earlier entries.
-    #[n(4)]
-    Postponed(#[n(0)] LogTime),
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -131,24 +123,7 @@ pub struct SummaryPage {
 
 impl Place {
     fn start(device: DeviceId) -> Self {
-        Self {
-            device,
-            from: LogTime::default(),
-            after: None,
-            unrolled: None,
-            admitted: BTreeMap::new(),
-        }
-    }
-
-    /// Forgets the days for whose names it has no room, and returns the first of them.
-    fn postpone(&mut self) -> Option<LogTime> {
-        let mut bytes = 0;
-        let (&first, _) = self.admitted.iter().find(|(_, names)| {
-            bytes += names.bytes();
-            bytes > ADMITTED_BYTES_MAX
-        })?;
-        self.admitted.retain(|midnight, _| *midnight < first);
-        Some(first)
+        Self { device, from: LogTime::default(), after: None, unrolled: None }
     }
 
     /// Later pages have no entries of an earlier device, or of an earlier day of this one.
@@ -162,7 +137,7 @@ impl Entry {
     pub fn weight(&self) -> usize {
         match self {
             Self::Day(_, day) => day.names().count().max(day.bytes() / 1_024),
-            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) | Self::Postponed(_) => 1,
+            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) => 1,
         }
     }
 }
@@ -255,11 +230,14 @@ impl ReadSummary {
             rollups::fold_while(store, shard, device, &times, order, DAYS_AT_ONCE, measure)?;
         times.end = times.end.min(end.unwrap_or(times.end));
         let subject = Subject::new(store, shard, &place.device)?;
-        let add = |entries: &mut Vec<Entry>, rollups::Stored { midnight, generation, mut day }| {
+        let add = |days: &mut Vec<(LogTime, Day)>,
+                   rollups::Stored { midnight, generation, mut day }| {
             day.retain(|name| self.wants(name));
-            entries.extend(subject.has(generation).then_some(Entry::Day(midnight, day)));
+            let found = day.names().count();
+            day.has_others &= self.names.as_ref().is_none_or(|names| found < names.len());
+            days.extend(subject.has(generation).then_some((midnight, day)));
         };
-        let (entries, first) = rollups::fold(store, shard, &place.device, &times, add)?;
+        let (mut days, mut first) = rollups::fold(store, shard, &place.device, &times, add)?;
         // Horizons only rise, so the days above were read with this one or an earlier one.
         let horizon = state::stream(store, shard)?.horizon(device);
         if times.start < horizon {
@@ -267,6 +245,17 @@ impl ReadSummary {
             let unrolled = Unrolled { until, first, source: Source::Telemetry };
             return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
         }
+        // A day that had no room for a wanted name begins a step, which reads the messages instead.
+        if let Some(&(lacking, _)) = days.iter().find(|(_, day)| day.has_others) {
+            if lacking > times.start {
+                days.retain(|(midnight, _)| *midnight < lacking);
+                times.end = lacking;
+            } else if subject.has_messages_from(times.start)? {
+                days.clear();
+                first = Offset::default();
+            }
+        }
+        let entries = days.into_iter().map(|(midnight, day)| Entry::Day(midnight, day)).collect();
         let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry };
         Ok((entries, Some(Place { unrolled: Some(unrolled), ..place })))
     }
@@ -274,10 +263,10 @@ impl ReadSummary {
     fn unrolled(
         &self,
         view: &ShardView<'_>,
-        mut place: Place,
+        place: Place,
         unrolled: Unrolled,
     ) -> Result<Step, Error> {
-        let Unrolled { mut until, first, source } = unrolled;
+        let Unrolled { until, first, source } = unrolled;
         let (times, from) =
             (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
         let wanted = measured::Wanted { device: &place.device, source, times, from };
@@ -286,12 +275,7 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let (mut entries, last) = self.days(view, &wanted, &messages, &mut place.admitted)?;
-        if let Some(midnight) = place.postpone() {
-            until = midnight;
-            entries.retain(|entry| matches!(entry, Entry::Day(day, _) if *day < midnight));
-            entries.push(Entry::Postponed(midnight));
-        }
+        let (entries, last) = self.days(&wanted.times, &messages);
         let after = last.or(after);
         let next = if after.is_some() {
             Some(Place { after, unrolled: Some(Unrolled { until, first, source }), ..place })
@@ -307,41 +291,24 @@ impl ReadSummary {
         Ok((entries, next))
     }
 
-    /// The rollups that sealing will add. So it takes the names that the stored day has, or has room for.
+    /// The hours of the wanted names in these messages.
     ///
     /// If it stops for lack of memory, it also returns the last message that it has read.
     fn days(
         &self,
-        view: &ShardView<'_>,
-        wanted: &measured::Wanted<'_>,
+        times: &Range<LogTime>,
         messages: &[StoredMessage],
-        admitted: &mut BTreeMap<LogTime, Admitted>,
-    ) -> Result<(Vec<Entry>, Option<Offset>), Error> {
-        let (device, times) = (wanted.device, &wanted.times);
-        let stored = |midnight: LogTime| -> Result<Admitted, Error> {
-            let day = midnight..midnight.next();
-            let subject = Subject::new(view.store, view.shard, device)?;
-            let own = |names: &mut Admitted, found: rollups::Stored| {
-                if subject.has(found.generation) {
-                    *names = found.day.admitted();
-                }
-            };
-            Ok(rollups::fold(view.store, view.shard, device, &day, own)?.0)
-        };
+    ) -> (Vec<Entry>, Option<Offset>) {
         let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
         for message in messages {
             let _turn = parsing_turn(message);
             for sample in samples(message).iter().filter(|sample| times.contains(&sample.time)) {
                 let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
-                let day = match days.entry(midnight) {
-                    btree_map::Entry::Occupied(known) => known.into_mut(),
-                    btree_map::Entry::Vacant(place) => {
-                        let known = admitted.remove(&midnight);
-                        let day = OpenDay::after(known.map_or_else(|| stored(midnight), Ok)?);
-                        bytes += day.bytes();
-                        place.insert(day)
-                    }
-                };
+                let day = days.entry(midnight).or_insert_with(|| {
+                    let day = OpenDay::after(Admitted::default());
+                    bytes += day.bytes();
+                    day
+                });
                 bytes += day.add(sample, |name| self.wants(name));
             }
             if bytes >= STEP_BYTES {
@@ -349,11 +316,10 @@ impl ReadSummary {
                 break;
             }
         }
-        admitted.extend(days.iter().map(|(midnight, day)| (*midnight, day.admitted().clone())));
         let entry = |(midnight, day): (LogTime, OpenDay)| {
             Entry::Day(midnight, day.close(Offset::default()))
         };
-        Ok((days.into_iter().map(entry).collect(), last))
+        (days.into_iter().map(entry).collect(), last)
     }
 
     fn latest(&self, view: &ShardView<'_>, device: &DeviceId) -> Result<Vec<Entry>, Error> {

@@ -194,6 +194,14 @@ impl Subject<'_> {
         Ok(run.record.bytes + SEGMENT_COST / 2)
     }
 
+    /// Whether retention has left the device's messages from this time on.
+    pub(crate) fn has_messages_from(&self, time: LogTime) -> Result<bool, Error> {
+        let times = EVER.start..time.next();
+        let kept_from =
+            between_cuts(self.storage, self.shard, |view| self.kept_from(view, &times))?;
+        Ok(kept_from.is_none_or(|kept| kept <= time))
+    }
+
     /// From when on the device's messages are kept, if retention has removed some and the period begins before that.
     fn kept_from(&self, view: &View, times: &Range<LogTime>) -> Result<Option<LogTime>, Error> {
         let Self { storage, shard, device, .. } = *self;

@@ -365,3 +365,18 @@ async fn the_names_of_a_former_device_take_no_room_in_the_hours_of_its_successor
         "{entries:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_hours_of_a_name_without_rollups_come_from_sealed_messages() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let shard = shard(cluster, &pump);
+    create(cluster, &pump).await;
+    send(cluster, &pump, &[format!(r#"{{"a":[{}],"t":1}}"#, ["1"; 256].join(","))]).await;
+    until_sealed(&nodes, shard).await;
+    let (devices, names) = (Some(vec![pump]), Some(vec!["a[0]".to_owned(), "t".to_owned()]));
+    let read = ReadSummary { summary: Summary::Hours, devices, names, times: EVER, place: None };
+    let entries = cluster.summary(shard, read).await.expect("a page").entries;
+    let [(_, Entry::Day(_, day))] = &entries[..] else { panic!("{entries:?}") };
+    assert!(day.names().eq(["a[0]", "t"]) && !day.has_others, "{day:?}");
+}

@@ -87,8 +87,7 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
 
 #[needs("time")]
 #[tokio::test]
-async fn the_hours_of_a_device_with_too_many_names_are_complete_in_a_read_of_many_pages()
--> Result<()> {
+async fn the_hours_of_a_device_with_too_many_names_are_complete_or_refused() -> Result<()> {
     let nodes = Nodes::start_with(1, &SETTINGS).await?;
     broker::create_device(&nodes, "plc", "generic").await?;
     let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
@@ -101,10 +100,12 @@ async fn the_hours_of_a_device_with_too_many_names_are_complete_in_a_read_of_man
         let answer = device.ask("POST /ingest/plc", &[&login], body.as_bytes()).await?;
         assert_eq!(answer.outcome(), (204, ""));
     }
-    let complete = "SELECT count(*) FROM readings_hourly WHERE count >= 3";
-    assert_eq!(number(&nodes, complete).await?, NAMES);
-    let without_room = "SELECT count(*) FROM readings_hourly WHERE name = 'b[199]'";
-    assert_eq!(number(&nodes, without_room).await?, 0);
+    let named = "SELECT sum(count)::bigint FROM readings_hourly WHERE name IN ('a[0]', 'b[199]')";
+    assert_eq!(number(&nodes, named).await?, 6);
+    let all = "SELECT count(*) FROM readings_hourly";
+    let refusal = number(&nodes, all).await.expect_err("names would be missing");
+    assert!(format!("{refusal:#}").contains("plc has over 256 names"), "{refusal:#}");
+    assert_eq!(number(&nodes, &format!("{all} WHERE device <> 'plc'")).await?, 0);
     Ok(())
 }
 
@@ -129,7 +130,7 @@ async fn imports_with_too_many_names_on_many_days_are_counted_exactly() -> Resul
             DeviceSamples { device_id: "plc".to_owned(), module_id: String::new(), samples };
         history.import_readings(ImportReadingsRequest { devices: vec![device] }).await?;
     }
-    let readings = number(&nodes, "SELECT sum(count)::bigint FROM readings_hourly").await?;
-    assert_eq!(readings, 120 * (NAMES + 200));
+    let named = "SELECT sum(count)::bigint FROM readings_hourly WHERE name IN ('a[199]', 'b[199]')";
+    assert_eq!(number(&nodes, named).await?, 120 * 3);
     Ok(())
 }

@@ -20,6 +20,8 @@ pub(crate) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 pub(crate) struct Bounds {
     /// `None`: any device.
     pub(crate) devices: Option<BTreeSet<DeviceId>>,
+    /// Devices that cannot match. DataFusion checks this again.
+    pub(crate) excluded: BTreeSet<String>,
     /// `None`: any name.
     pub(crate) names: Option<BTreeSet<String>>,
     /// Of the column `time`, or of an alarm's `raised`.
@@ -30,7 +32,13 @@ pub(crate) struct Bounds {
 impl Bounds {
     /// The bounds of a conjunction of conditions.
     pub(crate) fn of(conditions: &[Expr]) -> Self {
-        let mut bounds = Self { devices: None, names: None, times: EVER, received: EVER };
+        let mut bounds = Self {
+            devices: None,
+            excluded: BTreeSet::new(),
+            names: None,
+            times: EVER,
+            received: EVER,
+        };
         for condition in conditions {
             bounds.narrow(condition);
         }
@@ -45,6 +53,8 @@ impl Bounds {
             // A text that is no id matches no device.
             let devices = devices.iter().filter_map(|key| DeviceId::from_key(key).ok()).collect();
             self.devices = Some(common(self.devices.take(), devices));
+        } else if let Some(devices) = excluded_devices(condition) {
+            self.excluded.extend(devices);
         } else if let Some(names) = texts(condition, "name") {
             // Each reading has one name, although its path can be written in other ways.
             let is_name = |name: &String| {
@@ -105,6 +115,16 @@ fn texts(condition: &Expr, column: &str) -> Option<BTreeSet<String>> {
         }
         _ => None,
     }
+}
+
+fn excluded_devices(condition: &Expr) -> Option<BTreeSet<String>> {
+    if let Expr::InList(InList { expr, list, negated: true }) = condition {
+        return is_column(expr, "device").then(|| list.iter().filter_map(text).collect());
+    }
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::NotEq, right }) = condition else {
+        return None;
+    };
+    is_column(left, "device").then(|| text(right).into_iter().collect())
 }
 
 fn is_column(expression: &Expr, name: &str) -> bool {

@@ -11,7 +11,7 @@ mod scan;
 mod summaries;
 mod throttle;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -195,7 +195,8 @@ impl Table {
                 let columns = picked(summaries::columns(summary), wanted);
                 let (read, schema) =
                     (summaries::first_read(summary, bounds, devices), schema(&columns));
-                Arc::new(SummaryPart { store, quota, shard, read, columns, schema })
+                let excluded = bounds.excluded.clone();
+                Arc::new(SummaryPart { store, quota, shard, read, excluded, columns, schema })
             }
         }
     }
@@ -277,6 +278,7 @@ struct SummaryPart {
     quota: CpuQuota,
     shard: ShardId,
     read: ReadSummary,
+    excluded: BTreeSet<String>,
     columns: Vec<summaries::Column>,
     schema: SchemaRef,
 }
@@ -291,7 +293,14 @@ impl PartitionStream for SummaryPart {
         let columns: Vec<_> = self.columns.iter().map(|(_, kind, field)| (*field, *kind)).collect();
         let batch = Batch::new(SchemaRef::clone(&self.schema), &columns);
         let (store, quota, read) = (self.store.clone(), self.quota.clone(), self.read.clone());
-        let reading = summaries::Reading::new(store, quota, (self.shard, read), batch, memory);
+        let reading = summaries::Reading::new(
+            store,
+            quota,
+            (self.shard, read),
+            self.excluded.clone(),
+            batch,
+            memory,
+        );
         let batches = stream::try_unfold(reading, |mut reading| async move {
             reading.next().await.map(|rows| rows.map(|rows| (rows, reading)))
         });
@@ -305,7 +314,7 @@ struct ItemsPart {
     quota: CpuQuota,
     items: Items,
     part: scan::Part,
-    names: Option<std::collections::BTreeSet<String>>,
+    names: Option<BTreeSet<String>>,
     columns: Vec<items::Column>,
     schema: SchemaRef,
     /// The numbers that replace the ids of devices, and the resulting schema.

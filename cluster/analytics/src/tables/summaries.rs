@@ -1,6 +1,6 @@
 //! The tables `readings_hourly`, `latest` and `alarms`. A node sends entries, of which several can make one row.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use datafusion::arrow::array::RecordBatch;
@@ -12,13 +12,13 @@ use drover_core::alarm::{Alarm, Grouping, Note};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::readings::Bucket;
-use drover_core::readings::rollup::HOUR_MS;
+use drover_core::readings::rollup::{HOUR_MS, NAMES_MAX};
 use drover_proto::engine::SummaryRead;
 
 use super::batch::{Batch, integer, reading_text, reading_value};
 use super::bounds::Bounds;
 use super::throttle::{CpuQuota, Throttle};
-use crate::error::{Error, INTERNAL};
+use crate::error::{Error, INTERNAL, TOO_LARGE};
 use crate::store::Store;
 use crate::values::{Datum, Type};
 
@@ -108,6 +108,8 @@ pub(super) struct Reading {
     throttle: Option<Throttle>,
     shard: ShardId,
     read: ReadSummary,
+    /// See [`Bounds::excluded`].
+    excluded: BTreeSet<String>,
     has_pages: bool,
     /// Entries that later pages may change, by device, time and the name of a rule.
     open: BTreeMap<(DeviceId, LogTime, String), Entry>,
@@ -121,6 +123,7 @@ impl Reading {
         store: Store,
         quota: CpuQuota,
         (shard, read): (ShardId, ReadSummary),
+        excluded: BTreeSet<String>,
         batch: Batch<Attribute>,
         memory: MemoryReservation,
     ) -> Self {
@@ -131,6 +134,7 @@ impl Reading {
             throttle: None,
             shard,
             read,
+            excluded,
             has_pages: true,
             open,
             complete,
@@ -163,7 +167,14 @@ impl Reading {
         let SummaryPage { entries, next } =
             record::decode(answer.page).map_err(|error| Error::new(INTERNAL, error.to_string()))?;
         for (device, entry) in entries {
-            self.merge(device, entry);
+            if !self.excluded.contains(device.as_str()) {
+                self.merge(device, entry);
+            }
+        }
+        for ((device, ..), entry) in &self.open {
+            if matches!(entry, Entry::Day(_, day) if day.has_others) {
+                return Err(too_many_names(device.as_str()).into());
+            }
         }
         let passed =
             next.as_ref().map(Place::key).map(|(device, from)| (device, from, String::new()));
@@ -187,11 +198,7 @@ impl Reading {
                     self.open.insert(key, Entry::Day(midnight, later));
                     return;
                 };
-                for name in later.names() {
-                    if day.admit(name) {
-                        day.merge(name, later.hours(name).unwrap_or_default());
-                    }
-                }
+                day.absorb(later);
             }
             Entry::Alarm(alarm) => {
                 let (key, is_open) =
@@ -202,9 +209,6 @@ impl Reading {
                     is_open && matches!(former, Entry::Alarm(former) if !former.is_open())
                 };
                 self.complete.extend(former.filter(is_other).map(|former| (device, former)));
-            }
-            Entry::Postponed(from) => {
-                self.open.retain(|(id, midnight, _), _| *id != device || *midnight < from);
             }
             Entry::Deleted(at) => {
                 for (_, entry) in self.open.range_mut((device, LogTime::default(), String::new())..)
@@ -251,9 +255,17 @@ impl Reading {
             Entry::Alarm(alarm) => {
                 row(alarm.raised, &alarm.rule, &|attribute| of_alarm(alarm, attribute));
             }
-            Entry::Deleted(_) | Entry::Postponed(_) => {}
+            Entry::Deleted(_) => {}
         }
     }
+}
+
+fn too_many_names(device: &str) -> Error {
+    let text = format!(
+        "readings_hourly would be incomplete, because {device} has over {NAMES_MAX} names in a day: \
+         add name IN (...) for a period whose messages are kept, add device <> '{device}', or use the table readings"
+    );
+    Error::new(TOO_LARGE, text)
 }
 
 /// As `count(value)`, `sum(value)` and so on of the table `readings`.

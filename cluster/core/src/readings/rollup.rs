@@ -44,10 +44,9 @@ pub struct Day {
     is_exclusive: Option<bool>,
 }
 
-/// The names that have room in one day, as hashes: a paged read carries them from page to page.
-#[derive(Debug, Clone, Default, Encode, Decode)]
-#[cbor(transparent)]
-pub struct Admitted(#[n(0)] BTreeSet<u64>);
+/// The names that have room in one day, as hashes.
+#[derive(Debug, Default)]
+pub struct Admitted(BTreeSet<u64>);
 
 /// Collects the samples of one day that are not in its stored rollups yet.
 #[derive(Debug)]
@@ -175,13 +174,6 @@ impl Day {
     }
 }
 
-impl Admitted {
-    /// An estimate of its memory, with its midnight.
-    pub fn bytes(&self) -> usize {
-        NAME_BYTES + self.0.len() * HASH_BYTES
-    }
-}
-
 impl OpenDay {
     /// `admitted`: the names of the day's earlier samples.
     pub fn after(admitted: Admitted) -> Self {
@@ -189,16 +181,12 @@ impl OpenDay {
         Self { admitted, has_others: false, added: BTreeMap::new(), bytes }
     }
 
-    pub fn admitted(&self) -> &Admitted {
-        &self.admitted
-    }
-
     /// An estimate of its memory, without the texts among its readings: those are copies of the input.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Returns by how much [`Self::bytes`] has grown. Names that are not wanted only take their room.
+    /// Returns by how much [`Self::bytes`] has grown. Names that are not wanted take no room.
     pub fn add(&mut self, sample: &Sample, is_wanted: impl Fn(&str) -> bool) -> usize {
         let mut grown = 0;
         visit(&sample.values, &mut |name, value| {
@@ -208,6 +196,9 @@ impl OpenDay {
                 grown += (hours.0.len() - before) * HOUR_BYTES;
                 return ControlFlow::Continue(());
             }
+            if !is_wanted(name) {
+                return ControlFlow::Continue(());
+            }
             let hash = stable_hash(name.bytes());
             if self.admitted.0.len() < NAMES_MAX && self.admitted.0.insert(hash) {
                 grown += HASH_BYTES;
@@ -215,7 +206,7 @@ impl OpenDay {
             // A device can choose many names with one hash.
             if self.added.len() >= NAMES_MAX || !self.admitted.0.contains(&hash) {
                 self.has_others = true;
-            } else if is_wanted(name) {
+            } else {
                 self.added.entry(name.to_owned()).or_default().add(sample.time, value);
                 grown += FIRST_HOUR_BYTES + name.len();
             }
