@@ -10,10 +10,12 @@ use minicbor::{Decode, Encode};
 use super::rollup::DAY_MS;
 use crate::ids::{DeviceId, LogTime, stable_hash};
 
-/// A sender with at most this fraction (1/n) of the size loses days only together with all others.
+/// If all senders or too many exceed their share, those with at most this fraction (1/n) of the size lose days together.
 const PART: u64 = 64;
 /// Every change of the shard writes the horizons.
-const SENDERS_MAX: usize = 256;
+const SENDERS_MAX: usize = SMALL_SENDERS_MAX + PART as usize;
+/// The other places stay free for senders above a [`PART`].
+const SMALL_SENDERS_MAX: usize = 256;
 
 /// Sees a device, a day since 1970, and the size of some of its rollups.
 pub type Weigh<'a> = &'a mut dyn FnMut(&DeviceId, u32, u64);
@@ -58,7 +60,12 @@ impl Horizons {
         let Some(share) = fair_share(bytes_max, sizes.values().copied().collect()) else {
             return self.clone();
         };
-        let share = share.max(bytes_max / PART);
+        let new = sizes
+            .iter()
+            .filter(|(hash, bytes)| **bytes > share && !self.senders.contains_key(*hash));
+        let has_places = self.senders.len() + new.count() <= SMALL_SENDERS_MAX;
+        let spares_some = has_places && sizes.values().any(|bytes| *bytes <= share);
+        let share = if spares_some { share } else { share.max(bytes_max / PART) };
         let mut heavy: Vec<_> = sizes.into_iter().filter(|(_, bytes)| *bytes > share).collect();
         heavy.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
         let (mut raised, mut own_days) = (self.clone(), BTreeMap::<u64, Days>::new());
@@ -156,6 +163,15 @@ mod tests {
             prop_assert_eq!(["a", "b", "c"].map(|name| horizons.day(&id(name))), [0; 3]);
             prop_assert_eq!(&raised(&horizons, bytes_max, &all), &horizons);
         }
+    }
+
+    #[test]
+    fn many_flooding_senders_take_no_day_from_a_sender_within_its_share() {
+        let days = |number: u32| (90..=TODAY).map(move |day| (id(&format!("d{number}")), day, 100));
+        let mut all: Vec<_> = (0..250).flat_map(days).collect();
+        all.extend((0..=TODAY).map(|day| (id("room"), day, 1)));
+        let horizons = raised(&Horizons::default(), 50_100, &all);
+        assert_eq!(["room", "d7"].map(|name| horizons.day(&id(name))), [0, 98]);
     }
 
     #[test]
