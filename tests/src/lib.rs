@@ -32,16 +32,26 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
 /// a time-out, the panic shows the last state.
 pub async fn until<S: Debug>(
     what: &str,
+    look: impl AsyncFnMut() -> S,
+    is_met: impl Fn(&S) -> bool,
+) -> S {
+    until_within(PATIENCE, what, look, is_met).await
+}
+
+/// The same for work that may take longer than [`PATIENCE`].
+pub async fn until_within<S: Debug>(
+    patience: Duration,
+    what: &str,
     mut look: impl AsyncFnMut() -> S,
     is_met: impl Fn(&S) -> bool,
 ) -> S {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + patience;
     loop {
         let state = look().await;
         if is_met(&state) {
             return state;
         }
-        assert!(Instant::now() < deadline, "waited {PATIENCE:?} for {what}; last seen: {state:?}");
+        assert!(Instant::now() < deadline, "waited {patience:?} for {what}; last seen: {state:?}");
         sleep(PAUSE).await;
     }
 }

@@ -10,15 +10,15 @@ use drover_proto::admin::{DeviceSamples, ImportReadingsRequest, Sample};
 use drover_tests::clients::broker;
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
-use drover_tests::{needs, until};
+use drover_tests::{PATIENCE, needs, until_within};
 
 use crate::health::{ALARMS, until_alarm};
 
-/// The names of all their readings take 115 MB.
-const CHILDREN: u32 = 20;
+/// The names of all their readings take 230 MB.
+const CHILDREN: u32 = 40;
 const DAYS: u32 = 88;
 const NAMES: u32 = 256;
-const GROWN_MIB_MAX: u64 = 180;
+const GROWN_MIB_MAX: u64 = 300;
 const SETTINGS: [(&str, &str); 4] = [
     ALARMS,
     ("limits.device_bytes_per_second", "0"),
@@ -39,7 +39,7 @@ fn rollup_bytes(path: &Path) -> u64 {
     fs::read_dir(path).into_iter().flatten().flatten().map(|it| rollup_bytes(&it.path())).sum()
 }
 
-#[needs("time")]
+#[needs("cores")]
 #[tokio::test]
 async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memory_and_disk()
 -> Result<()> {
@@ -70,9 +70,15 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
     let sealed = async || {
         metric(&nodes.get(0, "/metrics").await.ok()?, "drover_storage_sealed_messages_total")
     };
-    until("the messages are in segments", sealed, |sealed| *sealed > Some(last)).await;
+    until_within(PATIENCE * 8, "the messages are in segments", sealed, |sealed| {
+        *sealed > Some(last)
+    })
+    .await;
     let stored = async || rollup_bytes(&nodes.data(0));
-    until("the rollups fit", stored, |bytes| (1..=ROLLUP_BYTES_MAX).contains(bytes)).await;
+    until_within(PATIENCE * 3, "the rollups fit", stored, |bytes| {
+        (1..=ROLLUP_BYTES_MAX).contains(bytes)
+    })
+    .await;
     until_alarm(&nodes, "rollups-full:hub", true).await;
     let status = nodes.drover(0, &["cluster", "status"]).await?;
     assert!(status.contains("; rollups: ") && !status.contains("; rollups: 0 "), "{status}");
