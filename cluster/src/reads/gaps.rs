@@ -16,6 +16,7 @@ use minicbor::{Decode, Encode};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::built_in;
 use super::consumers::summary;
 use super::view::{Read, ReadError, ShardView};
 use crate::clock::Clock as _;
@@ -75,14 +76,14 @@ impl Read for GetWatermarks {
     }
 }
 
-/// What the leader of a shard has learned in its term about readers that have no cursor there.
+/// What the leader of a shard has learned in its term about its readers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Observed {
     term: Option<u64>,
     /// The sessions of this shard that are at risk in any stream, and their shared subscriptions that are.
     pub(crate) subscribers: Vec<Reader>,
-    /// For each group of Event Hubs: its sources, its position, and the time of that report.
-    groups: BTreeMap<String, (Sources, Offset, Instant)>,
+    /// For each group of Event Hubs: its position, which a full disk cannot save, and the time of that report.
+    groups: BTreeMap<String, (Offset, Instant)>,
 }
 
 impl Observed {
@@ -98,11 +99,11 @@ impl Observed {
         act(observed)
     }
 
-    pub(crate) fn note_group(&mut self, group: &str, sources: Sources, next: Offset) {
-        self.groups.insert(group.to_owned(), (sources, next, Instant::now()));
+    pub(crate) fn note_group(&mut self, group: &str, next: Offset) {
+        self.groups.insert(group.to_owned(), (next, Instant::now()));
         if self.groups.len() > READERS_MAX
             && let Some(oldest) =
-                self.groups.iter().min_by_key(|(_, (_, _, at))| *at).map(|(name, _)| name.clone())
+                self.groups.iter().min_by_key(|(_, (_, at))| *at).map(|(name, _)| name.clone())
         {
             self.groups.remove(&oldest);
         }
@@ -163,11 +164,10 @@ impl<'a> Readers<'a> {
                     }
                 }
                 ReaderKind::EventHubs => {
-                    for (group, (sources, next, at)) in &observed.groups {
-                        // Such a group cannot be deleted, so the warning of an abandoned one must end.
-                        if *next >= self.stream.first || at.elapsed() < SILENCE_MAX {
-                            add(group, self.loss(kind.named(group), *sources, *next)?);
-                        }
+                    for (group, next) in self.event_hubs_groups(&observed)? {
+                        let definitions = self.shared.groups.definitions().all_of(Kind::Route);
+                        let sources = built_in::sources(&definitions);
+                        add(&group, self.loss(kind.named(&group), sources, next)?);
                     }
                 }
                 ReaderKind::MqttSession | ReaderKind::SharedSubscription => {
@@ -179,6 +179,18 @@ impl<'a> Readers<'a> {
         }
         all.retain(|_, loss| *loss != Loss::default());
         Ok(all)
+    }
+
+    /// The positions of groups of Event Hubs. Such a group cannot be deleted, so an abandoned one counts only until retention
+    /// overtakes it.
+    fn event_hubs_groups(&self, observed: &Observed) -> Result<BTreeMap<String, Offset>, Error> {
+        let mut groups = consumers::event_hubs_groups(&*self.shared.storage, self.shard)?;
+        groups.extend(observed.groups.iter().map(|(group, (next, _))| (group.clone(), *next)));
+        groups.retain(|group, next| {
+            *next >= self.stream.first
+                || observed.groups.get(group).is_some_and(|(_, at)| at.elapsed() < SILENCE_MAX)
+        });
+        Ok(groups)
     }
 
     pub(super) fn recorded(&self, reader: &Reader) -> Loss {

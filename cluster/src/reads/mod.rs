@@ -3,6 +3,7 @@
 //! A read runs at the shard's leader. Another node forwards it by its number, and the leader never forwards it again.
 
 pub(crate) mod alarms;
+pub(crate) mod built_in;
 pub(crate) mod consumers;
 pub(crate) mod deletions;
 pub(crate) mod devices;

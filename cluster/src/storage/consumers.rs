@@ -1,5 +1,7 @@
 //! Positions of a shard's consumers. Each has a record of its own, so that many consumers do not slow each other down.
 
+use std::collections::BTreeMap;
+
 use drover_core::definitions::{Definition, Start};
 use drover_core::ids::{Etag, LogTime, Offset, ShardId};
 use drover_core::message::Source;
@@ -9,6 +11,7 @@ use crate::wire;
 
 /// Begins the cursor of a route of the audit log, whose offsets are not those of the stream.
 const AUDIT: &str = "audit";
+const EVENT_HUBS: &str = "event-hubs/";
 
 /// The name of a definition's cursor. A definition that is deleted and created again gets a new cursor. The time is where
 /// the consumer starts.
@@ -68,6 +71,27 @@ pub fn names(storage: &dyn Storage, shard: ShardId) -> Result<Vec<String>, Error
         storage.scan(Table::Group, keys::consumers(shard), Order::Ascending, ScanLimit::NONE)?;
     let names = records.iter().filter_map(|(key, _)| keys::consumer_name(key));
     Ok(names.map(str::to_owned).collect())
+}
+
+/// The cursor of an Event Hubs consumer group. It ends with a slash, so that a name such as `1-a` is not read as an [`origin`].
+pub(crate) fn event_hubs_cursor(group: &str) -> String {
+    format!("{EVENT_HUBS}{group}/")
+}
+
+/// The saved positions of Event Hubs consumer groups.
+pub(crate) fn event_hubs_groups(
+    storage: &dyn Storage,
+    shard: ShardId,
+) -> Result<BTreeMap<String, Offset>, Error> {
+    let mut groups = BTreeMap::new();
+    for name in names(storage, shard)? {
+        if let Some(group) = name.strip_prefix(EVENT_HUBS).and_then(|it| it.strip_suffix('/'))
+            && let Some(next) = position(storage, shard, &name)?
+        {
+            groups.insert(group.to_owned(), next);
+        }
+    }
+    Ok(groups)
 }
 
 /// The write of a position; `None` removes it.

@@ -3,8 +3,8 @@
 use drover_core::audit::{Actor, ActorKind, Protocol};
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
-use drover_core::gaps::Reader;
 use drover_core::gaps::ReaderKind::{EventHubs, FeedbackGroup, Route};
+use drover_core::gaps::{READERS_MAX, Reader};
 use drover_core::operations::PurgeCommands;
 use drover_core::shard_operations::{CommitCursor, Log, SavePosition};
 
@@ -22,8 +22,12 @@ async fn warned(cluster: &Cluster) -> Vec<Reader> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_of_event_hubs_is_warned_after_its_consumer_has_left() {
-    let nodes = start_in_memory_with(1, |config| config.retention.bytes_max = Some(100_000)).await;
+async fn a_group_of_event_hubs_is_warned_after_its_consumer_has_left_also_by_a_new_leader() {
+    let configure = |config: &mut Config| {
+        config.retention.bytes_max = Some(100_000);
+        config.limits.retention_interval = Duration::from_secs(1);
+    };
+    let nodes = start_in_memory_with(3, configure).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     create(cluster, &pump).await;
     let (session, _queue) = open(cluster, &pump).await;
@@ -39,8 +43,39 @@ async fn a_group_of_event_hubs_is_warned_after_its_consumer_has_left() {
         session.append(vec![message(&"x".repeat(1_000)); 10]).await.expect("stored");
     }
     until("the warning", async || warned(cluster).await == [EventHubs.named("app")]).await;
+    let shard = shard(cluster, &pump);
+    let serving = || {
+        let mut groups = nodes.iter().filter_map(|node| node.cluster.shared.groups.shard(shard));
+        groups.find(|group| group.leadership().borrow().serving)
+    };
+    let term = || serving().map(|group| group.leadership().borrow().term);
+    let mut former = None;
+    until("a hand-over", async || {
+        let Some(group) = serving() else { return false };
+        former = term();
+        let heir = NodeId::new(group.replica().node().number() % 3 + 1, 0);
+        group.transfer_leader(heir).await.is_ok()
+    })
+    .await;
+    until("a new leader", async || term() > former).await;
+    until("its warning", async || warned(cluster).await == [EventHubs.named("app")]).await;
     leave_at_end().await;
     assert!(warned(cluster).await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_saved_groups_of_event_hubs_are_limited_and_belong_to_no_route() {
+    let nodes = start_in_memory(1).await;
+    let (cluster, shard) = (&nodes[0].cluster, ShardId::FIRST);
+    for number in 0..=READERS_MAX {
+        let lease = cluster.lease(shard, &format!("{number}-a"), Access::Shared).await;
+        let lease = lease.expect("a leader").expect("no other reader");
+        lease.advance(Offset::new(0));
+        lease.release().await;
+    }
+    let saved = consumers::event_hubs_groups(&*cluster.shared.storage, shard).expect("readable");
+    assert_eq!(saved.len(), READERS_MAX);
+    assert_eq!(consumers::origin(&consumers::event_hubs_cursor("1-a")), None);
 }
 
 #[tokio::test(start_paused = true)]

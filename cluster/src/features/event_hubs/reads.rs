@@ -1,16 +1,27 @@
-//! Requests for the leases of readers. They change only the leader's memory, so they travel as reads.
+//! Requests for the leases of readers. Leases are only in the leader's memory, so the requests travel as reads.
+//!
+//! The leader also saves the positions that readers report, so that the next leader can warn of retention.
 
-use drover_core::definitions::Kind;
+use std::time::Duration;
+
+use drover_core::change::Change;
+use drover_core::gaps::READERS_MAX;
 use drover_core::ids::{LogTime, Offset};
+use drover_core::shard_operations::SavePosition;
 use minicbor::{Decode, Encode};
 use tokio::time::{Instant, timeout};
+use tracing::debug;
 
-use super::routing::Routing;
 use super::state::{Claim, Denial, Holder, Leases};
 use crate::clock::Clock as _;
 use crate::reads::gaps::Observed;
 use crate::reads::{Read, ReadError, ShardView};
+use crate::shard::serve::change_own;
+use crate::storage::consumers::{self, event_hubs_cursor};
 use crate::wire::request::Response;
+
+/// A slow commit must not let a lease expire.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Grants or renews a lease, and answers when it was first granted.
 #[derive(Debug, Encode, Decode)]
@@ -48,8 +59,8 @@ impl Read for HoldLease {
             Ok(holder) => holder,
             Err(denial) => return Ok(Err(denial)),
         };
-        note_position(view, &self.claim, self.position);
-        let wait = std::time::Duration::from_millis(self.wait_ms.into());
+        note_position(view, &self.claim, self.position).await;
+        let wait = Duration::from_millis(self.wait_ms.into());
         if self.wait_ms > 0 && timeout(wait, holder.displaced.notified()).await.is_ok() {
             return view.run(self);
         }
@@ -71,13 +82,52 @@ impl Read for ReleaseLease {
 
     fn run(&self, view: &ShardView<'_>) -> Result<(), ReadError> {
         view.shared.state::<Leases>().release(view.shard, self.claim.reader);
-        note_position(view, &self.claim, self.position);
+        Ok(())
+    }
+
+    async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
+        view.read_barrier().await?;
+        view.run(self)?;
+        note_position(view, &self.claim, self.position).await;
         Ok(())
     }
 }
 
-fn note_position(view: &ShardView<'_>, claim: &Claim, position: Option<Offset>) {
+/// A failure to save the position does not stop the reader. Its next renewal tries again.
+async fn note_position(view: &ShardView<'_>, claim: &Claim, position: Option<Offset>) {
     let Some(next) = position else { return };
-    let sources = Routing(view.shared.groups.definitions().all_of(Kind::Route)).sources();
-    Observed::with(view.shared, view.shard, |it| it.note_group(&claim.group, sources, next));
+    Observed::with(view.shared, view.shard, |it| it.note_group(&claim.group, next));
+    let saved = timeout(SAVE_TIMEOUT, Box::pin(save_position(view, &claim.group, next))).await;
+    if !matches!(saved, Ok(Ok(()))) {
+        debug!(shard = %view.shard, group = %claim.group, "a position may not have been saved");
+    }
+}
+
+async fn save_position(view: &ShardView<'_>, group: &str, next: Offset) -> Response<()> {
+    for save in view.answer(plan_saves(view, group, next))? {
+        change_own(view.shared, view.shard, &Change::Stream(save.into())).await?;
+    }
+    Ok(())
+}
+
+/// Clients choose the names of groups. So at the limit, a new group displaces the one with the oldest position.
+fn plan_saves(
+    view: &ShardView<'_>,
+    group: &str,
+    next: Offset,
+) -> Result<Vec<SavePosition>, ReadError> {
+    let (consumer, mut saves) = (event_hubs_cursor(group), Vec::new());
+    let stored = consumers::position(view.store, view.shard, &consumer)?;
+    if stored.is_none() {
+        let mut others: Vec<_> =
+            consumers::event_hubs_groups(view.store, view.shard)?.into_iter().collect();
+        others.sort_by_key(|(_, position)| *position);
+        for (other, _) in others.iter().rev().skip(READERS_MAX - 1) {
+            saves.push(SavePosition { consumer: event_hubs_cursor(other), next: None });
+        }
+    }
+    if stored != Some(next) {
+        saves.push(SavePosition { consumer, next: Some(next) });
+    }
+    Ok(saves)
 }

@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
-use drover_core::definitions::{Definition, Enrichment, Receiver, Route, Start};
+use drover_core::definitions::{Definition, Enrichment, Route, Start};
 use drover_core::ids::Etag;
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::fleet::Row;
 
 use crate::consumers::{Routed, filter};
+use crate::reads::built_in::{has_fallback, is_built_in, sources};
 
 /// The routes of the cluster at one moment.
 #[derive(Debug)]
@@ -23,9 +24,7 @@ impl Routing {
 
     /// The sources of which some messages may reach the endpoint.
     pub(crate) fn sources(&self) -> Sources {
-        let routed = self.routes().filter(|route| route.is_enabled && is_built_in(route));
-        let rest = self.has_fallback().then_some(Source::Telemetry);
-        routed.map(|route| route.source).chain(rest).collect()
+        sources(&self.0)
     }
 
     /// Whether [`Routing::route`] needs the twin of this message's device.
@@ -52,7 +51,7 @@ impl Routing {
         let mut taken: Vec<&Route> = built_in.filter(matches).collect();
         if taken.is_empty() {
             let mut others = self.concerning(&stored).filter(|route| !is_built_in(route));
-            let may_fall_back = stored.source == Source::Telemetry && self.has_fallback();
+            let may_fall_back = stored.source == Source::Telemetry && has_fallback(&self.0);
             if !may_fall_back || others.any(|route| matches(&route)) {
                 return None;
             }
@@ -62,14 +61,6 @@ impl Routing {
         enrichments.sort_by_key(|enrichment| &enrichment.name);
         enrichments.dedup_by(|a, b| a.name == b.name);
         Some(Routed::enriched(stored, hub, enrichments, twin))
-    }
-
-    fn routes(&self) -> impl Iterator<Item = &Route> {
-        self.0.iter().filter_map(|definition| definition.route())
-    }
-
-    fn has_fallback(&self) -> bool {
-        self.routes().all(|route| !route.is_fallback || route.is_enabled)
     }
 
     /// The enabled routes of the message's source. A route that is newer than the message does not take it from a consumer
@@ -85,8 +76,4 @@ impl Routing {
             (route.is_enabled && route.source == source && has_begun).then_some(route)
         })
     }
-}
-
-fn is_built_in(route: &Route) -> bool {
-    route.receiver == Receiver::BuiltIn
 }
