@@ -53,7 +53,9 @@ pub(crate) async fn watch(groups: Groups, published: watch::Sender<Arc<Unreachab
         published.send_if_modified(|before| {
             let is_new = **before != now;
             if is_new {
-                tracing::info!(groups = now.groups.len(), nodes = ?now.nodes, "contact with other nodes has changed");
+                let nodes: Vec<_> = now.nodes.iter().map(ToString::to_string).collect();
+                let unreachable = format!("[{}]", nodes.join(","));
+                tracing::info!(groups = now.groups.len(), nodes = %unreachable, "contact with other nodes has changed");
                 *before = Arc::new(now);
             }
             is_new

@@ -1,7 +1,6 @@
 //! Tests a node that returns while devices go on publishing.
 
 use anyhow::{Context as _, Result};
-use drover_core::ids::NodeId;
 use drover_tests::clients::Device;
 use drover_tests::nodes::{Layout, Nodes};
 use drover_tests::{needs, until, until_ok};
@@ -30,10 +29,10 @@ async fn outage(outage_log: &str, snapshot_rate: &str) -> Result<(Nodes, Device)
     let key = nodes.admin(0)?.create_device("meter").await?;
     nodes.kill(2)?;
     // Until a follower counts as absent, its leader keeps the log for it, whatever `outage_log` says.
-    let killed = format!("{:?}", NodeId::new(3, 0));
+    let has_third = |list: &String| list.split(['[', ',', ']']).any(|node| node == "3");
     for index in 0..2 {
         let suspects = async || suspects(&nodes.log(index));
-        until("the failure to be noticed", suspects, |suspects| suspects.contains(&killed)).await;
+        until("the failure to be noticed", suspects, has_third).await;
     }
     until_ok("a leader", async || Device::connect(nodes.mqtt(0), "meter", &key).await.map(drop))
         .await;
