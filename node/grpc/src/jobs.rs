@@ -49,7 +49,8 @@ impl Jobs for Service {
 
 fn job(report: &JobReport) -> Job {
     let Counts { devices, running, succeeded, failed } = report.counts;
-    let (status, pending) = (report.status.name().to_owned(), report.counts.pending());
+    let status = if report.is_held { "held" } else { report.status.name() };
+    let (status, pending) = (status.to_owned(), report.counts.pending());
     let definition = Some(definition(&report.definition));
     Job { definition, status, devices, pending, running, succeeded, failed }
 }

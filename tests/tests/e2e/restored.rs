@@ -203,6 +203,8 @@ impl Plant {
         pump.subscribe_commands(1).await?;
         assert_eq!(admin.mailbox("pump").await?[0].state(), CommandState::Queued);
         assert_eq!(admin.twin("pump").await?.tags, "{}", "the job is held");
+        let jobs = nodes.drover(0, &["jobs", "list"]).await?;
+        assert!(jobs.contains("held"), "{jobs}");
         let shown = nodes.drover(0, &["cluster", "resume"]).await?;
         assert!(shown.contains(r#"{"cool":1}"#) && shown.contains("1 command, 1 job"), "{shown}");
         assert!(nodes.drover(0, &["cluster", "status"]).await?.contains("are held"));

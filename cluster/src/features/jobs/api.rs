@@ -25,6 +25,8 @@ pub struct JobReport {
     pub definition: Arc<Definition>,
     pub job: Job,
     pub status: JobStatus,
+    /// The job is due, but waits until a person resumes the hub. Azure IoT Hub has no such status.
+    pub is_held: bool,
     pub counts: Counts,
 }
 
@@ -98,7 +100,10 @@ impl Cluster {
     pub fn uncounted_job(&self, definition: Arc<Definition>) -> Result<JobReport, Error> {
         let job = definition.job().ok_or_else(|| not_found(&definition.name))?.clone();
         let counts = job.end.map(|end| end.counts).unwrap_or_default();
-        Ok(JobReport { status: job.status(self.now()), definition, job, counts })
+        let now = self.now();
+        let status = job.status(now);
+        let is_held = status == JobStatus::Running && self.is_held() && !job.must_stop(now);
+        Ok(JobReport { definition, job, status, is_held, counts })
     }
 
     /// Sets a member of a job's document, unless the job has ended.

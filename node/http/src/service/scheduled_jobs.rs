@@ -177,7 +177,7 @@ fn section(given: Option<&RawValue>) -> Result<Value, Problem> {
     Ok(if patch.is_empty() { Value::Null } else { Value::Object(patch) })
 }
 
-fn shown(JobReport { definition, job, status, counts }: &JobReport) -> String {
+fn shown(JobReport { definition, job, status, counts, .. }: &JobReport) -> String {
     let statistics = members([
         ("deviceCount", number(counts.devices)),
         ("failedCount", number(counts.failed)),
