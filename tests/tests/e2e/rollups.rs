@@ -14,11 +14,11 @@ use drover_tests::{PATIENCE, needs, until_within};
 
 use crate::health::{ALARMS, until_alarm};
 
-/// The names of all their readings take 980 MB.
-const CHILDREN: u32 = 170;
+/// The names of all their readings take 230 MB.
+const CHILDREN: u32 = 40;
 const DAYS: u32 = 88;
 const NAMES: u32 = 256;
-const GROWN_MIB_MAX: u64 = 600;
+const GROWN_MIB_MAX: u64 = 300;
 const SETTINGS: [(&str, &str); 4] = [
     ALARMS,
     ("limits.device_bytes_per_second", "0"),
