@@ -234,8 +234,14 @@ async fn read_again(
     let all = Selection { keys: Vec::new(), sources: Sources::ALL, filter: None };
     let offset = place.offset();
     let page = read_page(node, &allowance.holder, shard, &(offset..offset.next()), &all).await?;
-    if page.first > offset {
-        let missed = Gap::before(offset.next(), offset, Reader::session(reader));
+    if page.messages.is_empty() && (page.first > offset || page.removed > 0) {
+        let missed = Gap {
+            reader: Reader::session(reader),
+            sources: all.sources,
+            offsets: offset..offset.next(),
+            first: page.first.min(offset.next()),
+            removed: 1,
+        };
         patiently(|| node.cluster.record_gap(shard, missed.clone())).await?;
     }
     let item = if place == Place::of(offset) { Item::published } else { Item::of_hub };
