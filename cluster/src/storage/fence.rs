@@ -3,8 +3,11 @@
 //! A write-ahead log that was truncated opens without an error, but a replica that has lost acknowledged entries must not vote
 //! (I-33). This file detects that. It also names the format of the store, because it is read before RocksDB changes anything.
 //!
-//! It is always replaced as a whole: written beside, fsynced, renamed, and the folder fsynced. A separate thread writes it after
-//! the fact, so that no acknowledgement waits for it. The file may be older than the log, but is never ahead of what is durable.
+//! A separate thread writes it after the fact, so that no acknowledgement waits for it. The file may be older than the log, but is
+//! never ahead of what is durable.
+//!
+//! It is overwritten in place while its layout stays the same, and replaced otherwise (decision 95). Each sector has whole records
+//! and its own checksum, so a torn write leaves each group with its old or its new fence.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -29,8 +32,14 @@ const FORMAT: u8 = 6;
 const ENCRYPTED: u8 = 7;
 /// The group, then four numbers.
 const RECORD_BYTES: usize = 4 + 4 * 8;
+/// A disk writes this many bytes completely or not at all.
+const SECTOR_BYTES: usize = 512;
+const CHECKSUM_BYTES: usize = 4;
+const RECORDS_PER_SECTOR: usize = (SECTOR_BYTES - MAGIC.len() - 1 - CHECKSUM_BYTES) / RECORD_BYTES;
 
 type Fences = BTreeMap<GroupId, Fence>;
+/// The format and the number of groups. No group is ever removed, so the same number means the same place for each record.
+type Layout = (u8, usize);
 
 /// The fence file of a store. Dropping it writes all noted changes.
 #[derive(Debug)]
@@ -46,8 +55,8 @@ struct Shared {
     /// Wakes the thread when there is a change to write.
     changed: Condvar,
     closing: Condvar,
-    /// Locked while the file is replaced, so that older content never replaces newer.
-    replacing: Mutex<()>,
+    /// The layout of this process's last write. Locked during a write, so that older content never replaces newer.
+    layout: Mutex<Option<Layout>>,
 }
 
 #[derive(Debug)]
@@ -85,7 +94,7 @@ impl FenceFile {
             noted: Mutex::new(noted),
             changed: Condvar::new(),
             closing: Condvar::new(),
-            replacing: Mutex::new(()),
+            layout: Mutex::new(None),
         });
         let thread = thread::Builder::new()
             .name("drover-fence".into())
@@ -173,12 +182,14 @@ impl Shared {
     }
 
     fn write(&self) -> Result<(), Error> {
-        let _replacing = self.replacing.lock().expect(NOT_POISONED);
-        let (bytes, version) = {
+        let mut on_disk = self.layout.lock().expect(NOT_POISONED);
+        let (bytes, layout, version) = {
             let noted = self.lock();
-            (encode(noted.format, &noted.fences), noted.version)
+            (encode(noted.format, &noted.fences), (noted.format, noted.fences.len()), noted.version)
         };
-        replace(&self.path, &bytes).map_err(|error| failed(&self.path, &error))?;
+        let write = if on_disk.take() == Some(layout) { overwrite } else { replace };
+        write(&self.path, &bytes).map_err(|error| failed(&self.path, &error))?;
+        *on_disk = Some(layout);
         self.lock().written = version;
         Ok(())
     }
@@ -207,6 +218,13 @@ pub fn check_format(folder: &Path) -> Result<(), Error> {
     Err(Error::Unsupported { what })
 }
 
+/// The file must have this length already. Then the file system allocates nothing and changes no folder.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    file.write_all(bytes)?;
+    file.sync_data()
+}
+
 /// Replaces a file as a whole: after a crash it has its old or its new content.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let beside = path.with_extension("new");
@@ -230,37 +248,54 @@ fn failed(path: &Path, error: &io::Error) -> Error {
     Error::Io { what: format!("the fence file {}: {error}", path.display()) }
 }
 
-/// Magic, one record per group, and a CRC-32 of everything before it.
+/// Each sector has the magic, the format, records and a checksum. All but the last are padded with zeros before the checksum.
 fn encode(format: u8, fences: &Fences) -> Vec<u8> {
-    let mut bytes = MAGIC.to_vec();
-    bytes.push(b'0' + format);
-    for (group, fence) in fences {
-        bytes.extend(group.number().to_be_bytes());
-        for number in [fence.last_term, fence.last_index, fence.vote_term, fence.vote_node] {
-            bytes.extend(number.to_be_bytes());
+    let (mut bytes, mut records) = (Vec::new(), fences.iter());
+    for following in (0..fences.len().div_ceil(RECORDS_PER_SECTOR).max(1)).rev() {
+        let mut body = MAGIC.to_vec();
+        body.push(b'0' + format);
+        for (group, fence) in records.by_ref().take(RECORDS_PER_SECTOR) {
+            body.extend(group.number().to_be_bytes());
+            for number in [fence.last_term, fence.last_index, fence.vote_term, fence.vote_node] {
+                body.extend(number.to_be_bytes());
+            }
         }
+        if following > 0 {
+            body.resize(SECTOR_BYTES - CHECKSUM_BYTES, 0);
+        }
+        bytes.extend_from_slice(&body);
+        bytes.extend(checksum(&body, following));
     }
-    let checksum = crc32fast::hash(&bytes);
-    bytes.extend(checksum.to_be_bytes());
     bytes
 }
 
-/// The format and the records of an undamaged file.
-fn split(bytes: &[u8]) -> Option<(u8, &[u8])> {
-    let (body, checksum) = bytes.split_last_chunk::<4>()?;
-    if crc32fast::hash(body) != u32::from_be_bytes(*checksum) {
-        return None;
-    }
-    let (format, records) = body.strip_prefix(MAGIC)?.split_first()?;
-    Some((format.checked_sub(b'0')?, records))
+/// A CRC-32 that starts from the number of following sectors, so that it also detects a truncated file.
+fn checksum(body: &[u8], following: usize) -> [u8; CHECKSUM_BYTES] {
+    let mut hasher = crc32fast::Hasher::new_with_initial(following as u32);
+    hasher.update(body);
+    hasher.finalize().to_be_bytes()
+}
+
+/// The format and the records of an undamaged file. Earlier builds wrote one checksum for a file of any length.
+fn split(bytes: &[u8]) -> Option<(u8, Vec<&[u8]>)> {
+    [SECTOR_BYTES, usize::MAX].into_iter().find_map(|sector_bytes| {
+        let (mut format, mut records) = (None, Vec::new());
+        for (following, sector) in bytes.chunks(sector_bytes).rev().enumerate() {
+            let (body, stored) = sector.split_last_chunk::<CHECKSUM_BYTES>()?;
+            if checksum(body, following) != *stored {
+                return None;
+            }
+            let (digit, rest) = body.strip_prefix(MAGIC)?.split_first()?;
+            format = digit.checked_sub(b'0');
+            records.extend(rest.chunks_exact(RECORD_BYTES));
+        }
+        Some((format?, records))
+    })
 }
 
 fn decode(bytes: &[u8]) -> Option<(u8, Fences)> {
     let (format, records) = split(bytes).filter(|(format, _)| is_known(*format))?;
-    if records.len() % RECORD_BYTES != 0 {
-        return None;
-    }
-    Some((format, records.chunks_exact(RECORD_BYTES).map(decode_record).collect::<Option<_>>()?))
+    Some((format, records.into_iter().map(decode_record).collect::<Option<_>>()?))
 }
 
 fn decode_record(record: &[u8]) -> Option<(GroupId, Fence)> {
@@ -280,6 +315,8 @@ fn decode_record(record: &[u8]) -> Option<(GroupId, Fence)> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
     use super::*;
 
     fn fence(last_index: u64) -> Fence {
@@ -288,6 +325,10 @@ mod tests {
 
     fn group(number: u32) -> GroupId {
         GroupId::from_number(number).expect("a legal group")
+    }
+
+    fn fences(groups: u32, last_index: u64) -> Fences {
+        (0..groups).map(|number| (group(number), fence(last_index))).collect()
     }
 
     fn open(path: &Path) -> Result<FenceFile, Error> {
@@ -319,8 +360,46 @@ mod tests {
     }
 
     #[test]
+    fn only_a_new_group_replaces_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("fence");
+        FenceFile::create(&path).unwrap();
+        let file = open(&path).unwrap();
+        file.write_now(group(0), fence(1)).unwrap();
+        // While it is open, no other file can get its inode number.
+        let first = File::open(&path).unwrap();
+        let is_same = || first.metadata().unwrap().ino() == path.metadata().unwrap().ino();
+        file.write_now(group(0), fence(2)).unwrap();
+        assert!(is_same());
+        assert_eq!(open(&path).unwrap().fences(), [(group(0), fence(2))]);
+        file.write_now(group(1), fence(2)).unwrap();
+        assert!(!is_same());
+    }
+
+    #[test]
+    fn any_number_of_groups_is_read_back() {
+        for all in (0..=40).map(|groups| fences(groups, 4)) {
+            assert_eq!(decode(&encode(ENCRYPTED, &all)), Some((ENCRYPTED, all)));
+        }
+    }
+
+    #[test]
+    fn a_torn_write_leaves_each_group_its_old_or_its_new_fence() {
+        let versions = [0, 1].map(|last_index| encode(FORMAT, &fences(30, last_index)));
+        // Each bit says whether one of the three sectors was written.
+        for written in 0..8_usize {
+            let version = |sector: usize| (written >> sector) & 1;
+            let torn: Vec<u8> =
+                (0..versions[0].len()).map(|at| versions[version(at / SECTOR_BYTES)][at]).collect();
+            let expected = (0..30_usize)
+                .map(|at| (group(at as u32), fence(version(at / RECORDS_PER_SECTOR) as u64)));
+            assert_eq!(decode(&torn), Some((FORMAT, expected.collect::<Fences>())));
+        }
+    }
+
+    #[test]
     fn any_flipped_bit_is_noticed() {
-        let bytes = encode(FORMAT, &Fences::from([(group(0), fence(4)), (group(7), fence(5))]));
+        let bytes = encode(FORMAT, &fences(30, 4));
         assert!(decode(&bytes).is_some());
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
