@@ -35,7 +35,7 @@ impl Store {
             queries: settings.queries as usize,
             cores: settings.cores,
         };
-        Ok((Self { node, shards, footers: Arc::default() }, budget))
+        Ok((Self { node, shards, footers: Arc::new(Footers::new(budget.memory / 4)) }, budget))
     }
 
     /// Returns a number that changes with each item that the node stores.

@@ -8,6 +8,11 @@ use crate::hub::audit::current_holder;
 use crate::hub::cluster::Cluster;
 
 impl Cluster {
+    /// The limit for the total size of the requests in progress at this node.
+    pub fn request_bytes_max(&self) -> usize {
+        self.shared.config.limits.node_bytes_max
+    }
+
     /// The node's only value of this type. It is created on first use.
     pub fn node_state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         self.shared.state()

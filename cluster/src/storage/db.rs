@@ -99,6 +99,7 @@ impl RocksStorage {
         let history = Disk::open(history.clone()).map_err(|error| of_file(&history, &error))?;
         let commit = Commit::start(flush(Arc::clone(&database)), failure)?;
         let free_space = FreeSpace::new(settings.folder.clone(), settings.reserve_bytes);
+        let files = Files::new(history, settings.block_cache_bytes);
         let store = Self {
             commit,
             fence,
@@ -107,7 +108,7 @@ impl RocksStorage {
             settings,
             keyring: Mutex::default(),
             encryption: Mutex::default(),
-            files: Files::new(history),
+            files,
             checked: tuning::checked(),
             unsynced: tuning::unsynced(),
         };

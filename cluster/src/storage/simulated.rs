@@ -144,7 +144,7 @@ impl SimulatedDisk {
             disk: self.clone(),
             life,
             sees_through_rot: false,
-            files: Arc::new(Files::new(SimulatedFolder { disk: self.clone(), life })),
+            files: Arc::new(Files::new(SimulatedFolder { disk: self.clone(), life }, 64 << 20)),
         }
     }
 

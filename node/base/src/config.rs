@@ -8,6 +8,7 @@ mod check;
 mod keys;
 pub mod load;
 mod map;
+mod memory;
 mod settings;
 pub mod show;
 pub mod units;

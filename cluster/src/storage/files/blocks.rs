@@ -20,7 +20,7 @@ use crate::storage::Error;
 const BLOCK_BYTES: usize = 8 * 1024;
 
 /// Blocks by their file and their place in it. A reader of many devices needs the same ones for neighbouring ids.
-pub(super) type Cached = Cache<(u64, usize), Vec<record::Pair>, { 16 << 20 }>;
+pub(super) type Cached = Cache<(u64, usize), Vec<record::Pair>>;
 
 /// Encodes records with ascending keys for the place `start` of a file. Also returns the place of the directory.
 pub(in crate::storage) fn encode(pairs: &[record::Pair], start: usize) -> (Vec<u8>, Range<usize>) {

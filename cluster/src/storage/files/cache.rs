@@ -9,23 +9,27 @@ use parking_lot::Mutex;
 
 use crate::storage::Error;
 
-/// A cache that drops its oldest values beyond `BYTES_MAX`.
-pub struct Cache<K, V, const BYTES_MAX: usize>(Mutex<Kept<K, V>>);
+/// A cache that drops its oldest values beyond a total size.
+pub struct Cache<K, V>(Mutex<Kept<K, V>>);
 
 struct Kept<K, V> {
     values: BTreeMap<K, Arc<V>>,
     /// With their sizes, oldest first.
     order: VecDeque<(K, usize)>,
     bytes: usize,
+    bytes_max: usize,
 }
 
-impl<K, V, const BYTES_MAX: usize> Default for Cache<K, V, BYTES_MAX> {
-    fn default() -> Self {
-        Self(Mutex::new(Kept { values: BTreeMap::new(), order: VecDeque::new(), bytes: 0 }))
+impl<K: Ord + Copy, V> Cache<K, V> {
+    pub fn new(bytes_max: usize) -> Self {
+        Self(Mutex::new(Kept {
+            values: BTreeMap::new(),
+            order: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+        }))
     }
-}
 
-impl<K: Ord + Copy, V, const BYTES_MAX: usize> Cache<K, V, BYTES_MAX> {
     /// `load` also returns the value's size. This never waits for the lock, because its holder may be a query of the lowest priority.
     pub(in crate::storage) fn get(
         &self,
@@ -42,7 +46,7 @@ impl<K: Ord + Copy, V, const BYTES_MAX: usize> Cache<K, V, BYTES_MAX> {
             kept.order.push_back((key, bytes));
             kept.bytes += bytes;
         }
-        while kept.bytes > BYTES_MAX
+        while kept.bytes > kept.bytes_max
             && let Some((oldest, bytes)) = kept.order.pop_front()
         {
             kept.values.remove(&oldest);
@@ -58,7 +62,7 @@ mod tests {
 
     #[test]
     fn a_value_is_loaded_once_until_newer_ones_need_its_memory() {
-        let cache = Cache::<u8, (), 100>::default();
+        let cache = Cache::<u8, ()>::new(100);
         let is_loaded = |key| {
             let mut is_loaded = false;
             let load = || {

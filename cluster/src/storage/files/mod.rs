@@ -74,8 +74,11 @@ impl std::fmt::Debug for Files {
 }
 
 impl Files {
-    pub(super) fn new(folder: impl Folder) -> Self {
-        let (state, upkeep, read_ahead, blocks) = Default::default();
+    /// Its caches are sized in proportion to the store's block cache.
+    pub(super) fn new(folder: impl Folder, block_cache_bytes: usize) -> Self {
+        let (state, upkeep) = Default::default();
+        let read_ahead = ReadAhead::new(block_cache_bytes / 2);
+        let blocks = blocks::Cached::new(block_cache_bytes / 4);
         Self { folder: Box::new(folder), state, upkeep, read_ahead, blocks }
     }
 

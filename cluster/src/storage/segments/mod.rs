@@ -40,8 +40,8 @@ use super::{Error, Storage, state};
 use crate::wire::history::FileKind;
 use crate::wire::record::source_from_record;
 
-/// Parsed footers by file: enough for about a thousand full segments.
-pub type Footers = Cache<u64, ParquetMetaData, { 32 << 20 }>;
+/// Parsed footers by file. Those of a thousand full segments take about 32 MiB.
+pub type Footers = Cache<u64, ParquetMetaData>;
 
 fn sized(footer: ParquetMetaData) -> (ParquetMetaData, usize) {
     let bytes = footer.memory_size();

@@ -22,13 +22,16 @@ pub(super) type CacheKey = (u64, Vec<record::Removal>);
 type Messages = Arc<Vec<StoredMessage>>;
 
 /// The segments that were read last.
-#[derive(Default)]
 pub(in crate::storage) struct ReadAhead {
     segments: Mutex<VecDeque<(CacheKey, Messages)>>,
     pub(super) footers: Footers,
 }
 
 impl ReadAhead {
+    pub(in crate::storage) fn new(footer_bytes: usize) -> Self {
+        Self { segments: Mutex::default(), footers: Footers::new(footer_bytes) }
+    }
+
     pub(super) fn get(
         &self,
         key: CacheKey,

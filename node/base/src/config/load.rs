@@ -49,7 +49,7 @@ impl Sources {
     pub fn load_text(&self, toml: &str) -> Result<Config, Error> {
         let given = self.given(toml);
         refuse_unknown_keys(&given)?;
-        let config: Config = Figment::from(Serialized::defaults(Config::default()))
+        let config: Config = Figment::from(Serialized::defaults(Config::default().fit_to_memory()))
             .merge(given)
             .extract()
             .map_err(|error| Error::Value(Box::new(error)))?;
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn an_empty_file_is_the_defaults() {
-        assert_eq!(load("").expect("the defaults are valid"), Config::default());
+        assert_eq!(load("").expect("the defaults are valid"), Config::default().fit_to_memory());
     }
 
     #[test]

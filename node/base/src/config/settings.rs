@@ -178,6 +178,7 @@ settings! {
         requests: u32 = 50_000,
         /// Total size of the requests in progress at this node. It limits the memory that a flood of large messages can
         /// take.
+        /// The default is lower [with little memory](../operate/scale.md#little-memory).
         request_bytes: ByteSize = ByteSize::kib(256 * 1024),
         /// Requests in progress for one Raft group; its shards share them. The default is about what a group can
         /// handle in one second.
@@ -347,6 +348,7 @@ settings! {
         /// Clients of `listen.sql` that can be connected at once. One policy can have half of them.
         connections: u32 = 64,
         /// Users and policies that can run queries at this node at once. Each has an engine process of its own.
+        /// The default is lower [with little memory](../operate/scale.md#little-memory).
         engines: u32 = 4,
         /// Maximum number of concurrent queries of one user or policy at this node. Further queries wait. Their threads give way to devices.
         queries: u32 = 2,
@@ -354,6 +356,7 @@ settings! {
         /// queries quicker, and some acknowledgements slower. 100: no limit.
         cpu_percent: u32 = 25,
         /// Memory of one query. A query that needs more fails, because nothing is written to the disk. At least 8MiB.
+        /// The default is lower [with little memory](../operate/scale.md#little-memory).
         memory: ByteSize = ByteSize::kib(128 * 1024),
         /// Maximum time for one query, until its last row is read. A client can set a shorter one
         /// (`statement_timeout`).
@@ -365,8 +368,10 @@ settings! {
     storage: Storage {
         /// Memory for blocks that were read from disk, shared by all shards. The operating system caches files in
         /// addition.
+        /// The default is lower [with little memory](../operate/scale.md#little-memory).
         cache: ByteSize = ByteSize::kib(64 * 1024),
         /// Memory for new data that RocksDB has not written to a table file yet, shared by all shards.
+        /// The default is lower [with little memory](../operate/scale.md#little-memory).
         memtables: ByteSize = ByteSize::kib(64 * 1024),
         /// When less disk space is free, writes are refused, so that compaction and votes still have room.
         reserve: ByteSize = ByteSize::gib(1),

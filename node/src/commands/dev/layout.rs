@@ -105,7 +105,7 @@ impl Layout {
                 uploads: Uploads { url: files.to_string(), ..Uploads::default() },
                 ..Config::default()
             };
-            let settings = Settings::read(&home, &config)?;
+            let settings = Settings::read(&home, &config.fit_to_memory())?;
             let config = overrides.load_text(&settings.merged).map_err(|error| {
                 anyhow!(
                     "check {} and the DROVER_ variables: {error}",
