@@ -168,9 +168,10 @@ impl SstImport {
     /// Marks the import as complete: from here on it will happen.
     pub(super) fn complete(&mut self, replaced: Span) -> Result<(), Error> {
         self.write_file()?;
-        let imports = self.folder.parent().unwrap_or(&self.folder);
-        sync_folder(&self.folder).map_err(|error| of_file(&self.folder, &error))?;
-        sync_folder(imports).map_err(|error| of_file(imports, &error))?;
+        // The store's folder too, because the folder of all imports may be new.
+        for folder in self.folder.ancestors().take(3) {
+            sync_folder(folder).map_err(|error| of_file(folder, &error))?;
+        }
         let width = replaced.width().to_be_bytes();
         replace(&self.folder.join(COMPLETE), &width).map_err(|error| of_file(&self.folder, &error))
     }
