@@ -27,6 +27,8 @@ pub struct Config {
     pub timing: Timing,
     pub log_retention: LogRetention,
     pub limits: Limits,
+    /// How long a message of a quiet sender may wait to share its log entry. Zero: nothing waits.
+    pub commit_delay: Duration,
     /// Failure domains: the zones of the nodes that the configuration names, this one's among them if it has one.
     pub zones: BTreeMap<NodeId, String>,
     /// `None`: the members keep the addresses with which they joined.
@@ -62,6 +64,7 @@ impl Config {
             // A follower that lags by more entries, some minutes of a busy shard, gets a snapshot.
             log_retention: LogRetention::default(),
             limits: Limits::default(),
+            commit_delay: Duration::from_millis(50),
             zones: BTreeMap::new(),
             addresses: None,
             retention: Retention { age_ms_max: Some(400 * 24 * 3_600_000), bytes_max: None },

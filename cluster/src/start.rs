@@ -29,6 +29,7 @@ use crate::hub::session::{CLOSING_MAX, close_dropped};
 use crate::leader_tasks;
 use crate::peers::{IncomingQueue, Peers};
 use crate::raft::groups::{Groups, GroupsConfig};
+use crate::sessions::commit_delay::CommitDelay;
 use crate::sessions::deferrals::Deferrals;
 use crate::sessions::flow_control::FlowControl;
 use crate::sessions::layouts::Layouts;
@@ -92,6 +93,7 @@ impl Cluster {
             artifacts: Artifacts::new(&config, &storage, &peers, &groups),
             history: History::new(&config, &clock, &storage, &peers, &groups),
             sessions: Sessions::default(),
+            commit_delay: CommitDelay::new(config.commit_delay, Arc::<ClusterClock>::clone(&clock)),
             deferrals: Deferrals::default(),
             wakeups: Arc::default(),
             liveness: Arc::new(Liveness::new(started)),

@@ -7,6 +7,7 @@ mod audit;
 mod broker;
 mod clock;
 mod commands;
+mod commit_delay;
 mod damage;
 mod deletions;
 mod emptied;

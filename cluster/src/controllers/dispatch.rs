@@ -29,7 +29,7 @@ use crate::shard::shared::Shared;
 use crate::shard::summary::{Lockouts, summary};
 use crate::wire::delivery::HeartbeatAnswer;
 use crate::wire::record::{self, Record};
-use crate::wire::request::{Failure, Reported, Request, decode_request};
+use crate::wire::request::{Failure, Reported, Request, Urgency, decode_request};
 use crate::wire::selection::MemberPoll;
 
 /// Reads that wait as long as clients want. Each kind has its own limit, so that other reads go on (P6).
@@ -128,7 +128,10 @@ fn take(
 ) {
     match (group, request) {
         (GroupId::Shard(shard), Request::Change(change)) => {
-            change_of_peer(shared, shard, change, from, reply);
+            change_of_peer(shared, shard, change, Urgency::Immediate, from, reply);
+        }
+        (GroupId::Shard(shard), Request::DelayedChange { urgency, change }) => {
+            change_of_peer(shared, shard, change, urgency, from, reply);
         }
         (GroupId::Shard(shard), Request::Invoke(invoke)) => {
             methods::submit(shared, shard, *invoke, Caller::Peer(reply));

@@ -38,7 +38,7 @@ use crate::shard::serve;
 use crate::shard::shared::Shared;
 use crate::shard::supervisor::NodeMsg;
 use crate::wire::record;
-use crate::wire::request::{MetaAnswer, Request};
+use crate::wire::request::{MetaAnswer, Request, Urgency};
 
 /// A node is not ready with a replica that is so many entries behind: some seconds of a busy group.
 const UNREADY_LAG: u64 = 5_000;
@@ -318,26 +318,35 @@ impl Cluster {
         shard: ShardId,
         change: Change,
     ) -> BoxFuture<'_, Result<Done, Error>> {
+        self.change_with(shard, change, Urgency::Immediate)
+    }
+
+    pub(crate) fn change_with(
+        &self,
+        shard: ShardId,
+        change: Change,
+        urgency: Urgency,
+    ) -> BoxFuture<'_, Result<Done, Error>> {
         if let Some(scope) = &self.scope {
             return Box::pin(self.change_within(scope, shard, change));
         }
-        let entry = self.audited(change).and_then(|change| self.encode(shard, &change));
+        let entry = self.audited(change).and_then(|change| self.encode(shard, &change, urgency));
         Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;
             let _permit = self.enter(entry.encoded.len())?;
             let here = || serve::change_here(&self.shared, shard, entry.clone());
-            let request = Request::Change(entry.encoded.clone());
+            let request = entry.request();
             self.shared.router.ask_leader(address(shard), &request, self.deadline(), here).await
         })
     }
 
-    fn encode(&self, shard: ShardId, change: &Change) -> Result<Entry, Error> {
+    fn encode(&self, shard: ShardId, change: &Change, urgency: Urgency) -> Result<Entry, Error> {
         let level = self.shared.check_level(change.level());
         level.map_err(|failure| error_of(address(shard), failure))?;
         let encoded = record::encode(change);
         self.check_size(encoded.len(), entries_allowed(change))?;
-        Ok(Entry::new(encoded, change))
+        Ok(Entry::new(encoded, change, urgency))
     }
 
     /// Refuses a change that does not fit into a log entry. Copying a larger entry would delay heartbeats.

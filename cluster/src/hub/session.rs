@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use drover_core::access::ProvenDevice;
 use drover_core::broker::Terms;
-use drover_core::change::{Change, DeviceChange, Message, Refusal, Sender};
+use drover_core::change::{Change, DeviceChange, Done, Message, Refusal, Sender};
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
 use drover_core::document::{Object, json_size};
@@ -34,8 +34,10 @@ use tracing::debug;
 use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
+use crate::sessions::commit_delay::Recency;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
+use crate::wire::request::Urgency;
 
 /// How many ends of dropped sessions may wait to be committed. Further ones are only announced.
 pub(crate) const CLOSING_MAX: usize = 65_536;
@@ -82,6 +84,7 @@ pub struct Session {
     /// `None`: no rate limit is configured.
     pub(crate) rate_limit: Option<Arc<RateLimit>>,
     pub(crate) mark: Mutex<HighWaterMark>,
+    pub(crate) recency: Recency,
     /// The end needs no further report.
     is_closed: AtomicBool,
     /// A gateway shares it with its children.
@@ -161,9 +164,12 @@ impl Session {
             subscriptions,
             rate_limit,
             mark: Mutex::default(),
+            recency: Recency::default(),
             is_closed: AtomicBool::new(false),
             is_interrupted: Arc::default(),
         };
+        // A device that connects for one message wants to sleep again soon.
+        session.flush();
         if opened.open(epoch, deliveries) {
             Ok(session)
         } else {
@@ -206,8 +212,14 @@ impl Session {
     /// majority.
     pub async fn append(&self, messages: Vec<Message>) -> Result<Offset, Error> {
         let (sender, rate_limit) = (Sender::Session(self.epoch), self.rate_limit.as_deref());
-        let mark = Some(&self.mark);
-        self.cluster.append(self.shard, &self.device, sender, rate_limit, mark, messages).await
+        self.cluster
+            .append(self.shard, &self.device, sender, rate_limit, Some(self), messages)
+            .await
+    }
+
+    /// Exempts the message in progress, or one that follows soon, from the commit delay. Call it when other work waits behind it.
+    pub fn flush(&self) {
+        self.recency.touch();
     }
 
     /// The device's twin, linearizable.
@@ -277,6 +289,7 @@ impl Session {
     }
 
     async fn ask<O: Operation>(&self, operation: O) -> Result<O::Answer, Error> {
+        self.recency.flush().await;
         self.cluster.with_permit(self.shard, || self.cluster.ask(&self.device, operation)).await
     }
 
@@ -330,6 +343,17 @@ impl Drop for Session {
             debug!(device = %self.device, "the end of a session is announced: too many end at once");
         }
     }
+}
+
+/// Whether a change has one message, and changes neither a twin nor a session. Several messages are a backlog.
+fn is_single_message(change: &DeviceChange) -> bool {
+    if let DeviceChange::Publish(publish) = change {
+        return publish.posts.iter().filter(|post| post.key.is_none()).count() == 1
+            && publish.entries.is_empty()
+            && publish.reported.is_empty()
+            && publish.children.iter().flatten().all(|child| child.reported.is_empty());
+    }
+    matches!(change, DeviceChange::Telemetry(telemetry) if telemetry.messages.len() == 1)
 }
 
 /// The nodes that this one cannot reach, and itself unless it has a connection of the device.
@@ -393,14 +417,43 @@ impl Cluster {
         device: &DeviceId,
         sender: Sender,
         rate_limit: Option<&RateLimit>,
-        mark: Option<&Mutex<HighWaterMark>>,
+        session: Option<&Session>,
         mut messages: Vec<Message>,
     ) -> Result<Offset, Error> {
         check_rate(rate_limit, |it, now| it.take(&messages, now))?;
+        let mark = session.map(|session| &session.mark);
         self.annotate(shard, device, mark, messages.iter_mut().collect()).await?;
-        let change = || Change::Device(device.clone(), Telemetry { sender, messages }.into());
-        let done = self.with_permit(shard, || self.change(shard, change())).await?;
+        let change = Telemetry { sender, messages }.into();
+        let done = self.commit_messages(shard, device, session, change).await?;
         Ok(Appended::from_done(done).ok_or_else(|| unexpected(shard))?.first)
+    }
+
+    /// Commits a change with messages of a device, after the commit delay if that applies.
+    pub(crate) async fn commit_messages(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        session: Option<&Session>,
+        change: DeviceChange,
+    ) -> Result<Done, Error> {
+        let of_requests;
+        let recency: &Recency = if let Some(session) = session {
+            &session.recency
+        } else {
+            of_requests = self.shared.commit_delay.recency_of(device);
+            &of_requests
+        };
+        let urgency = if is_single_message(&change) {
+            self.shared.commit_delay.hold(recency).await
+        } else {
+            recency.flush().await;
+            Urgency::Immediate
+        };
+        let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
+        let done = self.with_permit(shard, send).await;
+        // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
+        recency.touch();
+        done
     }
 
     /// Waits for a permit, as [`FlowControl::take`](crate::sessions::flow_control::FlowControl::take) does.

@@ -5,6 +5,7 @@
 pub(crate) mod addresses;
 pub mod back_off;
 pub mod commands;
+pub(crate) mod commit_delay;
 pub(crate) mod deferrals;
 pub(crate) mod flow_control;
 pub(crate) mod layouts;

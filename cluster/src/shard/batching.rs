@@ -1,11 +1,13 @@
 //! Decides which waiting changes go into the next log entry of a group, and whether that entry waits for more.
 //!
 //! An entry has a fixed cost, and the cluster's threads have priority. So without a pause, small entries would take the CPU time
-//! that a busy node needs to read the next requests. The pause is the commit delay of databases (`commit_delay` and
-//! `commit_siblings` of `PostgreSQL`). A lightly loaded group never pauses, and neither does one whose entries are large anyway.
+//! that a busy node needs to read the next requests. A lightly loaded group never pauses, and neither does one whose entries are
+//! large anyway. Under a light load, an entry waits only if all its changes allow that (`sessions/commit_delay`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::config::Limits;
 use crate::shard::inbox::Proposal;
@@ -17,6 +19,8 @@ const CHANGES_ENOUGH: usize = 64;
 /// After a quicker commit, there is nothing to save.
 const COMMIT_MIN: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(4);
+/// This many delayed changes wait no longer. They may fill a window of flow control, and then no more would come.
+pub(super) const DELAYED_MAX: usize = 256;
 /// What a change costs beyond its size, in bytes.
 const CHANGE_BYTES: usize = 256;
 
@@ -34,6 +38,12 @@ impl Pause {
         let pays = changes > 0 && answered + waiting >= SIBLINGS_MIN && took >= COMMIT_MIN;
         pays.then(|| Self { changes, limit: took.min(PAUSE_MAX) })
     }
+}
+
+/// Until when all these changes may wait. `None`: their entry is due.
+pub(super) fn delayed_until(waiting: &[Proposal]) -> Option<Instant> {
+    let due = waiting.iter().map(|proposal| proposal.due).min().flatten();
+    due.filter(|due| waiting.len() < DELAYED_MAX && *due > Instant::now())
 }
 
 /// Takes the changes of the next entry, sorted by shard. The changes of each shard keep their order.
@@ -97,7 +107,7 @@ mod tests {
             let shard = ShardId::new(shard, ShardCount::DEFAULT).expect("a shard");
             let permit = RequestLimiter::new(1, 1).enter(0).expect("room");
             let reply = Waiting::new(Caller::Here(oneshot::channel().0), None, permit);
-            Proposal { shard, change: text.into(), connects: None, frees: false, reply }
+            Proposal { shard, change: text.into(), connects: None, frees: false, due: None, reply }
         };
         let mut waiting: Vec<_> = changes.iter().map(proposal).collect();
         let text = |proposal: Proposal| String::from_utf8_lossy(&proposal.change).into_owned();

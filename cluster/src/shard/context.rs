@@ -56,7 +56,8 @@ impl DeviceContext {
         let change = record::encode(&Change::Device(device.clone(), change));
         let (caller, answer) = oneshot::channel();
         let reply = Waiting::new(Caller::Here(caller), Some(device), permit);
-        let proposal = Proposal { shard: self.shard, change, connects: None, frees: true, reply };
+        let proposal =
+            Proposal { shard: self.shard, change, connects: None, frees: true, due: None, reply };
         self.proposer.push(proposal);
         Some(answer)
     }

@@ -12,6 +12,7 @@ use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
 use drover_core::method::MethodResponse;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::raft::Leadership;
 use crate::sessions::addresses::Announced;
@@ -88,6 +89,8 @@ pub(crate) struct Proposal {
     pub(crate) connects: Option<(DeviceId, NodeId)>,
     /// It frees room, so it is accepted even when the disk is full.
     pub(crate) frees: bool,
+    /// Until when it may wait for others. `None`, which sorts first: it must not wait.
+    pub(crate) due: Option<Instant>,
     pub(crate) reply: Waiting,
 }
 

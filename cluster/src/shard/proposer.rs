@@ -17,7 +17,7 @@ use drover_core::mutants::{Mutation, is_planted};
 use parking_lot::Mutex;
 use ractor::ActorRef;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 
 use crate::apply::response::Applied;
@@ -25,7 +25,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::raft::group::Group;
 use crate::raft::{Error, Response};
-use crate::shard::batching::{Pause, gather};
+use crate::shard::batching::{DELAYED_MAX, Pause, delayed_until, gather};
 use crate::shard::inbox::{Connected, Growth, Proposal, ShardMsg};
 use crate::shard::mutant::{acknowledge_early, connect_early};
 use crate::shard::queue::{Queue, redirect};
@@ -68,12 +68,15 @@ impl Proposer {
         let (mut waiting, mut last) = (Vec::new(), LogTime::new(0));
         while !self.queue.is_closed() {
             if waiting.is_empty() {
-                self.queue.until(1).await;
+                self.queue.until(1, None).await;
             }
             waiting.extend(self.queue.take());
             let now = *leadership.borrow();
             if !now.serving {
                 redirect(std::mem::take(&mut waiting), now.leader);
+            } else if let Some(due) = delayed_until(&waiting) {
+                let more = self.queue.until(DELAYED_MAX - waiting.len(), Some(due));
+                timeout_at(due, more).await.ok();
             } else if *is_time_known.borrow() {
                 last = last.followed_by(self.shared.clock.now());
                 self.commit(&mut waiting, last, now.term).await;
@@ -112,7 +115,7 @@ impl Proposer {
         waiting.extend(self.queue.take());
         self.finish(callers, result);
         if let Some(Pause { changes, limit }) = Pause::after(changes, waiting.len(), took) {
-            timeout(limit, self.queue.until(changes)).await.ok();
+            timeout(limit, self.queue.until(changes, None)).await.ok();
         }
     }
 

@@ -8,6 +8,7 @@ use std::task::{Poll, Waker};
 
 use drover_core::ids::NodeId;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::deferred;
 use crate::shard::inbox::Proposal;
@@ -19,8 +20,8 @@ pub(crate) struct Queue(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     proposals: Vec<Proposal>,
-    /// The proposer, and how many proposals it waits for.
-    waiter: Option<(Waker, usize)>,
+    /// The proposer, and the arguments of its [`Queue::until`].
+    waiter: Option<(Waker, usize, Option<Instant>)>,
     is_closed: bool,
 }
 
@@ -31,21 +32,24 @@ impl Queue {
             drop(state);
             return redirect([proposal], None);
         }
+        let (queued, due) = (state.proposals.len() + 1, proposal.due);
         state.proposals.push(proposal);
-        let waiter = state.waiter.as_ref().filter(|(_, count)| state.proposals.len() >= *count);
-        let waker = waiter.map(|(waker, _)| waker.clone());
+        let waiter =
+            state.waiter.as_ref().filter(|(_, count, before)| queued >= *count || due < *before);
+        let waker = waiter.map(|(waker, ..)| waker.clone());
         drop(state);
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until so many proposals are queued, or until the queue is closed.
-    pub(super) async fn until(&self, count: usize) {
+    /// Waits until so many proposals are queued, one is due `before` that time, or the queue is closed.
+    pub(super) async fn until(&self, count: usize, before: Option<Instant>) {
         poll_fn(|context| {
             let mut state = self.0.lock();
-            if state.is_closed || state.proposals.len() >= count {
+            let is_due = state.proposals.iter().any(|proposal| proposal.due < before);
+            if state.is_closed || state.proposals.len() >= count || is_due {
                 return Poll::Ready(());
             }
-            state.waiter = Some((deferred::waker(context.waker()), count));
+            state.waiter = Some((deferred::waker(context.waker()), count, before));
             Poll::Pending
         })
         .await;
@@ -67,7 +71,7 @@ impl Queue {
         let closed = State { is_closed: true, ..State::default() };
         let State { proposals, waiter, .. } = std::mem::replace(&mut *self.0.lock(), closed);
         redirect(proposals, None);
-        if let Some((waker, _)) = waiter {
+        if let Some((waker, ..)) = waiter {
             waker.wake();
         }
     }

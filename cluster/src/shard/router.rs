@@ -17,8 +17,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_core::alarm::hub;
-use drover_core::change::{Change, DeviceChange};
+use drover_core::change::{Change, DeviceChange, StreamChange};
 use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
+use drover_core::shard_operations::Heartbeat;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use ractor::ActorRef;
@@ -37,7 +38,7 @@ use crate::raft::shard_group::ShardGroup;
 use crate::shard::inbox::{Growth, ShardMsg};
 use crate::shard::queue::Queue;
 use crate::wire::record::{self, Record};
-use crate::wire::request::{Failure, Request, Response, decode_response};
+use crate::wire::request::{Failure, Request, Response, Urgency, decode_response};
 
 /// The delays before a request is repeated.
 /// The longest is shorter than an election, so that a new leader is found soon after it was elected.
@@ -238,7 +239,7 @@ impl Router {
         H: Fn() -> F,
         F: Future<Output = Response<T>>,
     {
-        let changes = matches!(request, Request::Change(_) | Request::Invoke(_));
+        let changes = request.has_effect();
         let mut encoded = None;
         let (mut backoff, mut restarts) = (BACKOFF, 0);
         for attempt in 0.. {
@@ -404,10 +405,11 @@ pub(crate) struct Entry {
     pub(crate) device: Option<DeviceId>,
     pub(crate) connects: bool,
     pub(crate) frees: bool,
+    pub(crate) urgency: Urgency,
 }
 
 impl Entry {
-    pub(crate) fn new(encoded: Bytes, change: &Change) -> Self {
+    pub(crate) fn new(encoded: Bytes, change: &Change, urgency: Urgency) -> Self {
         let (device, connects, frees) = match change {
             Change::Device(device, change) | Change::AuditedDevice(device, change, _) => {
                 let facts = change.facts();
@@ -421,8 +423,28 @@ impl Entry {
                 (None, false, change.facts().frees_room)
             }
         };
-        Self { encoded, device, connects, frees }
+        let urgency = if is_bookkeeping(change) { Urgency::NextTick } else { urgency };
+        Self { encoded, device, connects, frees, urgency }
     }
+
+    /// The request for a leader at another node.
+    pub(crate) fn request(&self) -> Request {
+        let (change, urgency) = (self.encoded.clone(), self.urgency);
+        match urgency {
+            Urgency::Immediate => Request::Change(change),
+            Urgency::Released | Urgency::NextTick => Request::DelayedChange { urgency, change },
+        }
+    }
+}
+
+/// Whether a change only records progress, so that it can travel with telemetry.
+fn is_bookkeeping(change: &Change) -> bool {
+    let Change::Stream(change) = change else { return false };
+    if let StreamChange::RunRules(run) = change {
+        // Rules pause during a checkpoint, so only its last part may wait.
+        return run.decisions.is_empty() && (run.remembered.is_empty() || run.saved.is_some());
+    }
+    matches!(change, StreamChange::SavePosition(_) | StreamChange::Heartbeat(Heartbeat::Regular))
 }
 
 fn has_only_messages(change: &DeviceChange) -> bool {

@@ -14,7 +14,7 @@ use crate::shard::router::{Entry, Replica};
 use crate::shard::shared::Shared;
 use crate::storage::stream::{self, PageLimit};
 use crate::wire::record;
-use crate::wire::request::{Failure, Response, decode_request};
+use crate::wire::request::{Failure, Response, Urgency, decode_request};
 
 /// Passes a change to the shard's actor, or to the proposer if it needs no device's actor. The answer comes through `caller`.
 fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: Caller) {
@@ -22,13 +22,14 @@ fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: C
     let Some(replica) = replicas.get(&shard).filter(|it| it.leadership.borrow().serving) else {
         return caller.answer(Err(not_leader(shared, shard)));
     };
-    let Entry { encoded: change, device, connects, frees } = entry;
+    let Entry { encoded: change, device, connects, frees, urgency } = entry;
     let reply = match replica.limiter.admit(change.len(), || format!("shard {shard}")) {
         Ok(permit) => Waiting::new(caller, device.clone(), permit),
         Err(failure) => return caller.answer(Err(failure)),
     };
     let connects = device.clone().filter(|_| connects).map(|device| (device, from));
-    let proposal = Proposal { shard, change, connects, frees, reply };
+    let due = shared.commit_delay.due(urgency);
+    let proposal = Proposal { shard, change, connects, frees, due, reply };
     match device {
         // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
         Some(device) => drop(replica.actor.send_message(ShardMsg::Change(device, proposal))),
@@ -51,7 +52,7 @@ pub(crate) async fn change_own(shared: &Shared, shard: ShardId, change: &Change)
     if is_restoring && !matches!(change, Change::Stream(StreamChange::AdvanceRestore(_))) {
         return Err(Failure::Busy { what: format!("the restored shard {shard}") });
     }
-    change_here(shared, shard, Entry::new(record::encode(change), change)).await
+    change_here(shared, shard, Entry::new(record::encode(change), change, Urgency::Immediate)).await
 }
 
 /// Takes a change from a peer. Every replica must be able to apply it from the log, so it is decoded here first.
@@ -59,12 +60,13 @@ pub(crate) fn change_of_peer(
     shared: &Shared,
     shard: ShardId,
     encoded: Bytes,
+    urgency: Urgency,
     from: NodeId,
     reply: Reply,
 ) {
     let caller = Caller::Peer(reply);
     match decode_request(encoded.clone()) {
-        Ok(change) => submit(shared, shard, Entry::new(encoded, &change), from, caller),
+        Ok(change) => submit(shared, shard, Entry::new(encoded, &change, urgency), from, caller),
         Err(failure) => caller.answer(Err(failure)),
     }
 }

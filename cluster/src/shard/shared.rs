@@ -21,6 +21,7 @@ use crate::history::History;
 use crate::peers::Peers;
 use crate::raft::groups::Groups;
 use crate::sessions::addresses::Moments;
+use crate::sessions::commit_delay::CommitDelay;
 use crate::sessions::deferrals::Deferrals;
 use crate::sessions::flow_control::FlowControl;
 use crate::sessions::layouts::Layouts;
@@ -55,6 +56,7 @@ pub(crate) struct Shared {
     pub(crate) history: Arc<History>,
     pub(crate) router: Router,
     pub(crate) sessions: Sessions,
+    pub(crate) commit_delay: CommitDelay,
     pub(crate) deferrals: Deferrals,
     pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) liveness: Arc<Liveness>,

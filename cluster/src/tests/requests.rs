@@ -8,7 +8,7 @@ use super::commands::{command, state};
 use super::*;
 use crate::hub::requests::Requests;
 
-async fn requests(cluster: &Cluster, device: &DeviceId) -> Requests {
+pub(super) async fn requests(cluster: &Cluster, device: &DeviceId) -> Requests {
     let identity = cluster.credentials(device).await.expect("an answer").expect("a device");
     let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
     cluster.requests_of(proven).expect("the cluster is made")

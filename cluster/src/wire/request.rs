@@ -54,6 +54,35 @@ pub enum Request {
     /// The oldest records in the outbox of the audit log, from the leader of the meta group.
     #[n(8)]
     AuditOutbox,
+    /// An encoded `Change` that may wait for others at the leader.
+    #[n(9)]
+    DelayedChange {
+        #[n(0)]
+        urgency: Urgency,
+        #[cbor(n(1), with = "drover_core::encoding::bytes")]
+        change: Bytes,
+    },
+}
+
+impl Request {
+    /// Such a request must not be repeated once it may have arrived.
+    pub(crate) fn has_effect(&self) -> bool {
+        matches!(self, Self::Change(_) | Self::DelayedChange { .. } | Self::Invoke(_))
+    }
+}
+
+/// How long a proposer may keep a change, so that it shares a log entry (decision 92).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Urgency {
+    #[n(0)]
+    Immediate,
+    /// It has waited at its own node. It waits only for the messages that were released with it.
+    #[n(1)]
+    Released,
+    /// It waits for the next tick, if telemetry does.
+    #[n(2)]
+    NextTick,
 }
 
 pub type Response<T = Done> = Result<T, Failure>;

@@ -104,6 +104,11 @@ impl Link {
             .await
     }
 
+    /// Waits until [`Self::receive`] would return at once.
+    pub(crate) async fn readable(&self) {
+        self.until(|transport| transport.has_messages(self.id).then_some(())).await;
+    }
+
     pub(crate) fn settle(&self, receipt: Receipt, rejection: Option<&Error>) {
         self.client.transport.lock().settle(self.id, receipt, rejection);
     }

@@ -132,6 +132,11 @@ impl<S: Stream> Connection<S> {
         self.encode(now);
         // Encoding a message can create a new request about it.
         self.ask(now);
+        if self.session.has_backlog()
+            && let Some(session) = &self.cluster_session
+        {
+            session.flush();
+        }
         if self.in_flight.is_none() && self.socket.blocked_since().is_none() {
             self.session.release_memory();
         }

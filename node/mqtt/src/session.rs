@@ -237,6 +237,11 @@ impl Session {
         }
     }
 
+    /// Whether other work, or the end of the connection, waits for the request in progress.
+    pub fn has_backlog(&self) -> bool {
+        matches!(&self.phase, Phase::Live(live) if live.has_backlog())
+    }
+
     /// Whether the cluster is opening the session. The connection is kept until the cluster has answered.
     pub fn is_opening(&self) -> bool {
         matches!(self.phase, Phase::Opening(_))

@@ -426,6 +426,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             reconnect_grace: config.presence.reconnect_grace.as_duration(),
             ..cluster_config::Limits::default()
         },
+        commit_delay: config.storage.commit_delay.as_duration(),
         zones: zones(config),
         alarm_delay: Some(config.monitoring.alarm_delay.as_duration()).filter(|it| !it.is_zero()),
         addresses: Some(addresses(config)),

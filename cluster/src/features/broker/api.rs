@@ -8,30 +8,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_core::access::ProvenDevice;
 use drover_core::broker::{Account, Entry, Post, RelayNumber};
-use drover_core::change::{DeviceSpec, Refusal, Sender};
+use drover_core::change::{Change, DeviceSpec, Refusal, Sender};
 use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
 use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
-use drover_core::operations::{ChildPart, Create, CreateChild, Publish, Published};
+use drover_core::operations::{Answer as _, ChildPart, Create, CreateChild, Publish, Published};
 use drover_core::outages::Outages;
-use drover_core::readings::repeats::HighWaterMark;
 use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::{BoxFuture, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
     AwaitParcel, CheckQuota, FindRetainers, GetHint, ListChildren, ListClients, ReadEntries,
     ReadRetained, RetainedPage,
 };
-use crate::error::Error;
+use crate::error::{Error, unexpected};
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::Session;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::shard::serve::serving;
+use crate::wire::request::Urgency;
 
 /// Pause before a home is asked again, after an error.
 const AWAIT_PAUSE: Duration = Duration::from_millis(50);
@@ -85,7 +84,7 @@ pub(super) struct Publisher<'a> {
     pub(super) sender: Sender,
     pub(super) is_gateway: bool,
     pub(super) rate_limit: Option<Arc<RateLimit>>,
-    pub(super) mark: Option<&'a Mutex<HighWaterMark>>,
+    pub(super) session: Option<&'a Session>,
 }
 
 impl Session {
@@ -121,13 +120,28 @@ impl Session {
             .refusing)
     }
 
+    /// Commits an entry of the session that no client waits for. It may wait for the commit delay, to travel with telemetry.
+    pub async fn save_lazily(&self, name: &str, value: Bytes) -> Result<(), Error> {
+        let publish = Publish {
+            sender: Sender::Session(self.epoch()),
+            shards: self.cluster.shard_count()?,
+            posts: Vec::new(),
+            reported: Vec::new(),
+            entries: vec![Entry::new(name.into(), Some(value))],
+            children: None,
+        };
+        let change = Change::Device(self.device.clone(), publish.into());
+        let save = || self.cluster.change_with(self.shard, change, Urgency::NextTick);
+        self.cluster.with_permit(self.shard, save).await.map(drop)
+    }
+
     fn publisher(&self) -> Publisher<'_> {
         Publisher {
             device: &self.device,
             sender: Sender::Session(self.epoch()),
             is_gateway: self.is_gateway,
             rate_limit: self.rate_limit.clone(),
-            mark: Some(&self.mark),
+            session: Some(self),
         }
     }
 
@@ -169,14 +183,14 @@ impl Cluster {
     fn publisher<'a>(&self, proven: &'a ProvenDevice) -> Publisher<'a> {
         let (device, sender) = (&proven.device, Sender::Request(proven.credentials));
         let rate_limit = self.shared.rate_limits.of(device, Instant::now());
-        Publisher { device, sender, is_gateway: false, rate_limit, mark: None }
+        Publisher { device, sender, is_gateway: false, rate_limit, session: None }
     }
 
     /// Charges the rate limit, and adds the properties that readers of samples need.
     async fn prepare_writes(
         &self,
         shard: ShardId,
-        Publisher { device, rate_limit, mark, .. }: Publisher<'_>,
+        Publisher { device, rate_limit, session, .. }: Publisher<'_>,
         Writes { mut posts, mut reported }: Writes,
     ) -> Result<Writes, Error> {
         reported.retain(|patch| {
@@ -188,7 +202,7 @@ impl Cluster {
         pay(rate_limit.as_deref(), &posts, &reported)?;
         let own: Vec<_> =
             posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
-        self.annotate(shard, device, mark, own).await?;
+        self.annotate(shard, device, session.map(|it| &it.mark), own).await?;
         Ok(Writes { posts, reported })
     }
 
@@ -222,7 +236,7 @@ impl Cluster {
         entries: Vec<(Box<str>, Option<Bytes>)>,
         children: Vec<(Publisher<'_>, Writes)>,
     ) -> Result<Published, Error> {
-        let Publisher { device, sender, is_gateway, .. } = publisher;
+        let Publisher { device, sender, is_gateway, session, .. } = publisher;
         let shards = self.shard_count()?;
         let shard = ShardId::of(device, shards);
         let Writes { posts, reported } = self.prepare_writes(shard, publisher, writes).await?;
@@ -235,7 +249,14 @@ impl Cluster {
             self.read(home, CheckQuota { account: Account::of(device, is_gateway), claims })
         });
         try_join_all(checks.collect::<Vec<_>>()).await?;
-        let published = match self.with_permit(shard, || self.ask(device, publish)).await {
+        // The message of a back end may be a command, so it never waits.
+        let answer = if device.is_client() || publish.posts.is_empty() {
+            self.with_permit(shard, || self.ask(device, publish)).await
+        } else {
+            let done = self.commit_messages(shard, device, session, publish.into()).await;
+            done.and_then(|done| Published::from_done(done).ok_or_else(|| unexpected(shard)))
+        };
+        let published = match answer {
             Err(Error::Refused(Refusal::OutboxFull { home })) => {
                 return Err(Error::Busy { what: format!("the outbox for shard {home}") });
             }

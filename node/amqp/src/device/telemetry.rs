@@ -31,13 +31,30 @@ pub(super) async fn serve(device: &Device, link: Arc<Link>) -> Result<(), Error>
     link.accept_messages();
     while let Some(transfers) = link.receive().await {
         // A rejection would let later messages overtake this one. After a detach the device repeats all of them in their order.
-        match Box::pin(store(device, &link, transfers)).await {
+        match Box::pin(store_or_flush(device, &link, transfers)).await {
             Ok(()) => {}
             Err(error) if is_throttled(&error) => link.fail(&error.into()),
             Err(error) => return Err(fatal(error)),
         }
     }
     Ok(())
+}
+
+/// Stores transfers. A further transfer, or a detach, ends their commit delay.
+async fn store_or_flush(
+    device: &Device,
+    link: &Link,
+    transfers: Vec<Incoming>,
+) -> Result<(), drover_cluster::Error> {
+    let mut storing = std::pin::pin!(store(device, link, transfers));
+    tokio::select! {
+        biased;
+        stored = &mut storing => stored,
+        () = link.readable() => {
+            device.session.flush();
+            storing.await
+        }
+    }
 }
 
 /// Stores transfers in their order, with one request at a time.

@@ -112,6 +112,10 @@ impl Transport {
         Ok(())
     }
 
+    pub fn has_messages(&self, id: LinkId) -> bool {
+        self.links.get(&id).is_some_and(|link| !link.inbox.is_empty())
+    }
+
     /// The messages that have arrived on a link, oldest first.
     pub fn take_messages(&mut self, id: LinkId) -> Vec<Incoming> {
         self.links

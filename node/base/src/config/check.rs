@@ -93,6 +93,10 @@ impl Config {
         }
         problems.extend(self.retention_problems());
         problems.extend(self.key_file_problem());
+        // Flow control would take a longer wait at the leader for load.
+        if self.storage.commit_delay.as_millis() > 200 {
+            problems.push("storage.commit_delay must be between 0s and 200ms".to_owned());
+        }
         let span = self.storage.segment_span.as_millis();
         if span == 0 || !Span::days(1).as_millis().is_multiple_of(span) {
             problems

@@ -375,6 +375,9 @@ settings! {
         memtables: ByteSize = ByteSize::kib(64 * 1024),
         /// When less disk space is free, writes are refused, so that compaction and votes still have room.
         reserve: ByteSize = ByteSize::gib(1),
+        /// How long a message of a quiet device may [wait for others](../operate/scale.md#the-commit-delay), to share their fsync.
+        /// At most 200ms. Give all nodes the same value. 0s: no message waits.
+        commit_delay: Span = Span::milliseconds(50),
         /// Messages of this age are compressed into segments, which need about a tenth of the space. Readers see no
         /// difference.
         seal_after: Span = Span::seconds(600),

@@ -262,6 +262,9 @@ impl Connection {
         if let Some(request) = self.client.session.poll_request() {
             self.in_flight = self.begin(request);
         }
+        if self.client.session.has_backlog() {
+            self.client.in_cluster.flush();
+        }
         while self.socket.has_room()
             && let Some(answer) = self.client.session.poll_reply()
         {

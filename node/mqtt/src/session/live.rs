@@ -159,6 +159,10 @@ impl Live {
             && self.replies.len() < REPLIES_MAX
     }
 
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.waiting.is_empty() || self.ending.is_some()
+    }
+
     // ------------------------------------------------------------ packets
 
     pub(super) fn handle_packet(

@@ -4,7 +4,7 @@
 //! A batch of messages runs in its caller's task. Both take turns at the worker, which keeps the device's changes in order.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
 use drover_cluster::hub::session::Session;
@@ -33,6 +33,7 @@ pub struct Agent {
     worker: Arc<Mutex<Option<Worker>>>,
     queues: Arc<Queues>,
     deliveries: Deliveries,
+    session: Weak<Session>,
 }
 
 #[derive(Debug)]
@@ -61,8 +62,9 @@ impl Agent {
             queues.review_after(Box::pin(async move { catalogs.until(&cluster, exists).await }));
         }
         let hub = Hub { cluster, catalogs, decoders, queues: Arc::clone(&queues) };
+        let weak = Arc::downgrade(&session);
         let worker = Arc::new(Mutex::new(Some(Worker::new(hub, session, device_type, awaited))));
-        Self { worker, queues, deliveries }
+        Self { worker, queues, deliveries, session: weak }
     }
 
     /// Checks, decodes and commits messages, each with its mark. Returns a verdict for each message.
@@ -162,6 +164,10 @@ impl Agent {
 
     fn work(&self) {
         if self.queues.needs_task() {
+            // A delayed message holds the worker, which a command needs too.
+            if let Some(session) = self.session.upgrade() {
+                session.flush();
+            }
             tokio::spawn(take_events(Arc::clone(&self.worker), Arc::clone(&self.queues)));
         }
     }

@@ -129,6 +129,9 @@ impl Worker {
         if uplinks.iter().any(|uplink| uplink.children().next().is_some()) {
             Box::pin(self.prepare_children(catalog, &mut uplinks)).await?;
         }
+        if uplinks.iter().any(Uplink::is_awaited) {
+            self.own.session.flush();
+        }
         let mut verdicts: Vec<_> = uplinks.iter().map(Uplink::verdict).collect();
         if !self.commit(catalog, &mut uplinks, marks, first).await? {
             // Only some of the messages may be beyond the quota. Marks are removed even if all are.

@@ -173,6 +173,11 @@ impl Reader<'_> {
 }
 
 impl Uplink {
+    /// Whether it is a request of the device, or its reply to a command.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.answers.is_empty() || self.shares.iter().any(|it| it.asks || it.reply.is_some())
+    }
+
     /// Roughly what it adds to the log.
     pub(super) fn bytes(&self) -> usize {
         let decoded = |meaning: &Meaning| meaning.decoded.as_ref().map_or(0, Bytes::len);

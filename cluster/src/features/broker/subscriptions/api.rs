@@ -140,8 +140,13 @@ impl Cluster {
         posts: Vec<Post>,
     ) -> Result<(), Error> {
         let sender = Sender::Session(epoch);
-        let publisher =
-            Publisher { device: client, sender, is_gateway: false, rate_limit: None, mark: None };
+        let publisher = Publisher {
+            device: client,
+            sender,
+            is_gateway: false,
+            rate_limit: None,
+            session: None,
+        };
         let writes = Writes { posts, reported: Vec::new() };
         Box::pin(self.publish_as(publisher, writes, Vec::new(), Vec::new())).await.map(drop)
     }

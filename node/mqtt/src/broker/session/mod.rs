@@ -141,6 +141,11 @@ impl Session {
             && self.queue.has_room(&self.config)
     }
 
+    /// Whether other work, or the end of the connection, waits for the request in progress.
+    pub fn has_backlog(&self) -> bool {
+        self.queue.has_backlog() || self.ending.is_some()
+    }
+
     /// Whether the connection should go on sending messages to the client.
     pub fn is_open(&self) -> bool {
         self.ending.is_none()

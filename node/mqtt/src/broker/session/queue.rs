@@ -99,6 +99,10 @@ impl Queue {
         self.waiting.is_empty()
     }
 
+    pub(super) fn has_backlog(&self) -> bool {
+        self.waiting.len() > self.in_progress
+    }
+
     /// While subscriptions change, acknowledgements of messages could not be processed, so no packets are accepted.
     pub(super) fn has_room(&self, config: &Config) -> bool {
         let is_exchange = |work: &Work| matches!(work.task, Task::Exchange(_));

@@ -182,6 +182,7 @@ impl Subscriber {
     /// Commits everything that has changed.
     pub(super) async fn save_now(&mut self) -> Result<(), Error> {
         self.until_committed().await?;
+        self.next_checkpoint();
         self.save();
         self.until_committed().await
     }
@@ -205,8 +206,13 @@ impl Subscriber {
         let checkpoint = Checkpoint { positions, open };
         let former = std::mem::replace(&mut saver.saved, record::encode(&checkpoint));
         if former != saver.saved || !entries.is_empty() {
-            entries.push((CHECKPOINT.into(), Some(saver.saved.clone())));
-            let task = tokio::spawn(commit(Arc::clone(&self.session), entries));
+            let (session, saved) = (Arc::clone(&self.session), saver.saved.clone());
+            let task = if entries.is_empty() && !saver.is_urgent {
+                tokio::spawn(commit_lazily(session, saved))
+            } else {
+                entries.push((CHECKPOINT.into(), Some(saved)));
+                tokio::spawn(commit(session, entries))
+            };
             saver.commit = Some(AbortOnDropHandle::new(task));
         }
         (saver.begun, saver.is_changed, saver.is_urgent) = (saver.begun + 1, false, false);
@@ -232,6 +238,10 @@ impl Subscriber {
         };
         texts.iter().map(entry).collect()
     }
+}
+
+async fn commit_lazily(session: Arc<Session>, checkpoint: Bytes) -> Result<(), Error> {
+    patiently(|| session.save_lazily(CHECKPOINT, checkpoint.clone())).await
 }
 
 /// Only a large SUBSCRIBE or UNSUBSCRIBE needs more than one commit.
