@@ -31,6 +31,7 @@ mod queries;
 mod requests;
 mod retention;
 mod routes;
+mod rules;
 mod splits;
 mod subscriptions;
 mod versions;

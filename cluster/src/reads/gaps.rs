@@ -298,7 +298,7 @@ impl<'a> Readers<'a> {
     }
 
     /// Whether the backlog has reached half of a limit of retention. Its size is estimated from its share of the offsets.
-    fn is_at_risk(&self, sources: Sources, next: Offset) -> Result<bool, Error> {
+    pub(crate) fn is_at_risk(&self, sources: Sources, next: Offset) -> Result<bool, Error> {
         let Self { shared, shard, stream, .. } = self;
         let [backlog, all] =
             [next, stream.first].map(|from| stream.jumps().count(from..stream.next));

@@ -208,6 +208,22 @@ impl Instance {
         self.schedule(version, at, is_replay);
     }
 
+    /// A replay has found a silence that has no alarm, so the rule may not have concerned the device before. It counts from `at`.
+    pub(super) fn restart_unnoticed_silence(&mut self, version: &Version, at: LogTime) {
+        let (rule, moment) = (&version.rule, self.moment(version, at));
+        if self.phase == Phase::Normal
+            && rule.when.is_silent(&self.states, moment)
+            && self.evaluate(rule, None, moment, &mut Steps::default()).0 == Some(true)
+        {
+            for state in &mut self.states {
+                if let State::Seen(last) = state {
+                    *last = at;
+                }
+            }
+            self.schedule(version, at, true);
+        }
+    }
+
     fn change(&mut self, rule: &Rule, mut change: impl FnMut(&Condition, &mut [State])) {
         if !self.remembers() {
             return;

@@ -64,6 +64,10 @@ pub struct Engine {
     omitted: Option<(DeviceId, u64)>,
     /// The device after which [`Engine::take_unsaved`] continues.
     saved_to: Option<DeviceId>,
+    /// A replay from the last checkpoint may not rebuild the present state.
+    needs_checkpoint: bool,
+    /// The same for single devices, whose unsaved state follows from a former twin.
+    changed_twins: BTreeSet<DeviceId>,
 }
 
 /// The state of one device.
@@ -190,6 +194,8 @@ impl Engine {
             spare_bytes: spare_bytes.clamp(SPARE_BYTES.0, SPARE_BYTES.1),
             omitted: None,
             saved_to: None,
+            needs_checkpoint: false,
+            changed_twins: BTreeSet::new(),
         }
     }
 
@@ -215,6 +221,7 @@ impl Engine {
 
     /// Items up to this time cannot be read, which is no silence (P13). The rules in `informed` have them in their saved state.
     pub fn pass_gap(&mut self, until: LogTime, informed: &[Etag]) {
+        self.needs_checkpoint = true;
         for active in &mut self.rules {
             if !informed.contains(&active.definition.etag) {
                 active.version.unread_until = active.version.unread_until.max(Some(until));
@@ -325,6 +332,8 @@ impl Engine {
     ) -> Vec<Decision> {
         let former = self.devices.remove(device);
         self.set_timer(device, former.as_ref().and_then(Watched::first_due), None);
+        // A replay would give the messages of a deleted device to the next one with its id.
+        self.needs_checkpoint |= former.is_some() && row.is_none();
         let Some(row) = row else { return Vec::new() };
         let nothing = Known::default();
         let (is_known, known) = if former.is_some() { (true, &nothing) } else { (false, known) };
@@ -350,6 +359,7 @@ impl Engine {
                 let instance = active.begin(place, known, at, self.is_replay);
                 // The next leader must know since when the rule concerns the device.
                 watched.has_unsaved |= is_known && instance.is_worth_saving();
+                self.needs_checkpoint |= is_known && instance.is_worth_saving();
                 watched.is_recalled = false;
                 instance
             });
@@ -389,13 +399,19 @@ impl Engine {
         }
         let Some(watched) = self.devices.get_mut(device) else { return };
         let due_before = watched.first_due();
-        let is_blank = |it: &&mut Instance| it.progress == Progress::None && !it.is_raised();
-        for instance in watched.instances.iter_mut().filter(is_blank) {
+        for instance in watched.instances.iter_mut().filter(|it| !it.is_raised()) {
             let active = &self.rules[instance.place()];
-            if active.rule().devices.is_some() && saved.contains(&active.definition.etag) {
-                *instance = instance.fresh(active.rule(), at);
-                instance.schedule(&active.version, at, true);
-                watched.has_unsaved |= instance.is_worth_saving();
+            if active.rule().devices.is_none() || !saved.contains(&active.definition.etag) {
+                continue;
+            }
+            match instance.progress {
+                Progress::None => {
+                    *instance = instance.fresh(active.rule(), at);
+                    instance.schedule(&active.version, at, true);
+                    watched.has_unsaved |= instance.is_worth_saving();
+                }
+                Progress::Reading => instance.restart_unnoticed_silence(&active.version, at),
+                Progress::Restored => {}
             }
         }
         let due = watched.first_due();
@@ -535,6 +551,7 @@ impl Engine {
 
     /// The time was wrong and has gone back.
     fn begin_anew(&mut self, at: LogTime) {
+        self.needs_checkpoint = true;
         for active in &mut self.rules {
             active.version.acts_from = active.version.acts_from.min(at);
             active.version.unread_until = active.version.unread_until.min(Some(at));

@@ -80,7 +80,43 @@ impl Engine {
                 }
             }
         }
+        self.needs_checkpoint = false;
+        self.changed_twins.clear();
         (page, true)
+    }
+
+    /// How many devices a checkpoint would save.
+    pub fn unsaved_devices(&self) -> usize {
+        self.devices.values().filter(|watched| watched.has_unsaved).count()
+    }
+
+    /// Whether a replay from the last checkpoint may not rebuild the present state.
+    pub fn needs_checkpoint(&self) -> bool {
+        self.needs_checkpoint
+    }
+
+    /// A replay would evaluate the device's earlier messages with its new twin, unless its state is saved.
+    pub fn note_changed_twin(&mut self, device: &DeviceId) {
+        let Some(watched) = self.devices.get(device).filter(|it| it.has_unsaved) else { return };
+        let mut instances = watched.instances.iter();
+        if instances.any(|it| it.is_worth_saving() && self.rules[it.place()].version.needs.twin) {
+            self.changed_twins.insert(device.clone());
+        }
+    }
+
+    /// Like [`Engine::take_unsaved`], for the devices of [`Engine::note_changed_twin`]. The last page is empty.
+    pub fn take_changed_twins(&mut self, weight_max: usize) -> Vec<(DeviceId, Vec<Remembered>)> {
+        let (mut page, mut total) = (Vec::new(), 0);
+        while total < weight_max
+            && let Some(device) = self.changed_twins.pop_first()
+        {
+            if let Some(watched) = self.devices.get_mut(&device) {
+                let saved = watched.save(&self.rules, self.now);
+                total += saved.iter().map(weight).sum::<usize>().max(1);
+                page.push((device, saved));
+            }
+        }
+        page
     }
 
     /// Whether the caller must [`Engine::recall`] the last messages of a device, before the engine takes this item. It is asked once.

@@ -208,6 +208,7 @@ fn a_new_leader_notices_the_silence_of_a_device_that_has_just_got_its_tag() {
     let mut former = Test::new(&members, false);
     former.choose("{}", NOTHING);
     former.choose("{kind:truck}", NOTHING);
+    assert!(former.engine.needs_checkpoint());
     assert_eq!(former.engine.take_unsaved(9).0.len(), 1, "it is saved, if there is time");
     let mut next = Test::new(&members, true);
     next.choose("{kind:truck}", NOTHING);
@@ -215,6 +216,13 @@ fn a_new_leader_notices_the_silence_of_a_device_that_has_just_got_its_tag() {
     assert_eq!(next.at("60"), ".");
     assert_eq!(next.engine.go_live(&saved, Offset::new(1)), []);
     assert_eq!(next.at("200"), "+110");
+    // A longer replay also has a message from before the tag.
+    let mut next = Test::new(&members, true);
+    next.choose("{kind:truck}", NOTHING);
+    assert_eq!(next.all("1 {t:1}, 100"), ". .");
+    next.engine.replay_choice(&truck, Source::TwinChanges, LogTime::new(100_000), &saved);
+    assert_eq!(next.engine.go_live(&saved, Offset::new(2)), []);
+    assert_eq!(next.at("200"), "+160");
 }
 
 #[test]

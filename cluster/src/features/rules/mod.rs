@@ -9,6 +9,7 @@ mod backtest;
 pub(crate) mod common_alarms;
 mod reading;
 mod runner;
+mod schedule;
 mod state;
 mod tasks;
 

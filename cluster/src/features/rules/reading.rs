@@ -8,7 +8,7 @@ use drover_core::definitions::Definition;
 use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::{Source, StoredMessage};
+use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::fleet::Row;
 use drover_core::rules::review::Review;
 use drover_core::rules::{Decision, Engine, Known, Transition};
@@ -18,6 +18,7 @@ use drover_proto::record;
 use tracing::warn;
 
 use super::backlog::Telemetry;
+use super::schedule;
 use super::state::Rules;
 use crate::apply::stream_tail::StreamTail;
 use crate::consumers::twins::{Records, Twins};
@@ -37,6 +38,13 @@ const DECISIONS_AT_ONCE: usize = 32;
 pub(super) const ACTION_BYTES_AT_ONCE: usize = 64 * 1024;
 /// States of functions over time that are saved together. Each has up to 300 bytes.
 pub(super) const STATES_AT_ONCE: usize = 400;
+/// In the length of a replay, this many bytes count as a further item.
+const ITEM_BYTES: u64 = 1024;
+/// After these events, a new leader could decide differently on earlier items: it sees devices, twins and alarms as they are then.
+const EVENTS: Sources = Sources::of(Source::TwinChanges)
+    .and(Sources::of(Source::Lifecycle))
+    .and(Sources::of(Source::Connections))
+    .and(Sources::of(Source::Alarms));
 
 #[derive(Debug)]
 pub(super) struct Reading<'s> {
@@ -57,6 +65,12 @@ pub(super) struct Reading<'s> {
     /// The position that was last handed out to be committed, and up to when the rules had noticed time then.
     committed: Offset,
     committed_until: LogTime,
+    /// The position that was last committed, or noted in memory.
+    noted: Offset,
+    /// The items after the committed position may include [`EVENTS`].
+    has_events: bool,
+    /// The bytes of the items that the rules have evaluated since the checkpoint.
+    unsaved_bytes: u64,
     /// Up to where everything that the rules remember is saved.
     saved: Saved,
     /// A rule that looks back has not been saved yet. Until then, it is new to each leader.
@@ -155,6 +169,9 @@ impl<'s> Reading<'s> {
         let next = next.min(live_from);
         let hole_end = stored.holes.as_ref().and_then(|holes| holes.get(&Source::Telemetry));
         let hole_end = hole_end.map(|end| stored.sealed.until.min(*end));
+        let hole_end = hole_end.filter(|end| *end >= next && *end > stored.first);
+        // Retention has overtaken the checkpoint. The deleted messages are no silence.
+        let is_overtaken = has_saved && stored.jumps().count(saved.from..stored.first) > 0;
         Ok(Self {
             storage,
             tail,
@@ -168,6 +185,9 @@ impl<'s> Reading<'s> {
             noticed,
             committed: live_from,
             committed_until: noticed,
+            noted: live_from,
+            has_events: false,
+            unsaved_bytes: 0,
             saved,
             has_new,
             in_vain: 0,
@@ -175,7 +195,7 @@ impl<'s> Reading<'s> {
             decisions: Vec::new(),
             gap: None,
             lost: outages.lost().iter().rev().filter(|it| it.end > noticed).cloned().collect(),
-            hole_end: hole_end.filter(|end| *end >= next && *end > stored.first),
+            hole_end: hole_end.or(is_overtaken.then_some(stored.first)),
             unmet: Some(Unmet { among: Among::Remembered, after: None, at: looks_back_to }),
         })
     }
@@ -254,6 +274,7 @@ impl<'s> Reading<'s> {
             && !chunk.runs.iter().any(|run| self.wants(run))
         {
             self.notice(LogTime::new(chunk.at_ms))?;
+            self.has_events |= has_events(&chunk);
             self.pass(chunk.runs.iter().map(places).sum());
         }
         Ok(())
@@ -294,6 +315,7 @@ impl<'s> Reading<'s> {
         {
             let at = LogTime::new(chunk.at_ms);
             self.notice(at)?;
+            self.has_events |= has_events(&chunk);
             for run in &chunk.runs {
                 if !self.wants(run) {
                     self.pass(places(run));
@@ -328,6 +350,8 @@ impl<'s> Reading<'s> {
             }
             page => page?,
         };
+        // The page omits the sources that no rule reads.
+        self.has_events = true;
         // The page may end after an outage that this step has not seen yet.
         self.engine.set_outages(state::stream(self.storage, self.shard)?.outages());
         // The rules have decided on the items of a replay already.
@@ -428,6 +452,9 @@ impl<'s> Reading<'s> {
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
         }
+        if *source == Source::TwinChanges && self.is_live {
+            self.engine.note_changed_twin(device);
+        }
         if *source == Source::Lifecycle && !self.is_live {
             let identity = state::device(self.storage, self.shard, device)?;
             if identity.is_some_and(|it| *at <= it.status_updated) {
@@ -440,6 +467,7 @@ impl<'s> Reading<'s> {
             return Ok(());
         }
         self.in_vain = 0;
+        self.unsaved_bytes += stored.message.bytes();
         if self.is_live {
             self.passed.read += 1;
             self.passed.oldest.get_or_insert(*at);
@@ -518,6 +546,27 @@ impl<'s> Reading<'s> {
         self.engine.due()
     }
 
+    pub(super) fn is_live(&self) -> bool {
+        self.is_live
+    }
+
+    /// The sources that a replay would read, and where it would begin.
+    pub(super) fn replay(&self) -> (Sources, Offset) {
+        (self.engine.sources(), self.saved.from)
+    }
+
+    /// Whether a replay would be too long, or might rebuild another state.
+    pub(super) fn needs_checkpoint(&self) -> bool {
+        let items = self.next.get().saturating_sub(self.saved.from.get());
+        let items_max = schedule::replay_items_max(self.engine.unsaved_devices());
+        self.engine.needs_checkpoint() || items + self.unsaved_bytes / ITEM_BYTES >= items_max
+    }
+
+    /// A page of the states that follow from former twins. The last page is empty.
+    pub(super) fn take_changed_twins(&mut self) -> Vec<(DeviceId, Vec<Remembered>)> {
+        self.engine.take_changed_twins(STATES_AT_ONCE)
+    }
+
     pub(super) fn has_new(&self) -> bool {
         self.has_new
     }
@@ -534,7 +583,7 @@ impl<'s> Reading<'s> {
     pub(super) fn take_unsaved(&mut self) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {
         let (remembered, is_last) = self.engine.take_unsaved(STATES_AT_ONCE);
         if is_last {
-            (self.saved.from, self.has_new) = (self.next, false);
+            (self.saved.from, self.has_new, self.unsaved_bytes) = (self.next, false, 0);
         }
         (remembered, is_last)
     }
@@ -542,6 +591,22 @@ impl<'s> Reading<'s> {
     /// Whether it has come further than what is committed.
     pub(super) fn is_ahead(&self) -> bool {
         self.next > self.committed
+    }
+
+    /// Whether it has come further than what is committed or noted.
+    pub(super) fn is_unnoted(&self) -> bool {
+        self.next > self.noted
+    }
+
+    /// Whether a new leader could evaluate the items after the committed position quickly, and with the same result.
+    pub(super) fn is_repeatable(&self) -> bool {
+        !self.has_events && self.next < self.committed.plus(ITEMS_AT_ONCE as u64)
+    }
+
+    /// The position, to be noted in memory. All decisions must be committed.
+    pub(super) fn note(&mut self) -> RulesProgress {
+        self.noted = self.next;
+        RulesProgress { runs: self.runs, next: Some(self.next), until: self.noticed }
     }
 
     pub(super) fn has_decided(&self) -> bool {
@@ -576,7 +641,12 @@ impl<'s> Reading<'s> {
         };
         // While the rules only read again, the position stays.
         let next = next.max(self.live_from);
-        (self.committed, self.committed_until) = (next, until);
+        (self.committed, self.noted, self.committed_until) = (next, next, until);
+        self.has_events &= next < self.next;
         Due { next, until, decisions }
     }
+}
+
+fn has_events(chunk: &record::Chunk) -> bool {
+    chunk.runs.iter().any(|run| EVENTS.has(source_from_record(run.source())))
 }

@@ -12,11 +12,13 @@ use tracing::debug;
 
 use super::actions;
 use super::reading::{Due, Passed, Reading};
+use super::schedule::{NOTE_EVERY, Schedule, next_check, next_commit};
 use super::state::Rules;
 use crate::backoff::Backoff;
 use crate::clock::Clock as _;
 use crate::consumers::metrics;
 use crate::error::Error;
+use crate::reads::gaps::Readers;
 use crate::shard::consumer_states::RULES;
 use crate::shard::leader::ShardLeader;
 use crate::storage::{self, state};
@@ -26,11 +28,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// This many items at once mean that the shard is busy. Then the rules read larger batches, after this pause.
 const BUSY_ITEMS: u64 = 16;
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
-/// How often the position is saved while the rules decide nothing. A new leader reads no more than this again, besides what the
-/// rules look back at.
-const NOTE_EVERY: Duration = Duration::from_secs(2);
-/// How often to save what the rules remember. A new leader reads this much of the stream again.
-const SAVE_EVERY: Duration = Duration::from_secs(20);
 /// The delays before a read or a change that has failed is repeated.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
@@ -83,36 +80,43 @@ impl Runner {
             self.propose(Run { next: Some(next), until, ..run(progress.runs) }).await;
             return Ok(Ended::Overtaken);
         }
+        let noted = self.rules.noted.lock().get(&self.leader.shard).copied();
+        if let Some(noted) = noted.filter(|it| it.runs == progress.runs) {
+            // New rules must not decide on the items that the former ones have passed.
+            self.propose(Run { next: noted.next, until: noted.until, ..run(noted.runs) }).await;
+            self.rules.noted.lock().remove(&self.leader.shard);
+            return Ok(Ended::Overtaken);
+        }
+        self.follow(progress).await
+    }
+
+    /// Follows the stream from the committed position.
+    async fn follow(&self, progress: RulesProgress) -> Result<Ended, storage::Error> {
         let (mut end, turns) = (self.leader.stream_end(), &self.rules.turns);
         let mut reading = self.begin(progress).await?;
-        // The first position is noted at once. Otherwise, each of many changes of rules would read the same items again.
-        let (mut note_at, mut saved_at) = (Instant::now(), Instant::now());
+        let mut schedule = Schedule::begin();
         loop {
             reading.skip()?;
-            let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
+            let left = reading.left(*end.borrow_and_update());
+            let is_busy = left >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
             // Handing this thread's other tasks over takes longer than a few items do.
             let has_more = if is_busy || is_due {
                 turns.take(|| reading.step()).await
+            } else if left == 0 && reading.is_live() {
+                Ok(false)
             } else {
                 reading.step()
             }?;
             if let Some(gap) = reading.gap.take() {
                 self.leader.record_gap(gap).await?;
             }
-            let is_old = reading.is_ahead() && note_at <= Instant::now();
-            while reading.has_decided() || is_old && reading.is_ahead() {
-                if !self.commit(&mut reading).await? {
-                    return Ok(Ended::Overtaken);
-                }
-                note_at = Instant::now() + NOTE_EVERY;
+            if !self.commit_due(&mut reading, &mut schedule).await? {
+                return Ok(Ended::Overtaken);
             }
             self.report(&mut reading);
-            if reading.has_new() || saved_at.elapsed() >= SAVE_EVERY {
-                if !self.save(&mut reading).await {
-                    return Ok(Ended::Overtaken);
-                }
-                saved_at = Instant::now();
+            if !self.save_due(&mut reading, &mut schedule).await? {
+                return Ok(Ended::Overtaken);
             }
             if has_more {
                 // Others may want to use this thread.
@@ -129,13 +133,15 @@ impl Runner {
             } else if is_busy {
                 sleep(BUSY_PAUSE).await;
             }
+            // While items arrive, they wake the runner often enough.
+            let note_at = reading.is_unnoted().then(|| Instant::now() + NOTE_EVERY);
             let is_late = tokio::select! {
                 grown = end.changed() => match grown {
                     Ok(()) => false,
                     Err(_) => return Ok(Ended::Finished),
                 },
                 () = self.until_due(&reading) => true,
-                () = sleep(NOTE_EVERY), if reading.is_ahead() => false,
+                () = schedule.until_next(note_at) => false,
             };
             // Without new items, only an entry moves the time of the log.
             if is_late && !self.commit(&mut reading).await? {
@@ -183,6 +189,62 @@ impl Runner {
         }
     }
 
+    /// Commits all decisions, and commits or notes the position if that is due. False: another run was committed before.
+    async fn commit_due(
+        &self,
+        reading: &mut Reading<'_>,
+        schedule: &mut Schedule,
+    ) -> Result<bool, storage::Error> {
+        let now = Instant::now();
+        let is_old = reading.is_unnoted() && schedule.note_at <= now;
+        let is_due = schedule.commit_at.take_if(|at| *at <= now).is_some()
+            || is_old && !reading.is_repeatable();
+        while reading.has_decided() || is_due && reading.is_ahead() {
+            if !self.commit(reading).await? {
+                return Ok(false);
+            }
+            (schedule.note_at, schedule.commit_at) = (Instant::now() + NOTE_EVERY, None);
+        }
+        if is_old && reading.is_unnoted() {
+            self.rules.noted.lock().insert(self.leader.shard, reading.note());
+            schedule.note_at = now + NOTE_EVERY;
+        }
+        if schedule.commit_at.is_none() && reading.is_ahead() {
+            schedule.commit_at = Some(next_commit(self.leader.shared.clock.now()));
+        }
+        Ok(true)
+    }
+
+    /// Saves the state that is due. False: another run was committed before.
+    async fn save_due(
+        &self,
+        reading: &mut Reading<'_>,
+        schedule: &mut Schedule,
+    ) -> Result<bool, storage::Error> {
+        let ShardLeader { shared, shard, .. } = &self.leader;
+        let is_new = reading.has_new() && reading.is_live();
+        let mut is_committed = true;
+        if is_new || schedule.check_at.take_if(|at| *at <= Instant::now()).is_some() {
+            let stream = state::stream(self.leader.storage(), *shard)?;
+            let (sources, from) = reading.replay();
+            let is_due = !schedule.has_recent_checkpoint(stream.erased)
+                || reading.needs_checkpoint()
+                || from < stream.first
+                || stream.may_lack(sources, from)
+                || Readers::of(shared, *shard)?.is_at_risk(sources, from)?;
+            is_committed = if is_due {
+                schedule.checkpoint = Some((Instant::now(), stream.erased));
+                self.save(reading).await
+            } else {
+                self.save_changed_twins(reading).await
+            };
+        }
+        if schedule.check_at.is_none() && reading.unsaved().is_some() {
+            schedule.check_at = Some(next_check(shared.clock.now(), *shard));
+        }
+        Ok(is_committed)
+    }
+
     /// Commits decisions, or only the position. False: another run was committed before.
     async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
         let Due { next, until, decisions } = reading.take_due();
@@ -208,6 +270,21 @@ impl Runner {
             let is_committed = self.propose_next(reading, run).await;
             if is_last || !is_committed {
                 return is_committed;
+            }
+        }
+    }
+
+    /// Saves the states that follow from former twins. False: another run was committed before.
+    async fn save_changed_twins(&self, reading: &mut Reading<'_>) -> bool {
+        loop {
+            let remembered = reading.take_changed_twins();
+            if remembered.is_empty() {
+                return true;
+            }
+            let Due { next, until, .. } = reading.take_due();
+            let run = Run { next: Some(next), until, remembered, ..run(0) };
+            if !self.propose_next(reading, run).await {
+                return false;
             }
         }
     }

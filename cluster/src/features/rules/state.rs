@@ -1,9 +1,12 @@
 //! The state that the runners of a node share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_core::definitions::{Definition, Kind};
-use drover_core::ids::Etag;
+use drover_core::ids::{Etag, ShardId};
+use drover_core::stream::RulesProgress;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::apply::definitions::Definitions;
@@ -19,6 +22,8 @@ pub(crate) struct Rules {
     /// The runners of all shards share them.
     pub(super) twins: Arc<Twins>,
     pub(super) turns: Turns,
+    /// The position up to which a shard's runner has decided nothing since its last run. Any later run makes it void.
+    pub(super) noted: Arc<Mutex<BTreeMap<ShardId, RulesProgress>>>,
 }
 
 /// Limits the runners of a node that work at length. A thread for each shard would starve the heartbeats, and each election would

@@ -1,0 +1,90 @@
+//! When the rules of a shard commit their position, and when they write a checkpoint of their state (decision 94).
+//!
+//! Decisions wait for neither. Both only limit what the next runner reads again.
+
+use std::time::Duration;
+
+use drover_core::ids::{CutCount, LogTime, ShardId};
+use tokio::time::{Instant, sleep_until};
+
+/// How often the position is noted in memory while the rules decide nothing.
+pub(super) const NOTE_EVERY: Duration = Duration::from_secs(2);
+/// How often it is committed, at the least. A multiple of the interval of heartbeats, so that it can share their log entry.
+const COMMIT_EVERY_MS: u64 = 30_000;
+/// How often to check whether a checkpoint is due.
+const CHECK_EVERY_MS: u64 = 20_000;
+/// The golden section of that interval, which spreads any number of shards evenly.
+const CHECKS_APART_MS: u64 = 12_361;
+/// The state of a device is many times larger than a message, so this many items share the cost of saving it.
+const ITEMS_PER_DEVICE: u64 = 20;
+/// A shorter replay is not worth a log entry, and a longer one delays the alarms after a failover.
+const REPLAY_ITEMS_MIN: u64 = 1_000;
+const REPLAY_ITEMS_MAX: u64 = 50_000;
+/// Keeps a replay out of old segments, and ends the checks of an idle shard.
+const CHECKPOINT_AGE_MAX: Duration = Duration::from_mins(30);
+
+#[derive(Debug)]
+pub(super) struct Schedule {
+    pub(super) note_at: Instant,
+    /// `None`: the position is committed.
+    pub(super) commit_at: Option<Instant>,
+    /// `None`: the checkpoint is up to date.
+    pub(super) check_at: Option<Instant>,
+    /// The time of this runner's last checkpoint, and the last erasure before it.
+    pub(super) checkpoint: Option<(Instant, Option<CutCount>)>,
+}
+
+impl Schedule {
+    /// The first position is noted at once. Otherwise, each of many changes of rules would read the same items again.
+    pub(super) fn begin() -> Self {
+        Self { note_at: Instant::now(), commit_at: None, check_at: None, checkpoint: None }
+    }
+
+    /// Whether this runner has a checkpoint that is neither too old, nor from before the last erasure.
+    pub(super) fn has_recent_checkpoint(&self, erased: Option<CutCount>) -> bool {
+        self.checkpoint
+            .is_some_and(|(at, known)| at.elapsed() < CHECKPOINT_AGE_MAX && known == erased)
+    }
+
+    /// Completes at the next commit or check, or at `also`.
+    pub(super) async fn until_next(&self, also: Option<Instant>) {
+        match [self.commit_at, self.check_at, also].into_iter().flatten().min() {
+            Some(at) => sleep_until(at).await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Positions are small. The shards of a group commit them together, and share a log entry.
+pub(super) fn next_commit(now: LogTime) -> Instant {
+    next_multiple(now.get(), COMMIT_EVERY_MS)
+}
+
+/// Checkpoints are large. Each shard has its own moment, so that messages do not wait behind those of many shards.
+pub(super) fn next_check(now: LogTime, shard: ShardId) -> Instant {
+    next_multiple(now.get() + u64::from(shard.number()) * CHECKS_APART_MS, CHECK_EVERY_MS)
+}
+
+fn next_multiple(now_ms: u64, interval_ms: u64) -> Instant {
+    Instant::now() + Duration::from_millis(interval_ms - now_ms % interval_ms)
+}
+
+/// The length of a replay from which a checkpoint of this many devices is due.
+pub(super) fn replay_items_max(devices: usize) -> u64 {
+    (devices as u64 * ITEMS_PER_DEVICE).clamp(REPLAY_ITEMS_MIN, REPLAY_ITEMS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::ids::ShardCount;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_checkpoints_of_shards_begin_at_different_moments() {
+        let (count, now) = (ShardCount::new(64).expect("legal"), LogTime::new(1_234));
+        let mut checks: Vec<_> = count.shards().map(|shard| next_check(now, shard)).collect();
+        checks.sort_unstable();
+        assert!(checks.windows(2).all(|two| two[1] - two[0] > Duration::from_millis(100)));
+    }
+}

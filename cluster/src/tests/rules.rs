@@ -1,0 +1,119 @@
+//! Rules write little while they decide nothing, and the next runner still decides the same.
+
+use drover_core::definitions::Kind;
+use drover_core::documents::{members, text};
+use drover_core::stream::RulesProgress;
+
+use super::history::paused_clock;
+use super::*;
+use crate::storage::{self, state};
+use crate::wire::message::Content;
+
+/// A node with one connected device, and a rule that has its first checkpoint.
+struct Hub {
+    node: Node,
+    shard: ShardId,
+    session: Session,
+    _queue: Deliveries,
+}
+
+impl Hub {
+    async fn start(when: &str, age_ms_max: Option<u64>) -> Self {
+        let (clock, pump) = (paused_clock(), id("pump"));
+        let configure = |config: &mut Config| {
+            config.clock = Arc::clone(&clock);
+            config.retention.age_ms_max = age_ms_max;
+        };
+        let node = start_in_memory_with(1, configure).await.remove(0);
+        create(&node.cluster, &pump).await;
+        desire(&node.cluster, &pump, 9).await.expect("accepted");
+        let (session, queue) = open(&node.cluster, &pump).await;
+        let hub = Self { shard: shard(&node.cluster, &pump), node, session, _queue: queue };
+        hub.define("first", when).await;
+        hub
+    }
+
+    /// Starts a new runner, and waits until it has replayed the stream.
+    async fn define(&self, name: &str, when: &str) {
+        let rule = members([("when", text(when))]);
+        let rule = self.node.cluster.define(Kind::Rule, name, Condition::Any, rule).await;
+        let etag = rule.expect("a rule").etag;
+        until("the rule's checkpoint", async || self.saved().rules.contains(&etag)).await;
+    }
+
+    /// Returns the offset of the first message.
+    async fn send(&self, count: usize, body: &'static str) -> Offset {
+        let content = Content { body: Bytes::from_static(body.as_bytes()), ..Content::default() };
+        self.session.append(vec![content.encode(); count]).await.expect("stored")
+    }
+
+    async fn send_each_second(&self, count: usize, body: &'static str) {
+        for _ in 0..count {
+            self.send(1, body).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    fn store(&self) -> &dyn storage::Storage {
+        &*self.node.cluster.shared.storage
+    }
+
+    fn saved(&self) -> drover_core::run::Saved {
+        storage::rules::saved(self.store(), self.shard).expect("readable")
+    }
+
+    fn progress(&self) -> RulesProgress {
+        state::stream(self.store(), self.shard).expect("readable").rules
+    }
+
+    /// The causes of the device's alarms.
+    fn causes(&self) -> Vec<Offset> {
+        let alarms = storage::rules::alarms(self.store(), self.shard, self.session.device());
+        alarms.expect("readable").values().map(|alarm| alarm.cause).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_telemetry_causes_few_runs_and_the_next_runner_counts_each_message_once() {
+    let hub = Hub::start("count(t, '1h') = 67", None).await;
+    let (runs, saved) = (hub.progress().runs, hub.saved());
+    hub.send_each_second(60, r#"{"t":1}"#).await;
+    let added = hub.progress().runs - runs;
+    assert!((1..=4).contains(&added), "{added} runs");
+    assert_eq!(hub.saved(), saved);
+
+    let warm = hub.send(1, r#"{"t":1,"u":9}"#).await;
+    hub.send_each_second(5, r#"{"t":1}"#).await;
+    assert!(hub.progress().next <= Some(warm), "the position is only in memory");
+    hub.define("warm", "u > 8").await;
+    let last = hub.send(1, r#"{"t":1}"#).await;
+    until("a decision", async || hub.progress().next > Some(last)).await;
+    assert_eq!(hub.causes(), [last], "a new rule does not decide on old messages");
+
+    for _ in 0..20 {
+        hub.send(50, r#"{"t":1}"#).await;
+    }
+    until("a checkpoint after 1,000 items", async || hub.saved().from > last).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_does_not_compare_old_messages_with_a_new_twin() {
+    let hub = Hub::start("t > $twin.properties.desired.speed for '40s'", None).await;
+    let saved = hub.saved();
+    hub.send_each_second(30, r#"{"t":5}"#).await;
+    desire(&hub.node.cluster, hub.session.device(), 1).await.expect("accepted");
+    hub.send_each_second(22, r#"{"t":5}"#).await;
+    assert_eq!(hub.saved(), saved, "only this device is saved");
+    hub.define("other", "t > 99").await;
+    hub.send_each_second(3, r#"{"t":5}"#).await;
+    assert!(hub.causes().is_empty());
+    until("the alarm", async || !hub.causes().is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_comes_before_retention_deletes_the_messages_of_a_replay() {
+    let hub = Hub::start("avg(t, '1h') > 8", Some(60_000)).await;
+    let first = hub.send(1, r#"{"t":1}"#).await;
+    hub.send_each_second(52, r#"{"t":1}"#).await;
+    assert!(hub.saved().from > first);
+}
