@@ -55,7 +55,7 @@ pub(super) struct Page {
     /// Where to read on.
     pub(super) next: Offset,
     /// There were as many messages as the sink takes at once.
-    is_full: bool,
+    pub(super) is_full: bool,
     /// When the first one was stored, even if the route does not want it.
     oldest: Option<LogTime>,
     gap: Option<Gap>,
@@ -137,7 +137,7 @@ impl Consumer {
                 self.leader.record_gap(gap).await?;
             }
             courier.set_aside(&page.undecided).await?;
-            let was_refused = courier.deliver(&page.messages).await?;
+            let was_refused = courier.deliver(&page).await?;
             let is_behind = self.report(next, &page, was_refused || catch_up.is_some());
             catch_up.take_if(|_| was_refused || !is_behind);
             let (sent, after, is_full) = (page.messages.len(), page.next, page.is_full);

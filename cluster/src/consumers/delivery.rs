@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::consumer::Consumer;
+use super::consumer::{Consumer, Page};
 use super::dead_letters::DeadLetters;
 use super::{Routed, SinkError, metrics};
 use crate::backoff::Backoff;
@@ -35,6 +35,13 @@ const PROBES_MAX: usize = 100;
 const OTHERS_MAX: usize = 10;
 /// If all later events were rejected, they are tried again after this many rounds.
 const RESCAN_ROUNDS: u32 = 30;
+
+/// Whether events may share a request with those of other shards.
+#[derive(Clone, Copy)]
+enum Batching {
+    Merged,
+    Separate,
+}
 
 pub(super) struct Courier<'f> {
     consumer: &'f Consumer,
@@ -65,16 +72,18 @@ impl<'f> Courier<'f> {
     }
 
     /// Runs until each event is accepted or is a dead letter. Returns whether it had to wait for the receiver.
-    pub(super) async fn deliver(&mut self, events: &[Routed]) -> Result<bool, Error> {
+    pub(super) async fn deliver(&mut self, page: &Page) -> Result<bool, Error> {
         self.has_paused = false;
-        let mut batches = vec![events];
+        // After a full page more events are waiting, so it must not linger.
+        let batching = if page.is_full { Batching::Separate } else { Batching::Merged };
+        let mut batches = vec![page.messages.as_slice()];
         while let Some(batch) = batches.pop() {
             let is_accepted = |event: &Routed| Some(event.stored.offset) == self.accepted;
             if let Some(place) = batch.iter().position(is_accepted) {
                 batches.extend([&batch[place + 1..], &batch[..place]]);
             } else if let [event] = batch {
-                self.deliver_one(event).await?;
-            } else if !batch.is_empty() && self.send(batch).await.is_err() {
+                self.deliver_one(event, batching).await?;
+            } else if !batch.is_empty() && self.send(batch, batching).await.is_err() {
                 let (first, second) = batch.split_at(batch.len() / 2);
                 batches.extend([second, first]);
             }
@@ -90,10 +99,10 @@ impl<'f> Courier<'f> {
         Ok(())
     }
 
-    async fn deliver_one(&mut self, event: &Routed) -> Result<(), Error> {
+    async fn deliver_one(&mut self, event: &Routed, batching: Batching) -> Result<(), Error> {
         let after = event.stored.offset.next();
         let (mut untried, mut of_others, mut round) = (after, after, 0_u32);
-        while let Err(reason) = self.send(slice::from_ref(event)).await {
+        while let Err(reason) = self.send(slice::from_ref(event), batching).await {
             if self.accepted >= Some(after) {
                 self.is_rejecting = true;
                 return self.letters.add(event, &reason).await;
@@ -167,7 +176,7 @@ impl<'f> Courier<'f> {
         for offset in self.letters.offsets().clone() {
             let event = at_length(|| self.consumer.read_one(offset))?;
             if let Some(event) = event
-                && let Err(reason) = self.send(slice::from_ref(&event)).await
+                && let Err(reason) = self.send(slice::from_ref(&event), Batching::Separate).await
             {
                 self.letters.add(&event, &reason).await?;
             } else {
@@ -181,10 +190,14 @@ impl<'f> Courier<'f> {
     }
 
     /// Repeats a batch while the receiver is unavailable. The error is its reason for rejecting the batch.
-    async fn send(&mut self, batch: &[Routed]) -> Result<(), String> {
+    async fn send(&mut self, batch: &[Routed], batching: Batching) -> Result<(), String> {
         let (mut backoff, mut failures) = (BACKOFF, 0);
         loop {
-            let problem = match self.consumer.outlet.take(batch).await {
+            let taken = match batching {
+                Batching::Merged => self.consumer.outlet.take_merged(batch).await,
+                Batching::Separate => self.consumer.outlet.take(batch).await,
+            };
+            let problem = match taken {
                 Ok(()) => {
                     (self.is_rejecting, self.has_sent) = (false, true);
                     return Ok(());

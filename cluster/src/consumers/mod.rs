@@ -10,6 +10,7 @@ mod dead_letters;
 mod delivery;
 mod encoding;
 pub(crate) mod filter;
+mod merger;
 pub mod metrics;
 pub(crate) mod outlet;
 mod routed;

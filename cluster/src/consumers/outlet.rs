@@ -2,12 +2,13 @@
 
 use std::fmt;
 
-use drover_core::definitions::Route;
+use drover_core::definitions::{Receiver, Route};
 use drover_core::event::Event;
 use drover_core::message::StoredMessage;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::merger::{Merged, Merger, Role};
 use super::twins::Twins;
 use super::{Batch, MakeSink, Routed, Sink, SinkError};
 use crate::wire::record;
@@ -29,6 +30,7 @@ pub(crate) struct Outlet {
     /// The last one is used first, so that a quiet route needs one connection.
     idle: Mutex<Vec<Box<dyn Sink>>>,
     sinks: Semaphore,
+    merger: Merger,
 }
 
 impl fmt::Debug for Outlet {
@@ -51,6 +53,7 @@ impl Outlet {
             make,
             idle: Mutex::new(vec![sink]),
             sinks: Semaphore::new(SINKS_MAX),
+            merger: Merger::new(),
         })
     }
 
@@ -79,7 +82,38 @@ impl Outlet {
         let sink = idle.map_or_else(|| (self.make)(&self.route), Ok)?;
         let taken = sink.take(messages).await;
         self.idle.lock().push(sink);
+        if matches!(taken, Err(SinkError::Rejected(_) | SinkError::Failed(_))) {
+            self.merger.suspend();
+        }
         taken
+    }
+
+    /// Like [`Self::take`], but a webhook may get the messages of other shards in the same request. A rejection or a failure is
+    /// returned only if these messages have met it alone.
+    pub(super) async fn take_merged(&self, messages: &[Routed]) -> Result<(), SinkError> {
+        let is_webhook = self.route.receiver == Receiver::Webhook && self.contact.is_none();
+        let role = if is_webhook { self.merger.add(messages, self.batch) } else { None };
+        let taken = match role {
+            Some(Role::Sender(open)) => self.send(self.merger.close(open).await).await,
+            Some(Role::Joined(result)) => result.await.ok(),
+            None => None,
+        };
+        match taken {
+            Some(taken) => taken,
+            None => self.take(messages).await,
+        }
+    }
+
+    /// `None`: the result may be due to the messages of any one shard.
+    async fn send(&self, merged: Merged) -> Option<Result<(), SinkError>> {
+        let taken = self.take(&merged.messages).await;
+        if !merged.others.is_empty() && !matches!(taken, Ok(()) | Err(SinkError::Unavailable(_))) {
+            return None;
+        }
+        for other in merged.others {
+            drop(other.send(taken.clone()));
+        }
+        Some(taken)
     }
 }
 

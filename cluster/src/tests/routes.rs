@@ -2,7 +2,7 @@
 
 use drover_core::definitions::{Kind, Route};
 use drover_core::documents::{members, text};
-use futures::future::{BoxFuture, ready};
+use futures::future::{BoxFuture, join_all, ready};
 use parking_lot::Mutex;
 
 use super::*;
@@ -68,5 +68,82 @@ async fn an_obsolete_event_is_done_but_does_not_show_that_the_receiver_works() {
         cluster.erase(&erased).await.expect("erased");
         let found = cluster.dead_letters("out", (0, Offset::default()), 10).await.expect("a list");
         assert_eq!(found[0].1.reason, answer);
+    }
+}
+
+/// Rejects a batch with the message `bad`, and keeps all others.
+#[derive(Debug, Clone, Default)]
+struct Strict(Arc<Mutex<Vec<Vec<Routed>>>>);
+
+impl Strict {
+    /// Makes it the receiver of a new webhook route.
+    async fn behind_route(cluster: &Cluster) -> Self {
+        let route =
+            members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
+        cluster.define(Kind::Route, "out", Condition::Any, route).await.expect("a route");
+        let sink = Self::default();
+        let given = sink.clone();
+        let make: MakeSink =
+            Arc::new(move |_: &Route| Ok(Box::new(given.clone()) as Box<dyn Sink>));
+        cluster.follow_routes("hub", make);
+        sink
+    }
+
+    fn events(&self) -> Vec<Routed> {
+        self.0.lock().concat()
+    }
+}
+
+impl Sink for Strict {
+    fn take<'a>(&'a self, events: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
+        if events.iter().any(|event| event.stored.message == message("bad")) {
+            return Box::pin(ready(Err(SinkError::Rejected("no".to_owned()))));
+        }
+        self.0.lock().push(events.to_vec());
+        Box::pin(ready(Ok(())))
+    }
+}
+
+async fn session_in_each_shard(cluster: &Cluster) -> Vec<(Session, Deliveries)> {
+    let devices = (0..100).map(|number| id(&format!("pump-{number}")));
+    let by_shard: BTreeMap<_, _> = devices.map(|it| (shard(cluster, &it), it)).collect();
+    let mut sessions = Vec::new();
+    for device in by_shard.values() {
+        create(cluster, device).await;
+        sessions.push(open(cluster, device).await);
+    }
+    assert_eq!(sessions.len(), SHARDS as usize);
+    sessions
+}
+
+#[tokio::test(start_paused = true)]
+async fn shards_share_the_requests_of_a_webhook_and_a_rejected_event_costs_no_other() {
+    let nodes = start_in_memory(1).await;
+    let cluster = &nodes[0].cluster;
+    let sessions = session_in_each_shard(cluster).await;
+    let sink = Strict::behind_route(cluster).await;
+    let send = async |bodies: [&str; SHARDS as usize]| {
+        let appends =
+            sessions.iter().zip(bodies).map(|(it, body)| it.0.append(vec![message(body)]));
+        assert!(join_all(appends).await.iter().all(Result::is_ok));
+        sleep(Duration::from_millis(20)).await;
+    };
+    let began = tokio::time::Instant::now();
+    for _ in 0..50 {
+        send(["good"; 4]).await;
+    }
+    let requests = sink.0.lock().len() as u128;
+    assert!((1..=began.elapsed().as_millis() / 50 + 2).contains(&requests), "{requests}");
+
+    send(["good", "bad", "good", "good"]).await;
+    send(["good"; 4]).await;
+    let letters = async || {
+        cluster.dead_letters("out", (0, Offset::default()), 10).await.expect("a list").len()
+    };
+    until("the other events", async || sink.events().len() == 52 * 4 - 1).await;
+    until("one dead letter", async || letters().await == 1).await;
+    let mut last = BTreeMap::new();
+    for Routed { stored, .. } in sink.events() {
+        assert!(last.insert(stored.shard, stored.offset) < Some(stored.offset), "{stored:?}");
     }
 }
