@@ -149,7 +149,7 @@ impl Subscriber {
     /// Ends a delivery in any state: after a PUBACK, after a PUBREC with an error, or if the packet is too large to send.
     pub fn acknowledged(&mut self, packet_id: u16) {
         match self.window.close(packet_id) {
-            Some(Open::Published { .. } | Open::Released) => self.note_change(),
+            Some(Open::Published { .. } | Open::Released) => self.note_delivery(),
             Some(Open::Dispatched(claim)) => claim.finish(),
             Some(Open::Lent) => {}
             None => return,
@@ -290,7 +290,7 @@ impl Subscriber {
             let retained = is_retained.then(|| delivery.publication.topic.clone());
             let address = Address { shard, place, retained };
             delivery.packet_id = self.window.open(Open::Published { qos: delivery.qos, address });
-            self.note_change();
+            self.note_delivery();
         }
         Pulled::Delivery(delivery)
     }

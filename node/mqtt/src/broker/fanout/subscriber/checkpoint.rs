@@ -3,6 +3,7 @@
 //! | QoS | a checkpoint is committed | after a crash |
 //! |---|---|---|
 //! | 1 | a second after a change, and at the end of the connection | the last second may repeat |
+//! | 1, few deliveries to a back end | ten seconds after a change, and at the end | those seconds may repeat |
 //! | 2 | before PUBLISH and before PUBREL, for many at once | nothing repeats |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,9 @@ use crate::broker::fanout::item::weight;
 use crate::broker::fanout::retry::patiently;
 
 const AFTER_CHANGE: Duration = Duration::from_secs(1);
+/// A checkpoint costs a log entry. So a back end with fewer changes waits longer. A message makes two: delivery and acknowledgement.
+const MANY_CHANGES: u8 = 200;
+const AFTER_FEW_CHANGES: Duration = Duration::from_secs(10);
 /// A back end without deliveries saves its positions this often, so that it has little to scan when it resumes.
 const WHEN_IDLE: Duration = Duration::from_mins(1);
 /// How long the end of a connection waits for its last checkpoint.
@@ -45,7 +49,8 @@ pub(super) struct Saver {
     saved: Bytes,
     /// The filters whose entries are out of date.
     filters: BTreeSet<Arc<str>>,
-    is_changed: bool,
+    /// The weight of the changes since the last checkpoint.
+    changes: u8,
     /// An output waits for the next checkpoint.
     is_urgent: bool,
     timer: Option<Pin<Box<Sleep>>>,
@@ -60,7 +65,7 @@ impl Saver {
         Self {
             saved: record::encode(saved),
             filters: BTreeSet::new(),
-            is_changed: false,
+            changes: 0,
             is_urgent: false,
             timer: None,
             commit: None,
@@ -71,6 +76,16 @@ impl Saver {
 
     pub(super) fn is_full(&self) -> bool {
         self.held_bytes >= HELD_BYTES_MAX || self.filters.len() >= FILTERS_MAX
+    }
+
+    fn note(&mut self, weight: u8) {
+        let before = self.changes;
+        self.changes = before.saturating_add(weight);
+        if before < MANY_CHANGES && self.changes >= MANY_CHANGES {
+            self.timer = Some(Box::pin(sleep(AFTER_CHANGE)));
+        } else if before == 0 {
+            self.timer = Some(Box::pin(sleep(AFTER_FEW_CHANGES)));
+        }
     }
 
     fn committed(&self) -> u64 {
@@ -95,8 +110,8 @@ impl Subscriber {
 
     /// Asks for a checkpoint soon.
     pub(super) fn note_change(&mut self) {
-        if let Some(saver) = self.saver.as_mut().filter(|saver| !saver.is_changed) {
-            (saver.is_changed, saver.timer) = (true, Some(Box::pin(sleep(AFTER_CHANGE))));
+        if let Some(saver) = &mut self.saver {
+            saver.note(MANY_CHANGES);
         }
     }
 
@@ -106,6 +121,13 @@ impl Subscriber {
             saver.filters.insert(Arc::clone(text));
         }
         self.note_change();
+    }
+
+    /// A delivery has begun or ended. Devices often take over their own connections, which repeats unsaved deliveries.
+    pub(super) fn note_delivery(&mut self) {
+        if let Some(saver) = &mut self.saver {
+            saver.note(if self.rights.is_device() { MANY_CHANGES } else { 1 });
+        }
     }
 
     /// Asks for a checkpoint at once, and returns its number.
@@ -215,7 +237,7 @@ impl Subscriber {
             };
             saver.commit = Some(AbortOnDropHandle::new(task));
         }
-        (saver.begun, saver.is_changed, saver.is_urgent) = (saver.begun + 1, false, false);
+        (saver.begun, saver.changes, saver.is_urgent) = (saver.begun + 1, 0, false);
         saver.timer = (has_qos && !self.rights.is_device()).then(|| Box::pin(sleep(WHEN_IDLE)));
         self.saver = Some(saver);
     }
@@ -258,4 +280,24 @@ async fn commit(session: Arc<Session>, mut entries: Entries) -> Result<(), Error
         patiently(|| session.publish(Vec::new(), Vec::new(), part.clone())).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, advance};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn few_changes_wait_longer_and_further_ones_do_not_postpone_the_checkpoint() {
+        let mut saver = Saver::new(&Checkpoint::default());
+        for (weight, wait) in [(1, AFTER_FEW_CHANGES), (MANY_CHANGES, AFTER_CHANGE)] {
+            let due = Instant::now() + wait;
+            for _ in 0..3 {
+                saver.note(weight);
+                assert_eq!(saver.timer.as_ref().map(|timer| timer.deadline()), Some(due));
+                advance(Duration::from_millis(100)).await;
+            }
+        }
+    }
 }
