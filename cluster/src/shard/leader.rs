@@ -103,9 +103,20 @@ impl ShardLeader {
         self.propose(&Change::Stream(change.into())).await
     }
 
+    /// Like [`Self::commit`], but waits up to `wait_ms` to share the log entry of another change (decision 93).
+    pub(crate) async fn commit_lazily(
+        &self,
+        change: impl Into<StreamChange>,
+        wait_ms: u16,
+    ) -> Result<(), Error> {
+        let change = Change::Stream(change.into());
+        let answer = change_own(&self.shared, self.shard, &change, wait_ms).await;
+        answer.map(drop).map_err(|failure| error_of(self.group.id(), failure))
+    }
+
     /// Like [`Self::commit`], for a caller that may repeat the change.
     pub(crate) async fn propose(&self, change: &Change) -> Result<(), Error> {
-        let answer = change_own(&self.shared, self.shard, change).await;
+        let answer = change_own(&self.shared, self.shard, change, 0).await;
         answer.map(drop).map_err(|failure| error_of(self.group.id(), failure))
     }
 }

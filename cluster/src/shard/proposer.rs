@@ -76,7 +76,12 @@ impl Proposer {
                 redirect(std::mem::take(&mut waiting), now.leader);
             } else if let Some(due) = delayed_until(&waiting) {
                 let more = self.queue.until(DELAYED_MAX - waiting.len(), Some(due));
-                timeout_at(due, more).await.ok();
+                // A lazy change must not wait into a later term.
+                tokio::select! {
+                    biased;
+                    _ = timeout_at(due, more) => {}
+                    Ok(_) = leadership.wait_for(|now| !now.serving) => {}
+                }
             } else if *is_time_known.borrow() {
                 last = last.followed_by(self.shared.clock.now());
                 self.commit(&mut waiting, last, now.term).await;

@@ -406,6 +406,8 @@ pub(crate) struct Entry {
     pub(crate) connects: bool,
     pub(crate) frees: bool,
     pub(crate) urgency: Urgency,
+    /// How long it may wait for another change, whatever its urgency. It is not forwarded.
+    pub(crate) wait_ms: u16,
 }
 
 impl Entry {
@@ -424,7 +426,7 @@ impl Entry {
             }
         };
         let urgency = if is_bookkeeping(change) { Urgency::NextTick } else { urgency };
-        Self { encoded, device, connects, frees, urgency }
+        Self { encoded, device, connects, frees, urgency, wait_ms: 0 }
     }
 
     /// The request for a leader at another node.

@@ -1,10 +1,13 @@
 //! Takes changes for a shard that this node leads, from this node or from a peer.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use drover_core::change::{Change, StreamChange};
 use drover_core::ids::{NodeId, Offset, ShardId};
 use drover_core::message::StreamPage;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::error::unreadable;
 use crate::peers::Reply;
@@ -22,13 +25,14 @@ fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: C
     let Some(replica) = replicas.get(&shard).filter(|it| it.leadership.borrow().serving) else {
         return caller.answer(Err(not_leader(shared, shard)));
     };
-    let Entry { encoded: change, device, connects, frees, urgency } = entry;
+    let Entry { encoded: change, device, connects, frees, urgency, wait_ms } = entry;
     let reply = match replica.limiter.admit(change.len(), || format!("shard {shard}")) {
         Ok(permit) => Waiting::new(caller, device.clone(), permit),
         Err(failure) => return caller.answer(Err(failure)),
     };
     let connects = device.clone().filter(|_| connects).map(|device| (device, from));
-    let due = shared.commit_delay.due(urgency);
+    let lazy = (wait_ms > 0).then(|| Instant::now() + Duration::from_millis(wait_ms.into()));
+    let due = shared.commit_delay.due(urgency).max(lazy);
     let proposal = Proposal { shard, change, connects, frees, due, reply };
     match device {
         // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
@@ -44,15 +48,21 @@ pub(crate) async fn change_here(shared: &Shared, shard: ShardId, entry: Entry) -
     answer.await.unwrap_or(Err(Failure::Unknown))
 }
 
-/// The same, for a task of this node.
-pub(crate) async fn change_own(shared: &Shared, shard: ShardId, change: &Change) -> Response {
+/// The same, for a task of this node. The change waits up to `wait_ms` to share the log entry of another one.
+pub(crate) async fn change_own(
+    shared: &Shared,
+    shard: ShardId,
+    change: &Change,
+    wait_ms: u16,
+) -> Response {
     shared.check_level(change.level())?;
     // An event must not get an offset from before the jump.
     let is_restoring = shared.meta().is_some_and(|meta| meta.is_restoring());
     if is_restoring && !matches!(change, Change::Stream(StreamChange::AdvanceRestore(_))) {
         return Err(Failure::Busy { what: format!("the restored shard {shard}") });
     }
-    change_here(shared, shard, Entry::new(record::encode(change), change, Urgency::Immediate)).await
+    let entry = Entry { wait_ms, ..Entry::new(record::encode(change), change, Urgency::Immediate) };
+    change_here(shared, shard, entry).await
 }
 
 /// Takes a change from a peer. Every replica must be able to apply it from the log, so it is decoded here first.

@@ -2,6 +2,7 @@
 //!
 //! The leader also saves the positions that readers report, so that the next leader can warn of retention.
 
+use std::future::pending;
 use std::time::Duration;
 
 use drover_core::change::Change;
@@ -20,7 +21,9 @@ use crate::shard::serve::change_own;
 use crate::storage::consumers::{self, event_hubs_cursor};
 use crate::wire::request::Response;
 
-/// A slow commit must not let a lease expire.
+/// How long the position of a renewal waits to share a log entry.
+const SAVE_WAIT_MS: u16 = 2_000;
+/// How long its commit may take after that.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Grants or renews a lease, and answers when it was first granted.
@@ -59,9 +62,20 @@ impl Read for HoldLease {
             Ok(holder) => holder,
             Err(denial) => return Ok(Err(denial)),
         };
-        note_position(view, &self.claim, self.position).await;
+        // The save must delay neither the next renewal nor the news of a takeover.
+        let save = async {
+            note_position(view, &self.claim, self.position, SAVE_WAIT_MS).await;
+            pending::<bool>().await
+        };
         let wait = Duration::from_millis(self.wait_ms.into());
-        if self.wait_ms > 0 && timeout(wait, holder.displaced.notified()).await.is_ok() {
+        let displaced =
+            async { self.wait_ms > 0 && timeout(wait, holder.displaced.notified()).await.is_ok() };
+        let is_displaced = tokio::select! {
+            biased;
+            never = save => never,
+            is_displaced = displaced => is_displaced,
+        };
+        if is_displaced {
             return view.run(self);
         }
         Ok(Ok(holder.since))
@@ -88,24 +102,36 @@ impl Read for ReleaseLease {
     async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
         view.read_barrier().await?;
         view.run(self)?;
-        note_position(view, &self.claim, self.position).await;
+        note_position(view, &self.claim, self.position, 0).await;
         Ok(())
     }
 }
 
 /// A failure to save the position does not stop the reader. Its next renewal tries again.
-async fn note_position(view: &ShardView<'_>, claim: &Claim, position: Option<Offset>) {
+async fn note_position(
+    view: &ShardView<'_>,
+    claim: &Claim,
+    position: Option<Offset>,
+    wait_ms: u16,
+) {
     let Some(next) = position else { return };
     Observed::with(view.shared, view.shard, |it| it.note_group(&claim.group, next));
-    let saved = timeout(SAVE_TIMEOUT, Box::pin(save_position(view, &claim.group, next))).await;
+    let limit = Duration::from_millis(wait_ms.into()) + SAVE_TIMEOUT;
+    let saved = timeout(limit, Box::pin(save_position(view, &claim.group, next, wait_ms))).await;
     if !matches!(saved, Ok(Ok(()))) {
         debug!(shard = %view.shard, group = %claim.group, "a position may not have been saved");
     }
 }
 
-async fn save_position(view: &ShardView<'_>, group: &str, next: Offset) -> Response<()> {
+async fn save_position(
+    view: &ShardView<'_>,
+    group: &str,
+    next: Offset,
+    wait_ms: u16,
+) -> Response<()> {
     for save in view.answer(plan_saves(view, group, next))? {
-        change_own(view.shared, view.shard, &Change::Stream(save.into())).await?;
+        let wait_ms = if save.next.is_some() { wait_ms } else { 0 };
+        change_own(view.shared, view.shard, &Change::Stream(save.into()), wait_ms).await?;
     }
     Ok(())
 }

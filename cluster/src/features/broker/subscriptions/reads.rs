@@ -170,5 +170,5 @@ async fn load(
 }
 
 async fn commit(view: &ShardView<'_>, change: impl Into<StreamChange>) -> Response<()> {
-    change_own(view.shared, view.shard, &Change::Stream(change.into())).await.map(drop)
+    change_own(view.shared, view.shard, &Change::Stream(change.into()), 0).await.map(drop)
 }
