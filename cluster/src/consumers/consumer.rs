@@ -31,7 +31,9 @@ use crate::wire::{audit, publication};
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// This many items are read faster than the other tasks of the thread are handed over.
 const FEW_ITEMS: u64 = 16;
-/// How often a consumer notes its position: a failover repeats no more than this.
+/// How long a position waits to share a log entry. A failover repeats the messages of at most twice this time.
+const NOTE_WAIT_MS: u16 = 2_000;
+/// How often a consumer notes its position, at most.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 /// The same for a contact. Alarms record its messages, so few are repeated, and a quiet contact should cost few log entries.
 const CONTACT_NOTE_EVERY: Duration = Duration::from_secs(10);
@@ -80,9 +82,33 @@ impl Consumer {
         }
         // Clear the previous task's error: the sink may be reachable again.
         self.change_state(|state| state.recover(None));
-        let mut reached = Offset::default();
+        let (reached, positions) = watch::channel(None);
+        tokio::select! {
+            biased;
+            () = self.note_positions(positions) => {}
+            () = self.follow_while_readable(&reached) => {}
+        }
+    }
+
+    /// Saves the cursor beside the deliveries, which need not wait for it.
+    async fn note_positions(&self, mut reached: watch::Receiver<Option<Offset>>) {
+        let is_contact = self.outlet.route.contact.is_some();
+        let every = if is_contact { CONTACT_NOTE_EVERY } else { NOTE_EVERY };
+        let mut noted = None;
+        sleep(every).await;
+        while reached.wait_for(|next| *next > noted).await.is_ok() {
+            let (next, began) = (*reached.borrow(), Instant::now());
+            let save = SavePosition { consumer: self.name.clone(), next };
+            if self.try_commit(save, NOTE_WAIT_MS).await {
+                noted = next;
+            }
+            sleep_until(began + every).await;
+        }
+    }
+
+    async fn follow_while_readable(&self, reached: &watch::Sender<Option<Offset>>) {
         loop {
-            match self.follow(&mut reached).await {
+            match self.follow(reached).await {
                 Ok(()) => return,
                 Err(storage::Error::Missing(file)) => self.wait_for(&file).await,
                 Err(error) => return self.leader.report_unreadable(&self.name, &error),
@@ -106,17 +132,16 @@ impl Consumer {
         sleep(LOOK_EVERY).await;
     }
 
-    /// `reached`: how far this task has delivered, which may be beyond its cursor.
-    async fn follow(&self, reached: &mut Offset) -> Result<(), storage::Error> {
+    /// Tells `reached` how far it has delivered.
+    async fn follow(&self, reached: &watch::Sender<Option<Offset>>) -> Result<(), storage::Error> {
         let (shard, store) = (self.leader.shard, self.leader.storage());
-        let mut next = consumers::next(store, shard, &self.name)?.max(*reached);
-        let (mut noted, mut noted_at) = (None, Instant::now());
+        // This node may have delivered beyond the cursor, also for an earlier version of the route.
+        let delivered = self.leader.shared.consumer_states.get(shard, &self.name).delays.end();
+        let mut next = consumers::next(store, shard, &self.name)?.max(delivered);
         let mut end = self.end();
         let Batch { wait, .. } = self.outlet.batch;
         let mut has_waited = wait.is_zero();
         let mut catch_up = None;
-        let is_contact = self.outlet.route.contact.is_some();
-        let note_every = if is_contact { CONTACT_NOTE_EVERY } else { NOTE_EVERY };
         let sources = Sources::of(self.outlet.route.source);
         let mut courier = Courier::new(self)?;
         loop {
@@ -142,6 +167,7 @@ impl Consumer {
             catch_up.take_if(|_| was_refused || !is_behind);
             let (sent, after, is_full) = (page.messages.len(), page.next, page.is_full);
             drop((page, permit));
+            reached.send_replace(Some(after));
             if sent == 0 && !is_full {
                 sleep(LOOK_EVERY).await;
             }
@@ -151,19 +177,13 @@ impl Consumer {
                 sleep_until(pace.next_at(sent, end, self.outlet.route.catch_up)).await;
             }
             let is_at_end = after == next;
-            (next, *reached) = (after, after);
-            if noted != Some(next) && noted_at.elapsed() >= note_every {
-                noted = self.note(next).await.then_some(next);
-                noted_at = Instant::now();
-            }
+            next = after;
             if is_at_end {
                 let grown = end.wait_for(|end| *end > next);
-                if noted == Some(next) && !courier.has_dead_letters() {
-                    if grown.await.is_err() {
-                        return Ok(());
-                    }
-                } else {
+                if courier.has_dead_letters() {
                     drop(timeout(NOTE_EVERY, grown).await);
+                } else if grown.await.is_err() {
+                    return Ok(());
                 }
             }
         }
@@ -297,11 +317,6 @@ impl Consumer {
         is_behind
     }
 
-    /// Returns whether the cursor was saved.
-    async fn note(&self, next: Offset) -> bool {
-        self.try_commit(SavePosition { consumer: self.name.clone(), next: Some(next) }).await
-    }
-
     /// Changes what operators see of this consumer.
     pub(super) fn change_state(&self, change: impl FnOnce(&mut ConsumerState)) {
         self.leader.shared.consumer_states.change(self.leader.shard, &self.name, change);
@@ -309,13 +324,13 @@ impl Consumer {
 
     /// Proposes a change until it is committed. A repeat must have no effect.
     pub(super) async fn commit(&self, change: impl ShardOperation + Clone) {
-        while !self.try_commit(change.clone()).await {
+        while !self.try_commit(change.clone(), 0).await {
             sleep(NOTE_EVERY).await;
         }
     }
 
-    async fn try_commit(&self, change: impl ShardOperation) -> bool {
-        let done = self.leader.commit(change).await;
+    async fn try_commit(&self, change: impl ShardOperation, wait_ms: u16) -> bool {
+        let done = self.leader.commit_lazily(change, wait_ms).await;
         if let Err(error) = &done {
             debug!(shard = %self.leader.shard, consumer = self.name, %error, "progress was not saved and will be saved later");
         }

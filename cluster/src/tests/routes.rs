@@ -118,7 +118,7 @@ async fn session_in_each_shard(cluster: &Cluster) -> Vec<(Session, Deliveries)> 
 
 #[tokio::test(start_paused = true)]
 async fn shards_share_the_requests_of_a_webhook_and_a_rejected_event_costs_no_other() {
-    let nodes = start_in_memory(1).await;
+    let nodes = start_in_memory_with(1, |config| config.clock = history::paused_clock()).await;
     let cluster = &nodes[0].cluster;
     let sessions = session_in_each_shard(cluster).await;
     let sink = Strict::behind_route(cluster).await;
@@ -146,4 +146,26 @@ async fn shards_share_the_requests_of_a_webhook_and_a_rejected_event_costs_no_ot
     for Routed { stored, .. } in sink.events() {
         assert!(last.insert(stored.shard, stored.offset) < Some(stored.offset), "{stored:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn positions_travel_with_messages_and_the_last_one_is_saved_without_any() {
+    let nodes = start_in_memory_with(1, |config| config.clock = history::paused_clock()).await;
+    let cluster = &nodes[0].cluster;
+    let sessions = session_in_each_shard(cluster).await;
+    Strict::behind_route(cluster).await;
+    let route = cluster.definition(Kind::Route, "out").expect("a route");
+    let is_saved = async || {
+        cluster.progress(&route).await.expect("leaders").iter().all(|(_, it)| it.next == it.end)
+    };
+    until("the first positions", &is_saved).await;
+    let group = cluster.shared.groups.shard(ShardId::FIRST).expect("a replica");
+    let before = group.progress().last_log_index;
+    for (session, _) in sessions.iter().cycle().take(20) {
+        session.append(vec![message("good")]).await.expect("stored");
+        sleep(Duration::from_secs(1)).await;
+    }
+    until("the last position", &is_saved).await;
+    let entries = group.progress().last_log_index - before;
+    assert!(entries <= 25, "{entries} entries for 20 messages");
 }
