@@ -12,6 +12,7 @@ mod damage;
 mod deletions;
 mod emptied;
 mod gaps;
+mod heartbeats;
 mod held;
 mod history;
 mod jobs;

@@ -1,4 +1,4 @@
-//! Commits heartbeats in idle shards while timers on absence exist, so that a pause in the log means an outage (decision 81).
+//! Commits heartbeats while timers on absence exist, so that a pause in the log means an outage (decision 81).
 
 use std::time::Duration;
 
@@ -18,6 +18,10 @@ use crate::storage::broker::Ledger;
 use crate::storage::{self, state};
 
 const INTERVAL_MS: u64 = 2_000;
+/// How long a heartbeat waits to share a log entry. One message a second carries all heartbeats of its group.
+const WAIT_MS_MAX: u64 = 1_100;
+/// It waits less if the shard's log would pause for longer than this. A failover must fit into the rest of the time until an outage.
+const PAUSE_MS_MAX: u64 = 2_500;
 /// A new leader must begin before its pause counts as an outage.
 const PLAN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -64,15 +68,16 @@ impl LeaderTask for SendHeartbeats {
                 match due(&leader, need) {
                     Ok(Due::Never) if need == Need::None => return,
                     Ok(Due::Never) => failures = seen,
-                    Ok(Due::Later) if seen == failures => {}
-                    Ok(Due::Now) if seen == failures => _ = send(&leader, Heartbeat::Regular).await,
-                    Ok(Due::Now | Due::Later) => {
-                        if send(&leader, Heartbeat::NodeFailed).await {
+                    Ok(Due::Within(wait_ms)) if seen == failures => {
+                        send(&leader, Heartbeat::Regular, wait_ms).await;
+                    }
+                    Ok(Due::Within(_)) => {
+                        if send(&leader, Heartbeat::NodeFailed, 0).await {
                             failures = seen;
                         }
                     }
-                    Ok(Due::LockedOut) => _ = send(&leader, Heartbeat::LockedOut).await,
-                    Ok(Due::Last) => _ = send(&leader, Heartbeat::Last).await,
+                    Ok(Due::LockedOut) => _ = send(&leader, Heartbeat::LockedOut, 0).await,
+                    Ok(Due::Last) => _ = send(&leader, Heartbeat::Last, 0).await,
                     Err(error) => leader.report_unreadable("heartbeats", &error),
                 }
                 // The shards of a group wake together, and share a log entry.
@@ -91,9 +96,8 @@ fn has_timers(definition: &Definition) -> bool {
 
 /// When a shard needs its next heartbeat.
 enum Due {
-    Now,
-    /// Other changes have taken its place.
-    Later,
+    /// In milliseconds.
+    Within(u16),
     LockedOut,
     Last,
     Never,
@@ -103,21 +107,22 @@ fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
     let stream = state::stream(leader.storage(), leader.shard)?;
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
-    let now = leader.shared.clock.now().get();
+    let now = leader.shared.clock.now();
     let has_expired = leader.shared.state::<Lockouts>().any();
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if has_expired => Due::LockedOut,
-        (true, _) if stream.outages().locked_out.is_some() => Due::Now,
-        (true, Some(heard)) if now.abs_diff(heard.get()) < INTERVAL_MS / 4 => Due::Later,
-        (true, _) => Due::Now,
+        (true, Some(heard)) if stream.outages().locked_out.is_none() => {
+            Due::Within(heard.plus_ms(PAUSE_MS_MAX).since_ms(now).min(WAIT_MS_MAX) as u16)
+        }
+        (true, _) => Due::Within(0),
         (false, Some(_)) => Due::Last,
         (false, None) => Due::Never,
     })
 }
 
 /// Returns whether it is committed.
-async fn send(leader: &ShardLeader, heartbeat: Heartbeat) -> bool {
-    let sent = leader.commit(heartbeat).await;
+async fn send(leader: &ShardLeader, heartbeat: Heartbeat, wait_ms: u16) -> bool {
+    let sent = leader.commit_lazily(heartbeat, wait_ms).await;
     sent.inspect_err(|error| debug!(shard = %leader.shard, %error, "a heartbeat has failed"))
         .is_ok()
 }

@@ -1,6 +1,6 @@
 //! The periods in which a shard could not hear its devices, and how they postpone timers on absence (P12, decision 81).
 //!
-//! While such timers exist, the leader commits a heartbeat whenever the shard is idle. So a longer pause in the log is an outage,
+//! While such timers exist, the leader commits a heartbeat every two seconds. So a longer pause in the log is an outage,
 //! whatever its cause. An outage never begins before the log's previous time, so it cannot undo a timer that has expired.
 
 use std::ops::Range;
