@@ -1,4 +1,4 @@
-//! Old jobs. No API can create one, because it replaces a past start with the present.
+//! The cost of a job, and old jobs. No API can create an old one, because it replaces a past start with the present.
 
 use drover_core::definitions::{ABSENT, JobStatus, Kind};
 use drover_core::documents::{iso_time, members, text};
@@ -30,4 +30,25 @@ async fn a_job_is_deleted_after_thirty_days_and_newer_ones_keep_their_results() 
     until("its deletion", async || cluster.definition(Kind::Job, "old-31").is_err()).await;
     assert_eq!(status("old-29").await, Some(JobStatus::Failed));
     assert_eq!(rows().await, before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_shards_without_devices_of_a_job_share_their_entries() {
+    let (nodes, founders) =
+        start_apart(switches_in_memory(1).1, |config| config.clock = history::paused_clock()).await;
+    let cluster = &nodes[0].cluster;
+    let layout = Initialization { shard_count: 32, ..initialization(founders, 1) };
+    cluster.initialize(layout).await.expect("a new cluster");
+    until("the node is ready", async || cluster.ready().is_ok()).await;
+    create(cluster, &id("pump")).await;
+    let group = cluster.shared.groups.shard(ShardId::FIRST).expect("a replica");
+    let before = group.progress().last_log_index;
+    let (start, tags) = (text(iso_time(cluster.now())), Value::Object(object("floor", 1)));
+    let job = members([("devices", text("*")), ("tags", tags), ("start", start)]);
+    cluster.define(Kind::Job, "tag", ABSENT, job).await.expect("a job");
+    let report = async || cluster.job("tag").await.expect("a job");
+    until("its end", async || report().await.status == JobStatus::Completed).await;
+    assert_eq!(report().await.counts.succeeded, 1);
+    let entries = group.progress().last_log_index - before;
+    assert!(entries <= 10, "{entries} entries");
 }

@@ -16,6 +16,9 @@ use crate::leader_tasks::worker::{Pace, Worker, twins_per_step};
 use crate::shard::leader::ShardLeader;
 use crate::storage::{fleet, jobs};
 
+/// How long a step without devices waits for those of other shards.
+const EMPTY_STEP_WAIT_MS: u16 = 200;
+
 #[derive(Debug)]
 struct Runner {
     worker: Worker,
@@ -72,21 +75,30 @@ impl Runner {
             if progress.has_ended {
                 return Ok(());
             }
-            worker.pace.paced(self.step(&progress)).await?;
+            let empty = worker.pace.paced(self.step(&progress)).await?;
+            if let Some(step) = empty {
+                worker.leader.commit_lazily(step, EMPTY_STEP_WAIT_MS).await?;
+            }
             self.calls.until_one_has_ended().await;
         }
     }
 
-    async fn step(&mut self, progress: &Progress) -> Result<(), Error> {
+    /// Commits the next step. If that only ends the search or the job, it is returned, to wait while other shards have their turns.
+    async fn step(&mut self, progress: &Progress) -> Result<Option<Box<Step>>, Error> {
         let job = current(&self.worker, &self.key).filter(|_| !progress.is_complete());
         let work = self.plan(job.as_ref(), progress)?;
         let step = Step { job: self.key.clone(), number: progress.steps, work: work.clone() };
+        if work == Work::End
+            || matches!(&work, Work::Select { devices, next: None } if devices.is_empty())
+        {
+            return Ok(Some(Box::new(step)));
+        }
         self.worker.leader.commit(Box::new(step)).await?;
         if let Work::Call { ended, begun } = work {
             self.calls.forget(&ended);
             self.calls.begin(&self.worker, &self.key, begun);
         }
-        Ok(())
+        Ok(None)
     }
 
     /// `job` is `None` if only calls that are under way keep it from ending.
