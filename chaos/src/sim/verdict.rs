@@ -284,10 +284,9 @@ fn check_rules(
 ) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (shard, stream) in streams {
-        let done =
-            machines.iter().map(|machine| observe::ruled_until(&machine.disk, *shard, plan.shards));
+        let done = observe::rules_backlog(machines, *shard, plan.shards).start;
         let items: Vec<_> = stream.iter().filter_map(rule_item).collect();
-        let found = p9_rules::check(*shard, &items, done.max().unwrap_or_default());
+        let found = p9_rules::check(*shard, &items, done);
         history.counts.checks.alarms += found.raised;
         violations.extend(found.violations);
     }
