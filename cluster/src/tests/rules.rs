@@ -9,34 +9,38 @@ use super::*;
 use crate::storage::{self, state};
 use crate::wire::message::Content;
 
-/// A node with one connected device, and a rule that has its first checkpoint.
+/// A cluster with one connected device, and a rule that has its first checkpoint.
 struct Hub {
-    node: Node,
+    nodes: Vec<Node>,
     shard: ShardId,
     session: Session,
     _queue: Deliveries,
 }
 
 impl Hub {
-    async fn start(when: &str, age_ms_max: Option<u64>) -> Self {
+    async fn start(count: u32, when: &str, age_ms_max: Option<u64>) -> Self {
         let (clock, pump) = (paused_clock(), id("pump"));
         let configure = |config: &mut Config| {
             config.clock = Arc::clone(&clock);
             config.retention.age_ms_max = age_ms_max;
         };
-        let node = start_in_memory_with(1, configure).await.remove(0);
-        create(&node.cluster, &pump).await;
-        desire(&node.cluster, &pump, 9).await.expect("accepted");
-        let (session, queue) = open(&node.cluster, &pump).await;
-        let hub = Self { shard: shard(&node.cluster, &pump), node, session, _queue: queue };
+        let (_, nodes) = start_whole(count, configure).await;
+        let cluster = &nodes[0].cluster;
+        create(cluster, &pump).await;
+        desire(cluster, &pump, 9).await.expect("accepted");
+        let (session, queue) = open(cluster, &pump).await;
+        let hub = Self { shard: shard(cluster, &pump), nodes, session, _queue: queue };
         hub.define("first", when).await;
         hub
     }
 
     /// Starts a new runner, and waits until it has replayed the stream.
     async fn define(&self, name: &str, when: &str) {
-        let rule = members([("when", text(when))]);
-        let rule = self.node.cluster.define(Kind::Rule, name, Condition::Any, rule).await;
+        self.define_rule(name, members([("when", text(when))])).await;
+    }
+
+    async fn define_rule(&self, name: &str, rule: Object) {
+        let rule = self.nodes[0].cluster.define(Kind::Rule, name, Condition::Any, rule).await;
         let etag = rule.expect("a rule").etag;
         until("the rule's checkpoint", async || self.saved().rules.contains(&etag)).await;
     }
@@ -54,8 +58,15 @@ impl Hub {
         }
     }
 
+    async fn stop_leader(&mut self) {
+        let target = self.nodes[0].cluster.shared.router.target(self.shard);
+        let leads = |node: &Node| matches!(target, Target::Node(it) if it == node.cluster.shared.config.node);
+        let leader = self.nodes.iter().position(leads).unwrap_or_default();
+        self.nodes.remove(leader).cluster.stop(5_000).await;
+    }
+
     fn store(&self) -> &dyn storage::Storage {
-        &*self.node.cluster.shared.storage
+        &*self.nodes[0].cluster.shared.storage
     }
 
     fn saved(&self) -> drover_core::run::Saved {
@@ -75,12 +86,12 @@ impl Hub {
 
 #[tokio::test(start_paused = true)]
 async fn slow_telemetry_causes_few_runs_and_the_next_runner_counts_each_message_once() {
-    let hub = Hub::start("count(t, '1h') = 67", None).await;
+    let hub = Hub::start(1, "count(t, '1h') = 67", None).await;
     let (runs, saved) = (hub.progress().runs, hub.saved());
     hub.send_each_second(60, r#"{"t":1}"#).await;
     let added = hub.progress().runs - runs;
     assert!((1..=4).contains(&added), "{added} runs");
-    assert_eq!(hub.saved(), saved);
+    assert_eq!(hub.saved().from, saved.from);
 
     let warm = hub.send(1, r#"{"t":1,"u":9}"#).await;
     hub.send_each_second(5, r#"{"t":1}"#).await;
@@ -98,12 +109,12 @@ async fn slow_telemetry_causes_few_runs_and_the_next_runner_counts_each_message_
 
 #[tokio::test(start_paused = true)]
 async fn a_replay_does_not_compare_old_messages_with_a_new_twin() {
-    let hub = Hub::start("t > $twin.properties.desired.speed for '40s'", None).await;
+    let hub = Hub::start(1, "t > $twin.properties.desired.speed for '40s'", None).await;
     let saved = hub.saved();
     hub.send_each_second(30, r#"{"t":5}"#).await;
-    desire(&hub.node.cluster, hub.session.device(), 1).await.expect("accepted");
+    desire(&hub.nodes[0].cluster, hub.session.device(), 1).await.expect("accepted");
     hub.send_each_second(22, r#"{"t":5}"#).await;
-    assert_eq!(hub.saved(), saved, "only this device is saved");
+    assert_eq!(hub.saved().from, saved.from, "only this device is saved");
     hub.define("other", "t > 99").await;
     hub.send_each_second(3, r#"{"t":5}"#).await;
     assert!(hub.causes().is_empty());
@@ -111,8 +122,34 @@ async fn a_replay_does_not_compare_old_messages_with_a_new_twin() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failover_after_a_change_of_a_twin_neither_hastens_nor_loses_an_alarm() {
+    let mut hub = Hub::start(3, "t > $twin.properties.desired.speed for '70s'", None).await;
+    for (name, when) in [("warm", "t > 1 for '70s'"), ("silent", "missing(u, '10s')")] {
+        let devices = text("properties.desired.speed = 1");
+        hub.define_rule(name, members([("when", text(when)), ("devices", devices)])).await;
+    }
+    let first = hub.send(1, r#"{"t":5,"u":1}"#).await;
+    hub.send_each_second(60, r#"{"t":5}"#).await;
+    assert!(hub.saved().from <= first, "the replay has all messages");
+    desire(&hub.nodes[0].cluster, hub.session.device(), 1).await.expect("accepted");
+    hub.send(1, r#"{"t":5}"#).await;
+    hub.stop_leader().await;
+
+    let alarms = || storage::rules::alarms(hub.store(), hub.shard, &id("pump")).expect("readable");
+    // Only the messages since the last check can count with the new twin.
+    let is_counting = || alarms().keys().all(|rule| rule == "silent");
+    throughout(Duration::from_secs(45), "no early alarm", is_counting).await;
+    let all = timeout(Duration::from_mins(5), async {
+        while alarms().len() < 3 {
+            sleep(Duration::from_secs(1)).await;
+        }
+    });
+    assert!(all.await.is_ok(), "{:?}", alarms());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_checkpoint_comes_before_retention_deletes_the_messages_of_a_replay() {
-    let hub = Hub::start("avg(t, '1h') > 8", Some(60_000)).await;
+    let hub = Hub::start(1, "avg(t, '1h') > 8", Some(60_000)).await;
     let first = hub.send(1, r#"{"t":1}"#).await;
     hub.send_each_second(52, r#"{"t":1}"#).await;
     assert!(hub.saved().from > first);

@@ -220,6 +220,17 @@ impl Condition {
         self.states() + self.kept.len()
     }
 
+    /// How many states at the start of its memory may depend on the twin.
+    pub(crate) fn twin_states(&self) -> usize {
+        if self.kept.iter().any(Signal::is_of_twin) {
+            self.memory_len()
+        } else if self.needs_twin() {
+            self.states()
+        } else {
+            0
+        }
+    }
+
     /// How many of its functions explain what they have found.
     pub(crate) fn explaining(&self) -> usize {
         let windows = self.parsed.windows.iter();

@@ -137,6 +137,22 @@ impl Instance {
         !self.states.is_empty()
     }
 
+    /// Whether it has a memory, but has seen no item.
+    pub(super) fn is_blank(&self) -> bool {
+        self.progress == Progress::None && self.remembers()
+    }
+
+    /// A copy of the states that may depend on the twin.
+    #[inline]
+    pub(super) fn twin_states(&self, version: &Version) -> Vec<State> {
+        version.twin_states.iter().map(|index| self.states[*index].clone()).collect()
+    }
+
+    #[inline]
+    pub(super) fn has_twin_states(&self, version: &Version, states: &[State]) -> bool {
+        version.twin_states.iter().zip(states).all(|(index, state)| self.states[*index] == *state)
+    }
+
     fn disorder(&self) -> Option<&Disorder> {
         self.rare.as_ref().map(|rare| &rare.disorder).filter(|it| **it != Disorder::default())
     }
@@ -209,9 +225,12 @@ impl Instance {
     }
 
     /// A replay has found a silence that has no alarm, so the rule may not have concerned the device before. It counts from `at`.
-    pub(super) fn restart_unnoticed_silence(&mut self, version: &Version, at: LogTime) {
+    fn restart_unnoticed_silence(&mut self, version: &Version, at: LogTime) {
         let (rule, moment) = (&version.rule, self.moment(version, at));
-        if self.phase == Phase::Normal
+        // `until` can have cleared the alarm of a silence that continues.
+        if rule.devices.is_some()
+            && rule.until.is_none()
+            && self.phase == Phase::Normal
             && rule.when.is_silent(&self.states, moment)
             && self.evaluate(rule, None, moment, &mut Steps::default()).0 == Some(true)
         {
@@ -220,7 +239,6 @@ impl Instance {
                     *last = at;
                 }
             }
-            self.schedule(version, at, true);
         }
     }
 
@@ -302,6 +320,8 @@ impl Instance {
         if is_new && self.remembers() {
             let is_silent = version.rule.when.is_silent(&self.states, self.moment(version, now));
             self.decide(version, None, self.moment(version, now), is_silent, steps);
+        } else {
+            self.restart_unnoticed_silence(version, now);
         }
         self.schedule(version, now, false);
     }

@@ -66,8 +66,8 @@ pub struct Engine {
     saved_to: Option<DeviceId>,
     /// A replay from the last checkpoint may not rebuild the present state.
     needs_checkpoint: bool,
-    /// The same for single devices, whose unsaved state follows from a former twin.
-    changed_twins: BTreeSet<DeviceId>,
+    /// The same for single devices: a rule has begun to evaluate them, or a state has changed that depends on their twin.
+    unrepeatable: BTreeSet<DeviceId>,
 }
 
 /// The state of one device.
@@ -195,7 +195,7 @@ impl Engine {
             omitted: None,
             saved_to: None,
             needs_checkpoint: false,
-            changed_twins: BTreeSet::new(),
+            unrepeatable: BTreeSet::new(),
         }
     }
 
@@ -367,6 +367,10 @@ impl Engine {
             watched.sources = watched.sources.and(Sources::of(active.rule().source));
             instances.push(instance);
         }
+        // A saved state tells a replay that its rule concerned the device.
+        if left.values().flatten().any(Instance::is_worth_saving) {
+            (watched.has_unsaved, self.needs_checkpoint) = (true, true);
+        }
         let is_raised =
             |instance: &Option<Instance>| instance.as_ref().is_none_or(Instance::is_raised);
         let left = left.into_iter().filter(|(_, instance)| is_raised(instance));
@@ -399,19 +403,13 @@ impl Engine {
         }
         let Some(watched) = self.devices.get_mut(device) else { return };
         let due_before = watched.first_due();
-        for instance in watched.instances.iter_mut().filter(|it| !it.is_raised()) {
+        let is_blank = |it: &&mut Instance| it.progress == Progress::None && !it.is_raised();
+        for instance in watched.instances.iter_mut().filter(is_blank) {
             let active = &self.rules[instance.place()];
-            if active.rule().devices.is_none() || !saved.contains(&active.definition.etag) {
-                continue;
-            }
-            match instance.progress {
-                Progress::None => {
-                    *instance = instance.fresh(active.rule(), at);
-                    instance.schedule(&active.version, at, true);
-                    watched.has_unsaved |= instance.is_worth_saving();
-                }
-                Progress::Reading => instance.restart_unnoticed_silence(&active.version, at),
-                Progress::Restored => {}
+            if active.rule().devices.is_some() && saved.contains(&active.definition.etag) {
+                *instance = instance.fresh(active.rule(), at);
+                instance.schedule(&active.version, at, true);
+                watched.has_unsaved |= instance.is_worth_saving();
             }
         }
         let due = watched.first_due();
@@ -419,12 +417,12 @@ impl Engine {
     }
 
     /// A replay has come to where a device was created, undeleted or enabled. The time since its earlier messages is no silence.
-    pub fn replay_enabling(&mut self, device: &DeviceId, at: LogTime) {
+    pub fn replay_enabling(&mut self, device: &DeviceId, at: LogTime, cause: Offset) {
         let Some(watched) = self.devices.get_mut(device) else { return };
         let due_before = watched.first_due();
         for instance in &mut watched.instances {
-            if instance.progress != Progress::Restored {
-                let version = &self.rules[instance.place()].version;
+            let version = &self.rules[instance.place()].version;
+            if instance.progress != Progress::Restored && !version.checked.contains(&cause) {
                 instance.restart_timers(version, at, true);
             }
         }
@@ -474,13 +472,12 @@ impl Engine {
             // Skip the items that the saved state already includes.
             let is_known = instance.progress == Progress::Restored && cause < through;
             let is_wanted = version.rule.source == item.source && !is_known;
-            if is_wanted {
+            let arrival = if version.reads_samples { &timed } else { &untimed };
+            if is_wanted && version.checked.contains(&cause) {
+                instance.take_checked(version, arrival, steps);
+            } else if is_wanted {
                 instance.progress = Progress::Reading;
-                instance.take(
-                    version,
-                    if version.reads_samples { &timed } else { &untimed },
-                    steps,
-                );
+                instance.take(version, arrival, steps);
             }
             is_wanted
         })
@@ -525,8 +522,12 @@ impl Engine {
         for instance in &mut watched.instances {
             let active = &self.rules[instance.place()];
             let was_worth_saving = instance.is_worth_saving();
+            let (was_blank, before) = (instance.is_blank(), instance.twin_states(&active.version));
             if !look(instance, &active.version, watched.through, &mut steps) {
                 continue;
+            }
+            if was_blank || !instance.has_twin_states(&active.version, &before) {
+                self.unrepeatable.insert(device.clone());
             }
             watched.has_unsaved |= was_worth_saving || instance.is_worth_saving();
             if !steps.is_empty() {

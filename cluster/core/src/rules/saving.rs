@@ -12,7 +12,7 @@ use super::{Active, Engine, Item, Watched};
 use crate::definitions::STATES_MAX;
 use crate::ids::{DeviceId, Etag, LogTime};
 use crate::query::window::State;
-use crate::run::Remembered;
+use crate::run::{Remembered, Saved};
 
 /// The most bytes that the state of a function takes in a log entry.
 const STATE_BYTES: usize = 300;
@@ -63,6 +63,26 @@ impl Engine {
         }
     }
 
+    /// Tells the rules of a checkpoint which items of their replay came before the last check.
+    pub fn set_checked(&mut self, saved: &Saved) {
+        let Some((_, at)) = saved.checked else { return };
+        for active in self.rules.iter_mut().filter(|it| saved.rules.contains(&it.definition.etag)) {
+            (active.version.checked, active.version.checked_at) = (saved.checked_offsets(), at);
+        }
+    }
+
+    /// Whether a rule acts, or depends on the records of devices. A new leader would apply newer records to the items after the
+    /// committed position.
+    pub fn needs_recent_position(&self) -> bool {
+        self.rules.iter().any(|active| {
+            let rule = active.rule();
+            active.version.needs.twin
+                || rule.devices.is_some()
+                || rule.schedule.is_some()
+                || rule.acts()
+        })
+    }
+
     /// Takes devices with unsaved state, and returns the whole state of each, and whether they are the last. It stops after the device
     /// that reaches the size of this many states.
     pub fn take_unsaved(&mut self, weight_max: usize) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {
@@ -81,7 +101,7 @@ impl Engine {
             }
         }
         self.needs_checkpoint = false;
-        self.changed_twins.clear();
+        self.unrepeatable.clear();
         (page, true)
     }
 
@@ -95,20 +115,11 @@ impl Engine {
         self.needs_checkpoint
     }
 
-    /// A replay would evaluate the device's earlier messages with its new twin, unless its state is saved.
-    pub fn note_changed_twin(&mut self, device: &DeviceId) {
-        let Some(watched) = self.devices.get(device).filter(|it| it.has_unsaved) else { return };
-        let mut instances = watched.instances.iter();
-        if instances.any(|it| it.is_worth_saving() && self.rules[it.place()].version.needs.twin) {
-            self.changed_twins.insert(device.clone());
-        }
-    }
-
-    /// Like [`Engine::take_unsaved`], for the devices of [`Engine::note_changed_twin`]. The last page is empty.
-    pub fn take_changed_twins(&mut self, weight_max: usize) -> Vec<(DeviceId, Vec<Remembered>)> {
+    /// Like [`Engine::take_unsaved`], for the devices whose state a replay with another twin would not rebuild. The last page is empty.
+    pub fn take_unrepeatable(&mut self, weight_max: usize) -> Vec<(DeviceId, Vec<Remembered>)> {
         let (mut page, mut total) = (Vec::new(), 0);
         while total < weight_max
-            && let Some(device) = self.changed_twins.pop_first()
+            && let Some(device) = self.unrepeatable.pop_first()
         {
             if let Some(watched) = self.devices.get_mut(&device) {
                 let saved = watched.save(&self.rules, self.now);

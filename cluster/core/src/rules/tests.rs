@@ -16,6 +16,7 @@ use crate::document::{Object, Value};
 use crate::ids::GenerationId;
 use crate::query::Datum;
 use crate::query::window::{Numbers, State};
+use crate::run::Saved;
 use crate::testing::{object, spec};
 use crate::twin::Twin;
 
@@ -220,9 +221,36 @@ fn a_new_leader_notices_the_silence_of_a_device_that_has_just_got_its_tag() {
     let mut next = Test::new(&members, true);
     next.choose("{kind:truck}", NOTHING);
     assert_eq!(next.all("1 {t:1}, 100"), ". .");
-    next.engine.replay_choice(&truck, Source::TwinChanges, LogTime::new(100_000), &saved);
     assert_eq!(next.engine.go_live(&saved, Offset::new(2)), []);
     assert_eq!(next.at("200"), "+160");
+}
+
+#[test]
+fn a_replay_skips_the_checked_messages_of_a_device_that_got_its_tag_later() {
+    let members = [("when", "t > 8 for '100s'"), ("devices", "tags.kind = 'truck'")];
+    let checked = Some((Offset::new(2), LogTime::new(80_000)));
+    let saved = Saved { rules: vec![Etag::new(1)], checked, ..Saved::default() };
+    let mut next = Test::new(&members, true);
+    next.engine.set_checked(&saved);
+    next.choose("{kind:truck}", NOTHING);
+    assert_eq!(next.all("1 {t:9}, 60 {t:9}, 90 {t:9}"), ". . .");
+    assert_eq!(next.engine.go_live(&saved.rules, Offset::new(3)), []);
+    assert_eq!(next.at("200"), "+190");
+}
+
+#[test]
+fn a_check_saves_a_first_message_and_the_changes_that_depend_on_the_twin() {
+    for (when, expected) in
+        [("t > 8 for '1m'", [1, 0, 0, 0]), ("(t > 8 OR $twin.tags.on = 1) for '1m'", [1, 0, 1, 0])]
+    {
+        let mut test = Test::new(&[("when", when)], false);
+        test.choose("{}", NOTHING);
+        let saved = ["1 {t:1}", "2 {t:2}", "3 {t:9}", "4 {t:10}"].map(|event| {
+            assert_eq!(test.at(event), ".");
+            test.engine.take_unrepeatable(9).len()
+        });
+        assert_eq!(saved, expected, "{when}");
+    }
 }
 
 #[test]

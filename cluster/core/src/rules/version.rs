@@ -1,11 +1,12 @@
 //! A version of a rule, prepared for evaluation.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Needs;
 use crate::definitions::{Rule, Share, Zones};
 use crate::device::Status;
-use crate::ids::LogTime;
+use crate::ids::{LogTime, Offset};
 use crate::outages::Outages;
 use crate::query::budget::OverBudget;
 use crate::query::fleet::{Attribute, Row};
@@ -26,6 +27,11 @@ pub(super) struct Version {
     pub(super) outages: Arc<Outages>,
     /// The end of the last period whose items it could not read.
     pub(super) unread_until: Option<LogTime>,
+    /// The indexes of an instance's states that may depend on the twin.
+    pub(super) twin_states: Vec<usize>,
+    /// The items of a replay before the last check, and the time of that check.
+    pub(super) checked: Range<Offset>,
+    pub(super) checked_at: LogTime,
     /// The names of the body in its conditions.
     readings: Vec<Signal>,
     share: Share,
@@ -45,6 +51,8 @@ impl Version {
         let mut readings = signals([rule].into_iter());
         readings.retain(Signal::is_of_body);
         let reads_samples = rule.reads_samples();
+        let of_until = 0..rule.until.as_ref().map_or(0, Condition::twin_states);
+        let of_until = of_until.map(|index| rule.when.memory_len() + index);
         Self {
             rule: Arc::new(rule.clone()),
             needs,
@@ -53,6 +61,9 @@ impl Version {
             acts_from: LogTime::default(),
             outages: Arc::default(),
             unread_until: None,
+            twin_states: (0..rule.when.twin_states()).chain(of_until).collect(),
+            checked: Range::default(),
+            checked_at: LogTime::default(),
             readings,
             share,
             devices,

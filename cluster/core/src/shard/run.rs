@@ -3,6 +3,8 @@
 //! All of it is committed in one entry, so that each decision takes effect once (P9). What the rules remember follows from the
 //! stream, too. It is saved now and then, so that a new leader does not have to read again as far as the rules look back.
 
+use std::ops::Range;
+
 use minicbor::{Decode, Encode};
 
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
@@ -65,6 +67,16 @@ pub struct Saved {
     /// The rules that could not read a period, and its end. Their counts are in doubt.
     #[n(2)]
     pub unread: Option<Vec<(Etag, LogTime)>>,
+    /// The position and time of the last check since. It has saved each device whose state a replay may not rebuild (decision 94).
+    #[n(3)]
+    pub checked: Option<(Offset, LogTime)>,
+}
+
+impl Saved {
+    /// The items between the checkpoint and the last check.
+    pub fn checked_offsets(&self) -> Range<Offset> {
+        self.from..self.checked.map_or(self.from, |(end, _)| end)
+    }
 }
 
 impl RulesProgress {

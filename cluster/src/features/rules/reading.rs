@@ -73,6 +73,8 @@ pub(super) struct Reading<'s> {
     unsaved_bytes: u64,
     /// Up to where everything that the rules remember is saved.
     saved: Saved,
+    /// The same with the last check, to be committed with the next position.
+    pub(super) checked: Option<Saved>,
     /// A rule that looks back has not been saved yet. Until then, it is new to each leader.
     has_new: bool,
     /// Items since the last one that concerned a rule.
@@ -149,6 +151,7 @@ impl<'s> Reading<'s> {
         let looks_back_to = outages.reach_back(noticed, engine.reach_ms(&[]));
         let saved = rules::saved(storage, shard)?;
         engine.set_unread(saved.unread.as_deref().unwrap_or_default());
+        engine.set_checked(&saved);
         let has_saved = engine.remembering().iter().any(|rule| saved.rules.contains(rule));
         let has_new = engine.remembering().iter().any(|rule| !saved.rules.contains(rule));
         let known_until = if has_saved { saved.from } else { live_from };
@@ -189,6 +192,7 @@ impl<'s> Reading<'s> {
             has_events: false,
             unsaved_bytes: 0,
             saved,
+            checked: None,
             has_new,
             in_vain: 0,
             passed: Passed::from(live_from),
@@ -452,16 +456,16 @@ impl<'s> Reading<'s> {
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
         }
-        if *source == Source::TwinChanges && self.is_live {
-            self.engine.note_changed_twin(device);
-        }
         if *source == Source::Lifecycle && !self.is_live {
             let identity = state::device(self.storage, self.shard, device)?;
             if identity.is_some_and(|it| *at <= it.status_updated) {
-                self.engine.replay_enabling(device, *at);
+                self.engine.replay_enabling(device, *at, *offset);
             }
         }
-        self.engine.replay_choice(device, *source, *at, &self.saved.rules);
+        // A check after a new choice would have written a checkpoint.
+        if !self.saved.checked_offsets().contains(offset) {
+            self.engine.replay_choice(device, *source, *at, &self.saved.rules);
+        }
         let needs = self.engine.needs(device, *source);
         if !needs.any {
             return Ok(());
@@ -562,9 +566,18 @@ impl<'s> Reading<'s> {
         self.engine.needs_checkpoint() || items + self.unsaved_bytes / ITEM_BYTES >= items_max
     }
 
-    /// A page of the states that follow from former twins. The last page is empty.
-    pub(super) fn take_changed_twins(&mut self) -> Vec<(DeviceId, Vec<Remembered>)> {
-        self.engine.take_changed_twins(STATES_AT_ONCE)
+    pub(super) fn needs_recent_position(&self) -> bool {
+        self.engine.needs_recent_position()
+    }
+
+    /// A page of the states that a replay may not rebuild. The last page is empty, and completes the check.
+    pub(super) fn take_unrepeatable(&mut self) -> Vec<(DeviceId, Vec<Remembered>)> {
+        let page = self.engine.take_unrepeatable(STATES_AT_ONCE);
+        if page.is_empty() {
+            let (from, checked) = (self.saved.from, Some((self.next, self.noticed)));
+            self.checked = self.unsaved().map(|saved| Saved { from, checked, ..saved });
+        }
+        page
     }
 
     pub(super) fn has_new(&self) -> bool {
@@ -576,7 +589,12 @@ impl<'s> Reading<'s> {
         let rules = self.engine.remembering();
         let is_ahead =
             self.is_live && (self.has_new || self.next > self.saved.from) && !rules.is_empty();
-        is_ahead.then_some(Saved { from: self.next, rules, unread: self.engine.unread() })
+        is_ahead.then_some(Saved {
+            from: self.next,
+            rules,
+            unread: self.engine.unread(),
+            checked: None,
+        })
     }
 
     /// A part of what the rules remember and is not saved, and whether it is the last.
@@ -584,6 +602,7 @@ impl<'s> Reading<'s> {
         let (remembered, is_last) = self.engine.take_unsaved(STATES_AT_ONCE);
         if is_last {
             (self.saved.from, self.has_new, self.unsaved_bytes) = (self.next, false, 0);
+            self.checked = None;
         }
         (remembered, is_last)
     }

@@ -12,7 +12,7 @@ use tracing::debug;
 
 use super::actions;
 use super::reading::{Due, Passed, Reading};
-use super::schedule::{NOTE_EVERY, Schedule, next_check, next_commit};
+use super::schedule::{NOTE_EVERY, Schedule, next_check, next_commit, next_early_commit};
 use super::state::Rules;
 use crate::backoff::Backoff;
 use crate::clock::Clock as _;
@@ -210,7 +210,9 @@ impl Runner {
             schedule.note_at = now + NOTE_EVERY;
         }
         if schedule.commit_at.is_none() && reading.is_ahead() {
-            schedule.commit_at = Some(next_commit(self.leader.shared.clock.now()));
+            let next =
+                if reading.needs_recent_position() { next_early_commit } else { next_commit };
+            schedule.commit_at = Some(next(self.leader.shared.clock.now()));
         }
         Ok(true)
     }
@@ -236,7 +238,7 @@ impl Runner {
                 schedule.checkpoint = Some((Instant::now(), stream.erased));
                 self.save(reading).await
             } else {
-                self.save_changed_twins(reading).await
+                self.save_unrepeatable(reading).await
             };
         }
         if schedule.check_at.is_none() && reading.unsaved().is_some() {
@@ -256,7 +258,9 @@ impl Runner {
         let decisions = decisions.iter().map(decide).collect::<Result<Vec<_>, storage::Error>>()?;
         let decisions: Vec<_> = decisions.into_iter().flatten().collect();
         metrics::rules_decided(decisions.len());
-        Ok(self.propose_next(reading, Run { next: Some(next), until, decisions, ..run(0) }).await)
+        let saved = reading.checked.take();
+        let run = Run { next: Some(next), until, decisions, saved, ..run(0) };
+        Ok(self.propose_next(reading, run).await)
     }
 
     /// Saves what the rules remember. False: another run was committed before.
@@ -274,10 +278,10 @@ impl Runner {
         }
     }
 
-    /// Saves the states that follow from former twins. False: another run was committed before.
-    async fn save_changed_twins(&self, reading: &mut Reading<'_>) -> bool {
+    /// Saves the states that a replay may not rebuild. False: another run was committed before.
+    async fn save_unrepeatable(&self, reading: &mut Reading<'_>) -> bool {
         loop {
-            let remembered = reading.take_changed_twins();
+            let remembered = reading.take_unrepeatable();
             if remembered.is_empty() {
                 return true;
             }

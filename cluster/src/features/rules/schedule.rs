@@ -11,6 +11,8 @@ use tokio::time::{Instant, sleep_until};
 pub(super) const NOTE_EVERY: Duration = Duration::from_secs(2);
 /// How often it is committed, at the least. A multiple of the interval of heartbeats, so that it can share their log entry.
 const COMMIT_EVERY_MS: u64 = 30_000;
+/// The same for rules that act, or that depend on the records of devices.
+const EARLY_COMMIT_EVERY_MS: u64 = 2_000;
 /// How often to check whether a checkpoint is due.
 const CHECK_EVERY_MS: u64 = 20_000;
 /// The golden section of that interval, which spreads any number of shards evenly.
@@ -58,6 +60,10 @@ impl Schedule {
 /// Positions are small. The shards of a group commit them together, and share a log entry.
 pub(super) fn next_commit(now: LogTime) -> Instant {
     next_multiple(now.get(), COMMIT_EVERY_MS)
+}
+
+pub(super) fn next_early_commit(now: LogTime) -> Instant {
+    next_multiple(now.get(), EARLY_COMMIT_EVERY_MS)
 }
 
 /// Checkpoints are large. Each shard has its own moment, so that messages do not wait behind those of many shards.

@@ -325,6 +325,7 @@ pub(crate) fn saved() -> impl Strategy<Value = Saved> {
         from: Offset::new(from),
         rules: rules.map(Etag::new).into(),
         unread: Some(vec![(Etag::new(rules[0]), LogTime::new(from))]),
+        checked: Some((Offset::new(from), LogTime::new(rules[1]))),
     })
 }
 

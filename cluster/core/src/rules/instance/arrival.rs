@@ -65,6 +65,34 @@ impl Instance {
         self.schedule(version, received, is_replay);
     }
 
+    /// Replays an item from before the last check, when the device may have had another twin.
+    ///
+    /// That check would have saved a first item, or a change of the states that depend on the twin. So this item was neither.
+    pub(in crate::rules) fn take_checked(
+        &mut self,
+        version: &Version,
+        arrival: &Arrival<'_, '_>,
+        steps: &mut Steps,
+    ) {
+        if self.is_blank() {
+            // The rule did not concern the device then.
+            if !self.is_raised() {
+                *self = self.fresh(&version.rule, version.checked_at);
+                self.schedule(version, version.checked_at, true);
+            }
+            return;
+        }
+        let saved = self.twin_states(version);
+        self.progress = Progress::Reading;
+        self.take(version, arrival, steps);
+        if !self.has_twin_states(version, &saved) {
+            for (index, state) in version.twin_states.iter().zip(saved) {
+                self.states[*index] = state;
+            }
+            self.schedule(version, arrival.received, true);
+        }
+    }
+
     /// Learns of a sample that came before the engine began to read.
     pub(in crate::rules) fn recall(&mut self, time: LogTime) {
         // An instance with a memory knows its latest sample, unless it is new.
