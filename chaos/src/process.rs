@@ -3,6 +3,7 @@
 //! Each process is controlled through its own handle, so a wrong pid cannot be killed.
 
 use std::fs::{self, OpenOptions};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -80,6 +81,22 @@ impl Process {
         Ok(self.child.try_wait()?)
     }
 
+    /// The CPU time of the process and of its running children.
+    pub fn cpu_with_children(&self) -> anyhow::Result<Duration> {
+        let pid = self.child.id().with_context(|| format!("{} has ended", self.name))?;
+        let mut cpu = self.usage()?.cpu;
+        for entry in fs::read_dir("/proc")? {
+            let folder = entry?.path();
+            if let Ok(status) = fs::read_to_string(folder.join("status"))
+                && field(&status, "PPid:").is_ok_and(|parent| parent == u64::from(pid))
+                && let Ok(stat) = fs::read_to_string(folder.join("stat"))
+            {
+                cpu += cpu_time(&stat)?;
+            }
+        }
+        Ok(cpu)
+    }
+
     pub fn usage(&self) -> anyhow::Result<Usage> {
         let pid = self.child.id().with_context(|| format!("{} has ended", self.name))?;
         let read = |file: &str| {
@@ -136,6 +153,19 @@ pub async fn disk_bytes(folder: &Path) -> anyhow::Result<u64> {
     let output = Command::new("du").args(["-s", "--block-size=1"]).arg(folder).output().await?;
     let text = String::from_utf8(output.stdout)?;
     text.split_whitespace().next().context("du said nothing")?.parse().context("du said no number")
+}
+
+/// Flushes the file system of temporary folders, and returns the bytes that all programs have written to its block device.
+pub async fn device_written_bytes() -> anyhow::Result<u64> {
+    let folder = std::env::temp_dir();
+    let device = fs::metadata(&folder)?.dev();
+    let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xf_ff00));
+    let synced = Command::new("sync").arg("--file-system").arg(&folder).status().await?;
+    ensure!(synced.success(), "sync has failed for {}", folder.display());
+    let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat"))
+        .context("temporary folders have no block device: set TMPDIR to a folder on ext4 or XFS")?;
+    let sectors: u64 = stat.split_whitespace().nth(6).context("no count of sectors")?.parse()?;
+    Ok(sectors * 512)
 }
 
 #[cfg(test)]

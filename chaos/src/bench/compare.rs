@@ -13,14 +13,14 @@ use super::hub::{DEVICES, SHARDS, until_spread};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::{Kind, Payload, Report, closed, idle, open};
-use crate::nodes::{Nodes, Shape};
+use crate::nodes::{NodeSetup, Nodes, Shape};
 use crate::peers::nats::Sync;
 use crate::peers::{Peer, etcd, mosquitto, nats};
 use crate::process::own_cpu;
 
 pub(super) const RATE: &str = "a second";
 pub(super) const P50: &str = "p50 ms";
-const P99: &str = "p99 ms";
+pub(super) const P99: &str = "p99 ms";
 pub(super) const CPU: &str = "CPU us a message, all nodes";
 const GENERATOR: &str = "CPU us a message, load generator";
 pub(super) const LOST: &str = "connections lost, all runs";
@@ -64,7 +64,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
         (
             Row::Latency,
             Load { rate: Some(1_000), ..TURNS },
-            &[Mosquitto, NatsSync, Nats, Drover3][..],
+            &[Mosquitto, NatsSync, Nats, System::NoDelay, Drover3][..],
         ),
         (Row::Reported, Load { kind: Kind::Reported, ..TURNS }, &[Drover3, Etcd][..]),
     ] {
@@ -101,6 +101,7 @@ pub(super) fn is_ours(system: System) -> bool {
 fn shape(system: System) -> Option<Shape> {
     let shapes = [
         (System::Drover3, 3, DEFAULT, None),
+        (System::NoDelay, 3, DEFAULT, None),
         (System::Drover1, 1, DEFAULT, None),
         (System::ThreeInThree, 3, 3, Some(3)),
         (System::ManyInThree, 3, SHARDS, Some(3)),
@@ -129,9 +130,7 @@ async fn take_turns(
 ) -> Vec<(System, Vec<Turn>)> {
     let options = sitting.options.clone();
     let is_wanted = |system: &&System| {
-        options.wants(row)
-            && (!options.alone || is_ours(**system))
-            && (options.systems.is_empty() || options.systems.contains(system))
+        options.wants(row) && (!options.alone || is_ours(**system)) && options.includes(**system)
     };
     let mut taken: Vec<_> =
         systems.iter().filter(is_wanted).map(|system| (*system, Vec::new())).collect();
@@ -193,7 +192,10 @@ impl Target {
     /// Starts a system that is ready for this many devices.
     async fn start(system: System, devices: usize) -> anyhow::Result<(Self, Fleet)> {
         if let Some(shape) = shape(system) {
-            let nodes = Nodes::start(&shape).await?;
+            let setup = NodeSetup::default();
+            let setup = if system == System::NoDelay { setup.without_delay() } else { setup };
+            let nodes =
+                Nodes::start_in(vec![setup; shape.nodes], shape.shards, shape.groups).await?;
             let fleet = nodes.fleet(DEVICES);
             nodes.admin().create_devices(&fleet, 0..devices).await?;
             until_spread(&nodes).await?;

@@ -72,7 +72,8 @@ async fn turn(
     Ok((telemetry.per_second, logins.per_second))
 }
 
-async fn use_features(nodes: &Nodes) -> anyhow::Result<()> {
+/// Defines a user with a scope, a contact and a notification.
+pub(super) async fn use_features(nodes: &Nodes) -> anyhow::Result<()> {
     let scope = "tags.site = 'north'";
     let mail = json!({ "type": "mail", "from": "hub@example.com", "to": ["shift@example.com"] });
     let definitions = [

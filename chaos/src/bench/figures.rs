@@ -12,6 +12,8 @@ pub enum System {
     /// Three nodes.
     Drover3,
     Drover1,
+    /// The nodes of the row with `storage.commit_delay` at 0.
+    NoDelay,
     /// Five nodes, three replicas of each shard.
     Drover5,
     /// Three nodes with three shards, each in a Raft group of its own.
@@ -20,10 +22,14 @@ pub enum System {
     ManyInThree,
     /// Three nodes without users, scopes and notifications.
     Unused,
-    /// Three nodes of the build that `--baseline` names.
+    /// The build that `--baseline` names.
     Baseline,
     /// Three nodes with the last day of the aged hub.
     OneDay,
+    /// mosquitto, and PostgreSQL with one `COPY` a second.
+    Reference,
+    /// An append to a file and an fsync for each message.
+    Append,
     Mosquitto,
     /// Three nodes, its default: no fsync before an acknowledgement.
     Nats,
@@ -49,6 +55,9 @@ impl System {
             Self::Unused => "Drover, control room unused",
             Self::Baseline => "Drover, earlier build",
             Self::OneDay => "Drover, one day old",
+            Self::NoDelay => "Drover, commit delay 0",
+            Self::Reference => "mosquitto and PostgreSQL",
+            Self::Append => "append and fsync",
             Self::Mosquitto => "mosquitto",
             Self::Nats => "NATS, 3 replicas, default sync",
             Self::NatsSync => "NATS, 3 replicas, sync always",

@@ -36,6 +36,11 @@ pub(super) fn rules_by_site() -> impl Iterator<Item = Value> {
     })
 }
 
+/// One rule of each kind for all sensors. Only an overheating device reaches their limits.
+pub(super) fn ten_rules() -> [Value; 10] {
+    set(4, "tags.kind = 'sensor'")
+}
+
 fn set(step: usize, devices: &str) -> [Value; 10] {
     kinds(step).map(|mut rule| {
         rule["devices"] = devices.into();

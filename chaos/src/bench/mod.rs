@@ -14,6 +14,7 @@ mod commands;
 mod compare;
 mod console;
 mod control_room;
+mod day;
 mod definitions;
 mod expansion;
 pub mod figures;
@@ -30,6 +31,7 @@ mod rules;
 mod scale;
 mod sealing;
 mod soak;
+mod surge;
 pub mod table;
 
 use std::path::PathBuf;
@@ -46,6 +48,18 @@ use figures::{Figures, System};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Row {
+    /// An ordinary day: the cost of a message when 10,000 sensors send 1,000 a second to one node, and to mosquitto and PostgreSQL.
+    Day,
+    /// The same with ten rules and a webhook.
+    DayRules,
+    /// With rules and webhook at 167 messages a second.
+    DaySlow,
+    /// With rules and webhook on three nodes, at 1,000 messages a second.
+    DayCluster,
+    /// One message a second with a rule, a route, a contact and a session, beside an append and fsync.
+    Trickle,
+    /// The p99 of an acknowledgement on three nodes without a commit delay, with ten rules and with none.
+    RulesLatency,
     /// Telemetry, 2,000 connections, one message in flight each.
     Fleet,
     /// Telemetry, 100 connections, window 16.
@@ -88,6 +102,8 @@ pub enum Row {
     Herd,
     /// 20,000 connections publish as fast as they can: throughput, and connections lost.
     Overload,
+    /// Three times the load that three nodes can take, during which 10,000 devices reconnect at once.
+    Surge,
     /// From three nodes to five under load: replicas copied, time, throughput meanwhile.
     Grow,
     /// From five nodes to three, likewise.
@@ -167,6 +183,7 @@ pub enum Row {
 }
 
 #[derive(Debug, Clone, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "flags of the command line")]
 pub struct Options {
     /// Smoke test: use small sizes by default, and accept a development build.
     #[arg(long)]
@@ -177,7 +194,7 @@ pub struct Options {
     /// Leave mosquitto, NATS and etcd out.
     #[arg(long)]
     alone: bool,
-    /// Let only these systems take turns in the rows from `fleet` to `groups`.
+    /// Let only these systems take turns in the rows from `day` to `groups`.
     #[arg(long, value_enum, value_delimiter = ',')]
     systems: Vec<System>,
     /// Length of a run. Some rows use a multiple of it.
@@ -213,7 +230,10 @@ pub struct Options {
     /// In the row `soak`, apply all 100 rules to each connected device, instead of the ten of its site.
     #[arg(long)]
     all_rules: bool,
-    /// An earlier release build of `drover`, which takes turns with this one in the rows `actors` and `control-room`.
+    /// In the rows from `day` to `day-cluster`, keep the default times of sealing, so that the run ends before it starts.
+    #[arg(long)]
+    unsealed: bool,
+    /// An earlier release build of `drover`, which takes turns with this one in `actors`, `control-room` and the rows before `fleet`.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// Folder for the samples, the plot and the logs of the row `soak`.
@@ -228,6 +248,10 @@ impl Options {
 
     fn wants_any(&self, rows: &[Row]) -> bool {
         rows.iter().any(|row| self.wants(*row))
+    }
+
+    fn includes(&self, system: System) -> bool {
+        self.systems.is_empty() || self.systems.contains(&system)
     }
 
     fn duration(&self) -> Duration {
@@ -264,6 +288,7 @@ impl Sitting {
         );
         let mut sitting = Self { options, figures: Figures { setup, ..Figures::default() } };
         sitting.noise("before").await;
+        Box::pin(day::all(&mut sitting)).await;
         compare::all(&mut sitting).await;
         if !sitting.options.alone {
             beside::all(&mut sitting).await;
@@ -286,6 +311,7 @@ impl Sitting {
         control_room::all(&mut sitting).await;
         definitions::all(&mut sitting).await;
         scale::all(&mut sitting).await;
+        Box::pin(surge::all(&mut sitting)).await;
         members::all(&mut sitting).await;
         expansion::all(&mut sitting).await;
         aged::all(&mut sitting).await;

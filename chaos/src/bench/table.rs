@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use super::broker::{publishing, retained, subscribing};
 use super::figures::{Figure, Figures, System};
 use super::{
-    Row, actors, aged, amqp, analysis, compare, console, control_room, expansion, firmware, https,
-    hub, jobs, registrations, rules, sealing, soak,
+    Row, actors, aged, amqp, analysis, compare, console, control_room, day, expansion, firmware,
+    https, hub, jobs, registrations, rules, sealing, soak, surge,
 };
 
 /// A claim about a measured value, with its bound.
@@ -49,8 +49,9 @@ impl Claim {
 pub fn markdown(figures: &Figures) -> String {
     let mut text =
         format!("{}\n\n| claim | bar | measured | |\n|---|---|---|---|\n", figures.setup);
-    let all = comparison_claims(figures)
+    let all = day_claims(figures)
         .into_iter()
+        .chain(comparison_claims(figures))
         .chain(size_claims(figures))
         .chain(throughput_claims(figures))
         .chain(cost_claims(figures))
@@ -66,6 +67,7 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(control_room_claims(figures))
         .chain(firmware_claims(figures))
         .chain(crowd_claims(figures))
+        .chain(surge_claims(figures))
         .chain(members_claims(figures))
         .chain(aged_claims(figures));
     for claim in all {
@@ -111,6 +113,52 @@ fn figure_line(figures: &Figures, figure: &Figure) -> String {
     )
 }
 
+/// Claims about the cost of a message far below full load.
+fn day_claims(figures: &Figures) -> [Claim; 10] {
+    use Row::{Day, DayCluster, DayRules, DaySlow, RulesLatency, Trickle};
+    use System::{Append, Baseline, Drover1, Drover3, NoDelay, Reference};
+    let cpu = |row, system| figures.get(row, system, compare::CPU);
+    let written = |row, system| figures.get(row, system, day::WRITTEN);
+    let ratio = |what, bound, over, under| Claim::ratio(what, Bar::AtMost(bound), over, under);
+    let size = |what, bound, value| Claim { what, bar: Bar::AtMost(bound), value, unit: " KB" };
+    let earlier = |what, bound, row, ours| ratio(what, bound, cpu(row, ours), cpu(row, Baseline));
+    let reference = |what, bound, row| ratio(what, bound, cpu(row, Drover1), cpu(Day, Reference));
+    let [none, ten] = day::RULES_P99.map(|metric| figures.get(RulesLatency, NoDelay, metric));
+    let [trickle, bare] = [Drover1, Append].map(|system| written(Trickle, system));
+    [
+        reference("an ordinary day: CPU a message, to mosquitto and PostgreSQL", 1.5, Day),
+        size("an ordinary day: written a message", 1.0, written(Day, Drover1)),
+        reference("with ten rules and a webhook: CPU, likewise", 2.2, DayRules),
+        size("with ten rules and a webhook: written", 1.3, written(DayRules, Drover1)),
+        earlier("the same at 167/s: CPU, to the earlier build", 0.25, DaySlow, Drover1),
+        size("the same at 167/s: written", 3.0, written(DaySlow, Drover1)),
+        earlier("three nodes at 1,000/s: CPU, to the earlier build", 0.3, DayCluster, Drover3),
+        size("three nodes at 1,000/s: written", 4.0, written(DayCluster, Drover3)),
+        ratio("one message a second: written, to an append and fsync", 1.5, trickle, bare),
+        ratio("p99 with ten rules, to none; commit delay 0", 2.0, ten, none),
+    ]
+}
+
+/// Claims about three times the load that a cluster can take.
+fn surge_claims(figures: &Figures) -> [Claim; 7] {
+    use Bar::{AtLeast, AtMost};
+    let claim = |what, bar, unit| Claim {
+        what,
+        bar,
+        value: figures.get(Row::Surge, System::Drover3, what),
+        unit,
+    };
+    [
+        claim(surge::KEPT, AtLeast(0.8), " ×"),
+        claim(surge::ELECTIONS, AtMost(0.0), ""),
+        claim(surge::LOST, AtMost(0.0), ""),
+        claim(surge::COMMANDS, AtMost(0.0), ""),
+        claim(surge::QUERIES, AtMost(0.0), ""),
+        claim(surge::ALARMS, AtMost(0.0), ""),
+        claim(surge::RECOVERY, AtMost(30.0), " s"),
+    ]
+}
+
 /// Claims about the systems that take turns under the same load.
 fn comparison_claims(figures: &Figures) -> [Claim; 14] {
     use Bar::{AtLeast, AtMost};
@@ -134,7 +182,11 @@ fn comparison_claims(figures: &Figures) -> [Claim; 14] {
         to("100 connections, one in flight, to NATS", AtLeast(1.0), Turns, RATE, Nats),
         // One and a half times the 3.74 that Drover reached with a Raft group for each shard.
         to("100 connections, 16 in flight, to NATS", AtLeast(5.6), Telemetry, RATE, Nats),
-        to("acknowledgement at 1,000/s, p50, to NATS", AtMost(2.0), Latency, P50, Nats),
+        claim(
+            "acknowledgement at 1,000/s, commit delay 0, p50, to NATS",
+            AtMost(2.0),
+            figures.ratio(Latency, P50, System::NoDelay, Nats),
+        ),
         to("CPU a message at 1,000/s, all nodes, to NATS", AtMost(0.7), Latency, CPU, Nats),
         to("reported patches to etcd's puts, 100 clients", AtLeast(1.5), Reported, RATE, Etcd),
         to("telemetry to etcd's puts, 1,600 clients", AtLeast(4.0), Telemetry, RATE, Etcd),
@@ -343,11 +395,12 @@ fn cost_claims(figures: &Figures) -> [Claim; 12] {
     let get = |row, metric| figures.get(row, System::Drover3, metric);
     let at_most = |what, bound, unit, value| Claim { what, bar: Bar::AtMost(bound), value, unit };
     let absolute = |what, row, metric, bound, unit| at_most(what, bound, unit, get(row, metric));
+    let latency = |metric| figures.get(Row::Latency, System::NoDelay, metric);
     let few = get(Row::Growth, "CPU us a message, 100 devices");
     let grown = |metric| Some(get(Row::Growth, metric)? / few?);
     [
-        absolute("acknowledgement at 1,000/s, p50", Row::Latency, "p50 ms", 1.5, " ms"),
-        absolute("acknowledgement at 1,000/s, p99", Row::Latency, "p99 ms", 6.0, " ms"),
+        at_most("acknowledgement at 1,000/s, commit delay 0, p50", 1.5, " ms", latency("p50 ms")),
+        at_most("acknowledgement at 1,000/s, commit delay 0, p99", 6.0, " ms", latency("p99 ms")),
         absolute("idle device, plain", Row::Idle, "KB a connection, plain", 12.0, " KB"),
         absolute("idle device, TLS", Row::Idle, "KB a connection, TLS", 40.0, " KB"),
         absolute(
@@ -492,7 +545,8 @@ fn device_time_claims(figures: &Figures) -> [Claim; 8] {
 fn rules_claims(figures: &Figures) -> [Claim; 7] {
     let alone = |metric| figures.get(Row::RuleEngine, System::Drover1, metric);
     let get = |metric| figures.get(Row::RuleEngine, System::Drover3, metric);
-    let ratio = |over, under| Some(get(over)? / get(under)?);
+    let latency = |metric| figures.get(Row::RuleEngine, System::NoDelay, metric);
+    let ratio = |over, under| Some(latency(over)? / latency(under)?);
     let claim = |what, bar, unit, value| Claim { what, bar, value, unit };
     let at_least = |what, bound| {
         claim(what, Bar::AtLeast(bound), " ×", figures.get(Row::Rules, System::Drover3, what))

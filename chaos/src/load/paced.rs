@@ -67,13 +67,20 @@ pub fn fingerprint(body: &[u8]) -> u64 {
 pub struct Paced {
     counts: Arc<Mutex<Counts>>,
     tasks: JoinSet<()>,
+    payload: Payload,
 }
 
 impl Paced {
+    /// Its devices in this process send `payload` instead of the default.
+    pub fn sending(payload: Payload) -> Self {
+        Self { payload, ..Self::default() }
+    }
+
     /// Starts the devices `numbers` in this process.
     pub fn add(&mut self, fleet: &Fleet, numbers: Range<usize>, every: Duration) {
         let (handshakes, counts) = (Semaphore::new(HANDSHAKES), Arc::clone(&self.counts));
-        let devices = Arc::new(Devices { fleet: fleet.clone(), every, handshakes, counts });
+        let (fleet, payload) = (fleet.clone(), self.payload);
+        let devices = Arc::new(Devices { fleet, payload, every, handshakes, counts });
         for number in numbers {
             self.tasks.spawn(Arc::clone(&devices).run(number));
         }
@@ -134,6 +141,7 @@ impl Paced {
 /// What the devices that were added together share.
 struct Devices {
     fleet: Fleet,
+    payload: Payload,
     every: Duration,
     handshakes: Semaphore,
     counts: Arc<Mutex<Counts>>,
@@ -141,8 +149,7 @@ struct Devices {
 
 impl Devices {
     async fn run(self: Arc<Self>, number: usize) {
-        let (topic, mut sensor) =
-            (self.fleet.topic(number), Sensor::new(Payload::default(), number));
+        let (topic, mut sensor) = (self.fleet.topic(number), Sensor::new(self.payload, number));
         loop {
             // Boxed, so that a connected device does not keep the memory of a handshake.
             let mut link = Box::pin(self.connect(number)).await;

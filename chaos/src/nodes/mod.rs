@@ -74,6 +74,17 @@ impl NodeSetup {
         self.environment.extend(settings);
         self
     }
+
+    /// Its node commits telemetry at once. The commit delay would hide what a measurement of latency looks for.
+    pub fn without_delay(self) -> Self {
+        self.with("DROVER_STORAGE__COMMIT_DELAY", "0ms")
+    }
+
+    /// Adds an environment variable.
+    pub fn with(mut self, name: &str, value: &str) -> Self {
+        self.environment.push((name.to_owned(), value.to_owned()));
+        self
+    }
 }
 
 /// The listeners of a node.
@@ -132,7 +143,7 @@ impl Nodes {
         Self::launch(program, setups, shape.shards, shape.groups).await
     }
 
-    async fn launch(
+    pub(crate) async fn launch(
         program: PathBuf,
         setups: Vec<NodeSetup>,
         shards: u32,

@@ -32,6 +32,11 @@ impl Peer {
     pub fn usage(&self) -> anyhow::Result<Usage> {
         total(self.processes.iter())
     }
+
+    /// The CPU time of its processes and of their running children.
+    pub fn cpu_with_children(&self) -> anyhow::Result<Duration> {
+        self.processes.iter().map(Process::cpu_with_children).sum()
+    }
 }
 
 /// Adds up the resources that processes have used.

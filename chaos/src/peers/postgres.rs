@@ -12,17 +12,17 @@ use super::{Peer, START_TIMEOUT, until_ok};
 use crate::process::Process;
 use crate::{command, ports};
 
+const LISTEN: [&str; 2] = ["--listen_addresses=127.0.0.1", "--unix_socket_directories="];
 /// All data fits into its cache. It also skips fsync, which favours its `COPY`.
-const SETTINGS: [&str; 5] = [
-    "--listen_addresses=127.0.0.1",
-    "--unix_socket_directories=",
-    "--shared_buffers=2GB",
-    "--max_wal_size=8GB",
-    "--fsync=off",
-];
+const SETTINGS: [&str; 3] = ["--shared_buffers=2GB", "--max_wal_size=8GB", "--fsync=off"];
 
 /// The user `postgres` needs no password.
 pub async fn start() -> Result<Peer> {
+    start_with(&SETTINGS).await
+}
+
+/// The same with other settings.
+pub async fn start_with(settings: &[&str]) -> Result<Peer> {
     let folder = TempDir::new()?;
     let (user, group) = unprivileged()?.unzip();
     chown(folder.path(), user, group)?;
@@ -40,7 +40,7 @@ pub async fn start() -> Result<Peer> {
     let address = ports::free()?;
     let port = format!("--port={}", address.port());
     let mut server = program("postgres")?;
-    server.arg("-D").arg(data).arg(&port).args(SETTINGS);
+    server.arg("-D").arg(data).arg(&port).args(LISTEN).args(settings);
     let process = Process::start("PostgreSQL", &mut server, &folder.path().join("log"))?;
     let is_ready = async || command::run(&format!("pg_isready --host=127.0.0.1 {port}")).await;
     until_ok("PostgreSQL accepts a client", START_TIMEOUT, is_ready).await?;

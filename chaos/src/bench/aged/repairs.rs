@@ -99,7 +99,8 @@ pub(super) async fn replacement(sitting: &mut Sitting, hub: &mut Hub) -> anyhow:
     add(sitting, "p99 ms before the replacement", quiet);
     add(sitting, "p99 ms during rsync", p99()?);
 
-    let (admin, mut spare) = (hub.nodes.admin(), hub.nodes.spare(NodeSetup::default())?);
+    let (admin, mut spare) =
+        (hub.nodes.admin(), hub.nodes.spare(NodeSetup::default().without_delay())?);
     spare.join(&admin.join_token().await?)?;
     let began = Instant::now();
     let votes = async {

@@ -27,7 +27,7 @@ pub(super) struct History {
 impl History {
     pub(super) async fn start(traffic: Traffic) -> anyhow::Result<Self> {
         let environment = vec![("DROVER_RETENTION__BYTES".to_owned(), "64GiB".to_owned())];
-        let setup = NodeSetup { environment, ..NodeSetup::default() };
+        let setup = NodeSetup { environment, ..NodeSetup::default() }.without_delay();
         let mut nodes = Nodes::start_at(vec![setup], traffic.shards).await?;
         nodes.kill(0).await?;
         store::fill(&nodes.data(0).join("store"), traffic).await?;

@@ -23,7 +23,7 @@ pub(super) const PARALLEL: usize = 256;
 const PATIENCE: Duration = Duration::from_mins(1);
 
 /// Creates devices of the type `generic`.
-pub(super) async fn sensors(nodes: &Nodes, count: usize) -> anyhow::Result<Fleet> {
+pub(in crate::bench) async fn sensors(nodes: &Nodes, count: usize) -> anyhow::Result<Fleet> {
     devices(nodes, "generic", ("sensor-{n}", TELEMETRY), count).await
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn devices(
 }
 
 /// Creates a user that may use all topics. Its clients connect to one node, which knows it already.
-pub(super) async fn back_end(nodes: &Nodes, number: usize) -> anyhow::Result<Fleet> {
+pub(in crate::bench) async fn back_end(nodes: &Nodes, number: usize) -> anyhow::Result<Fleet> {
     let name = format!("user-{number}");
     nodes.admin().create_user(&name, json!({"publish": ["#"], "subscribe": ["#"]})).await?;
     let address = nodes.fleet(DEVICES).addresses[number % nodes.count()];

@@ -1,7 +1,7 @@
 //! Measures the MQTT broker. [`publishing`] compares kinds of load, [`subscribing`] has many subscribers, and [`retained`] many
 //! retained messages.
 
-mod clients;
+pub(super) mod clients;
 pub(super) mod publishing;
 pub(super) mod retained;
 pub(super) mod subscribing;

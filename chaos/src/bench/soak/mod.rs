@@ -212,7 +212,7 @@ async fn watch(
 }
 
 /// The messages and events that a definition has not read, in all shards.
-async fn backlog(nodes: &Nodes, (kind, name): (&str, &str)) -> anyhow::Result<u64> {
+pub(super) async fn backlog(nodes: &Nodes, (kind, name): (&str, &str)) -> anyhow::Result<u64> {
     let shards = nodes.admin().progress(kind, name).await?;
     Ok(shards.iter().map(|shard| shard.end_offset.saturating_sub(shard.next_offset)).sum())
 }
