@@ -8,6 +8,7 @@ mod broker;
 mod clock;
 mod commands;
 mod commit_delay;
+mod costs;
 mod damage;
 mod deletions;
 mod emptied;

@@ -92,6 +92,8 @@ struct Disk {
     synced: u64,
     /// How many snapshots were imported.
     imported: u64,
+    fsyncs: u64,
+    put_bytes: u64,
     durable_fences: BTreeMap<GroupId, Fence>,
     noted_fences: BTreeMap<GroupId, Fence>,
     /// Syncs under way, each with the number of batches that must be durable before it is answered.
@@ -128,6 +130,8 @@ impl SimulatedDisk {
             unsynced: Vec::new(),
             synced: 0,
             imported: 0,
+            fsyncs: 0,
+            put_bytes: 0,
             durable_fences: BTreeMap::new(),
             noted_fences: BTreeMap::new(),
             waiting: Vec::new(),
@@ -252,6 +256,16 @@ impl SimulatedDisk {
         self.lock().imported
     }
 
+    /// How many syncs of the store have succeeded.
+    pub fn fsyncs(&self) -> u64 {
+        self.lock().fsyncs
+    }
+
+    /// The size of all keys and values that batches have put.
+    pub fn put_bytes(&self) -> u64 {
+        self.lock().put_bytes
+    }
+
     /// How many writes a crash could lose now.
     pub fn unsynced(&self) -> usize {
         self.lock().unsynced.len()
@@ -368,6 +382,7 @@ impl SimulatedStorage {
             apply(&mut disk.durable, batch);
         }
         disk.synced += count as u64;
+        disk.fsyncs += 1;
         let noted = std::mem::take(&mut disk.noted_fences);
         disk.durable_fences.extend(noted);
         Some((Ok(()), waiting))
@@ -418,6 +433,11 @@ impl Storage for SimulatedStorage {
     fn write(&self, batch: Batch) -> Result<(), Error> {
         let mut disk = self.working()?;
         apply(&mut disk.visible, &batch);
+        for write in &batch.writes {
+            if let Write::Put { key, value, .. } = write {
+                disk.put_bytes += (key.len() + value.len()) as u64;
+            }
+        }
         disk.unsynced.push(batch);
         Ok(())
     }

@@ -1,0 +1,188 @@
+//! Bounds the log entries, fsyncs and bytes of an ordinary day, in simulated time.
+//!
+//! The loads are those of the first rows of `make bench`, with fewer devices. Each device sends once a second.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use drover_core::definitions::{Kind, Route};
+use drover_core::documents::{iso_time, members, text};
+use drover_core::ids::ShardCount;
+use futures::future::{BoxFuture, join, join_all, ready};
+use tokio::time::{Instant, sleep_until};
+
+use super::history::paused_clock;
+use super::*;
+use crate::consumers::{MakeSink, Routed, Sink, SinkError};
+use crate::wire::message::Content;
+
+const SECOND: Duration = Duration::from_secs(1);
+const WARM_UP_SECONDS: u32 = 3;
+const COUNTED_SECONDS: u32 = 20;
+/// No reading reaches these limits.
+const RULES: [&str; 10] = [
+    "temperature > 34",
+    "temperature < 5",
+    "humidity > 94 OR pressure < 976",
+    "humidity > 90 for '5m'",
+    "battery < 3.2 for '5s'",
+    "avg(temperature, '5m') > 26",
+    "max(humidity, '5h') > 94",
+    "min(battery, '5h') < 3.2",
+    "rate(pressure, '5m') > 250",
+    "missing(temperature, '5h')",
+];
+
+/// The counts of all nodes together.
+#[derive(Debug)]
+struct Cost {
+    entries: u64,
+    fsyncs: u64,
+    /// Of the keys and values that were put into the store.
+    bytes: u64,
+    /// Of the webhook.
+    requests: u64,
+}
+
+impl Cost {
+    async fn so_far(nodes: &[Node], webhook: &Webhook) -> Self {
+        let status = Box::pin(nodes[0].cluster.status()).await.expect("a status");
+        Self {
+            entries: status.groups().map(|group| group.committed_index).sum(),
+            fsyncs: nodes.iter().map(|node| node.disk.fsyncs()).sum(),
+            bytes: nodes.iter().map(|node| node.disk.put_bytes()).sum(),
+            requests: webhook.requests.load(Ordering::Relaxed),
+        }
+    }
+
+    fn since(&self, before: &Self) -> Self {
+        Self {
+            entries: self.entries - before.entries,
+            fsyncs: self.fsyncs - before.fsyncs,
+            bytes: self.bytes - before.bytes,
+            requests: self.requests - before.requests,
+        }
+    }
+
+    fn assert_within(&self, max: &Self) {
+        eprintln!("{self:?}");
+        let is_within = (1..=max.entries).contains(&self.entries)
+            && (1..=max.fsyncs).contains(&self.fsyncs)
+            && (1..=max.bytes).contains(&self.bytes)
+            && self.requests <= max.requests;
+        assert!(is_within, "{self:?} is not within {max:?}");
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+struct Webhook {
+    requests: Arc<AtomicU64>,
+    messages: Arc<AtomicU64>,
+}
+
+impl Sink for Webhook {
+    fn take<'a>(&'a self, messages: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        self.messages.fetch_add(messages.len() as u64, Ordering::Relaxed);
+        Box::pin(ready(Ok(())))
+    }
+}
+
+/// Has the default number of shards, because bookkeeping for each shard would not show with a few.
+async fn hub(count: u32) -> Vec<Node> {
+    let clock = paused_clock();
+    let configure = |config: &mut Config| config.clock = Arc::clone(&clock);
+    let (nodes, founders) = start_apart(switches_in_memory(count).1, configure).await;
+    let shard_count = ShardCount::DEFAULT.get();
+    let request = Initialization { shard_count, ..initialization(founders, 1) };
+    nodes[0].cluster.initialize(request).await.expect("a new cluster");
+    until("every node is ready", async || nodes.iter().all(|node| node.cluster.ready().is_ok()))
+        .await;
+    nodes
+}
+
+async fn sense(session: &Session, begin: Instant) {
+    for round in 0..WARM_UP_SECONDS + COUNTED_SECONDS {
+        sleep_until(begin + SECOND * round).await;
+        let time = iso_time(session.cluster.now());
+        let body = format!(
+            r#"{{"temperature":11.{round:02},"humidity":72.81,"pressure":1012.64,"battery":3.712,"time":"{time}"}}"#
+        );
+        let content = Content { body: Bytes::from(body), ..Content::default() };
+        session.append(vec![content.encode()]).await.expect("stored");
+    }
+}
+
+/// The cost of [`COUNTED_SECONDS`] with even arrivals.
+async fn measure(nodes: &[Node], devices: u32, webhook: &Webhook) -> Cost {
+    let connecting = (0..devices).zip(nodes.iter().cycle()).map(|(number, node)| async move {
+        let device = id(&format!("sensor-{number}"));
+        // Devices connect in small groups, to stay within the limits on requests.
+        sleep(Duration::from_millis(100) * (number / 25)).await;
+        create(&node.cluster, &device).await;
+        open(&node.cluster, &device).await
+    });
+    let sensors = join_all(connecting).await;
+    let begin = Instant::now();
+    let fleet = (0..devices).zip(&sensors);
+    let fleet =
+        fleet.map(|(number, (session, _))| sense(session, begin + SECOND * number / devices));
+    let counting = async {
+        sleep(SECOND * WARM_UP_SECONDS).await;
+        let before = Cost::so_far(nodes, webhook).await;
+        sleep(SECOND * COUNTED_SECONDS).await;
+        Cost::so_far(nodes, webhook).await.since(&before)
+    };
+    join(join_all(fleet), counting).await.1
+}
+
+async fn with_rules_and_webhook(count: u32, devices: u32) -> Cost {
+    let (nodes, webhook) = (Box::pin(hub(count)).await, Webhook::default());
+    let (cluster, sink) = (&nodes[0].cluster, webhook.clone());
+    let make: MakeSink = Arc::new(move |_: &Route| Ok(Box::new(sink.clone()) as Box<dyn Sink>));
+    for node in &nodes {
+        node.cluster.follow_routes("hub", Arc::clone(&make));
+    }
+    let route = members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
+    cluster.define(Kind::Route, "out", Condition::Any, route).await.expect("a route");
+    for (number, when) in RULES.into_iter().enumerate() {
+        let name = format!("rule-{number}");
+        let rule = members([("when", text(when)), ("alarm", text("medium"))]);
+        cluster.define(Kind::Rule, &name, Condition::Any, rule).await.expect("a rule");
+    }
+    let cost = measure(&nodes, devices, &webhook).await;
+    // A route that falls behind would look cheap.
+    let routed = webhook.messages.load(Ordering::Relaxed);
+    assert!(routed >= u64::from(devices * COUNTED_SECONDS), "only {routed} messages were routed");
+    cost
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_of_an_ordinary_day_share_entries_and_fsyncs() {
+    let nodes = Box::pin(hub(1)).await;
+    let cost = measure(&nodes, 400, &Webhook::default()).await;
+    cost.assert_within(&Cost { entries: 800, fsyncs: 800, bytes: 8_000_000, requests: 0 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn ten_rules_and_a_webhook_add_few_writes() {
+    let cost = Box::pin(with_rules_and_webhook(1, 400)).await;
+    cost.assert_within(&Cost { entries: 800, fsyncs: 800, bytes: 10_400_000, requests: 800 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_share_entries_at_167_a_second_too() {
+    let cost = Box::pin(with_rules_and_webhook(1, 167)).await;
+    cost.assert_within(&Cost { entries: 800, fsyncs: 800, bytes: 10_000_000, requests: 800 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn three_nodes_need_as_few_entries_as_one() {
+    let cost = Box::pin(with_rules_and_webhook(3, 400)).await;
+    cost.assert_within(&Cost { entries: 800, fsyncs: 2_400, bytes: 32_000_000, requests: 800 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_message_a_second_causes_little_bookkeeping() {
+    let cost = Box::pin(with_rules_and_webhook(1, 1)).await;
+    cost.assert_within(&Cost { entries: 80, fsyncs: 80, bytes: 200_000, requests: 21 });
+}
