@@ -70,8 +70,6 @@ const ROLLOUTS_MS_MAX: u64 = 180_000;
 const BROKER_MS_MAX: u64 = 60_000;
 /// Time for repairing, fetching and removing files of history. It does not count either.
 const FILES_MS_MAX: u64 = 30_000;
-/// Time for the rules to commit their positions, which they do at least every 30 seconds. It does not count either.
-const RULES_MS_MAX: u64 = 35_000;
 /// After this time under load, every shard has files.
 const SEALED_MS: u64 = 2_500;
 /// Buffer size of a socket, in segments.
@@ -190,7 +188,6 @@ impl Run {
         }
         let until_ms = self.now_ms() + spare_ms;
         let left_ms = |run: &Self| until_ms.saturating_sub(run.now_ms());
-        let ends: Vec<_> = self.rules_backlogs().map(|backlog| backlog.end).collect();
         self.enter(Phase::Final);
         self.history.lock().finished.clear();
         let powered = self.operator.powered();
@@ -200,21 +197,9 @@ impl Run {
         if !self.step_until(left_ms(self), Some(faults), finished) {
             return self.give_up("I-38 heal", "not every node could write and read everything");
         }
-        let agree_ms = left_ms(self);
-        // P9 demands the alarms of the messages before the committed positions.
-        let has_ruled =
-            |run: &mut Self| run.rules_backlogs().zip(&ends).all(|(it, end)| it.start >= *end);
-        if !has_ruled(self) {
-            self.step_until(RULES_MS_MAX, Some(faults), has_ruled);
-        }
-        if !self.step_until(agree_ms, Some(faults), Self::replicas_agree) {
+        if !self.step_until(left_ms(self), Some(faults), Self::replicas_agree) {
             self.give_up("I-38 heal", "the replicas have not come together");
         }
-    }
-
-    fn rules_backlogs(&self) -> impl Iterator<Item = std::ops::Range<u64>> {
-        let shards = self.plan.shards;
-        (0..shards).map(move |shard| observe::rules_backlog(&self.machines, shard, shards))
     }
 
     fn enter(&self, phase: Phase) {

@@ -10,7 +10,6 @@ mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
-use std::ops::Range;
 
 use bytes::Bytes;
 use drover_cluster::core::ids::{GroupId, NodeId, Offset, ReplicaId, ShardCount, ShardId, Span};
@@ -497,15 +496,13 @@ fn holds(disk: &SimulatedDisk, group: GroupId, index: u64, value: &Bytes) -> boo
     applied(disk.durable(Table::Group, &keys::applied(group))).is_ok_and(|applied| applied >= index)
 }
 
-/// The committed position of the rules in a shard and the end of its stream, as far as any node has applied them.
-pub(super) fn rules_backlog(machines: &[Machine], shard: u32, shards: u32) -> Range<u64> {
+/// Up to where the rules have processed the stream of a shard, as one node has applied it.
+pub(super) fn ruled_until(disk: &SimulatedDisk, shard: u32, shards: u32) -> u64 {
     let shard = ShardCount::new(shards).and_then(|count| ShardId::new(shard, count));
     let shard = shard.expect("a plan has a few shards");
-    machines.iter().fold(0..0, |all: Range<u64>, machine| {
-        // A record that cannot be read is reported with the stream.
-        let stream = state::stream(&machine.disk.inspect(), shard).unwrap_or_default();
-        all.start.max(stream.rules.next.unwrap_or_default().get())..all.end.max(stream.next.get())
-    })
+    // A record that cannot be read is reported with the stream.
+    let rules = state::stream(&disk.inspect(), shard).unwrap_or_default().rules;
+    rules.next.unwrap_or_default().get()
 }
 
 fn applied(stored: Option<Bytes>) -> Result<u64, storage::Error> {

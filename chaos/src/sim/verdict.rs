@@ -284,9 +284,10 @@ fn check_rules(
 ) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (shard, stream) in streams {
-        let done = observe::rules_backlog(machines, *shard, plan.shards).start;
+        let done =
+            machines.iter().map(|machine| observe::ruled_until(&machine.disk, *shard, plan.shards));
         let items: Vec<_> = stream.iter().filter_map(rule_item).collect();
-        let found = p9_rules::check(*shard, &items, done);
+        let found = p9_rules::check(*shard, &items, done.max().unwrap_or_default());
         history.counts.checks.alarms += found.raised;
         violations.extend(found.violations);
     }

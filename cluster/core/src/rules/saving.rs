@@ -71,18 +71,6 @@ impl Engine {
         }
     }
 
-    /// Whether a rule acts, or depends on the records of devices. A new leader would apply newer records to the items after the
-    /// committed position.
-    pub fn needs_recent_position(&self) -> bool {
-        self.rules.iter().any(|active| {
-            let rule = active.rule();
-            active.version.needs.twin
-                || rule.devices.is_some()
-                || rule.schedule.is_some()
-                || rule.acts()
-        })
-    }
-
     /// Takes devices with unsaved state, and returns the whole state of each, and whether they are the last. It stops after the device
     /// that reaches the size of this many states.
     pub fn take_unsaved(&mut self, weight_max: usize) -> (Vec<(DeviceId, Vec<Remembered>)>, bool) {

@@ -40,11 +40,6 @@ pub(super) const ACTION_BYTES_AT_ONCE: usize = 64 * 1024;
 pub(super) const STATES_AT_ONCE: usize = 400;
 /// In the length of a replay, this many bytes count as a further item.
 const ITEM_BYTES: u64 = 1024;
-/// After these events, a new leader could decide differently on earlier items: it sees devices, twins and alarms as they are then.
-const EVENTS: Sources = Sources::of(Source::TwinChanges)
-    .and(Sources::of(Source::Lifecycle))
-    .and(Sources::of(Source::Connections))
-    .and(Sources::of(Source::Alarms));
 
 #[derive(Debug)]
 pub(super) struct Reading<'s> {
@@ -65,10 +60,6 @@ pub(super) struct Reading<'s> {
     /// The position that was last handed out to be committed, and up to when the rules had noticed time then.
     committed: Offset,
     committed_until: LogTime,
-    /// The position that was last committed, or noted in memory.
-    noted: Offset,
-    /// The items after the committed position may include [`EVENTS`].
-    has_events: bool,
     /// The bytes of the items that the rules have evaluated since the checkpoint.
     unsaved_bytes: u64,
     /// Up to where everything that the rules remember is saved.
@@ -188,8 +179,6 @@ impl<'s> Reading<'s> {
             noticed,
             committed: live_from,
             committed_until: noticed,
-            noted: live_from,
-            has_events: false,
             unsaved_bytes: 0,
             saved,
             checked: None,
@@ -278,7 +267,6 @@ impl<'s> Reading<'s> {
             && !chunk.runs.iter().any(|run| self.wants(run))
         {
             self.notice(LogTime::new(chunk.at_ms))?;
-            self.has_events |= has_events(&chunk);
             self.pass(chunk.runs.iter().map(places).sum());
         }
         Ok(())
@@ -319,7 +307,6 @@ impl<'s> Reading<'s> {
         {
             let at = LogTime::new(chunk.at_ms);
             self.notice(at)?;
-            self.has_events |= has_events(&chunk);
             for run in &chunk.runs {
                 if !self.wants(run) {
                     self.pass(places(run));
@@ -354,8 +341,6 @@ impl<'s> Reading<'s> {
             }
             page => page?,
         };
-        // The page omits the sources that no rule reads.
-        self.has_events = true;
         // The page may end after an outage that this step has not seen yet.
         self.engine.set_outages(state::stream(self.storage, self.shard)?.outages());
         // The rules have decided on the items of a replay already.
@@ -566,10 +551,6 @@ impl<'s> Reading<'s> {
         self.engine.needs_checkpoint() || items + self.unsaved_bytes / ITEM_BYTES >= items_max
     }
 
-    pub(super) fn needs_recent_position(&self) -> bool {
-        self.engine.needs_recent_position()
-    }
-
     /// A page of the states that a replay may not rebuild. The last page is empty, and completes the check.
     pub(super) fn take_unrepeatable(&mut self) -> Vec<(DeviceId, Vec<Remembered>)> {
         let page = self.engine.take_unrepeatable(STATES_AT_ONCE);
@@ -612,19 +593,8 @@ impl<'s> Reading<'s> {
         self.next > self.committed
     }
 
-    /// Whether it has come further than what is committed or noted.
-    pub(super) fn is_unnoted(&self) -> bool {
-        self.next > self.noted
-    }
-
-    /// Whether a new leader could evaluate the items after the committed position quickly, and with the same result.
-    pub(super) fn is_repeatable(&self) -> bool {
-        !self.has_events && self.next < self.committed.plus(ITEMS_AT_ONCE as u64)
-    }
-
     /// The position, to be noted in memory. All decisions must be committed.
-    pub(super) fn note(&mut self) -> RulesProgress {
-        self.noted = self.next;
+    pub(super) fn progress(&self) -> RulesProgress {
         RulesProgress { runs: self.runs, next: Some(self.next), until: self.noticed }
     }
 
@@ -660,12 +630,7 @@ impl<'s> Reading<'s> {
         };
         // While the rules only read again, the position stays.
         let next = next.max(self.live_from);
-        (self.committed, self.noted, self.committed_until) = (next, next, until);
-        self.has_events &= next < self.next;
+        (self.committed, self.committed_until) = (next, until);
         Due { next, until, decisions }
     }
-}
-
-fn has_events(chunk: &record::Chunk) -> bool {
-    chunk.runs.iter().any(|run| EVENTS.has(source_from_record(run.source())))
 }

@@ -12,7 +12,7 @@ use tracing::debug;
 
 use super::actions;
 use super::reading::{Due, Passed, Reading};
-use super::schedule::{NOTE_EVERY, Schedule, next_check, next_commit, next_early_commit};
+use super::schedule::{NOTE_EVERY, Schedule, next_check, next_commit};
 use super::state::Rules;
 use crate::backoff::Backoff;
 use crate::clock::Clock as _;
@@ -133,15 +133,13 @@ impl Runner {
             } else if is_busy {
                 sleep(BUSY_PAUSE).await;
             }
-            // While items arrive, they wake the runner often enough.
-            let note_at = reading.is_unnoted().then(|| Instant::now() + NOTE_EVERY);
             let is_late = tokio::select! {
                 grown = end.changed() => match grown {
                     Ok(()) => false,
                     Err(_) => return Ok(Ended::Finished),
                 },
                 () = self.until_due(&reading) => true,
-                () = schedule.until_next(note_at) => false,
+                () = schedule.until_next() => false,
             };
             // Without new items, only an entry moves the time of the log.
             if is_late && !self.commit(&mut reading).await? {
@@ -196,23 +194,19 @@ impl Runner {
         schedule: &mut Schedule,
     ) -> Result<bool, storage::Error> {
         let now = Instant::now();
-        let is_old = reading.is_unnoted() && schedule.note_at <= now;
-        let is_due = schedule.commit_at.take_if(|at| *at <= now).is_some()
-            || is_old && !reading.is_repeatable();
+        let is_due = schedule.commit_at.take_if(|at| *at <= now).is_some();
         while reading.has_decided() || is_due && reading.is_ahead() {
             if !self.commit(reading).await? {
                 return Ok(false);
             }
-            (schedule.note_at, schedule.commit_at) = (Instant::now() + NOTE_EVERY, None);
+            schedule.commit_at = None;
         }
-        if is_old && reading.is_unnoted() {
-            self.rules.noted.lock().insert(self.leader.shard, reading.note());
+        if schedule.note_at <= now && reading.is_ahead() {
+            self.rules.noted.lock().insert(self.leader.shard, reading.progress());
             schedule.note_at = now + NOTE_EVERY;
         }
         if schedule.commit_at.is_none() && reading.is_ahead() {
-            let next =
-                if reading.needs_recent_position() { next_early_commit } else { next_commit };
-            schedule.commit_at = Some(next(self.leader.shared.clock.now()));
+            schedule.commit_at = Some(next_commit(self.leader.shared.clock.now()));
         }
         Ok(true)
     }

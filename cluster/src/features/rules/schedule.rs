@@ -7,12 +7,10 @@ use std::time::Duration;
 use drover_core::ids::{CutCount, LogTime, ShardId};
 use tokio::time::{Instant, sleep_until};
 
-/// How often the position is noted in memory while the rules decide nothing.
+/// How often the position is noted in memory while it waits for its commit.
 pub(super) const NOTE_EVERY: Duration = Duration::from_secs(2);
-/// How often it is committed, at the least. A multiple of the interval of heartbeats, so that it can share their log entry.
-const COMMIT_EVERY_MS: u64 = 30_000;
-/// The same for rules that act, or that depend on the records of devices.
-const EARLY_COMMIT_EVERY_MS: u64 = 2_000;
+/// How often it is committed. A new leader evaluates the later items again, with the rules and twins that it finds.
+const COMMIT_EVERY_MS: u64 = 2_000;
 /// How often to check whether a checkpoint is due.
 const CHECK_EVERY_MS: u64 = 20_000;
 /// The golden section of that interval, which spreads any number of shards evenly.
@@ -48,9 +46,9 @@ impl Schedule {
             .is_some_and(|(at, known)| at.elapsed() < CHECKPOINT_AGE_MAX && known == erased)
     }
 
-    /// Completes at the next commit or check, or at `also`.
-    pub(super) async fn until_next(&self, also: Option<Instant>) {
-        match [self.commit_at, self.check_at, also].into_iter().flatten().min() {
+    /// Completes at the next commit or check.
+    pub(super) async fn until_next(&self) {
+        match [self.commit_at, self.check_at].into_iter().flatten().min() {
             Some(at) => sleep_until(at).await,
             None => std::future::pending().await,
         }
@@ -60,10 +58,6 @@ impl Schedule {
 /// Positions are small. The shards of a group commit them together, and share a log entry.
 pub(super) fn next_commit(now: LogTime) -> Instant {
     next_multiple(now.get(), COMMIT_EVERY_MS)
-}
-
-pub(super) fn next_early_commit(now: LogTime) -> Instant {
-    next_multiple(now.get(), EARLY_COMMIT_EVERY_MS)
 }
 
 /// Checkpoints are large. Each shard has its own moment, so that messages do not wait behind those of many shards.
