@@ -97,14 +97,11 @@ impl Runner {
         let mut schedule = Schedule::begin();
         loop {
             reading.skip()?;
-            let left = reading.left(*end.borrow_and_update());
-            let is_busy = left >= BUSY_ITEMS;
+            let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
             // Handing this thread's other tasks over takes longer than a few items do.
             let has_more = if is_busy || is_due {
                 turns.take(|| reading.step()).await
-            } else if left == 0 && reading.is_live() {
-                Ok(false)
             } else {
                 reading.step()
             }?;
