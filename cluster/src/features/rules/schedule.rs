@@ -11,6 +11,8 @@ use tokio::time::{Instant, sleep_until};
 pub(super) const NOTE_EVERY: Duration = Duration::from_secs(2);
 /// How often it is committed. A new leader evaluates the later items again, with the rules and twins that it finds.
 const COMMIT_EVERY_MS: u64 = 2_000;
+/// When in that interval. Heartbeats wait for up to 1.1 seconds from its start, so they can share the log entry.
+const COMMIT_PHASE_MS: u64 = 1_050;
 /// How often to check whether a checkpoint is due.
 const CHECK_EVERY_MS: u64 = 20_000;
 /// The golden section of that interval, which spreads any number of shards evenly.
@@ -57,7 +59,7 @@ impl Schedule {
 
 /// Positions are small. The shards of a group commit them together, and share a log entry.
 pub(super) fn next_commit(now: LogTime) -> Instant {
-    next_multiple(now.get(), COMMIT_EVERY_MS)
+    next_multiple(now.get() + COMMIT_EVERY_MS - COMMIT_PHASE_MS, COMMIT_EVERY_MS)
 }
 
 /// Checkpoints are large. Each shard has its own moment, so that messages do not wait behind those of many shards.
