@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::figures::{System, median};
-use super::hub::{DEVICES, SETTLE, SHARDS, fill, start, start_without_delay};
+use super::hub::{DEVICES, SETTLE, SHARDS, fill, start};
 use super::{Row, Sitting};
 use crate::amqp::connection::{Connection, Event, Handle};
 use crate::amqp::hub::{self, Message};
@@ -132,8 +132,7 @@ type Arrivals = Arc<Mutex<HashMap<Vec<u8>, Instant>>>;
 type Sent = (Vec<u8>, Instant, Instant);
 
 async fn waiting(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, plain) = start_without_delay().await?;
-    nodes.admin().create_devices(&plain, 0..CONNECTIONS).await?;
+    let mut nodes = cluster(CONNECTIONS).await?;
     let (arrivals, mut consumers) = (Arrivals::default(), JoinSet::new());
     for shard in 0..SHARDS {
         let (mut connection, arrivals) = (consumer(&nodes, shard).await?, Arc::clone(&arrivals));

@@ -153,19 +153,18 @@ async fn large_image(sitting: &mut Sitting) -> anyhow::Result<()> {
 /// The default limit protects a gigabit link, and loopback has none.
 async fn without_download_limit() -> anyhow::Result<(Nodes, Fleet)> {
     let environment = vec![("DROVER_DOWNLOADS__BYTES_PER_SECOND".to_owned(), "0".to_owned())];
-    let setups = vec![NodeSetup { environment, ..NodeSetup::default() }.without_delay(); 3];
+    let setups = vec![NodeSetup { environment, ..NodeSetup::default() }; 3];
     let nodes = Nodes::start_at(setups, SHARDS).await?;
     let fleet = nodes.fleet(DEVICES);
     Ok((nodes, fleet))
 }
 
-/// With the default limit for downloads.
+/// With the default settings.
 async fn restart(nodes: &mut Nodes) -> anyhow::Result<()> {
     for node in 0..nodes.count() {
         nodes.kill(node).await?;
     }
-    let environment = NodeSetup::default().without_delay().environment;
-    (0..nodes.count()).try_for_each(|node| nodes.restart_with(node, environment.clone()))?;
+    (0..nodes.count()).try_for_each(|node| nodes.restart_with(node, Vec::new()))?;
     nodes.until_led(RESTART_TIMEOUT).await?;
     sleep(SETTLE).await;
     Ok(())

@@ -13,7 +13,7 @@ use crate::fleet::Fleet;
 use crate::kill::plan::Plan;
 use crate::load::{Kind, closed, idle, open};
 use crate::nodes::status::groups;
-use crate::nodes::{NodeSetup, Nodes, Shape};
+use crate::nodes::{Nodes, Shape};
 use crate::peers::until_ok;
 use crate::process::disk_bytes;
 use crate::{http, kill, process};
@@ -68,13 +68,6 @@ pub(super) async fn all(sitting: &mut Sitting) {
 
 pub(super) async fn start(nodes: usize, shards: u32) -> anyhow::Result<(Nodes, Fleet)> {
     let nodes = Nodes::start(&Shape { nodes, shards, groups: None }).await?;
-    let fleet = nodes.fleet(DEVICES);
-    Ok((nodes, fleet))
-}
-
-/// Three nodes for a measurement of latency.
-pub(super) async fn start_without_delay() -> anyhow::Result<(Nodes, Fleet)> {
-    let nodes = Nodes::start_at(vec![NodeSetup::default().without_delay(); 3], SHARDS).await?;
     let fleet = nodes.fleet(DEVICES);
     Ok((nodes, fleet))
 }

@@ -16,7 +16,7 @@ use crate::fleet::Fleet;
 use crate::http;
 use crate::load::steady::Steady;
 use crate::nodes::status::groups;
-use crate::nodes::{NodeSetup, Nodes, Spare};
+use crate::nodes::{NodeSetup, Nodes, Shape, Spare};
 use crate::peers::until_ok;
 
 const DEVICES: usize = 64;
@@ -227,8 +227,7 @@ impl Moved {
 
 /// Moves leaders by draining the two other nodes in turn. The balancer moves them back.
 async fn handovers(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let setups = vec![NodeSetup::default().without_delay(); 3];
-    let mut nodes = Nodes::start_in(setups, SHARDS, Some(GROUPS)).await?;
+    let mut nodes = Nodes::start(&Shape { nodes: 3, shards: SHARDS, groups: Some(GROUPS) }).await?;
     let mut fleet = nodes.fleet(DEVICE_IDS);
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
     fleet.addresses = vec![fleet.addresses[WATCHED]];

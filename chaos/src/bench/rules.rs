@@ -63,10 +63,8 @@ pub(super) async fn all(sitting: &mut Sitting) {
     if !sitting.options.wants(Row::RuleEngine) {
         return;
     }
-    for system in [System::Drover3, System::NoDelay] {
-        let result = commands(sitting, system).await;
-        sitting.note("commands of rules", result);
-    }
+    let result = commands(sitting).await;
+    sitting.note("commands of rules", result);
     let result = killed(sitting).await;
     sitting.note("rules after a kill", result);
     let result = tested(sitting).await;
@@ -236,12 +234,8 @@ async fn memory(sitting: &mut Sitting) -> anyhow::Result<()> {
     nodes.check_alive()
 }
 
-async fn commands(sitting: &mut Sitting, system: System) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = if system == System::NoDelay {
-        hub::start_without_delay().await?
-    } else {
-        start(3, SHARDS).await?
-    };
+async fn commands(sitting: &mut Sitting) -> anyhow::Result<()> {
+    let (mut nodes, fleet) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..DEVICES).await?;
     let rule = json!({ "when": "temperature > 30", "command": { "compressor": "on" }, "atMost": "1000/m" });
     nodes.admin().define("rule", "too-warm", &rule.to_string()).await?;
@@ -263,7 +257,7 @@ async fn commands(sitting: &mut Sitting, system: System) -> anyhow::Result<()> {
     for (tally, metrics) in [(answered, ANSWERED), (commanded, COMMANDED)] {
         let report = tally.report(duration, Vec::new());
         for (metric, value) in metrics.into_iter().zip([report.p50_ms, report.p99_ms]) {
-            sitting.add(Row::RuleEngine, system, metric, vec![value]);
+            sitting.add(Row::RuleEngine, System::Drover3, metric, vec![value]);
         }
     }
     nodes.check_alive()

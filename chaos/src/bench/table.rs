@@ -545,8 +545,7 @@ fn device_time_claims(figures: &Figures) -> [Claim; 8] {
 fn rules_claims(figures: &Figures) -> [Claim; 7] {
     let alone = |metric| figures.get(Row::RuleEngine, System::Drover1, metric);
     let get = |metric| figures.get(Row::RuleEngine, System::Drover3, metric);
-    let latency = |metric| figures.get(Row::RuleEngine, System::NoDelay, metric);
-    let ratio = |over, under| Some(latency(over)? / latency(under)?);
+    let ratio = |over, under| Some(get(over)? / get(under)?);
     let claim = |what, bar, unit, value| Claim { what, bar, value, unit };
     let at_least = |what, bound| {
         claim(what, Bar::AtLeast(bound), " ×", figures.get(Row::Rules, System::Drover3, what))

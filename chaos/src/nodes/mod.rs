@@ -75,7 +75,7 @@ impl NodeSetup {
         self
     }
 
-    /// Its node commits telemetry at once. The commit delay would hide what a measurement of latency looks for.
+    /// Its node commits telemetry at once.
     pub fn without_delay(self) -> Self {
         self.with("DROVER_STORAGE__COMMIT_DELAY", "0ms")
     }

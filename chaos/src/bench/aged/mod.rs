@@ -115,7 +115,7 @@ impl Hub {
     async fn start(age: Age, days: usize) -> anyhow::Result<Self> {
         let mut aged = Aged::new(age, SHARDS)?;
         aged.grow(days).await?;
-        let (mut nodes, _) = hub::start_without_delay().await?;
+        let (mut nodes, _) = hub::start(3, SHARDS).await?;
         aged.install(&mut nodes).await?;
         Ok(Self { nodes, aged, age })
     }

@@ -99,8 +99,7 @@ pub(super) async fn replacement(sitting: &mut Sitting, hub: &mut Hub) -> anyhow:
     add(sitting, "p99 ms before the replacement", quiet);
     add(sitting, "p99 ms during rsync", p99()?);
 
-    let (admin, mut spare) =
-        (hub.nodes.admin(), hub.nodes.spare(NodeSetup::default().without_delay())?);
+    let (admin, mut spare) = (hub.nodes.admin(), hub.nodes.spare(NodeSetup::default())?);
     spare.join(&admin.join_token().await?)?;
     let began = Instant::now();
     let votes = async {

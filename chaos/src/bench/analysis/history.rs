@@ -27,6 +27,7 @@ pub(super) struct History {
 impl History {
     pub(super) async fn start(traffic: Traffic) -> anyhow::Result<Self> {
         let environment = vec![("DROVER_RETENTION__BYTES".to_owned(), "64GiB".to_owned())];
+        // The commit delay would raise the p99 without scans, and so hide their effect.
         let setup = NodeSetup { environment, ..NodeSetup::default() }.without_delay();
         let mut nodes = Nodes::start_at(vec![setup], traffic.shards).await?;
         nodes.kill(0).await?;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::clients::back_end;
 use crate::bench::figures::System;
-use crate::bench::hub::{SETTLE, start_without_delay};
+use crate::bench::hub::{SETTLE, SHARDS, start};
 use crate::bench::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::subscribers::Subscribers;
@@ -33,7 +33,7 @@ const OTHERS: (usize, u32) = (20, 1_000);
 const PROBE: Duration = Duration::from_secs(2);
 
 pub(super) async fn million(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let (mut nodes, others) = start_without_delay().await?;
+    let (mut nodes, others) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&others, 0..OTHERS.0).await?;
     let (each, mut users) = (sitting.options.scaled(1_000_000 / USERS), Vec::new());
     for user in 0..USERS {
