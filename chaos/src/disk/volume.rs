@@ -378,9 +378,10 @@ impl Volume {
         }
     }
 
-    /// The length of all files together.
+    /// The length of all files together. A removed file counts only while it is open: a real journal commits when it needs the room.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.inodes.values().map(Inode::length).sum()
+        let used = self.inodes.values().filter(|inode| inode.links > 0 || inode.handles > 0);
+        used.map(Inode::length).sum()
     }
 
     pub(super) fn inode_count(&self) -> usize {
