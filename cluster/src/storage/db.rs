@@ -92,6 +92,8 @@ impl RocksStorage {
         }
         let fence = FenceFile::open(&fence_path, failure.clone())?;
         let db = open_tables(&settings, &db_path)?;
+        // RocksDB does not sync the name of its own folder.
+        sync_folder(&settings.folder).map_err(|error| of_file(&settings.folder, &error))?;
         let database =
             Arc::new(Database { db, failure: failure.clone(), cipher: Cipher::default() });
         import::recover(&database, &import::folder(&settings.folder))?;
