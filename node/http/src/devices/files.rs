@@ -224,7 +224,10 @@ impl Files {
         if self.is_local
             && let Ok(empty) = LocalFileSystem::new().path_to_filesystem(folder)
         {
-            tokio::task::spawn_blocking(|| std::fs::remove_dir_all(empty)).await.ok();
+            let removed = tokio::task::spawn_blocking(move || remove_durably(&empty)).await;
+            removed.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+                object_store::Error::Generic { store: "folder", source: Box::new(error) }
+            })?;
         }
         Ok(count)
     }
@@ -352,6 +355,14 @@ impl Uploads for Files {
             })
         })
     }
+}
+
+/// The store does not sync deletions, so a power loss could bring erased files back.
+fn remove_durably(folder: &std::path::Path) -> std::io::Result<()> {
+    // The folder may be missing, or have a new upload.
+    std::fs::remove_dir_all(folder).ok();
+    let parent = folder.parent().filter(|parent| parent.exists());
+    parent.map_or(Ok(()), |parent| std::fs::File::open(parent)?.sync_all())
 }
 
 /// Appends a name without escaping it. `.` and `..` are legal device ids: they get a name with a space, which no id has.
