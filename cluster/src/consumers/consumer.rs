@@ -100,7 +100,9 @@ impl Consumer {
             let (next, began) = (*reached.borrow(), Instant::now());
             let save = SavePosition { consumer: self.name.clone(), next };
             if self.try_commit(save, NOTE_WAIT_MS).await {
-                noted = next;
+                // While it waited, a save of the older position may have joined the same entry.
+                noted = consumers::position(self.leader.storage(), self.leader.shard, &self.name)
+                    .unwrap_or(next);
             }
             sleep_until(began + every).await;
         }
