@@ -3,7 +3,7 @@
 use drover_core::broker::topic::key_of;
 use drover_core::broker::{Post, Retain, Terms, Ticket};
 use drover_core::change::Sender;
-use drover_core::definitions::Kind;
+use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{Etag, LogTime, SessionEpoch};
 use drover_core::json::FOOTPRINT_MAX;
 use drover_core::operations::{Delete, HubRequest, Once};
@@ -238,6 +238,33 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
     until("it expires", async || listed().await == Some(None)).await;
     until_clean(other).await;
     assert_eq!(publications(other, &key).await, [message("gone")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scoped_caller_takes_only_the_first_levels_that_its_scope_reserves() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let (site, prefix) = ("tags.site = 1", "tags.site = 1 AND STARTS_WITH(deviceId, 'n-')");
+    for (scope, device, expected) in [
+        (site, "nodered", "reserves no ids"),
+        ("tags.site = 1 OR deviceId = 'n-pump'", "nodered", "reserves no ids"),
+        (prefix, "nodered", "an id and tags that match"),
+        (prefix, "n-pump", "created"),
+        (site, "n-pump", "is registered already"),
+        ("tags.site = 1 AND deviceId != '_'", "nodered", "created"),
+    ] {
+        let key = |byte| Key::new(vec![byte; 32]).expect("a legal key");
+        let spec = DeviceSpec {
+            status: Status::Enabled,
+            status_reason: None,
+            authentication: Authentication::Sas { primary: key(1), secondary: key(2) },
+            tags: object("site", 1),
+            desired: Object::new(),
+        };
+        let within = cluster.within(Some(&Scope::parse(scope).expect("a legal scope")));
+        let outcome = within.create_device(id(device), spec).await;
+        let text = outcome.map_or_else(|error| error.to_string(), |_| "created".to_owned());
+        assert!(text.contains(expected), "{device} within {scope}: {text}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 """The fleet of the tests of scopes, and a gRPC client that knows only the hub's descriptors. As a program, it creates the fleet.
 
-The policy `north` has the scope `tags.site = 'north'`. Everything that it must not see has the word "south" in it.
+The policy `north` is limited to the site north. Everything that it must not see has the word "south" in it.
 """
 
 import base64
@@ -28,7 +28,8 @@ CHECKOUT = pathlib.Path(__file__).parents[3]
 PACKAGE = "drover.admin.v1."
 PATIENCE_SECONDS = 60
 KEY = base64.b64encode(b"k" * 32).decode()
-SCOPE = "tags.site = 'north'"
+# It reserves all ids, because the tests take those of other sites.
+SCOPE = "tags.site = 'north' AND deviceId != '_'"
 REFUSAL = f"your access is limited to the scope {SCOPE}"
 
 NORTH, SOUTH = {"site": "north", "kind": "pump"}, {"site": "south", "kind": "pump"}

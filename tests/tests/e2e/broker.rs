@@ -287,14 +287,10 @@ async fn a_device_with_the_name_of_a_first_level_does_not_get_its_topics() -> Re
     assert!(refused.message().contains("the scope reserves no ids"), "{refused}");
     bob.devices.create_device(request("lamp")).await?;
 
-    // The device comes first, and then the grant.
+    // A grant can also come after the device.
     nodes.drover(0, &["definitions", "delete", "mqtt-user", "home"]).await?;
-    ada.devices.create_device(request("unused")).await?;
-    let grants = json!({ "publish": ["#"] });
-    let refused = broker::create_user(&nodes, "late", grants.clone()).await.map(drop);
-    let refused = refused.expect_err("ada reads unused/#").to_string();
-    assert!(refused.contains("the user ada can choose any device id"), "{refused}");
-    nodes.drover(0, &["users", "delete", "ada"]).await?;
-    broker::create_user(&nodes, "late", grants).await?;
+    let refused = ada.devices.create_device(request("unused")).await.expect_err("not reserved");
+    assert!(refused.message().contains("the scope reserves no ids"), "{refused}");
+    broker::create_user(&nodes, "late", json!({ "publish": ["#", "lamp/set"] })).await?;
     Ok(())
 }

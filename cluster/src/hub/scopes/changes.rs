@@ -1,18 +1,15 @@
 //! The changes of a scoped caller. They concern only its own devices, and never move a device into or out of its scope.
 //! They never give the caller a login that reaches beyond the scope.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drover_core::access::Permission;
 use drover_core::change::{Change, Condition, DeviceChange, Done, Refusal, TwinUpdate};
-use drover_core::definitions::{Definition, DeviceType, Kind, Role, Scope};
+use drover_core::definitions::{DeviceType, Kind, Role, Scope};
 use drover_core::deletion::Deletion;
 use drover_core::device::Authentication;
-use drover_core::document::{Object, Value, merged};
+use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::operations::UpdateTwin;
-use futures::future::BoxFuture;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -20,8 +17,6 @@ use crate::reads::scopes::AreTopicsUsed;
 
 /// How often a write of tags is checked and tried while others write the same twin.
 const ATTEMPTS_MAX: usize = 8;
-/// The number of devices whose tags show whether a scope reserves ids. One is enough unless the scope has alternatives.
-const SAMPLE: u32 = 100;
 
 impl Cluster {
     /// Carries out the operations that back ends ask of one identity, and refuses all others.
@@ -114,14 +109,24 @@ impl Cluster {
 
     /// A new device gets the topics of its id. Refuses an id whose topics back ends have used, or may use later.
     async fn check_topics(&self, scope: &Scope, id: &DeviceId, tags: &Object) -> Result<(), Error> {
-        let is_unreserved = !id.is_child() && self.covers_any_id(scope, tags).await?;
+        // Any id can become a back end's first level, and its grant then looks like one for the device. So an administrator
+        // must have reserved the id: the scope does not cover the same device under an arbitrary one. The manual names `_`.
+        let arbitrary: DeviceId = "_".parse().expect("it is a legal id");
+        if !id.is_child()
+            && self.would_cover(scope, &arbitrary, Arc::new(merged(&Object::new(), tags))).await?
+        {
+            if self.unscoped().credentials(id).await?.is_some() {
+                return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
+            }
+            let cause = "the scope reserves no ids for new devices (an administrator can add AND STARTS_WITH(deviceId, 'PREFIX') to it)";
+            return Err(reaches_beyond(scope, cause.to_owned()));
+        }
         let is_granted = self.trust().mqtt_users.values().any(|user| {
             let Some(Role::BackEnd(grants)) = user.mqtt_user().map(|it| &it.role) else {
                 return false;
             };
             let mut filters = grants.publish.iter().chain(&grants.subscribe);
             filters.any(|filter| filter.split('/').next() == Some(id.as_str()))
-                || is_unreserved && publishes_anywhere(user.content.document())
         });
         let is_named = is_granted
             || DeviceType::is_owner(id.as_str(), &self.applied()?.all_of(Kind::DeviceType));
@@ -129,75 +134,9 @@ impl Cluster {
         let is_used = is_named || unscoped.read(shard, AreTopicsUsed(id.clone())).await?;
         // Apply refuses an existing id in its usual words.
         if is_used && unscoped.credentials(id).await?.is_none() {
-            let hint = if is_unreserved { " (the scope reserves no ids)" } else { "" };
-            return Err(reaches_beyond(
-                scope,
-                format!("back ends may use the topics of {id}{hint}"),
-            ));
+            return Err(reaches_beyond(scope, format!("back ends may use the topics of {id}")));
         }
         Ok(())
-    }
-
-    /// A scope that limits ids has reserved them. It does not cover the same device under an arbitrary id.
-    async fn covers_any_id(&self, scope: &Scope, tags: &Object) -> Result<bool, Error> {
-        let arbitrary: DeviceId = "_".parse().expect("it is a legal id");
-        self.would_cover(scope, &arbitrary, Arc::new(merged(&Object::new(), tags))).await
-    }
-
-    /// Refuses the first MQTT user who may publish on any first level, if a scoped caller may have taken one as a device's id.
-    /// While such a user exists, scoped callers cannot take more.
-    pub fn check_grants<'a>(&'a self, mqtt_user: &'a Object) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let is_granted = self
-                .trust()
-                .mqtt_users
-                .values()
-                .any(|it| publishes_anywhere(it.content.document()));
-            if is_granted || !publishes_anywhere(mqtt_user) {
-                return Ok(());
-            }
-            let mut holders = self.applied()?.all_of(Kind::User);
-            holders.extend(self.applied()?.all_of(Kind::Policy));
-            let mut checked = BTreeSet::new();
-            for holder in &holders {
-                let Some(scope) = creates_within(holder) else { continue };
-                if checked.insert(scope.text())
-                    && let Some(id) = self.unreserved_device(scope).await?
-                {
-                    let (kind, name) = (holder.kind.name(), &holder.name);
-                    let problem = format!(
-                        "the {kind} {name} can choose any device id, and so read first levels such as {id}/#: reserve ids in its scope with STARTS_WITH(deviceId, 'PREFIX'), or begin no filter with a wildcard"
-                    );
-                    return Err(Error::Invalid { field: "publish".to_owned(), problem });
-                }
-            }
-            Ok(())
-        })
-    }
-
-    /// A device that the scope would cover under any id.
-    async fn unreserved_device(&self, scope: &Scope) -> Result<Option<DeviceId>, Error> {
-        let (within, mut from, mut count) = (self.within(Some(scope)), None, 0);
-        loop {
-            let page = within.devices(from, SAMPLE).await?;
-            for device in page.devices {
-                if device.id.is_child() {
-                    continue;
-                }
-                let tags = match self.twin(&device.id).await {
-                    Err(Error::Refused(Refusal::DeviceNotFound { .. })) => continue,
-                    twin => twin?.tags,
-                };
-                if self.covers_any_id(scope, &tags).await? {
-                    return Ok(Some(device.id));
-                }
-                count += 1;
-            }
-            from = page.next;
-            if from.is_none() || count >= SAMPLE {
-                return Ok(None);
-            }
-        }
     }
 
     /// Checks a deleted identity that the scope has covered. Its gateway and its children may be others by now.
@@ -246,22 +185,6 @@ impl Cluster {
         }
         Ok(())
     }
-}
-
-/// Whether the document of an MQTT user lets it publish on any first level.
-fn publishes_anywhere(mqtt_user: &Object) -> bool {
-    let Some(Value::Array(filters)) = mqtt_user.get("publish") else { return false };
-    filters.iter().filter_map(Value::as_text).any(|filter| filter.starts_with(['+', '#']))
-}
-
-/// The scope of a user or a policy that may create devices.
-fn creates_within(holder: &Definition) -> Option<&Scope> {
-    let needed = Permission::RegistryWrite;
-    if let Some(policy) = holder.policy() {
-        return policy.scope.as_ref().filter(|_| policy.permissions.contains(&needed));
-    }
-    let rights = &holder.user()?.rights;
-    rights.scope.as_ref().filter(|_| rights.role.permissions().contains(&needed))
 }
 
 fn reaches_beyond(scope: &Scope, cause: String) -> Error {

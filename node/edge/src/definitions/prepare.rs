@@ -35,10 +35,7 @@ impl Writer {
             Kind::Authority => authority::prepare(caller, document, known, self.cluster.now_s())?,
             Kind::Policy => logins::policy(document, known),
             Kind::User => logins::user(document, known).await?,
-            Kind::MqttUser => {
-                self.cluster.check_grants(&document).await?;
-                logins::mqtt_user(document, known)?
-            }
+            Kind::MqttUser => logins::mqtt_user(document, known)?,
             Kind::Enrollment | Kind::EnrollmentGroup | Kind::LinkedHub | Kind::Issuer => {
                 provisioning::prepare(self, (kind, name), document, known)?
             }
