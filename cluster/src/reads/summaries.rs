@@ -99,7 +99,7 @@ struct Unrolled {
 #[derive(Debug, Encode, Decode)]
 #[cbor(flat)]
 pub enum Entry {
-    /// Some readings of the day that begins at this time. With [`Day::has_others`], a wanted name may be missing.
+    /// Some readings of the day that begins at this time. With [`Day::has_others`], wanted readings may be missing.
     #[n(0)]
     Day(#[n(0)] LogTime, #[n(1)] Day),
     #[n(1)]
@@ -250,7 +250,7 @@ impl ReadSummary {
             if lacking > times.start {
                 days.retain(|(midnight, _)| *midnight < lacking);
                 times.end = lacking;
-            } else if subject.has_messages_from(times.start)? {
+            } else if subject.has_samples_from(times.start)? {
                 days.clear();
                 first = Offset::default();
             }
@@ -275,7 +275,16 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let (entries, last) = self.days(&wanted.times, &messages);
+        let (mut entries, last) = self.days(&wanted.times, &messages);
+        // Before the horizon, no rollups make up for removed messages. If the oldest day is complete, so are the others.
+        let oldest = entries.iter_mut().find(|entry| entry.weight() > 0);
+        if first == Offset::default()
+            && let Some(Entry::Day(midnight, day)) = oldest
+            && *midnight < state::stream(view.store, view.shard)?.horizon(&place.device)
+        {
+            let subject = Subject::new(view.store, view.shard, &place.device)?;
+            day.has_others |= !subject.has_samples_from(wanted.times.start.max(*midnight))?;
+        }
         let after = last.or(after);
         let next = if after.is_some() {
             Some(Place { after, unrolled: Some(Unrolled { until, first, source }), ..place })

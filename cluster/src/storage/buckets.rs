@@ -5,6 +5,7 @@ use std::ops::Range;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::message::{Source, Sources};
 use drover_core::query::Segment;
+use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{self, Bucket, Buckets, Grid};
 
@@ -71,6 +72,12 @@ impl Subject<'_> {
                     self.rolled(view, chart, &name, page.kept_from, None)?
                 {
                     (buckets, progress) = (rolled, Progress { pass: progress.pass, ..covered });
+                }
+                // Messages replace missing rollups here, so the chart reports any removal that may affect them.
+                let start = chart.times.start;
+                if progress.until.is_some() || start < view.stream.horizon(self.device) {
+                    let removed = self.removed_until(view)?.filter(|until| start < *until);
+                    page.kept_from = page.kept_from.max(removed);
                 }
             }
             let (mut after, mut cost) = (after, 0);
@@ -194,12 +201,25 @@ impl Subject<'_> {
         Ok(run.record.bytes + SEGMENT_COST / 2)
     }
 
-    /// Whether retention has left the device's messages from this time on.
-    pub(crate) fn has_messages_from(&self, time: LogTime) -> Result<bool, Error> {
-        let times = EVER.start..time.next();
-        let kept_from =
-            between_cuts(self.storage, self.shard, |view| self.kept_from(view, &times))?;
-        Ok(kept_from.is_none_or(|kept| kept <= time))
+    /// Whether the messages are certain to have all samples from this time on.
+    pub(crate) fn has_samples_from(&self, time: LogTime) -> Result<bool, Error> {
+        let removed = between_cuts(self.storage, self.shard, |view| self.removed_until(view))?;
+        Ok(removed.is_none_or(|until| until.plus_ms(AHEAD_MS_MAX) < time))
+    }
+
+    /// No removed message or import was received after this time. It is a bound for the whole shard, because the stream does not
+    /// record which devices were thinned.
+    fn removed_until(&self, View { stream, .. }: &View) -> Result<Option<LogTime>, Error> {
+        let holes = SOURCES.iter().filter_map(|source| stream.holes.as_ref()?.get(source));
+        let end = holes.copied().fold(stream.first, Offset::max);
+        if end == Offset::default() {
+            return Ok(None);
+        }
+        let later = keys::chunk(self.shard, end)..keys::shard(self.shard).end;
+        let mut found =
+            self.storage.scan(Table::Stream, later, Order::Ascending, ScanLimit::records(1))?;
+        let next = found.pop().map(|(_, value)| stream::decode_chunk(value)).transpose()?;
+        Ok(Some(next.map_or(stream.at, |chunk| LogTime::new(chunk.at_ms))))
     }
 
     /// From when on the device's messages are kept, if retention has removed some and the period begins before that.

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use drover_core::ids::LogTime;
-use drover_core::message::StoredMessage;
+use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::Delete;
+use drover_core::readings::horizons::Horizons;
 use drover_core::shard::retention::Retention;
-use drover_core::shard_operations::Retain;
+use drover_core::shard_operations::{Replace, Retain, Thin};
 use tokio::time::Instant;
 
 use super::*;
@@ -379,4 +380,43 @@ async fn the_hours_of_a_name_without_rollups_come_from_sealed_messages() {
     let entries = cluster.summary(shard, read).await.expect("a page").entries;
     let [(_, Entry::Day(_, day))] = &entries[..] else { panic!("{entries:?}") };
     assert!(day.names().eq(["a[0]", "t"]) && !day.has_others, "{day:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn hours_from_partly_removed_messages_are_marked_as_incomplete() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let shard = shard(cluster, &pump);
+    create(cluster, &pump).await;
+    for _ in 0..2 {
+        send(cluster, &pump, &[format!(r#"{{"a":[{}],"t":1}}"#, ["1"; 256].join(","))]).await;
+    }
+    until_sealed(&nodes, shard).await;
+    let is_incomplete = async |name: &str| {
+        let (devices, names) = (Some(vec![pump.clone()]), Some(vec![name.to_owned()]));
+        let read =
+            ReadSummary { summary: Summary::Hours, devices, names, times: EVER, place: None };
+        let entries = cluster.summary(shard, read).await.expect("a page").entries;
+        entries.iter().any(|(_, entry)| matches!(entry, Entry::Day(_, day) if day.has_others))
+    };
+    assert!(!is_incomplete("t").await);
+
+    let stream = || state::stream(&*cluster.shared.storage, shard).expect("readable");
+    let before = items(cluster, &pump, Sources::TELEMETRY).await[1].offset;
+    let (from, devices) = (Offset::default(), [pump.clone()].into());
+    let thinning = Thinning { from, before, devices, sources: Sources::ALL };
+    let thin = Thin { cuts: stream().cuts, thinning, bytes: 0 };
+    cluster.ask_shard(shard, thin).await.expect("thinned");
+    assert!(is_incomplete("t").await);
+    assert!(!is_incomplete("a[0]").await, "it has rollups");
+
+    // The rewrite of the thinned segment also changes the version.
+    until("the rollups are given up", async || {
+        let horizons = Some(Box::new(Horizons { common: 30_000, ..Horizons::default() }));
+        let replace =
+            Replace { version: stream().history_version(), horizons, ..Replace::default() };
+        cluster.ask_shard(shard, replace).await.is_ok()
+    })
+    .await;
+    assert!(is_incomplete("a[0]").await);
 }

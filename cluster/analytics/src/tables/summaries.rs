@@ -173,7 +173,7 @@ impl Reading {
         }
         for ((device, ..), entry) in &self.open {
             if matches!(entry, Entry::Day(_, day) if day.has_others) {
-                return Err(too_many_names(device.as_str()).into());
+                return Err(incomplete(device.as_str()).into());
             }
         }
         let passed =
@@ -260,10 +260,10 @@ impl Reading {
     }
 }
 
-fn too_many_names(device: &str) -> Error {
+fn incomplete(device: &str) -> Error {
     let text = format!(
-        "readings_hourly would be incomplete, because {device} has over {NAMES_MAX} names in a day: \
-         add name IN (...) for a period whose messages are kept, add device <> '{device}', or use the table readings"
+        "readings_hourly would be incomplete, because {device} has over {NAMES_MAX} names in a day, or its rollups were deleted: \
+         add name IN (...) and a later period whose messages are all kept, add device <> '{device}', or use the table readings"
     );
     Error::new(TOO_LARGE, text)
 }
