@@ -160,29 +160,29 @@ async fn with_rules_and_webhook(count: u32, devices: u32) -> Cost {
 async fn messages_of_an_ordinary_day_share_entries_and_fsyncs() {
     let nodes = Box::pin(hub(1)).await;
     let cost = measure(&nodes, 400, &Webhook::default()).await;
-    cost.assert_within(&Cost { entries: 800, fsyncs: 800, bytes: 8_000_000, requests: 0 });
+    cost.assert_within(&Cost { entries: 500, fsyncs: 500, bytes: 3_400_000, requests: 0 });
 }
 
 #[tokio::test(start_paused = true)]
 async fn ten_rules_and_a_webhook_add_few_writes() {
     let cost = Box::pin(with_rules_and_webhook(1, 400)).await;
-    cost.assert_within(&Cost { entries: 800, fsyncs: 800, bytes: 10_400_000, requests: 800 });
+    cost.assert_within(&Cost { entries: 500, fsyncs: 500, bytes: 4_200_000, requests: 440 });
 }
 
 #[tokio::test(start_paused = true)]
 async fn messages_share_entries_at_167_a_second_too() {
     let cost = Box::pin(with_rules_and_webhook(1, 167)).await;
-    cost.assert_within(&Cost { entries: 800, fsyncs: 800, bytes: 10_000_000, requests: 800 });
+    cost.assert_within(&Cost { entries: 500, fsyncs: 500, bytes: 1_900_000, requests: 440 });
 }
 
 #[tokio::test(start_paused = true)]
 async fn three_nodes_need_as_few_entries_as_one() {
     let cost = Box::pin(with_rules_and_webhook(3, 400)).await;
-    cost.assert_within(&Cost { entries: 800, fsyncs: 2_400, bytes: 32_000_000, requests: 800 });
+    cost.assert_within(&Cost { entries: 500, fsyncs: 1_500, bytes: 12_600_000, requests: 440 });
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_message_a_second_causes_little_bookkeeping() {
     let cost = Box::pin(with_rules_and_webhook(1, 1)).await;
-    cost.assert_within(&Cost { entries: 80, fsyncs: 80, bytes: 200_000, requests: 21 });
+    cost.assert_within(&Cost { entries: 40, fsyncs: 40, bytes: 50_000, requests: 21 });
 }
