@@ -119,5 +119,5 @@ reads! {
     80 => audit::reads::ReadAudit,
     81 => audit::reads::ListVersions,
     90 => scopes::Covered,
-    215 => scopes::AreTopicsUsed,
+    215 => scopes::GetTopicTags,
 }

@@ -69,9 +69,8 @@ impl Cluster {
         }
         self.check_undelete(&deletion).await?;
         self.prepare_secrets(id, &deletion.device.authentication).await?;
-        unscoped
-            .ask(id, Undelete { deletion: Some(deletion.stamp.offset), replaces: present })
-            .await
+        let (deletion, isolates) = (Some(deletion.stamp.offset), self.isolates(id));
+        unscoped.ask(id, Undelete { deletion, replaces: present, isolates }).await
     }
 
     /// Brings back a route or a contact, which continues at its position. `name` is that of the deleted route, or that of the

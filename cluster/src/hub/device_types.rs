@@ -14,13 +14,14 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::history::GetDeviceType;
+use crate::reads::scopes::GetTopicTags;
 use crate::wire::message::Content;
 
 impl Cluster {
-    /// The name in the device's tag `deviceType`, as the shard's leader has applied it.
-    pub async fn type_name(&self, device: &DeviceId) -> Result<Option<String>, Error> {
+    /// The name in the device's tag `deviceType`, and whether it is isolated, as the shard's leader has applied them.
+    pub async fn topic_tags(&self, device: &DeviceId) -> Result<(Option<String>, bool), Error> {
         let shard = self.shard_of(device)?;
-        self.with_permit(shard, || self.read(shard, GetDeviceType(device.clone()))).await
+        self.with_permit(shard, || self.read(shard, GetTopicTags(device.clone()))).await
     }
 
     /// Adds the layout of the device's type to its messages, if that has one.

@@ -37,6 +37,7 @@ use crate::hub::cluster::Cluster;
 use crate::sessions::commit_delay::Recency;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
+use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
 
 /// How many ends of dropped sessions may wait to be committed. Further ones are only announced.
@@ -72,6 +73,7 @@ pub struct OpenSession {
 /// Requests go one at a time: a caller that waits for each answer before the next request has its changes applied in order, also
 /// across a change of leader.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Session {
     pub(crate) cluster: Cluster,
     pub(crate) shard: ShardId,
@@ -80,6 +82,7 @@ pub struct Session {
     is_resumed: bool,
     has_will: bool,
     pub(crate) is_gateway: bool,
+    pub(crate) is_isolated: bool,
     subscriptions: Subscriptions,
     /// `None`: no rate limit is configured.
     pub(crate) rate_limit: Option<Arc<RateLimit>>,
@@ -107,15 +110,20 @@ impl Session {
         let lost_at = Some(nodes_without(cluster, &device)?);
         let connect = Connect { credentials, clean_session, node, model_id, will, lost_at };
         let is_gateway = terms.as_ref().is_some_and(|terms| terms.is_gateway);
+        let is_isolated = terms.as_ref().is_some_and(|terms| terms.is_isolated);
         let change = match terms {
             None => DeviceChange::from(connect),
             Some(mut terms) => {
+                if is_isolated {
+                    isolate(&mut terms.will);
+                }
                 terms.expiry_s = terms.expiry_s.min(cluster.session_expiry_s_max());
                 Box::new(Join { connect, terms, shards: cluster.shard_count()? }).into()
             }
         };
         let mut session = Self::connect(cluster, device, change, deliveries).await?;
         (session.has_will, session.is_gateway) = (will_bytes.is_some(), is_gateway);
+        session.is_isolated = is_isolated;
         Ok(session)
     }
 
@@ -161,6 +169,7 @@ impl Session {
             is_resumed: session_present,
             has_will: false,
             is_gateway: false,
+            is_isolated: false,
             subscriptions,
             rate_limit,
             mark: Mutex::default(),

@@ -148,6 +148,9 @@ impl Cluster {
         limit: u32,
         sources: Sources,
     ) -> Result<Vec<StoredMessage>, Error> {
+        // A publication is stored under its topic, and its sender may be in any scope.
+        let hidden = if self.scope.is_some() { Sources::PUBLICATIONS } else { Sources::NONE };
+        let sources = Sources::from_bits(sources.bits() & !hidden.bits());
         let read = ReadHistory {
             device: device.clone(),
             times,

@@ -1,14 +1,15 @@
-//! The reads that say which identities a scope covers, and which ids it must not take.
+//! The reads that say which identities a scope covers, and which devices are isolated.
 
-use drover_core::definitions::Scope;
-use drover_core::ids::{DeviceId, GenerationId, LogTime};
-use drover_core::message::{Source, Sources};
+use drover_core::broker::isolation;
+use drover_core::change::Refusal;
+use drover_core::definitions::{DeviceType, Scope};
+use drover_core::document::Value;
+use drover_core::ids::{DeviceId, GenerationId};
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
-use crate::storage::broker::Ledger;
-use crate::storage::stream::{self, PageLimit};
 use crate::storage::{at_length, state};
+use crate::wire::request::Response;
 
 /// For each identity of one shard: its generation, if it exists and the scope covers it.
 #[derive(Debug, Encode, Decode)]
@@ -34,25 +35,23 @@ impl Read for Covered {
     }
 }
 
-/// Whether back ends have published on the topics of an id while it was free, as far as the shard still knows.
+/// The type that a device names in its tags, and whether it is isolated.
 #[derive(Debug, Encode, Decode)]
 #[cbor(transparent)]
-pub(crate) struct AreTopicsUsed(#[n(0)] pub(crate) DeviceId);
+pub(crate) struct GetTopicTags(#[n(0)] pub(crate) DeviceId);
 
-impl Read for AreTopicsUsed {
-    type Answer = bool;
+impl Read for GetTopicTags {
+    type Answer = (Option<String>, bool);
 
-    fn run(&self, view: &ShardView<'_>) -> Result<bool, ReadError> {
-        let ever = LogTime::default()..state::stream(view.store, view.shard)?.at.plus_ms(1);
-        let read = |source, after, messages| {
-            let limit = PageLimit { messages, bytes: 1024 * 1024, sources: Sources::of(source) };
-            at_length(|| {
-                stream::history(view.store, view.shard, &self.0, ever.clone(), after, limit)
-            })
-        };
-        // Earlier publications were meant for a former device with this id.
-        let deleted = read(Source::Lifecycle, None, 1_000)?.last().map(|event| event.offset);
-        Ok(!read(Source::Publications, deleted, 1)?.is_empty()
-            || Ledger::new(&view.shared.storage, view.shard).has_retained_under(&self.0)?)
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        let twin = state::twin(view.store, view.shard, &self.0)?;
+        let twin = twin.ok_or_else(|| Refusal::not_found(&self.0))?;
+        let name = twin.tags.get(DeviceType::TAG).and_then(Value::as_text);
+        Ok((name.map(str::to_owned), isolation::is_set(&twin.tags)))
+    }
+
+    /// Needs no barrier, because apply checks the tags of a session and the identity of a request again.
+    async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
+        view.run(self)
     }
 }

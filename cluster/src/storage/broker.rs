@@ -202,11 +202,6 @@ impl Ledger {
         Ok((found.into_iter().map(retained).collect::<Result<_, Error>>()?, is_full))
     }
 
-    pub(crate) fn has_retained_under(&self, key: &DeviceId) -> Result<bool, Error> {
-        let first = Name::RetainedUnder(key, "");
-        Ok(!self.page(self.key(first)..self.bound(first, END), ScanLimit::records(1))?.is_empty())
-    }
-
     /// The next identity that has a will or entries.
     pub(crate) fn session_after(
         &self,

@@ -1,7 +1,7 @@
 //! The broker's store: the relay, wills, sessions, retained messages, children and hidden identities.
 
 use drover_core::broker::topic::key_of;
-use drover_core::broker::{Post, Retain, Terms, Ticket};
+use drover_core::broker::{Post, Retain, Terms, Ticket, isolation};
 use drover_core::change::Sender;
 use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{Etag, LogTime, SessionEpoch};
@@ -12,6 +12,7 @@ use super::history::{sealing_soon, until_sealed};
 use super::*;
 use crate::admission::Holder;
 use crate::features::broker::{OpenRequests, Writes};
+use crate::hub::deletions::IfTaken;
 use crate::storage::broker::Ledger;
 use crate::storage::{Order, ScanLimit, Table, keys, state};
 use crate::wire::message::Content;
@@ -240,30 +241,92 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
     assert_eq!(publications(other, &key).await, [message("gone")]);
 }
 
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Step {
+    Create,
+    Publish,
+    Delete,
+    Undelete,
+    Retag,
+}
+
+/// Tries to end the isolation of a device: as its scoped owner, and by a careless replacement of its tags.
+async fn retag(scoped: &Cluster, device: &DeviceId) {
+    for mode in [TwinUpdate::Merge, TwinUpdate::Replace] {
+        let mut tags = object("site", 1);
+        let careless = UpdateTwin { mode, ..UpdateTwin::merge(Some(tags.clone()), None) };
+        scoped.unscoped().ask(device, careless.clone()).await.ok();
+        tags.insert(isolation::TAG.to_owned(), Value::Null);
+        assert!(scoped.ask(device, UpdateTwin { tags: Some(tags), ..careless }).await.is_err());
+    }
+}
+
+/// Tries to erase, clear and read the topic of a device's id. Returns what the scoped caller finds on it, if the device exists.
+async fn attack(scoped: &Cluster, device: &DeviceId) -> Option<Vec<Publication>> {
+    assert!(scoped.erase(device).await.is_err());
+    let cluster = scoped.unscoped();
+    let (_, is_isolated) = cluster.topic_tags(device).await.ok()?;
+    let clear =
+        Publication { retain: true, ..Publication::new(device.clone(), device.as_str(), "") };
+    let posts = vec![clear.post(None, &Meaning::default(), true)];
+    let (will, device_type) = (posts.clone(), Some(String::new()));
+    let terms = Terms { will, device_type, is_isolated, ..Terms::default() };
+    let (session, _queue) = join(&cluster, device, terms).await;
+    publish(&session, posts).await.expect("stored");
+    let (ever, sources) =
+        (LogTime::new(0)..LogTime::new(u64::MAX), Sources::TELEMETRY.and(Sources::PUBLICATIONS));
+    let found = scoped.history(device, ever, None, 100, sources).await.expect("a page");
+    assert!(!found.is_empty(), "its own message is telemetry");
+    let contents = found.into_iter().filter_map(|it| Content::decode(it.message).ok());
+    Some(contents.filter_map(|content| Publication::read(&content, device)).collect())
+}
+
+/// Each id has belonged to an administrator's device in the scope, which can still be undeleted.
 #[tokio::test(start_paused = true)]
-async fn a_scoped_caller_takes_only_the_first_levels_that_its_scope_reserves() {
+async fn no_order_of_changes_gives_a_scoped_caller_the_topics_of_a_free_id() {
     let Node { cluster, .. } = hub(1).await.remove(0);
-    let (site, prefix) = ("tags.site = 1", "tags.site = 1 AND STARTS_WITH(deviceId, 'n-')");
-    for (scope, device, expected) in [
-        (site, "nodered", "reserves no ids"),
-        ("tags.site = 1 OR deviceId = 'n-pump'", "nodered", "reserves no ids"),
-        (prefix, "nodered", "an id and tags that match"),
-        (prefix, "n-pump", "created"),
-        (site, "n-pump", "is registered already"),
-        ("tags.site = 1 AND deviceId != '_'", "nodered", "created"),
-    ] {
-        let key = |byte| Key::new(vec![byte; 32]).expect("a legal key");
-        let spec = DeviceSpec {
-            status: Status::Enabled,
-            status_reason: None,
-            authentication: Authentication::Sas { primary: key(1), secondary: key(2) },
-            tags: object("site", 1),
-            desired: Object::new(),
-        };
-        let within = cluster.within(Some(&Scope::parse(scope).expect("a legal scope")));
-        let outcome = within.create_device(id(device), spec).await;
-        let text = outcome.map_or_else(|error| error.to_string(), |_| "created".to_owned());
-        assert!(text.contains(expected), "{device} within {scope}: {text}");
+    let scoped = cluster.within(Some(&Scope::parse("tags.site = 1").expect("a legal scope")));
+    let sender = DeviceId::client("home", "1");
+    let (back_end, _queue) = join(&cluster, &sender, Terms::default()).await;
+    let mut spec = DeviceSpec {
+        status: Status::Enabled,
+        status_reason: None,
+        authentication: Authentication::None,
+        tags: object("site", 1),
+        desired: Object::new(),
+    };
+    spec.tags.insert(isolation::TAG.to_owned(), Value::Bool(false));
+    for order in 0..120_usize {
+        let device = id(&format!("level{order}"));
+        cluster.create_device(device.clone(), spec.clone()).await.expect("created");
+        cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
+        let mut left = vec![Step::Create, Step::Publish, Step::Delete, Step::Undelete, Step::Retag];
+        let (mut rest, mut done) = (order, Vec::new());
+        for count in (1..=left.len()).rev() {
+            let step = left.remove(rest % count);
+            rest /= count;
+            done.push(step);
+            match step {
+                Step::Create => drop(scoped.create_device(device.clone(), spec.clone()).await),
+                Step::Delete => drop(scoped.ask(&device, Delete::new(Condition::Any)).await),
+                Step::Undelete => {
+                    drop(scoped.undelete_device(&device, None, IfTaken::Refuse).await)
+                }
+                Step::Retag => Box::pin(retag(&scoped, &device)).await,
+                Step::Publish => {
+                    let mut sent = Publication::new(sender.clone(), device.as_str(), "secret");
+                    sent.retain = true;
+                    let post = sent.post(Some(device.clone()), &Meaning::default(), true);
+                    publish(&back_end, vec![post]).await.expect("published");
+                }
+            }
+            match Box::pin(attack(&scoped, &device)).await {
+                Some(found) => assert!(found.is_empty(), "{done:?}: {found:?}"),
+                None => assert!(![Step::Create, Step::Undelete].contains(&step), "{done:?}"),
+            }
+            let kept = retained(&cluster, &device, device.as_str()).await.len();
+            assert_eq!(kept, usize::from(done.contains(&Step::Publish)), "{done:?}");
+        }
     }
 }
 

@@ -160,6 +160,18 @@ impl Publication {
     }
 }
 
+/// Reduces the posts of an isolated device to its telemetry, which is neither delivered on its topic nor retained.
+pub fn isolate(posts: &mut Vec<Post>) {
+    posts.retain(|post| post.key.is_none());
+    for post in posts {
+        post.retain = None;
+        if let Some(mut content) = Content::decode(post.message.clone()).ok().filter(is_home) {
+            content.system.push((WITHHELD.to_owned(), Some("1".to_owned())));
+            post.message = content.encode();
+        }
+    }
+}
+
 /// Makes the expiry of a will count from its publication (MQTT 5.0, section 3.1.3.2.4). It is stored as counting from 0.
 pub(crate) fn date_will(post: &mut Post, at: LogTime) {
     let Ok(mut content) = Content::decode(post.message.clone()) else { return };

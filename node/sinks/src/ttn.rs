@@ -114,7 +114,7 @@ impl Pusher {
     async fn gateway(&self) -> Option<ProvenDevice> {
         let device = self.target.device.clone();
         let found = self.cluster.credentials(&device).await.ok()??;
-        let type_name = self.cluster.type_name(&device).await.ok()??;
+        let type_name = self.cluster.topic_tags(&device).await.ok()?.0?;
         let fits = found.status == Status::Enabled && type_name == self.kind.name;
         fits.then_some(ProvenDevice { device, credentials: found.etag })
     }

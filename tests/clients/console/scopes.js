@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict');
 const { drover, inspect, say, signedIn } = require('./person');
 
-const SCOPE = "tags.site = 'north' AND deviceId != '_'";
+const SCOPE = "tags.site = 'north'";
 
 module.exports = {
   /** An administrator limits a policy. Its holder opens each page, acknowledges, sends a command and adds a device. */

@@ -28,8 +28,7 @@ CHECKOUT = pathlib.Path(__file__).parents[3]
 PACKAGE = "drover.admin.v1."
 PATIENCE_SECONDS = 60
 KEY = base64.b64encode(b"k" * 32).decode()
-# It reserves all ids, because the tests take those of other sites.
-SCOPE = "tags.site = 'north' AND deviceId != '_'"
+SCOPE = "tags.site = 'north'"
 REFUSAL = f"your access is limited to the scope {SCOPE}"
 
 NORTH, SOUTH = {"site": "north", "kind": "pump"}, {"site": "south", "kind": "pump"}

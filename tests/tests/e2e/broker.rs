@@ -1,7 +1,7 @@
 //! Tests the connections of the MQTT broker: versions, transports, limits that clients name, and how connections end.
 
 use anyhow::{Context, Result};
-use drover_proto::admin::CreateDeviceRequest;
+use drover_proto::admin::{Authentication, CreateDeviceRequest, Secret, authentication};
 use drover_tests::clients::broker::{
     self, Client, Connect, Kind, MAXIMUM_PACKET_SIZE, PASSWORD, Property, Publish, RECEIVE_MAXIMUM,
     TOPIC_ALIAS,
@@ -261,36 +261,48 @@ async fn a_device_with_the_name_of_a_first_level_does_not_get_its_topics() -> Re
         assert_eq!(late.receive_until("marker").await?.len(), left, "{erased}");
     }
 
-    // No type reserves these levels.
-    let engineer = async |name: &str, scope: &str| -> Result<Admin> {
-        let options = format!("--role engineer --scope {scope}");
-        let user = crate::users::Terminal::of(&nodes, name, &options).await?;
-        Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&user.authorization()?))
-    };
-    let mut ada = engineer("ada", "tags.site='north'").await?;
-    let mut bob = engineer("bob", "deviceId>'b'").await?;
-    let mut home = Client::connect(nodes.mqtt(0), &login).await?;
-    nodes.drover(0, &["devices", "create", "lamp"]).await?;
-    for topic in ["nodered/flow", "application/7", "lamp/set"] {
-        home.publish(topic, "not retained").await?;
+    // No type reserves these levels. The grant for `orders` precedes its device, and the one for `alerts` follows it.
+    let options = "--role engineer --scope tags.site='north'";
+    let ada = crate::users::Terminal::of(&nodes, "ada", options).await?;
+    let mut ada = Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&ada.authorization()?))?;
+    for id in ["orders", "alerts"] {
+        let secret = Secret { secret: PASSWORD.to_owned(), ..Secret::default() };
+        let request = CreateDeviceRequest {
+            id: id.to_owned(),
+            tags: json!({ "site": "north" }).to_string(),
+            authentication: Some(Authentication {
+                kind: Some(authentication::Kind::Password(secret)),
+            }),
+            ..CreateDeviceRequest::default()
+        };
+        ada.devices.create_device(request).await?;
+        Box::pin(is_isolated_until_confirmed(&nodes, id)).await?;
     }
-    nodes.drover(0, &["devices", "delete", "lamp"]).await?;
-    let request = |id: &str| {
-        let (id, tags) = (id.to_owned(), json!({ "site": "north" }).to_string());
-        CreateDeviceRequest { id, tags, ..CreateDeviceRequest::default() }
-    };
-    for id in ["plant", "orders", "nodered", "chirpstack"] {
-        let refused = bob.devices.create_device(request(id)).await.expect_err(id);
-        assert!(refused.message().contains("back ends may use the topics"), "{refused}");
-    }
-    let refused = ada.devices.create_device(request("unused")).await.expect_err("# covers it");
-    assert!(refused.message().contains("the scope reserves no ids"), "{refused}");
-    bob.devices.create_device(request("lamp")).await?;
+    Ok(())
+}
 
-    // A grant can also come after the device.
-    nodes.drover(0, &["definitions", "delete", "mqtt-user", "home"]).await?;
-    let refused = ada.devices.create_device(request("unused")).await.expect_err("not reserved");
-    assert!(refused.message().contains("the scope reserves no ids"), "{refused}");
-    broker::create_user(&nodes, "late", json!({ "publish": ["#", "lamp/set"] })).await?;
+async fn is_isolated_until_confirmed(nodes: &Nodes, id: &str) -> Result<()> {
+    let (filter, topic) = (format!("{id}/#"), format!("{id}/all"));
+    let grants = json!({ "subscribe": [filter], "publish": [filter] });
+    let user = broker::create_user(nodes, &format!("of-{id}"), grants).await?;
+    let mut back_end = Client::connect(nodes.mqtt(0), &user).await?;
+    back_end.send(Publish::new(&topic, "of-all-sites").retained()).await?;
+    back_end.subscribe(&filter, 1).await?;
+    back_end.receive_until("of-all-sites").await?;
+
+    let login = Connect::new(5, id, PASSWORD);
+    let mut device = Client::connect(nodes.mqtt(0), &login).await?;
+    assert_eq!(device.subscribe(&filter, 1).await?, 1);
+    assert_eq!(device.send(Publish::new(&topic, "forged").retained()).await?, 0);
+    back_end.publish(&topic, "marker").await?;
+    assert!(back_end.receive_until("marker").await?.is_empty());
+    nodes.drover(0, &["commands", "send", id, "own"]).await?;
+    assert!(device.receive_until("own").await?.is_empty());
+
+    nodes.drover(0, &["twins", "patch", id, "--tags", r#"{"mqttIsolated":false}"#]).await?;
+    device.until_closed().await?;
+    let mut device = Client::connect(nodes.mqtt(0), &login).await?;
+    device.subscribe(&topic, 1).await?;
+    device.receive_until("of-all-sites").await?;
     Ok(())
 }

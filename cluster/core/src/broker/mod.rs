@@ -3,6 +3,7 @@
 //! The core knows no templates and no packets. The node of a connection classifies, checks and decodes before the proposal.
 //! The operations are in `shard/operations/publish.rs` and `sessions.rs`, and in `shard/shard_operations/broker.rs`.
 
+pub mod isolation;
 mod post;
 mod receipts;
 mod records;

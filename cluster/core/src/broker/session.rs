@@ -30,6 +30,9 @@ pub struct Terms {
     /// The tag `deviceType` from which the connection has its rights, or empty for no tag. `None`: it is not checked.
     #[n(5)]
     pub device_type: Option<String>,
+    /// The device is [isolated](super::isolation). It is checked together with the type.
+    #[n(6)]
+    pub is_isolated: bool,
 }
 
 /// The version of an MQTT user with which a session was opened.

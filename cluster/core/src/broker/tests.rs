@@ -221,6 +221,10 @@ fn a_new_type_ends_the_will_and_the_connection_and_a_login_that_saw_the_former_o
     assert_eq!(shard.appended, []);
     assert_eq!(tag(&mut shard, "{deviceType:aws,site:north}"), Some(shard.epoch));
     assert_eq!(tag(&mut shard, "{deviceType:null}"), None);
+    shard.join(9, false, of_type(""));
+    assert_eq!(tag(&mut shard, "{mqttIsolated:true}"), None);
+    let late = Join { connect: connect(false), terms: of_type(""), shards: one_shard() };
+    assert_eq!(shard.apply(9, Box::new(late)), Err(Refusal::CredentialsChanged));
     shard.apply(9, connect(false)).expect("accepted");
     assert!(tag(&mut shard, "{deviceType:aws}").is_some(), "Azure's dialect has no such rights");
 }

@@ -8,7 +8,6 @@
 //! A type may also have topics and decoders. The node that takes a put checks those keys, with the package `drover-types`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::guard::Existing;
 use super::secrets::Secret;
@@ -82,14 +81,6 @@ impl DeviceType {
     /// replaces a built-in type.
     pub fn has_common_topics(name: &str, defined: Option<&Object>) -> bool {
         defined.map_or(BUILT_IN_WITH_COMMON.contains(&name), |it| it.contains_key("common"))
-    }
-
-    /// Whether a type gives topics without an id to this device. Of the built-in types, only ChirpStack's does.
-    pub fn is_owner(id: &str, types: &[Arc<Definition>]) -> bool {
-        id == "chirpstack"
-            || types.iter().any(|defined| {
-                defined.content.document().get("owner").and_then(Value::as_text) == Some(id)
-            })
     }
 
     /// Whether it changes how bodies are read.

@@ -7,8 +7,9 @@
 
 use std::sync::Arc;
 
-use crate::broker::{BrokerWrite, Wakeup};
+use crate::broker::{BrokerWrite, Wakeup, isolation};
 use crate::device::Device;
+use crate::document::Object;
 use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::Needs;
 use crate::operations::{Activity, DeviceChange, Mail, needs_gateway};
@@ -63,9 +64,9 @@ pub fn apply_device(
     }
     if subject.stream.broker.is_some() {
         if let Some(tags) = &tags_before {
-            subject.revoke_former_type(tags);
+            subject.revoke_former_rights(tags);
         }
-        tidy_broker(&mut subject, before.is_some(), before.flatten());
+        tidy_broker(&mut subject, before.is_some(), before.flatten(), tags_before.as_deref());
     }
     let applied = subject.applied;
     let tags = records.twin.as_ref().map(|twin| &twin.tags);
@@ -91,7 +92,12 @@ fn admit(subject: &Subject<'_>, change: &DeviceChange) -> Result<(), Refusal> {
 }
 
 /// Moves the timer of the identity's session, and removes the broker's records of a deleted device.
-fn tidy_broker(subject: &mut Subject<'_>, existed: bool, due_before: Option<LogTime>) {
+fn tidy_broker(
+    subject: &mut Subject<'_>,
+    existed: bool,
+    due_before: Option<LogTime>,
+    tags_before: Option<&Object>,
+) {
     let due = subject.device().ok().and_then(|device| device.presence.session_due());
     if due != due_before {
         subject.write_broker(BrokerWrite::Timer(due_before, due));
@@ -99,7 +105,10 @@ fn tidy_broker(subject: &mut Subject<'_>, existed: bool, due_before: Option<LogT
     }
     if existed && subject.device().is_err() && !subject.id.is_client() {
         subject.write_broker(BrokerWrite::DropSession);
-        subject.write_broker(BrokerWrite::DropRetained);
+        // The messages under the id of an isolated device belong to others.
+        if !tags_before.is_some_and(isolation::is_set) {
+            subject.write_broker(BrokerWrite::DropRetained);
+        }
     }
 }
 
@@ -120,7 +129,6 @@ mod tests {
     use crate::device::Condition;
     use crate::device::Sender;
     use crate::device::{Channel, Qos};
-    use crate::document::Object;
     use crate::ids::{Etag, GenerationId, SessionEpoch};
     use crate::mailbox::Commands;
     use crate::operations::{

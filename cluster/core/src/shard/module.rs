@@ -46,7 +46,7 @@ pub(crate) fn deleted_with(device: &Device, cause: DeleteCause) -> Vec<(DeviceId
 
 /// The changes of its modules when a device is undeleted.
 pub(crate) fn undeleted_with(device: &Device) -> Vec<(DeviceId, DeviceChange)> {
-    of_each(device, &Undelete { deletion: None, replaces: None }.into())
+    of_each(device, &Undelete { deletion: None, replaces: None, isolates: false }.into())
 }
 
 /// The changes of its modules when a device gets a new status.

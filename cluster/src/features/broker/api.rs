@@ -30,6 +30,7 @@ use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::Session;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::shard::serve::serving;
+use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
 
 /// Pause before a home is asked again, after an error.
@@ -199,6 +200,9 @@ impl Cluster {
             self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), &reason);
             false
         });
+        if session.is_some_and(|it| it.is_isolated) {
+            isolate(&mut posts);
+        }
         pay(rate_limit.as_deref(), &posts, &reported)?;
         let own: Vec<_> =
             posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use drover_core::broker::isolation;
 use drover_core::change::{Change, Condition, DeviceChange, Done, Refusal, TwinUpdate};
-use drover_core::definitions::{DeviceType, Kind, Role, Scope};
+use drover_core::definitions::{DeviceType, Kind, Scope};
 use drover_core::deletion::Deletion;
 use drover_core::device::Authentication;
 use drover_core::document::{Object, merged};
@@ -13,7 +14,6 @@ use drover_core::operations::UpdateTwin;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::reads::scopes::AreTopicsUsed;
 
 /// How often a write of tags is checked and tried while others write the same twin.
 const ATTEMPTS_MAX: usize = 8;
@@ -24,8 +24,13 @@ impl Cluster {
         &self,
         scope: &Scope,
         shard: ShardId,
-        change: Change,
+        mut change: Change,
     ) -> Result<Done, Error> {
+        if let Change::Device(id, DeviceChange::Create(create)) = &mut change
+            && self.isolates(id)
+        {
+            isolation::set(&mut create.spec.tags);
+        }
         let Change::Device(id, operation) = &change else { return Err(scope.refusal().into()) };
         if let DeviceChange::UpdateTwin(update) = operation
             && (update.tags.is_some() || update.mode == TwinUpdate::Replace)
@@ -63,9 +68,14 @@ impl Cluster {
         loop {
             let twin = self.twin(id).await?;
             let base = if update.mode == TwinUpdate::Replace { &none } else { &*twin.tags };
-            let after = merged(base, update.tags.as_ref().unwrap_or(&none));
+            let written = isolation::kept(&twin.tags, update.mode, update.tags.as_ref());
+            let after = merged(base, written.as_ref().unwrap_or(&none));
             if scope.is_affected(&twin.tags, &after) {
                 return Err(Refusal::ScopeTagChanged { scope: scope.text().to_owned() }.into());
+            }
+            if isolation::is_set(&twin.tags) != isolation::is_set(&after) {
+                let cause = format!("the tag {} decides who shares its topics", isolation::TAG);
+                return Err(reaches_beyond(scope, cause));
             }
             if DeviceType::named_in(&twin.tags) != DeviceType::named_in(&after) {
                 self.check_type(scope, &after)?;
@@ -103,40 +113,12 @@ impl Cluster {
         if is_taken {
             return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
         }
-        self.check_type(scope, tags)?;
-        Box::pin(self.check_topics(scope, id, tags)).await
+        self.check_type(scope, tags)
     }
 
-    /// A new device gets the topics of its id. Refuses an id whose topics back ends have used, or may use later.
-    async fn check_topics(&self, scope: &Scope, id: &DeviceId, tags: &Object) -> Result<(), Error> {
-        // Any id can become a back end's first level, and its grant then looks like one for the device. So an administrator
-        // must have reserved the id: the scope does not cover the same device under an arbitrary one. The manual names `_`.
-        let arbitrary: DeviceId = "_".parse().expect("it is a legal id");
-        if !id.is_child()
-            && self.would_cover(scope, &arbitrary, Arc::new(merged(&Object::new(), tags))).await?
-        {
-            if self.unscoped().credentials(id).await?.is_some() {
-                return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
-            }
-            let cause = "the scope reserves no ids for new devices (an administrator can add AND STARTS_WITH(deviceId, 'PREFIX') to it)";
-            return Err(reaches_beyond(scope, cause.to_owned()));
-        }
-        let is_granted = self.trust().mqtt_users.values().any(|user| {
-            let Some(Role::BackEnd(grants)) = user.mqtt_user().map(|it| &it.role) else {
-                return false;
-            };
-            let mut filters = grants.publish.iter().chain(&grants.subscribe);
-            filters.any(|filter| filter.split('/').next() == Some(id.as_str()))
-        });
-        let is_named = is_granted
-            || DeviceType::is_owner(id.as_str(), &self.applied()?.all_of(Kind::DeviceType));
-        let (shard, unscoped) = (self.shard_of(id)?, self.unscoped());
-        let is_used = is_named || unscoped.read(shard, AreTopicsUsed(id.clone())).await?;
-        // Apply refuses an existing id in its usual words.
-        if is_used && unscoped.credentials(id).await?.is_none() {
-            return Err(reaches_beyond(scope, format!("back ends may use the topics of {id}")));
-        }
-        Ok(())
+    /// Whether an identity is isolated if this caller creates or undeletes it. Others may use the topics of any free id, now or later.
+    pub(in crate::hub) fn isolates(&self, id: &DeviceId) -> bool {
+        self.scope().is_some() && !id.is_module() && !id.is_child()
     }
 
     /// Checks a deleted identity that the scope has covered. Its gateway and its children may be others by now.

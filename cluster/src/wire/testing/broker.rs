@@ -96,7 +96,15 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
                 will: None,
                 lost_at: None,
             },
-            terms: Terms { will, will_delay_s, expiry_s, is_gateway, login, device_type },
+            terms: Terms {
+                will,
+                will_delay_s,
+                expiry_s,
+                is_gateway,
+                login,
+                device_type,
+                is_isolated: !is_gateway,
+            },
             shards: shards(),
         })
     });

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 pub(crate) fn changes() -> [DeviceChange; 2] {
     let (deletion, replaces) = (Some(Offset::new(1)), Some(GenerationId::new(2)));
-    [Undelete { deletion, replaces }.into(), ForgetDeletions::ALL.into()]
+    [Undelete { deletion, replaces, isolates: true }.into(), ForgetDeletions::ALL.into()]
 }
 
 pub(crate) fn deletion() -> impl Strategy<Value = Deletion> {

@@ -71,7 +71,9 @@ async fn store(
         ..Publication::new(proven.device.clone(), &topic, payload)
     };
     let (catalogs, decoders) = (authenticator.catalogs(), authenticator.decoders());
-    let storing = agent::ingest(cluster, catalogs, decoders, proven, &device_type, publication);
+    let is_isolated = rights.is_isolated();
+    let storing =
+        agent::ingest(cluster, catalogs, decoders, proven, &device_type, is_isolated, publication);
     if Box::pin(storing).await? != Verdict::Accepted {
         rights.note_denied(&topic);
         return Err(Problem::new(FORBIDDEN, "the device's type does not grant this topic"));

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use drover_cluster::admission::{Holder, Pool};
 use drover_cluster::features::broker::Writes;
-use drover_cluster::wire::publication::Publication;
+use drover_cluster::wire::publication::{Publication, isolate};
 use drover_cluster::{Cluster, Error};
 use drover_core::access::ProvenDevice;
 use drover_core::change::{Refusal, Sender};
@@ -33,6 +33,7 @@ pub async fn ingest(
     decoders: &Decoders,
     proven: ProvenDevice,
     device_type: &Arc<Type>,
+    is_isolated: bool,
     publication: Publication,
 ) -> Result<Verdict, Error> {
     let (catalog, device) = (catalogs.current(cluster), &proven.device);
@@ -62,6 +63,9 @@ pub async fn ingest(
     loop {
         let mut writes = Writes::default();
         uplinks[0].write(&catalog, &mut writes);
+        if is_isolated {
+            isolate(&mut writes.posts);
+        }
         let refusing = cluster.publish(&proven, writes, &children).await?;
         if refusing.is_empty() {
             return Ok(uplinks[0].verdict());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use super::{Activity, Facts, Operation, firmware};
+use crate::broker::isolation;
 use crate::device::{Channel, Condition, Sender, check_etag};
 use crate::document::Object;
 use crate::event::{Event, TwinChange, Written};
@@ -95,7 +96,8 @@ impl Operation for UpdateTwin {
         check_etag(self.if_match, subject.twin().etag)?;
         subject.twin().desired.check_version(self.expected_desired)?;
         let desired = subject.twin().keeping_offers(self.mode, self.desired.as_ref())?;
-        Self { tags: self.tags.clone(), desired, ..*self }.write(subject)
+        let tags = isolation::kept(&subject.twin().tags, self.mode, self.tags.as_ref());
+        Self { tags, desired, ..*self }.write(subject)
     }
 }
 

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use super::{
     Connect, Connected, Create, DeviceChange, Disconnect, EndConnection, Facts, Mail, Operation,
 };
-use crate::broker::{BrokerWrite, Login, SessionState, Terms};
+use crate::broker::{BrokerWrite, Login, SessionState, Terms, isolation};
 use crate::definitions::DeviceType;
 use crate::device::{Authentication, Device, DeviceSpec, Sender, Status};
 use crate::document::Object;
@@ -39,7 +39,8 @@ impl Operation for Box<Join> {
         let Join { connect, terms, shards } = &**self;
         if !subject.id.is_client() {
             subject.device()?.check_credentials(connect.credentials)?;
-            let is_outdated = |name: &str| name != DeviceType::named_in(&subject.twin().tags);
+            let is_outdated =
+                |name: &str| (name, terms.is_isolated) != rights_in(&subject.twin().tags);
             if terms.device_type.as_deref().is_some_and(is_outdated) {
                 return Err(Refusal::CredentialsChanged);
             }
@@ -79,6 +80,11 @@ impl Operation for Box<Join> {
         }
         Ok(Connected { session_present, ..connected })
     }
+}
+
+/// The tags from which a device has its rights at the broker.
+fn rights_in(tags: &Object) -> (&str, bool) {
+    (DeviceType::named_in(tags), isolation::is_set(tags))
 }
 
 fn client(id: &DeviceId, retired: u64, at: LogTime) -> Device {
@@ -265,11 +271,9 @@ impl Subject<'_> {
         self.owner().ok_or_else(missing)
     }
 
-    /// The connection and the will of a device have the rights of its type, so a new type ends both (S-6).
-    pub(crate) fn revoke_former_type(&mut self, former_tags: &Object) {
-        if self.session().is_some()
-            && DeviceType::named_in(former_tags) != DeviceType::named_in(&self.twin().tags)
-        {
+    /// The connection and the will of a device have their rights from its type and its isolation, so a change ends both (S-6).
+    pub(crate) fn revoke_former_rights(&mut self, former_tags: &Object) {
+        if self.session().is_some() && rights_in(former_tags) != rights_in(&self.twin().tags) {
             self.device_mut().presence.drop_will();
             self.follow(vec![(self.id.clone(), EndConnection.into())]);
         }

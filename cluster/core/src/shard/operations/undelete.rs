@@ -1,9 +1,12 @@
 //! Brings a deleted identity back, or makes its deletion final.
 
+use std::sync::Arc;
+
 use minicbor::{Decode, Encode};
 
 use super::registration::already_exists;
 use super::{ActionStep, Delete, Facts, MoveAction, Operation};
+use crate::broker::isolation;
 use crate::deletion::{Deletion, Successor};
 use crate::device::{Condition, Device, Presence};
 use crate::firmware::action::ActionState;
@@ -23,6 +26,9 @@ pub struct Undelete {
     /// The identity that has the id now. It is deleted in the same entry, so that nothing can take the id in between.
     #[n(1)]
     pub replaces: Option<GenerationId>,
+    /// The device comes back [isolated](isolation), because others may have taken its topics since.
+    #[n(2)]
+    pub isolates: bool,
 }
 
 /// Drops the deletions of an id up to an offset, inclusive.
@@ -85,6 +91,9 @@ impl Operation for Undelete {
             subject.alarms_mut().insert(alarm.rule.clone(), alarm);
         }
         let mut twin = twin.unpack();
+        if self.isolates {
+            isolation::set(Arc::make_mut(&mut twin.tags));
+        }
         // It has missed the jump of the counters, and the hub may have forgotten an earlier undelete.
         if let Some(restore) = subject.stream.restore().filter(|it| stamp.at < it.at) {
             let floor = restore.device_floor();
@@ -185,7 +194,10 @@ mod tests {
         /// Undoes the oldest deletion.
         fn undelete(&mut self, id: &str, replaces: Option<u64>) -> Result<(), Refusal> {
             let deletion = self.records[id].deletions.as_ref().map(|all| all[0].stamp.offset);
-            self.apply(id, Undelete { deletion, replaces: replaces.map(GenerationId::new) })
+            self.apply(
+                id,
+                Undelete { deletion, replaces: replaces.map(GenerationId::new), isolates: false },
+            )
         }
 
         fn generation(&self, id: &str) -> Option<u64> {

@@ -194,12 +194,15 @@ impl Authenticator {
         peer: &Peer,
         device: &DeviceId,
     ) -> Result<(Arc<Type>, Rights), Failure> {
-        let named = self.cluster.type_name(device).await.map_err(Failure::Refused)?;
+        let (named, is_isolated) =
+            self.cluster.topic_tags(device).await.map_err(Failure::Refused)?;
         let device_type = type_in_effect(&self.catalogs.current(&self.cluster), named.as_deref());
         let device_type = device_type
             .ok_or(Failure::Denied(Denied::Barred("the type generic is not in effect")))?;
         let (cluster, catalogs) = (self.cluster.clone(), Arc::clone(&self.catalogs));
-        Ok((device_type, Rights::of_device(cluster, catalogs, peer.address, device.clone(), named)))
+        let rights =
+            Rights::of_device(cluster, catalogs, peer.address, device.clone(), named, is_isolated);
+        Ok((device_type, rights))
     }
 
     async fn open_back_end(
@@ -255,6 +258,7 @@ impl Authenticator {
             is_gateway: device_type.is_some_and(|it| it.children.is_some()),
             login: user.map(|user| user.login()),
             device_type: rights.type_tag(),
+            is_isolated: rights.is_isolated(),
         };
         let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
         let request = OpenSession {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use drover_cluster::{Cluster, Error};
 use drover_core::audit::{Actor, ActorKind, Protocol, Record};
+use drover_core::broker::isolation;
 use drover_core::broker::topic::has_wildcard;
 use drover_core::definitions::{Access, Definition, DeviceType, Role, TopicGrants, Trust};
 use drover_core::ids::DeviceId;
@@ -29,6 +30,8 @@ struct Client {
     address: IpAddr,
     sender: DeviceId,
     holder: Holder,
+    /// As at login. A change ends the connection.
+    is_isolated: bool,
 }
 
 enum Holder {
@@ -71,9 +74,10 @@ impl Rights {
         address: IpAddr,
         sender: DeviceId,
         type_name: Option<String>,
+        is_isolated: bool,
     ) -> Self {
         let holder = Holder::Device(type_name);
-        Self(Arc::new(Client { cluster, catalogs, address, sender, holder }))
+        Self(Arc::new(Client { cluster, catalogs, address, sender, holder, is_isolated }))
     }
 
     pub(super) fn of_back_end(
@@ -84,7 +88,7 @@ impl Rights {
         user: &str,
     ) -> Self {
         let holder = Holder::BackEnd { user: user.to_owned(), trust: cluster.watch_trust() };
-        Self(Arc::new(Client { cluster, catalogs, address, sender, holder }))
+        Self(Arc::new(Client { cluster, catalogs, address, sender, holder, is_isolated: false }))
     }
 
     /// The device, or the hidden identity of a back end's session.
@@ -112,6 +116,11 @@ impl Rights {
             Holder::Device(name) => Some(name.clone().unwrap_or_default()),
             Holder::BackEnd { .. } => None,
         }
+    }
+
+    /// An isolated device exchanges messages only with the hub. Its subscriptions get only downlinks.
+    pub fn is_isolated(&self) -> bool {
+        self.0.is_isolated
     }
 
     pub fn catalog(&self) -> Arc<Catalog> {
@@ -145,7 +154,8 @@ impl Rights {
     /// Every delivery asks this. A back end needs no catalog, because a private message is never delivered.
     pub fn may_receive(&self, topic: &str) -> bool {
         let Holder::BackEnd { user, trust } = &self.0.holder else {
-            return self.decide(|grants, catalog| grants.allow(catalog, Action::Receive, topic));
+            return !self.is_isolated()
+                && self.decide(|grants, catalog| grants.allow(catalog, Action::Receive, topic));
         };
         let trust = trust.borrow();
         let grants = trust.mqtt_users.get(user).map(|user| Grants::of_user(user));
@@ -301,12 +311,17 @@ pub async fn explain(
         return Ok(explained("a back end".to_owned(), grants));
     }
     cluster.device(name).await?;
-    let named = cluster.type_name(name).await?;
+    let (named, is_isolated) = cluster.topic_tags(name).await?;
     let found = type_in_effect(catalog, named.as_deref());
     let in_effect = found.as_ref().map_or(GENERIC, |found| found.name.as_str());
     let identity = match named.filter(|named| named != in_effect) {
         Some(named) => format!("a {GENERIC} device, because no type {named} has topics"),
         None => format!("a device of the type {in_effect}"),
+    };
+    let identity = if is_isolated {
+        format!("{identity}, which the tag {} isolates from other clients", isolation::TAG)
+    } else {
+        identity
     };
     Ok(explained(identity, Grants::of_device(name, found.as_deref())))
 }
