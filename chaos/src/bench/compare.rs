@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::figures::System;
 use super::hub::{DEVICES, SHARDS, until_spread};
+use super::sealing::{SEALED_MESSAGES, counter};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::{Kind, Payload, Report, closed, idle, open};
@@ -37,7 +38,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 /// Leaves the number of shards to the hub.
 const DEFAULT: u32 = 0;
 
-const TURNS: Load = Load { kind: Kind::Telemetry, connections: 100, window: 1, rate: None };
+const TURNS: Load =
+    Load { kind: Kind::Telemetry, connections: 100, window: 1, rate: None, is_lasting: false };
 const FLEET: Load = Load { connections: 2_000, ..TURNS };
 const BURSTS: Load = Load { window: 16, ..TURNS };
 
@@ -50,6 +52,8 @@ pub(super) struct Load {
     window: u16,
     /// Requests a second of an open loop.
     rate: Option<u32>,
+    /// Whether it runs for minutes, in which Drover seals.
+    is_lasting: bool,
 }
 
 pub(super) async fn all(sitting: &mut Sitting) {
@@ -58,6 +62,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
     let all = &[Mosquitto, NatsSync, Nats, Drover3, Etcd, Drover1][..];
     for (row, load, systems) in [
         (Row::Fleet, FLEET, all),
+        (Row::Lasting, Load { is_lasting: true, ..FLEET }, &[Nats, Drover3][..]),
         (Row::Turns, TURNS, all),
         (Row::Telemetry, BURSTS, all),
         (Row::Single, Load { connections: 1, ..TURNS }, all),
@@ -75,6 +80,8 @@ pub(super) async fn all(sitting: &mut Sitting) {
             sitting.add(row, system, P99, runs(|turn| turn.report.p99_ms));
             sitting.add(row, system, CPU, runs(|turn| turn.cpu_us[0]));
             sitting.add(row, system, GENERATOR, runs(|turn| turn.cpu_us[1]));
+            let sealed = turns.iter().filter_map(|turn| turn.percent_sealed).collect();
+            sitting.add(row, system, "% sealed when the load ends", sealed);
             add_losses(sitting, row, system, &turns);
         }
     }
@@ -134,9 +141,10 @@ async fn take_turns(
     };
     let mut taken: Vec<_> =
         systems.iter().filter(is_wanted).map(|system| (*system, Vec::new())).collect();
+    let duration = if load.is_lasting { options.long_duration() } else { options.duration() };
     for round in 0..options.repeats() {
         for (system, turns) in taken.iter_mut().filter(|(_, turns)| turns.len() == round) {
-            match turn(*system, load, options.duration()).await {
+            match turn(*system, load, duration).await {
                 Ok(turn) => {
                     tracing::info!(?row, system = system.name(), report = %turn.report, "a turn has ended");
                     turns.push(turn);
@@ -155,14 +163,15 @@ struct Turn {
     report: Report,
     /// For each acknowledged request: the CPU time of the system, and that of the load generator.
     cpu_us: [f64; 2],
+    percent_sealed: Option<f64>,
 }
 
 async fn turn(system: System, load: Load, duration: Duration) -> anyhow::Result<Turn> {
-    let Load { kind, connections, window, rate } = load;
-    let (mut target, fleet) = Target::start(system, connections).await?;
+    let Load { kind, connections, window, rate, is_lasting } = load;
+    let (mut target, fleet) = Target::start(system, connections, is_lasting).await?;
     let plan = closed::Plan::new(kind, connections, window, duration);
     let plan = closed::Plan { payload: PAYLOAD, warm_up: WARM_UP, ..plan };
-    let turn = if let (System::Etcd, Target::Other(peer)) = (system, &target) {
+    let mut turn = if let (System::Etcd, Target::Other(peer)) = (system, &target) {
         target.meter(duration, etcd::puts(peer, &plan)).await?
     } else if let Some(rate) = rate {
         let plan =
@@ -175,6 +184,10 @@ async fn turn(system: System, load: Load, duration: Duration) -> anyhow::Result<
     };
     if let Target::Drover(nodes) = &mut target {
         nodes.check_alive()?;
+        if is_lasting {
+            let sealed = counter(nodes, 0, SEALED_MESSAGES).await?;
+            turn.percent_sealed = Some(100.0 * sealed / turn.report.acked as f64);
+        }
         if let Some(failure) = &turn.report.first_failure {
             tracing::warn!("a connection was lost: {failure}\n{}", nodes.logs());
         }
@@ -190,9 +203,15 @@ enum Target {
 
 impl Target {
     /// Starts a system that is ready for this many devices.
-    async fn start(system: System, devices: usize) -> anyhow::Result<(Self, Fleet)> {
+    async fn start(system: System, devices: usize, seals: bool) -> anyhow::Result<(Self, Fleet)> {
         if let Some(shape) = shape(system) {
-            let setup = NodeSetup::default();
+            let mut setup = NodeSetup::default();
+            if seals {
+                // Sealing does not pause once it is a span behind, so it cannot put its work off until the run has ended.
+                setup = setup
+                    .with("DROVER_STORAGE__SEAL_AFTER", "1s")
+                    .with("DROVER_STORAGE__SEGMENT_SPAN", "15s");
+            }
             let setup = if system == System::NoDelay { setup.without_delay() } else { setup };
             let nodes =
                 Nodes::start_in(vec![setup; shape.nodes], shape.shards, shape.groups).await?;
@@ -229,7 +248,7 @@ impl Target {
         let (report, used) = tokio::try_join!(load, used)?;
         ensure!(report.acked > 0, "{report}");
         let cpu_us = used.map(|cpu| cpu.as_secs_f64() * 1e6 / report.acked as f64);
-        Ok(Turn { report, cpu_us })
+        Ok(Turn { report, cpu_us, percent_sealed: None })
     }
 
     /// The CPU time of the system so far, and that of the load generator.

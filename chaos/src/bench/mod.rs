@@ -62,6 +62,8 @@ pub enum Row {
     RulesLatency,
     /// Telemetry, 2,000 connections, one message in flight each.
     Fleet,
+    /// The same for five minutes, while the nodes seal.
+    Lasting,
     /// Telemetry, 100 connections, window 16.
     Telemetry,
     /// Telemetry, 100 connections, one message in flight each.
@@ -132,6 +134,8 @@ pub enum Row {
     Late,
     /// `drover import readings` for a week of 100 devices, beside PostgreSQL's COPY.
     Import,
+    /// SQL over the fleet beside PostgreSQL: the last day of 8 million imported readings, and the last hour of live data.
+    Recent,
     /// Telemetry with 100 varied rules, including their time to catch up.
     Rules,
     /// Single rules: command latency, failover, tests on stored messages, memory.
@@ -256,6 +260,11 @@ impl Options {
 
     fn duration(&self) -> Duration {
         Duration::from_secs(self.seconds.into())
+    }
+
+    /// Five minutes by default.
+    fn long_duration(&self) -> Duration {
+        self.duration() * 75 / 2
     }
 
     fn repeats(&self) -> usize {

@@ -20,7 +20,7 @@ const SUSTAINED: &str = "a second, while sealing is too far behind to pause";
 const BURST_SEALED: &str = "% sealed when the burst ends";
 const SUSTAINED_SEALED: &str = "% sealed when the load ends, sealing without pauses";
 
-const SEALED_MESSAGES: &str = "drover_storage_sealed_messages_total";
+pub(super) const SEALED_MESSAGES: &str = "drover_storage_sealed_messages_total";
 
 /// A node starts sealing ten seconds after its own start.
 const WARM_UP: Duration = Duration::from_secs(10);

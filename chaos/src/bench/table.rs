@@ -160,7 +160,7 @@ fn surge_claims(figures: &Figures) -> [Claim; 7] {
 }
 
 /// Claims about the systems that take turns under the same load.
-fn comparison_claims(figures: &Figures) -> [Claim; 14] {
+fn comparison_claims(figures: &Figures) -> [Claim; 15] {
     use Bar::{AtLeast, AtMost};
     use Row::{Fleet, Groups, Latency, Reported, Single, Telemetry, Turns};
     use System::{Drover1, Drover3, Etcd, ManyInThree, Nats, ThreeInThree};
@@ -179,6 +179,7 @@ fn comparison_claims(figures: &Figures) -> [Claim; 14] {
     };
     [
         to("2,000 connections, one in flight, to NATS (no fsync)", AtLeast(1.5), Fleet, RATE, Nats),
+        to("the same over five minutes with sealing", AtLeast(1.5), Row::Lasting, RATE, Nats),
         to("100 connections, one in flight, to NATS", AtLeast(1.0), Turns, RATE, Nats),
         // One and a half times the 3.74 that Drover reached with a Raft group for each shard.
         to("100 connections, 16 in flight, to NATS", AtLeast(5.6), Telemetry, RATE, Nats),
@@ -489,9 +490,9 @@ fn analysis_claims(figures: &Figures) -> [Claim; 3] {
 }
 
 /// Claims about readings with their own time, and about long history.
-fn device_time_claims(figures: &Figures) -> [Claim; 8] {
+fn device_time_claims(figures: &Figures) -> [Claim; 11] {
     use System::{Drover1, Drover3, Postgres};
-    use analysis::{FLEET_SIZES, SMALL_HUB_SIZES, SQL_BUCKETS, device_time};
+    use analysis::{FLEET_SIZES, SMALL_HUB_SIZES, SQL_BUCKETS, device_time, recent};
     let ours = |row, metric| figures.get(row, Drover1, metric);
     let size = |what, bound, metric| Claim {
         what,
@@ -538,6 +539,19 @@ fn device_time_claims(figures: &Figures) -> [Claim; 8] {
             Row::Import,
             device_time::IMPORTED,
         ),
+        to_postgres(
+            "SQL: the fleet's last day, sealed, to PostgreSQL",
+            Bar::AtMost(1.0),
+            Row::Recent,
+            recent::SEALED,
+        ),
+        to_postgres(
+            "the same a minute after the import",
+            Bar::AtMost(3.0),
+            Row::Recent,
+            recent::IMPORTED,
+        ),
+        to_postgres("the last hour of live data", Bar::AtMost(3.0), Row::Recent, recent::LIVE),
     ]
 }
 

@@ -98,6 +98,7 @@ impl ChunkBuilder {
         }
         let (at, mut late) = (LogTime::new(self.chunk.at_ms), None);
         for (first, run) in runs(&self.chunk) {
+            writes.extend(late::write_import(shard, first, run));
             let measured = late::bounds(run, at);
             if let Some(measured) = measured {
                 let (offsets, earliest_ms) = late.get_or_insert((first..first, u64::MAX));

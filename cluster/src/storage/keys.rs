@@ -36,6 +36,7 @@
 //! | `Index` | hash of a tag and its value, device id | empty: the device has this tag |
 //! | `StreamNote` | `0x00`, offset | offsets of a chunk that may be late, and a bound for their times |
 //! | `StreamNote` | `0x01`, device id | a reused id, and the offsets of its former devices |
+//! | `StreamNote` | `0x02`, offset | the offset and the bytes of an unsealed import |
 //! | `Rollup` | first offset | `record.v1.Rollups` |
 //! | `Extent` | device id, source | the source and its `Extent` |
 //! | `Broker`, `Audit`, `SharedSubscription` | see `broker.rs`, `audit.rs` and `shared_subscriptions.rs` | |

@@ -1,7 +1,7 @@
 //! Finds the parts of a stream that have samples from a period, although they arrived after it.
 //!
 //! A segment knows the times of its samples. For chunks, apply keeps a list of those that may be late. So a query of an earlier
-//! time reads the late messages, and not everything that came since.
+//! time reads the late messages, and not everything that came since. A second list has the imports, which are sealed early.
 
 use std::ops::Range;
 
@@ -59,6 +59,43 @@ pub(crate) fn write(shard: ShardId, offsets: Range<Offset>, earliest_ms: u64) ->
     let value =
         [offsets.start.get(), offsets.end.get(), earliest_ms].map(u64::to_be_bytes).concat();
     Write::Put { table: Table::StreamNote, key: key(shard, offsets.start), value: value.into() }
+}
+
+/// The keys of the list of imports, for runs that begin at these offsets.
+pub(super) fn import_keys(shard: ShardId, offsets: Range<Offset>) -> Range<Vec<u8>> {
+    import_key(shard, offsets.start)..import_key(shard, offsets.end)
+}
+
+fn import_key(shard: ShardId, first: Offset) -> Vec<u8> {
+    keys::with(shard, &[&[2], &first.get().to_be_bytes()])
+}
+
+/// Lists a run, if it is an import. Sealing deletes the entry.
+pub(crate) fn write_import(shard: ShardId, first: Offset, run: &record::Run) -> Option<Write> {
+    (run.source() == record::Source::Imports).then(|| {
+        let bytes: u64 = run.messages.iter().map(|message| message.len() as u64).sum();
+        let value = [first.get(), bytes].map(u64::to_be_bytes).concat();
+        Write::Put { table: Table::StreamNote, key: import_key(shard, first), value: value.into() }
+    })
+}
+
+/// The bytes of the unsealed imports at these offsets, and where the newest one begins.
+pub(super) fn imports(
+    storage: &dyn Storage,
+    shard: ShardId,
+    offsets: Range<Offset>,
+) -> Result<(u64, Offset), Error> {
+    let (mut total, mut newest) = (0, offsets.start);
+    for_each(storage, Table::StreamNote, import_keys(shard, offsets), |(_, value)| {
+        let (&[first, bytes], []) = value.as_chunks::<8>() else {
+            let what = format!("the imports of shard {shard} cannot be read");
+            return Err(Error::Corrupt { what });
+        };
+        total += u64::from_be_bytes(bytes);
+        newest = Offset::new(u64::from_be_bytes(first));
+        Ok(())
+    })?;
+    Ok((total, newest))
 }
 
 /// The offsets that may have samples from a period, ascending.

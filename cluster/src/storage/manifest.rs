@@ -93,6 +93,10 @@ pub fn writes(
         ranges.push((table, keys::chunks(shard, &(offsets.start.next()..offsets.end))));
         if table == Table::Stream {
             ranges.push((Table::StreamNote, late::keys(shard, Offset::default()..offsets.end)));
+            ranges.push((
+                Table::StreamNote,
+                late::import_keys(shard, Offset::default()..offsets.end),
+            ));
         }
         let value = (!record.is_empty()).then(|| record.clone());
         writes.push(Write::set(table, keys::chunk(shard, offsets.start), value));

@@ -3,6 +3,7 @@
 pub(super) mod device_time;
 mod history;
 mod others;
+pub(super) mod recent;
 mod store;
 mod traffic;
 
@@ -61,6 +62,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
             sitting.note(&format!("the history of {devices} devices"), result);
         }
     }
+    Box::pin(recent::all(sitting)).await;
 }
 
 /// The fleets fill one segment in each shard, of about the least size that is sealed before its day is over. The segments of the
@@ -168,14 +170,20 @@ async fn ask(
     expected: impl RangeBounds<usize>,
 ) -> anyhow::Result<Duration> {
     let began = Instant::now();
-    let request = QuerySqlRequest { statement: statement.to_owned() };
-    let mut answer = backend.sql.clone().query_sql(request).await?.into_inner();
-    let mut rows = 0;
-    while let Some(part) = answer.message().await? {
-        rows += part.rows.len();
-    }
+    let rows = rows_of(backend, statement).await?.len();
     ensure!(expected.contains(&rows), "{statement}: {rows} rows");
     Ok(began.elapsed())
+}
+
+/// Each row is a JSON array.
+async fn rows_of(backend: &Backend, statement: &str) -> anyhow::Result<Vec<String>> {
+    let request = QuerySqlRequest { statement: statement.to_owned() };
+    let mut answer = backend.sql.clone().query_sql(request).await?.into_inner();
+    let mut rows = Vec::new();
+    while let Some(part) = answer.message().await? {
+        rows.extend(part.rows);
+    }
+    Ok(rows)
 }
 
 /// Acknowledgements while SQL reads everything again and again, and without it.

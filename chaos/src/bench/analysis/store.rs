@@ -19,7 +19,7 @@ use drover_core::operations::Telemetry;
 use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
 
-use super::traffic::{Arrival, Traffic, floor, id};
+use super::traffic::{Arrival, MINUTE_MS, Traffic, floor, id};
 use crate::aged::replica::{Replica, create, open_store};
 use crate::load::payload::now;
 
@@ -85,9 +85,12 @@ fn fill_shard(
         replica.propose(looked, &ids[*number], create()?)?;
     }
     let (sealing, items) = (traffic.sealing, numbers.len() as u64 * (traffic.rounds() + 1));
+    // The early segments of older periods have been merged, so one look in each is enough.
+    let unmerged = now().minus_ms(sealing.span_ms + sealing.after_ms);
     for Arrival { number, measured, received } in traffic.arrivals(numbers) {
         let due =
             floor(received.minus_ms(sealing.after_ms), sealing.span_ms).plus_ms(sealing.after_ms);
+        let due = if received < unmerged { due } else { floor(received, MINUTE_MS) };
         if due > looked {
             replica.seal(&sealing, received)?;
             looked = due;

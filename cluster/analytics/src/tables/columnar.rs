@@ -25,6 +25,7 @@ use parquet::arrow::arrow_reader::{
 };
 use parquet::arrow::{ProjectionMask, parquet_to_arrow_schema};
 
+use super::bounds::EVER;
 use super::device_numbers::{DEVICE, dictionary, with_devices_as};
 use super::items::{self, Attribute, Items};
 
@@ -42,6 +43,8 @@ pub(crate) struct ColumnarRead {
     schema: SchemaRef,
     /// Names of readings. `None`: all.
     names: Option<BTreeSet<String>>,
+    /// Samples of other times may be left out.
+    measured: Range<LogTime>,
 }
 
 /// Which rows a part has.
@@ -72,7 +75,13 @@ impl ColumnarRead {
             attributes,
             schema: SchemaRef::clone(schema),
             names: names.cloned(),
+            measured: EVER,
         })
+    }
+
+    /// The same for a query of the samples from this period.
+    pub(crate) fn during(self, measured: Range<LogTime>) -> Self {
+        Self { measured, ..self }
     }
 
     /// The columns that the query reads, of the whole stream or of one device.
@@ -200,20 +209,43 @@ impl Rows {
         let count = texts.as_ref().map_or(ROWS_AT_ONCE.min(self.left.len()), RecordBatch::num_rows);
         let rows = self.left.start..self.left.start + count;
         self.left.start = rows.end;
-        let text = |name| texts.as_ref().and_then(|texts| texts.column_by_name(name));
+        if !self.wanted.attributes.contains(&Attribute::Measured) {
+            return self.convert(rows, &[], texts.as_ref(), BooleanBuffer::new_set(count));
+        }
+        // An import puts weeks of each device into one segment. Rows of other times are dropped before they cost more.
+        let times = self.numbers.times(&rows)?;
+        let is_within = |time: &LogTime| self.wanted.measured.contains(time);
+        let Some(first) = times.iter().position(is_within) else { return Ok(()) };
+        let end = times.iter().rposition(is_within).map_or(count, |last| last + 1);
+        let times = &times[first..end];
+        let is_wanted = BooleanBuffer::collect_bool(times.len(), |row| is_within(&times[row]));
+        let texts = texts.map(|texts| texts.slice(first, times.len()));
+        self.convert(rows.start + first..rows.start + end, times, texts.as_ref(), is_wanted)
+    }
+
+    /// Adds the batches of these rows. `times` is empty if the query does not read them.
+    fn convert(
+        &mut self,
+        rows: Range<usize>,
+        times: &[LogTime],
+        texts: Option<&RecordBatch>,
+        mut is_wanted: BooleanBuffer,
+    ) -> Result<()> {
+        let count = rows.len();
+        let text = |name| texts.and_then(|texts| texts.column_by_name(name));
         let columns = self.wanted.attributes.iter().zip(self.wanted.schema.fields());
         let columns = columns.map(|(attribute, field)| {
-            self.column(*attribute, field.data_type(), &rows, text(DEVICE))
+            self.column(*attribute, field.data_type(), &rows, times, text(DEVICE))
         });
         let columns = columns.collect::<Result<Vec<_>>>()?;
-        let mut is_wanted = BooleanBuffer::new_set(count);
         if let Some(offsets) = &self.offsets {
-            is_wanted = self
+            let is_inside: BooleanBuffer = self
                 .numbers
                 .offsets(&rows)?
                 .iter()
                 .map(|offset| offsets.contains(offset))
                 .collect();
+            is_wanted = &is_wanted & &is_inside;
         }
         if self.wanted.items == Items::Messages {
             let (samples, sources) =
@@ -253,15 +285,16 @@ impl Rows {
         attribute: Attribute,
         of: &DataType,
         rows: &Range<usize>,
+        measured: &[LogTime],
         devices: Option<&ArrayRef>,
     ) -> Result<ArrayRef> {
-        let times = |times: Vec<LogTime>| {
-            let micros = times.into_iter().map(|time| time.get().cast_signed() * 1_000);
+        let times = |times: &[LogTime]| {
+            let micros = times.iter().map(|time| time.get().cast_signed() * 1_000);
             Arc::new(TimestampMicrosecondArray::from_iter_values(micros).with_data_type(of.clone()))
         };
         Ok(match (attribute, &self.device, devices) {
-            (Attribute::Measured, ..) => times(self.numbers.times(rows)?),
-            (Attribute::Received, ..) => times(self.numbers.received(rows)?),
+            (Attribute::Measured, ..) => times(measured),
+            (Attribute::Received, ..) => times(&self.numbers.received(rows)?[..]),
             (Attribute::Offset, ..) => {
                 let offsets = self.numbers.offsets(rows)?.into_iter();
                 Arc::new(Int64Array::from_iter_values(
@@ -416,6 +449,21 @@ mod tests {
         assert!(compare(&BODIES, Items::Readings, Some(&["temperature", "cells[1]"])) > Some(50));
         // Names are compared as text, so another spelling of a path names no reading.
         assert_eq!(compare(&BODIES[..8], Items::Readings, Some(&["[[temperature]]"])), Some(0));
+    }
+
+    #[test]
+    fn rows_of_other_times_do_not_leave_the_scan() {
+        let (messages, columns) = (messages(&BODIES[2..5]), Items::Readings.columns());
+        let file = file::write(&messages).expect("any message can be sealed").bytes;
+        let offsets = |start, end| Offset::new(start)..Offset::new(end);
+        let part = SealedPart::of_file(file, offsets(10, 50), 0..40).expect("it has an index");
+        let wanted = ColumnarRead::of(Items::Readings, columns, &schema(columns), None)
+            .expect("all have columns")
+            .during(LogTime::new(1_700_000_000_017)..LogTime::new(1_700_000_000_031));
+        let rows = wanted.open(messages[0].shard, part, Origin::Stream(offsets(20, 50)));
+        let rows = rows.expect("the file can be read").expect("its columns are enough");
+        let batches = rows.collect::<Result<Vec<_>>>().expect("the rows can be read");
+        assert_eq!(lines(&batches), expected(&messages, columns, &wanted, &offsets(20, 31)));
     }
 
     #[test]

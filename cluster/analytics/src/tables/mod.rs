@@ -351,7 +351,8 @@ impl ItemsPart {
         let batch = Batch::new(SchemaRef::clone(&self.schema), &columns);
         let rows = Rows::new(self.items, batch, self.names.as_ref(), reservation);
         let wanted =
-            columnar::ColumnarRead::of(self.items, &self.columns, sealed, self.names.as_ref());
+            columnar::ColumnarRead::of(self.items, &self.columns, sealed, self.names.as_ref())
+                .map(|read| read.during(self.part.measured.clone().unwrap_or(EVER)));
         let scan = Scan::new(self.store.clone(), &self.quota, self.part.clone(), wanted);
         let state = Some(Reading { scan, rows, sealed: None, items: Vec::new().into_iter() });
         let batches = stream::try_unfold(state, |state| async move {

@@ -6,7 +6,7 @@ use drover_core::change::{Change, Condition, DeviceChange, Message, Sender, Stre
 use drover_core::documents::iso_time;
 use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources};
-use drover_core::operations::{Delete, Telemetry};
+use drover_core::operations::{Delete, Import, ImportVersion, Telemetry};
 use drover_core::query::Path;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Bucket, Buckets, Grid, shortest};
@@ -20,7 +20,7 @@ use crate::storage::former::Former;
 use crate::storage::readings::Subject;
 use crate::storage::segments::plan::Sealing;
 use crate::storage::segments::{file, sealed_until};
-use crate::storage::{late, measured, stream};
+use crate::storage::{late, measured, state, stream};
 use crate::wire::message::Content;
 
 /// 2026-10-22T00:00:00Z, the start of a period of merged weeks.
@@ -169,6 +169,24 @@ impl Hub {
         }
     }
 
+    /// Seals with the default settings. Returns the number of items that a query must still parse.
+    fn seal(&mut self) -> u64 {
+        self.replica.seal_by(Sealing::default());
+        let stream = self.replica.stream();
+        stream.next.get() - stream.sealed.until.get()
+    }
+
+    fn import(&mut self, minutes_ago: Range<u64>) {
+        let sample =
+            |ago: u64| format!(r#"{{"ts":{},"values":{{"t":1}}}}"#, START_MS - ago * 60_000);
+        let body = format!("[{}]", minutes_ago.rev().map(sample).collect::<Vec<_>>().join(","));
+        let messages = vec![Content { body: body.into(), ..Content::default() }.encode()];
+        let device = state::device(&self.replica.storage, ShardId::FIRST, &id(0));
+        let seen = ImportVersion::of(&device.expect("readable").expect("created"));
+        let change = DeviceChange::from(Import { seen, messages });
+        block_on(self.replica.apply(Change::Device(id(0), change)));
+    }
+
     fn segments(&self) -> Vec<Offset> {
         let offsets = (0..self.replica.stream().next.get()).map(Offset::new);
         let segment =
@@ -241,6 +259,42 @@ fn a_quiet_week_becomes_one_segment_and_its_rollups_outlive_it() {
     hub.replica.rewrite(Sealing::default(), kept.start);
     let days = hub.replica.buckets("room", "t", &EVER, DAY_MS);
     assert_eq!(days[1..], hub.expected(0, &kept, DAY_MS), "after the day of the late sample");
+}
+
+#[test]
+fn an_import_is_sealed_when_it_has_ended() {
+    let mut hub = Hub::new();
+    hub.import(0..10);
+    hub.replica.at += 60_000;
+    assert_eq!(hub.seal(), 3, "a small import is not worth a file");
+    hub.import(10..4_000);
+    hub.replica.at += 5_000;
+    assert_eq!(hub.seal(), 4, "more may follow");
+    hub.run(Step::Send { device: 1, samples: vec![(0, 1)], style: 0, later_s: 6 });
+    assert_eq!(hub.seal(), 1, "only the live message is left");
+    hub.replica.at += 60_000;
+    assert_eq!(hub.seal(), 1, "a sealed import does not count again");
+    assert_eq!(hub.listed(0, &EVER, 1_000).len(), 4_000);
+}
+
+#[test]
+fn a_busy_shard_leaves_five_minutes_to_parse_and_one_segment_for_each_hour() {
+    const PER_MINUTE: usize = 300;
+    let mut hub = Hub::new();
+    let message = Content { body: r#"{"t":1}"#.into(), ..Content::default() }.encode();
+    for minute in 40..72 {
+        hub.replica.at = START_MS + minute * 60_000;
+        let messages = vec![message.clone(); PER_MINUTE];
+        let telemetry = Telemetry { sender: Sender::Request(Etag::new(1)), messages };
+        block_on(hub.replica.apply(Change::Device(id(0), DeviceChange::Telemetry(telemetry))));
+        hub.replica.at += 1_000;
+        let unsealed = hub.seal() as usize;
+        assert!((PER_MINUTE..=5 * PER_MINUTE).contains(&unsealed), "minute {minute}: {unsealed}");
+    }
+    let jobs = hub.replica.stream().sealed.changes;
+    assert!(jobs <= 12, "{jobs} sealings and merges in half an hour");
+    let first = stream::segment_at(&hub.replica.storage, ShardId::FIRST, Offset::default());
+    assert_eq!(first.expect("readable").expect("sealed").all_rows().len(), 2 + 20 * PER_MINUTE);
 }
 
 #[test]

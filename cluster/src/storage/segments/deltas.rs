@@ -25,11 +25,25 @@ pub(super) fn encode(numbers: &mut [i64], rows: impl Iterator<Item = usize>) {
 pub(super) fn decode(numbers: &mut [i64], rows: impl Iterator<Item = usize>) {
     let mut former = Former::default();
     for (number, row) in numbers.iter_mut().zip(rows) {
-        let delta = (number.cast_unsigned() >> 1).cast_signed() ^ -(*number & 1);
         let before = former.at(row);
-        *before = before.wrapping_add(delta);
+        *before = before.wrapping_add(difference(*number));
         *number = *before;
     }
+}
+
+/// A faster [`decode`] for a column with a number in each row.
+pub(super) fn decode_dense(numbers: &mut [i64]) {
+    for block in numbers.chunks_mut(BLOCK_ROWS) {
+        let mut sum = 0_i64;
+        for number in block {
+            sum = sum.wrapping_add(difference(*number));
+            *number = sum;
+        }
+    }
+}
+
+fn difference(zigzag: i64) -> i64 {
+    (zigzag.cast_unsigned() >> 1).cast_signed() ^ -(zigzag & 1)
 }
 
 #[derive(Default)]

@@ -2,6 +2,8 @@
 //!
 //! A file has a few kilobytes of metadata, and a quiet hub has only a few messages in an hour. So the files of a day become one
 //! when the day is over, and those of a week when the week is.
+//!
+//! SQL must parse unsealed messages. So imports and busy shards are sealed early, and merged after their hour (`docs/decisions/0098`).
 
 use std::ops::Range;
 
@@ -17,7 +19,7 @@ use super::seal::Size;
 use super::{Segment, corrupt};
 use crate::storage::chunks::last_at;
 use crate::storage::stream::{self, View, between_cuts};
-use crate::storage::{Error, Storage, manifest, rollups};
+use crate::storage::{Error, Storage, late, manifest, rollups};
 use crate::wire::history::FileName;
 use crate::wire::record::{chunk_end, source_from_record};
 
@@ -29,11 +31,18 @@ const SMALL_ITEMS: u64 = 4_096;
 const SMALL_BYTES: u64 = 1 << 20;
 /// The latest values of a device are read from each file of rollups. So this many are merged even before their day is over.
 const OPEN_ROLLUPS_MAX: usize = 4;
+/// The default of [`Sealing::after_ms`].
+const AFTER_MS: u64 = 10 * 60_000;
+/// A shard is busy if this many unsealed items are from this time. At that rate, an hour is not small.
+const BUSY_ITEMS: u64 = SMALL_ITEMS / 4;
+const BUSY_MS: u64 = HOUR_MS / 4;
+/// Smaller imports wait like other messages.
+const IMPORT_BYTES_MIN: u64 = 128 * 1024;
 
 /// When chunks become a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sealing {
-    /// How old a message must be, in milliseconds.
+    /// How old a message must be, in milliseconds, unless it is sealed early.
     pub after_ms: u64,
     /// A segment ends with one such period, counted from 1970 on in UTC. It divides a day.
     pub span_ms: u64,
@@ -51,7 +60,7 @@ pub struct Sealing {
 impl Default for Sealing {
     fn default() -> Self {
         Self {
-            after_ms: 10 * 60_000,
+            after_ms: AFTER_MS,
             span_ms: HOUR_MS,
             messages_max: 128 * 1024,
             bytes_max: 32 * 1024 * 1024,
@@ -65,7 +74,22 @@ impl Default for Sealing {
 impl Sealing {
     /// Changes whenever more files can be merged.
     pub fn merge_round(&self, now: LogTime) -> u64 {
-        now.minus_ms(self.after_ms).get() / (self.span_ms * DAY_SPANS)
+        let spans = if self.seals_early() { 1 } else { DAY_SPANS };
+        now.minus_ms(self.after_ms).get() / (self.span_ms * spans)
+    }
+
+    fn seals_early(&self) -> bool {
+        self.span_ms >= HOUR_MS
+    }
+
+    /// How often a busy shard is sealed, in milliseconds.
+    fn early_every_ms(&self) -> u64 {
+        self.after_ms.max(AFTER_MS) / 2
+    }
+
+    /// Early sealing leaves younger messages to the readers that follow the stream.
+    fn early_after_ms(&self) -> u64 {
+        self.after_ms.max(AFTER_MS) / 60
     }
 
     fn is_old(&self, at: LogTime, now: LogTime) -> bool {
@@ -157,7 +181,10 @@ fn due_chunks(
     let is_over = |at, span_ms| sealing.is_old(end_of(at, span_ms), now);
     let (first, count) = (Offset::new(oldest.first_offset), stream.next.get() - start.get());
     let may_be_full = count > sealing.messages_max || unsealed_bytes > sealing.bytes_max;
-    if !may_be_full && !is_over(at(&oldest), sealing.span_for(count, unsealed_bytes)) {
+    let is_early = sealing.seals_early()
+        && is_due_early(storage, shard, sealing, now, stream, unsealed_bytes, at(&oldest))?;
+    let after_ms = if is_early { sealing.early_after_ms() } else { sealing.after_ms };
+    if !is_early && !may_be_full && !is_over(at(&oldest), sealing.span_for(count, unsealed_bytes)) {
         return Ok(None);
     }
     let (mut size, mut end, mut last) = (Size::default(), start, at(&oldest));
@@ -176,8 +203,8 @@ fn due_chunks(
             if end > start && (is_full || end_of(at, span_ms) != end_of(last, span_ms)) {
                 return Ok(Some(first..end));
             }
-            if !sealing.is_old(at, now) {
-                return Ok(None);
+            if now < at.plus_ms(after_ms) {
+                return Ok((is_early && end > start).then_some(first..end));
             }
             (end, last) = (chunk_end(&chunk), at);
         }
@@ -185,7 +212,34 @@ fn due_chunks(
             return Err(corrupt(shard, format!("there is no message at offset {before}")));
         }
     }
-    Ok(is_over(last, sealing.span_ms).then_some(first..end))
+    Ok((is_early || is_over(last, sealing.span_ms)).then_some(first..end))
+}
+
+/// Whether an import has ended, or a busy shard has waited long enough. `oldest`: the time of the first unsealed item.
+fn is_due_early(
+    storage: &dyn Storage,
+    shard: ShardId,
+    sealing: &Sealing,
+    now: LogTime,
+    stream: &Stream,
+    unsealed_bytes: u64,
+    oldest: LogTime,
+) -> Result<bool, Error> {
+    let start = stream.sealed.until.max(stream.first);
+    let age_ms = |offset: Offset| -> Result<u64, Error> {
+        let chunk = stream::chunk_before(storage, shard, offset.next())?;
+        let stamp = LogTime::new(chunk.map_or(0, |chunk| chunk.at_ms));
+        Ok(now.since_ms(stream.regressions.appended(offset, stamp)))
+    };
+    if now.since_ms(oldest) >= sealing.early_every_ms() {
+        let is_busy = start.plus(BUSY_ITEMS) <= stream.next
+            && age_ms(Offset::new(stream.next.get() - BUSY_ITEMS))? <= BUSY_MS;
+        if is_busy || unsealed_bytes >= SMALL_BYTES {
+            return Ok(true);
+        }
+    }
+    let (bytes, newest) = late::imports(storage, shard, start..stream.next)?;
+    Ok(bytes >= IMPORT_BYTES_MIN && age_ms(newest)? >= sealing.early_after_ms())
 }
 
 /// All merges and rewrites that are due. Any one of them voids the others. Rollups before `rollups_from` expire.
@@ -213,7 +267,11 @@ pub fn rewrites(
 
         let closed = |at, ms_max| sealing.merged_until(at, now, ms_max).map(|until| (until, 2));
         let open = |at| (end_of(at, sealing.span_ms * DAY_SPANS), OPEN_ROLLUPS_MAX);
-        let segments = due(&segments, sealing, |at| closed(at, sealing.merge_ms_max));
+        let span = |at| {
+            let end = end_of(at, sealing.span_ms);
+            (sealing.seals_early() && sealing.is_old(end, now)).then_some((end, 2))
+        };
+        let segments = due(&segments, sealing, |at| closed(at, sealing.merge_ms_max).or(span(at)));
         let rolled = due(&rolled, sealing, |at| closed(at, u64::MAX).or(Some(open(at))));
         let segments = segments.into_iter().map(|members| job(JobKind::Segments, members));
         Ok(segments.chain(rolled.into_iter().map(|it| job(JobKind::Rollups(day), it))).collect())

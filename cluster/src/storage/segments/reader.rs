@@ -122,7 +122,11 @@ impl Reader {
         let mut column = self.read::<Int64Type>(leaf, &(start..rows.end))?;
         let Column { values, definitions, .. } = &mut column;
         let is_there = |row: &usize| definitions.get(row - start).is_none_or(|level| *level > 0);
-        deltas::decode(values, (start..rows.end).filter(is_there));
+        if values.len() == rows.end - start {
+            deltas::decode_dense(values);
+        } else {
+            deltas::decode(values, (start..rows.end).filter(is_there));
+        }
         values.drain(..(start..rows.start).filter(is_there).count());
         definitions.drain(..definitions.len().min(rows.start - start));
         Ok(column)

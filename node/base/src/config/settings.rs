@@ -379,7 +379,7 @@ settings! {
         /// At most 200ms. Give all nodes the same value. 0s: no message waits.
         commit_delay: Span = Span::milliseconds(50),
         /// Messages of this age are compressed into segments, which need about a tenth of the space. Readers see no
-        /// difference.
+        /// difference. Imports and busy shards are sealed earlier.
         seal_after: Span = Span::seconds(600),
         /// The period of a new segment. It must divide a day. With an hour or more, a shard with few messages joins the
         /// periods of up to a day.
