@@ -26,8 +26,10 @@ const BRIDGE: &str = "bridge";
 const BATCHES: &str = "v1/gateway/";
 /// Its topics about the gateway itself.
 const OWN: &str = "v1/devices/";
-/// Its gateway sends log lines as readings of its own, with this as the last word of their names.
-const LOGS: &str = "LOGS";
+/// Its gateway reports the configuration of each connector, with the connector's devices, under this key.
+pub const CONNECTOR: &str = "configurationJson";
+/// The reply to its method `gateway_devices` has the names of children as keys under this one.
+const RESULT: &str = "resp";
 
 /// The ways in which messages name one child.
 #[derive(Debug)]
@@ -90,7 +92,7 @@ impl Mentions {
         }
         let is_own = has_own_readings(content) || sent.topic.starts_with(OWN);
         if is_own && self.address.is_none() {
-            return if sent.topic.starts_with(OWN) { self.left_of_logs(sent) } else { Left::All };
+            return if sent.topic.starts_with(OWN) { self.left_of_own(sent) } else { Left::All };
         }
         let mut levels = sent.topic.split('/');
         let verb = levels.nth(1).filter(|level| *level == BRIDGE).and(levels.next());
@@ -123,11 +125,11 @@ impl Mentions {
         Left::Rest(Box::new(Publication { payload: render_value(&body).into(), ..sent }))
     }
 
-    /// In a log line, the name counts wherever it is a whole word. A false match costs that line, and no data of a sibling.
-    fn left_of_logs(&self, sent: Publication) -> Left {
+    /// In a log line or a configuration, the name counts wherever it is a whole word. A false match costs no data of a sibling.
+    fn left_of_own(&self, sent: Publication) -> Left {
         let Ok(mut body) = parse_value(&sent.payload) else { return Left::All };
         let mut is_changed = false;
-        let has_rest = self.prune_logs(&mut body, &mut is_changed);
+        let has_rest = self.prune_own(&mut body, &mut is_changed);
         if !is_changed {
             return Left::All;
         }
@@ -137,19 +139,24 @@ impl Mentions {
         Left::Rest(Box::new(Publication { payload: render_value(&body).into(), ..sent }))
     }
 
-    /// Removes the log lines that name the child. Returns whether more than a timestamp is left.
-    fn prune_logs(&self, value: &mut Value, is_changed: &mut bool) -> bool {
+    /// Removes the log lines, configurations and list entries that name the child. Returns whether more than a timestamp is left.
+    fn prune_own(&self, value: &mut Value, is_changed: &mut bool) -> bool {
         match value {
             Value::Array(items) => {
-                items.retain_mut(|item| self.prune_logs(item, is_changed));
+                items.retain_mut(|item| self.prune_own(item, is_changed));
                 !items.is_empty()
             }
             Value::Object(members) => {
                 members.retain(|key, it| {
-                    let is_named = key.rsplit('_').next() == Some(LOGS)
-                        && it.as_text().is_some_and(|line| self.is_word_in(line));
+                    let is_named = (is_log(key) || key == CONNECTOR) && self.is_in_texts(it);
                     *is_changed |= is_named;
-                    !is_named && (key != "values" || self.prune_logs(it, is_changed))
+                    if let (RESULT, Value::Object(devices)) = (key.as_str(), &mut *it) {
+                        *is_changed |= devices.remove(&self.name).is_some();
+                    }
+                    let is_connector =
+                        matches!(&*it, Value::Object(inner) if inner.contains_key(CONNECTOR));
+                    let is_wrapper = key == "values" || is_connector;
+                    !is_named && (!is_wrapper || self.prune_own(it, is_changed))
                 });
                 members.keys().any(|key| key != "ts")
             }
@@ -158,6 +165,15 @@ impl Mentions {
             | Value::Integer(_)
             | Value::Decimal(_)
             | Value::Text(_) => true,
+        }
+    }
+
+    fn is_in_texts(&self, value: &Value) -> bool {
+        match value {
+            Value::Text(text) => self.is_word_in(text),
+            Value::Array(items) => items.iter().any(|it| self.is_in_texts(it)),
+            Value::Object(members) => members.values().any(|it| self.is_in_texts(it)),
+            Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => false,
         }
     }
 
@@ -251,6 +267,11 @@ impl Search<'_> {
     }
 }
 
+/// Whether the gateway of ThingsBoard sends log lines under this key of its own telemetry.
+pub fn is_log(key: &str) -> bool {
+    key.rsplit('_').next() == Some("LOGS")
+}
+
 /// The alias in reported properties.
 pub(crate) fn alias(reported: &Object) -> Option<String> {
     let alias = reported.get(ALIAS)?.as_text()?;
@@ -265,7 +286,8 @@ fn has_own_readings(content: &Content) -> bool {
 pub(crate) fn only_copy(erased: &Content, rest: &Publication) -> Option<Message> {
     let is_only = publication::decode_error(erased).is_some()
         || publication::is_denied(erased)
-        || has_own_readings(erased);
+        || has_own_readings(erased)
+        || rest.topic.starts_with(OWN);
     let error = Some("this is the rest of an earlier message, without an erased child".to_owned());
     is_only.then(|| rest.message(&Meaning { error, ..Meaning::default() }, false))
 }
@@ -313,6 +335,9 @@ mod tests {
             ("v1/gateway/telemetry", r#"{"a":[{"t":"#, ""),
             ("v1/gateway/other", r#"{"device":"a"}"#, ""),
             ("v1/devices/me/attributes", r#"{"a":1}"#, "="),
+            ("v1/devices/me/attributes", r#"{"M":{"configurationJson":[{"name":"a"}]}}"#, ""),
+            ("v1/devices/me/attributes", r#"{"M":{"configurationJson":[{"a":"b"}]}}"#, "="),
+            ("v1/devices/me/rpc/response/1", r#"{"resp":{"a":1,"b":1}}"#, r#"{"resp":{"b":1}}"#),
             ("spBv1.0/g/DCMD/n/a", "?", ""),
             ("spBv1.0/g/DCMD/n/aa", "a", "="),
             ("spBv1.0/a/DCMD/a/b", r#""a""#, "="),

@@ -8,7 +8,7 @@ pub mod delivery;
 pub mod device_problem;
 pub mod history;
 pub mod items;
-pub(crate) mod mentions;
+pub mod mentions;
 pub mod message;
 pub mod method;
 pub mod notifications;

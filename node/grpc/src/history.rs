@@ -63,9 +63,8 @@ impl History for Service {
         let exists = self.cluster.credentials(&device).await.map_err(status::of)?.is_some();
         let mut out_of_reach = self.out_of_reach().map_err(status::of)?;
         if let Some(gateway) = device.gateway() {
-            out_of_reach.push(format!(
-                "the gateway's own readings and twin: if {gateway} puts data of children there, delete and erase it too"
-            ));
+            out_of_reach
+                .push(format!("values that you have set up {gateway} to report as its own"));
         }
         Ok(Response::new(EraseDeviceResponse { bytes, files, out_of_reach, exists }))
     }

@@ -4,13 +4,16 @@
 
 use drover_core::definitions::{Members, violation};
 use drover_core::document::{Object, Value, Violation};
-use drover_core::ids::DeviceId;
+use drover_core::ids::{DeviceId, LogTime};
 
 use crate::rows::{parsed, within};
 
 const SETTINGS: &str = "settings";
 const DOWNLINKS: &str = "downlinks";
 const KEY: &str = "key";
+const MARK: &str = "drover:";
+/// The reported properties that name a sensor at the server.
+pub(crate) const IDS: [&str; 2] = ["applicationId", "deviceId"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PushTarget {
@@ -27,6 +30,23 @@ impl PushTarget {
         given(document).is_some()
     }
 
+    /// The ids of a sensor's application and of the sensor, from its reported properties.
+    pub fn address(reported: &Object) -> Option<[String; 2]> {
+        let id = |key: &str| reported.get(key).and_then(Value::as_text).filter(|it| is_id(it));
+        Some([id(IDS[0])?.to_owned(), id(IDS[1])?.to_owned()])
+    }
+
+    /// The correlation id of a command's downlink. `number` is its sequence or the id of its order, which end in the same digits.
+    /// The expiry distinguishes it from the commands of a former sensor with the same name.
+    pub fn mark(child: &str, number: u64, expires: LogTime) -> String {
+        format!("{MARK}{child}:{}:{}", number % 1_000_000, expires.get())
+    }
+
+    /// `None`: this correlation id is no mark.
+    pub fn child_in(mark: &str) -> Option<&str> {
+        mark.strip_prefix(MARK)?.rsplitn(3, ':').nth(2)
+    }
+
     pub(crate) fn of(document: &Object) -> Result<Option<Self>, Violation> {
         given(document).map(|it| within("settings.downlinks", it, Self::read)).transpose()
     }
@@ -39,7 +59,8 @@ impl PushTarget {
         };
         let url = text("url", is_url, "give a URL such as https://eu1.cloud.thethings.network")?;
         let webhook = text("webhook", is_id, "give the id of the webhook")?;
-        let key = text(KEY, is_printable, "give an API key that may write downlinks")?;
+        let key =
+            text(KEY, is_printable, "give an API key that may read traffic and write downlinks")?;
         let id = |text: &str| text.parse::<DeviceId>().map_err(|wrong| wrong.to_string());
         let device = parsed(&mut members, "device", id)?;
         let device = device.ok_or_else(|| violation("device", "give the id of the gateway"))?;
@@ -49,7 +70,7 @@ impl PushTarget {
 }
 
 /// Whether a text is an id of The Things Stack. Those are safe in the path of a URL.
-pub(crate) fn is_id(text: &str) -> bool {
+fn is_id(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 

@@ -4,6 +4,7 @@ mod erasure;
 mod home;
 mod memory;
 mod once;
+mod things_stack;
 
 use anyhow::{Context, Result, ensure};
 use drover_proto::admin::authentication::Kind;
@@ -19,10 +20,7 @@ use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, Running};
 use drover_tests::{PATIENCE, needs, until};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 use tokio::process::Command;
-use tokio::time::timeout;
 
 /// A hub with a rule that answers a high temperature with the command `cooler`.
 async fn hub_with_rule() -> Result<Nodes> {
@@ -349,15 +347,12 @@ async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
 }
 
 async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
-    let server = TcpListener::bind("127.0.0.1:0").await?;
-    let url = format!("http://{}", server.local_addr()?);
     let ttn = json!({
         "dialect": "ttn", "own": ["{device}/#"], "children": {},
-        "settings": {"downlinks": {"device": "things", "url": url, "webhook": "hub", "key": "NNSXS.K"}},
+        "settings": {"downlinks": {"device": "things", "url": "http://127.0.0.1:1", "webhook": "hub", "key": "NNSXS.K"}},
     });
     broker::create_device(nodes, "things", "ttn").await?;
-    put(admin, "device-type", "ttn", ttn.clone()).await?;
-    let sensor = "things~00000000000000ab";
+    let sensor = things_stack::SENSOR;
     let mut webhook = Https::connect(nodes.https(0), &nodes.tls()?).await?;
     let login = broker::basic_header("things");
     for level in [1, 2] {
@@ -372,21 +367,7 @@ async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
         assert_eq!(last_body(admin, sensor).await?, json!({ "level": level }));
     }
 
-    for (id, status, reason) in
-        [("1", "200 OK", ""), ("2", "403 Forbidden", "The Things Stack answered 403 Forbidden")]
-    {
-        send(admin, sensor, "bell", id).await?;
-        let request = timeout(PATIENCE, answer_push(&server, status)).await??;
-        let path = "/api/v3/as/applications/farm/webhooks/hub/devices/cow/down/push";
-        ensure!(request.starts_with(&format!("POST {path} ")), "{request}");
-        ensure!(request.contains("Bearer NNSXS.K"), "{request}");
-        ensure!(request.contains(&format!(r#""decoded_payload":{{"bell":{id}}}"#)), "{request}");
-        let state =
-            if reason.is_empty() { CommandState::Completed } else { CommandState::Rejected };
-        until_state(admin, sensor, id, state).await;
-        let command = admin.command(sensor, id).await?;
-        assert_eq!((command.unconfirmed, command.reason.as_str()), (reason.is_empty(), reason));
-    }
+    Box::pin(things_stack::downlinks(nodes, admin, &ttn)).await?;
 
     let connection = nodes.drover(0, &["policies", "connection-string", "service"]).await?;
     let as_back_end = async |arguments: &[&str]| {
@@ -401,17 +382,6 @@ async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
     let refused = as_back_end(&["types", "put", "ttn", &ttn.to_string()]).await;
     ensure!(refused.is_err_and(|error| error.to_string().contains("needs ClusterAdmin")));
     Ok(())
-}
-
-/// Plays the application server for one request, and returns it.
-async fn answer_push(server: &TcpListener, status: &str) -> Result<String> {
-    let ((mut socket, _), mut request) = (server.accept().await?, Vec::new());
-    while !request.ends_with(b"]}") {
-        ensure!(socket.read_buf(&mut request).await? > 0, "the request is cut off");
-    }
-    let answer = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
-    socket.write_all(answer.as_bytes()).await?;
-    Ok(String::from_utf8(request)?)
 }
 
 #[needs("time")]

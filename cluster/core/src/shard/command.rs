@@ -209,7 +209,7 @@ impl Command {
         matches!(self.state, State::Locked { .. })
     }
 
-    pub(crate) fn is_completed(&self) -> bool {
+    pub fn is_completed(&self) -> bool {
         matches!(self.state, State::Ended { ending: Ending::Completed, .. })
     }
 
@@ -236,7 +236,7 @@ impl Command {
     }
 
     /// The connection of its last delivery.
-    pub(crate) fn epoch(&self) -> Option<SessionEpoch> {
+    pub fn epoch(&self) -> Option<SessionEpoch> {
         self.attempts.last()?.epoch
     }
 

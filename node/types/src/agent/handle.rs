@@ -25,7 +25,6 @@ use crate::catalog::Catalog;
 use crate::catalogs::Catalogs;
 use crate::device_type::Type;
 use crate::formats::Decoders;
-use crate::up::shortened;
 
 /// Stores the messages of one connection, and turns commands, method calls and desired properties into its downlinks.
 pub struct Agent {
@@ -97,11 +96,6 @@ impl Agent {
         self.received(token, Some(Remark::Unconfirmed));
     }
 
-    /// The receiver has refused a downlink for good.
-    pub fn refused(&mut self, token: Token, reason: &str) {
-        self.received(token, Some(Remark::Reason(shortened(reason))));
-    }
-
     /// The device has acknowledged a downlink of QoS 1.
     pub fn acknowledged(&mut self, token: Token) {
         self.received(token, None);
@@ -126,11 +120,6 @@ impl Agent {
     /// Whether other messages have taken the room of a command during its handover. Then they must wait for the next handover.
     pub fn is_overdue(&self) -> bool {
         self.queues.is_overdue()
-    }
-
-    /// Whether downlinks wait, even if none is ready.
-    pub fn has_downlinks(&self) -> bool {
-        self.queues.has_downlinks()
     }
 
     /// For a connection that has no room for a downlink. It must always poll this or [`Self::poll_next`].

@@ -85,7 +85,7 @@ pub enum End {
 #[derive(Debug)]
 pub(super) enum Event {
     Subscribed,
-    /// A downlink was acknowledged or, with a remark, only written or refused.
+    /// A downlink was acknowledged or, with a remark, only written.
     Received(Serial, Token, Option<Remark>),
     /// The connection has room for the first downlink, which is this command.
     HandOver(Carried),
@@ -206,10 +206,6 @@ impl Queues {
     pub(super) fn is_overdue(&self) -> bool {
         let state = self.0.lock();
         state.downlinks.front().is_some_and(|(first, _)| first.token.number == state.overdue)
-    }
-
-    pub(super) fn has_downlinks(&self) -> bool {
-        !self.0.lock().downlinks.is_empty()
     }
 
     pub(super) fn take_events(&self) -> VecDeque<Event> {

@@ -164,6 +164,9 @@ async fn every_message_of_sparkplug_has_its_effect() {
 async fn every_message_of_thingsboard_has_its_effect() {
     let table = r#"
         v1/devices/me/telemetry | {"t":1} | readings
+        v1/devices/me/telemetry | [{"ts":1,"values":{"Modbus_LOGS":"a: 7","LOGS":"a: 7"}}] | stored
+        v1/devices/me/telemetry | {"LOGS":"a: 7","t":1} | {"t":1}
+        v1/devices/me/telemetry | {"SAWN_LOGS":7} | readings
         v1/devices/me/attributes | {"fw":1} | reported
         v1/devices/me/attributes/request/1 | {} | twin
         v1/devices/me/rpc/request/1 | {"method":"getSessionLimits"} | answered

@@ -3,6 +3,7 @@
 //! The rows of the type handle a device's own telemetry, attributes and RPC. This file has requests, and all that concerns children.
 
 use bytes::Bytes;
+use drover_cluster::wire::mentions::{CONNECTOR, is_log};
 use drover_core::device::Channel;
 use drover_core::document::Value;
 use drover_core::ids::LogTime;
@@ -14,6 +15,7 @@ use super::dialect::{Change, Completion, Dialect, Heard, Order, Outgoing, Part, 
 use super::values::{self, Json, Members};
 use crate::up::Reply;
 
+const TELEMETRY: &str = "v1/devices/me/telemetry";
 const ATTRIBUTES: &str = "v1/devices/me/attributes";
 const ATTRIBUTES_REQUEST: &str = "v1/devices/me/attributes/request/";
 const RPC_REQUEST: &str = "v1/devices/me/rpc/request/";
@@ -75,6 +77,9 @@ impl Dialect for Thingsboard {
             let topic = format!("v1/devices/me/rpc/response/{id}");
             return Ok(Some(Heard::answered(Outgoing::json(topic, &rpc(payload)?))));
         }
+        if let Some(part) = without_children(topic, payload) {
+            return Ok(Some(Heard::of([part])));
+        }
         let asks = topic.starts_with(ATTRIBUTES_REQUEST);
         Ok(asks.then(|| Heard::of([Part { asks, ..Part::default() }])))
     }
@@ -130,6 +135,39 @@ impl Dialect for Thingsboard {
             None => Outgoing::json("v1/gateway/attributes/response", &of_child(&request, twin)),
         }])
     }
+}
+
+/// The gateway's log lines and the configurations of its connectors have data of children. They stay in the stored message, where
+/// an erasure finds them, and become neither readings nor properties. `None`: the message has neither.
+fn without_children(topic: &str, payload: &[u8]) -> Option<Part> {
+    let has = |word: &str| str::from_utf8(payload).is_ok_and(|text| text.contains(word));
+    let (mut part, mut is_changed) = (Part::default(), false);
+    if topic == TELEMETRY && has("LOGS") {
+        let mut body: Json = drover_core::json::from_slice(payload).ok()?;
+        part.readings = drop_logs(&mut body, &mut is_changed).then_some(body);
+    } else if topic == ATTRIBUTES && has(CONNECTOR) {
+        let mut body = values::parse(payload).ok()?;
+        for connector in body.values_mut().filter_map(Json::as_object_mut) {
+            is_changed |= connector.remove(CONNECTOR).is_some();
+        }
+        part.reported = Some(body);
+    }
+    is_changed.then_some(part)
+}
+
+/// Returns whether more than a timestamp is left.
+fn drop_logs(json: &mut Json, is_changed: &mut bool) -> bool {
+    if let Some(items) = json.as_array_mut() {
+        items.retain_mut(|item| drop_logs(item, is_changed));
+        return !items.is_empty();
+    }
+    let Some(members) = json.as_object_mut() else { return true };
+    members.retain(|key, it| {
+        let is_line = is_log(key) && it.is_string();
+        *is_changed |= is_line;
+        !is_line && (key != "values" || drop_logs(it, is_changed))
+    });
+    members.keys().any(|key| key != "ts")
 }
 
 /// Answers a call that the device makes. Without its limits, the gateway sends no data of its children.

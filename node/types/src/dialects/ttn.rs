@@ -6,17 +6,15 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drover_core::device::Channel;
-use drover_core::document::{Object, Value};
+use drover_core::document::Object;
 use drover_core::ids::{DeviceId, LogTime};
+use drover_core::mailbox::Handover;
 use serde_json::json;
 
 use super::dialect::{Dialect, Heard, Order, Outgoing, Part};
 use super::lorawan::{self, Uplink};
 use super::values::{self, Json};
-use crate::push_target::is_id;
-
-/// The reported properties that name a sensor at the server.
-const IDS: [&str; 2] = ["applicationId", "deviceId"];
+use crate::push_target::{IDS, PushTarget};
 
 pub(super) struct Ttn {
     gateway: DeviceId,
@@ -62,13 +60,21 @@ impl Dialect for Ttn {
     fn command(&self, order: &Order<'_>) -> Result<Outgoing, String> {
         let topic = order.child.and_then(|eui| self.topics.get(eui));
         let topic = topic.ok_or("The Things Stack has not reported this sensor")?;
-        let downlink = lorawan::downlink(order, ["f_port", "frm_payload", "decoded_payload"])?;
+        let mut downlink = lorawan::downlink(order, ["f_port", "frm_payload", "decoded_payload"])?;
+        if let Some((child, expires)) = order.child.zip(order.expires) {
+            let mark = PushTarget::mark(child, order.id.into(), expires);
+            downlink["correlation_ids"] = json!([mark]);
+        }
         Ok(Outgoing::json(topic, &json!({ "downlinks": [downlink] })))
     }
 
+    /// The receiver is a task of the hub. It asks the mailbox again before it posts the command.
+    fn handover(&self, _: &Outgoing) -> Handover {
+        Handover::Expiring
+    }
+
     fn recall(&mut self, child: &str, reported: &Object) {
-        let id = |key: &str| reported.get(key).and_then(Value::as_text).filter(|it| is_id(it));
-        if let [Some(application), Some(device)] = IDS.map(id) {
+        if let Some([application, device]) = PushTarget::address(reported) {
             let topic = format!("{}/down/{application}/{device}", self.gateway);
             self.topics.insert(child.to_owned(), topic);
         }

@@ -43,6 +43,14 @@ async fn send(nodes: &Nodes, notes: &[String; 2]) -> Result<()> {
     let login = broker::basic_header("things");
     for ((name, eui), note) in ["a", "b"].into_iter().zip(EUIS).zip(notes) {
         let body = json!({ "note": note });
+        let log = json!([{"ts": 1, "values": {format!("{eui}_LOGS"): format!("{name}: {note}")}}]);
+        let slaves = json!({"slaves": [{"deviceName": name, "host": note}]});
+        let connector = json!({eui: {"type": "modbus", "configurationJson": slaves}});
+        let mut hall = connect(nodes, "hall").await?;
+        hall.publish("v1/devices/me/telemetry", log.to_string()).await?;
+        hall.publish("v1/devices/me/attributes", connector.to_string()).await?;
+        let devices = json!({"code": 200, "resp": {name: note}});
+        hall.publish("v1/devices/me/rpc/response/1", devices.to_string()).await?;
         for topic in [format!("zig/{name}"), format!("homeassistant/sensor/{eui}/note/config")] {
             zig.send(Publish::new(&topic, body.to_string()).retained()).await?;
         }
@@ -110,11 +118,16 @@ async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()
     assert_eq!(on_disk().await, [true; 2]);
     assert_eq!(in_sql(&nodes, secret).await?, [true; 2]);
 
+    for (id, ..) in GATEWAYS {
+        let (twin, latest) = (admin.twin(id).await?, run(&nodes, &format!("readings {id}")).await?);
+        assert!(!format!("{twin:?} {latest}").contains(secret), "{id}: {twin:?} {latest}");
+    }
+
     let before = count(&admin.all_messages().await?, kept);
     for verb in ["delete", "erase"] {
         for (id, _, [child, _]) in GATEWAYS {
             let said = run(&nodes, &format!("devices {verb} {id}~{child}")).await?;
-            assert_eq!(said.contains("the gateway's own readings"), verb == "erase", "{said}");
+            assert_eq!(said.contains("to report as its own"), verb == "erase", "{said}");
         }
     }
     let all = admin.all_messages().await?;

@@ -1,14 +1,16 @@
 //! Posts the commands for LoRaWAN sensors to The Things Stack, which does not connect to the hub.
 //!
 //! The leader of a gateway's shard opens a session in the gateway's place. Mailboxes, codecs and fencing then work as for a
-//! connected gateway, and each downlink becomes one request. A failed request ends the session, so its command is sent again (P3).
+//! connected gateway. The session only encodes commands. `sensors` posts and withdraws them, and outlives the session.
+
+mod sensors;
+mod server;
 
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::error::with_causes;
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_core::access::ProvenDevice;
@@ -18,15 +20,14 @@ use drover_core::device::Status;
 use drover_edge::auth::Authenticator;
 use drover_types::agent::{Agent, Downlink, Next};
 use drover_types::{PushTarget, Type};
-use reqwest::header::CONTENT_TYPE;
-use reqwest::{Client, StatusCode};
+use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, warn};
 
-use super::ANSWER_TIMEOUT;
-use super::webhook::{beginning, client_builder};
+use self::sensors::Sensors;
+use self::server::{Failure, Server, mark_in};
 
 /// How soon a changed type or a new leader is noticed.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -79,9 +80,26 @@ struct Pusher {
 
 impl Pusher {
     async fn run(self) {
+        let server = match Server::new(self.target.clone()) {
+            Ok(server) => server,
+            Err(problem) => {
+                warn!(device = %self.target.device, problem, "The Things Stack gets no downlinks");
+                return;
+            }
+        };
+        let sensors = Arc::new(Sensors::new(server, self.cluster.clone(), self.stop.clone()));
+        let sweep = Box::pin(async {
+            while sensors.sweep(&self.target.device).await.is_err() {
+                sleep(CHECK_PERIOD).await;
+            }
+        });
+        tokio::join!(self.stop.run_until_cancelled(sweep), self.stay_connected(&sensors));
+    }
+
+    async fn stay_connected(&self, sensors: &Arc<Sensors>) {
         while !self.stop.is_cancelled() {
             let mut pause = CHECK_PERIOD;
-            if let Err(problem) = Box::pin(self.connect()).await {
+            if let Err(problem) = Box::pin(self.connect(sensors)).await {
                 warn!(device = %self.target.device, problem, "The Things Stack gets no downlinks");
                 pause = OUTAGE_PAUSE;
             }
@@ -90,18 +108,16 @@ impl Pusher {
     }
 
     /// Serves one session to its end. An error is a failure of the receiver.
-    async fn connect(&self) -> Result<(), String> {
+    async fn connect(&self, sensors: &Arc<Sensors>) -> Result<(), String> {
         let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
         let Some(proven) = self.gateway().await else { return Ok(()) };
-        let client =
-            client_builder(None, ANSWER_TIMEOUT)?.build().map_err(|error| error.to_string())?;
         let (model_id, will, terms) = (None, None, None);
         let open = OpenSession { proven, clean_session: true, model_id, will, terms, deliveries };
         let Ok(session) = self.cluster.open_session(open).await.map(Arc::new) else {
             return Ok(());
         };
         let mut agent = self.agent(&session, delivered);
-        let served = self.stop.run_until_cancelled(self.serve(&client, &mut agent)).await;
+        let served = self.stop.run_until_cancelled(self.serve(sensors, &mut agent)).await;
         agent.close().await;
         if let Some(session) = Arc::into_inner(session) {
             // If this fails, the session's end is announced.
@@ -130,10 +146,9 @@ impl Pusher {
         agent
     }
 
-    async fn serve(&self, client: &Client, agent: &mut Agent) -> Result<(), String> {
+    async fn serve(&self, sensors: &Arc<Sensors>, agent: &mut Agent) -> Result<(), String> {
         let mut waking = interval(WAKE_PERIOD);
         waking.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut has_stale_ids = false;
         loop {
             let next = tokio::select! {
                 biased;
@@ -146,39 +161,36 @@ impl Pusher {
                     debug!(device = %self.target.device, ?end, "the session for downlinks has ended");
                     return Ok(());
                 }
-                // A new session reads the ids again. No downlink waits now, so none loses a delivery.
-                None if has_stale_ids && !agent.has_downlinks() => return Ok(()),
                 None => {
                     agent.wake_children();
                     continue;
                 }
             };
-            let (status, text) = tokio::select! {
-                answer = self.post(client, &downlink) => answer?,
+            tokio::select! {
+                taken = self.forward(sensors, downlink) => taken?,
                 _ = poll_fn(|context| agent.poll_end(context)) => return Ok(()),
-            };
-            let problem = format!("The Things Stack answered {status} {text}");
-            let is_busy = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
-            if status.is_success() {
-                agent.written(downlink.token);
-            } else if status.is_client_error() && !is_busy.contains(&status) {
-                agent.refused(downlink.token, problem.trim_end());
-            } else {
-                return Err(problem);
             }
-            has_stale_ids |= status == StatusCode::NOT_FOUND;
         }
     }
 
-    /// Returns the status and the beginning of the answer.
-    async fn post(&self, client: &Client, down: &Downlink) -> Result<(StatusCode, String), String> {
-        let PushTarget { url, webhook, key, .. } = &self.target;
-        let mut levels = down.topic.rsplit('/');
-        let (device, application) = (levels.next().unwrap_or(""), levels.next().unwrap_or(""));
-        let hook = format!("{url}/api/v3/as/applications/{application}/webhooks/{webhook}");
-        let request = client.post(format!("{hook}/devices/{device}/down/push")).bearer_auth(key);
-        let request = request.header(CONTENT_TYPE, "application/json").body(down.payload.clone());
-        let answer = request.send().await.map_err(|error| with_causes(&error))?;
-        Ok((answer.status(), beginning(answer).await))
+    /// A desired property has no mark and never expires, so it is posted at once. After an error, the next session sends it again.
+    async fn forward(&self, sensors: &Arc<Sensors>, down: Downlink) -> Result<(), String> {
+        let body: Value =
+            drover_core::json::from_slice(&down.payload).map_err(|it| it.to_string())?;
+        if let Some(mark) = mark_in(&body["downlinks"][0]) {
+            let child = self.target.device.child(PushTarget::child_in(mark).unwrap_or_default());
+            let child = child.map_err(|wrong| wrong.to_string())?;
+            sensors.tend(child, Some((mark.to_owned(), down.payload))).await;
+            return Ok(());
+        }
+        let address = [1, 0].map(|it| down.topic.rsplit('/').nth(it).unwrap_or("").to_owned());
+        match sensors.server.push(&address, down.payload).await {
+            Ok(()) => Ok(()),
+            Err(Failure::Refused(_, problem)) => {
+                warn!(topic = %down.topic, problem, "a desired property was not sent");
+                Ok(())
+            }
+            Err(Failure::Outage(problem)) => Err(problem),
+        }
     }
 }

@@ -1,0 +1,308 @@
+//! Keeps each sensor's queue at The Things Stack in line with its mailbox (`docs/decisions/0091`).
+//!
+//! A downlink carries the mark of its command. So the queue and the mailbox are the only durable state: a marked downlink whose
+//! command is not open is withdrawn. A command is posted only to an empty queue, and is complete once it has left the queue.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drover_cluster::{Cluster, Error};
+use drover_core::change::Refusal;
+use drover_core::ids::{CommandSequence, DeviceId, SessionEpoch};
+use drover_core::mailbox::{Command, Handover, Remark};
+use drover_core::operations::{ConcludeCommand, HandOverCommand};
+use drover_types::PushTarget;
+use reqwest::StatusCode;
+use serde_json::Value;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::server::{Address, Failure, Server, mark_in};
+
+/// The withdrawal begins this long before the expiry, so that it ends in time.
+const MARGIN_MS: u64 = 3_000;
+/// How soon the end of a posted command is noticed.
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+/// The pause between two reads of a queue doubles while nothing changes.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Between the routine reads of all sensors. The rest of the server's rate limit is left for withdrawals.
+const ROUTINE_GAP: Duration = Duration::from_millis(200);
+/// The server takes downlinks out of the queue for a moment when it encrypts them again.
+const REQUEUE_TIME: Duration = Duration::from_millis(500);
+const SENSORS_AT_ONCE: usize = 32;
+
+/// The encoded commands of one sensor, by mark.
+type Bodies = BTreeMap<String, Bytes>;
+
+pub(super) struct Sensors {
+    pub(super) server: Server,
+    cluster: Cluster,
+    stop: CancellationToken,
+    /// Each entry has a task, which removes it.
+    busy: Mutex<BTreeMap<DeviceId, Bodies>>,
+    turns: Semaphore,
+    routine: Mutex<()>,
+}
+
+/// The task of one sensor.
+struct Sensor {
+    all: Arc<Sensors>,
+    id: DeviceId,
+    /// Kept for the withdrawal after the sensor's deletion.
+    address: Option<Address>,
+    /// The mark of the downlink that is known to have reached the queue.
+    posted: Option<String>,
+    /// The command whose end cuts the pause short.
+    watched: Option<CommandSequence>,
+    pause: Duration,
+}
+
+impl Sensors {
+    pub(super) fn new(server: Server, cluster: Cluster, stop: CancellationToken) -> Self {
+        let turns = Semaphore::new(SENSORS_AT_ONCE);
+        Self { server, cluster, stop, busy: Mutex::default(), turns, routine: Mutex::default() }
+    }
+
+    /// Starts the sensor's task unless it runs, and gives it the mark and the body of a command.
+    pub(super) async fn tend(self: &Arc<Self>, id: DeviceId, body: Option<(String, Bytes)>) {
+        let mut busy = self.busy.lock().await;
+        if !busy.contains_key(&id) {
+            let (all, id, stop) = (Arc::clone(self), id.clone(), self.stop.clone());
+            let sensor =
+                Sensor { all, id, address: None, posted: None, watched: None, pause: PAUSE_MIN };
+            tokio::spawn(async move { stop.run_until_cancelled(Box::pin(sensor.run())).await });
+        }
+        busy.entry(id).or_default().extend(body);
+    }
+
+    /// Finds the downlinks of former leaders. All queues are read, because a mailbox forgets commands that have ended.
+    pub(super) async fn sweep(self: &Arc<Self>, gateway: &DeviceId) -> Result<(), Error> {
+        let mut unlikely = Vec::new();
+        for child in self.cluster.children(gateway).await? {
+            let commands = self.mailbox(&child).await?;
+            if commands.iter().any(|it| may_be_posted(it) && !it.is_completed()) {
+                self.tend(child, None).await;
+            } else {
+                unlikely.push(child);
+            }
+        }
+        for child in unlikely {
+            self.routine_turn().await;
+            self.tend(child, None).await;
+        }
+        Ok(())
+    }
+
+    async fn routine_turn(&self) {
+        let _turn = self.routine.lock().await;
+        sleep(ROUTINE_GAP).await;
+    }
+
+    /// A deleted sensor has no commands.
+    async fn mailbox(&self, id: &DeviceId) -> Result<Vec<Command>, Error> {
+        let (mut all, mut next) = (Vec::new(), Some(CommandSequence::default()));
+        while let Some(after) = next {
+            let page = match self.cluster.commands(id, after, 1000, false).await {
+                Err(Error::Refused(Refusal::DeviceNotFound { .. })) => return Ok(Vec::new()),
+                page => page?,
+            };
+            all.extend(page.commands.into_iter().map(|(command, _)| command));
+            next = page.next;
+        }
+        Ok(all)
+    }
+
+    fn is_open(&self, command: &Command) -> bool {
+        command.is_waiting() && self.cluster.now().plus_ms(MARGIN_MS) < command.expires
+    }
+}
+
+impl Sensor {
+    async fn run(mut self) {
+        let (all, mut has_failed) = (Arc::clone(&self.all), false);
+        loop {
+            // The hub of a backup may still run, and have downlinks in the queue (P12).
+            all.cluster.until_released().await;
+            let turn = all.turns.acquire().await;
+            let outcome = Box::pin(self.step()).await;
+            drop(turn);
+            if let (Err(problem), false) = (&outcome, has_failed) {
+                warn!(device = %self.id, %problem, "cannot update the queue at The Things Stack");
+            }
+            has_failed = outcome.is_err();
+            if !has_failed && self.posted.is_none() {
+                let mut busy = all.busy.lock().await;
+                if busy.get(&self.id).is_none_or(BTreeMap::is_empty) {
+                    busy.remove(&self.id);
+                    return;
+                }
+            }
+            self.wait(!matches!(outcome, Err(Failure::Outage(_)))).await;
+        }
+    }
+
+    async fn wait(&mut self, is_routine: bool) {
+        let (all, pause) = (Arc::clone(&self.all), self.pause);
+        let paused = async move {
+            sleep(pause).await;
+            if is_routine {
+                all.routine_turn().await;
+            }
+        };
+        let has_ended = tokio::select! {
+            () = paused => false,
+            () = self.until_ended() => true,
+        };
+        self.pause = PAUSE_MAX.min(pause * 2);
+        if has_ended {
+            (self.watched, self.pause) = (None, PAUSE_MIN);
+        }
+    }
+
+    /// Also returns if the command cannot be read.
+    async fn until_ended(&self) {
+        let Some(sequence) = self.watched else { return std::future::pending().await };
+        let after = CommandSequence::new(sequence.get().saturating_sub(1));
+        loop {
+            sleep(WATCH_PERIOD).await;
+            let Ok(page) = self.all.cluster.commands(&self.id, after, 1, false).await else {
+                return;
+            };
+            if !page.commands.iter().any(|(it, _)| it.sequence == sequence && self.all.is_open(it))
+            {
+                return;
+            }
+        }
+    }
+
+    /// Compares the queue with the mailbox. It completes, withdraws and posts, in this order.
+    async fn step(&mut self) -> Result<(), Failure> {
+        match self.all.cluster.twin(&self.id).await {
+            Err(Error::Refused(Refusal::DeviceNotFound { .. })) => {}
+            twin => {
+                let reported = PushTarget::address(&twin?.reported.properties);
+                self.address = reported.or(self.address.take());
+            }
+        }
+        let Some(address) = self.address.clone() else {
+            self.commands().await?;
+            return Ok(());
+        };
+        // The queue comes first, so the mailbox has seen the command of each downlink.
+        let listed = self.queue(&address).await;
+        let (mut commands, bodies) = self.commands().await?;
+        let mut queue = match listed {
+            Ok(queue) => queue,
+            Err(failure) => return self.unlisted(failure, &commands).await,
+        };
+        if self.has_left(&queue) {
+            if let Some(index) = commands.iter().position(|it| Some(self.mark(it)) == self.posted) {
+                self.conclude(&commands.remove(index), Remark::Unconfirmed).await?;
+            }
+            self.pause = PAUSE_MIN;
+        }
+        commands.retain(|it| self.all.is_open(it));
+        let count = queue.len();
+        queue.retain(|it| mark_in(it).is_none_or(|mark| self.find(&commands, mark).is_some()));
+        // Set before the withdrawal. If its answer is lost, the missing downlink must not count as transmitted.
+        self.posted = queue.iter().find_map(mark_in).map(str::to_owned);
+        let posted = self.posted.as_deref().and_then(|mark| self.find(&commands, mark));
+        self.watched = posted.map(|command| command.sequence);
+        let is_empty = queue.is_empty();
+        if queue.len() < count {
+            self.all.server.keep(&address, queue).await?;
+        }
+        let next = commands.iter().find_map(|it| Some((it, bodies.get(&self.mark(it))?.clone())));
+        let Some((command, body)) = next.filter(|_| is_empty) else { return Ok(()) };
+        self.post(&address, command, body).await
+    }
+
+    async fn queue(&self, address: &Address) -> Result<Vec<Value>, Failure> {
+        let queue = self.all.server.queue(address).await?;
+        if !self.has_left(&queue) {
+            return Ok(queue);
+        }
+        sleep(REQUEUE_TIME).await;
+        self.all.server.queue(address).await
+    }
+
+    /// Returns the commands that have not ended, and the bodies. It frees the bodies of all other commands.
+    async fn commands(&self) -> Result<(Vec<Command>, Bodies), Error> {
+        let bodies = self.all.busy.lock().await.get(&self.id).cloned().unwrap_or_default();
+        let mut commands = self.all.mailbox(&self.id).await?;
+        commands.retain(Command::is_waiting);
+        if let Some(current) = self.all.busy.lock().await.get_mut(&self.id) {
+            // A newer body can belong to a command that came after the read.
+            current.retain(|it, _| !bodies.contains_key(it) || self.find(&commands, it).is_some());
+        }
+        Ok((commands, bodies))
+    }
+
+    /// If the server refuses to list the queue, this rejects the commands that cannot be in it.
+    async fn unlisted(&mut self, failure: Failure, commands: &[Command]) -> Result<(), Failure> {
+        let Failure::Refused(status, reason) = &failure else { return Err(failure) };
+        let mut is_clear = *status == StatusCode::NOT_FOUND;
+        for command in commands {
+            if may_be_posted(command) {
+                is_clear = false;
+            } else if command.is_locked() {
+                self.conclude(command, Remark::Reason(reason.clone())).await?;
+            }
+        }
+        if !is_clear {
+            return Err(failure);
+        }
+        self.posted = None;
+        Ok(())
+    }
+
+    /// The second handover marks the command as unconfirmed. The mailbox refuses it if the command has ended.
+    async fn post(&mut self, to: &Address, command: &Command, body: Bytes) -> Result<(), Failure> {
+        // A disabled sensor has no session, and a former leader must leave the command to the new one.
+        if !command.is_locked() || !self.all.cluster.leads(&self.id) {
+            return Ok(());
+        }
+        let (epoch, sequence) = (epoch_of(command)?, command.sequence);
+        let request = HandOverCommand { epoch, sequence, handover: Handover::Repeatable };
+        self.all.cluster.ask(&self.id, request).await?;
+        self.watched = Some(sequence);
+        match self.all.server.push(to, body).await {
+            Ok(()) => self.posted = Some(self.mark(command)),
+            Err(Failure::Refused(_, why)) => self.conclude(command, Remark::Reason(why)).await?,
+            Err(outage @ Failure::Outage(_)) => return Err(outage),
+        }
+        self.pause = PAUSE_MIN;
+        Ok(())
+    }
+
+    async fn conclude(&self, command: &Command, remark: Remark) -> Result<(), Error> {
+        let (epoch, sequence) = (epoch_of(command)?, command.sequence);
+        self.all.cluster.ask(&self.id, ConcludeCommand { epoch, sequence, remark }).await
+    }
+
+    fn has_left(&self, queue: &[Value]) -> bool {
+        self.posted.is_some() && queue.iter().all(|it| mark_in(it) != self.posted.as_deref())
+    }
+
+    fn find<'a>(&self, commands: &'a [Command], mark: &str) -> Option<&'a Command> {
+        commands.iter().find(|command| self.mark(command) == mark)
+    }
+
+    fn mark(&self, command: &Command) -> String {
+        let name = self.id.child_name().unwrap_or_default();
+        PushTarget::mark(&name, command.sequence.get(), command.expires)
+    }
+}
+
+fn may_be_posted(command: &Command) -> bool {
+    command.remark == Some(Remark::Unconfirmed)
+}
+
+fn epoch_of(command: &Command) -> Result<SessionEpoch, Error> {
+    command.epoch().ok_or(Error::Refused(Refusal::CommandNotLocked))
+}
