@@ -1,12 +1,14 @@
 //! The node, as an agent uses it, and the ways in which an agent waits for the cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_cluster::sessions::back_off;
 use drover_cluster::{Cluster, Error};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, stream};
+use tokio::time::timeout;
 
 use super::queues::Queues;
 use crate::catalogs::Catalogs;
@@ -14,6 +16,8 @@ use crate::formats::Decoders;
 
 /// Requests for children that are in flight at once. They share the entries of their shard's log.
 const TOGETHER_MAX: usize = 64;
+/// The longest wait for a codec. It frees the memory of a sender that is gone, and a retry uses a corrected codec.
+const DECODING_MAX: Duration = Duration::from_mins(5);
 
 pub(super) struct Hub {
     pub(super) cluster: Cluster,
@@ -28,6 +32,11 @@ where
     F: Future<Output = Result<T, Error>>,
 {
     back_off::patiently(request, || true).await
+}
+
+/// Refuses a message as busy if it waits too long for its codec. It is then neither stored nor acknowledged.
+pub(super) fn in_time<F: Future>(decoding: F) -> impl Future<Output = Result<F::Output, Error>> {
+    timeout(DECODING_MAX, decoding).map_err(|_| Error::Busy { what: "the decoder".to_owned() })
 }
 
 /// Runs one request for each of many children. The results keep the order.

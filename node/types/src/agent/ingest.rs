@@ -15,7 +15,7 @@ use drover_core::device::Status;
 use drover_core::ids::DeviceId;
 
 use super::claims;
-use super::hub::together;
+use super::hub::{in_time, together};
 use super::roster::{self, Refused, Roster};
 use super::uplink::{Reader, Tags, Uplink, Verdict, footprint};
 use crate::catalogs::Catalogs;
@@ -49,7 +49,7 @@ pub async fn ingest(
     let (mut uplinks, _memory) = loop {
         let memory = cluster.lease_json(|| Holder::device(device), bytes).await?;
         let mut dialect = dialects::start(device_type, device);
-        let uplink = reader.read(device_type, &tags, &mut dialect, publication.clone()).await;
+        let uplink = in_time(reader.read(device_type, &tags, &mut dialect, publication.clone())).await?;
         let actual = uplink.footprint();
         if actual <= bytes + EXCESS_BYTES_MAX {
             break ([uplink], memory);
@@ -116,7 +116,7 @@ async fn children(
         }
         for share in &uplinks[0].shares {
             if share.child == name {
-                reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes).await;
+                in_time(reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes)).await?;
             }
         }
         stored.extend(name);

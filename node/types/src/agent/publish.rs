@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::claims;
 use super::courier::Courier;
-use super::hub::{patiently, together};
+use super::hub::{in_time, patiently, together};
 use super::link::Link;
 use super::marks::Marks;
 use super::orders::Origin;
@@ -73,7 +73,7 @@ impl Worker {
             }
             let reader = Reader { catalog: &catalog, decoders: &self.hub.decoders, now };
             let mut uplink =
-                reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication).await;
+                in_time(reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication)).await?;
             uplink.claim(&claimed);
             bytes += uplink.bytes();
             part.push(uplink);
@@ -240,7 +240,7 @@ impl Worker {
                     dialect.recall(name, reported);
                 }
                 let (child, mut writes) = (link.session.device(), Writes::default());
-                reader.write((child, &link.tags), share, publication, &mut writes).await;
+                in_time(reader.write((child, &link.tags), share, publication, &mut writes)).await?;
                 share.writes = writes;
                 // The writes have the patch now, which can be large.
                 if let Some(reported) = &mut share.reported {

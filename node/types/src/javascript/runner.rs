@@ -1,6 +1,7 @@
 //! Calls `decodeUplink` and `encodeDownlink` of scripts. Scripts take turns, and so do the senders of each.
 
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +15,18 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::process::{Answer, CPU_MS_MAX, Process};
-use super::script::{Direction, Script, Sender};
+use super::script::{Admission, Direction, Script, Sender};
 
 /// After a call with more CPU time, its script and its sender leave as much time to those who were waiting. With turns alone, a slow codec
 /// would get almost all of the process.
 const QUICK: Duration = Duration::from_millis(10);
 /// The cost of an overrun, which includes a new process.
 const COST_MAX: Duration = Duration::from_millis(2 * CPU_MS_MAX);
+/// The pause after a decoder has failed to start.
+const START_RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Runner {
@@ -119,14 +123,24 @@ impl Runner {
         input: String,
     ) -> Result<Vec<u8>, String> {
         let place = self.places.take(&sender.identity, 1).await;
-        let turn = script.admit(&sender).await?;
+        let Admission { turn, shared_place } = script.admit(&sender).await?;
         let (script, process) = (Arc::clone(script), Arc::clone(&self.process));
         let (reply, result) = oneshot::channel();
         // In a task, so that a sender cannot avoid the cost by disconnecting.
         tokio::spawn(async move {
-            let mut slot = process.lock().await;
-            let (result, cost) = execute(&mut slot, &script, &sender, &input).await;
-            drop(slot);
+            let (result, cost) = loop {
+                let mut slot = process.lock().await;
+                let problem = match execute(&mut slot, &script, &sender, &input).await {
+                    Ok(executed) => break executed,
+                    Err(error) => format!("no decoder can start: {error}"),
+                };
+                drop(slot);
+                if !sender.is_uplink() || reply.is_closed() {
+                    break (Err(problem), Duration::ZERO);
+                }
+                warn!(problem, "messages wait for their codec");
+                sleep(START_RETRY).await;
+            };
             let is_awaited = process.try_lock().is_err();
             reply.send(result).ok();
             if cost > QUICK && is_awaited {
@@ -136,30 +150,25 @@ impl Runner {
             if cost > QUICK && script.is_in_use() {
                 sleep(cost).await;
             }
-            drop(place);
+            drop((shared_place, place));
         });
         result.await.map_err(|_| "the node is stopping")?
     }
 }
 
-/// Returns the result and its cost. After an overrun or a crash, the slot is empty.
+/// Returns the result and its cost. After an overrun or a crash, the slot is empty. Fails if no decoder can start.
 async fn execute(
     slot: &mut Option<Process>,
     script: &Script,
     sender: &Sender,
     input: &str,
-) -> (Result<Vec<u8>, String>, Duration) {
+) -> io::Result<(Result<Vec<u8>, String>, Duration)> {
     let mut process = slot.take().and_then(|mut it| it.is_running().then_some(it));
     let problem = loop {
         let is_new = process.is_none();
         let mut running = match process.take() {
             Some(running) => running,
-            None => match Process::start().await {
-                Ok(started) => started,
-                Err(error) => {
-                    return (Err(format!("no decoder can start: {error}")), Duration::ZERO);
-                }
-            },
+            None => Process::start().await?,
         };
         let result = match running.call(&script.source, input).await {
             Ok((Answer::Returned(json), cost)) => (Ok(json), cost),
@@ -171,10 +180,10 @@ async fn execute(
         };
         *slot = Some(running);
         script.trust(sender);
-        return result;
+        return Ok(result);
     };
     script.count_overrun(sender);
-    (Err(problem), COST_MAX)
+    Ok((Err(problem), COST_MAX))
 }
 
 /// Bytes as numbers with commas between them.
@@ -286,8 +295,8 @@ mod tests {
         let sender = Sender::new(None, Direction::Up);
         let calling = execute(&mut slot, &script, &sender, r#"{"now":0}"#);
         let killing = async { kill_process(id, Signal::KILL).expect("it runs") };
-        let ((result, _), ()) = tokio::join!(biased; calling, killing);
-        assert_eq!(result, Ok(b"{}".to_vec()));
+        let (executed, ()) = tokio::join!(biased; calling, killing);
+        assert_eq!(executed.expect("it starts").0, Ok(b"{}".to_vec()));
     }
 
     #[tokio::test]

@@ -1,29 +1,32 @@
 //! A codec in JavaScript, with its queue and the penalties of its senders (`docs/decisions/0089`).
 //!
 //! An overrun counts against the sender of the input. The codec itself is never switched off, because other devices need it.
+//! The overruns of others can delay a call, but never fail it.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use drover_cluster::admission::{Holder, Rate, Rates};
 use drover_cluster::hub::audit::current_holder;
 use drover_core::ids::DeviceId;
 use metrics::counter;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 
 use crate::metrics::CODEC_OVERRUNS;
 
 /// The third overrun suspends a sender for about a minute. Good messages in between earn nothing.
 const OF_SENDER: Rate = Rate { per_second: 1.0 / 60.0, burst: 2.0 };
-/// A gateway can invent children, so it also pays for them. Twenty bad children do not suspend their siblings.
+/// A gateway can invent children, so it also pays for them. Its calls wait while it is in debt.
 const OF_GATEWAY: Rate = Rate { per_second: 0.5, burst: 64.0 };
-/// After an overrun of its own, an identity's call fails if this many others happen while it waits. That limits the backlog of a
-/// codec that fails for a whole fleet. An identity whose last call kept the limits never fails because of others.
+/// If a sender's last call overran, its next one fails after it has waited for this many overruns. That limits the backlog of a
+/// codec that fails for a whole fleet.
 const OVERRUNS_AHEAD_MAX: u64 = 32;
-/// The same for an identity's first call: about a minute. A longer wait would keep a fleet's messages from being stored.
-const OVERRUNS_AHEAD_OF_FIRST_MAX: u64 = 256;
+/// For this long after an overrun, good calls do not make an identity proven. Otherwise it could alternate good and bad input.
+const PROBATION: Duration = Duration::from_mins(10);
 
 /// One version of a codec in JavaScript.
 pub struct Script {
@@ -38,8 +41,32 @@ pub struct Script {
 struct Penalties {
     senders: Rates,
     gateways: Rates,
-    /// How many overruns the next call of each identity waits for.
-    patience: parking_lot::Mutex<BTreeMap<Holder, u64>>,
+    records: parking_lot::Mutex<Records>,
+    /// Identities without a [`Standing`] share one place in the script's queue, however many they are.
+    newcomers: Arc<Mutex<()>>,
+    /// So do the suspects.
+    suspects: Arc<Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Records {
+    identities: BTreeMap<Holder, Standing>,
+    /// The senders whose last call overran, with its time.
+    culprits: BTreeMap<Holder, Instant>,
+}
+
+#[derive(Clone, Copy)]
+enum Standing {
+    Proven,
+    /// With the time of its last overrun.
+    Suspect(Instant),
+}
+
+/// The right to run a script.
+pub(super) struct Admission {
+    pub(super) turn: OwnedMutexGuard<()>,
+    /// The place of all newcomers, or of all suspects.
+    pub(super) shared_place: Option<OwnedMutexGuard<()>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -66,6 +93,11 @@ impl Sender {
         };
         Self { own, identity, direction }
     }
+
+    /// Whether the call decodes a message that will be stored.
+    pub(super) fn is_uplink(&self) -> bool {
+        matches!((&self.identity, self.direction), (Holder::Device(_), Direction::Up))
+    }
 }
 
 impl Script {
@@ -73,7 +105,9 @@ impl Script {
         let penalties = || Penalties {
             senders: Rates::new("codec overruns", OF_SENDER),
             gateways: Rates::new("codec overruns of gateways", OF_GATEWAY),
-            patience: parking_lot::Mutex::default(),
+            records: parking_lot::Mutex::default(),
+            newcomers: Arc::default(),
+            suspects: Arc::default(),
         };
         Self {
             source: source.into(),
@@ -84,20 +118,25 @@ impl Script {
     }
 
     /// Waits until it is the sender's turn. An error says why its call must not run. An identity must have one call here at a time.
-    pub(super) async fn admit(&self, sender: &Sender) -> Result<OwnedMutexGuard<()>, String> {
-        for (rates, holder) in self.accounts(sender) {
-            rates.try_spend(holder, 0).map_err(|_| {
-                "the codec is suspended for this sender for up to a minute, because its input keeps breaking limits"
-            })?;
-        }
+    pub(super) async fn admit(&self, sender: &Sender) -> Result<Admission, String> {
+        let Penalties { senders, gateways, records, newcomers, suspects } = self.penalties(sender);
+        senders.try_spend(&sender.own, 0).map_err(|_| {
+            "the codec is suspended for this sender for up to a minute, because its input keeps breaking limits"
+        })?;
+        // With this patience it cannot fail.
+        gateways.spend(&sender.identity, 0, Duration::MAX).await.ok();
         let before = self.overruns.load(Ordering::Relaxed);
-        let turn = Arc::clone(&self.turn).lock_owned().await;
-        let patience = self.penalties(sender).patience.lock().get(&sender.identity).copied();
+        let standing = records.lock().identities.get(&sender.identity).copied();
+        let shared_place = match standing {
+            Some(Standing::Proven) => None,
+            Some(Standing::Suspect(_)) => Some(Arc::clone(suspects).lock_owned().await),
+            None => Some(Arc::clone(newcomers).lock_owned().await),
+        };
         let ahead = self.overruns.load(Ordering::Relaxed) - before;
-        if ahead >= patience.unwrap_or(OVERRUNS_AHEAD_OF_FIRST_MAX) {
+        if ahead >= OVERRUNS_AHEAD_MAX && records.lock().culprits.contains_key(&sender.own) {
             return Err("the codec breaks limits for many devices: correct it".to_owned());
         }
-        Ok(turn)
+        Ok(Admission { turn: Arc::clone(&self.turn).lock_owned().await, shared_place })
     }
 
     pub(super) fn is_in_use(&self) -> bool {
@@ -106,25 +145,32 @@ impl Script {
 
     /// Notes a call that has kept the limits.
     pub(super) fn trust(&self, sender: &Sender) {
-        self.penalties(sender).patience.lock().insert(sender.identity.clone(), u64::MAX);
+        let mut records = self.penalties(sender).records.lock();
+        records.culprits.remove(&sender.own);
+        let standing = records.identities.entry(sender.identity.clone()).or_insert(Standing::Proven);
+        if matches!(*standing, Standing::Suspect(since) if since.elapsed() >= PROBATION) {
+            *standing = Standing::Proven;
+        }
     }
 
     pub(super) fn count_overrun(&self, sender: &Sender) {
-        self.penalties(sender).patience.lock().insert(sender.identity.clone(), OVERRUNS_AHEAD_MAX);
+        let Penalties { senders, gateways, records, .. } = self.penalties(sender);
         counter!(CODEC_OVERRUNS).increment(1);
         self.overruns.fetch_add(1, Ordering::Relaxed);
-        for (rates, holder) in self.accounts(sender) {
-            rates.charge(holder, 1);
+        senders.charge(&sender.own, 1);
+        gateways.charge(&sender.identity, 1);
+        let (mut records, now) = (records.lock(), Instant::now());
+        let Records { identities, culprits } = &mut *records;
+        identities.insert(sender.identity.clone(), Standing::Suspect(now));
+        culprits.insert(sender.own.clone(), now);
+        // Children expire, because a gateway can invent any number of them.
+        if sender.own != sender.identity {
+            culprits.retain(|own, at| now < *at + PROBATION || identities.contains_key(own));
         }
     }
 
     fn penalties(&self, sender: &Sender) -> &Penalties {
         &self.penalties[sender.direction as usize]
-    }
-
-    fn accounts<'a>(&'a self, sender: &'a Sender) -> [(&'a Rates, &'a Holder); 2] {
-        let Penalties { senders, gateways, .. } = self.penalties(sender);
-        [(senders, &sender.own), (gateways, &sender.identity)]
     }
 }
 
@@ -142,8 +188,6 @@ impl fmt::Debug for Script {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use drover_cluster::admission::Pool;
     use drover_cluster::hub::audit::acting;
     use drover_core::audit::{Actor, ActorKind, Protocol};
@@ -189,7 +233,10 @@ mod tests {
         sleep(Duration::from_mins(1)).await;
         assert!(script.admit(&up(&child(0))).await.is_ok());
         let senders = (1..200).map(child).chain([id("pump")]).map(|it| up(&it));
-        assert_eq!(overruns(&script, senders).await, 65 + 1);
+        let began = Instant::now();
+        assert_eq!(overruns(&script, senders).await, 199 + 1);
+        assert!(began.elapsed() >= Duration::from_secs(2 * (199 - 66)));
+        assert!(script.admit(&up(&child(200))).await.is_ok(), "a sibling only waits");
     }
 
     #[tokio::test(start_paused = true)]
@@ -206,15 +253,35 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_codec_that_fails_for_a_fleet_has_a_limited_backlog_and_stays_on() {
         let script = Script::new("");
-        assert_eq!(overruns(&script, fleet(300)).await, 256);
+        assert_eq!(overruns(&script, fleet(300)).await, 300);
         assert_eq!(overruns(&script, fleet(100)).await, 32);
         assert!(script.admit(&up(&id("pump-99"))).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_device_whose_last_call_kept_the_limits_runs_behind_any_flood() {
+    async fn a_sender_without_an_overrun_runs_behind_any_flood() {
+        let script = Script::new("");
+        assert_eq!(overruns(&script, fleet(1_000).chain([up(&id("valve"))])).await, 1_000 + 1);
+        let [bad, sibling] = ["a", "b"].map(|name| up(&id("gateway").child(name).unwrap()));
+        script.count_overrun(&bad);
+        assert_eq!(overruns(&script, fleet(1_000).chain([sibling])).await, 32 + 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_proven_sender_overtakes_newcomers_and_suspects() {
         let (script, honest) = (Script::new(""), up(&id("valve")));
         script.trust(&honest);
-        assert_eq!(overruns(&script, fleet(300).chain([honest])).await, 256 + 1);
+        for alternating in fleet(100) {
+            script.count_overrun(&alternating);
+            script.trust(&alternating);
+        }
+        let ahead = async {
+            sleep(Duration::from_millis(10)).await;
+            let before = script.overruns.load(Ordering::Relaxed);
+            assert!(script.admit(&honest).await.is_ok());
+            script.overruns.load(Ordering::Relaxed) - before
+        };
+        let (all, ahead) = tokio::join!(overruns(&script, fleet(300)), ahead);
+        assert!(all == 300 && ahead <= 2, "{ahead} of {all}");
     }
 }
