@@ -37,4 +37,14 @@ with connect(1) as reader, connect(2) as culprit:
         third.execute("SELECT 1")
         say("resumed", culprit.execute("SHOW statement_timeout").fetchone())
         say("same transaction", culprit.execute("SELECT now(), 1").fetchone() == before)
+
+        # A query and a savepoint keep both engines.
+        third.execute("SET statement_timeout = '1s'")
+        culprit.execute("SAVEPOINT kept")
+        try:
+            third.execute("SELECT %s::int", (1,))
+        except psycopg.Error as error:
+            say("waited", error.sqlstate)
+        culprit.execute("ROLLBACK")
+        say("in turn", third.execute("SHOW statement_timeout").fetchone())
     say("rows", 1 + sum(1 for _ in rows))

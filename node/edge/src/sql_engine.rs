@@ -7,7 +7,6 @@ mod process;
 mod store;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::admission::{Holder, Pool, Rate, Rates};
@@ -16,7 +15,7 @@ use drover_core::refusal::Class;
 use drover_proto::engine::{self, Failure, Statement};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Streaming;
 
@@ -30,7 +29,7 @@ use crate::service::problem::Problem;
 use drover_base::config;
 
 // SQLSTATE codes (PostgreSQL: appendix A).
-const CANCELLED: &str = "57014";
+pub const CANCELLED: &str = "57014";
 const OUT_OF_MEMORY: &str = "53200";
 const TOO_MANY: &str = "53300";
 const TOO_LARGE: &str = "54000";
@@ -40,8 +39,6 @@ const INTERNAL: &str = "XX000";
 
 /// An identity whose engines keep failing waits ten seconds for each new one.
 const CRASHES: Rate = Rate { per_second: 0.1, burst: 6.0 };
-/// The longest wait for an engine.
-const WAIT_MAX: Duration = Duration::from_secs(20);
 
 pub fn failure(code: &str, text: impl Into<String>) -> Failure {
     Failure { code: code.to_owned(), text: text.into() }
@@ -77,19 +74,16 @@ impl SqlEngine {
         }
     }
 
-    /// Waits while the engine of an identity is being drained for another. The caller must hold no claim.
-    pub async fn give_way(&self, holder: &Holder) {
-        give_way(&self.engines, holder).await;
-    }
-
     /// Returns the engine of an identity, if it is running.
     pub fn running(&self, holder: &Holder) -> Option<(Process, Claim)> {
         self.engines.lock().claim(holder)
     }
 
     /// Returns the engine of an identity, or starts one. Call it only for authenticated clients.
+    ///
+    /// It waits for the identity's turn without a deadline, and is cancel-safe. The caller must hold no claim on a running engine.
     pub async fn engine(&self, holder: &Holder) -> Result<(Process, Claim), Failure> {
-        self.give_way(holder).await;
+        give_way(&self.engines, holder).await;
         if let Some(running) = self.running(holder) {
             return Ok(running);
         }
@@ -108,9 +102,7 @@ impl SqlEngine {
                 running = retry(|| this.running(&holder)) => Ok(running),
             }
         }));
-        let text = "other users and policies use all SQL engines of this node: try again, use another node, or raise sql.engines";
-        let started = timeout(WAIT_MAX, starting).await.map_err(|_| failure(TOO_MANY, text))?;
-        started.unwrap_or_else(|_| Err(process::stopping()))
+        starting.await.unwrap_or_else(|_| Err(process::stopping()))
     }
 
     fn try_start(&self, holder: &Holder) -> Result<Option<(Process, Claim)>, Failure> {

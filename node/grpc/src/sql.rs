@@ -20,7 +20,8 @@ impl Sql for Service {
         let caller = caller(&request).clone();
         let guard = self.readers.guard(&caller)?;
         let statement = request.into_inner().statement;
-        let mut rows = self.sql_engine.query(&caller, statement).await?;
+        let starting = Box::pin(self.sql_engine.query(&caller, statement));
+        let mut rows = guard.unless_stopped(guard.wait(starting)).await??;
         let first = guard.unless_stopped(next(&mut rows, &guard)).await?;
         let others = stream::try_unfold((rows, guard), |(mut rows, guard)| async move {
             let next = guard.unless_stopped(next(&mut rows, &guard)).await?;

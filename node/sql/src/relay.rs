@@ -5,23 +5,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drover_cluster::admission::Holder;
 use drover_core::access::Permission;
 use drover_edge::service::authorization::Caller;
-use drover_edge::sql_engine::{Claim, Process, SqlEngine};
+use drover_edge::sql_engine::{CANCELLED, Claim, Process, SqlEngine, failure};
 use drover_proto::engine::{
     Done, Empty, Failure, Input, Open, Output, SessionState, input, output,
 };
 use prost::Message as _;
 use tokio::io::AsyncWrite;
 use tokio::sync::{Notify, mpsc};
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::messages::{End, error_response, fatal, frame, send};
 
+const FLUSH: u8 = b'H';
 // Kinds of messages that are answered by ReadyForQuery.
 const QUERY: u8 = b'Q';
 const SYNC: u8 = b'S';
@@ -42,6 +45,7 @@ pub(super) struct Relay<W> {
     can_resume: bool,
     is_pinned: bool,
     awaits_sync: bool,
+    statement_timeout: Option<Duration>,
 }
 
 /// The session at one engine. It ends when this is dropped.
@@ -74,6 +78,7 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
             can_resume: true,
             is_pinned: false,
             awaits_sync: false,
+            statement_timeout: None,
         }
     }
 
@@ -85,14 +90,49 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
         self.ready().await
     }
 
-    pub(super) async fn answer(&mut self, kind: u8, body: &[u8]) -> Result<(), End> {
-        if self.claim.is_none() && !self.awaits_sync {
-            self.sql_engine.give_way(&self.holder).await;
+    /// `time_max` begins when the session has an engine. A client that reads nothing would keep its rows in memory.
+    pub(super) async fn answer(&mut self, kind: u8, body: &[u8], time_max: Duration) -> Result<(), End> {
+        let turn = if self.needs_engine(kind) { self.wait_for_turn().await } else { Ok(()) };
+        let answering = async {
+            match turn {
+                Ok(()) => self.answer_in_turn(kind, body).await,
+                Err(failure) => self.fail(kind, &failure).await,
+            }
+        };
+        timeout(time_max, answering).await.map_err(|_| End::Closed)?
+    }
+
+    /// The end of a statement must not wait for another turn.
+    fn needs_engine(&self, kind: u8) -> bool {
+        !self.awaits_sync && !matches!(kind, SYNC | FLUSH)
+    }
+
+    /// Claims an engine. As with a lock in PostgreSQL, only `statement_timeout` or the client ends the wait.
+    async fn wait_for_turn(&mut self) -> Result<(), Failure> {
+        let is_linked = self.link.as_ref().is_some_and(|link| !link.process.has_ended());
+        if !self.can_resume || (is_linked && self.claim.is_some()) {
+            return Ok(());
         }
+        self.claim = None;
+        let patience = self.statement_timeout.unwrap_or(Duration::MAX);
+        let waiting = timeout(patience, self.sql_engine.engine(&self.holder));
+        let cancelled = self.cancel.notified();
+        let engine = tokio::select! {
+            engine = waiting => engine.ok(),
+            () = cancelled => None,
+        };
+        let text = "the statement was cancelled while it waited for an SQL engine: \
+                    use another node, or raise statement_timeout or sql.engines";
+        let (_, claim) = engine.ok_or_else(|| failure(CANCELLED, text))??;
+        self.claim = Some(claim);
+        Ok(())
+    }
+
+    async fn answer_in_turn(&mut self, kind: u8, body: &[u8]) -> Result<(), End> {
         // After this claim, the engine of the link is either kept or has ended.
         self.claim = self.sql_engine.running(&self.holder).map(|(_, claim)| claim);
         let link = self.link.take().filter(|link| !link.process.has_ended());
-        if link.is_none() && self.awaits_sync {
+        if link.is_none() && !self.needs_engine(kind) {
             self.claim = None;
             return if kind == SYNC { self.ready().await } else { Ok(()) };
         }
@@ -121,8 +161,11 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
                 "the SQL engine was restarted and has lost the prepared statements: connect again";
             return Err(fatal("57P02", text));
         }
-        self.claim = None;
-        let (mut process, claim) = self.sql_engine.engine(&self.holder).await?;
+        let claimed = self.claim.as_ref().and_then(|_| self.sql_engine.running(&self.holder));
+        let (mut process, claim) = match claimed {
+            Some(claimed) => claimed,
+            None => self.sql_engine.engine(&self.holder).await?,
+        };
         self.claim = Some(claim);
         let (inputs, receiver) = mpsc::channel(2);
         let response = process.client.session(ReceiverStream::new(receiver)).await;
@@ -168,12 +211,15 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
         self.session.transaction = done.transaction;
         self.session.transaction_start = done.transaction_start;
         self.is_pinned = done.is_pinned;
+        self.statement_timeout = done.statement_timeout_ms.map(Duration::from_millis);
         (self.can_resume, self.awaits_sync) = (done.can_resume, done.awaits_sync);
         if done.is_closed { Err(End::Closed) } else { Ok(()) }
     }
 
     /// Answers in place of the engine, as it would after an error.
     async fn fail(&mut self, kind: u8, failure: &Failure) -> Result<(), End> {
+        // The session at the engine does not know of this error.
+        (self.link, self.claim) = (None, None);
         send(&mut self.client, &error_response("ERROR", &failure.code, &failure.text)).await?;
         if self.session.transaction != u32::from(IDLE) {
             self.session.transaction = FAILED.into();

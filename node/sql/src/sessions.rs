@@ -128,7 +128,7 @@ impl Sessions {
         caller: &Caller,
         stop: &CancellationToken,
     ) -> Result<(), End> {
-        relay.begin(key).await?;
+        stop.run_until_cancelled(Box::pin(relay.begin(key))).await.ok_or_else(ended_by_hub)??;
         loop {
             let next = stop.run_until_cancelled(async {
                 let kind = messages.read_u8().await?;
@@ -141,10 +141,9 @@ impl Sessions {
             if !caller.still_stands(&self.cluster.trust(), self.cluster.now_s()) {
                 return Err(fatal("28000", "the access policy was changed: connect again"));
             }
-            // A client that reads nothing would keep its rows in memory.
-            let answering = timeout(self.answer_timeout, relay.answer(kind, &body));
+            let answering = relay.answer(kind, &body, self.answer_timeout);
             // An interrupted answer may end within a row, so no error can follow it.
-            stop.run_until_cancelled(answering).await.and_then(Result::ok).ok_or(End::Closed)??;
+            stop.run_until_cancelled(answering).await.ok_or(End::Closed)??;
         }
     }
 }

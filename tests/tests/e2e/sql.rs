@@ -532,9 +532,11 @@ async fn crashes_delay_their_sender_and_end_no_query_of_another_policy() -> Resu
     assert!(waited.as_f64().is_some_and(|seconds| seconds >= 10.0), "{waited}");
     assert_eq!(driver.says_json("resumed").await?, json!(["50s"]));
     assert_eq!(driver.says_json("same transaction").await?, json!(true));
+    assert_eq!(driver.says_json("waited").await?, "57014");
+    assert_eq!(driver.says_json("in turn").await?, json!(["1s"]));
     assert_eq!(driver.says_json("rows").await?, 50_000);
-    // One for the reader, eight for the culprit, and two that have replaced an idle one.
-    assert_eq!(nodes.log(0).matches("started the SQL engine").count(), 11);
+    // One for the reader, eight for the culprit, and five that have replaced an idle one.
+    assert_eq!(nodes.log(0).matches("started the SQL engine").count(), 14);
     Ok(())
 }
 

@@ -128,7 +128,9 @@ impl Connection {
             statements.map(|(name, statement)| (name.clone(), statement.message.clone()));
         let settings = self.client.session.settings.save();
         let state = SessionState { settings, statements: statements.collect() };
+        let statement_timeout = self.client.session.settings.statement_timeout();
         let mut done = Done {
+            statement_timeout_ms: statement_timeout.map(|time| time.as_millis() as u64),
             state: None,
             can_resume: state.encoded_len() <= STATE_BYTES_MAX,
             is_pinned: self.client.store.has_open_portals()

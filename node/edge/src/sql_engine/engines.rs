@@ -2,6 +2,7 @@
 //!
 //! When `sql.engines` are running, the least recently used idle one makes room. Its connections resume at a new engine.
 //! If none is idle, engines are drained: their new statements wait until one of them has become idle.
+//! A session with a cursor or a savepoint may continue, but no longer renews its claim. So each wait ends.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -119,7 +120,9 @@ impl Engines {
 
 impl Running {
     fn claim(&mut self) -> (Process, Claim) {
-        self.claimed_at = Instant::now();
+        if !self.is_draining() {
+            self.claimed_at = Instant::now();
+        }
         (self.process.clone(), Claim { _count: Arc::clone(&self.claims) })
     }
 
@@ -164,5 +167,30 @@ mod tests {
         let ((), (), started) = tokio::join!(connection(10), connection(150), waiting);
         assert!(started.is_ok() && !oldest.has_ended());
         assert!(give_way(&engines, &reader).now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cursor_in_constant_use_keeps_its_engine_only_until_another_identity_waits() {
+        let time = Duration::from_mins(1);
+        let engines = Mutex::new(Engines::new(1, time));
+        let [greedy, late] = ["greedy", "late"].map(|it| Holder::User(it.into()));
+        let start = |holder: &Holder| {
+            engines.lock().claim_or_start(holder, || Ok(Process::unconnected())).unwrap()
+        };
+        let (process, _cursor) = start(&greedy).unwrap();
+        let fetching = async {
+            for _ in 0..1_000 {
+                drop(engines.lock().claim(&greedy));
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let waiting = async {
+            sleep(5 * time).await;
+            let began = Instant::now();
+            make_room(&engines, || start(&late)).await;
+            began.elapsed()
+        };
+        let ((), waited) = tokio::join!(fetching, waiting);
+        assert!(process.has_ended() && (time..2 * time).contains(&waited), "{waited:?}");
     }
 }
