@@ -10,6 +10,7 @@ mod amqp;
 mod analysis;
 mod beside;
 mod broker;
+mod cgroup;
 mod commands;
 mod compare;
 mod console;
@@ -136,6 +137,8 @@ pub enum Row {
     Import,
     /// SQL over the fleet beside PostgreSQL: the last day of 8 million imported readings, and the last hour of live data.
     Recent,
+    /// One node with 512 MB: 1,000 devices, ten rules, history, the console's calls and SQL.
+    Small,
     /// Telemetry with 100 varied rules, including their time to catch up.
     Rules,
     /// Single rules: command latency, failover, tests on stored messages, memory.
@@ -315,6 +318,7 @@ impl Sitting {
         sealing::all(&mut sitting).await;
         analysis::all(&mut sitting).await;
         analysis::device_time::all(&mut sitting).await;
+        Box::pin(analysis::small::all(&mut sitting)).await;
         rules::all(&mut sitting).await;
         console::all(&mut sitting).await;
         control_room::all(&mut sitting).await;

@@ -68,6 +68,7 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(firmware_claims(figures))
         .chain(crowd_claims(figures))
         .chain(surge_claims(figures))
+        .chain(small_claims(figures))
         .chain(members_claims(figures))
         .chain(aged_claims(figures));
     for claim in all {
@@ -157,6 +158,16 @@ fn surge_claims(figures: &Figures) -> [Claim; 7] {
         claim(surge::ALARMS, AtMost(0.0), ""),
         claim(surge::RECOVERY, AtMost(30.0), " s"),
     ]
+}
+
+/// Claims about a node with little memory.
+fn small_claims(figures: &Figures) -> [Claim; 3] {
+    analysis::small::FAULTS.map(|what| Claim {
+        what,
+        bar: Bar::AtMost(0.0),
+        value: figures.get(Row::Small, System::Drover1, what),
+        unit: "",
+    })
 }
 
 /// Claims about the systems that take turns under the same load.

@@ -17,7 +17,7 @@ use drover_proto::admin::read_stream_request::From as ReadFrom;
 use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{
     Authentication, BulkCreateDevicesRequest, ClusterStatus, CopyGroupRequest, CreateDeviceRequest,
-    GetProgressRequest, GetStatusRequest, GetTwinRequest, GroupRecords, InitializeRequest, Member,
+    GetProgressRequest, GetStatusRequest, GetTwinRequest, GroupRecords, InitializeRequest, ListPoliciesRequest, Member,
     Message, Permission, PutDefinitionRequest, ReadStreamRequest, Secret, ShardProgress,
     SymmetricKeys, Twin,
 };
@@ -102,6 +102,16 @@ impl Admin {
     pub(super) fn at(&self, layout: &Layout) -> anyhow::Result<Self> {
         let (endpoints, nodes) = channels(layout)?;
         Ok(Self { endpoints, nodes, ..self.clone() })
+    }
+
+    /// A client with the key of another policy, and its own connections.
+    pub async fn with_policy(&self, name: &str) -> anyhow::Result<Self> {
+        let request = self.request(ListPoliciesRequest::default());
+        let listed = ClusterClient::new(self.node(0)).list_policies(request).await?.into_inner();
+        let policy = listed.policies.iter().find(|policy| policy.name == name);
+        let key = &policy.with_context(|| format!("there is no policy {name}"))?.primary_key;
+        let credential = sas::token(HOST, key, Some(name))?.parse()?;
+        Ok(Self { credential, connection_string: connection_string(name, key), ..self.anew() })
     }
 
     /// The connection string for the command line.

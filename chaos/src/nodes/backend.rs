@@ -11,6 +11,7 @@ use drover_proto::admin::queries_client::QueriesClient;
 use drover_proto::admin::readings_client::ReadingsClient;
 use drover_proto::admin::sql_client::SqlClient;
 use drover_proto::admin::twins_client::TwinsClient;
+use drover_proto::admin::views_client::ViewsClient;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -33,6 +34,7 @@ pub struct Backend {
     pub readings: ReadingsClient<Service>,
     pub sql: SqlClient<Service>,
     pub twins: TwinsClient<Service>,
+    pub views: ViewsClient<Service>,
 }
 
 /// Adds the back end's credential to each call.
@@ -53,7 +55,8 @@ impl Backend {
             queries: QueriesClient::new(service.clone()),
             readings: ReadingsClient::new(service.clone()),
             sql: SqlClient::new(service.clone()),
-            twins: TwinsClient::new(service),
+            twins: TwinsClient::new(service.clone()),
+            views: ViewsClient::new(service),
         }
     }
 }

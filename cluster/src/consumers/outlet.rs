@@ -57,6 +57,12 @@ impl Outlet {
         })
     }
 
+    /// Holds fewer batches on a node with little memory for requests.
+    pub(crate) fn fit_to(self, request_bytes: usize) -> Self {
+        let bytes = (request_bytes / 2).clamp(BATCH_BYTES_MAX / 4, BATCH_BYTES_MAX);
+        Self { batches: Semaphore::new(bytes.div_ceil(self.batch.bytes)), ..self }
+    }
+
     /// The sinks of a contact have no connections. The batches of all shards must wait in them together, to share a digest.
     pub(crate) fn of_contact(name: &str, route: Route, make: MakeSink) -> Result<Self, String> {
         let (contact, sinks) = (Some(name.to_owned()), Semaphore::new(Semaphore::MAX_PERMITS));

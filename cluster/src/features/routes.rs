@@ -64,6 +64,7 @@ impl LeaderTask for RunRoutes {
                     hand_over::outlet(cluster, &definition.name, route)
                 } else {
                     Outlet::new(route.clone(), Arc::clone(&self.make))
+                        .map(|outlet| outlet.fit_to(cluster.request_bytes_max()))
                 };
                 outlet.map(Arc::new)
             };

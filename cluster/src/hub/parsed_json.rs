@@ -3,6 +3,7 @@
 //! A request takes its lease before it parses, so it waits with its text only. It keeps the lease until its change is applied,
 //! which also limits what the log entries in flight become when they are decoded.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use drover_core::json::FOOTPRINT_MAX;
@@ -19,12 +20,13 @@ const FREE_BYTES: usize = 64 * 1024;
 /// A throttled connection waits equally long.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-struct ParsedJson(Pool);
+#[derive(Default)]
+struct ParsedJson(OnceLock<Pool>);
 
-impl Default for ParsedJson {
-    fn default() -> Self {
-        Self(Pool::new(NAME, 4 * FOOTPRINT_MAX).with_share(FOOTPRINT_MAX))
-    }
+/// The share is the same on every node, because all must accept the same documents.
+fn new_pool(request_bytes: usize) -> Pool {
+    let bytes = (request_bytes / 4 * 3).clamp(FOOTPRINT_MAX / 3 * 4, 4 * FOOTPRINT_MAX);
+    Pool::new(NAME, bytes).with_share(FOOTPRINT_MAX)
 }
 
 impl Cluster {
@@ -38,11 +40,26 @@ impl Cluster {
             return Ok(None);
         }
         let (pool, holder) = (self.shared.state::<ParsedJson>(), holder());
+        let pool = pool.0.get_or_init(|| new_pool(self.request_bytes_max()));
         // Boxed, because few requests get here.
-        let lease = Box::pin(timeout(WAIT_MAX, pool.0.take(&holder, footprint))).await;
+        let lease = Box::pin(timeout(WAIT_MAX, pool.take(&holder, footprint))).await;
         lease.map(Some).map_err(|_| {
             metrics::pool_refused(NAME);
             Error::Busy { what: format!("the memory for the JSON of {holder}") }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_node_parses_one_of_the_largest_documents_beside_small_ones() {
+        let (pool, other) = (new_pool(64 << 20), Holder::User("other".into()));
+        let _largest = pool.try_take(&Holder::Hub, FOOTPRINT_MAX).unwrap();
+        assert_eq!(pool.used(), FOOTPRINT_MAX);
+        assert!(pool.try_take(&other, FOOTPRINT_MAX).is_err());
+        assert!(pool.try_take(&other, FOOTPRINT_MAX / 4).is_ok());
     }
 }

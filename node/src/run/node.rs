@@ -461,7 +461,7 @@ fn sealing(Config { retention, storage, .. }: &Config) -> Sealing {
         merge_ms_max: age_ms / 8,
         rollups_ms: retention.rollups_age.as_millis(),
         rollups_percent: retention.rollups_percent.into(),
-        ..Sealing::default()
+        ..Sealing::for_cache(storage.cache.bytes())
     }
 }
 

@@ -29,6 +29,10 @@ impl History {
         let environment = vec![("DROVER_RETENTION__BYTES".to_owned(), "64GiB".to_owned())];
         // The commit delay would raise the p99 without scans, and so hide their effect.
         let setup = NodeSetup { environment, ..NodeSetup::default() }.without_delay();
+        Self::start_at(setup, traffic).await
+    }
+
+    pub(super) async fn start_at(setup: NodeSetup, traffic: Traffic) -> anyhow::Result<Self> {
         let mut nodes = Nodes::start_at(vec![setup], traffic.shards).await?;
         nodes.kill(0).await?;
         store::fill(&nodes.data(0).join("store"), traffic).await?;

@@ -4,6 +4,7 @@ pub(super) mod device_time;
 mod history;
 mod others;
 pub(super) mod recent;
+pub(super) mod small;
 mod store;
 mod traffic;
 

@@ -77,7 +77,7 @@ impl Files {
     /// Its caches are sized in proportion to the store's block cache.
     pub(super) fn new(folder: impl Folder, block_cache_bytes: usize) -> Self {
         let (state, upkeep) = Default::default();
-        let read_ahead = ReadAhead::new(block_cache_bytes / 2);
+        let read_ahead = ReadAhead::new(block_cache_bytes);
         let blocks = blocks::Cached::new(block_cache_bytes / 4);
         Self { folder: Box::new(folder), state, upkeep, read_ahead, blocks }
     }

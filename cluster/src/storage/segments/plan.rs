@@ -72,6 +72,13 @@ impl Default for Sealing {
 }
 
 impl Sealing {
+    /// The defaults, with smaller segments for a node with a small block cache. Nodes may differ, because a [`Job`] names its offsets.
+    pub fn for_cache(cache_bytes: u64) -> Self {
+        let full = Self::default();
+        let bytes_max = (cache_bytes / 2).clamp(full.bytes_max / 4, full.bytes_max);
+        Self { bytes_max, messages_max: full.messages_max * bytes_max / full.bytes_max, ..full }
+    }
+
     /// Changes whenever more files can be merged.
     pub fn merge_round(&self, now: LogTime) -> u64 {
         let spans = if self.seals_early() { 1 } else { DAY_SPANS };

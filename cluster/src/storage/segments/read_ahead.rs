@@ -24,12 +24,14 @@ type Messages = Arc<Vec<StoredMessage>>;
 /// The segments that were read last.
 pub(in crate::storage) struct ReadAhead {
     segments: Mutex<VecDeque<(CacheKey, Messages)>>,
+    bytes_max: usize,
     pub(super) footers: Footers,
 }
 
 impl ReadAhead {
-    pub(in crate::storage) fn new(footer_bytes: usize) -> Self {
-        Self { segments: Mutex::default(), footers: Footers::new(footer_bytes) }
+    pub(in crate::storage) fn new(block_cache_bytes: usize) -> Self {
+        let bytes_max = block_cache_bytes.clamp(BYTES_MAX / 4, BYTES_MAX);
+        Self { segments: Mutex::default(), bytes_max, footers: Footers::new(block_cache_bytes / 2) }
     }
 
     pub(super) fn get(
@@ -45,7 +47,8 @@ impl ReadAhead {
         let mut segments = self.segments.lock();
         segments.push_back((key, Arc::clone(&messages)));
         let mut bytes: usize = segments.iter().map(|(_, messages)| size(messages)).sum();
-        while bytes > BYTES_MAX {
+        // A segment from a larger node stays too. Otherwise each page would decode it again.
+        while bytes > self.bytes_max && segments.len() > 1 {
             let Some((_, oldest)) = segments.pop_front() else { break };
             bytes -= size(&oldest);
         }
