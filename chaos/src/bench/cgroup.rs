@@ -73,11 +73,13 @@ impl Cgroup {
 
     /// Waits for the end of its processes.
     pub(super) async fn remove(self) -> anyhow::Result<()> {
-        until_ok("the cgroup is empty", EXIT_TIMEOUT, async || Ok(fs::remove_dir(&self.folder)?)).await
+        until_ok("the cgroup is empty", EXIT_TIMEOUT, async || Ok(fs::remove_dir(&self.folder)?))
+            .await
     }
 
     fn read(&self, file: &str, prefix: &str) -> anyhow::Result<u64> {
-        let text = fs::read_to_string(self.folder.join(file)).with_context(|| format!("reading {file}"))?;
+        let text = fs::read_to_string(self.folder.join(file))
+            .with_context(|| format!("reading {file}"))?;
         let value = text.lines().find_map(|line| line.strip_prefix(prefix));
         Ok(value.with_context(|| format!("{file} lacks {prefix}"))?.parse()?)
     }

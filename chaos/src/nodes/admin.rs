@@ -17,9 +17,9 @@ use drover_proto::admin::read_stream_request::From as ReadFrom;
 use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{
     Authentication, BulkCreateDevicesRequest, ClusterStatus, CopyGroupRequest, CreateDeviceRequest,
-    GetProgressRequest, GetStatusRequest, GetTwinRequest, GroupRecords, InitializeRequest, ListPoliciesRequest, Member,
-    Message, Permission, PutDefinitionRequest, ReadStreamRequest, Secret, ShardProgress,
-    SymmetricKeys, Twin,
+    GetProgressRequest, GetStatusRequest, GetTwinRequest, GroupRecords, InitializeRequest,
+    ListPoliciesRequest, Member, Message, Permission, PutDefinitionRequest, ReadStreamRequest,
+    Secret, ShardProgress, SymmetricKeys, Twin,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};

@@ -91,7 +91,12 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
     }
 
     /// `time_max` begins when the session has an engine. A client that reads nothing would keep its rows in memory.
-    pub(super) async fn answer(&mut self, kind: u8, body: &[u8], time_max: Duration) -> Result<(), End> {
+    pub(super) async fn answer(
+        &mut self,
+        kind: u8,
+        body: &[u8],
+        time_max: Duration,
+    ) -> Result<(), End> {
         let turn = if self.needs_engine(kind) { self.wait_for_turn().await } else { Ok(()) };
         let answering = async {
             match turn {

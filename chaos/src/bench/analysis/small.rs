@@ -48,11 +48,13 @@ pub(in crate::bench) async fn all(sitting: &mut Sitting) {
 }
 
 async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let cgroup = Cgroup::create(LIMIT_BYTES).context("cannot create a cgroup with a memory limit")?;
+    let cgroup =
+        Cgroup::create(LIMIT_BYTES).context("cannot create a cgroup with a memory limit")?;
     let worked = Box::pin(work(sitting, &cgroup)).await;
     let (kills, peak) = (cgroup.oom_kills(), cgroup.peak_bytes());
     let removed = cgroup.remove().await;
-    let mut add = |metric, value: f64| sitting.add(Row::Small, System::Drover1, metric, vec![value]);
+    let mut add =
+        |metric, value: f64| sitting.add(Row::Small, System::Drover1, metric, vec![value]);
     // A run that has broken off does not show that the memory suffices.
     let kills = kills?;
     if worked.is_ok() || kills > 0 {
@@ -68,7 +70,8 @@ async fn start(traffic: Traffic, cgroup: &Cgroup) -> anyhow::Result<History> {
     let mut history = History::start_at(setup, traffic).await?;
     for number in 0..traffic.devices {
         let (tags, desired) = input::twin(number);
-        let patch = UpdateTwinRequest { device_id: id(number), tags, desired, ..Default::default() };
+        let patch =
+            UpdateTwinRequest { device_id: id(number), tags, desired, ..Default::default() };
         history.backend.twins.patch_twin(patch).await?;
     }
     for (number, rule) in input::ten_rules().iter().enumerate() {
@@ -79,12 +82,14 @@ async fn start(traffic: Traffic, cgroup: &Cgroup) -> anyhow::Result<History> {
 
 async fn work(sitting: &mut Sitting, cgroup: &Cgroup) -> anyhow::Result<()> {
     let options = sitting.options.clone();
-    let mut add = |metric, value: f64| sitting.add(Row::Small, System::Drover1, metric, vec![value]);
+    let mut add =
+        |metric, value: f64| sitting.add(Row::Small, System::Drover1, metric, vec![value]);
     let (count, length) = (options.scaled(SENSORS), options.duration() * LENGTH_TIMES);
     let traffic = Traffic::sealed(count, options.hours.min(HOURS_MAX).into());
     let History { mut nodes, backend, .. } = start(traffic, cgroup).await?;
     let analyst = nodes.admin().with_policy("serviceRead").await?.backends().remove(0);
-    let means = format!("SELECT device, avg(value) FROM readings WHERE name = '{READING}' GROUP BY 1");
+    let means =
+        format!("SELECT device, avg(value) FROM readings WHERE name = '{READING}' GROUP BY 1");
     let mut devices = Paced::sending(Payload::WithTime);
     devices.add(&nodes.fleet_tls(DEVICES)?, 0..count, SECOND);
 
@@ -146,7 +151,8 @@ async fn console(mut backend: Backend, traffic: &Traffic, round: usize) -> anyho
         backend.queries.query_devices(request).await?;
     }
     backend.alarms.list_alarms(ListAlarmsRequest::default()).await?;
-    let latest = ListLatestReadingsRequest { names: vec![READING.to_owned()], ..Default::default() };
+    let latest =
+        ListLatestReadingsRequest { names: vec![READING.to_owned()], ..Default::default() };
     backend.readings.list_latest_readings(latest).await?;
     let device = id(round % traffic.devices);
     chart(&backend, device, &traffic.times(), HOUR_MS, traffic.rounds()).await.map(drop)

@@ -46,8 +46,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reads that the node serves at once. Each holds a page in memory.
 const READS_MAX: u32 = 64;
 const LOG_LINE_BYTES_MAX: u64 = 4_096;
-const REPLACED: &str =
-    "the SQL engine was stopped to make room for another user or policy: try again, or raise sql.engines";
+const REPLACED: &str = "the SQL engine was stopped to make room for another user or policy: try again, or raise sql.engines";
 
 fn other_program() -> Option<PathBuf> {
     std::env::var_os(PROGRAM_VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from)

@@ -49,7 +49,8 @@ pub async fn ingest(
     let (mut uplinks, _memory) = loop {
         let memory = cluster.lease_json(|| Holder::device(device), bytes).await?;
         let mut dialect = dialects::start(device_type, device);
-        let uplink = in_time(reader.read(device_type, &tags, &mut dialect, publication.clone())).await?;
+        let uplink =
+            in_time(reader.read(device_type, &tags, &mut dialect, publication.clone())).await?;
         let actual = uplink.footprint();
         if actual <= bytes + EXCESS_BYTES_MAX {
             break ([uplink], memory);
@@ -116,7 +117,8 @@ async fn children(
         }
         for share in &uplinks[0].shares {
             if share.child == name {
-                in_time(reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes)).await?;
+                in_time(reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes))
+                    .await?;
             }
         }
         stored.extend(name);

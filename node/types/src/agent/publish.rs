@@ -73,7 +73,8 @@ impl Worker {
             }
             let reader = Reader { catalog: &catalog, decoders: &self.hub.decoders, now };
             let mut uplink =
-                in_time(reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication)).await?;
+                in_time(reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication))
+                    .await?;
             uplink.claim(&claimed);
             bytes += uplink.bytes();
             part.push(uplink);

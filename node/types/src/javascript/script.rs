@@ -147,7 +147,8 @@ impl Script {
     pub(super) fn trust(&self, sender: &Sender) {
         let mut records = self.penalties(sender).records.lock();
         records.culprits.remove(&sender.own);
-        let standing = records.identities.entry(sender.identity.clone()).or_insert(Standing::Proven);
+        let standing =
+            records.identities.entry(sender.identity.clone()).or_insert(Standing::Proven);
         if matches!(*standing, Standing::Suspect(since) if since.elapsed() >= PROBATION) {
             *standing = Standing::Proven;
         }
