@@ -19,6 +19,7 @@ use super::outlet::Outlet;
 use super::twins::Records;
 use super::{Batch, Routed, filter, metrics};
 use crate::clock::Clock as _;
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::leader::ShardLeader;
 use crate::storage::segments::file;
 use crate::storage::stream::{self, PageLimit};
@@ -171,16 +172,17 @@ impl Consumer {
             drop((page, permit));
             reached.send_replace(Some(after));
             if sent == 0 && !is_full {
-                sleep(LOOK_EVERY).await;
+                sleep_aligned(LOOK_EVERY).await;
             }
             if is_behind {
                 let end = *end.borrow();
                 let pace = catch_up.get_or_insert_with(|| CatchUp::begin(end));
                 sleep_until(pace.next_at(sent, end, self.outlet.route.catch_up)).await;
             }
-            let is_at_end = after == next;
+            // After a full page, the next read reports that the route has caught up, even if it is empty.
+            let may_wait = after == next || !is_full;
             next = after;
-            if is_at_end {
+            if may_wait {
                 let grown = end.wait_for(|end| *end > next);
                 if courier.has_dead_letters() {
                     drop(timeout(NOTE_EVERY, grown).await);

@@ -94,11 +94,12 @@ impl Outlet {
         taken
     }
 
-    /// Like [`Self::take`], but a webhook may get the messages of other shards in the same request. A rejection or a failure is
+    /// Like [`Self::take`], but the receiver may get the messages of other shards in the same request. A rejection or a failure is
     /// returned only if these messages have met it alone.
     pub(super) async fn take_merged(&self, messages: &[Routed]) -> Result<(), SinkError> {
-        let is_webhook = self.route.receiver == Receiver::Webhook && self.contact.is_none();
-        let role = if is_webhook { self.merger.add(messages, self.batch) } else { None };
+        // A file is named after its shard, and a contact has digests.
+        let merges = self.route.receiver != Receiver::Files && self.contact.is_none();
+        let role = if merges { self.merger.add(messages, self.batch) } else { None };
         let taken = match role {
             Some(Role::Sender(open)) => self.send(self.merger.close(open).await).await,
             Some(Role::Joined(result)) => result.await.ok(),
@@ -147,13 +148,26 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn consumers_take_turns_at_a_few_sinks_and_a_quiet_route_has_one() {
-        let document = members([("url", text("https://receiver.example"))]);
-        let content = Content::read(Kind::Route, document).expect("a route");
+    fn outlet(url: &str) -> Outlet {
+        let content = Content::read(Kind::Route, members([("url", text(url))])).expect("a route");
         let Spec::Route(route) = content.spec() else { panic!("{content:?}") };
         let make: MakeSink = Arc::new(|_: &Route| Ok(Box::new(Slow) as Box<dyn Sink>));
-        let outlet = Outlet::new(Route::clone(route), make).expect("a sink");
+        Outlet::new(Route::clone(route), make).expect("a sink")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn shards_share_a_request_unless_they_write_files() {
+        for (url, is_merged) in [("kafka://broker/topic", true), ("s3://bucket/folder", false)] {
+            let outlet = outlet(url);
+            join_all((0..SINKS_MAX).map(|_| outlet.take_merged(&[]))).await;
+            // The first batch of a quiet route does not wait for the others.
+            assert_eq!(outlet.idle.lock().len() <= 2, is_merged, "{url}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn consumers_take_turns_at_a_few_sinks_and_a_quiet_route_has_one() {
+        let outlet = outlet("https://receiver.example");
         for _ in 0..3 {
             outlet.take(&[]).await.expect("accepted");
         }

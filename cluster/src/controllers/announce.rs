@@ -26,6 +26,7 @@ use tracing::warn;
 
 use crate::clock::Clock as _;
 use crate::error::unreadable;
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::sessions::addresses::Announced;
 use crate::shard::inbox::{Judged, ShardMsg};
 use crate::shard::router::{Target, address};
@@ -80,7 +81,7 @@ struct Due {
 pub(crate) async fn run(shared: Arc<Shared>) {
     let (mut plans, in_flight) = (BTreeMap::new(), Semaphore::new(IN_FLIGHT_MAX));
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        sleep_aligned(LOOK_EVERY).await;
         let Some(meta) = shared.meta() else { continue };
         let due = meta.shard_count.shards().filter_map(|shard| due(&shared, shard, &plans));
         let announced = stream::iter(due.collect::<Vec<_>>()).map(async |due| {

@@ -11,6 +11,7 @@ use drover_core::ids::{GroupId, NodeId};
 
 use crate::peers::disks::Limit;
 use crate::raft::group::Replicas;
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::shared::Shared;
 use crate::wire::delivery::DiskSpace;
 
@@ -23,7 +24,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut full_disks = FullDisks::default();
     loop {
         full_disks.review(&shared);
-        tokio::time::sleep(INTERVAL).await;
+        sleep_aligned(INTERVAL).await;
     }
 }
 

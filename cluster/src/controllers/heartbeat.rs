@@ -13,6 +13,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::clock::ROUND_TRIP_MAX;
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::sessions::liveness::{MISSED_MAX, Present};
 use crate::shard::inbox::ShardMsg;
 use crate::shard::router::Replica;
@@ -27,8 +28,9 @@ const INTERVAL: Duration = Duration::from_millis(50);
 /// Runs until the node stops.
 pub(crate) async fn measure_delay(shared: Arc<Shared>) {
     loop {
-        let due = Instant::now() + INTERVAL;
-        sleep_until(due).await;
+        let pause = sleep_aligned(INTERVAL);
+        let due = pause.deadline();
+        pause.await;
         shared.timer_delay.add(due.elapsed());
     }
 }

@@ -29,11 +29,13 @@ pub(super) async fn measure(cluster: Cluster) {
     let mut former = BTreeMap::<String, u64>::new();
     loop {
         let mut sums = Sums::default();
-        for leader in ShardLeader::all(&cluster.shared.arc()) {
-            if let Err(error) = at_length(|| sums.add(&leader)) {
-                leader.report_unreadable("backlogs", &error);
+        at_length(|| {
+            for leader in ShardLeader::all(&cluster.shared.arc()) {
+                if let Err(error) = sums.add(&leader) {
+                    leader.report_unreadable("backlogs", &error);
+                }
             }
-        }
+        });
         // A series cannot be removed, so it returns to 0 when its route or the last shard has gone.
         for route in former.keys().chain(sums.backlogs.keys()) {
             metrics::backlog(route, sums.backlogs.get(route).copied().unwrap_or_default());

@@ -26,6 +26,7 @@ use drover_core::operations::{
 use drover_core::readings::repeats::HighWaterMark;
 use drover_core::twin::{Twin, check_reported};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -35,6 +36,7 @@ use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
 use crate::sessions::commit_delay::Recency;
+use crate::sessions::flow_control::{Lane, Turn};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
 use crate::wire::publication::isolate;
@@ -224,6 +226,33 @@ impl Session {
         self.cluster
             .append(self.shard, &self.device, sender, rate_limit, Some(self), messages)
             .await
+    }
+
+    /// Whether a batch of messages would have to wait for its turn.
+    pub fn is_congested(&self) -> bool {
+        let shared = &self.cluster.shared;
+        shared.flow_control.window(shared.groups.group_of(self.shard), Lane::Batch).is_full()
+    }
+
+    /// Waits for the turn of a batch. The caller can then include the messages that have arrived meanwhile.
+    pub async fn turn(&self) -> Result<Turn, Error> {
+        self.cluster.wait_for_turn(self.shard, Lane::Batch).await
+    }
+
+    /// Like [`Self::append`], after [`Self::turn`].
+    pub async fn append_in_turn(
+        &self,
+        turn: Turn,
+        mut messages: Vec<Message>,
+    ) -> Result<Offset, Error> {
+        let Self { cluster, shard, device, mark, .. } = self;
+        check_rate(self.rate_limit.as_deref(), |it, now| it.take(&messages, now))?;
+        cluster.annotate(*shard, device, Some(mark), messages.iter_mut().collect()).await?;
+        let (sender, begun) = (Sender::Session(self.epoch), Instant::now());
+        let appended = cluster.ask(device, Telemetry { sender, messages }).await;
+        turn.finish(appended.as_ref().err(), begun.elapsed());
+        self.recency.touch();
+        Ok(appended?.first)
     }
 
     /// Exempts the message in progress, or one that follows soon, from the commit delay. Call it when other work waits behind it.
@@ -452,27 +481,52 @@ impl Cluster {
             of_requests = self.shared.commit_delay.recency_of(device);
             &of_requests
         };
-        let urgency = if is_single_message(&change) {
-            self.shared.commit_delay.hold(recency).await
+        let (lane, urgency) = if is_single_message(&change) {
+            (Lane::Message, self.shared.commit_delay.hold(recency).await)
         } else {
             recency.flush().await;
-            Urgency::Immediate
+            (Lane::Batch, Urgency::Immediate)
         };
         let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
-        let done = self.with_permit(shard, send).await;
+        let done = self.in_lane(shard, lane, send).await;
         // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
         recency.touch();
         done
     }
 
-    /// Waits for a permit, as [`FlowControl::take`](crate::sessions::flow_control::FlowControl::take) does.
+    /// Runs a device's request without messages when flow control permits it.
     pub(crate) fn with_permit<T, F: Future<Output = Result<T, Error>>>(
         &self,
         shard: ShardId,
         request: impl FnOnce() -> F,
     ) -> impl Future<Output = Result<T, Error>> {
-        let (group, patience) =
-            (self.shared.groups.group_of(shard), self.shared.config.limits.deadline);
-        self.shared.flow_control.take(group, patience, request)
+        self.in_lane(shard, Lane::Control, request)
+    }
+
+    /// The request begins in its turn, so that its deadline counts from then on.
+    ///
+    /// The future is made here, because an async function has room for a future that it is given twice.
+    async fn in_lane<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        shard: ShardId,
+        lane: Lane,
+        request: impl FnOnce() -> F,
+    ) -> Result<T, Error> {
+        let turn = self.wait_for_turn(shard, lane).await?;
+        let begun = Instant::now();
+        let answer = request().await;
+        turn.finish(answer.as_ref().err(), begun.elapsed());
+        answer
+    }
+
+    /// Fails if the group has answered no request for the length of a deadline.
+    fn wait_for_turn(&self, shard: ShardId, lane: Lane) -> BoxFuture<'_, Result<Turn, Error>> {
+        let (shared, group) = (&self.shared, self.shared.groups.group_of(shard));
+        let (window, patience) =
+            (shared.flow_control.window(group, lane), shared.config.limits.deadline);
+        Box::pin(async move {
+            let turn = window.enter(patience, move || shared.router.is_cut_off(shard)).await;
+            turn.ok_or(Error::NoLeader { group })
+        })
     }
 }

@@ -12,6 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::hub::cluster::Cluster;
 use crate::raft::group::Group;
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::leader::ShardLeader;
 
 /// How soon a new leader starts a task that has work.
@@ -120,7 +121,7 @@ async fn supervise<T: LeaderTask>(cluster: Cluster, mut task: T) {
         reconcile(&mut running, &T::Leader::current(&cluster), &keys, start);
         tokio::select! {
             biased;
-            () = sleep(interval) => {}
+            () = sleep_aligned(interval) => {}
             () = T::woken(&cluster) => {}
             Ok(()) = newest.changed(), if T::USES_DEFINITIONS => {
                 if !T::DEBOUNCE.is_zero() {

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use drover_core::ids::{GroupId, NodeId};
 use tokio::sync::broadcast::error::RecvError;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 use super::Leadership;
 use super::group::Group;
 use super::groups::Groups;
+use super::timer_coalescing::interval_aligned;
 
 /// Delay between two candidates, so that the first has won before the second begins: time for two synced writes and two round
 /// trips on a loaded machine.
@@ -27,8 +28,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn watch(groups: Groups) {
     let mut losses = groups.peers().losses();
     let mut hints = BTreeMap::new();
-    let mut looks = interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut looks = interval_aligned(LOOK_INTERVAL);
     loop {
         tokio::select! {
             lost = losses.recv() => match lost {

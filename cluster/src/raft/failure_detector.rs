@@ -16,10 +16,11 @@ use std::time::Duration;
 use drover_core::ids::{GroupId, NodeId};
 use drover_core::mutants::{Mutation, is_planted};
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::group::Group;
 use super::groups::{Groups, Unreachable};
+use super::timer_coalescing::interval_aligned;
 use crate::peers::Peers;
 use crate::peers::link::Call;
 
@@ -36,8 +37,7 @@ const ELECTION_LEASES: u32 = 3;
 
 /// Publishes what is out of reach, until the node stops.
 pub(crate) async fn watch(groups: Groups, published: watch::Sender<Arc<Unreachable>>) {
-    let mut looks = interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut looks = interval_aligned(LOOK_INTERVAL);
     let (mut detector, mut probes) = (FailureDetector::default(), BTreeMap::new());
     let mut awake = Awake::now();
     loop {

@@ -10,7 +10,6 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use openraft::async_runtime::Instant as _;
@@ -18,7 +17,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::{TokioInstant, TokioRuntime};
 use rand_core::TryRng;
 
-use super::timer_coalescing::align_up;
+use super::timer_coalescing::{ORIGIN, align_up};
 
 tokio::task_local! {
     static SEED: Cell<u64>;
@@ -30,8 +29,6 @@ const TICK_GRID: Duration = Duration::from_millis(100);
 /// Shorter waits are no ticks: openraft waits for a microsecond to gather completed writes, which tokio's timers would turn into
 /// a millisecond.
 const TICK_MIN: Duration = Duration::from_millis(5);
-/// The start of the grid.
-static ORIGIN: LazyLock<TokioInstant> = LazyLock::new(TokioInstant::now);
 
 /// Tokio behind openraft's interface.
 #[derive(Debug)]

@@ -1,7 +1,41 @@
 //! Timer coalescing: times are aligned to a grid. Work that a node does at the same moment shares one wake-up, one frame to each
 //! peer and one fsync.
 
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use openraft::async_runtime::Instant as _;
+use openraft_rt_tokio::TokioInstant;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sleep};
+
+/// The start of the grid.
+pub(super) static ORIGIN: LazyLock<TokioInstant> = LazyLock::new(TokioInstant::now);
+
+/// The pause of a loop that polls. It ends at the next multiple of `period` on the grid, so it may be shorter than that.
+pub(crate) fn sleep_aligned(period: Duration) -> Sleep {
+    sleep(until_next(period))
+}
+
+/// Ticks at the multiples of `period` on the grid.
+pub(super) fn interval_aligned(period: Duration) -> Interval {
+    let mut ticks = interval_at(Instant::now() + until_next(period), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
+}
+
+fn until_next(period: Duration) -> Duration {
+    // A simulation has one thread. It must not depend on when the process began.
+    if period.is_zero() || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return period;
+    }
+    let origin = *ORIGIN;
+    rest_of(period, TokioInstant::now() - origin)
+}
+
+fn rest_of(period: Duration, time: Duration) -> Duration {
+    period.saturating_sub(Duration::from_nanos((time.as_nanos() % period.as_nanos()) as u64))
+}
 
 /// The first multiple of `period` that is not before `time`. Both count from the grid's start.
 pub(crate) fn align_up(period: Duration, time: Duration) -> Duration {
@@ -12,6 +46,14 @@ pub(crate) fn align_up(period: Duration, time: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loops_that_pause_at_different_times_wake_together_and_never_spin() {
+        let ms = Duration::from_millis;
+        for (period, time) in [(50, 450), (50, 499), (100, 403), (250, 251)] {
+            assert_eq!(ms(time) + rest_of(ms(period), ms(time)), ms(500));
+        }
+    }
 
     #[test]
     fn a_time_moves_to_the_next_line_and_stays_if_it_is_on_one() {

@@ -83,6 +83,9 @@ impl CommitDelay {
 
     /// The recency of a device that has no session.
     pub(crate) fn recency_of(&self, device: &DeviceId) -> Arc<Recency> {
+        if self.delay.is_zero() {
+            return Arc::default();
+        }
         let (mut recent, now) = (self.recent.lock(), Instant::now());
         let (devices, swept) = &mut *recent;
         if now >= *swept + SWEEP_INTERVAL {
@@ -208,6 +211,13 @@ mod tests {
         assert_eq!(load(&ticks, 6).await, 167);
         sleep(Duration::from_secs(1)).await;
         assert_eq!(ticks.hold(&Recency::default()).await, Urgency::Immediate);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_delay_no_sender_is_remembered() {
+        let ticks = start(Duration::ZERO);
+        ticks.recency_of(&"pump-7".parse().unwrap());
+        assert!(ticks.recent.lock().0.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 //!
 //! If a group gets more than it can answer soon, requests wait there: against their deadlines, before those of other nodes, and
 //! at the cost of CPU that Raft needs. So they wait here instead, in order of arrival and without a deadline. The connection of a
-//! waiting request reads nothing more, so that TCP slows the device down.
+//! waiting request soon reads nothing more, so that TCP slows the device down.
 //!
 //! The right number depends on the machine and its load. It follows the response time, as TCP's window follows the network.
 
@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use drover_core::ids::GroupId;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
 
@@ -30,94 +30,123 @@ const QUICK: Duration = Duration::from_millis(250);
 /// While answers take longer than this, every fourth one makes the window smaller by one.
 const SLOW: Duration = Duration::from_millis(500);
 const SHRINK_EACH: u64 = 4;
+/// A request that has waited this long while others were answered is in an overload.
+const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
+/// In an overload, a node may lose contact with a group for a moment. Its queue survives this long after the last answer.
+const CONTACT_GRACE: Duration = Duration::from_secs(5);
+const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The windows of a node, one per group. A connection has one request in flight, so a busy device or shard cannot take the
-/// turns of others.
+/// Each kind of request has a window of its own, so that it does not wait behind a flood of another kind (decision 99).
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Lane {
+    /// Logins, twins, settlements and all other requests without messages.
+    Control,
+    Message,
+    /// Several messages of one sender.
+    Batch,
+}
+
+/// The windows of a node, for each group and lane. A connection has one request in flight, so a busy device or shard cannot take
+/// the turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_group: Mutex<BTreeMap<GroupId, Arc<Window>>>,
+    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 3]>>,
 }
 
 impl FlowControl {
-    /// Runs a device's request to a group when there is a permit. It does not begin earlier, so that its deadline counts from
-    /// then on. Fails if the group has answered no request for `patience`.
-    ///
-    /// The future is made here, because an async function has room for a future that it is given twice.
-    pub(crate) async fn take<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        group: GroupId,
-        patience: Duration,
-        request: impl FnOnce() -> F,
-    ) -> Result<T, Error> {
-        let window = self.of(group);
-        let Some(permit) = window.enter(patience).await else {
-            return Err(Error::NoLeader { group });
-        };
-        let begun = Instant::now();
-        let answer = request().await;
-        if answer.as_ref().err().is_none_or(|error| !error.is_retryable()) {
-            window.answered.fetch_add(1, Ordering::Relaxed);
-        }
-        window.leave(permit, begun.elapsed());
-        answer
-    }
-
-    fn of(&self, group: GroupId) -> Arc<Window> {
+    pub(crate) fn window(&self, group: GroupId, lane: Lane) -> Arc<Window> {
         let mut by_group = self.by_group.lock();
-        Arc::clone(by_group.entry(group).or_default())
+        let lanes = by_group.entry(group).or_insert_with(|| {
+            let answered = Arc::new(Mutex::new(Instant::now()));
+            [(); 3].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+        });
+        Arc::clone(&lanes[lane as usize])
+    }
+}
+
+/// The right to send one request to a group. Dropping it passes it on.
+#[derive(Debug)]
+pub struct Turn {
+    window: Arc<Window>,
+    permit: OwnedSemaphorePermit,
+}
+
+impl Turn {
+    /// Passes the turn on, and adjusts the window to the time that the request took.
+    pub(crate) fn finish(self, error: Option<&Error>, took: Duration) {
+        let Self { window, permit } = self;
+        let is_answered = error.is_none_or(|error| !error.is_retryable());
+        if is_answered {
+            *window.answered.lock() = Instant::now();
+        }
+        if took > SLOW {
+            let is_due = window.slow.fetch_add(1, Ordering::Relaxed).is_multiple_of(SHRINK_EACH);
+            if is_due && window.resize(|size| (size > MIN).then(|| size - 1)) {
+                permit.forget();
+            }
+        } else if took < QUICK
+            && is_answered
+            && window.is_full()
+            && window.resize(|size| (size < MAX).then(|| size + 1))
+        {
+            window.permits.add_permits(1);
+        }
     }
 }
 
 #[derive(Debug)]
-struct Window {
-    permits: Semaphore,
+pub(crate) struct Window {
+    permits: Arc<Semaphore>,
     size: AtomicUsize,
-    /// Requests that were answered, whatever the answer.
-    answered: AtomicU64,
+    /// When the group last answered a request of any lane. A refusal for lack of room or of a leader does not count.
+    answered: Arc<Mutex<Instant>>,
     slow: AtomicU64,
 }
 
-impl Default for Window {
-    fn default() -> Self {
-        Self {
-            permits: Semaphore::new(START),
-            size: AtomicUsize::new(START),
-            answered: AtomicU64::default(),
-            slow: AtomicU64::default(),
-        }
-    }
-}
-
 impl Window {
-    /// Waits for a permit as long as the group answers other requests. `None`: it has answered none for `patience`.
-    async fn enter(&self, patience: Duration) -> Option<SemaphorePermit<'_>> {
-        if let Ok(permit) = self.permits.try_acquire() {
-            return Some(permit);
+    fn new(answered: Arc<Mutex<Instant>>) -> Self {
+        let (permits, size) = (Arc::new(Semaphore::new(START)), AtomicUsize::new(START));
+        Self { permits, size, answered, slow: AtomicU64::default() }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.permits.available_permits() == 0
+    }
+
+    /// Waits for a turn as long as the group answers other requests. `None`: it has answered none for `patience`.
+    pub(crate) async fn enter(
+        self: Arc<Self>,
+        patience: Duration,
+        is_cut_off: impl Fn() -> bool,
+    ) -> Option<Turn> {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+            return Some(Turn { window: self, permit });
         }
-        let mut permit = pin!(self.permits.acquire());
+        let arrived = Instant::now();
+        let permit = self.acquire(patience).await?;
+        // Without contact a request fails at once. The whole queue would follow, and all its devices would reconnect.
+        while self.last_answer() >= arrived + OVERLOAD_WAIT
+            && self.last_answer().elapsed() < CONTACT_GRACE
+            && is_cut_off()
+        {
+            sleep(CONTACT_INTERVAL).await;
+        }
+        Some(Turn { window: self, permit })
+    }
+
+    async fn acquire(&self, patience: Duration) -> Option<OwnedSemaphorePermit> {
+        let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
         loop {
-            let before = self.answered.load(Ordering::Relaxed);
             match timeout(patience, &mut permit).await {
                 Ok(permit) => return permit.ok(),
-                Err(_) if self.answered.load(Ordering::Relaxed) == before => return None,
+                Err(_) if self.last_answer().elapsed() >= patience => return None,
                 Err(_) => {}
             }
         }
     }
 
-    /// Passes the permit on, and adjusts the window to the time that the answer took.
-    fn leave(&self, permit: SemaphorePermit<'_>, took: Duration) {
-        if took > SLOW {
-            let is_due = self.slow.fetch_add(1, Ordering::Relaxed).is_multiple_of(SHRINK_EACH);
-            if is_due && self.resize(|size| (size > MIN).then(|| size - 1)) {
-                permit.forget();
-            }
-        } else if took < QUICK
-            && self.permits.available_permits() == 0
-            && self.resize(|size| (size < MAX).then(|| size + 1))
-        {
-            self.permits.add_permits(1);
-        }
+    fn last_answer(&self) -> Instant {
+        *self.answered.lock()
     }
 
     fn resize(&self, to: impl FnMut(usize) -> Option<usize>) -> bool {
@@ -133,16 +162,27 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
+    fn new_window() -> Arc<Window> {
+        FlowControl::default().window(GroupId::Meta, Lane::Batch)
+    }
+
+    async fn enter(window: &Arc<Window>) -> Option<Turn> {
+        Arc::clone(window).enter(PATIENCE, || false).await
+    }
+
+    fn fill(window: &Arc<Window>) -> Vec<Turn> {
+        std::iter::from_fn(|| enter(window).now_or_never().flatten()).collect()
+    }
+
     /// Sends `requests` requests one after the other over each of many connections. `time` gives their duration for the present
     /// window.
-    async fn flood(window: &Window, requests: usize, time: impl Fn(usize) -> Duration) {
+    async fn flood(window: &Arc<Window>, requests: usize, time: impl Fn(usize) -> Duration) {
         let connection = async |_| {
             for _ in 0..requests {
-                let permit = window.enter(PATIENCE).await.expect("others are answered");
+                let turn = enter(window).await.expect("others are answered");
                 let took = time(window.size.load(Ordering::Relaxed));
-                tokio::time::sleep(took).await;
-                window.answered.fetch_add(1, Ordering::Relaxed);
-                window.leave(permit, took);
+                sleep(took).await;
+                turn.finish(None, took);
             }
         };
         join_all((0..2 * MAX).map(connection)).await;
@@ -150,7 +190,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_window_settles_where_answers_take_a_fraction_of_a_second() {
-        let window = Window::default();
+        let window = new_window();
         // A group that processes 2,000 requests per second, one after the other.
         flood(&window, 4, |size| Duration::from_micros(500) * size as u32).await;
         let size = window.size.load(Ordering::Relaxed);
@@ -165,19 +205,53 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_finds_no_permit_waits_as_long_as_others_are_answered() {
-        let window = Window::default();
-        let mut permits: Vec<_> =
-            std::iter::from_fn(|| window.enter(PATIENCE).now_or_never().flatten()).collect();
+        let window = new_window();
+        let mut permits = fill(&window);
         assert_eq!(permits.len(), START);
-        let mut waiting = pin!(window.enter(PATIENCE));
+        let mut waiting = pin!(enter(&window));
         for _ in 0..10 {
             assert!(timeout(PATIENCE / 2, &mut waiting).await.is_err());
-            window.answered.fetch_add(1, Ordering::Relaxed);
+            *window.answered.lock() = Instant::now();
         }
         permits.pop();
         let taken = timeout(PATIENCE / 2, &mut waiting).await.expect("a permit is free");
         assert!(taken.is_some());
-        let refused = timeout(2 * PATIENCE, window.enter(PATIENCE)).await;
+        let refused = timeout(2 * PATIENCE, enter(&window)).await;
         assert!(refused.is_ok_and(|permit| permit.is_none()), "nobody is answered any more");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_one_kind_leaves_room_for_the_others() {
+        let control = FlowControl::default();
+        let lanes = [Lane::Batch, Lane::Control, Lane::Message];
+        let turns = lanes.map(|lane| fill(&control.window(GroupId::Meta, lane)));
+        assert!(turns.iter().all(|turns| turns.len() == START));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quick_failure_does_not_widen_the_window() {
+        let (window, error) = (new_window(), Error::NoLeader { group: GroupId::Meta });
+        for turn in fill(&window) {
+            turn.finish(Some(&error), Duration::ZERO);
+        }
+        assert_eq!(fill(&window).len(), START);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_queue_of_an_overload_waits_for_lost_contact() {
+        let (zero, short) = (Duration::ZERO, Duration::from_secs(2));
+        for (queued, lost, expected) in [
+            (zero, short, zero),
+            (OVERLOAD_WAIT, short, short),
+            (OVERLOAD_WAIT, PATIENCE, CONTACT_GRACE),
+        ] {
+            let (window, lost_at) = (new_window(), Instant::now() + queued);
+            let mut turns = fill(&window);
+            let mut waiting = pin!(window.enter(PATIENCE, || lost_at.elapsed() < lost));
+            assert!(timeout(queued, &mut waiting).await.is_err());
+            turns.pop().unwrap().finish(None, QUICK);
+            assert!(waiting.await.is_some());
+            assert_eq!(lost_at.elapsed().as_secs(), expected.as_secs());
+        }
     }
 }

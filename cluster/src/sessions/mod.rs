@@ -17,5 +17,6 @@ pub(crate) mod rate_limit;
 pub(crate) mod session_queue;
 pub(crate) mod table;
 
+pub use flow_control::Turn;
 pub use live::LiveReader;
 pub use session_queue::DELIVERIES_MAX;

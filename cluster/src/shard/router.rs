@@ -185,6 +185,11 @@ impl Router {
         members.into_iter().filter(|node| *node != self.node).collect()
     }
 
+    /// Whether a request to this shard would fail at once.
+    pub(crate) fn is_cut_off(&self, shard: ShardId) -> bool {
+        self.is_unreachable(address(shard), self.local(address(shard)).as_ref())
+    }
+
     /// Whether no node can be asked. Without a replica here, any node that has one can name the leader.
     fn is_unreachable(&self, to: GroupId, local: Option<&Group>) -> bool {
         if let Some(group) = local {

@@ -19,6 +19,15 @@ pub(crate) fn chunk_before(
     containing.into_iter().next().map(chunk).transpose()
 }
 
+/// The chunk that begins at `offset`.
+pub(super) fn chunk_at(
+    storage: &dyn Storage,
+    shard: ShardId,
+    offset: Offset,
+) -> Result<Option<record::Chunk>, Error> {
+    storage.get(Table::Stream, &keys::chunk(shard, offset))?.map(decode_chunk).transpose()
+}
+
 pub(super) fn chunk((_, value): Record) -> Result<record::Chunk, Error> {
     decode_chunk(value)
 }

@@ -101,6 +101,8 @@ struct Disk {
     /// How often each key was read.
     #[cfg(test)]
     gets: BTreeMap<(Table, Vec<u8>), usize>,
+    #[cfg(test)]
+    scans: BTreeMap<Table, usize>,
 }
 
 impl fmt::Debug for Disk {
@@ -137,6 +139,8 @@ impl SimulatedDisk {
             waiting: Vec::new(),
             #[cfg(test)]
             gets: BTreeMap::new(),
+            #[cfg(test)]
+            scans: BTreeMap::new(),
         };
         Self { disk: Arc::new(Mutex::new(disk)) }
     }
@@ -214,6 +218,12 @@ impl SimulatedDisk {
     #[cfg(test)]
     pub(crate) fn take_gets(&self, table: Table, key: Vec<u8>) -> usize {
         self.lock().gets.remove(&(table, key)).unwrap_or(0)
+    }
+
+    /// How often a table was scanned since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_scans(&self, table: Table) -> usize {
+        self.lock().scans.remove(&table).unwrap_or(0)
     }
 
     /// Inspects or damages the files of history.
@@ -407,6 +417,10 @@ impl Storage for SimulatedStorage {
         order: Order,
         limit: ScanLimit,
     ) -> Result<Vec<Record>, Error> {
+        #[cfg(test)]
+        {
+            *self.disk.lock().scans.entry(table).or_default() += 1;
+        }
         let disk = self.working()?;
         let found = disk.visible.range(bounds(table, &range));
         let found: Box<dyn Iterator<Item = _>> = match order {

@@ -18,7 +18,7 @@ use prost::Message as _;
 pub(super) use super::chunks::chunk;
 pub(crate) use super::chunks::chunk_before;
 pub use super::chunks::decode_chunk;
-use super::chunks::hole;
+use super::chunks::{chunk_at, hole};
 use super::keys::Shelf;
 use super::segments::history::Sealed;
 use super::segments::{self, Segment};
@@ -29,6 +29,8 @@ use crate::wire;
 /// Chunks read at once: a chunk is at most about a megabyte.
 const CHUNKS_AT_ONCE: usize = 16;
 const BYTES_AT_ONCE: usize = 1024 * 1024;
+/// This close to the end of the stream, looking up each chunk costs less than two iterators.
+const NEAR_END_ITEMS: u64 = 16;
 /// Runs of a history read at once.
 const RUNS_AT_ONCE: usize = 256;
 
@@ -154,7 +156,13 @@ fn read_page(
     let mut reads_in_vain = 0;
     while page.read.next < end && reads_in_vain < READS_IN_VAIN_MAX {
         let before = page.read.next;
-        for chunk in chunks_from(storage, shard, before)? {
+        let is_near_end = end <= before.plus(NEAR_END_ITEMS);
+        let exact = if is_near_end { chunk_at(storage, shard, before)? } else { None };
+        let chunks = match exact {
+            Some(chunk) => vec![chunk],
+            None => chunks_from(storage, shard, before)?,
+        };
+        for chunk in chunks {
             if Offset::new(chunk.first_offset) > page.read.next {
                 return Err(hole(shard, page.read.next));
             }
@@ -176,7 +184,7 @@ fn read_page(
         if page.read.next == before {
             return Err(hole(shard, before));
         }
-        reads_in_vain += usize::from(page.read.messages.is_empty());
+        reads_in_vain += usize::from(page.read.messages.is_empty() && !is_near_end);
     }
     Ok(page.read)
 }

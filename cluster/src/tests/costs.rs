@@ -13,11 +13,14 @@ use tokio::time::{Instant, sleep_until};
 use super::history::paused_clock;
 use super::*;
 use crate::consumers::{MakeSink, Routed, Sink, SinkError};
+use crate::storage::Table;
 use crate::wire::message::Content;
 
 const SECOND: Duration = Duration::from_secs(1);
 const WARM_UP_SECONDS: u32 = 3;
 const COUNTED_SECONDS: u32 = 20;
+/// Only periodic work may open iterators on the stream. A reader that keeps up needs none.
+const SCANS_MAX: usize = 3_000;
 /// No reading reaches these limits.
 const RULES: [&str; 10] = [
     "temperature > 34",
@@ -129,7 +132,12 @@ async fn measure(nodes: &[Node], devices: u32, webhook: &Webhook) -> Cost {
     let counting = async {
         sleep(SECOND * WARM_UP_SECONDS).await;
         let before = Cost::so_far(nodes, webhook).await;
+        let take_scans = || nodes.iter().map(|node| node.disk.take_scans(Table::Stream)).max();
+        take_scans();
         sleep(SECOND * COUNTED_SECONDS).await;
+        let scans = take_scans().expect("a node");
+        eprintln!("{scans} scans");
+        assert!(scans <= SCANS_MAX, "{scans} scans of the stream");
         Cost::so_far(nodes, webhook).await.since(&before)
     };
     join(join_all(fleet), counting).await.1

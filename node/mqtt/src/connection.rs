@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use drover_base::client_log::{self, Who};
+use drover_cluster::Error;
 use drover_cluster::hub::session::Session as ClusterSession;
+use drover_cluster::sessions::Turn;
 use drover_core::delivery::Delivery;
 use drover_core::ids::CallId;
 use drover_core::method::CallReport;
@@ -30,11 +32,14 @@ use super::login::Refused;
 use super::metrics::Meters;
 use super::session::{Claim, Fault, Now, Opened, Outcome, Outgoing, Request, Session};
 use super::socket::{Socket, Stream, advance, poll_deadline};
+use super::status::close_reason;
 
 /// An answer from the cluster.
 enum Answer {
     Opened(Box<(Opened, Authenticated)>),
     Outcome(Outcome),
+    /// The waiting messages may be sent now.
+    Turn(Result<Turn, Error>),
 }
 
 type InFlight = Pin<Box<dyn Future<Output = Answer> + Send>>;
@@ -144,10 +149,16 @@ impl<S: Stream> Connection<S> {
 
     /// Starts the session's next request to the cluster, if none is in progress.
     fn ask(&mut self, now: Now) {
-        if self.in_flight.is_none()
-            && let Some(request) = self.session.poll_request(now)
+        if self.in_flight.is_some() {
+            return;
+        }
+        // In an overload, the batch is formed after the wait. So it is larger, and each message costs less.
+        if self.session.has_batch()
+            && let Some(session) = self.cluster_session.clone().filter(|it| it.is_congested())
         {
-            self.in_flight = Some(self.begin(request));
+            self.in_flight = Some(Box::pin(async move { Answer::Turn(session.turn().await) }));
+        } else if let Some(request) = self.session.poll_request(now) {
+            self.in_flight = Some(self.begin(request, None));
         }
     }
 
@@ -246,6 +257,13 @@ impl<S: Stream> Connection<S> {
                 }
                 self.session.handle_outcome(outcome, now);
             }
+            Event::Answer(Answer::Turn(Ok(turn))) => {
+                let request = self.session.poll_request(now);
+                self.in_flight = request.map(|request| self.begin(request, Some(turn)));
+            }
+            Event::Answer(Answer::Turn(Err(error))) => {
+                self.session.handle_failure(close_reason(&error));
+            }
             Event::Delivery(delivery) => {
                 self.session.handle_delivery(delivery.map(|delivery| *delivery));
             }
@@ -278,7 +296,7 @@ impl<S: Stream> Connection<S> {
 
     // ------------------------------------------------------------ requests
 
-    fn begin(&self, request: Request) -> InFlight {
+    fn begin(&self, request: Request, turn: Option<Turn>) -> InFlight {
         let Some(session) = self.cluster_session.clone() else {
             return self.begin_open(request);
         };
@@ -286,7 +304,11 @@ impl<S: Stream> Connection<S> {
             Answer::Outcome(match request {
                 Request::Append(messages) => {
                     let count = messages.len() as u64;
-                    Outcome::Appended(session.append(messages).await.map(|_| count))
+                    let appended = match turn {
+                        Some(turn) => session.append_in_turn(turn, messages).await,
+                        None => session.append(messages).await,
+                    };
+                    Outcome::Appended(appended.map(|_| count))
                 }
                 Request::ReadTwin => Outcome::Twin(session.twin().await.map(Box::new)),
                 Request::PatchReported { expected, payload } => {

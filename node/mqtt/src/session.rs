@@ -242,6 +242,11 @@ impl Session {
         matches!(&self.phase, Phase::Live(live) if live.has_backlog())
     }
 
+    /// Whether several messages wait for the next request. More can join them until that is polled.
+    pub fn has_batch(&self) -> bool {
+        matches!(&self.phase, Phase::Live(live) if live.has_batch())
+    }
+
     /// Whether the cluster is opening the session. The connection is kept until the cluster has answered.
     pub fn is_opening(&self) -> bool {
         matches!(self.phase, Phase::Opening(_))

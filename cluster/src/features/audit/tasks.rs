@@ -10,6 +10,7 @@ use tracing::debug;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::leader::ShardLeader;
 use crate::storage::audit;
 
@@ -27,7 +28,7 @@ pub(crate) async fn run(cluster: Cluster) {
 
 async fn commit_events(cluster: &Cluster) {
     loop {
-        sleep(INTERVAL).await;
+        sleep_aligned(INTERVAL).await;
         if let Err(error) = cluster.commit_events(Repeats::AfterTheMinute).await {
             debug!(%error, "events will be added to the audit log later");
         }
@@ -38,7 +39,7 @@ async fn commit_events(cluster: &Cluster) {
 async fn relay(cluster: &Cluster) {
     let mut relayed = None;
     loop {
-        sleep(INTERVAL).await;
+        sleep_aligned(INTERVAL).await;
         let Some(group) = cluster.shared.groups.led(GroupId::Meta) else { continue };
         let term = group.leadership().borrow().term;
         let version = cluster.meta().map(|meta| meta.version);

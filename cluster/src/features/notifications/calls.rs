@@ -22,6 +22,7 @@ use super::groups::{Need, Needs};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::leader::ShardLeader;
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{rules, state};
@@ -80,7 +81,7 @@ impl Caller {
     /// Reviews all alarms, and then each one whose timer or whose next event says so. Returns only with an error.
     async fn follow(&self, needs: &Needs) -> Result<(), Error> {
         self.leader.catch_up().await?;
-        let end = self.leader.stream_end();
+        let mut end = self.leader.stream_end();
         let mut next = *end.borrow();
         let mut timers = self.all_due()?;
         loop {
@@ -108,7 +109,10 @@ impl Caller {
                     timers.extend(timer.map(|at| (device.clone(), at)));
                 }
             }
-            sleep(ACTIVE_INTERVAL).await;
+            if timers.is_empty() {
+                drop(end.wait_for(|end| *end > next).await);
+            }
+            sleep_aligned(ACTIVE_INTERVAL).await;
         }
     }
 

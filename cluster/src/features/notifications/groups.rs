@@ -16,6 +16,7 @@ use super::calls::{Caller, DEVICES_AT_ONCE};
 use super::details::Subjects;
 use crate::error::Error;
 use crate::features::rules::common_alarms::pause_after;
+use crate::raft::timer_coalescing::sleep_aligned;
 
 /// A notification selects the device of a held alarm that no person has attended to.
 #[derive(Debug)]
@@ -65,7 +66,9 @@ impl Caller {
                     debug!(%error, "a step of a notification for a group will be taken later");
                 }
             }
-            sleep(pause_after(began)).await;
+            let (pause, is_idle) = (pause_after(began), needs.0.lock().is_empty());
+            let pause = if is_idle { sleep_aligned(pause) } else { sleep(pause) };
+            pause.await;
         }
     }
 

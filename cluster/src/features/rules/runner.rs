@@ -18,6 +18,7 @@ use crate::backoff::Backoff;
 use crate::clock::Clock as _;
 use crate::consumers::metrics;
 use crate::error::Error;
+use crate::raft::timer_coalescing::sleep_aligned;
 use crate::reads::gaps::Readers;
 use crate::shard::consumer_states::RULES;
 use crate::shard::leader::ShardLeader;
@@ -126,7 +127,7 @@ impl Runner {
                 return Ok(Ended::Finished);
             }
             if !reading.is_concerned() {
-                sleep(LOOK_EVERY).await;
+                sleep_aligned(LOOK_EVERY).await;
             } else if is_busy {
                 sleep(BUSY_PAUSE).await;
             }

@@ -159,6 +159,12 @@ impl Live {
             && self.replies.len() < REPLIES_MAX
     }
 
+    pub(super) fn has_batch(&self) -> bool {
+        let is_telemetry =
+            |place: usize| matches!(self.waiting.get(place), Some(Work::Telemetry(_)));
+        matches!(self.in_flight, InFlight::Nothing) && is_telemetry(0) && is_telemetry(1)
+    }
+
     pub(super) fn has_backlog(&self) -> bool {
         !self.waiting.is_empty() || self.ending.is_some()
     }

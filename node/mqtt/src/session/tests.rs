@@ -298,6 +298,19 @@ fn a_batch_is_bounded_in_messages_and_bytes() {
 }
 
 #[test]
+fn a_batch_grows_while_it_waits_for_its_turn() {
+    let mut device = Device::connected(Config::default());
+    for id in 1..=3 {
+        device.publish(TELEMETRY, id, b"x");
+        assert_eq!(device.session.has_batch(), id > 1);
+    }
+    assert_eq!(device.appended().len(), 3);
+    (4..=5).for_each(|id| device.publish(TELEMETRY, id, b"x"));
+    device.answer(Outcome::Appended(Err(Error::RateLimited)));
+    assert!(!device.session.has_batch(), "the throttled request comes first");
+}
+
+#[test]
 fn a_full_window_stops_reading_and_an_answer_opens_it() {
     let mut device = Device::connected(Config { window_messages: 2, ..Config::default() });
     (1..=2).for_each(|id| device.publish(TELEMETRY, id, b"x"));
