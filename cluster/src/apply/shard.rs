@@ -10,6 +10,7 @@ use drover_core::change::{
 };
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
+use drover_core::outages::Outages;
 use drover_core::shard::{Records, apply_device};
 use drover_core::shard_operations::{EraseItems, Replace, ShardWrite, Transaction};
 use drover_core::stream::Stream;
@@ -41,6 +42,8 @@ pub(crate) struct ShardState {
     records: WorkingSet,
     ledger: Ledger,
     stream: Stream,
+    /// As they were last written.
+    outage_lists: Outages,
     /// Collected, and not stored yet.
     writes: Vec<Write>,
     reuse: Reuse,
@@ -76,6 +79,7 @@ impl ShardState {
             records,
             ledger,
             stream,
+            outage_lists: Outages::default(),
             writes,
             reuse,
             has_replaced: false,
@@ -92,6 +96,7 @@ impl ShardState {
         self.held.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream(&*self.storage, self.shard)?;
+        self.outage_lists = state::outage_lists(&*self.storage, self.shard)?.unwrap_or_default();
         self.source_ends.load(self.stream.next);
         self.audit.load(&*self.storage)?;
         self.publish();
@@ -109,8 +114,7 @@ impl ShardState {
         self.records.write(writes);
         writes.extend(self.ledger.take_writes());
         writes.extend(self.audit.write());
-        let (key, value) = (keys::stream(self.shard), record::encode(&self.stream));
-        writes.push(Write::Put { table: Table::Group, key, value });
+        state::write_stream(self.shard, &mut self.stream, &mut self.outage_lists, writes);
         self.held.storing(&writes[first..]);
     }
 

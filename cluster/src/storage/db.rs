@@ -25,6 +25,7 @@ use rocksdb::{
 };
 
 use super::commit::{Commit, Flush};
+use super::compression::{Compression, decompress};
 use super::encryption::Keyring;
 use super::encryption::cipher::{Cipher, DataKey, GROWTH_BYTES, is_secret};
 use super::failure::Failure;
@@ -50,6 +51,7 @@ pub struct RocksStorage {
     pub(super) keyring: Mutex<Option<Keyring>>,
     pub(super) encryption: Mutex<Option<Encryption>>,
     files: Files,
+    compression: Compression,
     checked: ReadOptions,
     unsynced: WriteOptions,
 }
@@ -111,6 +113,7 @@ impl RocksStorage {
             keyring: Mutex::default(),
             encryption: Mutex::default(),
             files,
+            compression: Compression::new(),
             checked: tuning::checked(),
             unsynced: tuning::unsynced(),
         };
@@ -126,7 +129,8 @@ impl RocksStorage {
 
 impl Storage for RocksStorage {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.database.get(table, key, &self.checked)
+        let found = self.database.get(table, key, &self.checked)?;
+        found.map(|value| decompress(table, value)).transpose()
     }
 
     fn scan(
@@ -139,10 +143,13 @@ impl Storage for RocksStorage {
         self.database.failure.check()?;
         let family = self.database.family(table);
         let records = self.database.db.raw_iterator_cf_opt(family, bounded(range));
-        scan(records, order, limit, |key, value| self.database.cipher.decrypt(table, key, value))
+        scan(records, order, limit, |key, value| {
+            decompress(table, self.database.cipher.decrypt(table, key, value)?)
+        })
     }
 
-    fn write(&self, batch: Batch) -> Result<(), Error> {
+    fn write(&self, mut batch: Batch) -> Result<(), Error> {
+        self.compression.compress(&mut batch);
         self.database.write(batch, &self.unsynced)
     }
 

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | `Group` | `0x00` | `record.v1.Applied` |
 //! | `Group` | `0x01` | `Stream` (shards) |
+//! | `Group` | `0x01`, `0x00` | `Outages` with only its lists, which the record of `Stream` omits |
 //! | `Group` | `0x02` | `Meta` (the meta group) |
 //! | `Group` | `0x03`, kind, `0x00`, name | `Definition` (the meta group) |
 //! | `Group` | `0x04`, name of a consumer | where it is, 8 bytes (shards) |
@@ -107,6 +108,10 @@ pub fn applied(group: GroupId) -> Vec<u8> {
 
 pub fn stream(shard: ShardId) -> Vec<u8> {
     with(shard, &[&[1]])
+}
+
+pub fn outages(shard: ShardId) -> Vec<u8> {
+    with(shard, &[&[1, 0]])
 }
 
 pub fn meta() -> Vec<u8> {

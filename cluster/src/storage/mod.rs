@@ -16,6 +16,7 @@ pub mod buckets;
 mod chunks;
 pub(crate) mod clock;
 mod commit;
+mod compression;
 #[cfg(test)]
 mod conformance;
 pub mod consumers;

@@ -11,10 +11,11 @@ use drover_core::device::Device;
 use drover_core::ids::{DeviceId, GroupId, ShardId};
 use drover_core::meta::Meta;
 use drover_core::module::MODULES_MAX;
+use drover_core::outages::Outages;
 use drover_core::stream::Stream;
 use drover_core::twin::Twin;
 
-use super::{Error, Order, ScanLimit, Storage, Table, keys};
+use super::{Error, Order, ScanLimit, Storage, Table, Write, keys};
 use crate::wire::{self, Invalid};
 
 /// Limit of the bytes that are read for one page.
@@ -94,9 +95,48 @@ pub(crate) fn identities(
 
 /// The state of a shard's stream. It is empty before anything was applied.
 pub fn stream(storage: &dyn Storage, shard: ShardId) -> Result<Stream, Error> {
-    match storage.get(Table::Group, &keys::stream(shard))? {
-        Some(record) => decoded("the stream's state", wire::record::decode(record)),
-        None => Ok(Stream::default()),
+    let Some(record) = storage.get(Table::Group, &keys::stream(shard))? else {
+        return Ok(Stream::default());
+    };
+    let mut stream: Stream = decoded("the stream's state", wire::record::decode(record))?;
+    // The lists are read last, so that none of the outages before the stream's time is missing.
+    if let Some(outages) = &mut stream.outages
+        && let Some(mut lists) = outage_lists(storage, shard)?
+    {
+        outages.swap_lists(&mut lists);
+    }
+    Ok(stream)
+}
+
+/// `None` if they are empty.
+pub(crate) fn outage_lists(
+    storage: &dyn Storage,
+    shard: ShardId,
+) -> Result<Option<Outages>, Error> {
+    let record = storage.get(Table::Group, &keys::outages(shard))?;
+    record.map(|record| decoded("the outages", wire::record::decode(record))).transpose()
+}
+
+/// Writes the state of a stream, and its lists of outages if they differ from `stored`. The stream is unchanged on return.
+pub(crate) fn write_stream(
+    shard: ShardId,
+    stream: &mut Stream,
+    stored: &mut Outages,
+    writes: &mut Vec<Write>,
+) {
+    let mut lists = Outages::default();
+    if let Some(outages) = &mut stream.outages {
+        outages.swap_lists(&mut lists);
+    }
+    let value = wire::record::encode(&*stream);
+    writes.push(Write::Put { table: Table::Group, key: keys::stream(shard), value });
+    if lists != *stored {
+        let value = (lists != *Outages::none()).then(|| wire::record::encode(&lists));
+        writes.push(Write::set(Table::Group, keys::outages(shard), value));
+        stored.clone_from(&lists);
+    }
+    if let Some(outages) = &mut stream.outages {
+        outages.swap_lists(&mut lists);
     }
 }
 
@@ -114,4 +154,30 @@ pub(crate) fn decoded<T>(what: &str, value: Result<T, Invalid>) -> Result<T, Err
 /// The raw record of a group's applied index.
 pub fn applied(storage: &dyn Storage, group: GroupId) -> Result<Option<Bytes>, Error> {
     storage.get(Table::Group, &keys::applied(group))
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::ids::LogTime;
+
+    use super::*;
+    use crate::storage::{RocksStorage, Settings, conformance};
+
+    #[test]
+    fn outages_are_written_only_when_they_change() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
+        let (shard, mut stored) = (ShardId::FIRST, Outages::default());
+        for (count, records) in [(0_u64, 1), (32, 2), (32, 1), (31, 2), (0, 2)] {
+            let periods = (0..count).map(|at| LogTime::new(at)..LogTime::new(at + 1)).collect();
+            let outages = Some(Outages { periods, ..Outages::default() });
+            let (expected, mut writes) = (Stream { outages, ..Stream::default() }, Vec::new());
+            let mut written = expected.clone();
+            write_stream(shard, &mut written, &mut stored, &mut writes);
+            assert_eq!((writes.len(), &written), (records, &expected));
+            assert!(matches!(&writes[0], Write::Put { value, .. } if value.len() < 50));
+            conformance::write(&store, writes);
+            assert_eq!(stream(&store, shard), Ok(expected));
+        }
+    }
 }

@@ -43,6 +43,8 @@ const MEMTABLE_BYTES_MAX: usize = 16 << 20;
 const ARENA_BYTES: usize = 256 << 10;
 /// The size of a part of an index or filter: that of a data block.
 const METADATA_BLOCK_BYTES: usize = 4 << 10;
+/// Twice the default, because a compaction of the stream rewrites the chunks of all shards (decision 96).
+const STREAM_FLUSHES_PER_COMPACTION: i32 = 8;
 /// Limit of one file of RocksDB's own diagnostic log.
 const INFO_LOG_BYTES_MAX: usize = 8 << 20;
 const INFO_LOGS_MAX: usize = 4;
@@ -100,6 +102,9 @@ fn family(table: Table, cache: &Cache) -> Options {
     options.set_arena_block_size(ARENA_BYTES);
     options.set_max_write_buffer_number(3);
     options.set_level_compaction_dynamic_level_bytes(true);
+    if table == Table::Stream {
+        options.set_level_zero_file_num_compaction_trigger(STREAM_FLUSHES_PER_COMPACTION);
+    }
     options
 }
 

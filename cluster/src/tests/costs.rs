@@ -14,6 +14,7 @@ use super::history::paused_clock;
 use super::*;
 use crate::consumers::{MakeSink, Routed, Sink, SinkError};
 use crate::storage::Table;
+use crate::storage::state;
 use crate::wire::message::Content;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -192,5 +193,23 @@ async fn three_nodes_need_as_few_entries_as_one() {
 #[tokio::test(start_paused = true)]
 async fn one_message_a_second_causes_little_bookkeeping() {
     let cost = Box::pin(with_rules_and_webhook(1, 1)).await;
-    cost.assert_within(&Cost { entries: 40, fsyncs: 40, bytes: 50_000, requests: 21 });
+    cost.assert_within(&Cost { entries: 26, fsyncs: 26, bytes: 50_000, requests: 21 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_position_delays_no_alarm() {
+    let nodes = Box::pin(hub(1)).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let rule = members([("when", text("n > 1 for '1s'")), ("alarm", text("medium"))]);
+    cluster.define(Kind::Rule, "high", Condition::Any, rule).await.expect("a rule");
+    create(cluster, &pump).await;
+    let (session, _events) = open(cluster, &pump).await;
+    let stream =
+        || state::stream(&*cluster.shared.storage, shard(cluster, &pump)).expect("readable");
+    until("the rules begin", async || stream().rules.next.is_some()).await;
+    let content = Content { body: Bytes::from(r#"{"n":2}"#), ..Content::default() };
+    session.append(vec![content.encode()]).await.expect("stored");
+    let before = stream().next;
+    sleep(Duration::from_millis(1_090)).await;
+    assert!(stream().next > before, "the alarm is not in the stream");
 }

@@ -17,7 +17,7 @@ const GRACE_MS_MIN: u64 = 60_000;
 const GRACE_FACTOR: u64 = 10;
 /// Grace periods of one timer. Without a limit, frequent outages would hide a silent device for ever.
 const GRACES_MAX: u32 = 3;
-/// The list is written with each entry, so it must stay short.
+/// The list is read with the shard's state, so it must stay short.
 const OUTAGES_MAX: usize = 32;
 const OUTAGE_AGE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 
@@ -67,6 +67,12 @@ impl Outages {
         } else {
             self.deadline(since, length_ms)
         }
+    }
+
+    /// Exchanges the parts that seldom change, which are stored apart.
+    pub fn swap_lists(&mut self, other: &mut Self) {
+        std::mem::swap(&mut self.periods, &mut other.periods);
+        std::mem::swap(&mut self.lost, &mut other.lost);
     }
 
     pub fn lost(&self) -> &[Range<LogTime>] {

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
 use drover_core::definitions::Kind;
-use drover_core::ids::LogTime;
+use drover_core::ids::{LogTime, Offset};
 use drover_core::run::Run;
 use drover_core::stream::{RulesProgress, Stream};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::actions;
 use super::reading::{Due, Passed, Reading};
-use super::schedule::{NOTE_EVERY, Schedule, next_check, next_commit};
+use super::schedule::{COMMIT_WAIT_MS, NOTE_EVERY, Schedule, next_check, next_commit};
 use super::state::Rules;
 use crate::backoff::Backoff;
 use crate::clock::Clock as _;
@@ -123,24 +124,31 @@ impl Runner {
             }
             if !self.rules.any() {
                 // New rules will begin with what comes after them.
-                self.propose(run(reading.runs)).await;
-                return Ok(Ended::Finished);
+                let is_committed = self.propose(run(reading.runs)).await;
+                return Ok(if is_committed { Ended::Finished } else { Ended::Overtaken });
             }
             if !reading.is_concerned() {
                 sleep_aligned(LOOK_EVERY).await;
             } else if is_busy {
                 sleep(BUSY_PAUSE).await;
             }
-            let is_late = tokio::select! {
+            let (is_late, is_idle) = tokio::select! {
                 grown = end.changed() => match grown {
-                    Ok(()) => false,
+                    Ok(()) => (false, false),
                     Err(_) => return Ok(Ended::Finished),
                 },
-                () = self.until_due(&reading) => true,
-                () = schedule.until_next() => false,
+                () = self.until_due(&reading) => (true, false),
+                () = schedule.until_next() => (false, true),
             };
             // Without new items, only an entry moves the time of the log.
-            if is_late && !self.commit(&mut reading).await? {
+            let is_current = if is_late {
+                self.commit(&mut reading).await?
+            } else if is_idle && schedule.take_commit() && reading.is_ahead() {
+                self.commit_position(&mut reading, end.clone()).await
+            } else {
+                true
+            };
+            if !is_current {
                 return Ok(Ended::Overtaken);
             }
         }
@@ -192,7 +200,7 @@ impl Runner {
         schedule: &mut Schedule,
     ) -> Result<bool, storage::Error> {
         let now = Instant::now();
-        let is_due = schedule.commit_at.take_if(|at| *at <= now).is_some();
+        let is_due = schedule.take_commit();
         while reading.has_decided() || is_due && reading.is_ahead() {
             if !self.commit(reading).await? {
                 return Ok(false);
@@ -253,6 +261,40 @@ impl Runner {
         let saved = reading.checked.take();
         let run = Run { next: Some(next), until, decisions, saved, ..run(0) };
         Ok(self.propose_next(reading, run).await)
+    }
+
+    /// Commits the position lazily. All decisions must be committed. False: another run was committed before.
+    async fn commit_position(
+        &self,
+        reading: &mut Reading<'_>,
+        mut end: watch::Receiver<Offset>,
+    ) -> bool {
+        let (leader, number) = (&self.leader, reading.runs);
+        // If the rules change meanwhile, the next runner ends the wait before it begins its replay.
+        self.rules.noted.lock().insert(leader.shard, reading.progress());
+        let Due { next, until, .. } = reading.take_due();
+        let run = Run { next: Some(next), until, saved: reading.checked.take(), ..run(number) };
+        reading.runs = number.wrapping_add(1);
+        let change = || StreamChange::RunRules(Box::new(run.clone()));
+        let hurry = async {
+            tokio::select! {
+                biased;
+                _ = end.changed() => {}
+                () = self.until_due(reading) => {}
+            }
+            // Decisions must not wait. A repeat has no effect, but it takes the waiting run along.
+            if state::stream(leader.storage(), leader.shard).is_ok_and(|it| it.rules.runs == number)
+            {
+                leader.commit(change()).await.ok();
+            }
+            std::future::pending::<bool>().await
+        };
+        let is_committed = tokio::select! {
+            biased;
+            answer = leader.commit_lazily(change(), COMMIT_WAIT_MS) => answer.is_ok(),
+            never = hurry => never,
+        };
+        is_committed || self.propose(run).await
     }
 
     /// Saves what the rules remember. False: another run was committed before.

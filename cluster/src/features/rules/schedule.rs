@@ -9,10 +9,12 @@ use tokio::time::{Instant, sleep_until};
 
 /// How often the position is noted in memory while it waits for its commit.
 pub(super) const NOTE_EVERY: Duration = Duration::from_secs(2);
-/// How often it is committed. A new leader evaluates the later items again, with the rules and twins that it finds.
-const COMMIT_EVERY_MS: u64 = 2_000;
-/// When in that interval. Heartbeats wait for up to 1.1 seconds from its start, so they can share the log entry.
-const COMMIT_PHASE_MS: u64 = 1_050;
+/// How often it is proposed. A new leader evaluates the later items again, with the rules and twins that it finds.
+const COMMIT_EVERY_MS: u64 = 900;
+/// When in that interval: between two ticks of the default commit delay, when no entry is in flight.
+const COMMIT_PHASE_MS: u64 = 25;
+/// How long it then waits to share a log entry. One message a second carries all positions of its group.
+pub(super) const COMMIT_WAIT_MS: u16 = 1_100;
 /// How often to check whether a checkpoint is due.
 const CHECK_EVERY_MS: u64 = 20_000;
 /// The golden section of that interval, which spreads any number of shards evenly.
@@ -46,6 +48,11 @@ impl Schedule {
     pub(super) fn has_recent_checkpoint(&self, erased: Option<CutCount>) -> bool {
         self.checkpoint
             .is_some_and(|(at, known)| at.elapsed() < CHECKPOINT_AGE_MAX && known == erased)
+    }
+
+    /// Whether the commit of the position is due. Returns true once.
+    pub(super) fn take_commit(&mut self) -> bool {
+        self.commit_at.take_if(|at| *at <= Instant::now()).is_some()
     }
 
     /// Completes at the next commit or check.

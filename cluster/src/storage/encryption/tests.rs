@@ -46,6 +46,18 @@ fn raw(store: &RocksStorage, table: Table, key: &[u8]) -> Vec<u8> {
     database.db().get_cf(database.family(table), key).expect("readable").expect("a value")
 }
 
+#[test]
+fn a_log_entry_is_compressed_before_it_is_encrypted() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = open(folder.path(), &[1]).expect("a new store");
+    let (name, entry) = (key(1, "a"), Bytes::from("a reading ".repeat(500)));
+    write(&store, vec![Write::set(Table::Log, name.clone(), Some(entry.clone()))]);
+    assert!(raw(&store, Table::Log, &name).len() < 100);
+    assert_eq!(store.get(Table::Log, &name), Ok(Some(entry.clone())));
+    let found = conformance::scan(&store, Table::Log, key(1, "")..key(2, ""));
+    assert_eq!(found, Ok(vec![(Bytes::from(name), entry)]));
+}
+
 #[tokio::test]
 async fn an_encrypted_store_conforms() {
     let folder = tempfile::tempdir().expect("a folder");

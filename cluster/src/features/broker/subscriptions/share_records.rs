@@ -9,8 +9,11 @@ use ring::digest::{SHA256, digest};
 use crate::storage::shared_subscriptions::StoredShare;
 use crate::wire::selection::MemberPoll;
 
-/// How often a moving cursor is saved: a new leader repeats no more than this.
+/// How often a cursor that has passed many items is saved. A new leader may repeat the later ones.
 const SAVE_EVERY_MS: u64 = 1_000;
+const MANY_ITEMS: u64 = 100;
+/// A save costs a log entry, so a slower cursor waits longer.
+const SAVE_FEW_EVERY_MS: u64 = 10_000;
 /// The time of a connected member is this much too late, so that it is seldom written.
 const RENEW_EVERY_MS: u64 = 600_000;
 
@@ -60,7 +63,9 @@ impl ShareRecords {
             changes.push(self.save(ShareRecord::Member(own, wanted)));
         }
         let is_urgent = poll.is_leaving || poll.cursor.is_none() || !changes.is_empty();
-        let is_due = is_urgent || now.since_ms(self.saved_at) >= SAVE_EVERY_MS;
+        let is_slow = self.stored.cursor.is_some_and(|saved| cursor < saved.plus(MANY_ITEMS));
+        let interval_ms = if is_slow { SAVE_FEW_EVERY_MS } else { SAVE_EVERY_MS };
+        let is_due = is_urgent || now.since_ms(self.saved_at) >= interval_ms;
         if is_due && self.stored.cursor != next {
             changes.push(self.save(ShareRecord::Cursor(next)));
         }
@@ -107,6 +112,20 @@ impl ShareRecords {
 mod tests {
     use super::*;
     use crate::features::broker::subscriptions::dispatcher::tests::request;
+
+    #[test]
+    fn a_slow_cursor_is_saved_less_often() {
+        let mut records = ShareRecords::new(name("workers"), StoredShare::default());
+        let (start, cursor) = (LogTime::new(1_000), Offset::new(7));
+        let poll = MemberPoll { keep_s: 60, cursor: Some(cursor), ..request("a", &[], &[]) };
+        for change in records.changes(&poll, cursor, start) {
+            records.committed(change, start);
+        }
+        let saves = |(items, ms): (u64, u64)| {
+            records.changes(&poll, cursor.plus(items), start.plus_ms(ms)).len()
+        };
+        assert_eq!([(99, 9_999), (1, 10_000), (100, 999), (100, 1_000)].map(saves), [0, 1, 0, 1]);
+    }
 
     #[test]
     fn the_cursor_lives_as_long_as_the_session_of_a_member() {
