@@ -31,7 +31,7 @@ use crate::storage::former::{Reuse, has_items};
 use crate::storage::segments::cut::{self, Cause};
 use crate::storage::{
     self, Error, Order, ScanLimit, Storage, Table, Write, consumers, dead_letters, extents, fleet,
-    jobs, keys, manifest, rollups, rules, shared_subscriptions, spill, state,
+    jobs, keys, losses, manifest, rollups, rules, shared_subscriptions, spill, state,
 };
 use crate::wire::record;
 
@@ -351,11 +351,15 @@ impl ShardState {
 
     /// Drops whole chunks from the front of the stream, and their runs from the history.
     fn drop_before(&mut self, before: Offset) -> Result<(), Error> {
-        let range = keys::shard(self.shard).start..keys::chunk(self.shard, before);
-        for (_, value) in
-            self.storage.scan(Table::Stream, range, Order::Ascending, ScanLimit::NONE)?
-        {
-            let value = storage::stream::decode_chunk(value)?;
+        let chunks = manifest::chunks(&*self.storage, self.shard, &(Offset::default()..before))?;
+        self.writes.extend(losses::writes(
+            &*self.storage,
+            self.shard,
+            &self.stream,
+            &chunks,
+            None,
+        )?);
+        for value in chunks {
             let Some(writes) = chunk::drop_chunk(self.shard, &value, before) else { break };
             self.writes.extend(writes);
         }
@@ -369,6 +373,10 @@ impl ShardState {
             && let Some(segment) = storage::stream::decode_chunk(part.record.clone())?.segment
         {
             metrics::sealed(segment.items, segment.file.map_or(0, |file| file.bytes));
+        }
+        if let Some(part) = replace.segment.as_ref().filter(|_| replace.lost_bytes > 0) {
+            let lost = manifest::chunks(storage, self.shard, &part.offsets)?;
+            self.writes.extend(losses::writes(storage, self.shard, &self.stream, &lost, None)?);
         }
         spill::before_replace(storage, self.shard, replace)?;
         self.writes.extend(manifest::writes(storage, self.shard, replace)?);
@@ -391,6 +399,7 @@ impl ShardState {
     fn finish_erasure(&mut self, Thinning { devices, before, .. }: &Thinning) -> Result<(), Error> {
         self.writes.extend(rollups::erase(&*self.storage, self.shard, devices)?);
         for device in devices {
+            self.writes.push(losses::erase(self.shard, device));
             self.writes.extend(extents::erase(&*self.storage, self.shard, device, *before)?);
         }
         self.erase_answers(Offset::default()..*before, |it| devices.contains(&it.device))
@@ -420,11 +429,23 @@ impl ShardState {
         } else {
             extents::hull(&*self.storage, self.shard, &thinning.devices, thinning.sources)?
         };
-        for chunk in former.iter().chain(&chunks) {
-            let thinned = cut::thin_segment(chunk, thinning, &extent, cause);
-            self.writes.extend(thinned.map(|thinned| chunk::put(self.shard, &thinned)));
+        let all = former.iter().chain(&chunks);
+        let mut affected: Vec<_> =
+            all.filter_map(|chunk| cut::thin_segment(chunk, thinning, &extent, cause)).collect();
+        self.writes.extend(affected.iter().map(|thinned| chunk::put(self.shard, thinned)));
+        let segments = affected.len();
+        affected.extend(chunks.into_iter().filter(|chunk| chunk.segment.is_none()));
+        if cause == Cause::Retention {
+            let (storage, stream) = (&*self.storage, &self.stream);
+            self.writes.extend(losses::writes(
+                storage,
+                self.shard,
+                stream,
+                &affected,
+                Some(thinning),
+            )?);
         }
-        let chunks = chunks.into_iter().filter(|chunk| chunk.segment.is_none()).collect();
+        let chunks = affected.split_off(segments);
         self.writes.extend(thinning::thin(self.shard, former, chunks, thinning));
         Ok(())
     }

@@ -2,21 +2,19 @@
 //!
 //! The shards that a node leads take turns. On a busy node sealing pauses between segments (`docs/decisions/0031`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::{LogTime, NodeId, ReplicaId};
-use drover_core::mutants::{Mutation, is_planted};
+use drover_core::ids::LogTime;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
-use drover_core::shard_operations::Replace;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use crate::clock::Clock as _;
 use crate::leader_tasks::growth_cap::RollupCap;
+use crate::leader_tasks::history_job::carry_out;
 use crate::leader_tasks::retention;
-use crate::raft::shard_group::ShardGroup;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
 use crate::storage::occupancy::Meter;
@@ -156,7 +154,7 @@ async fn target_bytes(leader: &ShardLeader, known: &mut Known, bytes: u64) -> Op
         known.cap = Some(RollupCap::new(bytes, shared.disk_space()?.reserve_bytes, shards));
     }
     let limit = retention::rollup_bytes_max(shared, shard, bytes).await;
-    // A tenth becomes free, because each plan opens every file.
+    // A tenth becomes free, because each plan reads every file.
     let target = limit.filter(|limit| bytes > *limit).map(|limit| limit / 10 * 9);
     target.into_iter().chain(known.cap.and_then(|cap| cap.target(bytes))).min()
 }
@@ -175,61 +173,6 @@ async fn attempt(leader: &ShardLeader, job: &Job, known: &mut Known) -> Option<L
         Ok(_) => {}
     }
     done.ok()
-}
-
-async fn carry_out(leader: &ShardLeader, group: &ShardGroup, job: &Job) -> Result<LogTime, String> {
-    let history = &leader.shared.history;
-    let (writer, replace) = write(leader, group, job).await?;
-    let files = manifest::added(job.shard, &replace).map_err(text)?;
-    let voters = group.replicas().voters;
-    history.spread(&files, writer, &nodes(&voters)).await?;
-    for file in &files {
-        history.fetch(file, Some(writer)).await.map_err(text)?;
-    }
-    if job.kind == JobKind::Seal {
-        for widened in
-            leader.read(|it, shard| manifest::widened_extents(it, shard, &replace)).map_err(text)?
-        {
-            leader.commit(widened).await.map_err(text)?;
-        }
-    }
-    let _counting = history.counting.lock().await;
-    let now = group.replicas();
-    if now.is_changing || now.voters != voters || !group.span().contains(job.shard) {
-        return Err("the group has changed its voters or its shards".to_owned());
-    }
-    leader.commit(replace).await.map_err(text)?;
-    leader.storage().files().upkeep.notify_one();
-    Ok(files.first().map(|file| file.times.1).unwrap_or_default())
-}
-
-/// A follower has more time than the leader. Shards differ in which one they ask.
-async fn write(
-    leader: &ShardLeader,
-    group: &ShardGroup,
-    job: &Job,
-) -> Result<(NodeId, Replace), String> {
-    let (history, replicas) = (&leader.shared.history, group.replicas());
-    let is_fit = |voter: &&ReplicaId| **voter != group.replica() && replicas.has_caught_up(**voter);
-    let followers: Vec<_> = replicas.voters.iter().filter(is_fit).map(|it| it.node()).collect();
-    if let Some(&follower) = followers.get(job.shard.number() as usize % followers.len().max(1))
-        && !is_planted(Mutation::FileOnLeaderOnly)
-    {
-        match history.write_at(follower, job).await {
-            Ok(replace) => return Ok((follower, replace)),
-            Err(problem) => debug!(shard = %job.shard, problem, "the leader writes a file itself"),
-        }
-    }
-    let node = leader.shared.config.node;
-    Ok((node, history.write_at(node, job).await?))
-}
-
-fn nodes(replicas: &BTreeSet<ReplicaId>) -> BTreeSet<NodeId> {
-    replicas.iter().map(|replica| replica.node()).collect()
-}
-
-fn text(error: impl ToString) -> String {
-    error.to_string()
 }
 
 /// Measures how many items the node stores.

@@ -84,7 +84,7 @@ impl Cluster {
             let page = self.read(shard, read.clone()).await?;
             buckets.extend(page.buckets);
             (read.after, read.progress, kept_from) =
-                (page.next, page.progress, kept_from.or(page.kept_from));
+                (page.next, page.progress, page.kept_from.max(kept_from));
             if read.after.is_none() {
                 return Ok(Summary { buckets: buckets.with_gaps(grid, &read.times), kept_from });
             }

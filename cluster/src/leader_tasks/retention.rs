@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use drover_core::feedback::StoredFeedback;
 use drover_core::ids::{LogTime, ShardId};
+use drover_core::readings::rollup::DAY_MS;
 use drover_core::shard::retention::{Cut, Retention};
 use drover_core::shard_operations::RetainFeedback;
 use drover_core::stream::Stream;
@@ -13,6 +14,7 @@ use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tracing::debug;
 
+use super::roll_up::RollUp;
 use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
 use crate::config::CommandSettings;
@@ -57,12 +59,12 @@ impl LeaderTask for EnforceRetention {
         let turn = Arc::clone(&self.turn);
         Box::pin(async move {
             let (mut meter, mut device_shares, mut source_shares) = Default::default();
-            let mut cap = GrowthCap::default();
+            let (mut cap, mut roll_up) = (GrowthCap::default(), RollUp::default());
             loop {
                 let turn = turn.lock().await;
                 let results = [
                     retain_feedback(&leader).await,
-                    retain(&leader, &mut meter, &mut cap, &mut device_shares).await,
+                    retain(&leader, &mut meter, &mut cap, &mut roll_up, &mut device_shares).await,
                     source_limits::retain(&leader, &mut meter, &mut source_shares).await,
                 ];
                 drop(turn);
@@ -80,6 +82,7 @@ async fn retain(
     leader: &ShardLeader,
     meter: &mut Meter,
     cap: &mut GrowthCap,
+    roll_up: &mut RollUp,
     device_shares: &mut Option<DeviceShares>,
 ) -> Result<(), storage::Error> {
     let ShardLeader { shared, shard, .. } = leader;
@@ -90,6 +93,9 @@ async fn retain(
     for _ in 0..STEPS_MAX {
         let planned = plan(shared, *shard, pooled, meter, cap, device_shares, chunks);
         let Some(cut) = planned.await? else { break };
+        if !roll_up.before(leader, &cut.change).await? {
+            break;
+        }
         if let Err(error) = leader.commit(cut.change.clone()).await {
             debug!(%shard, %error, "old messages cannot be deleted yet");
             break;
@@ -156,10 +162,10 @@ async fn plan(
         is_capped: cap.bytes().is_some(),
         rollup_bytes,
         rollup_bytes_max: bytes_max.map(|max| rollup_share(shared, max)),
+        // A time from a wrong clock does not count for longer.
         has_lost_rollups: stream
-            .horizons
-            .as_ref()
-            .is_some_and(|it| it.is_recent(shared.clock.now())),
+            .trimmed_at
+            .is_some_and(|at| shared.clock.now().get().abs_diff(at.get()) < DAY_MS),
     };
     shared.occupancy.lock().insert(shard, occupancy);
     let now = shared.clock.retention_time(age_ms_max.unwrap_or(0));

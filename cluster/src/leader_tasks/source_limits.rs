@@ -10,6 +10,7 @@ use drover_core::stream::Stream;
 use tokio::task::yield_now;
 use tracing::debug;
 
+use super::roll_up::RollUp;
 use crate::clock::Clock as _;
 use crate::shard::leader::ShardLeader;
 use crate::shard::shared::Shared;
@@ -29,6 +30,7 @@ pub(crate) struct SourceShares {
     bytes: BTreeMap<Source, u64>,
     end: Offset,
     cuts: CutCount,
+    roll_up: RollUp,
 }
 
 /// One round for a shard.
@@ -61,6 +63,9 @@ async fn retain_source(
         }
         let Some(cut) = at_length(|| known.plan(shared, shard, &stream, &limit))? else { break };
         if let Some(change) = cut.change {
+            if !known.roll_up.before(leader, &change).await? {
+                break;
+            }
             if let Err(error) = leader.commit(change).await {
                 debug!(%shard, %error, "old messages cannot be deleted yet");
                 break;

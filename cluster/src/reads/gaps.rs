@@ -164,9 +164,9 @@ impl<'a> Readers<'a> {
                     }
                 }
                 ReaderKind::EventHubs => {
+                    let definitions = self.shared.groups.definitions().all_of(Kind::Route);
+                    let sources = built_in::sources(&definitions);
                     for (group, next) in self.event_hubs_groups(&observed)? {
-                        let definitions = self.shared.groups.definitions().all_of(Kind::Route);
-                        let sources = built_in::sources(&definitions);
                         add(&group, self.loss(kind.named(&group), sources, next)?);
                     }
                 }

@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use drover_core::alarm::Alarm;
 use drover_core::event::Event;
-use drover_core::ids::{DeviceId, LogTime, Offset};
+use drover_core::ids::{CutCount, DeviceId, LogTime, Offset};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
-use drover_core::readings::rollup::{Admitted, DAY_MS, Day, OpenDay};
+use drover_core::readings::rollup::{Admitted, DAY_MS, Day, HOUR_MS, OpenDay};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
 use super::view::{Cost, Read, ReadError, ShardView};
+use crate::storage::losses::Losses;
 use crate::storage::readings::{Subject, parsing_turn};
 use crate::storage::scan::first_id;
 use crate::storage::state::{self, decoded};
@@ -94,6 +95,9 @@ struct Unrolled {
     first: Offset,
     #[n(2)]
     source: Source,
+    /// The stream's count before the rollups were read.
+    #[n(3)]
+    cuts: CutCount,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -110,6 +114,12 @@ pub enum Entry {
     /// The device was deleted, and with it the alarms before this entry.
     #[n(3)]
     Deleted(#[n(0)] LogTime),
+    /// Hours before this time are incomplete: retention has deleted messages that no rollups replace.
+    #[n(4)]
+    Incomplete(#[n(0)] LogTime),
+    /// Retention has deleted messages that this read still needed. A new read may succeed.
+    #[n(5)]
+    Overtaken,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -137,7 +147,11 @@ impl Entry {
     pub fn weight(&self) -> usize {
         match self {
             Self::Day(_, day) => day.names().count().max(day.bytes() / 1_024),
-            Self::Latest(_) | Self::Alarm(_) | Self::Deleted(_) => 1,
+            Self::Latest(_)
+            | Self::Alarm(_)
+            | Self::Deleted(_)
+            | Self::Incomplete(_)
+            | Self::Overtaken => 1,
         }
     }
 }
@@ -149,6 +163,22 @@ impl Read for ReadSummary {
     fn run(&self, view: &ShardView<'_>) -> Result<SummaryPage, ReadError> {
         Ok(at_length(|| self.page(view))?)
     }
+}
+
+/// Until when samples are deleted, if that concerns an hour of these entries. An hour without any message has simply expired.
+fn partly_deleted(entries: &[Entry], losses: &Losses) -> Option<LogTime> {
+    let mut end = None;
+    for entry in entries {
+        let Entry::Day(midnight, day) = entry else { continue };
+        let times = *midnight..midnight.plus_ms(DAY_MS);
+        if losses.in_messages(&times).is_some() {
+            let all = day.names().filter_map(|name| day.hours(name));
+            for hour in all.flat_map(|hours| hours.buckets(*midnight, &times, |at| at)) {
+                end = losses.in_messages(&(hour.start..hour.start.plus_ms(HOUR_MS))).max(end);
+            }
+        }
+    }
+    end
 }
 
 /// The entries of one step, and the next step of the same device.
@@ -218,6 +248,7 @@ impl ReadSummary {
         if times.is_empty() {
             return Ok((Vec::new(), None));
         }
+        let cuts = state::stream(store, shard)?.cuts;
         let measure = |(count, bytes, end): &mut (usize, usize, Option<LogTime>),
                        stored: rollups::Stored| {
             (*count, *bytes) = (*count + 1, *bytes + stored.day.bytes());
@@ -239,10 +270,10 @@ impl ReadSummary {
         };
         let (mut days, mut first) = rollups::fold(store, shard, &place.device, &times, add)?;
         // Horizons only rise, so the days above were read with this one or an earlier one.
-        let horizon = state::stream(store, shard)?.horizon(device);
+        let horizon = rollups::horizon(store, shard, device)?;
         if times.start < horizon {
             let (until, first) = (horizon.min(self.times.end), Offset::default());
-            let unrolled = Unrolled { until, first, source: Source::Telemetry };
+            let unrolled = Unrolled { until, first, source: Source::Telemetry, cuts };
             return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
         }
         // A day that had no room for a wanted name begins a step, which reads the messages instead.
@@ -250,13 +281,20 @@ impl ReadSummary {
             if lacking > times.start {
                 days.retain(|(midnight, _)| *midnight < lacking);
                 times.end = lacking;
-            } else if subject.has_samples_from(times.start)? {
-                days.clear();
-                first = Offset::default();
+            } else {
+                let losses = subject.losses()?;
+                if losses.in_messages(&times).is_some() {
+                    days.retain(|(midnight, _)| *midnight == lacking);
+                    times.end = times.end.min(lacking.plus_ms(DAY_MS));
+                }
+                if losses.in_messages(&times).is_none() {
+                    days.clear();
+                    first = Offset::default();
+                }
             }
         }
         let entries = days.into_iter().map(|(midnight, day)| Entry::Day(midnight, day)).collect();
-        let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry };
+        let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry, cuts };
         Ok((entries, Some(Place { unrolled: Some(unrolled), ..place })))
     }
 
@@ -266,7 +304,7 @@ impl ReadSummary {
         place: Place,
         unrolled: Unrolled,
     ) -> Result<Step, Error> {
-        let Unrolled { until, first, source } = unrolled;
+        let Unrolled { until, first, source, cuts } = unrolled;
         let (times, from) =
             (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
         let wanted = measured::Wanted { device: &place.device, source, times, from };
@@ -275,23 +313,27 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let (mut entries, last) = self.days(&wanted.times, &messages);
-        // Before the horizon, no rollups make up for removed messages. If the oldest day is complete, so are the others.
-        let oldest = entries.iter_mut().find(|entry| entry.weight() > 0);
-        if first == Offset::default()
-            && let Some(Entry::Day(midnight, day)) = oldest
-            && *midnight < state::stream(view.store, view.shard)?.horizon(&place.device)
-        {
-            let subject = Subject::new(view.store, view.shard, &place.device)?;
-            day.has_others |= !subject.has_samples_from(wanted.times.start.max(*midnight))?;
+        let (entries, last) = self.days(&wanted.times, &messages);
+        if state::stream(view.store, view.shard)?.cuts != CutCount::default() {
+            let losses = Subject::new(view.store, view.shard, &place.device)?.losses()?;
+            let mut lost = losses.in_rollups(&wanted.times);
+            if first == Offset::default() {
+                lost = lost.max(partly_deleted(&entries, &losses));
+            }
+            if let Some(until) = lost {
+                return Ok((vec![Entry::Incomplete(until)], None));
+            }
+            if losses.since(cuts, from, &wanted.times).is_some() {
+                return Ok((vec![Entry::Overtaken], None));
+            }
         }
         let after = last.or(after);
         let next = if after.is_some() {
-            Some(Place { after, unrolled: Some(Unrolled { until, first, source }), ..place })
+            Some(Place { after, unrolled: Some(unrolled), ..place })
         } else if source == Source::Telemetry {
             Some(Place {
                 after,
-                unrolled: Some(Unrolled { until, first, source: Source::Imports }),
+                unrolled: Some(Unrolled { source: Source::Imports, ..unrolled }),
                 ..place
             })
         } else {

@@ -2,10 +2,9 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{LogTime, Offset};
+use drover_core::ids::{CutCount, LogTime, Offset};
 use drover_core::message::{Source, Sources};
 use drover_core::query::Segment;
-use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{self, Bucket, Buckets, Grid};
 
@@ -73,13 +72,8 @@ impl Subject<'_> {
                 {
                     (buckets, progress) = (rolled, Progress { pass: progress.pass, ..covered });
                 }
-                // Messages replace missing rollups here, so the chart reports any removal that may affect them.
-                let start = chart.times.start;
-                if progress.until.is_some() || start < view.stream.horizon(self.device) {
-                    let removed = self.removed_until(view)?.filter(|until| start < *until);
-                    page.kept_from = page.kept_from.max(removed);
-                }
             }
+            let lost_until = |progress| self.lost_until(view, chart, progress);
             let (mut after, mut cost) = (after, 0);
             for (times, source, from) in
                 chart.passes(progress).into_iter().skip(progress.pass.into())
@@ -91,6 +85,7 @@ impl Subject<'_> {
                     let last = opened.last();
                     cost += self.add(&mut buckets, &chart, &name, &run, opened)?;
                     if cost >= PARSED_BYTES_MAX {
+                        page.kept_from = page.kept_from.max(lost_until(progress)?);
                         return Ok(ReadingsPage {
                             buckets: buckets.into_vec(),
                             next: Some(last),
@@ -101,6 +96,7 @@ impl Subject<'_> {
                 }
                 progress.pass += 1;
             }
+            page.kept_from = page.kept_from.max(lost_until(progress)?);
             Ok(ReadingsPage { buckets: buckets.into_vec(), ..page })
         })
     }
@@ -114,10 +110,10 @@ impl Subject<'_> {
         kept_from: Option<LogTime>,
         until: Option<LogTime>,
     ) -> Result<Option<(Buckets, Progress)>, Error> {
-        let horizon = view.stream.horizon(self.device);
+        let horizon = rollups::horizon(self.storage, self.shard, self.device)?;
         let progress = Progress { horizon, until, ..Progress::default() };
         let hours = chart.hours(progress);
-        let Some(hours) = hours.filter(|_| view.sealed.until > Offset::default()) else {
+        let Some(hours) = hours.filter(|_| view.sealed.rolled_until() > Offset::default()) else {
             return Ok(None);
         };
         let add = |(buckets, lacking): &mut (Buckets, Option<LogTime>), stored: rollups::Stored| {
@@ -201,25 +197,19 @@ impl Subject<'_> {
         Ok(run.record.bytes + SEGMENT_COST / 2)
     }
 
-    /// Whether the messages are certain to have all samples from this time on.
-    pub(crate) fn has_samples_from(&self, time: LogTime) -> Result<bool, Error> {
-        let removed = between_cuts(self.storage, self.shard, |view| self.removed_until(view))?;
-        Ok(removed.is_none_or(|until| until.plus_ms(AHEAD_MS_MAX) < time))
-    }
-
-    /// No removed message or import was received after this time. It is a bound for the whole shard, because the stream does not
-    /// record which devices were thinned.
-    fn removed_until(&self, View { stream, .. }: &View) -> Result<Option<LogTime>, Error> {
-        let holes = SOURCES.iter().filter_map(|source| stream.holes.as_ref()?.get(source));
-        let end = holes.copied().fold(stream.first, Offset::max);
-        if end == Offset::default() {
-            return Ok(None);
-        }
-        let later = keys::chunk(self.shard, end)..keys::shard(self.shard).end;
-        let mut found =
-            self.storage.scan(Table::Stream, later, Order::Ascending, ScanLimit::records(1))?;
-        let next = found.pop().map(|(_, value)| stream::decode_chunk(value)).transpose()?;
-        Ok(Some(next.map_or(stream.at, |chunk| LogTime::new(chunk.at_ms))))
+    /// Until when the chart lacks deleted samples that its rollups do not make up for.
+    fn lost_until(
+        &self,
+        view: &View,
+        chart: &Chart<'_>,
+        progress: Progress,
+    ) -> Result<Option<LogTime>, Error> {
+        let losses = self.losses()?;
+        let passes = chart.passes(progress).into_iter().filter(|(times, ..)| !times.is_empty());
+        let ends =
+            passes.filter_map(|(times, _, from)| losses.since(CutCount::default(), from, &times));
+        let end = ends.chain(losses.in_rollups(&chart.times)).max();
+        Ok(end.map(|end| end.min(view.stream.at)))
     }
 
     /// From when on the device's messages are kept, if retention has removed some and the period begins before that.
@@ -246,7 +236,7 @@ impl Subject<'_> {
         // Retention may have removed the messages of this device alone. Then a rollup is older than all that are left.
         let day = rollups::some(storage, shard, device, times, Order::Ascending, 1)?.pop();
         let until = day.filter(|stored| self.has(stored.generation)).map(|stored| stored.day.until);
-        let lost_until = until.filter(|until| {
+        let lost_until = until.filter(|until| *until <= view.sealed.until).filter(|until| {
             let newest = sealed(stream.first..*until, Order::Descending);
             newest.is_ok_and(|found| {
                 found.is_none_or(|(_, runs)| runs[0].first_offset >= until.get())

@@ -38,6 +38,8 @@
 //! | `StreamNote` | `0x00`, offset | offsets of a chunk that may be late, and a bound for their times |
 //! | `StreamNote` | `0x01`, device id | a reused id, and the offsets of its former devices |
 //! | `StreamNote` | `0x02`, offset | the offset and the bytes of an unsealed import |
+//! | `StreamNote` | `0x10`, device id, `0x00`; `0x11` for all devices | the periods whose samples retention has deleted |
+//! | `StreamNote` | `0x12`, hash of a sender | the hash, and the horizon of its rollups |
 //! | `Rollup` | first offset | `record.v1.Rollups` |
 //! | `Extent` | device id, source | the source and its `Extent` |
 //! | `Broker`, `Audit`, `SharedSubscription` | see `broker.rs`, `audit.rs` and `shared_subscriptions.rs` | |

@@ -1,5 +1,6 @@
 //! The manifest of a shard: the records that name its files. Those of segments are in the stream, where their chunks were.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -8,22 +9,22 @@ use drover_core::shard_operations::{Extent, Replace, Replacement, SetExtents};
 use drover_proto::record;
 
 use super::scan::{for_each, id_in};
-use super::segments::{self, Segment, sealed_until};
+use super::segments::{self, Segment};
 use super::state::{self, decoded};
 use super::{
     Chunk, Error, Order, ScanLimit, Storage, Table, Write, extents, keys, late, rollups, stream,
 };
 use crate::wire::history::{FileKind, FileName, HistoryFile, numbered_shard};
-use crate::wire::record::{device_id, source_from_record};
+use crate::wire::record::{device_id, places, source_from_record};
 
 /// The extents in one log entry.
 const EXTENTS_AT_ONCE: usize = 1_024;
 
 /// All files of a shard.
 pub fn files(storage: &dyn Storage, shard: ShardId) -> Result<Vec<HistoryFile>, Error> {
-    let (sealed, mut all) = (Offset::default()..sealed_until(storage, shard)?, Vec::new());
-    for table in [Table::Stream, Table::Rollup] {
-        for_each(storage, table, keys::chunks(shard, &sealed), |(_, value)| {
+    let (sealed, mut all) = (state::stream(storage, shard)?.sealed, Vec::new());
+    for (table, end) in [(Table::Stream, sealed.until), (Table::Rollup, sealed.rolled_until())] {
+        for_each(storage, table, keys::chunks(shard, &(Offset::default()..end)), |(_, value)| {
             all.extend(named(shard, table, value)?);
             Ok(())
         })?;
@@ -101,6 +102,8 @@ pub fn writes(
         let value = (!record.is_empty()).then(|| record.clone());
         writes.push(Write::set(table, keys::chunk(shard, offsets.start), value));
     }
+    let horizons = replace.horizons.iter().flat_map(|it| &it.0);
+    writes.extend(horizons.map(|(sender, day)| rollups::put_horizon(shard, *sender, *day)));
     for (table, range) in ranges.into_iter().filter(|(_, range)| range.start < range.end) {
         // Each deletion of a range slows the reads of its table until it is compacted.
         if !storage.scan(table, range.clone(), Order::Ascending, ScanLimit::records(1))?.is_empty()
@@ -134,7 +137,7 @@ pub(crate) fn without(
     })
 }
 
-/// The operations that must be committed before one that seals items.
+/// The operations that must be committed before one that seals items or rolls them up.
 pub fn widened_extents(
     storage: &dyn Storage,
     shard: ShardId,
@@ -142,17 +145,47 @@ pub fn widened_extents(
 ) -> Result<Vec<SetExtents>, Error> {
     let chunk =
         replace.segment.as_ref().map(|it| stream::decode_chunk(it.record.clone())).transpose()?;
-    let Some(segment) = chunk.and_then(|it| Segment::of(storage, shard, &it)) else {
-        return Ok(Vec::new());
+    let mut found = BTreeMap::<(String, Source), Extent>::new();
+    let mut add = |device: String, source: Source, offsets: Range<u64>, at_ms: u64| {
+        let (end, last_at) = (Offset::new(offsets.end), LogTime::new(at_ms));
+        let offsets = Offset::new(offsets.start)..end;
+        let extent = found.entry((device, source)).or_insert(Extent { offsets, last_at });
+        extent.offsets.end = end;
+        extent.last_at = extent.last_at.max(last_at);
     };
+    if let Some(segment) = chunk.and_then(|it| Segment::of(storage, shard, &it)) {
+        for run in segment.runs()? {
+            let source = source_from_record(run.source());
+            add(
+                run.device,
+                source,
+                run.first_offset..run.first_offset + run.offsets,
+                run.last_at_ms,
+            );
+        }
+    } else if let Some(part) = &replace.rollups {
+        for chunk in chunks(storage, shard, &part.offsets)? {
+            let mut end = chunk.first_offset;
+            for run in chunk.runs {
+                let (first, source) = (end, source_from_record(run.source()));
+                end += places(&run);
+                if source.has_samples() && !run.messages.is_empty() {
+                    add(run.device, source, first..end, chunk.at_ms);
+                }
+            }
+        }
+    }
     let mut all = Vec::new();
-    for run in segment.runs()? {
-        let device = decoded("a run", device_id(&run.device))?;
-        let source = source_from_record(run.source());
-        let known = extents::get(storage, shard, &device, source)?;
-        let first = known.map_or(Offset::new(run.first_offset), |known| known.offsets.start);
-        let offsets = first..Offset::new(run.first_offset + run.offsets);
-        all.push((device, source, Some(Extent { offsets, last_at: LogTime::new(run.last_at_ms) })));
+    for ((device, source), mut extent) in found {
+        let device = decoded("a run", device_id(&device))?;
+        if let Some(known) = extents::get(storage, shard, &device, source)? {
+            // Rollups that run ahead of sealing have widened it already.
+            if known.offsets.end > extent.offsets.end {
+                continue;
+            }
+            extent.offsets.start = known.offsets.start;
+        }
+        all.push((device, source, Some(extent)));
     }
     Ok(operations(replace.version, &all))
 }

@@ -42,6 +42,7 @@ mod import;
 pub mod jobs;
 pub mod keys;
 pub mod late;
+pub(crate) mod losses;
 pub mod mailbox;
 pub mod manifest;
 pub mod measured;

@@ -1,7 +1,7 @@
 //! Stores the hourly rollups of readings in files, with one record for each device and day.
 //!
-//! A file has the rollups of a range of offsets, and enters the manifest together with their segment. A late sample is in a later
-//! file than the rest of its day, so a reader merges the records of all files that have the day.
+//! A file has the rollups of a range of offsets, and enters the manifest with their segment or before it.
+//! A late sample is in a later file than the rest of its day, so a reader merges the records of all files that have the day.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
-use drover_core::readings::horizons::{Horizons, Weigh};
+use drover_core::readings::horizons::{Horizons, Weigh, sender};
 use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use drover_core::readings::samples::Sample;
 use drover_core::shard_operations::{Replace, Replacement};
@@ -18,8 +18,9 @@ use drover_proto::record::{Pair, Rollups};
 use prost::Message as _;
 
 use super::files::{self, Checked, blocks};
+use super::scan::for_each;
 use super::segments::seal::Encoded;
-use super::state::{self, decoded};
+use super::state::decoded;
 use super::stream::between_cuts;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
 use crate::wire::history::{FileKind, FileName};
@@ -30,8 +31,8 @@ const OPEN_BYTES_MAX: usize = 24 << 20;
 /// Limits of the days that a reader holds at a time. It holds one day of any size.
 const DAYS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 4 << 20;
-/// [`weigh`] reads the records of a file up to this size, and only the directory of a larger one.
-const WEIGHED_BYTES_MAX: u64 = 1 << 20;
+/// Begins the keys of horizons.
+const HORIZONS: u8 = 0x12;
 
 /// The number of a day since 1970, and a generation of the device.
 type Place = (u32, u64);
@@ -63,15 +64,46 @@ fn device_in(key: &[u8]) -> Option<DeviceId> {
     DeviceId::from_key(str::from_utf8(parts_of(key).0).ok()?).ok()
 }
 
-/// Shows how the disk of a file is divided. In a large file, each block counts for its last record. An unreadable file has nothing.
+fn horizon_key(shard: ShardId, sender: u64) -> Vec<u8> {
+    keys::with(shard, &[&[HORIZONS], &sender.to_be_bytes()])
+}
+
+fn decode_horizon(value: Bytes) -> Result<(u64, u32), Error> {
+    decoded("a horizon", record::decode(value))
+}
+
+/// The midnight before which a device has no rollups, for lack of room.
+pub(crate) fn horizon(
+    storage: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+) -> Result<LogTime, Error> {
+    let found = storage.get(Table::StreamNote, &horizon_key(shard, sender(device)))?;
+    let (_, day) = found.map(decode_horizon).transpose()?.unwrap_or_default();
+    Ok(LogTime::new(u64::from(day) * DAY_MS))
+}
+
+pub(super) fn horizons(storage: &dyn Storage, shard: ShardId) -> Result<Horizons, Error> {
+    let range = horizon_key(shard, 0)..keys::with(shard, &[&[HORIZONS + 1]]);
+    let mut all = BTreeMap::new();
+    for_each(storage, Table::StreamNote, range, |(_, value)| {
+        let (sender, day) = decode_horizon(value)?;
+        all.insert(sender, day);
+        Ok(())
+    })?;
+    Ok(Horizons(all))
+}
+
+pub(super) fn put_horizon(shard: ShardId, sender: u64, day: u32) -> Write {
+    let (key, value) = (horizon_key(shard, sender), record::encode(&(sender, day)));
+    Write::Put { table: Table::StreamNote, key, value }
+}
+
+/// Shows how the disk of a file is divided among its records. An unreadable file has nothing.
 pub(super) fn weigh(storage: &dyn Storage, shard: ShardId, record: &Rollups, look: Weigh<'_>) {
     let file = file_of(shard, record);
-    let sizes = if record.day_bytes > WEIGHED_BYTES_MAX {
-        file.block_sizes(storage.files()).unwrap_or_default()
-    } else {
-        let all = file.all(storage.files()).unwrap_or_default();
-        all.into_iter().map(|pair| (pair.key, pair.value.len() as u64)).collect()
-    };
+    let all = file.all(storage.files()).unwrap_or_default();
+    let sizes: Vec<_> = all.into_iter().map(|pair| (pair.key, pair.value.len() as u64)).collect();
     let total = sizes.iter().map(|(_, size)| size).sum::<u64>().max(1);
     let (mut passed, mut shown) = (0_u64, 0);
     for (key, size) in sizes {
@@ -232,13 +264,13 @@ pub fn fold_while<T: Default>(
 ) -> Result<(T, Offset), Error> {
     between_cuts(storage, shard, |view| {
         let (mut folded, mut seen) = (T::default(), 0);
-        let times = times.start.max(view.stream.horizon(device))..times.end;
+        let times = times.start.max(horizon(storage, shard, device)?)..times.end;
         Reader { storage, shard, device }.visit(&times, order, count, &mut |day| {
             seen += 1;
             let has_room = add(&mut folded, day) && seen < count;
             if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        Ok((folded, view.sealed.until))
+        Ok((folded, view.sealed.rolled_until()))
     })
 }
 
@@ -300,13 +332,16 @@ pub(super) fn merge(
     let Some((first, last)) = sources.first().zip(sources.last()) else {
         return Ok(Encoded::default());
     };
-    let (horizons, mut days) = (state::stream(storage, shard)?.horizons, Vec::new());
+    let (horizons, mut days) = (horizons(storage, shard)?, Vec::new());
     for source in sources.iter().filter(|source| source.last_day >= first_day) {
         let erased: BTreeSet<_> = source.erased.iter().map(String::as_bytes).collect();
         for pair in file_of(shard, source).all(storage.files())? {
             let (device, (day, _)) = parts_of(&pair.key);
             let is_erased = erased.contains(device) && !is_planted(Mutation::ErasedRollupsStay);
-            let horizon = horizons.as_ref().and_then(|it| Some(it.day(&device_in(&pair.key)?)));
+            let horizon = (!horizons.0.is_empty())
+                .then(|| device_in(&pair.key))
+                .flatten()
+                .map(|it| horizons.day(&it));
             if day >= first_day.max(horizon.unwrap_or(0)) && !is_erased {
                 days.push(pair);
             }
@@ -387,7 +422,7 @@ pub(super) struct Roller<'a> {
     /// The messages that are not in the rollups yet.
     offsets: Range<Offset>,
     earlier: Vec<Rollups>,
-    horizons: Option<Box<Horizons>>,
+    horizons: Horizons,
     device: Option<DeviceId>,
     /// Days of that device.
     open: BTreeMap<Place, (OpenDay, EarlierNames)>,
@@ -415,7 +450,7 @@ impl<'a> Roller<'a> {
             shard,
             offsets,
             earlier,
-            horizons: state::stream(storage, shard)?.horizons,
+            horizons: horizons(storage, shard)?,
             device: None,
             open: BTreeMap::new(),
             open_bytes: 0,
@@ -438,7 +473,7 @@ impl<'a> Roller<'a> {
         let place = (day_of(sample.time), stored.generation.get());
         let is_open = self.open.contains_key(&place);
         if !is_open {
-            if self.horizons.as_ref().is_some_and(|it| place.0 < it.day(&stored.device)) {
+            if place.0 < self.horizons.day(&stored.device) {
                 return;
             }
             let day = self.open_day(&stored.device, place);
@@ -509,8 +544,6 @@ impl<'a> Roller<'a> {
             return Ok(None);
         }
         let days = decoded("a day of rollups", merged(self.done))?;
-        let mut encoded = encode(self.shard, self.offsets, version, times_ms, days);
-        encoded.replace.rollups.take_if(|part| part.record.is_empty());
-        Ok(Some(encoded))
+        Ok(Some(encode(self.shard, self.offsets, version, times_ms, days)))
     }
 }

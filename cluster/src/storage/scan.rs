@@ -6,7 +6,7 @@ use std::ops::Range;
 use drover_core::ids::DeviceId;
 
 use super::state::decoded;
-use super::{Error, Order, Record, ScanLimit, Storage, Table};
+use super::{Error, Order, Record, ScanLimit, Storage, Table, losses};
 use crate::wire::record;
 
 const AT_ONCE: ScanLimit = ScanLimit { records: 1_024, bytes: 1024 * 1024 };
@@ -60,7 +60,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The first id in a range of keys that has items or rollups.
+/// The first id in a range of keys that has items, rollups or a record of their loss.
 pub(crate) fn first_id(
     storage: &dyn Storage,
     range: Range<Vec<u8>>,
@@ -68,7 +68,8 @@ pub(crate) fn first_id(
     let first = |table| storage.scan(table, range.clone(), Order::Ascending, ScanLimit::records(1));
     // In this order, because sealing adds the extent before the runs are deleted.
     let found = [first(Table::History)?, first(Table::Extent)?].concat();
-    found.iter().map(|(key, _)| key).min().map(|key| id_in(key)).transpose()
+    let lost = losses::first_key(storage, &range)?;
+    found.iter().map(|(key, _)| &key[..]).chain(lost.as_deref()).min().map(id_in).transpose()
 }
 
 /// The id in a key of a run or an extent. A byte below the space follows it, and all characters of ids are above that.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use drover_core::ids::LogTime;
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::Delete;
-use drover_core::readings::horizons::Horizons;
+use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::shard::retention::Retention;
 use drover_core::shard_operations::{Replace, Retain, Thin};
 use tokio::time::Instant;
@@ -397,7 +397,10 @@ async fn hours_from_partly_removed_messages_are_marked_as_incomplete() {
         let read =
             ReadSummary { summary: Summary::Hours, devices, names, times: EVER, place: None };
         let entries = cluster.summary(shard, read).await.expect("a page").entries;
-        entries.iter().any(|(_, entry)| matches!(entry, Entry::Day(_, day) if day.has_others))
+        entries.iter().any(|(_, entry)| {
+            matches!(entry, Entry::Incomplete(_))
+                || matches!(entry, Entry::Day(_, day) if day.has_others)
+        })
     };
     assert!(!is_incomplete("t").await);
 
@@ -412,11 +415,46 @@ async fn hours_from_partly_removed_messages_are_marked_as_incomplete() {
 
     // The rewrite of the thinned segment also changes the version.
     until("the rollups are given up", async || {
-        let horizons = Some(Box::new(Horizons { common: 30_000, ..Horizons::default() }));
+        let horizons = Some(Box::new(Horizons([(sender(&pump), 30_000)].into())));
         let replace =
             Replace { version: stream().history_version(), horizons, ..Replace::default() };
         cluster.ask_shard(shard, replace).await.is_ok()
     })
     .await;
     assert!(is_incomplete("a[0]").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_rolls_up_unsealed_messages_or_records_their_loss() {
+    let nodes = sealing_with(1, |config| {
+        config.sealing.after_ms = 3_600_000;
+        config.retention.age_ms_max = Some(1_000);
+    })
+    .await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let shard = shard(cluster, &pump);
+    let mut others = (0..100).map(|number| id(&format!("meter{number}")));
+    let meter = others.find(|it| super::shard(cluster, it) == shard).expect("one in four is");
+    for (device, is_broken) in [(&meter, false), (&pump, true)] {
+        nodes[0].disk.set_refuses_files(is_broken);
+        create(cluster, device).await;
+        send(cluster, device, &[r#"{"t":1}"#.to_owned()]).await;
+        if is_broken {
+            sleep(Duration::from_secs(59)).await;
+            assert_eq!(items(cluster, device, Sources::TELEMETRY).await.len(), 1, "it waits");
+        }
+        until("the cut", async || items(cluster, device, Sources::TELEMETRY).await.is_empty())
+            .await;
+    }
+    let hours = async |times: std::ops::Range<LogTime>| {
+        let read =
+            ReadSummary { summary: Summary::Hours, devices: None, names: None, times, place: None };
+        cluster.summary(shard, read).await.expect("a page").entries
+    };
+    let entries = hours(EVER).await;
+    let [(kept, Entry::Day(_, day)), (lost, Entry::Incomplete(end))] = &entries[..] else {
+        panic!("{entries:?}")
+    };
+    assert!(*kept == meter && *lost == pump && day.names().eq(["t"]), "{entries:?}");
+    assert!(hours(*end..EVER.end).await.iter().all(|(device, _)| *device == meter));
 }

@@ -20,7 +20,7 @@ pub struct ReadingsPage {
     /// Of buckets: how far the pages have come.
     #[n(4)]
     pub progress: Option<Progress>,
-    /// Of the first page of buckets: retention has removed the messages that were received before this time.
+    /// Of buckets: retention has removed the messages that were received before this time.
     #[n(5)]
     pub kept_from: Option<LogTime>,
 }

@@ -509,6 +509,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 sealed: drover_core::stream::SealState {
                     until: Offset::new(cuts / 3),
                     changes: cuts / 5,
+                    rolled: (cuts % 2 == 0).then(|| Offset::new(cuts / 2)),
                 },
                 broker: broker::relays(bytes),
                 restored: (at % 2 == 0).then(|| {
@@ -519,7 +520,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                         formerly_discarded: Some(Offset::new(first)),
                     })
                 }),
-                horizons: horizons(at),
+                trimmed_at: (at % 2 == 0).then(|| LogTime::new(at)),
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),
@@ -533,9 +534,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
 }
 
 fn horizons(seed: u64) -> Option<Box<Horizons>> {
-    seed.is_multiple_of(2).then(|| {
-        Box::new(Horizons { common: 1, senders: [(seed, 2)].into(), at: LogTime::new(seed) })
-    })
+    seed.is_multiple_of(2).then(|| Box::new(Horizons([(seed, 2)].into())))
 }
 
 fn replacement() -> impl Strategy<Value = StreamChange> {

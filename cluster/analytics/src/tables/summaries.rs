@@ -18,7 +18,7 @@ use drover_proto::engine::SummaryRead;
 use super::batch::{Batch, integer, reading_text, reading_value};
 use super::bounds::Bounds;
 use super::throttle::{CpuQuota, Throttle};
-use crate::error::{Error, INTERNAL, TOO_LARGE};
+use crate::error::{Error, INTERNAL, TOO_LARGE, UNAVAILABLE};
 use crate::store::Store;
 use crate::values::{Datum, Type};
 
@@ -168,12 +168,12 @@ impl Reading {
             record::decode(answer.page).map_err(|error| Error::new(INTERNAL, error.to_string()))?;
         for (device, entry) in entries {
             if !self.excluded.contains(device.as_str()) {
-                self.merge(device, entry);
+                self.merge(device, entry)?;
             }
         }
         for ((device, ..), entry) in &self.open {
             if matches!(entry, Entry::Day(_, day) if day.has_others) {
-                return Err(incomplete(device.as_str()).into());
+                return Err(too_many_names(device.as_str()).into());
             }
         }
         let passed =
@@ -189,14 +189,20 @@ impl Reading {
         Ok(())
     }
 
-    fn merge(&mut self, device: DeviceId, entry: Entry) {
+    fn merge(&mut self, device: DeviceId, entry: Entry) -> Result<()> {
         match entry {
+            Entry::Incomplete(until) => return Err(incomplete(device.as_str(), until).into()),
+            Entry::Overtaken => {
+                let text =
+                    "retention deleted messages while readings_hourly was reading them: try again";
+                return Err(Error::new(UNAVAILABLE, text).into());
+            }
             Entry::Latest(_) => self.complete.push_back((device, entry)),
             Entry::Day(midnight, later) => {
                 let key = (device, midnight, String::new());
                 let Some(Entry::Day(_, day)) = self.open.get_mut(&key) else {
                     self.open.insert(key, Entry::Day(midnight, later));
-                    return;
+                    return Ok(());
                 };
                 day.absorb(later);
             }
@@ -223,6 +229,7 @@ impl Reading {
                 }
             }
         }
+        Ok(())
     }
 
     fn push(&mut self, device: &DeviceId, entry: &Entry) {
@@ -255,14 +262,23 @@ impl Reading {
             Entry::Alarm(alarm) => {
                 row(alarm.raised, &alarm.rule, &|attribute| of_alarm(alarm, attribute));
             }
-            Entry::Deleted(_) => {}
+            Entry::Deleted(_) | Entry::Incomplete(_) | Entry::Overtaken => {}
         }
     }
 }
 
-fn incomplete(device: &str) -> Error {
+fn incomplete(device: &str, until: LogTime) -> Error {
+    let seconds = until.get().div_ceil(1_000);
     let text = format!(
-        "readings_hourly would be incomplete, because {device} has over {NAMES_MAX} names in a day, or its rollups were deleted: \
+        "readings_hourly would be incomplete, because retention has deleted messages of {device} that have no rollups: \
+         add time >= to_timestamp({seconds}), add device <> '{device}', or use the table readings"
+    );
+    Error::new(TOO_LARGE, text)
+}
+
+fn too_many_names(device: &str) -> Error {
+    let text = format!(
+        "readings_hourly would be incomplete, because {device} has over {NAMES_MAX} names in a day: \
          add name IN (...) and a later period whose messages are all kept, add device <> '{device}', or use the table readings"
     );
     Error::new(TOO_LARGE, text)

@@ -38,7 +38,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             restored: None,
             outages: None,
             holes: None,
-            horizons: None,
+            trimmed_at: None,
             device_count,
             disabled_count,
             retired,

@@ -7,98 +7,68 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use super::rollup::DAY_MS;
-use crate::ids::{DeviceId, LogTime, stable_hash};
+use crate::ids::{DeviceId, stable_hash};
 
-/// If all senders or too many exceed their share, those with at most this fraction (1/n) of the size lose days together.
-const PART: u64 = 64;
-/// Every change of the shard writes the horizons.
-const SENDERS_MAX: usize = SMALL_SENDERS_MAX + PART as usize;
-/// The other places stay free for senders above a [`PART`].
-const SMALL_SENDERS_MAX: usize = 256;
+/// One step raises the horizons of this many senders at most, because it is one log entry.
+const SENDERS_AT_ONCE: usize = 16_384;
+/// A step also ends with the sender that brings the days in memory to this many.
+const DAYS_AT_ONCE: u64 = 1 << 20;
 
 /// Sees a device, a day since 1970, and the size of some of its rollups.
 pub type Weigh<'a> = &'a mut dyn FnMut(&DeviceId, u32, u64);
 
-/// Horizons, in days since 1970. They never fall.
+/// Horizons in days since 1970, by [`sender`]. They never fall.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Horizons {
-    #[n(0)]
-    pub common: u32,
-    /// Later ones, by a hash of the sender: its id must not outlive an erasure.
-    #[n(1)]
-    pub senders: BTreeMap<u64, u32>,
-    /// When one of them has last risen.
-    #[n(2)]
-    pub at: LogTime,
-}
+#[cbor(transparent)]
+pub struct Horizons(#[n(0)] pub BTreeMap<u64, u32>);
 
 impl Horizons {
     pub fn day(&self, device: &DeviceId) -> u32 {
-        self.senders.get(&sender(device)).copied().unwrap_or(self.common)
+        self.0.get(&sender(device)).copied().unwrap_or(0)
     }
 
-    pub fn time(&self, device: &DeviceId) -> LogTime {
-        LogTime::new(u64::from(self.day(device)) * DAY_MS)
-    }
-
-    /// Whether one has risen within a day. A time from a wrong clock does not count for longer.
-    pub fn is_recent(&self, now: LogTime) -> bool {
-        now.get().abs_diff(self.at.get()) < DAY_MS
-    }
-
-    /// The horizons that leave at most `bytes_max`. The largest senders lose their oldest days first. `survey` shows all rollups.
+    /// The horizons that rise in the next step towards `bytes_max`. Only senders above their fair share lose days, and the largest
+    /// come first. `survey` shows all rollups.
     ///
-    /// Days after `today` stay, so that a clock that was wrong once does not prevent the rollups of years to come.
+    /// Days after `today` do not count, so that a clock that was wrong once does not prevent the rollups of years to come.
     pub fn raised(&self, bytes_max: u64, today: u32, survey: impl Fn(Weigh<'_>)) -> Self {
-        let mut sizes = BTreeMap::<u64, u64>::new();
+        let counts = |device: &DeviceId, day: u32| (self.day(device)..=today).contains(&day);
+        let mut sizes = BTreeMap::<u64, (u64, u64)>::new();
         survey(&mut |device: &DeviceId, day: u32, bytes: u64| {
-            if day >= self.day(device) {
-                *sizes.entry(sender(device)).or_default() += bytes;
+            if counts(device, day) {
+                let (size, records) = sizes.entry(sender(device)).or_default();
+                *size += bytes;
+                *records += 1;
             }
         });
-        let Some(share) = fair_share(bytes_max, sizes.values().copied().collect()) else {
-            return self.clone();
+        let Some(share) = fair_share(bytes_max, sizes.values().map(|it| it.0).collect()) else {
+            return Self::default();
         };
-        let new = sizes
-            .iter()
-            .filter(|(hash, bytes)| **bytes > share && !self.senders.contains_key(*hash));
-        let has_places = self.senders.len() + new.count() <= SMALL_SENDERS_MAX;
-        let spares_some = has_places && sizes.values().any(|bytes| *bytes <= share);
-        let share = if spares_some { share } else { share.max(bytes_max / PART) };
-        let mut heavy: Vec<_> = sizes.into_iter().filter(|(_, bytes)| *bytes > share).collect();
-        heavy.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-        let (mut raised, mut own_days) = (self.clone(), BTreeMap::<u64, Days>::new());
-        for (hash, _) in heavy {
-            if raised.senders.len() < SENDERS_MAX || raised.senders.contains_key(&hash) {
-                raised.senders.entry(hash).or_insert(self.common);
-                own_days.insert(hash, Days::new());
+        let mut heavy: Vec<_> = sizes.into_iter().filter(|(_, (size, _))| *size > share).collect();
+        heavy.sort_by_key(|(_, (size, _))| std::cmp::Reverse(*size));
+        let (mut chosen, mut held) = (BTreeMap::<u64, Days>::new(), 0_u64);
+        for (hash, (_, records)) in heavy.into_iter().take(SENDERS_AT_ONCE) {
+            chosen.insert(hash, Days::new());
+            held += records.min(u64::from(today));
+            if held >= DAYS_AT_ONCE {
+                break;
             }
         }
-        let mut left = Days::new();
         survey(&mut |device: &DeviceId, day: u32, bytes: u64| {
-            if day >= self.day(device) {
-                let days = own_days.get_mut(&sender(device)).unwrap_or(&mut left);
+            if let Some(days) = chosen.get_mut(&sender(device)).filter(|_| counts(device, day)) {
                 *days.entry(day).or_default() += bytes;
             }
         });
-        for (hash, days) in own_days {
-            let horizon = raised.senders.entry(hash).or_default();
-            *horizon = first_kept(&days, share, today).max(*horizon);
-            for (day, bytes) in days.range(*horizon..) {
-                *left.entry(*day).or_default() += bytes;
-            }
-        }
-        let common = first_kept(&left, bytes_max, today).max(self.common);
-        raised.senders.retain(|_, horizon| *horizon > common);
-        Self { common, ..raised }
+        let horizon = |(hash, days): (u64, Days)| Some((hash, first_kept(&days, share)?));
+        Self(chosen.into_iter().filter_map(horizon).collect())
     }
 }
 
 /// Bytes by day.
 type Days = BTreeMap<u32, u64>;
 
-fn sender(device: &DeviceId) -> u64 {
+/// A hash of the sender of a device: its id must not outlive an erasure.
+pub fn sender(device: &DeviceId) -> u64 {
     stable_hash(device.family().bytes())
 }
 
@@ -115,16 +85,16 @@ fn fair_share(mut room: u64, mut sizes: Vec<u64>) -> Option<u64> {
     None
 }
 
-/// The first of the days up to `today` that fit together.
-fn first_kept(days: &Days, bytes_max: u64, today: u32) -> u32 {
+/// The first of the newest days that fit together. `None`: all fit.
+fn first_kept(days: &Days, bytes_max: u64) -> Option<u32> {
     let mut kept = 0;
-    for (day, bytes) in days.range(..=today).rev() {
+    for (day, bytes) in days.iter().rev() {
         kept += *bytes;
         if kept > bytes_max {
-            return day + 1;
+            return Some(day + 1);
         }
     }
-    0
+    None
 }
 
 #[cfg(test)]
@@ -161,17 +131,21 @@ mod tests {
             let kept = all.iter().filter(|(device, day, _)| *day >= horizons.day(device));
             prop_assert!(kept.map(|(.., bytes)| bytes).sum::<u64>() <= bytes_max);
             prop_assert_eq!(["a", "b", "c"].map(|name| horizons.day(&id(name))), [0; 3]);
-            prop_assert_eq!(&raised(&horizons, bytes_max, &all), &horizons);
+            prop_assert_eq!(raised(&horizons, bytes_max, &all), Horizons::default());
         }
     }
 
     #[test]
     fn many_flooding_senders_take_no_day_from_a_sender_within_its_share() {
-        let days = |number: u32| (90..=TODAY).map(move |day| (id(&format!("d{number}")), day, 100));
-        let mut all: Vec<_> = (0..250).flat_map(days).collect();
+        let days = |number: u32| (98..=TODAY).map(move |day| (id(&format!("d{number}")), day, 100));
+        let mut all: Vec<_> = (0..20_000).flat_map(days).collect();
         all.extend((0..=TODAY).map(|day| (id("room"), day, 1)));
-        let horizons = raised(&Horizons::default(), 50_100, &all);
-        assert_eq!(["room", "d7"].map(|name| horizons.day(&id(name))), [0, 98]);
+        let mut horizons = raised(&Horizons::default(), 2_000_100, &all);
+        assert_eq!(horizons.0.len(), SENDERS_AT_ONCE);
+        let second = raised(&horizons, 2_000_100, &all);
+        horizons.0.extend(second.0);
+        assert_eq!(horizons.day(&id("room")), 0);
+        assert_eq!(horizons.0.into_values().collect::<Vec<_>>(), vec![TODAY; 20_000]);
     }
 
     #[test]
@@ -179,7 +153,7 @@ mod tests {
         let days = |number: u32| (0..=TODAY).map(move |day| (id(&format!("d{number}")), day, 1));
         let mut all: Vec<_> = (0..200).flat_map(days).collect();
         all.push((id("flood"), TODAY + 1, 1_000_000));
-        let expected = Horizons { common: 10, ..Horizons::default() };
-        assert_eq!(raised(&Horizons::default(), 18_000, &all), expected);
+        let horizons = raised(&Horizons::default(), 18_000, &all);
+        assert_eq!(horizons.0.into_values().collect::<Vec<_>>(), [10; 200]);
     }
 }

@@ -13,7 +13,6 @@ use crate::feedback::FeedbackLog;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
-use crate::readings::horizons::Horizons;
 use crate::restore::{Jumps, Restore, Restored};
 use crate::shard::effect::Effect;
 use crate::shard::payload::Message;
@@ -79,20 +78,30 @@ pub struct Stream {
     /// For each source, the offset before which thinning or the loss of a file has removed items.
     #[n(18)]
     pub holes: Option<BTreeMap<Source, Offset>>,
-    /// `None`: the rollups have never exceeded their size.
+    /// When a horizon has last risen. `None`: the rollups have never exceeded their size.
     #[n(19)]
-    pub horizons: Option<Box<Horizons>>,
+    pub trimmed_at: Option<LogTime>,
 }
 
 /// How far a stream is sealed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct SealState {
-    /// The first offset that is not sealed. The samples before it are in the rollups.
+    /// The first offset that is not sealed.
     #[n(0)]
     pub until: Offset,
     /// How often files were put in place. A read that saw another number may have missed records.
     #[n(1)]
     pub changes: u64,
+    /// The end of the rollups, while retention has made them run ahead of sealing.
+    #[n(2)]
+    pub rolled: Option<Offset>,
+}
+
+impl SealState {
+    /// The samples before this offset are in the rollups.
+    pub fn rolled_until(self) -> Offset {
+        self.rolled.unwrap_or(self.until)
+    }
 }
 
 /// How far the rules of a shard are.
@@ -180,11 +189,6 @@ impl Stream {
     /// Grows with every change of stored items or of the manifest. Appending is no such change.
     pub fn history_version(&self) -> u64 {
         self.cuts.get().saturating_add(self.sealed.changes)
-    }
-
-    /// The midnight before which a device has no rollups, for lack of room.
-    pub fn horizon(&self, device: &DeviceId) -> LogTime {
-        self.horizons.as_ref().map(|horizons| horizons.time(device)).unwrap_or_default()
     }
 
     pub fn relays(&mut self) -> &mut Relays {

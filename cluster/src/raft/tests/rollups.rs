@@ -15,6 +15,7 @@ use prost::Message as _;
 use super::changes::create;
 use super::sealed::Replica;
 use crate::storage::files::put;
+use crate::storage::readings::Subject;
 use crate::storage::segments::plan::{self, Sealing};
 use crate::storage::{Order, ScanLimit, Storage as _, Table, keys, rollups};
 use crate::wire::history::FileKind;
@@ -162,6 +163,32 @@ fn the_largest_sender_loses_its_oldest_rollups_and_its_charts_stay_right() {
     assert!(size(&replica) < bytes * 3 / 4, "{} of {bytes} bytes are left", size(&replica));
     let [flood, room] = DEVICES.map(|device| days(&replica, device, Order::Ascending).len());
     assert!((10..22).contains(&flood) && room == 42, "{flood} and {room} days");
+}
+
+#[test]
+fn rollups_ahead_of_sealing_count_each_sample_once_and_a_reader_sees_a_later_cut() {
+    let (mut replica, room) = (replica(), id("room"));
+    let shape = Shape { days: 1, key: "k".to_owned(), element: "1", elements: 1 };
+    let count = |replica: &Replica| replica.buckets("room", "a", &EVER, DAY_MS)[0].count;
+    send(&mut replica, "room", &shape);
+    let (cuts, before) = (replica.stream().cuts, replica.stream().next);
+    let unrolled = replica.stream().sealed.rolled_until();
+    send(&mut replica, "room", &shape);
+    let job = plan::roll_up(&replica.storage, ShardId::FIRST, &Sealing::default());
+    replica.put(&job.expect("readable").expect("there are chunks"));
+    send(&mut replica, "room", &shape);
+    assert_eq!(count(&replica), 3);
+    replica.commit(Retain { cuts, before, bytes: 0 });
+    assert_eq!(count(&replica), 3);
+    seal(&mut replica);
+    assert_eq!(count(&replica), 3);
+
+    let subject = Subject::new(&replica.storage, ShardId::FIRST, &room).expect("readable");
+    let losses = subject.losses().expect("readable");
+    assert_eq!(losses.in_rollups(&EVER), None);
+    assert!(losses.since(cuts, unrolled, &EVER).is_some(), "this reader is overtaken");
+    assert_eq!(losses.since(cuts, before, &EVER), None, "this one had passed the cut");
+    assert_eq!(losses.since(cuts.next(), unrolled, &EVER), None, "this one began after it");
 }
 
 #[test]

@@ -192,7 +192,7 @@ impl Replica {
     pub(super) fn prepare(&mut self, job: &Job) -> Replace {
         let written = seal::write_within(&self.storage, job, self.rollup_bytes_max);
         let replace = written.expect("written").expect("current");
-        if job.kind == JobKind::Seal {
+        if matches!(job.kind, JobKind::Seal | JobKind::RollUp) {
             for widened in manifest::widened_extents(&self.storage, ShardId::FIRST, &replace)
                 .expect("readable")
             {

@@ -109,18 +109,6 @@ impl Checked {
         Ok(all)
     }
 
-    /// The last key and the compressed size of each block.
-    pub(in crate::storage) fn block_sizes(
-        &self,
-        files: &Files,
-    ) -> Result<Vec<(Bytes, u64)>, Error> {
-        let directory = self.decode(&self.read(files, self.directory())?)?;
-        directory
-            .into_iter()
-            .map(|last| Ok((last.key, self.place(last.value)?.len() as u64)))
-            .collect()
-    }
-
     fn directory(&self) -> Range<usize> {
         self.record.directory_start as usize..self.record.directory_end as usize
     }

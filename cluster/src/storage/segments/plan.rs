@@ -8,7 +8,6 @@
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
-use drover_core::readings::horizons::Horizons;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::shard_operations::Replace;
 use drover_core::stream::Stream;
@@ -152,6 +151,9 @@ pub enum JobKind {
     /// Files of rollups become one, without erased devices and without the days before this one.
     #[n(2)]
     Rollups(#[n(0)] u32),
+    /// Chunks get their rollups, and stay unsealed.
+    #[n(3)]
+    RollUp,
 }
 
 /// The next segment. `None`: the stream is sealed as far as it should be. `unsealed_bytes` may be an estimate.
@@ -249,6 +251,37 @@ fn is_due_early(
     Ok(bytes >= IMPORT_BYTES_MIN && age_ms(newest)? >= sealing.early_after_ms())
 }
 
+/// The job that rolls up as many chunks as a segment may have, however young they are. `None`: all are rolled up.
+pub fn roll_up(
+    storage: &dyn Storage,
+    shard: ShardId,
+    sealing: &Sealing,
+) -> Result<Option<Job>, Error> {
+    between_cuts(storage, shard, |View { stream, sealed }| {
+        let start = sealed.rolled_until().max(stream.first);
+        let (mut size, mut offsets) = (Size::default(), start..start);
+        'full: while offsets.end < stream.next {
+            let before = offsets.end;
+            for chunk in stream::chunks_from(storage, shard, before)? {
+                for run in &chunk.runs {
+                    let source = source_from_record(run.source());
+                    run.messages.iter().for_each(|message| size.add(source, message));
+                }
+                let count = chunk_end(&chunk).get().saturating_sub(start.get());
+                if offsets.end > start && (count > sealing.messages_max || size.exceeds(sealing)) {
+                    break 'full;
+                }
+                offsets = offsets.start.min(Offset::new(chunk.first_offset))..chunk_end(&chunk);
+            }
+            if offsets.end <= before {
+                return Err(corrupt(shard, format!("there is no message at offset {before}")));
+            }
+        }
+        let (version, kind) = (stream.history_version(), JobKind::RollUp);
+        Ok((start < stream.next).then(|| Job { shard, version, offsets, kind, inputs: Vec::new() }))
+    })
+}
+
 /// All merges and rewrites that are due. Any one of them voids the others. Rollups before `rollups_from` expire.
 pub fn rewrites(
     storage: &dyn Storage,
@@ -294,7 +327,7 @@ pub struct Trimming {
     pub files: Vec<FileName>,
 }
 
-/// Plans to keep `bytes_max`. It opens every file.
+/// Plans to keep `bytes_max`. It reads every file.
 pub fn trimming(
     storage: &dyn Storage,
     shard: ShardId,
@@ -303,12 +336,13 @@ pub fn trimming(
 ) -> Result<Trimming, Error> {
     between_cuts(storage, shard, |View { stream, .. }| {
         let all = rollups::manifest(storage, shard)?;
-        let former = stream.horizons.clone().unwrap_or_default();
-        let horizons = former.raised(bytes_max, rollups::day_of(now), |look| {
+        let mut horizons = rollups::horizons(storage, shard)?;
+        let raised = horizons.raised(bytes_max, rollups::day_of(now), |look| {
             for record in &all {
                 rollups::weigh(storage, shard, record, look);
             }
         });
+        horizons.0.extend(raised.0.clone());
         let mut files = Vec::new();
         for record in &all {
             let mut freed = 0_u64;
@@ -318,9 +352,9 @@ pub fn trimming(
             files.extend((freed > 0).then(|| (freed, rollups::file_of(shard, record).listed.name)));
         }
         files.sort_unstable();
-        let replace = (horizons != *former).then(|| Replace {
+        let replace = (!raised.0.is_empty()).then(|| Replace {
             version: stream.history_version(),
-            horizons: Some(Box::new(Horizons { at: now, ..horizons })),
+            horizons: Some(Box::new(raised)),
             ..Replace::default()
         });
         Ok(Trimming { replace, files: files.into_iter().map(|(_, name)| name).collect() })

@@ -16,7 +16,7 @@ use prost::Message as _;
 use super::file::{self, File};
 use super::plan::{Job, JobKind, Sealing};
 use super::schema::Form;
-use super::{Segment, index, sealed_until};
+use super::{Segment, index};
 use crate::storage::chunks::last_at;
 use crate::storage::rollups::{self, Roller};
 use crate::storage::state::{self, decoded};
@@ -25,6 +25,7 @@ use crate::storage::{
 };
 use crate::wire;
 use crate::wire::history::{FileKind, FileName};
+use crate::wire::message::samples;
 use crate::wire::record::{chunk_end, source_to_record};
 
 /// The runs that [`clean`] deletes in one batch: others must not wait for long.
@@ -124,13 +125,44 @@ fn encode_job(
         let replace = Replace { version, segment: Some(replacement(chunk)), ..Replace::default() };
         return Ok(Some(Encoded { replace, ..Encoded::default() }));
     }
-    let unrolled = sealed_until(storage, shard)?;
+    let unrolled = state::stream(storage, shard)?.sealed.rolled_until();
     let bytes_max = if chunks.len() > 1 { rollup_bytes_max } else { usize::MAX };
-    if let Some(encoded) = encode_within(storage, shard, version, chunks, unrolled, bytes_max)? {
-        return Ok(Some(encoded));
+    let encoded = if kind == JobKind::RollUp {
+        roll_up(storage, job, chunks, unrolled, bytes_max)?
+    } else {
+        encode_within(storage, shard, version, chunks, unrolled, bytes_max)?
+    };
+    if encoded.is_some() {
+        return Ok(encoded);
     }
     let Some(end) = middle(&manifest::chunks(storage, shard, offsets)?) else { return Ok(None) };
     encode_job(storage, &Job { offsets: offsets.start..end, ..job.clone() }, rollup_bytes_max)
+}
+
+/// Makes only the rollups of a job's chunks. `None`: they are too large.
+fn roll_up(
+    storage: &dyn Storage,
+    job: &Job,
+    chunks: Vec<record::Chunk>,
+    unrolled: Offset,
+    bytes_max: usize,
+) -> Result<Option<Encoded>, Error> {
+    let times_ms = [chunks.first(), chunks.last()].map(|chunk| chunk.map_or(0, |it| it.at_ms));
+    let mut messages = Vec::new();
+    for chunk in chunks {
+        for message in wire::record::messages(job.shard, chunk, Sources::SAMPLES) {
+            messages.push(decoded("a message", message)?);
+        }
+    }
+    sort(&mut messages);
+    let offsets = unrolled.max(job.offsets.start)..job.offsets.end;
+    let mut roller = Roller::new(storage, job.shard, offsets, bytes_max)?;
+    for stored in &messages {
+        for sample in samples(stored) {
+            roller.add(stored, &sample);
+        }
+    }
+    roller.finish(job.version, times_ms)
 }
 
 /// Where the chunk with the middle byte begins, or else the second one.
@@ -203,6 +235,7 @@ fn encode_within(
     };
     let offsets = Offset::new(first.first_offset)..chunk_end(last);
     let (first_at, last_at) = (LogTime::new(first.at_ms), last_at(last));
+    let unrolled_ms = chunks.iter().find(|it| chunk_end(it) > unrolled).unwrap_or(first).at_ms;
     let mut messages = Vec::new();
     for chunk in chunks {
         if let Some(segment) = Segment::of(storage, shard, &chunk) {
@@ -227,9 +260,10 @@ fn encode_within(
     let name = FileName::of(shard, offsets.clone(), version, FileKind::Segment, &file.bytes);
     let segment =
         record::Segment { last_at_ms: last_at.get(), ..describe(&name, &file, &messages, prompt) };
-    let Some(mut encoded) = roller.finish(version, [first_at.get(), last_at.get()])? else {
+    let Some(mut encoded) = roller.finish(version, [unrolled_ms, last_at.get()])? else {
         return Ok(None);
     };
+    encoded.replace.rollups.take_if(|part| part.record.is_empty());
     encoded.replace.segment = Some(replacement(&record::Chunk {
         first_offset: offsets.start.get(),
         at_ms: first_at.get(),

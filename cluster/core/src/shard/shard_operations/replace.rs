@@ -29,7 +29,7 @@ pub struct Replace {
     /// The times of the first and the last of them.
     #[n(4)]
     pub lost_times: Option<Range<LogTime>>,
-    /// Gives up the rollups before these days. Later operations remove them from the files.
+    /// Gives up the rollups of some senders before these days. Later operations remove them from the files.
     #[n(5)]
     pub horizons: Option<Box<Horizons>>,
 }
@@ -61,12 +61,15 @@ impl ShardOperation for Replace {
             return Err(Refusal::HistoryChanged);
         }
         stream.sealed.until = stream.sealed.until.max(end);
+        let rolled = self.rollups.as_ref().map(|part| part.offsets.end.min(stream.next));
+        let rolled = rolled.max(stream.sealed.rolled);
+        stream.sealed.rolled = rolled.filter(|rolled| *rolled > stream.sealed.until);
         stream.sealed.changes = stream.sealed.changes.saturating_add(1);
         if let Some(times) = &self.lost_times {
             stream.outages.get_or_insert_default().lose(times.clone());
         }
         if self.horizons.is_some() {
-            stream.horizons.clone_from(&self.horizons);
+            stream.trimmed_at = Some(transaction.at);
         }
         if self.lost_bytes > 0 {
             stream.note_holes(Sources::ALL, end);

@@ -1,0 +1,219 @@
+//! Records the periods whose samples retention has deleted, so that no hour is silently computed from a part of its messages.
+//!
+//! The periods are times of samples, so they hold after a wrong clock. A shard has one record for the cuts of all devices. A device
+//! has its own if it was thinned, or has lost messages that were not rolled up.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use drover_core::change::Thinning;
+use drover_core::ids::{CutCount, DeviceId, GenerationId, LogTime, Offset, ShardId};
+use drover_core::message::Sources;
+use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
+use drover_core::stream::Stream;
+use drover_proto::record;
+use minicbor::{Decode, Encode};
+
+use super::readings::{SOURCES, Subject};
+use super::state::decoded;
+use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys, late};
+use crate::wire::record::{chunk_end, decode, encode, places, source_from_record};
+
+const OF_DEVICE: u8 = 0x10;
+const OF_SHARD: u8 = 0x11;
+/// Beyond this many periods, the two closest ones are joined.
+const PERIODS_MAX: usize = 64;
+
+/// Disjoint and ascending.
+#[derive(Debug, Default, Encode, Decode)]
+#[cbor(transparent)]
+struct Periods(#[n(0)] Vec<Range<LogTime>>);
+
+impl Periods {
+    fn add(&mut self, bounds: record::Measured) {
+        let all = &mut self.0;
+        let mut new = LogTime::new(bounds.earliest_ms)..LogTime::new(bounds.latest_ms).plus_ms(1);
+        let from = all.partition_point(|it| it.end < new.start);
+        let until = all.partition_point(|it| it.start <= new.end).max(from);
+        for old in all.drain(from..until) {
+            new = new.start.min(old.start)..new.end.max(old.end);
+        }
+        all.insert(from, new);
+        if all.len() > PERIODS_MAX {
+            let gap = |place: &usize| all[*place].start.since_ms(all[*place - 1].end);
+            let closest = (1..all.len()).min_by_key(gap).unwrap_or(1);
+            let later = all.remove(closest);
+            all[closest - 1].end = later.end;
+        }
+    }
+
+    /// The end of the last period that overlaps this one.
+    fn end_in(&self, times: &Range<LogTime>) -> Option<LogTime> {
+        let last = self.0.iter().rfind(|it| it.start < times.end && times.start < it.end);
+        last.map(|it| it.end)
+    }
+}
+
+#[derive(Debug, Default, Encode, Decode)]
+struct DeletedSamples {
+    /// The stream's count after the last cut that is recorded here.
+    #[n(0)]
+    cuts: CutCount,
+    /// All deleted messages were before this offset.
+    #[n(1)]
+    end: Offset,
+    #[n(2)]
+    periods: Periods,
+    /// The periods that the rollups lack too, by generation of the device.
+    #[n(3)]
+    unrolled: BTreeMap<u64, Periods>,
+}
+
+/// `None`: all devices.
+fn key(shard: ShardId, device: Option<&str>) -> Vec<u8> {
+    match device {
+        Some(device) => keys::with(shard, &[&[OF_DEVICE], device.as_bytes(), &[0]]),
+        None => keys::with(shard, &[&[OF_SHARD]]),
+    }
+}
+
+fn read(storage: &dyn Storage, key: &[u8]) -> Result<Option<DeletedSamples>, Error> {
+    let found = storage.get(Table::StreamNote, key)?;
+    found.map(|value| decoded("deleted samples", decode(value))).transpose()
+}
+
+/// The first key of a device with a record, in a range of one shard. The range and the result are laid out like keys of extents.
+pub(super) fn first_key(
+    storage: &dyn Storage,
+    range: &Range<Vec<u8>>,
+) -> Result<Option<Vec<u8>>, Error> {
+    let (shard, id) = range.start.split_at(4);
+    let own = [shard, &[OF_DEVICE][..], id].concat()..[shard, &[OF_SHARD][..]].concat();
+    let found = storage.scan(Table::StreamNote, own, Order::Ascending, ScanLimit::records(1))?;
+    Ok(found.first().map(|(key, _)| [shard, &key[5..]].concat()).filter(|key| *key < range.end))
+}
+
+pub(crate) fn erase(shard: ShardId, device: &DeviceId) -> Write {
+    Write::Delete { table: Table::StreamNote, key: key(shard, Some(device.as_str())) }
+}
+
+/// The writes that record a cut of these chunks and segments. Without `thinning`, they lose all items. `stream` counts the cut.
+pub(crate) fn writes(
+    storage: &dyn Storage,
+    shard: ShardId,
+    stream: &Stream,
+    chunks: &[record::Chunk],
+    thinning: Option<&Thinning>,
+) -> Result<Vec<Write>, Error> {
+    if thinning.is_some_and(|it| !SOURCES.iter().any(|source| it.sources.has(*source))) {
+        return Ok(Vec::new());
+    }
+    let devices = thinning.into_iter().flat_map(|it| &it.devices);
+    let mut owners: Vec<Option<&str>> = devices.map(|it| Some(it.as_str())).collect();
+    let is_selective = !owners.is_empty();
+    if !is_selective {
+        owners.push(None);
+    }
+    let mut found = BTreeMap::<Option<&str>, Vec<_>>::new();
+    for chunk in chunks {
+        let sections = chunk.segment.iter().flat_map(|it| it.prompt.iter().chain(&it.late));
+        for bounds in sections.filter_map(|section| section.measured) {
+            for owner in &owners {
+                found.entry(*owner).or_default().push((chunk_end(chunk), bounds, None));
+            }
+        }
+        let (mut end, at) = (Offset::new(chunk.first_offset), LogTime::new(chunk.at_ms));
+        for run in &chunk.runs {
+            end = end.plus(places(run));
+            let source = source_from_record(run.source());
+            let is_cut = thinning.is_none_or(|it| it.removes(&run.device, source));
+            if is_cut && source.has_samples() && !run.messages.is_empty() {
+                let bounds = late::bounds(run, at).unwrap_or(record::Measured {
+                    earliest_ms: at.minus_ms(LATE_MS).get(),
+                    latest_ms: at.plus_ms(AHEAD_MS_MAX).get(),
+                });
+                let unrolled = (end > stream.sealed.rolled_until()).then_some(run.generation);
+                let owner = (is_selective || unrolled.is_some()).then_some(run.device.as_str());
+                found.entry(owner).or_default().push((end, bounds, unrolled));
+            }
+        }
+    }
+    let mut writes = Vec::new();
+    for (owner, parts) in found {
+        let key = key(shard, owner);
+        let mut deleted = read(storage, &key)?.unwrap_or_default();
+        deleted.cuts = stream.cuts;
+        for (end, bounds, unrolled) in parts {
+            deleted.end = deleted.end.max(end);
+            deleted.periods.add(bounds);
+            if let Some(generation) = unrolled {
+                deleted.unrolled.entry(generation).or_default().add(bounds);
+            }
+        }
+        writes.push(Write::Put { table: Table::StreamNote, key, value: encode(&deleted) });
+    }
+    Ok(writes)
+}
+
+/// The records that concern one device.
+#[derive(Debug)]
+pub(crate) struct Losses(Vec<DeletedSamples>);
+
+impl Subject<'_> {
+    /// Call it after reading messages, so that it includes a cut during that read.
+    pub(crate) fn losses(&self) -> Result<Losses, Error> {
+        let Self { storage, shard, device, .. } = *self;
+        let mut all = Vec::new();
+        if let Some(mut own) = read(storage, &key(shard, Some(device.as_str())))? {
+            own.unrolled.retain(|generation, _| self.has(GenerationId::new(*generation)));
+            all.push(own);
+        }
+        if let Some(common) = read(storage, &key(shard, None))? {
+            let extent = extents::hull(storage, shard, [device], Sources::SAMPLES)?;
+            if !extent.is_empty() && extent.start < common.end {
+                all.push(common);
+            }
+        }
+        Ok(Losses(all))
+    }
+}
+
+impl Losses {
+    /// If the messages may lack samples of a period: the time at which that loss ends.
+    pub(crate) fn in_messages(&self, times: &Range<LogTime>) -> Option<LogTime> {
+        self.since(CutCount::default(), Offset::default(), times)
+    }
+
+    /// The same for the messages from an offset on, if a cut has followed this count.
+    pub(crate) fn since(
+        &self,
+        cuts: CutCount,
+        from: Offset,
+        times: &Range<LogTime>,
+    ) -> Option<LogTime> {
+        let later = self.0.iter().filter(|it| it.cuts.get() > cuts.get() && it.end > from);
+        later.filter_map(|it| it.periods.end_in(times)).max()
+    }
+
+    /// The same for samples that are neither in messages nor in rollups.
+    pub(crate) fn in_rollups(&self, times: &Range<LogTime>) -> Option<LogTime> {
+        self.0.iter().flat_map(|it| it.unrolled.values()).filter_map(|it| it.end_in(times)).max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_are_bounded_and_one_from_a_wrong_clock_does_not_cover_the_present() {
+        let (mut periods, wrong) = (Periods::default(), 1_000_000_u64);
+        let all: Vec<_> = std::iter::once(wrong).chain((0..200).map(|it| it * 10)).collect();
+        for ms in &all {
+            periods.add(record::Measured { earliest_ms: *ms, latest_ms: *ms });
+        }
+        let has = |from, to| periods.end_in(&(LogTime::new(from)..LogTime::new(to))).is_some();
+        assert_eq!(periods.0.len(), PERIODS_MAX);
+        assert!(all.iter().all(|ms| has(*ms, *ms + 1)) && !has(2_000, wrong));
+    }
+}
