@@ -12,6 +12,7 @@ mod mailbox;
 pub(crate) mod meta;
 mod mutant;
 pub mod response;
+mod run_index;
 pub(crate) mod shard;
 pub(crate) mod source_ends;
 pub(crate) mod stream_tail;

@@ -20,6 +20,7 @@ use super::audit::AuditLog;
 use super::chunk::{self, ChunkBuilder, Origin};
 use super::held::Feed;
 use super::response::Applied;
+use super::run_index::RunIndex;
 use super::source_ends::SourceEnds;
 use super::stream_tail::Publisher;
 use super::view::ShardView;
@@ -47,6 +48,7 @@ pub(crate) struct ShardState {
     /// Collected, and not stored yet.
     writes: Vec<Write>,
     reuse: Reuse,
+    index: RunIndex,
     /// The collected writes change the manifest or the extents.
     has_replaced: bool,
     stream_end: watch::Sender<Offset>,
@@ -82,6 +84,7 @@ impl ShardState {
             outage_lists: Outages::default(),
             writes,
             reuse,
+            index: RunIndex::new(shard),
             has_replaced: false,
             stream_end,
             source_ends,
@@ -97,6 +100,7 @@ impl ShardState {
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream(&*self.storage, self.shard)?;
         self.outage_lists = state::outage_lists(&*self.storage, self.shard)?.unwrap_or_default();
+        self.index.load(&*self.storage, &self.stream)?;
         self.source_ends.load(self.stream.next);
         self.audit.load(&*self.storage)?;
         self.publish();
@@ -121,6 +125,7 @@ impl ShardState {
     /// Publishes the state.
     pub(crate) fn stored(&mut self) {
         self.records.settle();
+        self.index.stored(&self.stream);
         self.audit.stored();
         self.reuse = Reuse::default();
         self.has_replaced = false;
@@ -170,10 +175,13 @@ impl ShardState {
             outcomes.push(outcome);
             effects.extend(effect);
         }
-        if let Some(chunk) = chunk.finish(self.shard, &mut self.writes) {
+        if let Some(chunk) = chunk.finish() {
+            self.index.add(&chunk, &mut self.writes);
+            self.writes.push(chunk::put(self.shard, &chunk));
             self.source_ends.add(&chunk);
             self.tail.add(chunk, bytes);
         }
+        self.index.finish(&*self.storage, &mut self.stream, &mut self.writes)?;
         Ok(Applied { outcomes, effects })
     }
 
@@ -276,6 +284,13 @@ impl ShardState {
         change: &DeviceChange,
         at: LogTime,
     ) -> Result<(Outcome, Vec<Effect>), Error> {
+        if let DeviceChange::Telemetry(telemetry) = change
+            && let Some(origin) = self.records.accepted(id, telemetry.sender)
+        {
+            let applied = telemetry.apply_accepted(&mut self.stream);
+            chunk.add(id, origin, applied.appended);
+            return Ok((applied.outcome, applied.effects));
+        }
         let refusing = self.records.refusing(id, change)?;
         let records = self.records.load(id, change, at)?;
         if let DeviceChange::Deliver(parcel) = change {
@@ -317,7 +332,10 @@ impl ShardState {
                 metrics::evicted_deletions(1);
             }
             let (storage, sealed) = (&*self.storage, self.stream.sealed.until);
-            if kept_before > 0 || has_items(storage, &self.writes, self.shard, id, sealed)? {
+            if kept_before > 0
+                || self.index.has_in_tail(&self.stream, id)
+                || has_items(storage, &self.writes, self.shard, id, sealed)?
+            {
                 let earlier = Offset::default()..next;
                 self.writes.extend(self.reuse.list(self.shard, id, vec![earlier]));
             }
@@ -338,6 +356,13 @@ impl ShardState {
         }
         if let Some(owner) = owner {
             self.records.put_owner(owner)?;
+        }
+        if let DeviceChange::Telemetry(telemetry) = change
+            && let Some(origin) = before
+            && applied.outcome.is_ok()
+            && telemetry.stays_accepted(id)
+        {
+            self.records.accept(id, origin);
         }
         if change.facts().twin {
             self.records.weigh_twin(id);
@@ -360,8 +385,14 @@ impl ShardState {
             None,
         )?);
         for value in chunks {
-            let Some(writes) = chunk::drop_chunk(self.shard, &value, before) else { break };
-            self.writes.extend(writes);
+            if record::chunk_end(&value) > before {
+                break;
+            }
+            let key = keys::chunk(self.shard, Offset::new(value.first_offset));
+            self.writes.push(Write::set(Table::Stream, key, None));
+            for (first, run) in storage::runs::of_chunk(&value) {
+                self.index.removed.add(&value, first, run);
+            }
         }
         Ok(())
     }
@@ -385,7 +416,14 @@ impl ShardState {
     }
 
     fn erase_items(&mut self, step: &EraseItems) -> Result<(), Error> {
-        self.writes.extend(thinning::erase_items(&*self.storage, self.shard, &self.stream, step)?);
+        let (storage, removed) = (&*self.storage, &mut self.index.removed);
+        self.writes.extend(thinning::erase_items(
+            storage,
+            self.shard,
+            &self.stream,
+            step,
+            removed,
+        )?);
         let mut offsets = step.items.keys().copied();
         if let Some(first) = offsets.next() {
             let end = offsets.next_back().unwrap_or(first).next();
@@ -446,7 +484,8 @@ impl ShardState {
             )?);
         }
         let chunks = affected.split_off(segments);
-        self.writes.extend(thinning::thin(self.shard, former, chunks, thinning));
+        let removed = &mut self.index.removed;
+        self.writes.extend(thinning::thin(self.shard, former, chunks, thinning, removed));
         Ok(())
     }
 }

@@ -4,28 +4,30 @@
 //! Otherwise a device that sends many small messages would leave more records behind than retention has removed.
 
 use drover_core::change::Thinning;
-use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::ids::{Offset, ShardId};
 use drover_core::shard_operations::EraseItems;
 use drover_core::stream::Stream;
 use drover_proto::record;
 
-use super::chunk::{history_key, put, put_history};
+use super::chunk::put;
+use super::run_index::Removed;
 use crate::storage::segments::cut;
-use crate::storage::{Error, Storage, Table, Write, keys, late, manifest, stream};
+use crate::storage::{Error, Storage, Table, Write, keys, manifest, runs, stream};
 use crate::wire::record::{chunk_end, places, source_from_record};
 
 /// The writes that remove the messages from `chunks`. `former` is the chunk before them.
-pub(crate) fn thin(
+pub(super) fn thin(
     shard: ShardId,
     former: Option<record::Chunk>,
     chunks: Vec<record::Chunk>,
     thinning: &Thinning,
+    removed: &mut Removed,
 ) -> Vec<Write> {
     let mut writes = Vec::new();
     let mut left: Vec<Thinned> = former.map(Thinned::unchanged).into_iter().collect();
     for chunk in chunks {
         let key = keys::chunk(shard, Offset::new(chunk.first_offset));
-        let thinned = thin_one(shard, chunk, thinning, &mut writes);
+        let thinned = thin_one(chunk, thinning, removed);
         if left.last_mut().is_some_and(|former| former.absorb(&thinned.chunk)) {
             writes.push(Write::Delete { table: Table::Stream, key });
         } else {
@@ -43,6 +45,7 @@ pub(super) fn erase_items(
     shard: ShardId,
     state: &Stream,
     step: &EraseItems,
+    removed: &mut Removed,
 ) -> Result<Vec<Write>, Error> {
     if step.items.is_empty() {
         let sealed = manifest::chunks(storage, shard, &(Offset::default()..state.sealed.until))?;
@@ -57,7 +60,7 @@ pub(super) fn erase_items(
         done = chunk_end(&chunk);
         match &mut chunk.segment {
             Some(segment) => cut::erase_items(segment, offset..done, step),
-            None => split_runs(shard, &mut chunk, step, &mut writes),
+            None => split_runs(&mut chunk, step, removed),
         }
         writes.push(put(shard, &chunk));
     }
@@ -65,13 +68,8 @@ pub(super) fn erase_items(
 }
 
 /// Empties the places of the step's items. The messages around them become runs of their own.
-fn split_runs(
-    shard: ShardId,
-    chunk: &mut record::Chunk,
-    step: &EraseItems,
-    writes: &mut Vec<Write>,
-) {
-    let (mut next, at) = (Offset::new(chunk.first_offset), LogTime::new(chunk.at_ms));
+fn split_runs(chunk: &mut record::Chunk, step: &EraseItems, removed: &mut Removed) {
+    let mut next = Offset::new(chunk.first_offset);
     for mut run in std::mem::take(&mut chunk.runs) {
         let mut first = next;
         next = next.plus(places(&run));
@@ -79,8 +77,7 @@ fn split_runs(
             chunk.runs.push(run);
             continue;
         }
-        let key = history_key(shard, chunk, first, &run);
-        writes.push(Write::Delete { table: Table::History, key });
+        let rests = removed.add(chunk, first, &run);
         let all = std::mem::take(&mut run.messages).into_iter().zip(0..);
         let left: Vec<_> = all
             .map(|(it, place)| (!step.items.contains_key(&first.plus(place))).then_some(it))
@@ -92,7 +89,7 @@ fn split_runs(
                 chunk.runs.push(record::Run { removed: count, ..record::Run::default() });
             } else {
                 let part = record::Run { messages, ..run.clone() };
-                writes.push(put_history(shard, chunk, first, &part, late::bounds(&part, at)));
+                rests.push(runs::entry(chunk, first, &part));
                 chunk.runs.push(part);
             }
             first = first.plus(count);
@@ -128,12 +125,7 @@ impl Thinned {
 }
 
 /// Empties the runs that are meant. Adjacent empty runs are merged.
-fn thin_one(
-    shard: ShardId,
-    mut chunk: record::Chunk,
-    thinning: &Thinning,
-    writes: &mut Vec<Write>,
-) -> Thinned {
+fn thin_one(mut chunk: record::Chunk, thinning: &Thinning, removed: &mut Removed) -> Thinned {
     let mut next = Offset::new(chunk.first_offset);
     let mut runs: Vec<record::Run> = Vec::with_capacity(chunk.runs.len());
     let mut is_changed = false;
@@ -142,8 +134,7 @@ fn thin_one(
         next = next.plus(places(&run));
         let source = source_from_record(run.source());
         if run.removed == 0 && thinning.removes(&run.device, source) {
-            let key = history_key(shard, &chunk, first, &run);
-            writes.push(Write::Delete { table: Table::History, key });
+            removed.add(&chunk, first, &run);
             run = record::Run { removed: places(&run), ..record::Run::default() };
             is_changed = true;
         }
@@ -194,7 +185,7 @@ mod tests {
             devices: [DeviceId::from_key("noisy").expect("a legal id")].into(),
             sources: Sources::ALL,
         };
-        for write in thin(shard, Some(former), given, &thinning) {
+        for write in thin(shard, Some(former), given, &thinning, &mut Removed::default()) {
             match write {
                 Write::Put { key, value, .. } => {
                     stored.insert(key, record::Chunk::decode(value).expect("a chunk"));

@@ -1,19 +1,20 @@
 //! The device records that apply works on: loaded once, changed in memory, written together.
 //!
-//! A bounded cache keeps the records of recently active devices between calls of apply, so that telemetry needs no read to check
-//! its epoch. The cache is dropped when a snapshot replaces the stored state.
+//! A bounded cache keeps the records of recently active devices between calls of apply. Telemetry needs no record once its
+//! connection was accepted. All of this is dropped when a snapshot replaces the stored state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::sync::Arc;
 
-use drover_core::change::{DeviceChange, Message};
+use drover_core::change::{DeviceChange, Message, Sender};
 use drover_core::device::Device;
 use drover_core::ids::{CommandId, DeviceId, LogTime, ShardId};
 use drover_core::mailbox::{Commands, Needs};
 use drover_core::module::owner_needed;
 use drover_core::shard::{Lazy, Records, needs_commands};
 
+use super::chunk::Origin;
 use crate::storage::{
     Error, Storage, Table, Write, deletions, keys, mailbox, registrations, rules, state,
 };
@@ -27,6 +28,9 @@ const SMALL_TWIN_BYTES: usize = 8 * 1024;
 /// The memory of larger twins that stay decoded until the next write to the store.
 const DECODED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// Each takes about 130 bytes. The telemetry of further connections loads their records.
+const ACCEPTED_MAX: usize = 32_768;
+
 const FETCHED: &str = "it was there or has just been put there";
 
 /// Approximate memory of a command without its body.
@@ -38,6 +42,8 @@ pub(crate) struct WorkingSet {
     shard: ShardId,
     touched: BTreeMap<DeviceId, Box<Loaded>>,
     cache: Cache,
+    /// The connections whose telemetry was the last use of their records. Any other use removes the entry.
+    accepted: HashMap<DeviceId, Origin>,
     /// The growth of `twin_excess` in the touched records.
     decoded_bytes: usize,
 }
@@ -58,7 +64,20 @@ struct Loaded {
 
 impl WorkingSet {
     pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> Self {
-        Self { storage, shard, touched: BTreeMap::new(), cache: Cache::default(), decoded_bytes: 0 }
+        let (touched, cache, accepted) = Default::default();
+        Self { storage, shard, touched, cache, accepted, decoded_bytes: 0 }
+    }
+
+    /// Notes that the core has just accepted telemetry of a connection.
+    pub(super) fn accept(&mut self, id: &DeviceId, origin: Origin) {
+        if self.accepted.len() < ACCEPTED_MAX {
+            self.accepted.insert(id.clone(), origin);
+        }
+    }
+
+    /// The origin of a sender's telemetry, if the core would accept it again.
+    pub(super) fn accepted(&self, id: &DeviceId, sender: Sender) -> Option<Origin> {
+        self.accepted.get(id).copied().filter(|origin| sender == Sender::Session(origin.epoch))
     }
 
     /// The records of a device that the change needs at this time.
@@ -157,6 +176,7 @@ impl WorkingSet {
     }
 
     fn fetch(&mut self, id: &DeviceId) -> Result<(), Error> {
+        self.accepted.remove(id);
         if !self.touched.contains_key(id) {
             let loaded = match self.cache.take(id) {
                 Some(loaded) => loaded,

@@ -233,7 +233,7 @@ impl ReadSummary {
                 .pop()
                 .map(|(device, _)| device),
         };
-        Ok(first_id(view.store, later)?.into_iter().chain(other).min())
+        Ok(first_id(view.store, view.shard, later)?.into_iter().chain(other).min())
     }
 
     fn wants(&self, name: &str) -> bool {

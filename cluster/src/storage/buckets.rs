@@ -11,10 +11,11 @@ use drover_core::readings::{self, Bucket, Buckets, Grid};
 use super::keys::Shelf;
 use super::measured::{Opened, Run};
 use super::readings::{EVER, PARSED_BYTES_MAX, SOURCES, Subject};
+use super::runs::Listing;
 use super::segments::index::Walk;
 use super::segments::numbers::Found;
 use super::stream::{self, View, between_cuts};
-use super::{Error, Order, ScanLimit, Table, keys, rollups};
+use super::{Error, Order, rollups};
 use crate::wire::readings::{Progress, ReadingsPage};
 
 /// Reading a row from columns costs about as much as parsing one byte of a body, and opening a segment as much as this many.
@@ -228,10 +229,9 @@ impl Subject<'_> {
                 return Ok::<_, Error>(LogTime::new(runs[0].first_at_ms));
             }
             let since = stream::earliest_stamp(storage, shard, stream, view.sealed.until)?;
-            let range = keys::history_between(shard, device, Shelf::Telemetry, since, EVER.end);
-            let mut oldest =
-                storage.scan(Table::History, range, Order::Ascending, ScanLimit::records(1))?;
-            Ok(oldest.pop().map(Run::of).transpose()?.map_or(stream.at, |run| run.at))
+            let mut listing =
+                Listing::new(storage, shard, stream, device, Shelf::Telemetry, since..EVER.end);
+            Ok(listing.next_page(1)?.pop().map_or(stream.at, |run| Run::of(run).at))
         };
         // Retention may have removed the messages of this device alone. Then a rollup is older than all that are left.
         let day = rollups::some(storage, shard, device, times, Order::Ascending, 1)?.pop();

@@ -15,10 +15,12 @@ use drover_core::query::fleet::Row;
 use drover_core::query::index::{self, Retagged, Term};
 use drover_core::query::plan::{ActivityUse, Plan, TwinUse};
 use drover_core::query::{Collection, Found, Groups, Page, Query};
+use drover_core::stream::Stream;
 use drover_core::twin::Twin;
 use tokio::time::Instant;
 
 use super::keys::Shelf;
+use super::runs::{self, SharedTail};
 use super::scan::Cursor;
 use super::state::{self, decoded};
 use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys, stream};
@@ -68,6 +70,7 @@ pub fn query(
         scope,
         plan,
         twins: cursor(Table::Twin),
+        tail: None,
         history: cursor(Table::History),
         extents: cursor(Table::Extent),
         limit,
@@ -96,6 +99,8 @@ struct Answer<'q> {
     twins: Cursor<'q>,
     history: Cursor<'q>,
     extents: Cursor<'q>,
+    /// `None` until a device needs it.
+    tail: Option<(SharedTail, Stream)>,
     limit: usize,
     until: Instant,
     groups: Groups,
@@ -246,6 +251,21 @@ impl Answer<'_> {
     }
 
     fn has_telemetry(&mut self, device: &DeviceId) -> Result<bool, Error> {
+        if self.tail.is_none() {
+            let stream = state::stream(self.storage, self.shard)?;
+            self.tail = Some((runs::tail(self.storage, self.shard, &stream)?, stream));
+        }
+        if let Some((tail, stream)) = &self.tail {
+            let tail = tail.read();
+            if !tail.runs(stream, device.as_str(), Shelf::Telemetry).is_empty() {
+                return Ok(true);
+            }
+            if tail.offsets.start > stream.unindexed().start {
+                // Runs have left the tail, maybe after the cursors have read ahead.
+                drop(tail);
+                return Ok(stream::newest_at(self.storage, self.shard, device)?.is_some());
+            }
+        }
         let runs = keys::with(self.shard, &[device.as_str().as_bytes(), &[Shelf::Telemetry as u8]]);
         let extent = keys::extent(self.shard, device, drover_core::message::Source::Telemetry);
         Ok(self.history.seek(&runs)?.is_some_and(|(key, _)| key.starts_with(&runs))

@@ -129,7 +129,7 @@ impl Reuse {
     }
 }
 
-/// Whether the stream has items or rollups of an id. All replicas give the same answer, although each stores its writes and
+/// Whether the store lists items or rollups of an id. All replicas give the same answer, although each stores its writes and
 /// deletes the runs before `sealed` at its own pace.
 pub(crate) fn has_items(
     storage: &dyn Storage,
@@ -166,7 +166,7 @@ pub(crate) fn has_items(
         return Ok(true);
     }
     let runs = keys_in(Table::History)?;
-    Ok(runs.iter().filter_map(|key| keys::history_place(key)).any(|(_, first)| first >= sealed))
+    Ok(runs.iter().filter_map(|key| keys::history_place(key)).any(|(_, last)| last >= sealed))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@
 //! | `Registration` | device id | `Registration` of a device that another hub has |
 //! | `Deletion` | device id | `Vec<Deletion>` |
 //! | `Stream` | first offset of the chunk | `record.v1.Chunk` |
-//! | `History` | device id, `0x00`, time, first offset of the run | `record.v1.HistoryRun` |
+//! | `History` | device id, shelf, time and offset of the last item | `record.v1.HistoryRuns` |
 //! | `Mailbox` | `0x00`, time, device id | empty: the mailbox is due then |
 //! | `Mailbox` | `0x01`, offset | `Feedback` |
 //! | `Mailbox` | `0x02`, device id, `0x00`, `0x00`, sequence | `Command` |
@@ -314,7 +314,7 @@ pub fn chunk_first(key: &[u8]) -> Option<Offset> {
 }
 
 /// A device's history keeps telemetry and events apart, so that a reader of one does not scan the other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shelf {
     Telemetry = 0,
     Events = 1,
@@ -328,22 +328,9 @@ impl Shelf {
     }
 }
 
-pub fn history(shard: ShardId, device: &str, shelf: Shelf, at: LogTime, first: Offset) -> Vec<u8> {
-    let [at, first] = [at.get(), first.get()].map(u64::to_be_bytes);
-    with(shard, &[device.as_bytes(), &[shelf as u8], &at, &first])
-}
-
-/// The keys of a device's runs from one time to before another.
-pub fn history_between(
-    shard: ShardId,
-    device: &DeviceId,
-    shelf: Shelf,
-    from: LogTime,
-    until: LogTime,
-) -> Range<Vec<u8>> {
-    let zero = Offset::default();
-    let key = |at| history(shard, device.as_str(), shelf, at, zero);
-    key(from)..key(until)
+pub fn history(shard: ShardId, device: &str, shelf: Shelf, last: (LogTime, Offset)) -> Vec<u8> {
+    let [at, offset] = [last.0.get(), last.1.get()].map(u64::to_be_bytes);
+    with(shard, &[device.as_bytes(), &[shelf as u8], &at, &offset])
 }
 
 /// A key after all runs on the shelf of this one.
@@ -360,7 +347,7 @@ pub fn extents(shard: ShardId, device: &DeviceId) -> Range<Vec<u8>> {
     with(shard, &[id])..with(shard, &[id, b" "])
 }
 
-/// Time and first offset of a run, from its key.
+/// Time and offset of the last item in a record of runs, from its key.
 pub fn history_place(key: &[u8]) -> Option<(LogTime, Offset)> {
     let (rest, offset) = key.split_last_chunk::<8>()?;
     let (_, at) = rest.split_last_chunk::<8>()?;
@@ -523,13 +510,14 @@ mod tests {
     #[test]
     fn the_history_of_a_device_never_mixes_with_that_of_a_longer_id() {
         let shard = numbered(0);
-        let ever = LogTime::new(u64::MAX);
-        let range = history_between(shard, &id("pump"), Shelf::Telemetry, LogTime::default(), ever);
-        let time = LogTime::new(7);
-        assert!(range.contains(&history(shard, "pump", Shelf::Telemetry, time, Offset::new(3))));
-        assert!(!range.contains(&history(shard, "pump-2", Shelf::Telemetry, time, Offset::new(3))));
-        assert!(!range.contains(&history(shard, "pump", Shelf::Events, time, Offset::new(3))));
-        assert!(!range.contains(&history(shard, "pum", Shelf::Telemetry, time, Offset::new(3))));
+        let key = |device: &str, shelf: Shelf, at: u64| {
+            history(shard, device, shelf, (LogTime::new(at), Offset::new(3)))
+        };
+        let range = key("pump", Shelf::Telemetry, 0)..key("pump", Shelf::Telemetry, u64::MAX);
+        assert!(range.contains(&key("pump", Shelf::Telemetry, 7)));
+        assert!(!range.contains(&key("pump-2", Shelf::Telemetry, 7)));
+        assert!(!range.contains(&key("pump", Shelf::Events, 7)));
+        assert!(!range.contains(&key("pum", Shelf::Telemetry, 7)));
     }
 
     #[test]
@@ -563,7 +551,7 @@ mod tests {
         let shard = numbered(1);
         let (at, first) = (LogTime::new(5), Offset::new(9));
         assert_eq!(
-            history_place(&history(shard, "d", Shelf::Events, at, first)),
+            history_place(&history(shard, "d", Shelf::Events, (at, first))),
             Some((at, first))
         );
         assert_eq!(chunk_first(&chunk(shard, first)), Some(first));

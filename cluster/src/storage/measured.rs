@@ -9,16 +9,16 @@ use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX, LATE_MS};
 use drover_proto::record;
-use prost::Message as _;
 
 use super::keys::Shelf;
+use super::runs::{Listing, place};
 use super::segments::index::{self, Walk};
 use super::segments::{Segment, overlaps};
 use super::stream::{self, View, between_cuts, earliest_stamp};
-use super::{Error, Order, Record, ScanLimit, Storage, Table, keys};
+use super::{Error, Order, Storage};
 use crate::wire::record::source_from_record;
 
-const RUNS_AT_ONCE: ScanLimit = ScanLimit::records(512);
+const RUNS_AT_ONCE: usize = 512;
 /// Limits of one page of messages.
 const PAGE_BYTES: usize = 512 * 1024;
 const PAGE_ROWS: usize = 2_048;
@@ -40,8 +40,6 @@ pub(super) struct Run {
     pub(super) record: record::HistoryRun,
     /// In a segment: the generation of the device, if all items have the same.
     pub(super) generation: Option<u64>,
-    /// Empty in a segment.
-    stored: Record,
 }
 
 /// The messages of a run.
@@ -52,19 +50,16 @@ pub(super) enum Opened<'a> {
 }
 
 impl Run {
-    pub(super) fn of(stored: Record) -> Result<Self, Error> {
-        let found =
-            keys::history_place(&stored.0).zip(record::HistoryRun::decode(stored.1.clone()).ok());
-        let ((at, first), record) = found
-            .ok_or_else(|| Error::Corrupt { what: "a run of a history cannot be read".into() })?;
-        Ok(Self { at, first, record, generation: None, stored })
+    pub(super) fn of(record: record::HistoryRun) -> Self {
+        let (at, first) = place(&record);
+        Self { at, first, record, generation: None }
     }
 
     fn sealed(run: &record::SegmentRun) -> Self {
         let record::SegmentRun { count, bytes, source, measured, generation, .. } = *run;
-        let record = record::HistoryRun { chunk: 0, count, bytes, source, measured };
-        let (at, first) = (LogTime::new(run.first_at_ms), Offset::new(run.first_offset));
-        Self { at, first, record, generation, stored: Record::default() }
+        let (at_ms, first) = (run.first_at_ms, run.first_offset);
+        let record = record::HistoryRun { chunk: 0, count, bytes, source, measured, at_ms, first };
+        Self { generation, ..Self::of(record) }
     }
 
     pub(super) fn source(&self) -> Source {
@@ -89,10 +84,9 @@ impl Run {
         device: &DeviceId,
         from: Offset,
     ) -> Result<Option<Opened<'a>>, Error> {
-        let (from, stored) =
-            (from.max(view.stream.first).max(view.sealed.until), self.stored.clone());
+        let from = from.max(view.stream.first).max(view.sealed.until);
         let messages =
-            stream::run_messages(storage, shard, device, stored, from, Sources::SAMPLES)?;
+            stream::run_messages(storage, shard, device, self.record, from, Sources::SAMPLES)?;
         Ok((!messages.is_empty()).then_some(Opened::Messages(messages)))
     }
 }
@@ -121,8 +115,8 @@ pub(super) struct Runs<'a> {
     /// The caller may shorten the period on the way.
     pub(super) wanted: Wanted<'a>,
     sealed: Walk<'a>,
-    /// The keys of the other runs that are left.
-    left: Option<Range<Vec<u8>>>,
+    /// The unsealed runs that are left.
+    left: Option<Listing<'a>>,
     read: VecDeque<Run>,
 }
 
@@ -133,7 +127,7 @@ impl<'a> Runs<'a> {
         view: &'a View,
         wanted: Wanted<'a>,
     ) -> Result<Self, Error> {
-        let (View { stream, sealed }, Wanted { device, source, times, from }) = (view, &wanted);
+        let (View { stream, sealed }, Wanted { source, times, from, .. }) = (view, &wanted);
         let start = times.start.minus_ms(AHEAD_MS_MAX);
         let end = if *source == Source::Imports || !stream.regressions.is_empty() {
             LogTime::new(u64::MAX)
@@ -143,7 +137,8 @@ impl<'a> Runs<'a> {
         let (mut offsets, mut left) = (Range::default(), None);
         if !times.is_empty() {
             let since = earliest_stamp(storage, shard, stream, sealed.until.max(*from))?.max(start);
-            left = Some(keys::history_between(shard, device, Shelf::of(*source), since, end));
+            let shelf = Shelf::of(*source);
+            left = Some(Listing::new(storage, shard, stream, wanted.device, shelf, since..end));
             offsets = *from..stream.next;
         }
         let sources = Sources::of(*source);
@@ -161,18 +156,10 @@ impl<'a> Runs<'a> {
 
     /// `false`: there are no more.
     fn read_more(&mut self) -> Result<bool, Error> {
-        let Some(range) = self.left.take() else { return Ok(false) };
-        if range.start < range.end {
-            let found =
-                self.storage.scan(Table::History, range.clone(), Order::Ascending, RUNS_AT_ONCE)?;
-            if let Some((last, _)) = found.get(RUNS_AT_ONCE.records - 1) {
-                self.left = Some([last, &[0][..]].concat()..range.end);
-            }
-            for record in found {
-                self.read.push_back(Run::of(record)?);
-            }
-        }
-        Ok(true)
+        let Some(left) = &mut self.left else { return Ok(false) };
+        let found = left.next_page(RUNS_AT_ONCE)?;
+        self.read.extend(found.iter().copied().map(Run::of));
+        Ok(!found.is_empty())
     }
 
     pub(super) fn next_opened(&mut self) -> Result<Option<(Run, Opened<'a>)>, Error> {

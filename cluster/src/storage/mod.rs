@@ -53,6 +53,7 @@ pub mod registrations;
 pub(crate) mod repeats;
 pub mod rollups;
 pub mod rules;
+pub(crate) mod runs;
 pub(crate) mod scan;
 mod scrub;
 pub mod segments;

@@ -14,11 +14,12 @@ use minicbor::{Decode, Encode};
 use super::keys::Shelf;
 use super::measured::{Opened, Run};
 use super::readings::{EVER, Subject};
+use super::runs::Listing;
 use super::stream::{View, between_cuts, earliest_stamp};
-use super::{Error, Order, ScanLimit, Storage, Table, keys, rollups, state};
+use super::{Error, Order, Storage, rollups, state};
 
 /// Limits of the search in one device's messages that are not sealed.
-const RUNS_MAX: ScanLimit = ScanLimit::records(32);
+const RUNS_MAX: usize = 32;
 const PARSED_BYTES_MAX: u64 = 256 * 1024;
 /// The last days with rollups that are searched, however old they are.
 const DAYS_MAX: usize = 3;
@@ -77,9 +78,9 @@ fn newest(subject: &Subject<'_>, view: &View, search: Search<'_>) -> Result<Opti
     let since = earliest_stamp(storage, shard, &view.stream, view.sealed.until)?;
     // A stamp later than the log's time is wrong: it comes from before a regression.
     let until = view.stream.at.next().max(since);
-    let range = keys::history_between(shard, device, Shelf::Telemetry, since, until);
-    let runs = storage.scan(Table::History, range, Order::Descending, RUNS_MAX)?;
-    let mut runs = runs.into_iter().map(Run::of).collect::<Result<Vec<_>, _>>()?;
+    let listing =
+        Listing::new(storage, shard, &view.stream, device, Shelf::Telemetry, since..until);
+    let mut runs: Vec<_> = listing.newest(RUNS_MAX)?.into_iter().map(Run::of).collect();
     runs.sort_by_key(|run| Reverse(run.measured().latest_ms));
     let (mut best, mut parsed) = (None::<Fix>, 0);
     for run in runs {

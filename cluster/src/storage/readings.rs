@@ -14,16 +14,17 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::keys::Shelf;
 use super::measured::{Opened, Run, Runs, Wanted};
+use super::runs::Listing;
 use super::segments::numbers::Found;
 use super::stream::{self, PageLimit, View, between_cuts, earliest_stamp};
-use super::{Error, Order, ScanLimit, Storage, Table, keys, rollups, state};
+use super::{Error, Order, Storage, rollups, state};
 use crate::wire::message::samples;
 use crate::wire::readings::ReadingsPage;
 
 /// Limits of the messages that are searched for the newest readings. Late ones have the same limits again.
 const NEWEST: PageLimit =
     PageLimit { messages: 5_000, bytes: 4 * 1024 * 1024, sources: Sources::TELEMETRY };
-const NEWEST_RUNS: ScanLimit = ScanLimit::records(10_000);
+const NEWEST_RUNS: usize = 10_000;
 const NEWEST_DAYS: usize = 31;
 /// Limit of names in an answer with the newest readings.
 const NAMES_MAX: usize = 1_000;
@@ -211,15 +212,9 @@ impl<'a> Subject<'a> {
         let (mut messages, mut used) = (Vec::new(), BTreeMap::<_, (u64, u64)>::new());
         for source in SOURCES {
             // A stamp later than the log's time is wrong: it comes from before a regression.
-            let range = keys::history_between(
-                shard,
-                device,
-                Shelf::of(source),
-                since,
-                view.stream.at.next().max(since),
-            );
-            let runs = storage.scan(Table::History, range, Order::Descending, NEWEST_RUNS)?;
-            let mut runs = runs.into_iter().map(Run::of).collect::<Result<Vec<_>, _>>()?;
+            let (shelf, times) = (Shelf::of(source), since..view.stream.at.next());
+            let listing = Listing::new(storage, shard, &view.stream, device, shelf, times);
+            let mut runs: Vec<_> = listing.newest(NEWEST_RUNS)?.into_iter().map(Run::of).collect();
             runs.retain(|run| run.source() == source);
             runs.sort_by_key(|run| std::cmp::Reverse(run.measured().latest_ms));
             for run in runs {

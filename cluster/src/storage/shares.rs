@@ -8,10 +8,10 @@ use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::shard::retention::ChunkSummary;
 use drover_core::stream::Stream;
 use drover_proto::record;
-use prost::Message as _;
 
 use super::chunks::last_at;
 use super::keys::Shelf;
+use super::runs::Listing;
 use super::segments::index::Walk;
 use super::segments::{Segment, stored_part};
 use super::state::decoded;
@@ -187,15 +187,9 @@ pub fn oldest_chunk(
         let (since, mut oldest) =
             (stream::earliest_stamp(storage, shard, stream, sealed.until)?, Vec::new());
         for shelf in Shelf::ALL {
-            let runs = keys::history_between(shard, device, shelf, since, LogTime::new(u64::MAX));
-            for (_, value) in
-                storage.scan(Table::History, runs, Order::Ascending, ScanLimit::records(1))?
-            {
-                let run = record::HistoryRun::decode(value).map_err(|error| Error::Corrupt {
-                    what: format!("history of {device}: {error}"),
-                })?;
-                oldest.push(Offset::new(run.chunk).max(sealed.until));
-            }
+            let times = since..LogTime::new(u64::MAX);
+            let first = Listing::new(storage, shard, stream, device, shelf, times).next_page(1)?;
+            oldest.extend(first.iter().map(|run| Offset::new(run.chunk)));
         }
         Ok(oldest.into_iter().min())
     })

@@ -94,6 +94,7 @@ struct Disk {
     imported: u64,
     fsyncs: u64,
     put_bytes: u64,
+    put_keys: BTreeMap<Table, u64>,
     durable_fences: BTreeMap<GroupId, Fence>,
     noted_fences: BTreeMap<GroupId, Fence>,
     /// Syncs under way, each with the number of batches that must be durable before it is answered.
@@ -134,6 +135,7 @@ impl SimulatedDisk {
             imported: 0,
             fsyncs: 0,
             put_bytes: 0,
+            put_keys: BTreeMap::new(),
             durable_fences: BTreeMap::new(),
             noted_fences: BTreeMap::new(),
             waiting: Vec::new(),
@@ -274,6 +276,11 @@ impl SimulatedDisk {
     /// The size of all keys and values that batches have put.
     pub fn put_bytes(&self) -> u64 {
         self.lock().put_bytes
+    }
+
+    /// How many keys batches have put into a table.
+    pub fn put_keys(&self, table: Table) -> u64 {
+        self.lock().put_keys.get(&table).copied().unwrap_or(0)
     }
 
     /// How many writes a crash could lose now.
@@ -448,7 +455,8 @@ impl Storage for SimulatedStorage {
         let mut disk = self.working()?;
         apply(&mut disk.visible, &batch);
         for write in &batch.writes {
-            if let Write::Put { key, value, .. } = write {
+            if let Write::Put { table, key, value } = write {
+                *disk.put_keys.entry(*table).or_default() += 1;
                 disk.put_bytes += (key.len() + value.len()) as u64;
             }
         }

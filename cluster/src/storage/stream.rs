@@ -13,17 +13,17 @@ use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::stream::{SealState, Stream};
 use drover_proto::record;
-use prost::Message as _;
 
 pub(super) use super::chunks::chunk;
 pub(crate) use super::chunks::chunk_before;
 pub use super::chunks::decode_chunk;
 use super::chunks::{chunk_at, hole};
 use super::keys::Shelf;
+use super::runs::{Listing, place};
 use super::segments::history::Sealed;
 use super::segments::{self, Segment};
 use super::state::decoded;
-use super::{Error, Order, Record, ScanLimit, Storage, Table, extents, keys};
+use super::{Error, Order, ScanLimit, Storage, Table, extents, keys};
 use crate::wire;
 
 /// Chunks read at once: a chunk is at most about a megabyte.
@@ -367,11 +367,12 @@ fn history_page(
     let from = resumed
         .map_or_else(|| earliest_stamp(storage, shard, stream, oldest), Ok)?
         .max(times.start);
-    let mut runs = Runs::new(shard, device, from..times.end, limit.sources);
+    let listing = |shelf| Listing::new(storage, shard, stream, device, shelf, from..times.end);
+    let mut runs = Runs::new(limit.sources, listing);
     let mut messages = Vec::new();
     let mut bytes = 0;
-    while let Some(run) = runs.next(storage)? {
-        let (at, offset) = history_place(device, &run.0)?;
+    while let Some(run) = runs.next_run()? {
+        let (at, offset) = place(&run);
         if !times.contains(&stream.regressions.found_at(offset, at)) {
             continue;
         }
@@ -389,36 +390,27 @@ fn history_page(
 }
 
 /// The runs of a device's history in the order of their stamps, merged from all shelves.
-struct Runs {
-    shelves: Vec<(Range<Vec<u8>>, VecDeque<Record>)>,
+struct Runs<'a> {
+    shelves: Vec<(Listing<'a>, VecDeque<record::HistoryRun>)>,
 }
 
-impl Runs {
-    fn new(shard: ShardId, device: &DeviceId, times: Range<LogTime>, sources: Sources) -> Self {
+impl<'a> Runs<'a> {
+    fn new(sources: Sources, listing: impl Fn(Shelf) -> Listing<'a>) -> Self {
         let is_wanted = |shelf: &Shelf| {
             Source::ALL.iter().any(|one| sources.has(*one) && Shelf::of(*one) == *shelf)
         };
-        let range = |shelf| keys::history_between(shard, device, shelf, times.start, times.end);
         let wanted = Shelf::ALL.into_iter().filter(is_wanted);
-        Self { shelves: wanted.map(|shelf| (range(shelf), VecDeque::new())).collect() }
+        Self { shelves: wanted.map(|shelf| (listing(shelf), VecDeque::new())).collect() }
     }
 
-    fn next(&mut self, storage: &dyn Storage) -> Result<Option<Record>, Error> {
-        for (range, runs) in &mut self.shelves {
-            if runs.is_empty() && range.start < range.end {
-                let some = ScanLimit { records: RUNS_AT_ONCE, bytes: BYTES_AT_ONCE };
-                let read = storage.scan(Table::History, range.clone(), Order::Ascending, some)?;
-                range.start = match read.last() {
-                    Some((last, _)) => [last, &[0][..]].concat(),
-                    None => range.end.clone(),
-                };
-                runs.extend(read);
+    fn next_run(&mut self) -> Result<Option<record::HistoryRun>, Error> {
+        for (listing, runs) in &mut self.shelves {
+            if runs.is_empty() {
+                runs.extend(listing.next_page(RUNS_AT_ONCE)?);
             }
         }
-        let place =
-            |runs: &VecDeque<Record>| runs.front().and_then(|(key, _)| keys::history_place(key));
         let waiting = self.shelves.iter_mut().map(|(_, runs)| runs).filter(|runs| !runs.is_empty());
-        Ok(waiting.min_by_key(|runs| place(runs)).and_then(VecDeque::pop_front))
+        Ok(waiting.min_by_key(|runs| runs.front().map(place)).and_then(VecDeque::pop_front))
     }
 }
 
@@ -431,11 +423,10 @@ pub fn newest(
 ) -> Result<Vec<StoredMessage>, Error> {
     between_cuts(storage, shard, |View { stream, sealed }| {
         let ever = LogTime::default()..stream.at.plus_ms(1);
-        let ever = keys::history_between(shard, device, Shelf::Telemetry, ever.start, ever.end);
-        let runs = ScanLimit { records: limit.messages, bytes: limit.bytes };
+        let listing = Listing::new(storage, shard, stream, device, Shelf::Telemetry, ever);
         let mut messages = Vec::new();
         let mut bytes = 0;
-        for run in storage.scan(Table::History, ever, Order::Descending, runs)? {
+        for run in listing.newest(limit.messages)? {
             let first = stream.first.max(sealed.until);
             let run = run_messages(storage, shard, device, run, first, limit.sources)?;
             bytes += run.iter().map(|message| message.message.0.len()).sum::<usize>();
@@ -460,13 +451,11 @@ pub fn newest_at(
     device: &DeviceId,
 ) -> Result<Option<LogTime>, Error> {
     // A stamp later than the log's time is wrong: it comes from before a regression.
-    let now = super::state::stream(storage, shard)?.at;
-    let ever = LogTime::default()..now.plus_ms(1);
-    let ever = keys::history_between(shard, device, Shelf::Telemetry, ever.start, ever.end);
-    let one = ScanLimit { records: 1, bytes: BYTES_AT_ONCE };
-    let newest = storage.scan(Table::History, ever, Order::Descending, one)?;
-    match newest.first().map(|(key, _)| history_place(device, key)).transpose()? {
-        // A run of sealed messages may be left over.
+    let stream = super::state::stream(storage, shard)?;
+    let ever = LogTime::default()..stream.at.plus_ms(1);
+    let newest = Listing::new(storage, shard, &stream, device, Shelf::Telemetry, ever).newest(1)?;
+    match newest.first().map(place) {
+        // Later runs may have been sealed during the read.
         Some((at, offset)) if offset >= segments::sealed_until(storage, shard)? => Ok(Some(at)),
         Some(_) | None => {
             Ok(extents::get(storage, shard, device, Source::Telemetry)?.map(|it| it.last_at))
@@ -485,23 +474,17 @@ pub fn add_activity(
     Ok(())
 }
 
-fn history_place(device: &DeviceId, key: &[u8]) -> Result<(LogTime, Offset), Error> {
-    keys::history_place(key)
-        .ok_or_else(|| Error::Corrupt { what: format!("history of {device}: a key is malformed") })
-}
-
 /// The messages of one run whose offsets are `first` or later.
 pub(super) fn run_messages(
     storage: &dyn Storage,
     shard: ShardId,
     device: &DeviceId,
-    (key, value): Record,
+    run: record::HistoryRun,
     first: Offset,
     sources: Sources,
 ) -> Result<Vec<StoredMessage>, Error> {
     let corrupt = |what: &str| Error::Corrupt { what: format!("history of {device}: {what}") };
-    let (_, begin) = history_place(device, &key)?;
-    let run = record::HistoryRun::decode(value).map_err(|error| corrupt(&error.to_string()))?;
+    let begin = Offset::new(run.first);
     let end = begin.plus(run.count);
     if end <= first || !sources.has(wire::record::source_from_record(run.source())) {
         return Ok(Vec::new());

@@ -213,3 +213,23 @@ async fn a_waiting_position_delays_no_alarm() {
     sleep(Duration::from_millis(1_090)).await;
     assert!(stream().next > before, "the alarm is not in the stream");
 }
+
+/// All devices are in one shard, so that its index fills a block.
+#[tokio::test(start_paused = true)]
+async fn a_message_needs_no_key_of_its_own() {
+    let nodes = Box::pin(hub(1)).await;
+    let Node { cluster, disk, .. } = &nodes[0];
+    let all = (0..100_000).map(|number| id(&format!("sensor-{number}")));
+    let mut sensors = Vec::new();
+    for device in all.filter(|it| shard(cluster, it) == ShardId::FIRST).take(200) {
+        create(cluster, &device).await;
+        sensors.push(open(cluster, &device).await);
+    }
+    let count = || Table::ALL.into_iter().map(|table| disk.put_keys(table)).sum::<u64>();
+    let (before, begin) = (count(), Instant::now());
+    join_all(sensors.iter().map(|(session, _)| sense(session, begin))).await;
+    let messages = 200 * u64::from(WARM_UP_SECONDS + COUNTED_SECONDS);
+    let (put, of_index) = (count() - before, disk.put_keys(Table::History));
+    assert!((1..=messages / 10).contains(&of_index), "{of_index} keys of the index");
+    assert!(put <= messages / 3, "{put} keys for {messages} messages");
+}

@@ -521,6 +521,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                     })
                 }),
                 trimmed_at: (at % 2 == 0).then(|| LogTime::new(at)),
+                indexed: Some(Offset::new(at)),
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),

@@ -39,6 +39,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             outages: None,
             holes: None,
             trimmed_at: None,
+            indexed: None,
             device_count,
             disabled_count,
             retired,

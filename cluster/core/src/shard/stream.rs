@@ -4,6 +4,7 @@
 //! decides who may append.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
@@ -81,6 +82,9 @@ pub struct Stream {
     /// When a horizon has last risen. `None`: the rollups have never exceeded their size.
     #[n(19)]
     pub trimmed_at: Option<LogTime>,
+    /// The offset before which the store lists the items by device.
+    #[n(20)]
+    pub indexed: Option<Offset>,
 }
 
 /// How far a stream is sealed.
@@ -169,6 +173,11 @@ impl Stream {
         self.next = first.plus(count);
         self.bytes = self.bytes.saturating_add(bytes);
         (count > 0).then_some(Effect::Appended { first, count })
+    }
+
+    /// The offsets that neither the store nor a segment lists by device.
+    pub fn unindexed(&self) -> Range<Offset> {
+        self.indexed.unwrap_or_default().max(self.sealed.until).min(self.next)..self.next
     }
 
     /// The last restore, with the stage that this shard has reached.

@@ -8,4 +8,5 @@ mod groups;
 mod mailbox_cost;
 mod peers;
 mod rollups;
+mod run_index;
 mod sealed;

@@ -130,6 +130,11 @@ impl Replica {
         }
     }
 
+    pub(super) fn restart(&mut self) {
+        let (storage, group) = (Arc::new(self.storage.clone()), GroupId::Shard(ShardId::FIRST));
+        self.machine = StateMachine::open(storage, group).expect("readable").0;
+    }
+
     pub(super) async fn apply(&mut self, change: Change) {
         self.apply_all(vec![change]).await;
     }
@@ -148,7 +153,7 @@ impl Replica {
     }
 
     /// An offset of a chunk, so many per cent into the stream: leaders cut only there.
-    fn cut(&self, per_cent: u64) -> Offset {
+    pub(super) fn cut(&self, per_cent: u64) -> Offset {
         let stream = self.stream();
         let length = stream.next.get() - stream.first.get();
         let near = Offset::new(stream.first.get() + length * per_cent / 100);

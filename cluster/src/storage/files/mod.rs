@@ -21,6 +21,7 @@ use tracing::warn;
 
 pub(super) use self::folder::Disk;
 pub use self::folder::Folder;
+use super::runs::Tails;
 use super::segments::ReadAhead;
 use super::{Error, Storage, Usage};
 use crate::metrics;
@@ -41,6 +42,7 @@ pub struct Files {
     state: Mutex<State>,
     /// Wakes the task that fetches and removes files.
     pub(crate) upkeep: Notify,
+    pub(crate) tails: Tails,
     pub(super) read_ahead: ReadAhead,
     blocks: blocks::Cached,
 }
@@ -76,10 +78,10 @@ impl std::fmt::Debug for Files {
 impl Files {
     /// Its caches are sized in proportion to the store's block cache.
     pub(super) fn new(folder: impl Folder, block_cache_bytes: usize) -> Self {
-        let (state, upkeep) = Default::default();
+        let (state, upkeep, tails) = Default::default();
         let read_ahead = ReadAhead::new(block_cache_bytes);
         let blocks = blocks::Cached::new(block_cache_bytes / 4);
-        Self { folder: Box::new(folder), state, upkeep, read_ahead, blocks }
+        Self { folder: Box::new(folder), state, upkeep, tails, read_ahead, blocks }
     }
 
     /// The files of a shard. Those with other names are not the hub's, and are ignored.

@@ -333,7 +333,7 @@ fn place(message: &StoredMessage) -> (&str, Source) {
     (message.device.as_str(), message.source)
 }
 
-/// Deletes the runs of sealed chunks from the history of each device. Readers ignore them, so each replica does this at its own pace.
+/// Deletes the records that list only sealed runs. Readers ignore them, so each replica does this at its own pace.
 pub fn clean(storage: &dyn Storage, shard: ShardId) -> Result<(), Error> {
     let (stream, mut left) = (state::stream(storage, shard)?, keys::shard(shard));
     let is_sealed =

@@ -5,9 +5,12 @@ use minicbor::{Decode, Decoder, Encode};
 use super::{Facts, Operation};
 use crate::device::Sender;
 use crate::encoding::{self, Decoded, Input};
-use crate::ids::Offset;
+use crate::ids::{DeviceId, Offset};
+use crate::message::Item;
 use crate::refusal::Refusal;
+use crate::shard::applied::Applied;
 use crate::shard::payload::Message;
+use crate::stream::Stream;
 use crate::subject::Subject;
 
 /// Appends messages to the shard's stream, all or none.
@@ -35,6 +38,23 @@ pub struct Appended {
     pub first: Offset,
     #[n(1)]
     pub count: u64,
+}
+
+impl Telemetry {
+    /// Whether an accepted sender is a connection that stays accepted until the record of `id` changes. A child also depends on its gateway.
+    pub fn stays_accepted(&self, id: &DeviceId) -> bool {
+        self.sender.epoch().is_some() && !id.is_child()
+    }
+
+    /// Applies it without any record, for a sender that [stays accepted](Self::stays_accepted). The result must equal that of
+    /// `apply_device`, because replicas remember different senders.
+    pub fn apply_accepted(&self, stream: &mut Stream) -> Applied {
+        let answer = Appended { first: stream.next, count: self.messages.len() as u64 };
+        let mut applied = Applied::accepted(answer.into());
+        applied.effects.extend(stream.append(&self.messages));
+        applied.appended.extend(self.messages.iter().cloned().map(Item::Telemetry));
+        applied
+    }
 }
 
 impl Operation for Telemetry {
