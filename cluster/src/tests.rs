@@ -24,6 +24,7 @@ mod members;
 mod methods;
 mod modules;
 mod network;
+mod overload;
 mod partition;
 mod past;
 mod planned;

@@ -90,10 +90,11 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             Incoming::Announce { group: GroupId::Meta, from, reply, .. } => {
                 let wanted = shared.liveness.wanted(from);
                 let disk = shared.peers.disks().spaces.lock().get(&shared.config.node).copied();
-                let has_expired =
-                    shared.state::<Lockouts>().has(shared.config.node).then_some(true);
+                let locks_out = shared.state::<Lockouts>().has(shared.config.node)
+                    || shared.flow_control.is_overloaded();
+                let locks_out = locks_out.then_some(true);
                 let answer =
-                    HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk, has_expired };
+                    HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk, locks_out };
                 drop(reply.send(record::encode(&answer)));
             }
             Incoming::Artifact { request, reply, .. } => {

@@ -330,14 +330,28 @@ impl Cluster {
         if let Some(scope) = &self.scope {
             return Box::pin(self.change_within(scope, shard, change));
         }
+        let is_of_device = matches!(change, Change::Device(..));
         let entry = self.audited(change).and_then(|change| self.encode(shard, &change, urgency));
         Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;
-            let _permit = self.enter(entry.encoded.len())?;
+            // The messages of a session pass no actor. So `Busy` is about the hub, and not about one device.
+            let is_of_session = is_of_device && entry.device.is_none();
+            let note_busy = |error: &Error| {
+                if is_of_session && matches!(error, Error::Busy { .. }) {
+                    self.shared.flow_control.note_overload();
+                }
+            };
+            let _permit = self.enter(entry.encoded.len()).inspect_err(note_busy)?;
             let here = || serve::change_here(&self.shared, shard, entry.clone());
-            let request = entry.request();
-            self.shared.router.ask_leader(address(shard), &request, self.deadline(), here).await
+            let (request, mut deadline) = (entry.request(), self.deadline());
+            // A timeout would close the connection. The router still gives up on a silent or deposed leader.
+            if is_of_session && self.shared.flow_control.is_overloaded() {
+                deadline += 2 * self.shared.config.limits.deadline;
+            }
+            let done =
+                self.shared.router.ask_leader(address(shard), &request, deadline, here).await;
+            done.inspect_err(note_busy)
         })
     }
 

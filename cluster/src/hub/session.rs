@@ -525,7 +525,9 @@ impl Cluster {
         let (window, patience) =
             (shared.flow_control.window(group, lane), shared.config.limits.deadline);
         Box::pin(async move {
+            let arrived = Instant::now();
             let turn = window.enter(patience, move || shared.router.is_cut_off(shard)).await;
+            shared.flow_control.note_wait(arrived.elapsed());
             turn.ok_or(Error::NoLeader { group })
         })
     }

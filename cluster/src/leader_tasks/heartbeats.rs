@@ -108,9 +108,10 @@ fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
     let now = leader.shared.clock.now();
-    let has_expired = leader.shared.state::<Lockouts>().any();
+    let is_locked_out =
+        leader.shared.state::<Lockouts>().any() || leader.shared.flow_control.is_overloaded();
     Ok(match (is_needed, stream.outages().heard) {
-        (true, _) if has_expired => Due::LockedOut,
+        (true, _) if is_locked_out => Due::LockedOut,
         (true, Some(heard)) if stream.outages().locked_out.is_none() => {
             Due::Within(heard.plus_ms(PAUSE_MS_MAX).since_ms(now).min(WAIT_MS_MAX) as u16)
         }

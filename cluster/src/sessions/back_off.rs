@@ -12,6 +12,13 @@ const BACK_OFF_MIN: Duration = Duration::from_millis(50);
 const BACK_OFF_MAX: Duration = Duration::from_secs(2);
 /// How long a request is repeated, as in Azure's dialect of MQTT.
 const BACKLOG_MAX: Duration = Duration::from_secs(30);
+/// The same while the hub is busy. That is not the client's fault, and a new connection would add to the load.
+const BUSY_MAX: Duration = Duration::from_mins(5);
+
+/// How long a request is repeated after its first refusal, if this is the latest one.
+pub fn patience(error: &Error, usual: Duration) -> Duration {
+    if matches!(error, Error::Busy { .. }) { BUSY_MAX } else { usual }
+}
 
 /// Whether the cluster had no room for a request. Nothing was changed then.
 pub fn is_throttled(error: &Error) -> bool {
@@ -27,13 +34,38 @@ pub async fn patiently<T, F>(
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let give_up = Instant::now() + BACKLOG_MAX;
+    // The first attempt may wait long for its turn.
+    let mut refused_at = None;
     let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
     loop {
         match request().await {
-            Err(error) if is_throttled(&error) && Instant::now() < give_up && may_wait() => {}
+            Err(error) if is_throttled(&error) && may_wait() => {
+                let since = *refused_at.get_or_insert_with(Instant::now);
+                if since.elapsed() >= patience(&error, BACKLOG_MAX) {
+                    return Err(error);
+                }
+            }
             answer => return answer,
         }
         sleep(backoff.next_delay()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn patience_begins_with_the_first_refusal_and_outlasts_an_overload() {
+        let busy = Error::Busy { what: "shard 1".into() };
+        for (error, expected) in [(Error::RateLimited, BACKLOG_MAX), (busy, BUSY_MAX)] {
+            let turn = Instant::now() + 2 * BACKLOG_MAX;
+            let request = || async {
+                tokio::time::sleep_until(turn).await;
+                Err::<(), _>(error.clone())
+            };
+            assert!(patiently(request, || true).await.is_err());
+            assert!((expected..expected + 2 * BACK_OFF_MAX).contains(&turn.elapsed()));
+        }
     }
 }

@@ -35,6 +35,10 @@ const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 /// In an overload, a node may lose contact with a group for a moment. Its queue survives this long after the last answer.
 const CONTACT_GRACE: Duration = Duration::from_secs(5);
 const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
+/// After a longer wait for a turn, the silence of a device may be the hub's fault (P12).
+const UNHEARD_WAIT: Duration = Duration::from_secs(2);
+/// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
+const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
 
 /// Each kind of request has a window of its own, so that it does not wait behind a flood of another kind (decision 99).
 #[derive(Debug, Clone, Copy)]
@@ -51,9 +55,26 @@ pub(crate) enum Lane {
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
     by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 3]>>,
+    overloaded_at: Mutex<Option<Instant>>,
 }
 
 impl FlowControl {
+    /// Notes how long a request has waited for its turn. No request behind it has waited longer.
+    pub(crate) fn note_wait(&self, waited: Duration) {
+        if waited >= UNHEARD_WAIT {
+            self.note_overload();
+        }
+    }
+
+    pub(crate) fn note_overload(&self) {
+        *self.overloaded_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether this node holds back the requests of devices. Shards record that time as an outage.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.overloaded_at.lock().is_some_and(|at| at.elapsed() < OVERLOAD_HOLD)
+    }
+
     pub(crate) fn window(&self, group: GroupId, lane: Lane) -> Arc<Window> {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {

@@ -23,7 +23,7 @@ pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>
 #[derive(Default)]
 pub(crate) struct Losses(pub(crate) Mutex<BTreeMap<ReaderKind, Loss>>);
 
-/// When each node last said that devices refuse its expired certificate. Devices of every shard may depend on that node.
+/// When each node last said that it is overloaded, or that devices refuse its expired certificate. Devices of every shard may depend on that node.
 #[derive(Default)]
 pub(crate) struct Lockouts(Mutex<BTreeMap<NodeId, Instant>>);
 
@@ -31,10 +31,10 @@ impl Lockouts {
     /// Many reports, so that a busy node stays listed and a dead one does not.
     const AGE_MAX: Duration = Duration::from_mins(1);
 
-    pub(crate) fn note(&self, node: NodeId, has_expired: bool) {
+    pub(crate) fn note(&self, node: NodeId, locks_out: bool) {
         let mut nodes = self.0.lock();
         nodes.remove(&node);
-        nodes.extend(has_expired.then(|| (node, Instant::now())));
+        nodes.extend(locks_out.then(|| (node, Instant::now())));
     }
 
     pub(crate) fn has(&self, node: NodeId) -> bool {

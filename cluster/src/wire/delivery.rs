@@ -74,9 +74,9 @@ pub struct HeartbeatAnswer {
     pub clock: Option<LogTime>,
     #[n(2)]
     pub disk: Option<DiskSpace>,
-    /// Whether devices refuse its expired certificate. Absent if not.
+    /// Whether it is overloaded, or devices refuse its expired certificate. Absent if not.
     #[n(3)]
-    pub has_expired: Option<bool>,
+    pub locks_out: Option<bool>,
 }
 
 /// The free space of a node's disk.

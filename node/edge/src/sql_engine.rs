@@ -15,12 +15,12 @@ use drover_core::refusal::Class;
 use drover_proto::engine::{self, Failure, Statement};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::Streaming;
 
 pub use self::engines::Claim;
-use self::engines::{Engines, give_way, make_room, retry};
+use self::engines::{Engines, give_way, keep_place, make_room, retry};
 pub use self::process::ENGINE_COMMAND;
 pub use self::process::{Process, is_being_built};
 use self::store::Store;
@@ -88,7 +88,8 @@ impl SqlEngine {
             return Ok(running);
         }
         let (this, holder) = (self.clone(), holder.clone());
-        let starting = AbortOnDropHandle::new(self.starter.spawn(async move {
+        let (reply, starting) = oneshot::channel();
+        self.starter.spawn(async move {
             let in_turn = async {
                 if let Err(penalty) = this.crashes.try_spend(&holder, 0) {
                     sleep(penalty).await;
@@ -96,12 +97,15 @@ impl SqlEngine {
                 let _turn = this.starts.take(&holder, 1).await;
                 make_room(&this.engines, || this.try_start(&holder).transpose()).await
             };
-            tokio::select! {
-                started = in_turn => started,
-                // Another connection of the identity was ahead in the queue.
-                running = retry(|| this.running(&holder)) => Ok(running),
-            }
-        }));
+            let start = async {
+                tokio::select! {
+                    started = in_turn => started,
+                    // Another connection of the identity was ahead in the queue.
+                    running = retry(|| this.running(&holder)) => Ok(running),
+                }
+            };
+            keep_place(&this.engines, &holder, reply, start).await;
+        });
         starting.await.unwrap_or_else(|_| Err(process::stopping()))
     }
 

@@ -29,7 +29,7 @@ pub struct Outages {
     /// Oldest first. An empty one is the failure of a node, whose devices have to reconnect.
     #[n(1)]
     pub periods: Vec<Range<LogTime>>,
-    /// Since when devices cannot connect, although the log continues.
+    /// Since when devices cannot connect or are held back, although the log continues.
     #[n(2)]
     pub locked_out: Option<LogTime>,
     /// The periods whose messages were given up with a lost file, by their starts.
@@ -60,7 +60,7 @@ impl Outages {
         due
     }
 
-    /// The same for an escalation. A lockout lasts until a person acts, so it must not keep alarms from people.
+    /// The same for an escalation. A lockout may last until a person acts, so it must not keep alarms from people.
     pub fn escalation_deadline(&self, since: LogTime, length_ms: u64) -> LogTime {
         if self.locked_out.is_some() {
             since.plus_ms(length_ms)

@@ -11,6 +11,7 @@ use std::time::Duration;
 use drover_cluster::admission::Holder;
 use drover_proto::engine::Failure;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::process::Process;
@@ -20,6 +21,8 @@ const CLAIM_GRACE: Duration = Duration::from_secs(30);
 /// A waiting identity drains one more engine at this interval, because a long query or a cursor may keep the earlier ones.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// After a statement has stopped waiting, its identity has this long to try again.
+const RESERVATION: Duration = Duration::from_secs(10);
 
 /// Keeps an engine from being replaced.
 #[derive(Debug)]
@@ -32,6 +35,8 @@ pub(super) struct Engines {
     capacity: usize,
     claim_time: Duration,
     running: BTreeMap<Holder, Running>,
+    /// The identities in the queue, and when a statement of each last waited.
+    queued: BTreeMap<Holder, Instant>,
 }
 
 #[derive(Debug)]
@@ -42,6 +47,35 @@ struct Running {
     started_at: Instant,
     /// Alive while an identity waits for this engine to become idle.
     waiter: Weak<()>,
+}
+
+/// Runs `start` for a caller that may stop waiting. The identity's oldest attempt continues as long as retries follow, and reserves
+/// its engine for them. Otherwise each short timeout would restart the draining.
+pub(super) async fn keep_place<T>(
+    engines: &Mutex<Engines>,
+    holder: &Holder,
+    reply: oneshot::Sender<T>,
+    start: impl Future<Output = T>,
+) {
+    let is_oldest = engines.lock().queued.insert(holder.clone(), Instant::now()).is_none();
+    let is_wanted = || match engines.lock().queued.get_mut(holder) {
+        Some(waited_at) if reply.is_closed() => is_oldest && waited_at.elapsed() < RESERVATION,
+        Some(waited_at) => {
+            *waited_at = Instant::now();
+            true
+        }
+        None => !reply.is_closed(),
+    };
+    let started = tokio::select! {
+        started = start => Some(started),
+        () = retry(|| (!is_wanted()).then_some(())) => None,
+    };
+    if is_oldest {
+        engines.lock().queued.remove(holder);
+    }
+    if let Some(Err(_reserved)) = started.map(|started| reply.send(started)) {
+        sleep(RESERVATION).await;
+    }
 }
 
 /// Repeats an attempt to start an engine, and drains more and more engines meanwhile, the oldest first.
@@ -80,7 +114,12 @@ pub(super) async fn retry<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
 
 impl Engines {
     pub(super) fn new(capacity: usize, query_time: Duration) -> Self {
-        Self { capacity, claim_time: query_time + CLAIM_GRACE, running: BTreeMap::new() }
+        Self {
+            capacity,
+            claim_time: query_time + CLAIM_GRACE,
+            running: BTreeMap::new(),
+            queued: BTreeMap::new(),
+        }
     }
 
     /// `None`: the identity has no engine.
@@ -167,6 +206,35 @@ mod tests {
         let ((), (), started) = tokio::join!(connection(10), connection(150), waiting);
         assert!(started.is_ok() && !oldest.has_ended());
         assert!(give_way(&engines, &reader).now_or_never().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_with_a_short_timeout_get_an_engine_and_a_single_attempt_stops_none() {
+        for (attempts, succeeds) in [(1, false), (30, true)] {
+            let engines = Mutex::new(Engines::new(1, Duration::from_mins(1)));
+            let [greedy, late] = ["greedy", "late"].map(|it| Holder::User(it.into()));
+            let start = |holder: &Holder| {
+                engines.lock().claim_or_start(holder, || Ok(Process::unconnected())).unwrap()
+            };
+            let (process, _cursor) = start(&greedy).unwrap();
+            let fetching = async {
+                for _ in 0..200 {
+                    drop(start(&greedy));
+                    sleep(Duration::from_secs(1)).await;
+                }
+            };
+            let attempt = async |number: u32| {
+                sleep(RESERVATION / 2 * number).await;
+                let (reply, started) = oneshot::channel();
+                let room = make_room(&engines, || start(&late));
+                let waiting = async { timeout(DRAIN_INTERVAL / 2, started).await.is_ok() };
+                tokio::join!(keep_place(&engines, &late, reply, room), waiting).1
+            };
+            let retries = futures::future::join_all((0..attempts).map(attempt));
+            let ((), results) = tokio::join!(fetching, retries);
+            assert_eq!((results.contains(&true), process.has_ended()), (succeeds, succeeds));
+            assert!(engines.lock().queued.is_empty());
+        }
     }
 
     #[tokio::test(start_paused = true)]

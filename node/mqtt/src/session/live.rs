@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use drover_cluster::Error;
 use drover_cluster::sessions::DELIVERIES_MAX;
+use drover_cluster::sessions::back_off::patience;
 use drover_cluster::sessions::commands::is_settled;
 use drover_cluster::wire::message::Content;
 use drover_core::change::Message;
@@ -473,7 +474,7 @@ impl Live {
             None => (now, BACK_OFF_MIN),
             Some(throttle) => (throttle.since, BACK_OFF_MAX.min(throttle.wait * 2)),
         };
-        if now >= since + config.backlog_max {
+        if now >= since + patience(error, config.backlog_max) {
             return Err(CloseReason::Throttled);
         }
         self.in_flight = in_flight;

@@ -393,6 +393,18 @@ fn a_throttled_message_is_tried_again_and_nothing_is_read_meanwhile() {
 }
 
 #[test]
+fn a_connection_outlasts_an_overload_of_minutes() {
+    let mut device = Device::connected(Config::default());
+    device.publish(TELEMETRY, 1, b"x");
+    for _ in 0..=150 {
+        assert_eq!(device.appended(), [b"x"]);
+        device.answer(Outcome::Appended(Err(Error::Busy { what: "shard 1".into() })));
+        device.pass(Duration::from_secs(2));
+    }
+    assert_eq!(device.closed(), Some(CloseReason::Throttled));
+}
+
+#[test]
 fn a_lasting_throttle_is_the_end() {
     let mut device = Device::connected(Config::default());
     device.publish(TELEMETRY, 1, b"x");
@@ -400,7 +412,7 @@ fn a_lasting_throttle_is_the_end() {
     while device.closed().is_none() {
         if device.request().is_some() {
             attempts += 1;
-            device.answer(Outcome::Appended(Err(Error::Busy { what: "shard 1".into() })));
+            device.answer(Outcome::Appended(Err(Error::RateLimited)));
         }
         device.pass(Duration::from_millis(50));
         assert!(attempts < 100, "the waits do not grow");
