@@ -1,7 +1,7 @@
 //! An overload is the hub's own trouble, so it must not count as the silence of devices (P12).
 
 use drover_core::definitions::Kind;
-use drover_core::documents::{iso_time, members, text};
+use drover_core::documents::{members, text};
 
 use super::history::paused_clock;
 use super::*;
