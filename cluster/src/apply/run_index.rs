@@ -43,7 +43,7 @@ impl RunIndex {
     }
 
     pub(super) fn load(&mut self, storage: &dyn Storage, stream: &Stream) -> Result<(), Error> {
-        self.tail = Arc::new(RwLock::new(Tail::read(storage, self.shard, stream)?));
+        self.tail = Arc::new(RwLock::new(Tail::open(storage, self.shard, stream)?));
         self.stage = stage(stream);
         storage.files().tails.share(self.shard, &self.tail);
         Ok(())
@@ -68,9 +68,15 @@ impl RunIndex {
         );
     }
 
-    pub(super) fn has_in_tail(&self, stream: &Stream, id: &DeviceId) -> bool {
-        let tail = self.tail.read();
-        Shelf::ALL.into_iter().any(|shelf| !tail.runs(stream, id.as_str(), shelf).is_empty())
+    pub(super) fn has_in_tail(
+        &self,
+        storage: &dyn Storage,
+        stream: &Stream,
+        id: &DeviceId,
+    ) -> Result<bool, Error> {
+        self.tail.read().with_unread(storage, self.shard, stream, |tail| {
+            Shelf::ALL.into_iter().any(|shelf| tail.has(stream, id.as_str(), shelf))
+        })
     }
 
     /// Ends a log entry. A cut ends the block, so it removes runs only from records. `writes`: all that are not stored yet.
@@ -85,7 +91,8 @@ impl RunIndex {
         if stream.next < end && self.stage == stage(stream) {
             return Ok(());
         }
-        self.tail.read().write(self.shard, stream, writes);
+        let write = |tail: &Tail| tail.write(self.shard, stream, writes);
+        self.tail.read().with_unread(storage, self.shard, stream, write)?;
         self.stage = stage(stream);
         stream.indexed = Some(stream.next);
         std::mem::take(&mut self.removed).write(storage, self.shard, stream.sealed.until, writes)

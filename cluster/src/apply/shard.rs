@@ -333,7 +333,7 @@ impl ShardState {
             }
             let (storage, sealed) = (&*self.storage, self.stream.sealed.until);
             if kept_before > 0
-                || self.index.has_in_tail(&self.stream, id)
+                || self.index.has_in_tail(storage, &self.stream, id)?
                 || has_items(storage, &self.writes, self.shard, id, sealed)?
             {
                 let earlier = Offset::default()..next;

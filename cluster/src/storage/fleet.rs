@@ -257,7 +257,7 @@ impl Answer<'_> {
         }
         if let Some((tail, stream)) = &self.tail {
             let tail = tail.read();
-            if !tail.runs(stream, device.as_str(), Shelf::Telemetry).is_empty() {
+            if tail.has(stream, device.as_str(), Shelf::Telemetry) {
                 return Ok(true);
             }
             if tail.offsets.start > stream.unindexed().start {

@@ -13,6 +13,7 @@ use drover_core::stream::Stream;
 use drover_proto::record::{self, HistoryRun};
 use parking_lot::RwLock;
 use prost::Message as _;
+use tracing::warn;
 
 use super::keys::Shelf;
 use super::scan::for_each;
@@ -116,22 +117,81 @@ pub(crate) fn walk(
     Ok(())
 }
 
+/// A run in the tail. Most runs fit into a third of the size of their entry.
+#[derive(Debug)]
+enum Packed {
+    /// `within`: the number of places before it in its chunk.
+    Small {
+        at_ms: u64,
+        first: u64,
+        within: u16,
+        count: u16,
+        bytes: u16,
+        source: u8,
+    },
+    Large(Box<HistoryRun>),
+}
+
+impl Packed {
+    fn new(run: HistoryRun) -> Self {
+        let small = || {
+            run.measured.is_none().then_some(Self::Small {
+                at_ms: run.at_ms,
+                first: run.first,
+                within: u16::try_from(run.first - run.chunk).ok()?,
+                count: u16::try_from(run.count).ok()?,
+                bytes: u16::try_from(run.bytes).ok()?,
+                source: u8::try_from(run.source).ok()?,
+            })
+        };
+        small().unwrap_or_else(|| Self::Large(Box::new(run)))
+    }
+
+    fn unpack(&self) -> HistoryRun {
+        match *self {
+            Self::Small { at_ms, first, within, count, bytes, source } => HistoryRun {
+                chunk: first - u64::from(within),
+                count: count.into(),
+                bytes: bytes.into(),
+                source: source.into(),
+                measured: None,
+                at_ms,
+                first,
+            },
+            Self::Large(ref run) => **run,
+        }
+    }
+}
+
 /// The runs of a shard that no record lists yet. It is ahead of the store while apply collects writes.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     pub(crate) offsets: Range<Offset>,
     /// For each shelf, in the order of offsets.
-    devices: BTreeMap<String, [Vec<HistoryRun>; 2]>,
+    devices: BTreeMap<String, [Vec<Packed>; 2]>,
+    /// The runs before this offset are missing, because one of their chunks is damaged.
+    unread_before: Offset,
 }
 
 impl Tail {
-    pub(crate) fn read(
+    /// A damaged chunk does not keep the replica from starting. It fails only the callers that need its runs.
+    pub(crate) fn open(
         storage: &dyn Storage,
         shard: ShardId,
         stream: &Stream,
     ) -> Result<Self, Error> {
-        let mut tail = Self { offsets: stream.unindexed(), devices: BTreeMap::new() };
-        for_each(storage, Table::Stream, keys::chunks(shard, &stream.unindexed()), |found| {
+        let offsets = stream.unindexed();
+        let read = Self::read(storage, shard, &offsets);
+        if let Err(error @ Error::Corrupt { .. }) = &read {
+            warn!(%shard, %error, "recent messages cannot be read");
+            return Ok(Self { offsets, devices: BTreeMap::new(), unread_before: stream.next });
+        }
+        read
+    }
+
+    fn read(storage: &dyn Storage, shard: ShardId, offsets: &Range<Offset>) -> Result<Self, Error> {
+        let mut tail = Self { offsets: offsets.clone(), ..Self::default() };
+        for_each(storage, Table::Stream, keys::chunks(shard, offsets), |found| {
             let chunk = chunks::chunk(found)?;
             for (first, run) in of_chunk(&chunk) {
                 tail.add(&run.device, entry(&chunk, first, run));
@@ -141,14 +201,39 @@ impl Tail {
         Ok(tail)
     }
 
+    fn covers(&self, stream: &Stream) -> bool {
+        self.unread_before <= stream.unindexed().start && stream.next <= self.offsets.end
+    }
+
+    /// Shows apply all runs that are not indexed. Unread chunks are tried again, because sealing may have replaced the damaged one.
+    pub(crate) fn with_unread<T>(
+        &self,
+        storage: &dyn Storage,
+        shard: ShardId,
+        stream: &Stream,
+        look: impl FnOnce(&Self) -> T,
+    ) -> Result<T, Error> {
+        let unread = stream.unindexed().start..self.unread_before;
+        if unread.is_empty() {
+            return Ok(look(self));
+        }
+        let mut whole = Self::read(storage, shard, &unread)?;
+        for (device, shelves) in &self.devices {
+            for run in shelves.iter().flatten() {
+                whole.add(device, run.unpack());
+            }
+        }
+        Ok(look(&whole))
+    }
+
     pub(crate) fn add(&mut self, device: &str, run: HistoryRun) {
-        let push = |shelves: &mut [Vec<HistoryRun>; 2]| {
+        let push = |shelves: &mut [Vec<Packed>; 2]| {
             let runs = &mut shelves[shelf(&run) as usize];
             // Most lists stay short, so the usual growth would waste half of the memory.
             if runs.len() == runs.capacity() {
                 runs.reserve_exact(runs.len() / 2 + 1);
             }
-            runs.push(run);
+            runs.push(Packed::new(run));
         };
         match self.devices.get_mut(device) {
             Some(shelves) => push(shelves),
@@ -161,7 +246,7 @@ impl Tail {
             self.offsets.start = offset;
             self.devices.retain(|_, shelves| {
                 for runs in &mut *shelves {
-                    runs.retain(|run| run.first >= offset.get());
+                    runs.retain(|run| run.unpack().first >= offset.get());
                     runs.shrink_to_fit();
                 }
                 shelves.iter().any(|runs| !runs.is_empty())
@@ -173,12 +258,17 @@ impl Tail {
     pub(crate) fn write(&self, shard: ShardId, stream: &Stream, writes: &mut Vec<Write>) {
         for (device, shelves) in &self.devices {
             for runs in shelves {
-                put(shard, device, unindexed(runs, stream), writes);
+                let runs: Vec<_> = unindexed(runs, stream).iter().map(Packed::unpack).collect();
+                put(shard, device, &runs, writes);
             }
         }
     }
 
-    pub(crate) fn runs(&self, stream: &Stream, device: &str, shelf: Shelf) -> &[HistoryRun] {
+    pub(crate) fn has(&self, stream: &Stream, device: &str, shelf: Shelf) -> bool {
+        !self.runs(stream, device, shelf).is_empty()
+    }
+
+    fn runs(&self, stream: &Stream, device: &str, shelf: Shelf) -> &[Packed] {
         let shelves = self.devices.get(device);
         shelves.map(|it| unindexed(&it[shelf as usize], stream)).unwrap_or_default()
     }
@@ -191,8 +281,8 @@ impl Tail {
     }
 }
 
-fn unindexed<'a>(runs: &'a [HistoryRun], stream: &Stream) -> &'a [HistoryRun] {
-    let before = |offset: Offset| runs.partition_point(|run| run.first < offset.get());
+fn unindexed<'a>(runs: &'a [Packed], stream: &Stream) -> &'a [Packed] {
+    let before = |offset: Offset| runs.partition_point(|run| run.unpack().first < offset.get());
     &runs[before(stream.unindexed().start)..before(stream.next)]
 }
 
@@ -215,10 +305,10 @@ pub(super) fn tail(
     stream: &Stream,
 ) -> Result<SharedTail, Error> {
     let shared = storage.files().tails.0.read().get(&shard).and_then(Weak::upgrade);
-    match shared.filter(|tail| tail.read().offsets.end >= stream.next) {
+    match shared.filter(|tail| tail.read().covers(stream)) {
         Some(tail) => Ok(tail),
-        // The replica is not running, or has just installed a snapshot.
-        None => Ok(Arc::new(RwLock::new(Tail::read(storage, shard, stream)?))),
+        // The replica is not running, has just installed a snapshot, or has found a damaged chunk.
+        None => Ok(Arc::new(RwLock::new(Tail::read(storage, shard, &stream.unindexed())?))),
     }
 }
 
@@ -289,8 +379,8 @@ impl<'a> Listing<'a> {
         let shared = tail(self.storage, self.shard, self.stream)?;
         let tail = shared.read();
         let from = tail.offsets.start.clamp(self.stream.unindexed().start, self.stream.next);
-        let runs = tail.runs(self.stream, self.device, self.shelf).iter();
-        let runs = take(runs.filter(|run| self.left.contains(&place(run))).copied(), order, count);
+        let runs = tail.runs(self.stream, self.device, self.shelf).iter().map(Packed::unpack);
+        let runs = take(runs.filter(|run| self.left.contains(&place(run))), order, count);
         Ok((runs, from))
     }
 }
@@ -299,5 +389,26 @@ fn take<T>(items: impl DoubleEndedIterator<Item = T>, order: Order, count: usize
     match order {
         Order::Ascending => items.take(count).collect(),
         Order::Descending => items.rev().take(count).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ordinary_run_takes_24_bytes_and_no_run_is_changed() {
+        let run = HistoryRun { chunk: 7, first: 9, count: 1, bytes: 130, ..HistoryRun::default() };
+        assert!(matches!(Packed::new(run), Packed::Small { .. }));
+        assert_eq!(size_of::<Packed>(), 24);
+        for other in [
+            HistoryRun { at_ms: u64::MAX, source: 2, ..run },
+            HistoryRun { first: 1 << 40, ..run },
+            HistoryRun { count: 1 << 16, ..run },
+            HistoryRun { bytes: 1 << 16, ..run },
+            HistoryRun { measured: Some(record::Measured::default()), ..run },
+        ] {
+            assert_eq!(Packed::new(other).unpack(), other);
+        }
     }
 }

@@ -122,6 +122,22 @@ impl Device {
         self.hear("a PUBACK", |packet| (*packet == Packet::PubAck { id }).then_some(())).await
     }
 
+    /// Publishes the bodies at once, then waits for all acknowledgements.
+    pub async fn publish_together(&mut self, topic: &str, bodies: &[Vec<u8>]) -> Result<()> {
+        let first = self.last_packet_id + 1;
+        for body in bodies {
+            self.last_packet_id += 1;
+            let id = Some(self.last_packet_id);
+            codec::put_publish(&mut self.link.out, topic, id, body.as_slice());
+        }
+        self.link.flush().await?;
+        for id in first..=self.last_packet_id {
+            self.hear("a PUBACK", |packet| (*packet == Packet::PubAck { id }).then_some(()))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Waits for a packet that `choose` accepts, and drops those before it.
     pub async fn hear<T>(
         &mut self,

@@ -185,10 +185,11 @@ async fn store_messages(nodes: &mut Nodes, restarted: usize) -> Result<Stored> {
     let key = admin.create_device("logger").await?;
     let mut device = Device::connect(nodes.mqtt(1), "logger", &key).await?;
     // Random bodies cannot be compressed, so they can be found in the files.
-    let sent: Vec<Vec<u8>> = (0..200).map(|_| rand::random::<[u8; 200]>().to_vec()).collect();
+    // They fill a block of the index, because a start reads the chunks of an open block into the cache.
+    let sent: Vec<Vec<u8>> = (0..2_100).map(|_| rand::random::<[u8; 200]>().to_vec()).collect();
     let topic = device.events();
-    for body in &sent {
-        device.publish(&topic, body).await?;
+    for some in sent.chunks(16) {
+        device.publish_together(&topic, some).await?;
     }
     let own = admin.messages_of("logger").await?[0].shard;
     let row = admin.status().await?.shards.into_iter().find(|row| row.shard == Some(own));

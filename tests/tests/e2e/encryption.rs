@@ -82,7 +82,7 @@ impl Secrets {
     }
 }
 
-fn decompressed(frame: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn decompressed(frame: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     zstd::Decoder::with_buffer(frame).ok()?.single_frame().read_to_end(&mut bytes).ok()?;
     Some(bytes)

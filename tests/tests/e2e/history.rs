@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use drover_chaos::http::metric;
+use drover_cluster::storage::{Batch, RocksStorage, Settings, Storage as _, Table, Write, synced};
 use drover_tests::clients::Device;
 use drover_tests::https::Https;
 use drover_tests::nodes::{Nodes, program};
@@ -15,8 +16,12 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use crate::archive::SEALED_SOON;
+use crate::encryption::decompressed;
 use crate::https::begin;
 use crate::revocation::run;
+
+/// The store writes this before the zstd frame of a log entry.
+const COMPRESSED_ENTRY: &[u8] = b"\xffzst";
 
 pub(crate) fn files_in(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -123,12 +128,29 @@ async fn two_tags_at_one_time_are_imported_and_a_differing_value_is_reported() -
     Ok(())
 }
 
-/// Whether a file in the folder has a part of these bytes. No compression changes random ones.
+/// Whether a file in the folder has a part of these bytes. LZ4 leaves random ones unchanged. zstd may not, so log entries are decompressed.
 pub(crate) fn has(folder: &Path, wanted: &[u8]) -> bool {
     let length = wanted.len().min(16);
     let parts: Vec<_> = wanted.chunks(1_000).map(|chunk| &chunk[..length]).collect();
     let mut contents = files_in(folder).into_iter().filter_map(|file| fs::read(file).ok());
-    contents.any(|bytes| bytes.windows(length).any(|window| parts.contains(&window)))
+    let has_part = |bytes: &[u8]| bytes.windows(length).any(|window| parts.contains(&window));
+    contents.any(|bytes| {
+        let mut entries = (0..bytes.len())
+            .filter(|at| bytes[*at] == COMPRESSED_ENTRY[0])
+            .filter_map(|at| decompressed(bytes[at..].strip_prefix(COMPRESSED_ENTRY)?));
+        has_part(&bytes) || entries.any(|entry| has_part(&entry))
+    })
+}
+
+#[tokio::test]
+async fn the_search_of_files_finds_text_in_a_compressed_log_entry() -> Result<()> {
+    let (folder, secret) = (tempfile::tempdir()?, hex::encode(rand::random::<[u8; 400]>()));
+    let store = RocksStorage::open(Settings::new(folder.path().to_owned()))?;
+    let entry = Write::set(Table::Log, vec![1; 12], Some(secret.clone().into()));
+    store.write(Batch { writes: vec![entry] })?;
+    synced(&store).await?;
+    assert!(has(folder.path(), secret.as_bytes()));
+    Ok(())
 }
 
 #[tokio::test]

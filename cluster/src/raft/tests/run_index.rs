@@ -17,7 +17,9 @@ use crate::storage::keys::Shelf;
 use crate::storage::runs::Listing;
 use crate::storage::scan::first_id;
 use crate::storage::segments::plan::Sealing;
-use crate::storage::{Order, Record, ScanLimit, Storage as _, Table, keys, state};
+use crate::storage::{
+    Batch, Error, Order, Record, ScanLimit, Storage as _, Table, Write, keys, state,
+};
 
 const SHARD: ShardId = ShardId::FIRST;
 const DEVICES: [&str; 3] = ["meter", "pump", "pump-2"];
@@ -169,6 +171,37 @@ async fn an_accepted_connection_is_checked_again_after_each_change_of_its_device
     assert_eq!(records(&replicas[0]), records(&replicas[1]));
     let stored = replicas[0].page(Offset::default(), usize::MAX, Sources::TELEMETRY);
     assert_eq!(stored.messages.len(), 9);
+}
+
+#[tokio::test]
+async fn a_replica_starts_with_a_damaged_chunk_and_lists_no_partial_history() {
+    let (pump, mut replicas) = (id("pump"), [Replica::new(), Replica::new()]);
+    let send =
+        |count: usize| Change::Device(id("pump"), telemetry(Sender::Request(Etag::new(1)), count));
+    for replica in &mut replicas {
+        replica.apply_all(vec![Change::Device(id("pump"), create()), send(1)]).await;
+    }
+    let (storage, key) = (replicas[1].storage.clone(), keys::chunk(SHARD, Offset::default()));
+    let intact = storage.get(Table::Stream, &key).expect("readable");
+    let store = |value: Option<Bytes>| {
+        let writes = vec![Write::set(Table::Stream, key.clone(), value)];
+        storage.write(Batch { writes }).expect("written");
+    };
+    store(Some(Bytes::from_static(b"\xff")));
+    for replica in &mut replicas {
+        replica.restart();
+        replica.apply(send(1)).await;
+    }
+    let (stream, ever) = (replicas[1].stream(), LogTime::default()..LogTime::new(u64::MAX));
+    let listed = Listing::new(&storage, SHARD, &stream, &pump, Shelf::Telemetry, ever).newest(9);
+    assert!(matches!(listed, Err(Error::Corrupt { .. })), "{listed:?}");
+
+    store(intact);
+    for replica in &mut replicas {
+        replica.apply_all(vec![send(1); 2_048]).await;
+        assert!(replica.stream().unindexed().is_empty());
+    }
+    assert_eq!(records(&replicas[0]), records(&replicas[1]));
 }
 
 fn live_epoch(replica: &Replica) -> Option<u64> {
