@@ -434,11 +434,20 @@ impl ShardState {
         broker::redact(&mut self.ledger, step)
     }
 
-    fn finish_erasure(&mut self, Thinning { devices, before, .. }: &Thinning) -> Result<(), Error> {
+    fn finish_erasure(
+        &mut self,
+        Thinning { devices, before, sources, .. }: &Thinning,
+    ) -> Result<(), Error> {
         self.writes.extend(rollups::erase(&*self.storage, self.shard, devices)?);
         for device in devices {
             self.writes.push(losses::erase(self.shard, device));
-            self.writes.extend(extents::erase(&*self.storage, self.shard, device, *before)?);
+            self.writes.extend(extents::erase(
+                &*self.storage,
+                self.shard,
+                device,
+                *before,
+                *sources,
+            )?);
         }
         self.erase_answers(Offset::default()..*before, |it| devices.contains(&it.device))
     }

@@ -9,6 +9,7 @@ use drover_core::deletion::Deletion;
 use drover_core::ids::{DeviceId, GenerationId, LogTime};
 use drover_core::meta::MetaChange;
 use drover_core::operations::Undelete;
+use drover_core::twin::Twin;
 
 use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
@@ -38,6 +39,17 @@ impl Cluster {
         };
         let (found, next) = self.unscoped().scan(from, limit, read).await?;
         Ok((found.concat(), next))
+    }
+
+    /// The twin of an identity, or else of the last one with its id that can be undeleted.
+    pub async fn last_twin(&self, id: &DeviceId) -> Result<Option<Twin>, Error> {
+        match self.twin(id).await {
+            Err(Error::Refused(_)) => {}
+            twin => return Ok(Some(twin?)),
+        }
+        let read = GetDeletions { id: id.clone(), scope: self.scope().cloned() };
+        let mut deletions = self.unscoped().read(self.shard_of(id)?, read).await?;
+        Ok(deletions.pop().map(|deletion| deletion.twin.unpack()))
     }
 
     /// Brings back a device with its modules, or a module. Without a generation, it is the last one that was deleted and is not

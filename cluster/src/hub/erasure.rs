@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use drover_core::broker::isolation;
 use drover_core::change::Refusal;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
@@ -26,6 +27,11 @@ impl Cluster {
     /// Success: durable on a majority. Each replica then removes the data from its disk (`controllers::scrub`).
     pub async fn erase(&self, device: &DeviceId) -> Result<u64, Error> {
         let (shard, mut bytes) = (self.shard_of(device)?, 0);
+        let mut sources = Sources::ALL;
+        if Box::pin(self.erasure_spares_topics(device)).await? {
+            sources = Sources::SAMPLES.and(Sources::EVENTS);
+            bytes += Box::pin(self.erase_own_publications(device)).await?;
+        }
         let (mut devices, mut after) = (BTreeSet::from([device.clone()]), None);
         loop {
             devices
@@ -34,15 +40,27 @@ impl Cluster {
             if after.is_none() {
                 return Ok(bytes);
             }
-            bytes += self.erase_all(shard, std::mem::take(&mut devices)).await?;
+            bytes += self.erase_all(shard, std::mem::take(&mut devices), sources).await?;
         }
     }
 
-    async fn erase_all(&self, shard: ShardId, devices: BTreeSet<DeviceId>) -> Result<u64, Error> {
+    /// Whether the device is isolated, or was at its deletion. Then the publications of others under its id are not its data.
+    pub async fn erasure_spares_topics(&self, device: &DeviceId) -> Result<bool, Error> {
+        self.check_unscoped()?;
+        let twin = self.last_twin(device).await?;
+        Ok(twin.is_some_and(|twin| isolation::is_set(&twin.tags)))
+    }
+
+    async fn erase_all(
+        &self,
+        shard: ShardId,
+        devices: BTreeSet<DeviceId>,
+        sources: Sources,
+    ) -> Result<u64, Error> {
         let state = self.stream_state(shard).await?;
         let (mut left, mut bytes, mut attempt) = (state.first..state.next, 0, 1);
         loop {
-            let plan = PlanErasure { devices: devices.clone(), left: left.clone() };
+            let plan = PlanErasure { devices: devices.clone(), left: left.clone(), sources };
             let step = self.read(shard, plan).await?;
             // Even if the leader has found nothing: a file of some replica may have rows that retention has only hidden.
             match self.ask_shard(shard, step.clone()).await {

@@ -197,6 +197,10 @@ impl Session {
         self.epoch
     }
 
+    pub fn is_isolated(&self) -> bool {
+        self.is_isolated
+    }
+
     /// Whether stored subscriptions were found, or a session of the broker was resumed.
     pub fn session_present(&self) -> bool {
         self.is_resumed

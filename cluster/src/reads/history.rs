@@ -6,6 +6,7 @@ use std::ops::Range;
 use drover_core::change::Refusal;
 use drover_core::definitions::DeviceType;
 use drover_core::ids::{DeviceId, Offset};
+use drover_core::message::Sources;
 use drover_core::operations::ImportVersion;
 use drover_core::readings::import::Times;
 use drover_core::shard_operations::{Erase, Replace};
@@ -65,6 +66,8 @@ pub(crate) struct PlanErasure {
     pub(crate) devices: BTreeSet<DeviceId>,
     #[n(1)]
     pub(crate) left: Range<Offset>,
+    #[n(2)]
+    pub(crate) sources: Sources,
 }
 
 impl Read for PlanErasure {
@@ -72,7 +75,7 @@ impl Read for PlanErasure {
 
     fn run(&self, view: &ShardView<'_>) -> Result<Erase, ReadError> {
         let (devices, left) = (self.devices.clone(), self.left.clone());
-        Ok(at_length(|| erasure::plan(view.store, view.shard, devices, left))?)
+        Ok(at_length(|| erasure::plan(view.store, view.shard, devices, left, self.sources))?)
     }
 }
 

@@ -47,7 +47,7 @@ impl Read for GetTopicTags {
         let twin = state::twin(view.store, view.shard, &self.0)?;
         let twin = twin.ok_or_else(|| Refusal::not_found(&self.0))?;
         let name = twin.tags.get(DeviceType::TAG).and_then(Value::as_text);
-        Ok((name.map(str::to_owned), isolation::is_set(&twin.tags)))
+        Ok((name.map(str::to_owned), isolation::applies(&self.0, &twin.tags)))
     }
 
     /// Needs no barrier, because apply checks the tags of a session and the identity of a request again.

@@ -27,6 +27,7 @@ pub fn plan(
     shard: ShardId,
     devices: BTreeSet<DeviceId>,
     left: Range<Offset>,
+    sources: Sources,
 ) -> Result<Erase, Error> {
     let stream = state::stream(storage, shard)?;
     if left.start <= stream.first {
@@ -36,15 +37,23 @@ pub fn plan(
     let mut chunks = Vec::new();
     // Sealing may replace many chunks by segments in between. Then the step is only larger.
     if !left.is_empty() {
-        let theirs = extents::hull(storage, shard, &devices, Sources::ALL)?;
+        let theirs = extents::hull(storage, shard, &devices, sources)?;
         let until = stream.sealed.until;
         let (detailed, end) =
             if left.start < until { (theirs, until) } else { (left.clone(), left.end) };
-        chunks = shares::partly(storage, shard, &stream, left.start, CHUNKS_AT_ONCE, &detailed)?;
+        chunks = shares::partly(
+            storage,
+            shard,
+            &stream,
+            left.start,
+            CHUNKS_AT_ONCE,
+            &detailed,
+            sources,
+        )?;
         chunks.retain(|chunk| chunk.first < end);
     }
     chunks.retain(|chunk| chunk.first < left.end);
-    Ok(Erase::plan(&stream, devices, left, &chunks))
+    Ok(Erase::plan(&stream, devices, left, sources, &chunks))
 }
 
 /// The next modules of a device that have items or rollups, sorted.

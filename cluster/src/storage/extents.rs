@@ -73,8 +73,9 @@ pub(crate) fn erase(
     shard: ShardId,
     device: &DeviceId,
     before: Offset,
+    sources: Sources,
 ) -> Result<Vec<Write>, Error> {
-    let all = of(storage, shard, device, Sources::ALL)?.into_iter();
+    let all = of(storage, shard, device, sources)?.into_iter();
     let erased = all.filter(|(_, extent)| extent.offsets.end <= before);
     Ok(erased
         .map(|(source, _)| Write::set(Table::Extent, keys::extent(shard, device, source), None))

@@ -32,12 +32,12 @@ pub fn chunks(
     from: Offset,
     count: usize,
 ) -> Result<Vec<ChunkSummary>, Error> {
-    let all = partly(storage, shard, stream, from, count, &(from..stream.next));
+    let all = partly(storage, shard, stream, from, count, &(from..stream.next), Sources::ALL);
     let end = match &all {
         Err(Error::Missing(file)) if from < file.name.first => file.name.first,
         _ => return all,
     };
-    let mut before = partly(storage, shard, stream, from, count, &(from..end))?;
+    let mut before = partly(storage, shard, stream, from, count, &(from..end), Sources::ALL)?;
     before.retain(|chunk| chunk.end <= end);
     if before.is_empty() { all } else { Ok(before) }
 }
@@ -50,10 +50,10 @@ pub fn totals(
     from: Offset,
     count: usize,
 ) -> Result<Vec<ChunkSummary>, Error> {
-    partly(storage, shard, stream, from, count, &Range::default())
+    partly(storage, shard, stream, from, count, &Range::default(), Sources::ALL)
 }
 
-/// The same with the devices of the segments that overlap `detailed`.
+/// The same with the devices of the segments that overlap `detailed`. Only the runs of the `listed` sources are returned.
 pub(super) fn partly(
     storage: &dyn Storage,
     shard: ShardId,
@@ -61,6 +61,7 @@ pub(super) fn partly(
     from: Offset,
     count: usize,
     detailed: &Range<Offset>,
+    listed: Sources,
 ) -> Result<Vec<ChunkSummary>, Error> {
     between_cuts(storage, shard, |_| {
         let (mut all, mut indexes) = (Vec::new(), 0);
@@ -72,7 +73,7 @@ pub(super) fn partly(
             if indexes > INDEXES_AT_ONCE {
                 break;
             }
-            all.push(summary(storage, shard, stream, &chunk, from, is_detailed)?);
+            all.push(summary(storage, shard, stream, &chunk, from, is_detailed, listed)?);
         }
         Ok(all)
     })
@@ -103,6 +104,7 @@ fn summary(
     chunk: &record::Chunk,
     from: Offset,
     is_detailed: bool,
+    listed: Sources,
 ) -> Result<ChunkSummary, Error> {
     let first = Offset::new(chunk.first_offset);
     let mut sources = BTreeMap::new();
@@ -144,7 +146,11 @@ fn summary(
         first: first.max(from),
         end: wire::record::chunk_end(chunk),
         at: stream.regressions.appended(last_offset(chunk), last_at(chunk)),
-        runs: found.into_iter().map(|(device, _, bytes)| (device, bytes)).collect(),
+        runs: found
+            .into_iter()
+            .filter(|(_, source, _)| listed.has(*source))
+            .map(|(device, _, bytes)| (device, bytes))
+            .collect(),
         sources,
     })
 }

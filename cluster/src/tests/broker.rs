@@ -281,6 +281,40 @@ async fn attack(scoped: &Cluster, device: &DeviceId) -> Option<Vec<Publication>>
     Some(contents.filter_map(|content| Publication::read(&content, device)).collect())
 }
 
+#[tokio::test(start_paused = true)]
+async fn erasing_an_isolated_device_leaves_the_publications_of_others() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let (device, home) = (id("orders"), DeviceId::client("home", "1"));
+    let spec = DeviceSpec {
+        status: Status::Enabled,
+        status_reason: None,
+        authentication: Authentication::None,
+        tags: Object::new(),
+        desired: Object::new(),
+    };
+    cluster.create_device(device.clone(), spec.clone()).await.expect("created");
+    for (sender, topic) in [(&device, "orders/own"), (&home, "orders/all")] {
+        let (session, _queue) = join(&cluster, sender, Terms::default()).await;
+        let sent = Publication { retain: true, ..Publication::new(sender.clone(), topic, "1") };
+        let post = sent.post(Some(device.clone()), &Meaning::default(), true);
+        publish(&session, vec![post]).await.expect("published");
+    }
+    let mut tags = Object::new();
+    isolation::set(&mut tags);
+    cluster.ask(&device, UpdateTwin::merge(Some(tags), None)).await.expect("isolated");
+    let child = id("orders~north");
+    cluster.create_device(child.clone(), spec).await.expect("created");
+    assert!(cluster.topic_tags(&child).await.expect("found").1, "a child needs no tag");
+    for is_deleted in [false, true] {
+        if is_deleted {
+            cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
+        }
+        cluster.erase(&device).await.expect("erased");
+        assert_eq!(retained(&cluster, &device, "orders/#").await, ["orders/all"]);
+        assert_eq!(publications(&cluster, &device).await.len(), 1);
+    }
+}
+
 /// Each id has belonged to an administrator's device in the scope, which can still be undeleted.
 #[tokio::test(start_paused = true)]
 async fn no_order_of_changes_gives_a_scoped_caller_the_topics_of_a_free_id() {

@@ -51,6 +51,8 @@ impl History for Service {
             Some(key) if module_id.is_empty() => key,
             Some(_) | None => convert::identity(&device_id, &module_id).map_err(status::of)?,
         };
+        let spares_topics =
+            self.cluster.erasure_spares_topics(&device).await.map_err(status::of)?;
         let copies = self.erase_from_gateway(&device).await.map_err(status::of)?;
         let bytes = copies + self.cluster.erase(&device).await.map_err(status::of)?;
         let files = match self.uploads.as_ref().filter(|_| !device.is_module()) {
@@ -62,6 +64,9 @@ impl History for Service {
         };
         let exists = self.cluster.credentials(&device).await.map_err(status::of)?.is_some();
         let mut out_of_reach = self.out_of_reach().map_err(status::of)?;
+        if spares_topics {
+            out_of_reach.push(format!("messages of other clients on the topics of {device}"));
+        }
         if let Some(gateway) = device.gateway() {
             out_of_reach
                 .push(format!("values that you have set up {gateway} to report as its own"));

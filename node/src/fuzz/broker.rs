@@ -34,8 +34,14 @@ pub(super) fn session(input: &[u8]) -> bool {
     };
     let now = Now { instant: tokio::time::Instant::now(), unix_ms: 0 };
     let sender = DeviceId::client("user", &connect.client_id);
-    let opened =
-        Opened { sender, session_present: false, assigned_id: None, expiry_s: 1, entries: &[] };
+    let opened = Opened {
+        sender,
+        is_isolated: false,
+        session_present: false,
+        assigned_id: None,
+        expiry_s: 1,
+        entries: &[],
+    };
     let mut session = Session::new(Arc::default(), &connect, opened, now);
     let (encoder, mut input) = (Encoder::new(version, &connect.properties), &input[length..]);
     while session.wants_packets() {

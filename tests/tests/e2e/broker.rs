@@ -292,6 +292,7 @@ async fn is_isolated_until_confirmed(nodes: &Nodes, id: &str) -> Result<()> {
 
     let login = Connect::new(5, id, PASSWORD);
     let mut device = Client::connect(nodes.mqtt(0), &login).await?;
+    assert!(format!("{:?}", device.terms).contains("is isolated"));
     assert_eq!(device.subscribe(&filter, 1).await?, 1);
     assert_eq!(device.send(Publish::new(&topic, "forged").retained()).await?, 0);
     back_end.publish(&topic, "marker").await?;

@@ -3,12 +3,18 @@
 //! The mark is a tag, so that queries find it, and exports, backups and undeletes keep it.
 
 use crate::document::{Object, Value};
+use crate::ids::DeviceId;
 use crate::twin::TwinUpdate;
 
 pub const TAG: &str = "mqttIsolated";
 
 pub fn is_set(tags: &Object) -> bool {
     tags.get(TAG) == Some(&Value::Bool(true))
+}
+
+/// A child needs no tag: it never owns topics.
+pub fn applies(id: &DeviceId, tags: &Object) -> bool {
+    id.is_child() || is_set(tags)
 }
 
 pub fn set(tags: &mut Object) {

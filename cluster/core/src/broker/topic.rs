@@ -102,8 +102,10 @@ fn hides(filter: &str, topics: &str) -> bool {
 }
 
 /// The key for the level that names a topic's owner: the level itself if it is a valid id. The shard of the key is the topic's home.
+/// A child owns no topics, because its gateway can choose any name for it.
 pub fn key_of(level: &str) -> DeviceId {
-    level.parse().unwrap_or_else(|_| DeviceId::unowned(level))
+    let owner = level.parse::<DeviceId>().ok().filter(|id| !id.is_child());
+    owner.unwrap_or_else(|| DeviceId::unowned(level))
 }
 
 #[cfg(test)]
@@ -160,8 +162,8 @@ mod tests {
             check_filter(filter).expect_err(filter);
         }
         assert_eq!(
-            ["plug", "a b", "", "~a~b"].map(|level| key_of(level).to_string()),
-            ["plug", "~a%20b", "~%", "~%7Ea%7Eb"]
+            ["plug", "a b", "", "~a~b", "a~b"].map(|level| key_of(level).to_string()),
+            ["plug", "~a%20b", "~%", "~%7Ea%7Eb", "~a%7Eb"]
         );
     }
 }

@@ -1,4 +1,5 @@
 //! Erases the data of a child from the messages of its gateway: in streams, and among retained messages.
+//! The same search finds the messages of an isolated device among those of others.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,7 +17,7 @@ use crate::hub::erasure::ATTEMPTS_MAX;
 use crate::storage::at_length;
 use crate::wire::mentions::{Left, Mentions, alias, only_copy};
 use crate::wire::message::Content;
-use crate::wire::publication::{Meaning, has_sender};
+use crate::wire::publication::{Meaning, Publication, has_sender};
 use crate::wire::record;
 
 const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
@@ -42,17 +43,31 @@ impl Cluster {
         }
         let mut keys = vec![mentions.gateway.clone()];
         keys.extend_from_slice(common);
-        let mut walk = Walk { cluster: self, mentions, unrecorded: Some(child.clone()), bytes: 0 };
+        let mut walk = Walk {
+            cluster: self,
+            mentions: Some(&mentions),
+            unrecorded: Some(child.clone()),
+            bytes: 0,
+        };
         for key in keys {
             let before = walk.bytes;
             walk.stream(&key, Source::Telemetry).await?;
             walk.stream(&key, Source::Publications).await?;
             walk.retained(&key).await?;
             // Each step makes the replicas scrub its shard, and the gateway uses few common topics.
-            if key == walk.mentions.gateway || walk.bytes > before {
+            if key == mentions.gateway || walk.bytes > before {
                 walk.hidden(&key).await?;
             }
         }
+        Ok(walk.bytes)
+    }
+
+    /// Erases the messages that a device retained before its isolation, and the rests of its messages about erased children.
+    pub(crate) async fn erase_own_publications(&self, device: &DeviceId) -> Result<u64, Error> {
+        let mut walk = Walk { cluster: self, mentions: None, unrecorded: None, bytes: 0 };
+        walk.stream(device, Source::Publications).await?;
+        walk.retained(device).await?;
+        walk.hidden(device).await?;
         Ok(walk.bytes)
     }
 
@@ -117,13 +132,24 @@ fn continues(page: &[StoredMessage], end: Offset) -> Option<Offset> {
 
 struct Walk<'a> {
     cluster: &'a Cluster,
-    mentions: Mentions,
+    /// `None`: the walk erases the messages that the key's device has sent.
+    mentions: Option<&'a Mentions>,
     /// The child, until a step has named it in the audit log.
     unrecorded: Option<DeviceId>,
     bytes: u64,
 }
 
 impl Walk<'_> {
+    fn left_of(&self, key: &DeviceId, content: &Content, at: LogTime) -> Left {
+        match self.mentions {
+            Some(mentions) => mentions.left_of(key, content, at),
+            None if Publication::read_any(content, key).is_some_and(|it| it.sender == *key) => {
+                Left::Nothing
+            }
+            None => Left::All,
+        }
+    }
+
     async fn stream(&mut self, key: &DeviceId, source: Source) -> Result<(), Error> {
         let (cluster, shard) = (self.cluster, self.cluster.shard_of(key)?);
         let (end, mut after, mut attempt) = (cluster.stream_state(shard).await?.next, None, 1);
@@ -143,7 +169,7 @@ impl Walk<'_> {
     fn with_items(&self, mut step: EraseItems, page: &[StoredMessage]) -> EraseItems {
         for stored in page {
             let content = Content::decode(stored.message.clone()).unwrap_or_default();
-            match self.mentions.left_of(&step.key, &content, stored.at) {
+            match self.left_of(&step.key, &content, stored.at) {
                 Left::All => continue,
                 Left::Nothing => {}
                 Left::Rest(rest) => step.rests.extend(only_copy(&content, &rest)),
@@ -173,7 +199,7 @@ impl Walk<'_> {
     fn with_retained(&self, mut step: EraseItems, page: &[RetainedMessage]) -> EraseItems {
         for retained in page.iter().filter(|it| it.key == step.key) {
             let content = Content::decode(retained.message.clone()).unwrap_or_default();
-            let rest = match self.mentions.left_of(&retained.key, &content, EVER.end) {
+            let rest = match self.left_of(&retained.key, &content, EVER.end) {
                 Left::All => continue,
                 Left::Nothing => None,
                 Left::Rest(rest) => {

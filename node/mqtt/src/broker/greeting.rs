@@ -140,7 +140,14 @@ async fn open(
         Role::BackEnd(deliveries, Arc::new(OpenRequests::new(&entries, expiry_s)))
     };
     let sender = rights.sender().clone();
-    let opened = Opened { sender, session_present, assigned_id, expiry_s, entries: &entries };
+    let opened = Opened {
+        sender,
+        session_present,
+        assigned_id,
+        expiry_s,
+        entries: &entries,
+        is_isolated: rights.is_isolated(),
+    };
     let session = Session::new(Arc::clone(&shared.config), connect, opened, shared.now());
     Ok(Client { session, in_cluster, rights, role, subscriber: Some(subscriber), revocation })
 }

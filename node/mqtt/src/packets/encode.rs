@@ -71,7 +71,13 @@ impl Encoder {
         match reply {
             Reply::Connack(Ok(welcome)) => {
                 let head = [u8::from(welcome.session_present), 0];
-                self.put(0x20, &[&head], Some(&terms(welcome)), &[], output);
+                let mut list = terms(welcome);
+                let required = list.len();
+                let hint = "this device is isolated: it exchanges messages only with the hub";
+                put_text(REASON_STRING, welcome.is_isolated.then_some(hint), &mut list);
+                if !self.put(0x20, &[&head], Some(&list), &[], output) {
+                    self.put(0x20, &[&head], Some(&list[..required]), &[], output);
+                }
             }
             Reply::Connack(Err(reason)) => explained(0x20, &[&[0, reason.code]], &reason.text, &[]),
             Reply::Ack { reason: Reason { code: 0, .. }, .. } | Reply::Pingresp => {

@@ -147,6 +147,7 @@ pub struct Welcome {
     pub expiry_s: Option<u32>,
     /// Set if it differs from what the client has asked for.
     pub keep_alive_s: Option<u16>,
+    pub is_isolated: bool,
 }
 
 /// A packet from the hub, other than PUBLISH.

@@ -206,10 +206,11 @@ fn replies_are_written_as_the_client_can_take_them() {
         receive_max: 9,
         expiry_s: Some(1),
         keep_alive_s: Some(2),
+        is_isolated: true,
     }));
     let bytes = encoded(Version::V5, &plain, &welcome);
     let (connack, _) = v5_0::Connack::parse(&bytes[2..]).expect("valid");
-    assert_eq!((connack.session_present(), connack.props().len()), (true, 6));
+    assert_eq!((connack.session_present(), connack.props().len()), (true, 7));
     assert_eq!(encoded(Version::V3_1, &plain, &welcome), [0x20, 2, 0, 0], "it has no such flag");
 }
 

@@ -190,7 +190,7 @@ impl Pusher {
                 warn!(topic = %down.topic, problem, "a desired property was not sent");
                 Ok(())
             }
-            Err(Failure::Outage(problem)) => Err(problem),
+            Err(Failure::Busy(problem) | Failure::Outage(problem)) => Err(problem),
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A downlink carries the mark of its command. So the queue and the mailbox are the only durable state: a marked downlink whose
 //! command is not open is withdrawn. A command is posted only to an empty queue, and is complete once it has left the queue.
+//! A command that may have reached the queue is never posted again, because the server may have transmitted it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_cluster::{Cluster, Error};
 use drover_core::change::Refusal;
-use drover_core::ids::{CommandSequence, DeviceId, SessionEpoch};
+use drover_core::ids::{CommandSequence, DeviceId, LogTime, SessionEpoch};
 use drover_core::mailbox::{Command, Handover, Remark};
 use drover_core::operations::{ConcludeCommand, HandOverCommand};
 use drover_types::PushTarget;
@@ -53,10 +54,12 @@ pub(super) struct Sensors {
 struct Sensor {
     all: Arc<Sensors>,
     id: DeviceId,
-    /// Kept for the withdrawal after the sensor's deletion.
+    /// Kept for the withdrawal after the sensor's erasure.
     address: Option<Address>,
     /// The mark of the downlink that is known to have reached the queue.
     posted: Option<String>,
+    /// The delivery that is marked as unconfirmed, but is known not to have reached the queue.
+    unsent: Option<(CommandSequence, SessionEpoch)>,
     /// The command whose end cuts the pause short.
     watched: Option<CommandSequence>,
     pause: Duration,
@@ -73,8 +76,15 @@ impl Sensors {
         let mut busy = self.busy.lock().await;
         if !busy.contains_key(&id) {
             let (all, id, stop) = (Arc::clone(self), id.clone(), self.stop.clone());
-            let sensor =
-                Sensor { all, id, address: None, posted: None, watched: None, pause: PAUSE_MIN };
+            let sensor = Sensor {
+                all,
+                id,
+                address: None,
+                posted: None,
+                unsent: None,
+                watched: None,
+                pause: PAUSE_MIN,
+            };
             tokio::spawn(async move { stop.run_until_cancelled(Box::pin(sensor.run())).await });
         }
         busy.entry(id).or_default().extend(body);
@@ -82,7 +92,7 @@ impl Sensors {
 
     /// Finds the downlinks of former leaders. All queues are read, because a mailbox forgets commands that have ended.
     pub(super) async fn sweep(self: &Arc<Self>, gateway: &DeviceId) -> Result<(), Error> {
-        let mut unlikely = Vec::new();
+        let mut unlikely = self.deleted(gateway).await?;
         for child in self.cluster.children(gateway).await? {
             let commands = self.mailbox(&child).await?;
             if commands.iter().any(|it| may_be_posted(it) && !it.is_completed()) {
@@ -96,6 +106,21 @@ impl Sensors {
             self.tend(child, None).await;
         }
         Ok(())
+    }
+
+    /// The deleted sensors that the hub remembers, the latest first.
+    async fn deleted(&self, gateway: &DeviceId) -> Result<Vec<DeviceId>, Error> {
+        let (prefix, mut all, mut from) = (format!("{gateway}~"), Vec::new(), None);
+        loop {
+            let ever = LogTime::new(0)..LogTime::new(u64::MAX);
+            let (page, next) = self.cluster.deleted_devices(ever, &prefix, from, 1000).await?;
+            all.extend(page.into_iter().map(|it| (it.at, it.id)));
+            from = next;
+            if from.is_none() {
+                all.sort();
+                return Ok(all.into_iter().rev().map(|(_, id)| id).collect());
+            }
+        }
     }
 
     async fn routine_turn(&self) {
@@ -142,7 +167,7 @@ impl Sensor {
                     return;
                 }
             }
-            self.wait(!matches!(outcome, Err(Failure::Outage(_)))).await;
+            self.wait(!matches!(outcome, Err(Failure::Busy(_) | Failure::Outage(_)))).await;
         }
     }
 
@@ -182,12 +207,8 @@ impl Sensor {
 
     /// Compares the queue with the mailbox. It completes, withdraws and posts, in this order.
     async fn step(&mut self) -> Result<(), Failure> {
-        match self.all.cluster.twin(&self.id).await {
-            Err(Error::Refused(Refusal::DeviceNotFound { .. })) => {}
-            twin => {
-                let reported = PushTarget::address(&twin?.reported.properties);
-                self.address = reported.or(self.address.take());
-            }
+        if let Some(twin) = self.all.cluster.last_twin(&self.id).await? {
+            self.address = PushTarget::address(&twin.reported.properties).or(self.address.take());
         }
         let Some(address) = self.address.clone() else {
             self.commands().await?;
@@ -217,6 +238,10 @@ impl Sensor {
         if queue.len() < count {
             self.all.server.keep(&address, queue).await?;
         }
+        commands.retain(|it| {
+            !may_be_posted(it)
+                || it.epoch().is_some_and(|epoch| self.unsent == Some((it.sequence, epoch)))
+        });
         let next = commands.iter().find_map(|it| Some((it, bodies.get(&self.mark(it))?.clone())));
         let Some((command, body)) = next.filter(|_| is_empty) else { return Ok(()) };
         self.post(&address, command, body).await
@@ -269,12 +294,17 @@ impl Sensor {
         }
         let (epoch, sequence) = (epoch_of(command)?, command.sequence);
         let request = HandOverCommand { epoch, sequence, handover: Handover::Repeatable };
+        self.unsent = Some((sequence, epoch));
         self.all.cluster.ask(&self.id, request).await?;
         self.watched = Some(sequence);
         match self.all.server.push(to, body).await {
-            Ok(()) => self.posted = Some(self.mark(command)),
+            Ok(()) => (self.posted, self.unsent) = (Some(self.mark(command)), None),
             Err(Failure::Refused(_, why)) => self.conclude(command, Remark::Reason(why)).await?,
-            Err(outage @ Failure::Outage(_)) => return Err(outage),
+            Err(busy @ Failure::Busy(_)) => return Err(busy),
+            Err(outage @ Failure::Outage(_)) => {
+                self.unsent = None;
+                return Err(outage);
+            }
         }
         self.pause = PAUSE_MIN;
         Ok(())

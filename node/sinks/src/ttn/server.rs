@@ -21,6 +21,8 @@ pub(super) type Address = [String; 2];
 pub(super) enum Failure {
     /// The request had no effect, and a retry would get the same answer.
     Refused(StatusCode, String),
+    /// The request had no effect, and a retry may succeed.
+    Busy(String),
     /// The request may have had its effect.
     Outage(String),
 }
@@ -91,7 +93,10 @@ impl Server {
         let text = beginning(answer).await.replace(char::is_control, " ");
         let problem = format!("The Things Stack answered {status} {text}").trim_end().to_owned();
         let busy = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
-        if status.is_client_error() && !busy.contains(&status) {
+        if busy.contains(&status) {
+            return Err(Failure::Busy(problem));
+        }
+        if status.is_client_error() {
             return Err(Failure::Refused(status, problem));
         }
         Err(Failure::Outage(problem))
@@ -106,7 +111,8 @@ pub(super) fn mark_in(downlink: &Value) -> Option<&str> {
 
 impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Self {
-        Self::Outage(with_causes(&error))
+        let problem = with_causes(&error);
+        if error.is_connect() { Self::Busy(problem) } else { Self::Outage(problem) }
     }
 }
 
@@ -118,7 +124,7 @@ impl From<Error> for Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Refused(_, problem) | Self::Outage(problem)) = self;
+        let (Self::Refused(_, problem) | Self::Busy(problem) | Self::Outage(problem)) = self;
         f.write_str(problem)
     }
 }

@@ -90,7 +90,10 @@ impl Worker {
         let Self { hub, kind, dialect, own, family, .. } = self;
         let (cluster, device) = (&hub.cluster, own.session.device());
         let mut children = Vec::new();
-        if let Some(topic) = dialect.as_ref().and_then(|dialect| dialect.retained_topic()) {
+        // The retained messages under the id of an isolated device belong to others.
+        if !own.session.is_isolated()
+            && let Some(topic) = dialect.as_ref().and_then(|dialect| dialect.retained_topic())
+        {
             let shard =
                 ShardId::of(device, cluster.meta().ok_or(Error::NotInitialized)?.shard_count);
             let page = patiently(|| cluster.retained(shard, &topic, None)).await?;

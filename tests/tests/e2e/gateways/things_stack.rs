@@ -109,5 +109,19 @@ pub(super) async fn downlinks(nodes: &Nodes, admin: &Admin, kind: &Value) -> Res
         let command = admin.command(SENSOR, id).await?;
         assert_eq!((command.unconfirmed, command.reason.as_str()), (reason.is_empty(), reason));
     }
+
+    // Only a post that had no effect is repeated. The server may have transmitted 5, and transmits 6 during a restart.
+    for id in ["5", "6", "7"] {
+        send(admin, SENSOR, "bell", id).await?;
+    }
+    for (bell, status) in [(5, "429 Too Many Requests"), (5, "504 Gateway Timeout"), (6, OK)] {
+        assert_eq!(server.takes("push", status).await?[0]["decoded_payload"]["bell"], bell);
+    }
+    let mut server = restart(admin, kind, Vec::new()).await?;
+    assert_eq!(server.takes("push", OK).await?[0]["decoded_payload"]["bell"], 7);
+
+    run(nodes, &format!("devices delete {SENSOR}")).await?;
+    let mut server = restart(admin, kind, server.queue).await?;
+    assert_eq!(server.takes("replace", OK).await?, json!([]));
     Ok(())
 }

@@ -39,8 +39,9 @@ impl Operation for Box<Join> {
         let Join { connect, terms, shards } = &**self;
         if !subject.id.is_client() {
             subject.device()?.check_credentials(connect.credentials)?;
-            let is_outdated =
-                |name: &str| (name, terms.is_isolated) != rights_in(&subject.twin().tags);
+            let is_outdated = |name: &str| {
+                (name, terms.is_isolated) != rights_in(subject.id, &subject.twin().tags)
+            };
             if terms.device_type.as_deref().is_some_and(is_outdated) {
                 return Err(Refusal::CredentialsChanged);
             }
@@ -83,8 +84,8 @@ impl Operation for Box<Join> {
 }
 
 /// The tags from which a device has its rights at the broker.
-fn rights_in(tags: &Object) -> (&str, bool) {
-    (DeviceType::named_in(tags), isolation::is_set(tags))
+fn rights_in<'a>(id: &DeviceId, tags: &'a Object) -> (&'a str, bool) {
+    (DeviceType::named_in(tags), isolation::applies(id, tags))
 }
 
 fn client(id: &DeviceId, retired: u64, at: LogTime) -> Device {
@@ -273,7 +274,9 @@ impl Subject<'_> {
 
     /// The connection and the will of a device have their rights from its type and its isolation, so a change ends both (S-6).
     pub(crate) fn revoke_former_rights(&mut self, former_tags: &Object) {
-        if self.session().is_some() && rights_in(former_tags) != rights_in(&self.twin().tags) {
+        if self.session().is_some()
+            && rights_in(self.id, former_tags) != rights_in(self.id, &self.twin().tags)
+        {
             self.device_mut().presence.drop_will();
             self.follow(vec![(self.id.clone(), EndConnection.into())]);
         }

@@ -9,7 +9,7 @@ use super::erase_items::count_erasure;
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::gaps::ReaderKind;
 use crate::ids::{CutCount, DeviceId, Offset};
-use crate::message::{Sources, Thinning};
+use crate::message::{Source, Sources, Thinning};
 use crate::operations::ForgetDeletions;
 use crate::refusal::Refusal;
 use crate::shard::retention::{ChunkSummary, bytes_of};
@@ -31,17 +31,18 @@ pub struct Erase {
 }
 
 impl Erase {
-    /// Plans the step for `chunks`, with which the offsets that are `left` begin.
+    /// Plans the step for `chunks`, with which the offsets that are `left` begin. Their runs are those of `sources`.
     pub fn plan(
         stream: &Stream,
         devices: BTreeSet<DeviceId>,
         left: Range<Offset>,
+        sources: Sources,
         chunks: &[ChunkSummary],
     ) -> Self {
         let runs = chunks.iter().flat_map(|chunk| &chunk.runs);
         let theirs: Vec<_> = runs.filter(|(device, _)| devices.contains(device)).cloned().collect();
         let before = chunks.last().map_or(left.start, |last| last.end);
-        let thinning = Thinning { from: left.start, before, devices, sources: Sources::ALL };
+        let thinning = Thinning { from: left.start, before, devices, sources };
         let is_last = before >= left.end || chunks.is_empty();
         Self { cuts: stream.cuts, thinning, bytes: bytes_of(&theirs), is_last }
     }
@@ -68,7 +69,11 @@ impl ShardOperation for Erase {
         transaction.follows.extend(self.thinning.devices.iter().map(forget));
         if self.is_last {
             transaction.writes.push(ShardWrite::EraseRollups(&self.thinning));
-            transaction.writes.extend(self.thinning.devices.iter().map(ShardWrite::EraseDerived));
+            if self.thinning.sources.has(Source::Publications) {
+                transaction
+                    .writes
+                    .extend(self.thinning.devices.iter().map(ShardWrite::EraseDerived));
+            }
             let sessions =
                 self.thinning.devices.iter().map(|it| ReaderKind::MqttSession.named(it.as_str()));
             transaction.writes.extend(sessions.map(ShardWrite::ForgetGaps));

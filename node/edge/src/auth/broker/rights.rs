@@ -318,7 +318,9 @@ pub async fn explain(
         Some(named) => format!("a {GENERIC} device, because no type {named} has topics"),
         None => format!("a device of the type {in_effect}"),
     };
-    let identity = if is_isolated {
+    let identity = if name.is_child() {
+        format!("{identity}, which as a child is isolated from other clients")
+    } else if is_isolated {
         format!("{identity}, which the tag {} isolates from other clients", isolation::TAG)
     } else {
         identity

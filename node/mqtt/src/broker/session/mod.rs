@@ -41,6 +41,7 @@ pub struct Opened<'a> {
     pub expiry_s: u32,
     /// The stored entries of a resumed session.
     pub entries: &'a [(Box<str>, Bytes)],
+    pub is_isolated: bool,
 }
 
 /// The client's acknowledgement of a message from the hub.
@@ -114,6 +115,7 @@ impl Session {
             receive_max: receive_max(&config),
             expiry_s: (connect.properties.session_expiry_s > Some(expiry_s)).then_some(expiry_s),
             keep_alive_s: (!is_in_range).then_some(KEEP_ALIVE_MAX_S),
+            is_isolated: opened.is_isolated,
         };
         Self {
             config,

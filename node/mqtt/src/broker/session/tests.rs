@@ -49,8 +49,14 @@ impl Client {
     fn greeted(connect: &Connect, expiry_s: u32, entries: &[(Box<str>, Bytes)]) -> Self {
         let now = Now { instant: Instant::now(), unix_ms: 5_000 };
         let sender = "d".parse().expect("an id");
-        let opened =
-            Opened { sender, session_present: false, assigned_id: None, expiry_s, entries };
+        let opened = Opened {
+            sender,
+            is_isolated: false,
+            session_present: false,
+            assigned_id: None,
+            expiry_s,
+            entries,
+        };
         Self { session: Session::new(Arc::default(), connect, opened, now), now }
     }
 
