@@ -439,6 +439,7 @@ impl ShardState {
         Thinning { devices, before, sources, .. }: &Thinning,
     ) -> Result<(), Error> {
         self.writes.extend(rollups::erase(&*self.storage, self.shard, devices)?);
+        self.writes.extend(rollups::erase_horizons(&*self.storage, self.shard, devices, *before)?);
         for device in devices {
             self.writes.push(losses::erase(self.shard, device));
             self.writes.extend(extents::erase(

@@ -109,6 +109,9 @@ async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
     }
     let today = now.get() / DAY_MS;
     if known.expired.replace(today) != Some(today) {
+        if let Some(expired) = at_length(|| manifest::expired_notes(storage, shard, kept_from))? {
+            drop(leader.commit(expired).await);
+        }
         for expired in at_length(|| manifest::expired_extents(storage, shard))? {
             // Tomorrow is soon enough.
             drop(leader.commit(expired).await);

@@ -184,8 +184,12 @@ async fn plan(
         }
     }
     *device_shares = None;
-    let oldest = shares::totals(storage, shard, &step.stream, step.stream.first, chunks)?;
-    Ok(policy.plan(&step.stream, stored_bytes, oldest, now))
+    let cut = |count: usize| -> Result<Option<Cut>, storage::Error> {
+        let oldest = shares::totals(storage, shard, &step.stream, step.stream.first, count)?;
+        Ok(policy.plan(&step.stream, stored_bytes, oldest, now))
+    };
+    // If the oldest chunk stays, all do.
+    if cut(1)?.is_some() { cut(chunks) } else { Ok(None) }
 }
 
 /// The shares in a missing file are unknown. A tenth more room gives it time to arrive.

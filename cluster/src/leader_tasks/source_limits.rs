@@ -116,9 +116,13 @@ impl SourceShares {
         limit: &SourceLimit,
     ) -> Result<Option<SourceCut>, Error> {
         let from = self.from.get(&limit.source).copied().unwrap_or_default().max(stream.first);
-        let chunks = shares::totals(&*shared.storage, shard, stream, from, CHUNKS_AT_ONCE)?;
         let bytes = self.bytes.get(&limit.source).copied().unwrap_or_default();
         let now = shared.clock.retention_time(limit.retention.age_ms_max.unwrap_or(0));
-        Ok(limit.plan(stream, &chunks, bytes, now))
+        let cut = |count: usize| -> Result<Option<SourceCut>, Error> {
+            let chunks = shares::totals(&*shared.storage, shard, stream, from, count)?;
+            Ok(limit.plan(stream, &chunks, bytes, now))
+        };
+        // If the oldest chunk stays, all do.
+        if cut(1)?.is_some() { cut(CHUNKS_AT_ONCE) } else { Ok(None) }
     }
 }

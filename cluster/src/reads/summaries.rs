@@ -242,7 +242,11 @@ impl ReadSummary {
             .is_none_or(|names| names.binary_search_by(|known| known.as_str().cmp(name)).is_ok())
     }
 
-    fn rolled(&self, view: &ShardView<'_>, place: Place) -> Result<Step, Error> {
+    fn rolled(&self, view: &ShardView<'_>, mut place: Place) -> Result<Step, Error> {
+        // An expired day has no rows: a late sample would pass for its whole hour.
+        let age_ms = view.shared.config.sealing.rollups_ms;
+        let kept_from = view.shared.clock.retention_time(age_ms).minus_ms(age_ms);
+        place.from = place.from.max(LogTime::new(kept_from.get() / DAY_MS * DAY_MS));
         let (store, shard) = (view.store, view.shard);
         let mut times = place.from.max(self.times.start)..self.times.end;
         if times.is_empty() {
@@ -275,6 +279,16 @@ impl ReadSummary {
             let (until, first) = (horizon.min(self.times.end), Offset::default());
             let unrolled = Unrolled { until, first, source: Source::Telemetry, cuts };
             return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
+        }
+        // The days of a file that was given up are a step of their own, which reads the messages instead.
+        if let Some(lost) = subject.given_up(&times)?.first() {
+            if lost.start > times.start {
+                days.retain(|(midnight, _)| *midnight < lost.start);
+                times.end = lost.start;
+            } else {
+                days.clear();
+                (times.end, first) = (lost.end, Offset::default());
+            }
         }
         // A day that had no room for a wanted name begins a step, which reads the messages instead.
         if let Some(&(lacking, _)) = days.iter().find(|(_, day)| day.has_others) {

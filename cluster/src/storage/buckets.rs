@@ -135,7 +135,13 @@ impl Subject<'_> {
         };
         let ((buckets, lacking), rolled) =
             rollups::fold(self.storage, self.shard, self.device, &hours, add)?;
-        // From the first day on which the name had no room, the messages know more.
+        let mut given_up = self.given_up(&hours)?;
+        if !given_up.is_empty() {
+            let losses = self.losses()?;
+            given_up.retain(|times| losses.in_messages(times).is_none());
+        }
+        let lacking = given_up.iter().map(|times| times.start).chain(lacking).min();
+        // From the first day that was given up or had no room for the name, the messages know more.
         if lacking.is_some() && until.is_none() {
             return self.rolled(view, chart, name, kept_from, lacking);
         }

@@ -1,7 +1,8 @@
 //! Records the periods whose samples retention has deleted, so that no hour is silently computed from a part of its messages.
 //!
 //! The periods are times of samples, so they hold after a wrong clock. A shard has one record for the cuts of all devices. A device
-//! has its own if it was thinned, or has lost messages that were not rolled up.
+//! has its own if it was thinned, or has lost messages that were not rolled up. Another record lists the files of rollups that
+//! were given up. Losses expire with the rollups of their days.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,12 +16,15 @@ use drover_proto::record;
 use minicbor::{Decode, Encode};
 
 use super::readings::{SOURCES, Subject};
+use super::rollups::midnight;
+use super::scan::for_each;
 use super::state::decoded;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys, late};
 use crate::wire::record::{chunk_end, decode, encode, places, source_from_record};
 
 const OF_DEVICE: u8 = 0x10;
 const OF_SHARD: u8 = 0x11;
+const LOST_FILES: u8 = 0x13;
 /// Beyond this many periods, the two closest ones are joined.
 const PERIODS_MAX: usize = 64;
 
@@ -67,6 +71,58 @@ struct DeletedSamples {
     /// The periods that the rollups lack too, by generation of the device.
     #[n(3)]
     unrolled: BTreeMap<u64, Periods>,
+}
+
+/// A file of rollups that an operator has given up.
+#[derive(Debug, Encode, Decode)]
+pub(super) struct LostRollups {
+    #[n(0)]
+    pub(super) offsets: Range<Offset>,
+    #[n(1)]
+    pub(super) days: Range<u32>,
+}
+
+impl LostRollups {
+    pub(super) fn overlaps(&self, extent: &Range<Offset>) -> bool {
+        self.offsets.start < extent.end && extent.start < self.offsets.end
+    }
+}
+
+/// Sorted by their first day.
+pub(super) fn lost_files(storage: &dyn Storage, shard: ShardId) -> Result<Vec<LostRollups>, Error> {
+    match storage.get(Table::StreamNote, &keys::with(shard, &[&[LOST_FILES]]))? {
+        Some(value) => decoded("lost rollups", decode(value)),
+        None => Ok(Vec::new()),
+    }
+}
+
+pub(super) fn set_lost_files(shard: ShardId, mut all: Vec<LostRollups>) -> Write {
+    all.sort_by_key(|file| file.days.start);
+    let value = (!all.is_empty()).then(|| encode(&all));
+    Write::set(Table::StreamNote, keys::with(shard, &[&[LOST_FILES]]), value)
+}
+
+/// The writes that forget the losses before a day.
+pub(super) fn expire(storage: &dyn Storage, shard: ShardId, day: u32) -> Result<Vec<Write>, Error> {
+    let (mut writes, mut files) = (Vec::new(), lost_files(storage, shard)?);
+    if files.iter().any(|file| file.days.end <= day) {
+        files.retain(|file| file.days.end > day);
+        writes.push(set_lost_files(shard, files));
+    }
+    let range = keys::with(shard, &[&[OF_DEVICE]])..keys::with(shard, &[&[OF_SHARD + 1]]);
+    for_each(storage, Table::StreamNote, range, |(key, value)| {
+        let mut deleted: DeletedSamples = decoded("deleted samples", decode(value.clone()))?;
+        for periods in deleted.unrolled.values_mut().chain([&mut deleted.periods]) {
+            periods.0.retain(|period| period.end > midnight(day));
+        }
+        deleted.unrolled.retain(|_, periods| !periods.0.is_empty());
+        let left = (!deleted.periods.0.is_empty()).then(|| encode(&deleted));
+        if left != Some(value) {
+            writes.push(Write::set(Table::StreamNote, key.to_vec(), left));
+        }
+        Ok(())
+    })?;
+    Ok(writes)
 }
 
 /// `None`: all devices.
@@ -157,9 +213,27 @@ pub(crate) fn writes(
 
 /// The records that concern one device.
 #[derive(Debug)]
-pub(crate) struct Losses(Vec<DeletedSamples>);
+pub(crate) struct Losses {
+    deleted: Vec<DeletedSamples>,
+    /// The days of the files of rollups that were given up and may have had the device.
+    days: Vec<Range<LogTime>>,
+}
 
 impl Subject<'_> {
+    fn lost_days(&self) -> Result<Vec<Range<LogTime>>, Error> {
+        let mut files = lost_files(self.storage, self.shard)?;
+        if !files.is_empty() {
+            let extent = extents::hull(self.storage, self.shard, [self.device], Sources::SAMPLES)?;
+            files.retain(|file| file.overlaps(&extent));
+        }
+        Ok(files.iter().map(|file| midnight(file.days.start)..midnight(file.days.end)).collect())
+    }
+
+    /// The parts of a period whose rollups were given up, by their start. Call it after reading rollups.
+    pub(crate) fn given_up(&self, times: &Range<LogTime>) -> Result<Vec<Range<LogTime>>, Error> {
+        Ok(self.lost_days()?.iter().filter_map(|days| overlap(days, times)).collect())
+    }
+
     /// Call it after reading messages, so that it includes a cut during that read.
     pub(crate) fn losses(&self) -> Result<Losses, Error> {
         let Self { storage, shard, device, .. } = *self;
@@ -174,8 +248,13 @@ impl Subject<'_> {
                 all.push(common);
             }
         }
-        Ok(Losses(all))
+        Ok(Losses { deleted: all, days: self.lost_days()? })
     }
+}
+
+fn overlap(one: &Range<LogTime>, other: &Range<LogTime>) -> Option<Range<LogTime>> {
+    let both = one.start.max(other.start)..one.end.min(other.end);
+    (!both.is_empty()).then_some(both)
 }
 
 impl Losses {
@@ -191,13 +270,18 @@ impl Losses {
         from: Offset,
         times: &Range<LogTime>,
     ) -> Option<LogTime> {
-        let later = self.0.iter().filter(|it| it.cuts.get() > cuts.get() && it.end > from);
+        let later = self.deleted.iter().filter(|it| it.cuts.get() > cuts.get() && it.end > from);
         later.filter_map(|it| it.periods.end_in(times)).max()
     }
 
     /// The same for samples that are neither in messages nor in rollups.
     pub(crate) fn in_rollups(&self, times: &Range<LogTime>) -> Option<LogTime> {
-        self.0.iter().flat_map(|it| it.unrolled.values()).filter_map(|it| it.end_in(times)).max()
+        let unrolled = self.deleted.iter().flat_map(|it| it.unrolled.values());
+        let given_up = self
+            .days
+            .iter()
+            .filter_map(|days| Some(self.in_messages(&overlap(days, times)?)?.min(days.end)));
+        unrolled.filter_map(|it| it.end_in(times)).chain(given_up).max()
     }
 }
 

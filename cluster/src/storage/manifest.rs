@@ -8,6 +8,7 @@ use drover_core::message::Source;
 use drover_core::shard_operations::{Extent, Replace, Replacement, SetExtents};
 use drover_proto::record;
 
+use super::losses::{self, LostRollups};
 use super::scan::{for_each, id_in};
 use super::segments::{self, Segment};
 use super::state::{self, decoded};
@@ -104,6 +105,15 @@ pub fn writes(
     }
     let horizons = replace.horizons.iter().flat_map(|it| &it.0);
     writes.extend(horizons.map(|(sender, day)| rollups::put_horizon(shard, *sender, *day)));
+    if let Some((part, days)) = replace.rollups.as_ref().zip(replace.lost_days.clone()) {
+        let mut lost = losses::lost_files(storage, shard)?;
+        lost.push(LostRollups { offsets: part.offsets.clone(), days });
+        writes.push(losses::set_lost_files(shard, lost));
+    }
+    if let Some(day) = replace.expired_before {
+        writes.extend(rollups::expire_horizons(storage, shard, day)?);
+        writes.extend(losses::expire(storage, shard, day)?);
+    }
     for (table, range) in ranges.into_iter().filter(|(_, range)| range.start < range.end) {
         // Each deletion of a range slows the reads of its table until it is compacted.
         if !storage.scan(table, range.clone(), Order::Ascending, ScanLimit::records(1))?.is_empty()
@@ -126,6 +136,9 @@ pub(crate) fn without(
         };
         let mut replace = Replace { version: view.stream.history_version(), ..Replace::default() };
         if name.kind == FileKind::Rollups {
+            let all = rollups::manifest(storage, shard)?;
+            let lost = all.iter().find(|it| it.first == offsets.start.get());
+            replace.lost_days = lost.map(|it| it.first_day..it.last_day.saturating_add(1));
             replace.rollups =
                 Some(Replacement { offsets: offsets.clone(), record: bytes::Bytes::new() });
         } else if let Some(segment) = stream::segment_at(storage, shard, name.first)? {
@@ -190,7 +203,22 @@ pub fn widened_extents(
     Ok(operations(replace.version, &all))
 }
 
+/// The operation that forgets the horizons and losses of expired rollups. `None`: there are none.
+pub(crate) fn expired_notes(
+    storage: &dyn Storage,
+    shard: ShardId,
+    rollups_from: LogTime,
+) -> Result<Option<Replace>, Error> {
+    let mut replace =
+        Replace { expired_before: Some(rollups::day_of(rollups_from)), ..Replace::default() };
+    let is_due = !writes(storage, shard, &replace)?.is_empty();
+    replace.version = state::stream(storage, shard)?.history_version();
+    Ok(is_due.then_some(replace))
+}
+
 /// The operations that delete the extents whose files retention has removed.
+///
+/// A device that has lost rollups early keeps its extent. It tells readers that the shard's losses concern this device.
 pub fn expired_extents(storage: &dyn Storage, shard: ShardId) -> Result<Vec<SetExtents>, Error> {
     let stream = state::stream(storage, shard)?;
     let oldest = stream::segment_at(storage, shard, stream.first)?;
@@ -199,10 +227,17 @@ pub fn expired_extents(storage: &dyn Storage, shard: ShardId) -> Result<Vec<SetE
     let of_rollups = oldest.map_or(of_items, |oldest| of_items.min(Offset::new(oldest.first)));
     let mut all = Vec::new();
     if of_items > Offset::default() {
+        let (horizons, lost) =
+            (rollups::horizons(storage, shard)?, losses::lost_files(storage, shard)?);
         for_each(storage, Table::Extent, keys::shard(shard), |(key, value)| {
             let (source, extent) = extents::decode(value)?;
             if extent.offsets.end <= if source.has_samples() { of_rollups } else { of_items } {
-                all.push((id_in(&key)?, source, None));
+                let device = id_in(&key)?;
+                let has_lost = horizons.day(&device) > 0
+                    || lost.iter().any(|file| file.overlaps(&extent.offsets));
+                if !(has_lost && source.has_samples()) {
+                    all.push((device, source, None));
+                }
             }
             Ok(())
         })?;

@@ -2,6 +2,8 @@
 //!
 //! A segment counts with its [weight](Segment::weight). All other items count as they were sent.
 
+use std::ops::Range;
+
 use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::stream::{SealState, Stream};
@@ -10,7 +12,7 @@ use drover_proto::record;
 use super::scan::for_each;
 use super::segments::{Segment, stored_part};
 use super::stream::{self, between_cuts};
-use super::{Error, Order, ScanLimit, Storage, Table, keys, rollups};
+use super::{Error, Order, ScanLimit, Storage, Table, keys, late, rollups};
 use crate::wire::record::chunk_end;
 
 /// The rate is a mean over this time, so that a weekend does not distort it.
@@ -45,6 +47,38 @@ struct Segments {
     item_bytes: u64,
     rollup_bytes: u64,
     recent: Growth,
+    unsealed: Unsealed,
+}
+
+/// Tells the rate until there are segments. It reads the newest chunks once, and then follows the size of the stream.
+#[derive(Debug, Clone, Copy, Default)]
+struct Unsealed {
+    growth: Growth,
+    /// The end and the size of the stream at the last look.
+    next: Offset,
+    item_bytes: u64,
+}
+
+impl Unsealed {
+    fn follow(
+        &mut self,
+        storage: &dyn Storage,
+        shard: ShardId,
+        stream: &Stream,
+    ) -> Result<Growth, Error> {
+        let new = self.next.max(stream.sealed.until)..stream.next;
+        if new.is_empty() {
+            return Ok(self.growth);
+        }
+        if self.growth.since.is_none() {
+            self.growth = newest(storage, shard, &new)?;
+        } else {
+            let (imported, _) = late::imports(storage, shard, new)?;
+            self.growth.bytes += stream.bytes.saturating_sub(self.item_bytes + imported);
+        }
+        (self.next, self.item_bytes) = (stream.next, stream.bytes);
+        Ok(self.growth)
+    }
 }
 
 impl Meter {
@@ -57,13 +91,17 @@ impl Meter {
         let (segments, measured) = between_cuts(storage, shard, |view| {
             let (stream, until) = (view.stream.clone(), view.sealed.until);
             let version = (view.sealed, stream.cuts, now.get() / HOUR_MS);
-            let segments = match self.0.filter(|known| known.version == version) {
+            let mut segments = match self.0.filter(|known| known.version == version) {
                 Some(known) => known,
                 None => Segments { version, ..Segments::of(storage, shard, until, now)? },
             };
-            let sealed_until = sealed_until(storage, shard, until, now)?;
+            let sealed_until = if segments.recent.since.is_some() {
+                sealed_until(storage, shard, until, now)?
+            } else {
+                now
+            };
             let bytes_per_day = match segments.recent.per_day(sealed_until) {
-                None => unsealed(storage, shard, until)?.per_day(now),
+                None => segments.unsealed.follow(storage, shard, &stream)?.per_day(now),
                 known => known,
             };
             let unsealed_bytes = stream.bytes.saturating_sub(segments.item_bytes);
@@ -138,9 +176,9 @@ fn sealed_until(
     Ok(unsealed.map_or(now, |chunk| LogTime::new(chunk.at_ms)))
 }
 
-/// The newest chunks. They tell the rate until there are segments.
-fn unsealed(storage: &dyn Storage, shard: ShardId, from: Offset) -> Result<Growth, Error> {
-    let (range, mut growth) = (keys::chunk(shard, from)..keys::shard(shard).end, Growth::default());
+/// The newest chunks at these offsets.
+fn newest(storage: &dyn Storage, shard: ShardId, offsets: &Range<Offset>) -> Result<Growth, Error> {
+    let (range, mut growth) = (keys::chunks(shard, offsets), Growth::default());
     for record in storage.scan(Table::Stream, range, Order::Descending, NEWEST)? {
         let chunk = stream::chunk(record)?;
         let sent = chunk.runs.iter().filter(|run| run.source() != record::Source::Imports);

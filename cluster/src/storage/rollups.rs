@@ -18,7 +18,7 @@ use drover_proto::record::{Pair, Rollups};
 use prost::Message as _;
 
 use super::files::{self, Checked, blocks};
-use super::scan::for_each;
+use super::scan::{for_each, id_in};
 use super::segments::seal::Encoded;
 use super::state::decoded;
 use super::stream::between_cuts;
@@ -47,6 +47,10 @@ pub struct Stored {
 
 pub(super) fn day_of(time: LogTime) -> u32 {
     (time.get() / DAY_MS).try_into().unwrap_or(u32::MAX - 1)
+}
+
+pub(super) fn midnight(day: u32) -> LogTime {
+    LogTime::new(u64::from(day) * DAY_MS)
 }
 
 fn key(device: &DeviceId, (day, generation): Place) -> Vec<u8> {
@@ -80,7 +84,7 @@ pub(crate) fn horizon(
 ) -> Result<LogTime, Error> {
     let found = storage.get(Table::StreamNote, &horizon_key(shard, sender(device)))?;
     let (_, day) = found.map(decode_horizon).transpose()?.unwrap_or_default();
-    Ok(LogTime::new(u64::from(day) * DAY_MS))
+    Ok(midnight(day))
 }
 
 pub(super) fn horizons(storage: &dyn Storage, shard: ShardId) -> Result<Horizons, Error> {
@@ -99,19 +103,65 @@ pub(super) fn put_horizon(shard: ShardId, sender: u64, day: u32) -> Write {
     Write::Put { table: Table::StreamNote, key, value }
 }
 
+/// The writes that delete the horizons up to a day. A horizon stays while a file may have days that it hides.
+pub(super) fn expire_horizons(
+    storage: &dyn Storage,
+    shard: ShardId,
+    day: u32,
+) -> Result<Vec<Write>, Error> {
+    let day = manifest(storage, shard)?.iter().map(|file| file.first_day).fold(day, u32::min);
+    let expired = horizons(storage, shard)?.0.into_iter().filter(|(_, horizon)| *horizon <= day);
+    Ok(expired
+        .map(|(hash, _)| Write::set(Table::StreamNote, horizon_key(shard, hash), None))
+        .collect())
+}
+
+/// The writes that delete the horizons of erased devices. A horizon stays while its sender has other samples that need it.
+pub(crate) fn erase_horizons(
+    storage: &dyn Storage,
+    shard: ShardId,
+    devices: &BTreeSet<DeviceId>,
+    before: Offset,
+) -> Result<Vec<Write>, Error> {
+    let senders: BTreeMap<_, _> = devices.iter().map(|it| (it.family(), sender(it))).collect();
+    let mut writes = Vec::new();
+    for (family, hash) in senders {
+        let own = horizon_key(shard, hash);
+        if storage.get(Table::StreamNote, &own)?.is_none() {
+            continue;
+        }
+        let mut is_needed = false;
+        // The device, its modules and its children.
+        for bounds in [[0, b' '], [b'/', b'/' + 1], [b'~', b'~' + 1]] {
+            let [start, end] = bounds.map(|byte| keys::with(shard, &[family.as_bytes(), &[byte]]));
+            for_each(storage, Table::Extent, start..end, |(key, value)| {
+                let (source, extent) = extents::decode(value)?;
+                let stays = extent.offsets.end > before || !devices.contains(&id_in(&key)?);
+                is_needed |= source.has_samples() && stays;
+                Ok(())
+            })?;
+        }
+        if !is_needed {
+            writes.push(Write::set(Table::StreamNote, own, None));
+        }
+    }
+    Ok(writes)
+}
+
 /// Shows how the disk of a file is divided among its records. An unreadable file has nothing.
 pub(super) fn weigh(storage: &dyn Storage, shard: ShardId, record: &Rollups, look: Weigh<'_>) {
     let file = file_of(shard, record);
     let all = file.all(storage.files()).unwrap_or_default();
     let sizes: Vec<_> = all.into_iter().map(|pair| (pair.key, pair.value.len() as u64)).collect();
     let total = sizes.iter().map(|(_, size)| size).sum::<u64>().max(1);
+    let erased: BTreeSet<_> = record.erased.iter().map(String::as_str).collect();
     let (mut passed, mut shown) = (0_u64, 0);
     for (key, size) in sizes {
         // Rounding the running total keeps the sum exact.
         passed += size;
         let bytes = passed * file.listed.bytes / total - shown;
         shown += bytes;
-        if let Some(device) = device_in(&key) {
+        if let Some(device) = device_in(&key).filter(|it| !erased.contains(it.as_str())) {
             look(&device, parts_of(&key).1.0, bytes);
         }
     }
@@ -224,7 +274,7 @@ impl Reader<'_> {
                 found.reverse();
             }
             for ((number, generation), day) in found {
-                let midnight = LogTime::new(u64::from(number) * DAY_MS);
+                let midnight = midnight(number);
                 if look(Stored { midnight, generation: GenerationId::new(generation), day })
                     .is_break()
                 {

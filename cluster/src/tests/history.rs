@@ -15,6 +15,7 @@ use crate::clock::Clock;
 use crate::hub::streams::ReadLimits;
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::storage::files::Found;
+use crate::storage::occupancy::Meter;
 use crate::storage::segments::{Segment, sealed_until};
 use crate::storage::{Order, ScanLimit, Table, erasure, keys, manifest, state};
 use crate::wire::history::{FileKind, FileName};
@@ -457,4 +458,69 @@ async fn retention_rolls_up_unsealed_messages_or_records_their_loss() {
     };
     assert!(*kept == meter && *lost == pump && day.names().eq(["t"]), "{entries:?}");
     assert!(hours(*end..EVER.end).await.iter().all(|(device, _)| *device == meter));
+}
+
+async fn all_hours(cluster: &Cluster, device: &DeviceId) -> Vec<Entry> {
+    let read = ReadSummary {
+        summary: Summary::Hours,
+        devices: None,
+        names: None,
+        times: EVER,
+        place: None,
+    };
+    let page = cluster.summary(shard(cluster, device), read).await.expect("a page");
+    page.entries.into_iter().map(|(_, entry)| entry).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_refused() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let (shard, storage) = (shard(cluster, &pump), &*cluster.shared.storage);
+    create(cluster, &pump).await;
+    send(cluster, &pump, &[r#"{"t":1}"#.to_owned()]).await;
+    until_sealed(&nodes, shard).await;
+    let file = manifest::files(storage, shard).expect("readable").pop().expect("rollups");
+    let (_, gap) = manifest::without(storage, &file.name).expect("readable").expect("listed");
+    cluster.ask_shard(shard, gap).await.expect("given up");
+    let entries = all_hours(cluster, &pump).await;
+    assert!(matches!(entries[..], [Entry::Day(..)]), "{entries:?}");
+
+    let stream = state::stream(storage, shard).expect("readable");
+    let retain = Retain { cuts: stream.cuts, before: stream.next, bytes: stream.bytes };
+    cluster.ask_shard(shard, retain).await.expect("cut");
+    for expired in manifest::expired_extents(storage, shard).expect("readable") {
+        cluster.ask_shard(shard, expired).await.expect("current");
+    }
+    let entries = all_hours(cluster, &pump).await;
+    assert!(matches!(entries[..], [Entry::Incomplete(_)]), "{entries:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_sample_does_not_bring_back_an_expired_hour() {
+    let nodes = sealing_with(1, |config| config.sealing.rollups_ms = 86_400_000).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    let body = |days: u64| format!(r#"{{"ts":{},"t":1}}"#, START.get() - days * 86_400_000);
+    send(cluster, &pump, &[body(60), body(0)]).await;
+    assert_eq!(all_hours(cluster, &pump).await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rate_of_an_unsealed_shard_follows_new_messages_without_reading_them() {
+    let nodes = sealing_with(1, |config| config.sealing.after_ms = 3_600_000).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let (shard, storage) = (shard(cluster, &pump), &*cluster.shared.storage);
+    create(cluster, &pump).await;
+    let rate = |meter: &mut Meter| {
+        meter.measure(storage, shard, START.plus_ms(600_000)).expect("readable").bytes_per_day
+    };
+    let mut meter = Meter::default();
+    for scans in [1, 0, 0] {
+        send(cluster, &pump, &[r#"{"t":1}"#.to_owned()]).await;
+        let expected = rate(&mut Meter::default()).expect("ten minutes are enough");
+        nodes[0].disk.take_scans(Table::Stream);
+        assert_eq!(rate(&mut meter), Some(expected));
+        assert_eq!(nodes[0].disk.take_scans(Table::Stream).min(1), scans);
+    }
 }

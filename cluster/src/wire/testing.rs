@@ -560,6 +560,8 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
                     lost_bytes,
                     lost_times,
                     horizons: horizons(version),
+                    lost_days: Some(1..2),
+                    expired_before: Some(1),
                 }
                 .into()
             }

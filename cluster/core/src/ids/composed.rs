@@ -84,7 +84,7 @@ impl DeviceId {
     }
 
     /// The name that children share with their gateway, and sessions with their user.
-    pub(crate) fn family(&self) -> &str {
+    pub fn family(&self) -> &str {
         self.as_client().map_or_else(|| self.placed_by(), |(user, _)| &self.0[..=user.len()])
     }
 

@@ -5,8 +5,9 @@ use std::ops::Range;
 use drover_core::change::{Change, DeviceChange, Sender};
 use drover_core::ids::{DeviceId, Etag, LogTime, ShardId};
 use drover_core::operations::Telemetry;
+use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS, NAMES_MAX};
-use drover_core::shard_operations::Retain;
+use drover_core::shard_operations::{Replace, Retain};
 use drover_proto::record;
 use futures::executor::block_on;
 use proptest::prelude::*;
@@ -17,7 +18,7 @@ use super::sealed::Replica;
 use crate::storage::files::put;
 use crate::storage::readings::Subject;
 use crate::storage::segments::plan::{self, Sealing};
-use crate::storage::{Order, ScanLimit, Storage as _, Table, keys, rollups};
+use crate::storage::{Order, ScanLimit, Storage as _, Table, erasure, keys, manifest, rollups};
 use crate::wire::history::FileKind;
 use crate::wire::message::Content;
 
@@ -230,4 +231,43 @@ fn a_day_with_too_many_names_is_sealed_without_its_lost_file_and_is_right_after_
         assert_eq!(replica.buckets("flood", name, &EVER, DAY_MS)[0].count, count, "{name}");
     }
     assert!(days(&replica, "flood", Order::Ascending)[0].day.hours("a").is_some());
+}
+
+#[test]
+fn losses_outlive_the_history_of_a_device_until_they_expire_or_it_is_erased() {
+    let (mut replica, shard) = (replica(), ShardId::FIRST);
+    let (storage, [flood, room]) = (replica.storage.clone(), DEVICES.map(id));
+    for device in DEVICES {
+        send(
+            &mut replica,
+            device,
+            &Shape { days: 1, key: "k".to_owned(), element: "1", elements: 1 },
+        );
+    }
+    seal(&mut replica);
+    let day = (START_MS / DAY_MS) as u32 + 1;
+    let horizons = Some(Box::new(Horizons([(sender(&flood), day), (sender(&room), day)].into())));
+    let version = replica.stream().history_version();
+    replica.commit(Replace { version, horizons, ..Replace::default() });
+    let file = manifest::files(&storage, shard).expect("readable").pop().expect("rollups");
+    replica.put(&plan::rewrite_of(&storage, file.name).expect("readable").expect("listed"));
+    let (cuts, before) = (replica.stream().cuts, replica.stream().next);
+    replica.commit(Retain { cuts, before, bytes: 0 });
+    for expired in manifest::expired_extents(&storage, shard).expect("readable") {
+        replica.commit(expired);
+    }
+    let notes = |device: &DeviceId| {
+        let subject = Subject::new(&storage, shard, device).expect("readable");
+        let horizon = rollups::horizon(&storage, shard, device).expect("readable");
+        (horizon.get() > 0, subject.losses().expect("readable").in_messages(&EVER).is_some())
+    };
+    let erase = erasure::plan(&storage, shard, [flood.clone()].into(), before..before);
+    replica.commit(erase.expect("readable"));
+    assert_eq!([notes(&flood), notes(&room)], [(false, false), (true, true)]);
+
+    let expired =
+        |ms| manifest::expired_notes(&storage, shard, LogTime::new(ms)).expect("readable");
+    assert_eq!(expired(START_MS), None);
+    replica.commit(expired(START_MS + DAY_MS).expect("the day has expired"));
+    assert_eq!(notes(&room), (false, false));
 }

@@ -18,7 +18,7 @@ use super::seal::Size;
 use super::{Segment, corrupt};
 use crate::storage::chunks::last_at;
 use crate::storage::stream::{self, View, between_cuts};
-use crate::storage::{Error, Storage, late, manifest, rollups};
+use crate::storage::{Error, Storage, late, manifest, rollups, state};
 use crate::wire::history::FileName;
 use crate::wire::record::{chunk_end, source_from_record};
 
@@ -327,38 +327,40 @@ pub struct Trimming {
     pub files: Vec<FileName>,
 }
 
-/// Plans to keep `bytes_max`. It reads every file.
+/// Plans to keep `bytes_max`. It reads every file, which can take longer than the time between two cuts. So cuts do not void it.
 pub fn trimming(
     storage: &dyn Storage,
     shard: ShardId,
     bytes_max: u64,
     now: LogTime,
 ) -> Result<Trimming, Error> {
-    between_cuts(storage, shard, |View { stream, .. }| {
-        let all = rollups::manifest(storage, shard)?;
-        let mut horizons = rollups::horizons(storage, shard)?;
-        let raised = horizons.raised(bytes_max, rollups::day_of(now), |look| {
-            for record in &all {
-                rollups::weigh(storage, shard, record, look);
-            }
-        });
-        horizons.0.extend(raised.0.clone());
-        let mut files = Vec::new();
+    let before = state::stream(storage, shard)?;
+    let all = rollups::manifest(storage, shard)?;
+    let mut horizons = rollups::horizons(storage, shard)?;
+    let raised = horizons.raised(bytes_max, rollups::day_of(now), |look| {
         for record in &all {
-            let mut freed = 0_u64;
-            rollups::weigh(storage, shard, record, &mut |device, day, bytes| {
-                freed += if day < horizons.day(device) { bytes } else { 0 };
-            });
-            files.extend((freed > 0).then(|| (freed, rollups::file_of(shard, record).listed.name)));
+            rollups::weigh(storage, shard, record, look);
         }
-        files.sort_unstable();
-        let replace = (!raised.0.is_empty()).then(|| Replace {
-            version: stream.history_version(),
-            horizons: Some(Box::new(raised)),
-            ..Replace::default()
+    });
+    horizons.0.extend(raised.0.clone());
+    let mut files = Vec::new();
+    for record in &all {
+        let mut freed = 0_u64;
+        rollups::weigh(storage, shard, record, &mut |device, day, bytes| {
+            freed += if day < horizons.day(device) { bytes } else { 0 };
         });
-        Ok(Trimming { replace, files: files.into_iter().map(|(_, name)| name).collect() })
-    })
+        files.extend((freed > 0).then(|| (freed, rollups::file_of(shard, record).listed.name)));
+    }
+    files.sort_unstable();
+    let stream = state::stream(storage, shard)?;
+    // The plan must not lower a horizon, or bring back an erased one.
+    let is_current = (stream.trimmed_at, stream.erased) == (before.trimmed_at, before.erased);
+    let replace = (is_current && !raised.0.is_empty()).then(|| Replace {
+        version: stream.history_version(),
+        horizons: Some(Box::new(raised)),
+        ..Replace::default()
+    });
+    Ok(Trimming { replace, files: files.into_iter().map(|(_, name)| name).collect() })
 }
 
 /// The job that writes a file of rollups anew. `None`: another job has replaced it.

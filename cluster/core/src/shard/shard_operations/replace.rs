@@ -32,6 +32,12 @@ pub struct Replace {
     /// Gives up the rollups of some senders before these days. Later operations remove them from the files.
     #[n(5)]
     pub horizons: Option<Box<Horizons>>,
+    /// The days since 1970 of a file of rollups that is given up.
+    #[n(6)]
+    pub lost_days: Option<Range<u32>>,
+    /// Forgets the horizons and losses before this day, because its rollups have expired.
+    #[n(7)]
+    pub expired_before: Option<u32>,
 }
 
 /// One record of the manifest, which replaces all that begin at these offsets.
