@@ -317,7 +317,7 @@ impl Sitting {
         firmware::all(&mut sitting).await;
         sealing::all(&mut sitting).await;
         analysis::all(&mut sitting).await;
-        analysis::device_time::all(&mut sitting).await;
+        Box::pin(analysis::device_time::all(&mut sitting)).await;
         Box::pin(analysis::small::all(&mut sitting)).await;
         rules::all(&mut sitting).await;
         console::all(&mut sitting).await;

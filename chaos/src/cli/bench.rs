@@ -20,7 +20,7 @@ pub(super) struct Bench {
 impl Bench {
     pub(super) async fn run(self) -> anyhow::Result<()> {
         process::raise_file_limit(65_536).await?;
-        let sitting = Sitting::run(self.options).await?;
+        let sitting = Box::pin(Sitting::run(self.options)).await?;
         if let Some(path) = self.report {
             std::fs::write(&path, serde_json::to_vec_pretty(&sitting.figures)?)?;
         }

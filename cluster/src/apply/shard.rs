@@ -291,6 +291,16 @@ impl ShardState {
             chunk.add(id, origin, applied.appended);
             return Ok((applied.outcome, applied.effects));
         }
+        self.load_and_apply(chunk, id, change, at)
+    }
+
+    fn load_and_apply(
+        &mut self,
+        chunk: &mut ChunkBuilder,
+        id: &DeviceId,
+        change: &DeviceChange,
+        at: LogTime,
+    ) -> Result<(Outcome, Vec<Effect>), Error> {
         let refusing = self.records.refusing(id, change)?;
         let records = self.records.load(id, change, at)?;
         if let DeviceChange::Deliver(parcel) = change {
@@ -357,9 +367,18 @@ impl ShardState {
         if let Some(owner) = owner {
             self.records.put_owner(owner)?;
         }
+        self.note_applied(id, change, before.filter(|_| applied.outcome.is_ok()));
+        let mut effects = without_values(applied.effects);
+        for (id, change) in applied.follows {
+            effects.extend(self.apply_device(chunk, &id, &change, at)?.1);
+        }
+        Ok((applied.outcome, effects))
+    }
+
+    /// Updates the working set. `accepted` is the origin of the change, if it has succeeded.
+    fn note_applied(&mut self, id: &DeviceId, change: &DeviceChange, accepted: Option<Origin>) {
         if let DeviceChange::Telemetry(telemetry) = change
-            && let Some(origin) = before
-            && applied.outcome.is_ok()
+            && let Some(origin) = accepted
             && telemetry.stays_accepted(id)
         {
             self.records.accept(id, origin);
@@ -367,11 +386,6 @@ impl ShardState {
         if change.facts().twin {
             self.records.weigh_twin(id);
         }
-        let mut effects = without_values(applied.effects);
-        for (id, change) in applied.follows {
-            effects.extend(self.apply_device(chunk, &id, &change, at)?.1);
-        }
-        Ok((applied.outcome, effects))
     }
 
     /// Drops whole chunks from the front of the stream, and their runs from the history.

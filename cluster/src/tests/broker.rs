@@ -344,7 +344,7 @@ async fn no_order_of_changes_gives_a_scoped_caller_the_topics_of_a_free_id() {
                 Step::Create => drop(scoped.create_device(device.clone(), spec.clone()).await),
                 Step::Delete => drop(scoped.ask(&device, Delete::new(Condition::Any)).await),
                 Step::Undelete => {
-                    drop(scoped.undelete_device(&device, None, IfTaken::Refuse).await)
+                    drop(scoped.undelete_device(&device, None, IfTaken::Refuse).await);
                 }
                 Step::Retag => Box::pin(retag(&scoped, &device)).await,
                 Step::Publish => {

@@ -73,6 +73,11 @@ impl Hub {
         storage::rules::saved(self.store(), self.shard).expect("readable")
     }
 
+    async fn entries(&self) -> u64 {
+        let status = Box::pin(self.nodes[0].cluster.status()).await.expect("a status");
+        status.groups().map(|group| group.committed_index).sum()
+    }
+
     fn progress(&self) -> RulesProgress {
         state::stream(self.store(), self.shard).expect("readable").rules
     }
@@ -85,12 +90,13 @@ impl Hub {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_telemetry_causes_few_runs_and_the_next_runner_counts_each_message_once() {
+async fn slow_telemetry_causes_few_entries_and_the_next_runner_counts_each_message_once() {
     let hub = Hub::start(1, "count(t, '1h') = 62", None).await;
-    let (runs, saved) = (hub.progress().runs, hub.saved());
+    let (runs, entries, saved) = (hub.progress().runs, hub.entries().await, hub.saved());
     hub.send_each_second(60, r#"{"t":1}"#).await;
-    let added = hub.progress().runs - runs;
-    assert!((25..=35).contains(&added), "{added} runs");
+    let (runs, entries) = (hub.progress().runs - runs, hub.entries().await - entries);
+    assert!((25..=61).contains(&runs), "{runs} runs");
+    assert!((60..=75).contains(&entries), "{entries} entries: runs share those of the messages");
     assert_eq!(hub.saved().from, saved.from);
 
     // The first message after a pause is noted at once, although its position waits for the other shards.

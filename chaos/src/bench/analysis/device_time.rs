@@ -43,7 +43,7 @@ pub(in crate::bench) async fn all(sitting: &mut Sitting) {
         sitting.note("the chart of a year", result);
     }
     if sitting.options.wants(Row::Late) {
-        let result = late(sitting).await;
+        let result = Box::pin(late(sitting)).await;
         sitting.note("late devices", result);
     }
     if sitting.options.wants(Row::Import) {
