@@ -88,14 +88,7 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             }
             // The meta group has no sessions: this is a heartbeat.
             Incoming::Announce { group: GroupId::Meta, from, reply, .. } => {
-                let wanted = shared.liveness.wanted(from);
-                let disk = shared.peers.disks().spaces.lock().get(&shared.config.node).copied();
-                let locks_out = shared.state::<Lockouts>().has(shared.config.node)
-                    || shared.flow_control.is_overloaded();
-                let locks_out = locks_out.then_some(true);
-                let answer =
-                    HeartbeatAnswer { wanted, clock: Some(shared.clock.wall()), disk, locks_out };
-                drop(reply.send(record::encode(&answer)));
+                drop(reply.send(record::encode(&heartbeat_answer(&shared, from))));
             }
             Incoming::Artifact { request, reply, .. } => {
                 let Ok(permit) = Arc::clone(&tasks).try_acquire_owned() else { continue };
@@ -116,6 +109,19 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
                     .hand_out(&record::decode(events).unwrap_or_else(|_| vec![Live::Missed(1)]));
             }
         }
+    }
+}
+
+fn heartbeat_answer(shared: &Shared, from: NodeId) -> HeartbeatAnswer {
+    let node = shared.config.node;
+    let wanted = shared.liveness.wanted(from);
+    let disk = shared.peers.disks().spaces.lock().get(&node).copied();
+    let locks_out = shared.state::<Lockouts>().has(node) || shared.flow_control.is_overloaded();
+    HeartbeatAnswer {
+        wanted,
+        clock: Some(shared.clock.wall()),
+        disk,
+        locks_out: locks_out.then_some(true),
     }
 }
 

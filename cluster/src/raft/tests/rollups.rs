@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use drover_core::change::{Change, DeviceChange, Sender};
 use drover_core::ids::{DeviceId, Etag, LogTime, ShardId};
+use drover_core::message::Sources;
 use drover_core::operations::Telemetry;
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS, NAMES_MAX};
@@ -261,7 +262,8 @@ fn losses_outlive_the_history_of_a_device_until_they_expire_or_it_is_erased() {
         let horizon = rollups::horizon(&storage, shard, device).expect("readable");
         (horizon.get() > 0, subject.losses().expect("readable").in_messages(&EVER).is_some())
     };
-    let erase = erasure::plan(&storage, shard, [flood.clone()].into(), before..before);
+    let erase =
+        erasure::plan(&storage, shard, [flood.clone()].into(), before..before, Sources::ALL);
     replica.commit(erase.expect("readable"));
     assert_eq!([notes(&flood), notes(&room)], [(false, false), (true, true)]);
 
