@@ -59,8 +59,8 @@ struct Known {
     meter: Meter,
     /// The version of the history, the round of merging and the first day of rollups at which no rewrite was due.
     settled: Option<(u64, u64, u64)>,
-    /// The day on which extents have last expired.
-    expired: Option<u64>,
+    /// The day of the last expiry, and the first day of rollups that it kept.
+    expired: Option<[u64; 2]>,
     /// The jobs that have failed in a row.
     failures: usize,
     /// Files of rollups with days before the horizons. The last one is next.
@@ -90,6 +90,20 @@ async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
         give_way(shared, load, last_at).await;
     }
     let kept_from = shared.clock.retention_time(sealing.rollups_ms).minus_ms(sealing.rollups_ms);
+    let days = Some([now, kept_from].map(|time| time.get() / DAY_MS));
+    if known.expired != days {
+        // Readers must know of an expiry before a rewrite drops its days.
+        if let Some(expired) = at_length(|| manifest::expired_notes(storage, shard, kept_from))?
+            && leader.commit(expired).await.is_err()
+        {
+            return Ok(last_at.is_some());
+        }
+        known.expired = days;
+        for expired in at_length(|| manifest::expired_extents(storage, shard))? {
+            // Tomorrow is soon enough.
+            drop(leader.commit(expired).await);
+        }
+    }
     let version = state::stream(storage, shard)?.history_version();
     let state = Some((version, sealing.merge_round(now), kept_from.get() / DAY_MS));
     if known.settled != state {
@@ -105,16 +119,6 @@ async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
         let is_ready = |job: &&Job| job.inputs.iter().all(|file| storage.files().has(file));
         if let Some(job) = jobs.iter().find(is_ready) {
             last_at = attempt(leader, job, known).await.or(last_at);
-        }
-    }
-    let today = now.get() / DAY_MS;
-    if known.expired.replace(today) != Some(today) {
-        if let Some(expired) = at_length(|| manifest::expired_notes(storage, shard, kept_from))? {
-            drop(leader.commit(expired).await);
-        }
-        for expired in at_length(|| manifest::expired_extents(storage, shard))? {
-            // Tomorrow is soon enough.
-            drop(leader.commit(expired).await);
         }
     }
     Ok(trim(leader, known).await? || last_at.is_some())

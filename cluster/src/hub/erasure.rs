@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use drover_core::broker::isolation;
+use drover_core::broker::topic::key_of;
 use drover_core::change::Refusal;
+use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::message::{Sources, StoredMessage};
+use drover_core::message::{Source, Sources, StoredMessage};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -15,10 +17,17 @@ use crate::reads::devices::GetCredentials;
 use crate::reads::history::{GetFormer, ListRemembered, PlanErasure};
 pub use crate::storage::former::Former;
 use crate::storage::{state, stream};
+use crate::wire::record;
 use crate::wire::request::HISTORY_BYTES_MAX;
 
 /// How often a step is planned again when retention or another erasure has overtaken it.
 pub(crate) const ATTEMPTS_MAX: usize = 64;
+const EVENTS_AT_ONCE: u32 = 100;
+
+/// The id `NAME` for the key `~NAME`. The topics below that level are stored under the id, unless a type reserves them.
+fn level_of(key: &DeviceId) -> Option<DeviceId> {
+    key.as_str().strip_prefix('~').filter(|name| !name.contains('%'))?.parse().ok()
+}
 
 impl Cluster {
     /// Erases the messages, events and rollups of a module, or of a device and all modules that it has ever had. The device may have
@@ -31,6 +40,10 @@ impl Cluster {
         if Box::pin(self.erasure_spares_topics(device)).await? {
             sources = Sources::SAMPLES.and(Sources::EVENTS);
             bytes += Box::pin(self.erase_own_publications(device)).await?;
+        } else if let Some(level) = level_of(device)
+            && Box::pin(self.erasure_spares_topics(&level)).await?
+        {
+            bytes += Box::pin(self.erase_all_publications(&level)).await?;
         }
         let (mut devices, mut after) = (BTreeSet::from([device.clone()]), None);
         loop {
@@ -44,11 +57,32 @@ impl Cluster {
         }
     }
 
-    /// Whether the device is isolated, or was at its deletion. Then the publications of others under its id are not its data.
+    /// Whether the publications of others under this id stay. They go only with a device that is known to have owned its topics.
     pub async fn erasure_spares_topics(&self, device: &DeviceId) -> Result<bool, Error> {
         self.check_unscoped()?;
-        let twin = self.last_twin(device).await?;
-        Ok(twin.is_some_and(|twin| isolation::is_set(&twin.tags)))
+        if let Some(twin) = self.last_twin(device).await? {
+            return Ok(isolation::is_set(&twin.tags));
+        }
+        if device.is_module() || key_of(device.as_str()) != *device {
+            return Ok(false);
+        }
+        // The event of a deletion outlasts the time for an undelete, and the earlier steps of an erasure.
+        let (mut spares, mut after) = (true, None);
+        loop {
+            let ever = LogTime::new(0)..LogTime::new(u64::MAX);
+            let page = self
+                .history(device, ever, after, EVENTS_AT_ONCE, Sources::of(Source::Lifecycle))
+                .await?;
+            if page.is_empty() {
+                return Ok(spares);
+            }
+            for stored in page {
+                after = Some(stored.offset);
+                if let Ok(Event::Deleted(twin)) = record::decode::<Event>(stored.message.0) {
+                    spares = isolation::is_set(&twin.tags);
+                }
+            }
+        }
     }
 
     async fn erase_all(

@@ -6,9 +6,11 @@ use drover_core::encoding::Input;
 use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::message::{Source, StoredMessage};
 use drover_core::query::Path;
+use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, Reading};
 use minicbor::{Decode, Encode};
 
+use super::summaries::hours_from;
 use super::view::{Cost, Read, ReadError, ShardView};
 use crate::storage::buckets::Chart;
 use crate::storage::readings::Subject;
@@ -57,9 +59,16 @@ impl Read for ReadSeries {
         let Self { ref device, ref name, ref times, after, limit, grid, progress } = *self;
         let path = &Path::parse(name).map_err(|wrong| ReadError::invalid("name", wrong))?.segments;
         let subject = Subject::new(view.store, view.shard, device)?;
+        let mut start = times.start;
+        if grid.is_some_and(|grid| grid.every_ms().is_multiple_of(HOUR_MS)) {
+            start = start.max(hours_from(view)?);
+            if start >= times.end {
+                return Ok(ReadingsPage::default());
+            }
+        }
         Ok(at_length(|| match grid {
             Some(grid) => {
-                subject.buckets(&Chart { path, times: times.clone(), grid }, after, progress)
+                subject.buckets(&Chart { path, times: start..times.end, grid }, after, progress)
             }
             None => subject.list(name, path, times, after, limit as usize),
         })?)

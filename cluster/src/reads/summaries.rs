@@ -181,6 +181,14 @@ fn partly_deleted(entries: &[Entry], losses: &Losses) -> Option<LogTime> {
     end
 }
 
+/// The first midnight that has hours. On an expired day, a late sample would pass for its whole hour.
+pub(super) fn hours_from(view: &ShardView<'_>) -> Result<LogTime, Error> {
+    let age_ms = view.shared.config.sealing.rollups_ms;
+    let kept_from = view.shared.clock.retention_time(age_ms).minus_ms(age_ms);
+    let midnight = LogTime::new(kept_from.get() / DAY_MS * DAY_MS);
+    Ok(midnight.max(rollups::expired_before(view.store, view.shard)?))
+}
+
 /// The entries of one step, and the next step of the same device.
 type Step = (Vec<Entry>, Option<Place>);
 
@@ -243,10 +251,7 @@ impl ReadSummary {
     }
 
     fn rolled(&self, view: &ShardView<'_>, mut place: Place) -> Result<Step, Error> {
-        // An expired day has no rows: a late sample would pass for its whole hour.
-        let age_ms = view.shared.config.sealing.rollups_ms;
-        let kept_from = view.shared.clock.retention_time(age_ms).minus_ms(age_ms);
-        place.from = place.from.max(LogTime::new(kept_from.get() / DAY_MS * DAY_MS));
+        place.from = place.from.max(hours_from(view)?);
         let (store, shard) = (view.store, view.shard);
         let mut times = place.from.max(self.times.start)..self.times.end;
         if times.is_empty() {

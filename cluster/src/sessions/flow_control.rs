@@ -39,6 +39,20 @@ const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 const UNHEARD_WAIT: Duration = Duration::from_secs(2);
 /// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
 const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
+/// Clients can cause an overload. So only this much of it counts as an outage, or they could hide silent devices for ever.
+const OUTAGE_BUDGET: Duration = Duration::from_mins(5);
+/// The first overload that begins after this time gets a new budget.
+const BUDGET_PERIOD: Duration = Duration::from_mins(60);
+/// A node reports overloads that add up to this time, until it has been calm for as long.
+const LASTING: Duration = Duration::from_mins(1);
+
+/// The overloads that share one budget.
+#[derive(Debug, Clone, Copy)]
+struct Overloads {
+    first_sign: Instant,
+    last_sign: Instant,
+    length: Duration,
+}
 
 /// Each kind of request has a window of its own, so that it does not wait behind a flood of another kind (decision 99).
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +69,7 @@ pub(crate) enum Lane {
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
     by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 3]>>,
-    overloaded_at: Mutex<Option<Instant>>,
+    overloads: Mutex<Option<Overloads>>,
 }
 
 impl FlowControl {
@@ -67,12 +81,33 @@ impl FlowControl {
     }
 
     pub(crate) fn note_overload(&self) {
-        *self.overloaded_at.lock() = Some(Instant::now());
+        let (mut overloads, now) = (self.overloads.lock(), Instant::now());
+        overloads.take_if(|it| {
+            it.first_sign.elapsed() >= BUDGET_PERIOD && it.last_sign.elapsed() >= LASTING
+        });
+        let all = overloads.get_or_insert(Overloads {
+            first_sign: now,
+            last_sign: now,
+            length: OVERLOAD_HOLD,
+        });
+        all.length += now.duration_since(all.last_sign).min(OVERLOAD_HOLD);
+        all.last_sign = now;
     }
 
-    /// Whether this node holds back the requests of devices. Shards record that time as an outage.
+    /// Whether this node holds back the requests of devices.
     pub(crate) fn is_overloaded(&self) -> bool {
-        self.overloaded_at.lock().is_some_and(|at| at.elapsed() < OVERLOAD_HOLD)
+        self.overloads.lock().is_some_and(|it| it.last_sign.elapsed() < OVERLOAD_HOLD)
+    }
+
+    /// Whether shards record the present overload as an outage.
+    pub(crate) fn locks_out(&self) -> bool {
+        self.is_overloaded() && self.overloads.lock().is_some_and(|it| it.length <= OUTAGE_BUDGET)
+    }
+
+    pub(crate) fn has_lasting_overload(&self) -> bool {
+        self.overloads
+            .lock()
+            .is_some_and(|it| it.length >= LASTING && it.last_sign.elapsed() < LASTING)
     }
 
     pub(crate) fn window(&self, group: GroupId, lane: Lane) -> Arc<Window> {
@@ -207,6 +242,25 @@ mod tests {
             }
         };
         join_all((0..2 * MAX).map(connection)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_endless_overload_is_an_outage_only_within_its_budget() {
+        let flow = FlowControl::default();
+        for pause_s in [1, 30] {
+            let mut outage_s = 0;
+            for second in 0..7_200_u64 {
+                if second.is_multiple_of(pause_s) {
+                    flow.note_overload();
+                }
+                outage_s += u64::from(flow.locks_out());
+                sleep(Duration::from_secs(1)).await;
+            }
+            assert!((280..=300).contains(&outage_s), "{outage_s}");
+            assert!(flow.has_lasting_overload());
+            sleep(LASTING).await;
+            assert!(!flow.has_lasting_overload());
+        }
     }
 
     #[tokio::test(start_paused = true)]

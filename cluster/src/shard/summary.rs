@@ -15,6 +15,9 @@ use crate::storage::{Usage, state};
 use crate::wire::consumer::Loss;
 use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary, Validity};
 
+/// One of a node's problems. The check `node-overloaded` looks for this text.
+pub(crate) const OVERLOADED: &str = "it is overloaded";
+
 /// The certificates that this node serves, as the program has last reported them.
 #[derive(Default)]
 pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>>);
@@ -56,7 +59,8 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let (stopped_replica, firmware_problem) = (problems.clone().next(), shared.artifacts.problem());
     let problems = problems.chain(firmware_problem.clone()).chain(full);
     let history = shared.history.summary();
-    let problems = problems.chain(history.problems());
+    let overloaded = shared.flow_control.has_lasting_overload().then(|| OVERLOADED.to_owned());
+    let problems = problems.chain(history.problems()).chain(overloaded);
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
     let backups = shared.state::<Mutex<Option<BackupReport>>>().lock().clone();

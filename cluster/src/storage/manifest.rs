@@ -113,6 +113,11 @@ pub fn writes(
     if let Some(day) = replace.expired_before {
         writes.extend(rollups::expire_horizons(storage, shard, day)?);
         writes.extend(losses::expire(storage, shard, day)?);
+        let has_expired = !writes.is_empty()
+            || rollups::manifest(storage, shard)?.iter().any(|file| file.first_day < day);
+        if has_expired && rollups::expired_before(storage, shard)? < rollups::midnight(day) {
+            writes.push(rollups::put_expired_before(shard, rollups::midnight(day)));
+        }
     }
     for (table, range) in ranges.into_iter().filter(|(_, range)| range.start < range.end) {
         // Each deletion of a range slows the reads of its table until it is compacted.
@@ -203,7 +208,7 @@ pub fn widened_extents(
     Ok(operations(replace.version, &all))
 }
 
-/// The operation that forgets the horizons and losses of expired rollups. `None`: there are none.
+/// The operation that records the expiry of rollups, and forgets their horizons and losses. `None`: there are none.
 pub(crate) fn expired_notes(
     storage: &dyn Storage,
     shard: ShardId,

@@ -33,6 +33,7 @@ const DAYS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 4 << 20;
 /// Begins the keys of horizons.
 const HORIZONS: u8 = 0x12;
+const EXPIRED: u8 = 0x14;
 
 /// The number of a day since 1970, and a generation of the device.
 type Place = (u32, u64);
@@ -101,6 +102,18 @@ pub(super) fn horizons(storage: &dyn Storage, shard: ShardId) -> Result<Horizons
 pub(super) fn put_horizon(shard: ShardId, sender: u64, day: u32) -> Write {
     let (key, value) = (horizon_key(shard, sender), record::encode(&(sender, day)));
     Write::Put { table: Table::StreamNote, key, value }
+}
+
+/// The midnight before which rollups or losses have expired. It never falls, even if `retention.rollups_age` rises.
+pub(crate) fn expired_before(storage: &dyn Storage, shard: ShardId) -> Result<LogTime, Error> {
+    match storage.get(Table::StreamNote, &keys::with(shard, &[&[EXPIRED]]))? {
+        Some(value) => decoded("the expiry of rollups", record::decode(value)),
+        None => Ok(LogTime::default()),
+    }
+}
+
+pub(super) fn put_expired_before(shard: ShardId, midnight: LogTime) -> Write {
+    Write::set(Table::StreamNote, keys::with(shard, &[&[EXPIRED]]), Some(record::encode(&midnight)))
 }
 
 /// The writes that delete the horizons up to a day. A horizon stays while a file may have days that it hides.

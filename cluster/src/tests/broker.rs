@@ -305,14 +305,17 @@ async fn erasing_an_isolated_device_leaves_the_publications_of_others() {
     let child = id("orders~north");
     cluster.create_device(child.clone(), spec).await.expect("created");
     assert!(cluster.topic_tags(&child).await.expect("found").1, "a child needs no tag");
-    for is_deleted in [false, true] {
-        if is_deleted {
+    // The second erasure makes the hub forget the device.
+    for round in 1..=3 {
+        if round == 2 {
             cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
         }
         cluster.erase(&device).await.expect("erased");
         assert_eq!(retained(&cluster, &device, "orders/#").await, ["orders/all"]);
         assert_eq!(publications(&cluster, &device).await.len(), 1);
     }
+    cluster.erase(&DeviceId::unowned("orders")).await.expect("erased");
+    assert_eq!(publications(&cluster, &device).await, []);
 }
 
 /// Each id has belonged to an administrator's device in the scope, which can still be undeleted.
@@ -436,7 +439,7 @@ async fn retained_messages_have_a_quota_and_end_by_expiry_or_with_their_key() {
             .await;
     }
     cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
-    cluster.erase(&key).await.expect("erased");
+    cluster.erase(&DeviceId::unowned(key.as_str())).await.expect("erased");
     until_clean(&cluster).await;
     assert_eq!(publications(&cluster, &key).await, []);
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use drover_core::ids::LogTime;
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::Delete;
+use drover_core::readings::Grid;
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::shard::retention::Retention;
 use drover_core::shard_operations::{Replace, Retain, Thin};
@@ -504,6 +505,9 @@ async fn a_late_sample_does_not_bring_back_an_expired_hour() {
     let body = |days: u64| format!(r#"{{"ts":{},"t":1}}"#, START.get() - days * 86_400_000);
     send(cluster, &pump, &[body(60), body(0)]).await;
     assert_eq!(all_hours(cluster, &pump).await.len(), 1);
+    let times = START.minus_ms(61 * 86_400_000)..START.plus_ms(86_400_000);
+    let chart = cluster.buckets(&pump, "t", times, Grid::new(86_400_000).expect("not 0")).await;
+    assert_eq!(chart.expect("readable").buckets.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

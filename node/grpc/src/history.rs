@@ -65,7 +65,7 @@ impl History for Service {
         let exists = self.cluster.credentials(&device).await.map_err(status::of)?.is_some();
         let mut out_of_reach = self.out_of_reach().map_err(status::of)?;
         if spares_topics {
-            out_of_reach.push(format!("messages of other clients on the topics of {device}"));
+            out_of_reach.push(format!("messages of other clients on the topics of {device}: erase '~{device}' to remove them"));
         }
         if let Some(gateway) = device.gateway() {
             out_of_reach

@@ -7,6 +7,7 @@ use drover_tests::clients::broker::{
     TOPIC_ALIAS,
 };
 use drover_tests::clients::{Admin, HOST};
+use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::{self, Running};
 use drover_tests::websocket::WebSocket;
@@ -295,6 +296,9 @@ async fn is_isolated_until_confirmed(nodes: &Nodes, id: &str) -> Result<()> {
     assert!(format!("{:?}", device.terms).contains("is isolated"));
     assert_eq!(device.subscribe(&filter, 1).await?, 1);
     assert_eq!(device.send(Publish::new(&topic, "forged").retained()).await?, 0);
+    let mut https = Https::connect(nodes.https(0), &nodes.tls()?).await?;
+    let (request, header) = (format!("POST /ingest/{topic}"), broker::basic_header(id));
+    assert_eq!(https.ask(&request, &[&header], b"1").await?.status, 204);
     back_end.publish(&topic, "marker").await?;
     assert!(back_end.receive_until("marker").await?.is_empty());
     nodes.drover(0, &["commands", "send", id, "own"]).await?;

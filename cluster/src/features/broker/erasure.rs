@@ -45,7 +45,7 @@ impl Cluster {
         keys.extend_from_slice(common);
         let mut walk = Walk {
             cluster: self,
-            mentions: Some(&mentions),
+            target: Target::Child(&mentions),
             unrecorded: Some(child.clone()),
             bytes: 0,
         };
@@ -64,7 +64,19 @@ impl Cluster {
 
     /// Erases the messages that a device retained before its isolation, and the rests of its messages about erased children.
     pub(crate) async fn erase_own_publications(&self, device: &DeviceId) -> Result<u64, Error> {
-        let mut walk = Walk { cluster: self, mentions: None, unrecorded: None, bytes: 0 };
+        self.erase_publications(device, Target::Own).await
+    }
+
+    pub(crate) async fn erase_all_publications(&self, key: &DeviceId) -> Result<u64, Error> {
+        self.erase_publications(key, Target::All).await
+    }
+
+    async fn erase_publications(
+        &self,
+        device: &DeviceId,
+        target: Target<'_>,
+    ) -> Result<u64, Error> {
+        let mut walk = Walk { cluster: self, target, unrecorded: None, bytes: 0 };
         walk.stream(device, Source::Publications).await?;
         walk.retained(device).await?;
         walk.hidden(device).await?;
@@ -130,10 +142,18 @@ fn continues(page: &[StoredMessage], end: Offset) -> Option<Offset> {
     page.last().filter(|_| page.iter().any(|stored| stored.offset < end)).map(|last| last.offset)
 }
 
+/// The data that a walk erases.
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    Child(&'a Mentions),
+    /// The messages that the key's device has sent.
+    Own,
+    All,
+}
+
 struct Walk<'a> {
     cluster: &'a Cluster,
-    /// `None`: the walk erases the messages that the key's device has sent.
-    mentions: Option<&'a Mentions>,
+    target: Target<'a>,
     /// The child, until a step has named it in the audit log.
     unrecorded: Option<DeviceId>,
     bytes: u64,
@@ -141,12 +161,14 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn left_of(&self, key: &DeviceId, content: &Content, at: LogTime) -> Left {
-        match self.mentions {
-            Some(mentions) => mentions.left_of(key, content, at),
-            None if Publication::read_any(content, key).is_some_and(|it| it.sender == *key) => {
-                Left::Nothing
+        match self.target {
+            Target::Child(mentions) => mentions.left_of(key, content, at),
+            Target::Own
+                if Publication::read_any(content, key).is_none_or(|it| it.sender != *key) =>
+            {
+                Left::All
             }
-            None => Left::All,
+            Target::Own | Target::All => Left::Nothing,
         }
     }
 

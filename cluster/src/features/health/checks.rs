@@ -5,6 +5,7 @@ use drover_core::alarm::hub::{Check, Finding, Findings};
 use drover_core::ids::NodeId;
 
 use crate::hub::status::ClusterStatus;
+use crate::shard::summary::OVERLOADED;
 use crate::wire::request::{NodeSummary, Occupancy};
 
 const NODE_DOWN: Check = Check {
@@ -16,6 +17,12 @@ const NODE_BEHIND: Check = Check {
     name: "node-behind",
     severity: Severity::Medium,
     advice: "Check the node's disk and network. Stop no other node until it has caught up.",
+};
+const NODE_OVERLOADED: Check = Check {
+    name: "node-overloaded",
+    severity: Severity::High,
+    advice: "Limit the busiest senders, or add capacity. For five minutes of an overload, rules find no silent device. \
+             After that, they may report devices that only wait.",
 };
 const REPLICA_STOPPED: Check = Check {
     name: "replica-stopped",
@@ -91,7 +98,12 @@ fn reported(node: &NodeSummary) -> Vec<(Check, Option<String>)> {
     let of_table = node.history.damaged_table.as_ref().map(|it| format!("reports that {it}"));
     let of_file =
         node.history.has_recent_damage.then(|| "has found a damaged file of history".to_owned());
+    let is_overloaded = node.problems.iter().any(|it| it == OVERLOADED);
     vec![
+        (
+            NODE_OVERLOADED,
+            is_overloaded.then(|| "is overloaded, so alarms on silence are unreliable".to_owned()),
+        ),
         (DATA_DAMAGED, of_table.or(of_file)),
         (REPLICA_STOPPED, stopped.map(|it| format!("has stopped its replica of {it}"))),
         (DISK_LOW, node.is_disk_low.then(low)),

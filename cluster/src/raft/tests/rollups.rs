@@ -272,4 +272,7 @@ fn losses_outlive_the_history_of_a_device_until_they_expire_or_it_is_erased() {
     assert_eq!(expired(START_MS), None);
     replica.commit(expired(START_MS + DAY_MS).expect("the day has expired"));
     assert_eq!(notes(&room), (false, false));
+    assert_eq!(expired(START_MS), None, "a longer age brings no day back");
+    let before = rollups::expired_before(&storage, shard).expect("readable");
+    assert_eq!(before.get(), u64::from(day) * DAY_MS);
 }

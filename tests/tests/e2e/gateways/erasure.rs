@@ -145,6 +145,10 @@ async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()
     let retained = app.receive_until(r#"{"t":1}"#).await?;
     assert!(retained.iter().any(|it| it.topic == "zig/bridge/devices"), "{retained:?}");
     assert!(!retained.iter().any(|it| it.text().contains(secret)), "{retained:?}");
+    // An isolated gateway does not read that list, because another client may have retained it.
+    nodes.drover(0, &["twins", "patch", "zig", "--tags", r#"{"mqttIsolated":true}"#]).await?;
+    connect(&nodes, "zig").await?.publish("zig/b", r#"{"t":2}"#).await?;
+    assert_eq!(last_body(&admin, &format!("zig~{}", EUIS[1])).await?["t"], 1);
     let scrubbed = async || nodes.log(0).contains("erased data has been removed");
     until("the first shard is scrubbed", scrubbed, |is_done| *is_done).await;
     until("no file has the child's data", on_disk, |found| *found == [false; 2]).await;
