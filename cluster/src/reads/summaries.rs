@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::view::{Cost, Read, ReadError, ShardView};
 use crate::storage::losses::Losses;
 use crate::storage::readings::{Subject, parsing_turn};
-use crate::storage::scan::first_id;
+use crate::storage::senders::first_id;
 use crate::storage::state::{self, decoded};
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{Error, Order, at_length, keys, measured, rollups, rules};

@@ -42,7 +42,7 @@ const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
 /// Clients can cause an overload. So only this much of it counts as an outage, or they could hide silent devices for ever.
 const OUTAGE_BUDGET: Duration = Duration::from_mins(5);
 /// The first overload that begins after this time gets a new budget.
-const BUDGET_PERIOD: Duration = Duration::from_mins(60);
+const BUDGET_PERIOD: Duration = Duration::from_hours(1);
 /// A node reports overloads that add up to this time, until it has been calm for as long.
 const LASTING: Duration = Duration::from_mins(1);
 

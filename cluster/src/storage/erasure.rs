@@ -8,8 +8,8 @@ use drover_core::message::Sources;
 use drover_core::shard_operations::Erase;
 use minicbor::{Decode, Encode};
 
-use super::scan::first_id;
 use super::segments::sealed_until;
+use super::senders::first_id;
 use super::state::decoded;
 use super::{
     Batch, Error, Order, ScanLimit, Storage, Table, Write, deletions, extents, keys, manifest,

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
-use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, late_since};
+use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
 use drover_proto::record;
 
 use super::scan::for_each;
@@ -18,32 +18,6 @@ use super::{Error, Storage, Table, Write, keys};
 const GAP_MIN: u64 = 256;
 /// Beyond this many ranges, the last one grows.
 const RANGES_MAX: usize = 4_096;
-
-/// Bounds for the samples of a run that is appended at `at`. `None`: it has no late ones.
-pub(crate) fn bounds(run: &record::Run, at: LogTime) -> Option<record::Measured> {
-    let latest_ms = at.plus_ms(AHEAD_MS_MAX).get();
-    if run.source() == record::Source::Imports {
-        let times = run.messages.iter().flat_map(|message| imported_times(message));
-        let bounds =
-            times.map(|ms| (ms, ms)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
-        let (earliest_ms, latest_ms) = bounds.unwrap_or((0, latest_ms));
-        return Some(record::Measured { earliest_ms, latest_ms });
-    }
-    let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
-    let earliest = messages.filter_map(|message| late_since(message, at)).min()?;
-    Some(record::Measured { earliest_ms: earliest.get(), latest_ms })
-}
-
-/// The hub writes the bodies of imports, so each time follows these very bytes.
-fn imported_times(message: &[u8]) -> impl Iterator<Item = u64> {
-    message.split(|byte| *byte == b'{').filter_map(|object| {
-        let digits =
-            object.strip_prefix(br#""ts":"#)?.iter().take_while(|byte| byte.is_ascii_digit());
-        Some(digits.fold(0_u64, |number, digit| {
-            number.saturating_mul(10).saturating_add((digit - b'0').into())
-        }))
-    })
-}
 
 /// The keys of the list, for chunks that begin at these offsets.
 pub(super) fn keys(shard: ShardId, offsets: Range<Offset>) -> Range<Vec<u8>> {

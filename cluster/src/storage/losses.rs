@@ -17,9 +17,10 @@ use minicbor::{Decode, Encode};
 
 use super::readings::{SOURCES, Subject};
 use super::rollups::midnight;
+use super::runs::late_bounds;
 use super::scan::for_each;
 use super::state::decoded;
-use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys, late};
+use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
 use crate::wire::record::{chunk_end, decode, encode, places, source_from_record};
 
 const OF_DEVICE: u8 = 0x10;
@@ -184,7 +185,7 @@ pub(crate) fn writes(
             let source = source_from_record(run.source());
             let is_cut = thinning.is_none_or(|it| it.removes(&run.device, source));
             if is_cut && source.has_samples() && !run.messages.is_empty() {
-                let bounds = late::bounds(run, at).unwrap_or(record::Measured {
+                let bounds = late_bounds(run, at).unwrap_or(record::Measured {
                     earliest_ms: at.minus_ms(LATE_MS).get(),
                     latest_ms: at.plus_ms(AHEAD_MS_MAX).get(),
                 });

@@ -58,6 +58,7 @@ pub(crate) mod scan;
 mod scrub;
 pub mod segments;
 pub(crate) mod selection;
+pub(crate) mod senders;
 pub(crate) mod shared_subscriptions;
 pub mod shares;
 pub mod simulated;

@@ -19,7 +19,7 @@ use prost::Message as _;
 
 use super::files::{self, Checked, blocks};
 use super::scan::{for_each, id_in};
-use super::segments::seal::Encoded;
+use super::segments::encoded::Encoded;
 use super::state::decoded;
 use super::stream::between_cuts;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::readings::clock::{AHEAD_MS_MAX, late_since};
 use drover_core::stream::Stream;
 use drover_proto::record::{self, HistoryRun};
 use parking_lot::RwLock;
@@ -17,7 +18,7 @@ use tracing::warn;
 
 use super::keys::Shelf;
 use super::scan::for_each;
-use super::{Error, Order, ScanLimit, Storage, Table, Write, chunks, keys, late};
+use super::{Error, Order, ScanLimit, Storage, Table, Write, chunks, keys};
 use crate::wire::record::{places, source_from_record};
 
 /// A read of a single run decodes its whole record.
@@ -44,10 +45,36 @@ pub(crate) fn entry(chunk: &record::Chunk, first: Offset, run: &record::Run) -> 
         count: run.messages.len() as u64,
         bytes: run.messages.iter().map(|message| message.len() as u64).sum(),
         source: run.source,
-        measured: late::bounds(run, LogTime::new(chunk.at_ms)),
+        measured: late_bounds(run, LogTime::new(chunk.at_ms)),
         at_ms: chunk.at_ms,
         first: first.get(),
     }
+}
+
+/// Bounds for the samples of a run that is appended at `at`. `None`: it has no late ones.
+pub(super) fn late_bounds(run: &record::Run, at: LogTime) -> Option<record::Measured> {
+    let latest_ms = at.plus_ms(AHEAD_MS_MAX).get();
+    if run.source() == record::Source::Imports {
+        let times = run.messages.iter().flat_map(|message| imported_times(message));
+        let bounds =
+            times.map(|ms| (ms, ms)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
+        let (earliest_ms, latest_ms) = bounds.unwrap_or((0, latest_ms));
+        return Some(record::Measured { earliest_ms, latest_ms });
+    }
+    let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
+    let earliest = messages.filter_map(|message| late_since(message, at)).min()?;
+    Some(record::Measured { earliest_ms: earliest.get(), latest_ms })
+}
+
+/// The hub writes the bodies of imports, so each time follows these very bytes.
+fn imported_times(message: &[u8]) -> impl Iterator<Item = u64> {
+    message.split(|byte| *byte == b'{').filter_map(|object| {
+        let digits =
+            object.strip_prefix(br#""ts":"#)?.iter().take_while(|byte| byte.is_ascii_digit());
+        Some(digits.fold(0_u64, |number, digit| {
+            number.saturating_mul(10).saturating_add((digit - b'0').into())
+        }))
+    })
 }
 
 /// The runs of a chunk that have items, each with its first offset.

@@ -15,8 +15,8 @@ use super::changes::create;
 use super::sealed::Replica;
 use crate::storage::keys::Shelf;
 use crate::storage::runs::Listing;
-use crate::storage::scan::first_id;
 use crate::storage::segments::plan::Sealing;
+use crate::storage::senders::first_id;
 use crate::storage::{
     Batch, Error, Order, Record, ScanLimit, Storage as _, Table, Write, keys, state,
 };

@@ -5,6 +5,7 @@
 
 pub mod cut;
 mod deltas;
+pub(super) mod encoded;
 pub mod file;
 pub(super) mod history;
 pub(super) mod index;

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::Bytes;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::late_since;
@@ -13,6 +12,7 @@ use drover_core::shard_operations::{Replace, Replacement};
 use drover_proto::record;
 use prost::Message as _;
 
+pub use super::encoded::Encoded;
 use super::file::{self, File};
 use super::plan::{Job, JobKind, Sealing};
 use super::schema::Form;
@@ -52,16 +52,6 @@ impl Size {
     pub(super) fn exceeds(self, sealing: &Sealing) -> bool {
         self.bytes > sealing.bytes_max || self.parts > file::PARTS_MAX as u64
     }
-}
-
-/// New files in memory, and the operation that names them.
-#[derive(Debug, Default)]
-pub struct Encoded {
-    pub replace: Replace,
-    pub files: Vec<(FileName, Bytes)>,
-    /// What the files must give back.
-    pub(in crate::storage) messages: Vec<StoredMessage>,
-    pub(in crate::storage) days: Vec<record::Pair>,
 }
 
 /// Does a job. Success: its files are durable here. `None`: this replica is not at the job's version.
