@@ -116,7 +116,7 @@ fn heartbeat_answer(shared: &Shared, from: NodeId) -> HeartbeatAnswer {
     let node = shared.config.node;
     let wanted = shared.liveness.wanted(from);
     let disk = shared.peers.disks().spaces.lock().get(&node).copied();
-    let locks_out = shared.state::<Lockouts>().has(node) || shared.flow_control.locks_out();
+    let locks_out = shared.state::<Lockouts>().has(node) || shared.flow_control.is_overloaded();
     HeartbeatAnswer {
         wanted,
         clock: Some(shared.clock.wall()),

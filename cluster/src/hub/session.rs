@@ -523,6 +523,11 @@ impl Cluster {
         answer
     }
 
+    /// Reports that this node holds back the messages of devices. Timers on absence then stand still for ten seconds (P12).
+    pub fn note_overload(&self) {
+        self.shared.flow_control.note_overload();
+    }
+
     /// Fails if the group has answered no request for the length of a deadline.
     fn wait_for_turn(&self, shard: ShardId, lane: Lane) -> BoxFuture<'_, Result<Turn, Error>> {
         let (shared, group) = (&self.shared, self.shared.groups.group_of(shard));

@@ -39,14 +39,12 @@ const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 const UNHEARD_WAIT: Duration = Duration::from_secs(2);
 /// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
 const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
-/// Clients can cause an overload. So only this much of it counts as an outage, or they could hide silent devices for ever.
-const OUTAGE_BUDGET: Duration = Duration::from_mins(5);
-/// The first overload that begins after this time gets a new budget.
-const BUDGET_PERIOD: Duration = Duration::from_hours(1);
+/// Overloads add up for this long, or until the node is calm after that.
+const COUNTING_PERIOD: Duration = Duration::from_hours(1);
 /// A node reports overloads that add up to this time, until it has been calm for as long.
 const LASTING: Duration = Duration::from_mins(1);
 
-/// The overloads that share one budget.
+/// The overloads of one counting period.
 #[derive(Debug, Clone, Copy)]
 struct Overloads {
     first_sign: Instant,
@@ -83,7 +81,7 @@ impl FlowControl {
     pub(crate) fn note_overload(&self) {
         let (mut overloads, now) = (self.overloads.lock(), Instant::now());
         overloads.take_if(|it| {
-            it.first_sign.elapsed() >= BUDGET_PERIOD && it.last_sign.elapsed() >= LASTING
+            it.first_sign.elapsed() >= COUNTING_PERIOD && it.last_sign.elapsed() >= LASTING
         });
         let all = overloads.get_or_insert(Overloads {
             first_sign: now,
@@ -94,14 +92,9 @@ impl FlowControl {
         all.last_sign = now;
     }
 
-    /// Whether this node holds back the requests of devices.
+    /// Whether this node holds back the requests of devices. Shards record that time as an outage.
     pub(crate) fn is_overloaded(&self) -> bool {
         self.overloads.lock().is_some_and(|it| it.last_sign.elapsed() < OVERLOAD_HOLD)
-    }
-
-    /// Whether shards record the present overload as an outage.
-    pub(crate) fn locks_out(&self) -> bool {
-        self.is_overloaded() && self.overloads.lock().is_some_and(|it| it.length <= OUTAGE_BUDGET)
     }
 
     pub(crate) fn has_lasting_overload(&self) -> bool {
@@ -245,18 +238,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_endless_overload_is_an_outage_only_within_its_budget() {
+    async fn an_endless_overload_stays_an_outage_and_is_reported() {
         let flow = FlowControl::default();
-        for pause_s in [1, 30] {
+        for (pause_s, expected_s) in [(1, 7_200), (30, 2_400)] {
             let mut outage_s = 0;
             for second in 0..7_200_u64 {
                 if second.is_multiple_of(pause_s) {
                     flow.note_overload();
                 }
-                outage_s += u64::from(flow.locks_out());
+                outage_s += u64::from(flow.is_overloaded());
                 sleep(Duration::from_secs(1)).await;
             }
-            assert!((280..=300).contains(&outage_s), "{outage_s}");
+            assert_eq!(outage_s, expected_s);
             assert!(flow.has_lasting_overload());
             sleep(LASTING).await;
             assert!(!flow.has_lasting_overload());

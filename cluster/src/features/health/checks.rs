@@ -21,8 +21,7 @@ const NODE_BEHIND: Check = Check {
 const NODE_OVERLOADED: Check = Check {
     name: "node-overloaded",
     severity: Severity::High,
-    advice: "Limit the busiest senders, or add capacity. For five minutes of an overload, rules find no silent device. \
-             After that, they may report devices that only wait.",
+    advice: "Limit the busiest senders, or add capacity. Until the overload ends, rules find no silent device.",
 };
 const REPLICA_STOPPED: Check = Check {
     name: "replica-stopped",
@@ -102,7 +101,7 @@ fn reported(node: &NodeSummary) -> Vec<(Check, Option<String>)> {
     vec![
         (
             NODE_OVERLOADED,
-            is_overloaded.then(|| "is overloaded, so alarms on silence are unreliable".to_owned()),
+            is_overloaded.then(|| "is overloaded, so alarms on silence are postponed".to_owned()),
         ),
         (DATA_DAMAGED, of_table.or(of_file)),
         (REPLICA_STOPPED, stopped.map(|it| format!("has stopped its replica of {it}"))),

@@ -7,7 +7,7 @@ use drover_cluster::sessions::back_off;
 use drover_cluster::{Cluster, Error};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{StreamExt as _, TryFutureExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::timeout;
 
 use super::queues::Queues;
@@ -35,8 +35,18 @@ where
 }
 
 /// Refuses a message as busy if it waits too long for its codec. It is then neither stored nor acknowledged.
-pub(super) fn in_time<F: Future>(decoding: F) -> impl Future<Output = Result<F::Output, Error>> {
-    timeout(DECODING_MAX, decoding).map_err(|_| Error::Busy { what: "the decoder".to_owned() })
+/// Also reports an overload of the decoder, so that rules do not take the waiting devices for silent.
+pub(super) fn in_time<F: Future>(
+    cluster: &Cluster,
+    decoders: &Decoders,
+    decoding: F,
+) -> impl Future<Output = Result<F::Output, Error>> {
+    timeout(DECODING_MAX, decoding).map(move |decoded| {
+        if decoders.runner.take_overload() {
+            cluster.note_overload();
+        }
+        decoded.map_err(|_| Error::Busy { what: "the decoder".to_owned() })
+    })
 }
 
 /// Runs one request for each of many children. The results keep the order.

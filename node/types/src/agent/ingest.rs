@@ -49,8 +49,12 @@ pub async fn ingest(
     let (mut uplinks, _memory) = loop {
         let memory = cluster.lease_json(|| Holder::device(device), bytes).await?;
         let mut dialect = dialects::start(device_type, device);
-        let uplink =
-            in_time(reader.read(device_type, &tags, &mut dialect, publication.clone())).await?;
+        let uplink = in_time(
+            cluster,
+            reader.decoders,
+            reader.read(device_type, &tags, &mut dialect, publication.clone()),
+        )
+        .await?;
         let actual = uplink.footprint();
         if actual <= bytes + EXCESS_BYTES_MAX {
             break ([uplink], memory);
@@ -117,8 +121,12 @@ async fn children(
         }
         for share in &uplinks[0].shares {
             if share.child == name {
-                in_time(reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes))
-                    .await?;
+                in_time(
+                    cluster,
+                    reader.decoders,
+                    reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes),
+                )
+                .await?;
             }
         }
         stored.extend(name);

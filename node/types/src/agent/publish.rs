@@ -72,9 +72,12 @@ impl Worker {
                 turn = Instant::now();
             }
             let reader = Reader { catalog: &catalog, decoders: &self.hub.decoders, now };
-            let mut uplink =
-                in_time(reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication))
-                    .await?;
+            let mut uplink = in_time(
+                &self.hub.cluster,
+                reader.decoders,
+                reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication),
+            )
+            .await?;
             uplink.claim(&claimed);
             bytes += uplink.bytes();
             part.push(uplink);
@@ -244,7 +247,12 @@ impl Worker {
                     dialect.recall(name, reported);
                 }
                 let (child, mut writes) = (link.session.device(), Writes::default());
-                in_time(reader.write((child, &link.tags), share, publication, &mut writes)).await?;
+                in_time(
+                    cluster,
+                    reader.decoders,
+                    reader.write((child, &link.tags), share, publication, &mut writes),
+                )
+                .await?;
                 share.writes = writes;
                 // The writes have the patch now, which can be large.
                 if let Some(reported) = &mut share.reported {

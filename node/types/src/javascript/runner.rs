@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +34,7 @@ pub(crate) struct Runner {
     /// One for each identity, over all scripts: each put of a codec brings a new script.
     places: Pool,
     process: Arc<Mutex<Option<Process>>>,
+    is_overloaded: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,11 +57,20 @@ struct Output {
 
 impl Default for Runner {
     fn default() -> Self {
-        Self { places: Pool::new("codec calls", usize::MAX).with_share(1), process: Arc::default() }
+        Self {
+            places: Pool::new("codec calls", usize::MAX).with_share(1),
+            process: Arc::default(),
+            is_overloaded: AtomicBool::new(false),
+        }
     }
 }
 
 impl Runner {
+    /// Whether a call has shown an overload since the last time that this returned true.
+    pub(crate) fn take_overload(&self) -> bool {
+        self.is_overloaded.swap(false, Ordering::Relaxed)
+    }
+
     /// Returns the member `data` as JSON.
     pub(crate) async fn decode(
         &self,
@@ -123,7 +134,8 @@ impl Runner {
         input: String,
     ) -> Result<Vec<u8>, String> {
         let place = self.places.take(&sender.identity, 1).await;
-        let Admission { turn, shared_place } = script.admit(&sender).await?;
+        let Admission { turn, shared_place, shows_overload } = script.admit(&sender).await?;
+        self.is_overloaded.fetch_or(shows_overload, Ordering::Relaxed);
         let (script, process) = (Arc::clone(script), Arc::clone(&self.process));
         let (reply, result) = oneshot::channel();
         // In a task, so that a sender cannot avoid the cost by disconnecting.
