@@ -170,13 +170,23 @@ async fn send(
     })
 }
 
+/// Ends the requests after their first error. tonic would decode a refused request again at each poll.
+fn until_error<T, E>(
+    requests: impl Stream<Item = Result<T, E>> + Unpin,
+) -> impl Stream<Item = Result<T, E>> {
+    stream::try_unfold(requests, |mut requests| async move {
+        let request = requests.next().await.transpose()?;
+        Ok::<_, E>(request.map(|request| (request, requests)))
+    })
+}
+
 /// The results of a call's commands, in the order in which they finish.
 fn send_all(
     cluster: Cluster,
     requests: Streaming<SendCommandsRequest>,
     guard: Arc<Guard>,
 ) -> impl Stream<Item = Result<SendCommandsResult, Status>> + std::marker::Send {
-    let commands = requests
+    let commands = until_error(requests)
         .map_ok(|request| stream::iter(request.commands.into_iter().map(Ok::<_, Status>)))
         .try_flatten();
     let sends = commands.zip(stream::iter(0..)).map(move |(command, index)| {
@@ -193,4 +203,16 @@ fn send_all(
         }
     });
     sends.buffer_unordered(SENDS_CONCURRENCY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn no_request_is_decoded_after_a_refused_one() {
+        let mut requests = stream::iter([Ok(1), Err(2), Err(3)]);
+        assert_eq!(until_error(&mut requests).collect::<Vec<_>>().await, [Ok(1), Err(2)]);
+        assert_eq!(requests.next().await, Some(Err(3)));
+    }
 }
