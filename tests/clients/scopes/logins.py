@@ -58,6 +58,10 @@ def ordinary_devices_work():
     north.call("Devices/UpdateDevice", id="n-plain", authentication=PASSWORD)
     north.call("Twins/PatchTwin", device_id="n-plain", tags='{"deviceType": null}')
     same([publish("n-plain", topic) for topic in ("n-plain/x", "homeassistant/x")], [204, 403])
+    for floor, caller in enumerate((north, owner)):
+        tags = {**NORTH, "floor": floor}
+        caller.rest("POST /devices", [{"id": "n-plain", "importMode": "createOrUpdate", "tags": tags}])
+        same(owner.rest("GET /twins/n-plain").json()["tags"], {**tags, "mqttIsolated": True})
 
 
 def no_device_gets_a_type_with_common_topics():

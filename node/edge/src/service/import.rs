@@ -12,7 +12,8 @@ use drover_cluster::admission::Pool;
 use drover_cluster::hub::audit::current_holder;
 use drover_cluster::wire::Invalid;
 use drover_cluster::{Cluster, Error};
-use drover_core::change::{Condition, DeviceSpec, Refusal};
+use drover_core::broker::isolation;
+use drover_core::change::{Condition, DeviceSpec, Refusal, TwinUpdate};
 use drover_core::device::{Authentication, Device, Status};
 use drover_core::document::{Object, difference};
 use drover_core::firmware::reserved::without_offers;
@@ -158,7 +159,9 @@ impl Drift {
         };
         let known = without_offers(twin.desired.properties.clone());
         let desired = patch_for(&known, &entry.desired.clone().map(without_offers));
-        let patches = [patch_for(&twin.tags, &entry.tags), desired];
+        let given = entry.tags.as_ref();
+        let tags = given.and_then(|it| isolation::kept(&twin.tags, TwinUpdate::Replace, Some(it)));
+        let patches = [patch_for(&twin.tags, &tags), desired];
         let footprint = patches.iter().flatten().map(object_footprint).sum();
         Self {
             etag: twin.etag,
