@@ -499,7 +499,10 @@ async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_refused()
 
 #[tokio::test(start_paused = true)]
 async fn a_late_sample_does_not_bring_back_an_expired_hour() {
-    let nodes = sealing_with(1, |config| config.sealing.rollups_ms = 86_400_000).await;
+    let nodes = sealing_with(1, |config| config.sealing.rollups_ms = 1_000).await;
+    // Nothing expires until the node has run for that long.
+    let clock = &nodes[0].cluster.shared.clock;
+    until("days can expire", async || clock.retention_time(1_000) >= START).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     create(cluster, &pump).await;
     let body = |days: u64| format!(r#"{{"ts":{},"t":1}}"#, START.get() - days * 86_400_000);
