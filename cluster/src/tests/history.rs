@@ -510,7 +510,7 @@ async fn a_late_sample_does_not_bring_back_an_expired_hour() {
     assert_eq!(all_hours(cluster, &pump).await.len(), 1);
     let times = START.minus_ms(61 * 86_400_000)..START.plus_ms(86_400_000);
     let chart = cluster.buckets(&pump, "t", times, Grid::new(86_400_000).expect("not 0")).await;
-    assert_eq!(chart.expect("readable").buckets.len(), 1);
+    assert_eq!(chart.expect("readable").buckets.iter().map(|it| it.count).sum::<u64>(), 1);
 }
 
 #[tokio::test(start_paused = true)]
