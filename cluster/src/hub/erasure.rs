@@ -29,15 +29,25 @@ fn level_of(key: &DeviceId) -> Option<DeviceId> {
     key.as_str().strip_prefix('~').filter(|name| !name.contains('%'))?.parse().ok()
 }
 
+/// The result of [`Cluster::erase`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Erased {
+    /// The size of the erased items.
+    pub bytes: u64,
+    /// Whether the publications of others under the id have stayed.
+    pub spares_topics: bool,
+}
+
 impl Cluster {
     /// Erases the messages, events and rollups of a module, or of a device and all modules that it has ever had. The device may have
-    /// been deleted. Returns the size of the erased items.
+    /// been deleted.
     ///
     /// Success: durable on a majority. Each replica then removes the data from its disk (`controllers::scrub`).
-    pub async fn erase(&self, device: &DeviceId) -> Result<u64, Error> {
+    pub async fn erase(&self, device: &DeviceId) -> Result<Erased, Error> {
         let (shard, mut bytes) = (self.shard_of(device)?, 0);
         let mut sources = Sources::ALL;
-        if Box::pin(self.erasure_spares_topics(device)).await? {
+        let spares_topics = Box::pin(self.erasure_spares_topics(device)).await?;
+        if spares_topics {
             sources = Sources::SAMPLES.and(Sources::EVENTS);
             bytes += Box::pin(self.erase_own_publications(device)).await?;
         } else if let Some(level) = level_of(device)
@@ -51,14 +61,14 @@ impl Cluster {
                 .extend(self.read(shard, ListRemembered { device: device.clone(), after }).await?);
             after = devices.last().cloned();
             if after.is_none() {
-                return Ok(bytes);
+                return Ok(Erased { bytes, spares_topics });
             }
             bytes += self.erase_all(shard, std::mem::take(&mut devices), sources).await?;
         }
     }
 
     /// Whether the publications of others under this id stay. They go only with a device that is known to have owned its topics.
-    pub async fn erasure_spares_topics(&self, device: &DeviceId) -> Result<bool, Error> {
+    async fn erasure_spares_topics(&self, device: &DeviceId) -> Result<bool, Error> {
         self.check_unscoped()?;
         if let Some(twin) = self.last_twin(device).await? {
             return Ok(isolation::is_set(&twin.tags));

@@ -121,7 +121,7 @@ async fn an_erasure_takes_a_deleted_device_and_its_module_from_every_replica() {
     cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
     let kept = items(cluster, &other, Sources::ALL).await;
 
-    assert!(cluster.erase(&pump).await.expect("erased") > 0);
+    assert!(cluster.erase(&pump).await.expect("erased").bytes > 0);
     for Node { cluster, .. } in &nodes {
         let first = cluster.stream_state(shard).await.expect("a leader").first;
         let limits =

@@ -1,7 +1,8 @@
 //! Finds the data of a child in the stored messages of its gateway, for an erasure (`docs/decisions/0090`).
 //!
-//! A message about one child names it in a property. All others are searched: batches, lists, log lines, messages that could not
+//! A message about one child names it in a property. All others are searched: batches, lists, messages that could not
 //! be decoded, and publications of back ends. A name can be a common word, so it counts only where gateways put names.
+//! All log lines of the gateway are erased, because a line can have the data of a child without its name.
 
 use std::collections::BTreeMap;
 
@@ -90,12 +91,17 @@ impl Mentions {
         if let Some(child) = publication::child(content) {
             return if child == self.name { Left::Nothing } else { Left::All };
         }
-        let is_own = has_own_readings(content) || sent.topic.starts_with(OWN);
-        if is_own && self.address.is_none() {
-            return if sent.topic.starts_with(OWN) { self.left_of_own(sent) } else { Left::All };
+        if sent.topic.starts_with(OWN) {
+            return self.left_of_own(sent, at);
+        }
+        if has_own_readings(content) && self.address.is_none() {
+            return Left::All;
         }
         let mut levels = sent.topic.split('/');
         let verb = levels.nth(1).filter(|level| *level == BRIDGE).and(levels.next());
+        if matches!(verb, Some("logging" | "log")) && !has_own_readings(content) {
+            return Left::Nothing;
+        }
         let search = Search { mentions: self, at, verb };
         if self.topics.iter().any(|filter| topic::matches(filter, &sent.topic))
             || search.is_in(&sent.topic)
@@ -125,11 +131,20 @@ impl Mentions {
         Left::Rest(Box::new(Publication { payload: render_value(&body).into(), ..sent }))
     }
 
-    /// In a log line or a configuration, the name counts wherever it is a whole word. A false match costs no data of a sibling.
-    fn left_of_own(&self, sent: Publication) -> Left {
-        let Ok(mut body) = parse_value(&sent.payload) else { return Left::All };
-        let mut is_changed = false;
+    /// In a configuration, the name counts wherever it is a whole word. A false match costs no data of a sibling.
+    fn left_of_own(&self, sent: Publication, at: LogTime) -> Left {
+        let Ok(mut body) = parse_value(&sent.payload) else {
+            let text = String::from_utf8_lossy(&sent.payload);
+            let may_have_data = text.split('"').any(is_log)
+                || self.has_address(&text)
+                || text.contains(CONNECTOR) && self.is_word_in(&text);
+            return if may_have_data { Left::Nothing } else { Left::All };
+        };
+        let (search, mut is_changed) = (Search { mentions: self, at, verb: None }, false);
         let has_rest = self.prune_own(&mut body, &mut is_changed);
+        if self.address.is_some() && search.prune(&mut body, &mut is_changed) {
+            return Left::Nothing;
+        }
         if !is_changed {
             return Left::All;
         }
@@ -139,7 +154,8 @@ impl Mentions {
         Left::Rest(Box::new(Publication { payload: render_value(&body).into(), ..sent }))
     }
 
-    /// Removes the log lines, configurations and list entries that name the child. Returns whether more than a timestamp is left.
+    /// Removes all log lines, and the configurations and list entries that name the child.
+    /// Returns whether more than a timestamp is left.
     fn prune_own(&self, value: &mut Value, is_changed: &mut bool) -> bool {
         match value {
             Value::Array(items) => {
@@ -148,15 +164,16 @@ impl Mentions {
             }
             Value::Object(members) => {
                 members.retain(|key, it| {
-                    let is_named = (is_log(key) || key == CONNECTOR) && self.is_in_texts(it);
-                    *is_changed |= is_named;
+                    let is_erased = is_log(key) && matches!(&*it, Value::Text(_))
+                        || (is_log(key) || key == CONNECTOR) && self.is_in_texts(it);
+                    *is_changed |= is_erased;
                     if let (RESULT, Value::Object(devices)) = (key.as_str(), &mut *it) {
                         *is_changed |= devices.remove(&self.name).is_some();
                     }
                     let is_connector =
                         matches!(&*it, Value::Object(inner) if inner.contains_key(CONNECTOR));
                     let is_wrapper = key == "values" || is_connector;
-                    !is_named && (!is_wrapper || self.prune_own(it, is_changed))
+                    !is_erased && (!is_wrapper || self.prune_own(it, is_changed))
                 });
                 members.keys().any(|key| key != "ts")
             }
@@ -222,7 +239,7 @@ impl Search<'_> {
                     !(self.is_in(key) || is_sibling && self.prune(it, is_changed))
                 });
                 *is_changed |= members.len() < count;
-                let has_alias = matches!(self.verb, Some("request" | "response" | "event" | "log"))
+                let has_alias = matches!(self.verb, Some("request" | "response" | "event"))
                     && ALIAS_KEYS
                         .iter()
                         .filter_map(|key| members.get(*key)?.as_text())
@@ -234,10 +251,10 @@ impl Search<'_> {
         }
     }
 
-    /// An alias counts in a topic of the gateway, and in the quotes of a log line or an error.
+    /// An alias counts in a topic of the gateway, and in the quotes of an error.
     fn is_in(&self, text: &str) -> bool {
         let Mentions { gateway, aliases, .. } = self.mentions;
-        let has_quotes = matches!(self.verb, Some("logging" | "log" | "response"));
+        let has_quotes = self.verb == Some("response");
         let has_alias = |start: usize| {
             let (before, rest) = text.split_at(start);
             let path = rest.strip_prefix(gateway.as_str()).and_then(|it| it.strip_prefix('/'));
@@ -337,6 +354,7 @@ mod tests {
             ("v1/devices/me/attributes", r#"{"a":1}"#, "="),
             ("v1/devices/me/attributes", r#"{"M":{"configurationJson":[{"name":"a"}]}}"#, ""),
             ("v1/devices/me/attributes", r#"{"M":{"configurationJson":[{"a":"b"}]}}"#, "="),
+            ("v1/devices/me/attributes", r#"{"M":{"configurationJson":["a1, ba"]}}"#, "="),
             ("v1/devices/me/rpc/response/1", r#"{"resp":{"a":1,"b":1}}"#, r#"{"resp":{"b":1}}"#),
             ("spBv1.0/g/DCMD/n/a", "?", ""),
             ("spBv1.0/g/DCMD/n/aa", "a", "="),
@@ -351,14 +369,21 @@ mod tests {
     }
 
     #[test]
-    fn a_gateways_own_readings_lose_the_log_lines_that_name_the_child() {
+    fn a_gateway_loses_all_its_log_lines_and_keeps_its_readings() {
         for (payload, expected) in [
             (r#"[{"ts":1,"values":{"modbus_LOGS":"Tank 1: 7","LOGS":"'Tank 1' is off"}}]"#, ""),
-            (r#"[{"LOGS":"Tank 1"},{"LOGS":"Tank 2"}]"#, r#"[{"LOGS":"Tank 2"}]"#),
+            (r#"[{"LOGS":"Tank 1"},{"LOGS":"Tank 2"}]"#, ""),
+            (r#"{"modbus_LOGS":"unit 3 has answered [7]"}"#, ""),
+            (r#"{"LOGS":"unit 3 has answ"#, ""),
             (r#"{"LOGS":"Tank 1","load":3}"#, r#"{"load":3}"#),
-            (r#"{"LOGS":"Tank 10, OilTank 1","place":"Tank 1"}"#, "="),
+            (r#"{"SAWN_LOGS":7,"place":"Tank 1"}"#, "="),
         ] {
-            assert_eq!(left("Tank 1", "v1/devices/me/telemetry", payload), expected, "{payload}");
+            for name in ["Tank 1", EUI] {
+                assert_eq!(left(name, "v1/devices/me/telemetry", payload), expected, "{payload}");
+            }
+        }
+        for topic in ["gw/bridge/logging", "gw/bridge/log"] {
+            assert_eq!(left(EUI, topic, r#"{"message":"frame from 4711: [7]"}"#), "");
         }
     }
 
@@ -369,16 +394,16 @@ mod tests {
             ("gw/bridge/devices", list, r#"[{"bindings":[],"type":"light"}]"#),
             ("gw/bridge/devices", r#"[{"friendly_name":"light","ieee_address":"0x1"}]"#, "="),
             ("gw/bridge/info", r#"{"devices":{"0xEUI":{},"0x1":{}}}"#, r#"{"devices":{"0x1":{}}}"#),
-            ("gw/bridge/logging", r#"{"message":"MQTT publish: topic 'gw/light', payload"}"#, ""),
-            ("gw/bridge/logging", r#"{"message":"Failed to ping 'light'"}"#, ""),
-            ("gw/bridge/logging", r#"{"message":"topic 'gw/light 2' is a light"}"#, "="),
+            ("gw/bridge/response/a", r#"{"error":"MQTT publish: topic 'gw/light', payload"}"#, ""),
+            ("gw/bridge/response/a", r#"{"error":"Failed to ping 'light'"}"#, ""),
+            ("gw/bridge/response/a", r#"{"error":"topic 'gw/light 2' is a light"}"#, "="),
             ("gw/bridge/request/device/remove", r#"{"id":"light"}"#, ""),
             ("gw/light/set", "ON", ""),
             ("gw/Al's/set", "ON", ""),
             ("gw/light/desk/set", r#"{"id":"light","raw":"ffEUI"}"#, "="),
             ("gw/door/set", "ON", "="),
             ("gw/fan/set", "ON", "="),
-            ("gw/bridge/logging", r#"{"message":"topic 'gw/door', payload 'light'"}"#, "="),
+            ("gw/bridge/response/a", r#"{"error":"topic 'gw/door', payload 'light'"}"#, "="),
             ("gw/bridge/info", r#"{"devices":{"0x1":{"friendly_name":"light"}}}"#, "="),
             (
                 "gw/bridge/devices",

@@ -51,10 +51,10 @@ impl History for Service {
             Some(key) if module_id.is_empty() => key,
             Some(_) | None => convert::identity(&device_id, &module_id).map_err(status::of)?,
         };
-        let spares_topics =
-            self.cluster.erasure_spares_topics(&device).await.map_err(status::of)?;
+        self.cluster.check_unscoped().map_err(status::of)?;
         let copies = self.erase_from_gateway(&device).await.map_err(status::of)?;
-        let bytes = copies + self.cluster.erase(&device).await.map_err(status::of)?;
+        let erased = self.cluster.erase(&device).await.map_err(status::of)?;
+        let bytes = copies + erased.bytes;
         let files = match self.uploads.as_ref().filter(|_| !device.is_module()) {
             None => 0,
             Some(uploads) => uploads.erase(&device).await.map_err(|problem| {
@@ -64,7 +64,7 @@ impl History for Service {
         };
         let exists = self.cluster.credentials(&device).await.map_err(status::of)?.is_some();
         let mut out_of_reach = self.out_of_reach().map_err(status::of)?;
-        if spares_topics {
+        if erased.spares_topics {
             out_of_reach.push(format!("messages of other clients on the topics of {device}: erase '~{device}' to remove them"));
         }
         if let Some(gateway) = device.gateway() {

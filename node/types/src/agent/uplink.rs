@@ -58,6 +58,8 @@ pub(super) struct Uplink {
     pub(super) answers: Vec<Outgoing>,
     /// If its topic is claimable: the account whose retained message it may replace.
     replaces: Option<String>,
+    /// See [`Part::is_split`].
+    is_split: bool,
 }
 
 /// What an uplink says about one device. The fields are those of [`Part`].
@@ -107,7 +109,7 @@ impl Reader<'_> {
         publication: Publication,
     ) -> Uplink {
         let (meaning, shares, answers) = (Meaning::default(), Vec::new(), Vec::new());
-        let mut uplink = Uplink { publication, meaning, shares, answers, replaces: None };
+        let mut uplink = Uplink { publication, meaning, shares, answers, replaces: None, is_split: false };
         let Publication { sender, topic, payload, .. } = &uplink.publication;
         if !self.catalog.may_publish(kind, sender, topic) {
             uplink.meaning.is_denied = true;
@@ -216,11 +218,17 @@ impl Uplink {
     /// Adds what the sender itself stores.
     pub(super) fn write(&self, catalog: &Catalog, writes: &mut Writes) {
         let Self { publication, meaning, shares, .. } = self;
-        let mut posts = catalog.posts(&publication.sender, true, publication, meaning);
+        let readings = meaning.decoded.as_ref().filter(|_| self.is_split);
+        let raw = readings.map(|_| Meaning { decoded: None, has_readings: false, ..meaning.clone() });
+        let mut posts = catalog.posts(&publication.sender, true, publication, raw.as_ref().unwrap_or(meaning));
         for retain in posts.iter_mut().filter_map(|post| post.retain.as_mut()) {
             retain.replaces.clone_from(&self.replaces);
         }
         writes.posts.extend(posts);
+        if let Some(readings) = readings {
+            let alone = Publication { payload: readings.clone(), ..publication.clone() };
+            writes.posts.push(alone.post(None, meaning, false));
+        }
         let own = shares.iter().filter(|share| share.child.is_none());
         writes
             .reported
@@ -257,7 +265,8 @@ impl Uplink {
     }
 
     fn add_part(&mut self, part: Part) {
-        let Part { child, profile, readings, radio, reported, is_offline, reply, asks } = part;
+        let Part { child, profile, readings, radio, reported, is_offline, reply, asks, is_split } = part;
+        self.is_split |= is_split;
         let render = |json| serde_json::to_vec(&json).expect("memory does not fail");
         let mut readings = readings.map(render).map(Bytes::from);
         if readings.take_if(|json| json.len() > READINGS_BYTES_MAX).is_some() {

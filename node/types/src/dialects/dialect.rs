@@ -136,6 +136,8 @@ pub(crate) struct Part {
     pub(crate) reply: Option<Reply>,
     /// The message asks for this device's twin: see [`Dialect::answer`].
     pub(crate) asks: bool,
+    /// Stores the sender's own readings as a second message, because the erasure of any child removes the first.
+    pub(crate) is_split: bool,
 }
 
 /// Bytes for the codec of a child's type. If it has one, they replace the readings of the part.

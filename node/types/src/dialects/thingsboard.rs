@@ -145,6 +145,7 @@ fn without_children(topic: &str, payload: &[u8]) -> Option<Part> {
     if topic == TELEMETRY && has("LOGS") {
         let mut body: Json = drover_core::json::from_slice(payload).ok()?;
         part.readings = drop_logs(&mut body, &mut is_changed).then_some(body);
+        part.is_split = true;
     } else if topic == ATTRIBUTES && has(CONNECTOR) {
         let mut body = values::parse(payload).ok()?;
         for connector in body.values_mut().filter_map(Json::as_object_mut) {
