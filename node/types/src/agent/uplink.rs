@@ -109,7 +109,8 @@ impl Reader<'_> {
         publication: Publication,
     ) -> Uplink {
         let (meaning, shares, answers) = (Meaning::default(), Vec::new(), Vec::new());
-        let mut uplink = Uplink { publication, meaning, shares, answers, replaces: None, is_split: false };
+        let mut uplink =
+            Uplink { publication, meaning, shares, answers, replaces: None, is_split: false };
         let Publication { sender, topic, payload, .. } = &uplink.publication;
         if !self.catalog.may_publish(kind, sender, topic) {
             uplink.meaning.is_denied = true;
@@ -219,8 +220,10 @@ impl Uplink {
     pub(super) fn write(&self, catalog: &Catalog, writes: &mut Writes) {
         let Self { publication, meaning, shares, .. } = self;
         let readings = meaning.decoded.as_ref().filter(|_| self.is_split);
-        let raw = readings.map(|_| Meaning { decoded: None, has_readings: false, ..meaning.clone() });
-        let mut posts = catalog.posts(&publication.sender, true, publication, raw.as_ref().unwrap_or(meaning));
+        let raw =
+            readings.map(|_| Meaning { decoded: None, has_readings: false, ..meaning.clone() });
+        let mut posts =
+            catalog.posts(&publication.sender, true, publication, raw.as_ref().unwrap_or(meaning));
         for retain in posts.iter_mut().filter_map(|post| post.retain.as_mut()) {
             retain.replaces.clone_from(&self.replaces);
         }
@@ -265,7 +268,8 @@ impl Uplink {
     }
 
     fn add_part(&mut self, part: Part) {
-        let Part { child, profile, readings, radio, reported, is_offline, reply, asks, is_split } = part;
+        let Part { child, profile, readings, radio, reported, is_offline, reply, asks, is_split } =
+            part;
         self.is_split |= is_split;
         let render = |json| serde_json::to_vec(&json).expect("memory does not fail");
         let mut readings = readings.map(render).map(Bytes::from);

@@ -68,7 +68,9 @@ impl Default for Runner {
 impl Runner {
     /// Whether a call has shown an overload since the last time that this returned true.
     pub(crate) fn take_overload(&self) -> bool {
-        self.is_overloaded.swap(false, Ordering::Relaxed)
+        // Each typed message asks, and a write would move the cache line between cores.
+        self.is_overloaded.load(Ordering::Relaxed)
+            && self.is_overloaded.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the member `data` as JSON.

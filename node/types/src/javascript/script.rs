@@ -1,10 +1,12 @@
 //! A codec in JavaScript, with its queue and the penalties of its senders (`docs/decisions/0089`).
 //!
 //! An overrun counts against the sender of the input. The codec itself is never switched off, because other devices need it.
-//! The overruns of others can delay a call, but never fail it.
+//! The overruns of others can delay a proven sender, but never fail its call.
+//! The messages of a gateway are decoded in order. So a penalty fails the call of a child, because waiting would delay its siblings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,14 +16,20 @@ use drover_cluster::hub::audit::current_holder;
 use drover_core::ids::DeviceId;
 use metrics::counter;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::metrics::CODEC_OVERRUNS;
 
 /// The third overrun suspends a sender for about a minute. Good messages in between earn nothing.
 const OF_SENDER: Rate = Rate { per_second: 1.0 / 60.0, burst: 2.0 };
-/// A gateway can invent children, so it also pays for them. Its calls wait while it is in debt.
-const OF_GATEWAY: Rate = Rate { per_second: 0.5, burst: 64.0 };
+/// A gateway can invent children, so its new children share one such account. Its suspects share another.
+const OF_GATEWAY: Rate = Rate { per_second: 0.1, burst: 8.0 };
+/// The longest wait of a suspect child behind other suspects.
+const SUSPECT_PATIENCE: Duration = Duration::from_secs(1);
+/// Maximum number of children with a [`Standing`], for each gateway. Further ones stay new.
+const FAMILY_MAX: usize = 100_000;
+/// A child without a call for one to two of these periods is new again.
+const FAMILY_PERIOD: Duration = Duration::from_hours(7 * 24);
 /// If a sender's last call overran, its next one fails after it has waited for this many overruns. That limits the backlog of a
 /// codec that fails for a whole fleet.
 const OVERRUNS_AHEAD_MAX: u64 = 32;
@@ -42,7 +50,9 @@ pub struct Script {
 
 struct Penalties {
     senders: Rates,
-    gateways: Rates,
+    /// By gateway. They are separate, so that known broken children do not suspend new ones.
+    new_children: Rates,
+    suspect_children: Rates,
     records: parking_lot::Mutex<Records>,
     /// Identities without a [`Standing`] share one place in the script's queue, however many they are.
     newcomers: Arc<Mutex<()>>,
@@ -53,8 +63,18 @@ struct Penalties {
 #[derive(Default)]
 struct Records {
     identities: BTreeMap<Holder, Standing>,
-    /// The senders whose last call overran, with its time.
-    culprits: BTreeMap<Holder, Instant>,
+    /// The identities whose last own call overran.
+    culprits: BTreeSet<Holder>,
+    /// By gateway.
+    families: BTreeMap<Holder, Family>,
+}
+
+/// The children of one gateway, by the hashes of their ids, which can be long.
+struct Family {
+    hasher: RandomState,
+    /// With whether the child had a call since the last sweep.
+    children: BTreeMap<u64, (Standing, bool)>,
+    swept: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -88,6 +108,75 @@ pub(super) struct Sender {
     direction: Direction,
 }
 
+impl Standing {
+    /// `former`: the standing before a call that has kept the limits.
+    fn after_good_call(former: Option<Self>) -> Self {
+        let is_on_probation =
+            |it: &Self| matches!(it, Self::Suspect(since) if since.elapsed() < PROBATION);
+        former.filter(is_on_probation).unwrap_or(Self::Proven)
+    }
+}
+
+impl Records {
+    /// `None`: it is new, or no child.
+    fn child(&self, sender: &Sender) -> Option<Standing> {
+        let family = self.families.get(&sender.identity)?;
+        family.children.get(&family.hasher.hash_one(&sender.own)).map(|(standing, _)| *standing)
+    }
+
+    /// Invented names never displace a known child.
+    fn set_child(&mut self, sender: &Sender, standing: Standing) {
+        let now = Instant::now();
+        let new = || Family { hasher: RandomState::new(), children: BTreeMap::new(), swept: now };
+        let Family { hasher, children, swept } =
+            self.families.entry(sender.identity.clone()).or_insert_with(new);
+        if now >= *swept + FAMILY_PERIOD {
+            *swept = now;
+            children.retain(|_, (_, is_active)| std::mem::take(is_active));
+        }
+        let key = hasher.hash_one(&sender.own);
+        if children.len() < FAMILY_MAX || children.contains_key(&key) {
+            children.insert(key, (standing, true));
+        }
+    }
+}
+
+impl Penalties {
+    /// Waits for the shared place of a child. A proven child needs none, whatever its siblings do.
+    async fn place_of_child(
+        &self,
+        sender: &Sender,
+        gateway: Option<Standing>,
+    ) -> Result<Option<OwnedMutexGuard<()>>, &'static str> {
+        const NEW: &str = "the codec is suspended for new children of this gateway, because too many children break limits";
+        const SUSPECT: &str = "the codec is suspended for this child, because its input and that of others have broken limits";
+        let standing = self.records.lock().child(sender);
+        match standing {
+            Some(Standing::Proven) => Ok(None),
+            None => {
+                self.new_children.try_spend(&sender.identity, 0).map_err(|_| NEW)?;
+                Ok(self.place(gateway).await)
+            }
+            Some(Standing::Suspect(_)) => {
+                self.suspect_children.try_spend(&sender.identity, 0).map_err(|_| SUSPECT)?;
+                timeout(SUSPECT_PATIENCE, self.place(standing)).await.map_err(|_| {
+                    // The wait has delayed its siblings like an overrun.
+                    self.suspect_children.charge(&sender.identity, 1);
+                    SUSPECT
+                })
+            }
+        }
+    }
+
+    async fn place(&self, standing: Option<Standing>) -> Option<OwnedMutexGuard<()>> {
+        match standing {
+            Some(Standing::Proven) => None,
+            Some(Standing::Suspect(_)) => Some(Arc::clone(&self.suspects).lock_owned().await),
+            None => Some(Arc::clone(&self.newcomers).lock_owned().await),
+        }
+    }
+}
+
 impl Sender {
     /// In a trial or an example, the caller of the request pays, whichever device it names.
     pub(super) fn new(device: Option<&DeviceId>, direction: Direction) -> Self {
@@ -96,6 +185,10 @@ impl Sender {
             (caller, _) => (caller.clone(), caller),
         };
         Self { own, identity, direction }
+    }
+
+    fn is_child(&self) -> bool {
+        self.own != self.identity
     }
 
     /// Whether the call decodes a message that will be stored.
@@ -108,7 +201,8 @@ impl Script {
     pub(crate) fn new(source: &str) -> Self {
         let penalties = || Penalties {
             senders: Rates::new("codec overruns", OF_SENDER),
-            gateways: Rates::new("codec overruns of gateways", OF_GATEWAY),
+            new_children: Rates::new("codec overruns of new children", OF_GATEWAY),
+            suspect_children: Rates::new("codec overruns of suspect children", OF_GATEWAY),
             records: parking_lot::Mutex::default(),
             newcomers: Arc::default(),
             suspects: Arc::default(),
@@ -123,21 +217,20 @@ impl Script {
 
     /// Waits until it is the sender's turn. An error says why its call must not run. An identity must have one call here at a time.
     pub(super) async fn admit(&self, sender: &Sender) -> Result<Admission, String> {
-        let Penalties { senders, gateways, records, newcomers, suspects } = self.penalties(sender);
+        let penalties = self.penalties(sender);
+        let Penalties { senders, records, .. } = penalties;
         senders.try_spend(&sender.own, 0).map_err(|_| {
             "the codec is suspended for this sender for up to a minute, because its input keeps breaking limits"
         })?;
-        // With this patience it cannot fail.
-        gateways.spend(&sender.identity, 0, Duration::MAX).await.ok();
         let before = self.overruns.load(Ordering::Relaxed);
         let standing = records.lock().identities.get(&sender.identity).copied();
-        let shared_place = match standing {
-            Some(Standing::Proven) => None,
-            Some(Standing::Suspect(_)) => Some(Arc::clone(suspects).lock_owned().await),
-            None => Some(Arc::clone(newcomers).lock_owned().await),
+        let shared_place = if sender.is_child() {
+            penalties.place_of_child(sender, standing).await?
+        } else {
+            penalties.place(standing).await
         };
         let ahead = self.overruns.load(Ordering::Relaxed) - before;
-        if ahead >= OVERRUNS_AHEAD_MAX && records.lock().culprits.contains_key(&sender.own) {
+        if ahead >= OVERRUNS_AHEAD_MAX && records.lock().culprits.contains(&sender.own) {
             return Err("the codec breaks limits for many devices: correct it".to_owned());
         }
         let shows_overload =
@@ -157,27 +250,32 @@ impl Script {
     pub(super) fn trust(&self, sender: &Sender) {
         let mut records = self.penalties(sender).records.lock();
         records.culprits.remove(&sender.own);
-        let standing =
-            records.identities.entry(sender.identity.clone()).or_insert(Standing::Proven);
-        if matches!(*standing, Standing::Suspect(since) if since.elapsed() >= PROBATION) {
-            *standing = Standing::Proven;
+        let standing = Standing::after_good_call(records.identities.get(&sender.identity).copied());
+        records.identities.insert(sender.identity.clone(), standing);
+        if sender.is_child() {
+            let standing = Standing::after_good_call(records.child(sender));
+            records.set_child(sender, standing);
         }
     }
 
     pub(super) fn count_overrun(&self, sender: &Sender) {
-        let Penalties { senders, gateways, records, .. } = self.penalties(sender);
+        let Penalties { senders, new_children, suspect_children, records, .. } =
+            self.penalties(sender);
         counter!(CODEC_OVERRUNS).increment(1);
         self.overruns.fetch_add(1, Ordering::Relaxed);
         senders.charge(&sender.own, 1);
-        gateways.charge(&sender.identity, 1);
-        let (mut records, now) = (records.lock(), Instant::now());
-        let Records { identities, culprits } = &mut *records;
-        identities.insert(sender.identity.clone(), Standing::Suspect(now));
-        culprits.insert(sender.own.clone(), now);
-        // Children expire, because a gateway can invent any number of them.
-        if sender.own != sender.identity {
-            culprits.retain(|own, at| now < *at + PROBATION || identities.contains_key(own));
+        let (mut records, suspect) = (records.lock(), Standing::Suspect(Instant::now()));
+        records.identities.insert(sender.identity.clone(), suspect);
+        if !sender.is_child() {
+            records.culprits.insert(sender.own.clone());
+            return;
         }
+        // Both accounts pay for a proven child, so a gateway cannot prove replacements until it has paid.
+        let former = records.child(sender);
+        new_children
+            .charge(&sender.identity, u64::from(!matches!(former, Some(Standing::Suspect(_)))));
+        suspect_children.charge(&sender.identity, u64::from(former.is_some()));
+        records.set_child(sender, suspect);
     }
 
     fn penalties(&self, sender: &Sender) -> &Penalties {
@@ -215,6 +313,10 @@ mod tests {
         Sender::new(Some(device), Direction::Up)
     }
 
+    fn children(numbers: std::ops::Range<u32>) -> impl Iterator<Item = Sender> {
+        numbers.map(|number| up(&id("gateway").child(&number.to_string()).unwrap()))
+    }
+
     fn fleet(size: u32) -> impl Iterator<Item = Sender> {
         (0..size).map(|number| up(&id(&format!("pump-{number}"))))
     }
@@ -233,7 +335,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_child_is_suspended_alone_and_a_gateway_pays_for_invented_ones() {
+    async fn a_child_is_suspended_alone() {
         let script = Script::new("");
         let child = |number: u32| id("gateway").child(&number.to_string()).unwrap();
         assert_eq!(overruns(&script, (0..9).map(|_| up(&child(0)))).await, 3);
@@ -243,11 +345,47 @@ mod tests {
         }
         sleep(Duration::from_mins(1)).await;
         assert!(script.admit(&up(&child(0))).await.is_ok());
-        let senders = (1..200).map(child).chain([id("pump")]).map(|it| up(&it));
-        let began = Instant::now();
-        assert_eq!(overruns(&script, senders).await, 199 + 1);
-        assert!(began.elapsed() >= Duration::from_secs(2 * (199 - 66)));
-        assert!(script.admit(&up(&child(200))).await.is_ok(), "a sibling only waits");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hostile_children_have_a_budget_and_a_proven_sibling_does_not_wait() {
+        let (script, began) = (Script::new(""), Instant::now());
+        let [honest, new] = ["a", "b"].map(|name| up(&id("gateway").child(name).unwrap()));
+        script.trust(&honest);
+        assert_eq!(overruns(&script, children(0..1_000)).await, 9);
+        assert!(script.admit(&honest).await.unwrap().shared_place.is_none());
+        assert!(script.admit(&up(&id("gateway"))).await.is_ok());
+        assert!(began.elapsed() < Duration::from_millis(100));
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(overruns(&script, children(0..9).chain(children(0..9))).await, 9);
+        assert!(script.admit(&new).await.is_ok(), "suspects have their own account");
+        assert_eq!(overruns(&script, children(1_000..2_000)).await, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gateway_gains_no_overruns_by_proving_its_children_first() {
+        let (script, mut count) = (Script::new(""), 0);
+        for round in 0..6 {
+            for child in children(0..200 * (round + 1)) {
+                if script.admit(&child).await.is_ok() {
+                    script.trust(&child);
+                }
+            }
+            count += overruns(&script, children(0..2_000)).await;
+            sleep(PROBATION / 2).await;
+        }
+        assert_eq!(count, 200, "their debt lasts for half an hour");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn suspect_children_do_not_hold_their_gateway_behind_other_suspects() {
+        let (script, pump, began) = (Script::new(""), up(&id("pump")), Instant::now());
+        for sender in children(0..100).chain([up(&id("pump"))]) {
+            script.count_overrun(&sender);
+        }
+        let _place = script.admit(&pump).await.unwrap().shared_place;
+        assert_eq!(overruns(&script, children(0..100)).await, 0);
+        assert!(began.elapsed() <= SUSPECT_PATIENCE * 11);
     }
 
     #[tokio::test(start_paused = true)]

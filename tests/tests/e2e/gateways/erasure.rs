@@ -54,8 +54,7 @@ async fn send(nodes: &Nodes, notes: &[String; 2]) -> Result<()> {
         for topic in [format!("zig/{name}"), format!("homeassistant/sensor/{eui}/note/config")] {
             zig.send(Publish::new(&topic, body.to_string()).retained()).await?;
         }
-        let line =
-            json!({"message": format!("Received a frame from 4711: {body}")});
+        let line = json!({"message": format!("Received a frame from 4711: {body}")});
         zig.publish("zig/bridge/logging", line.to_string()).await?;
         connect(nodes, "app").await?.publish(&format!("zig/{name}/set"), note).await?;
         // The name of the first child is also a level and a key in the message for its sibling.
@@ -131,7 +130,11 @@ async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()
         }
     }
     let all = admin.all_messages().await?;
-    assert_eq!([count(&all, secret), count(&all, kept)], [0, before - 6], "but for two batches and four log lines");
+    assert_eq!(
+        [count(&all, secret), count(&all, kept)],
+        [0, before - 6],
+        "but for two batches and four log lines"
+    );
     assert_eq!(count(&telemetry(&admin, "hall").await?, "load"), 4, "its own readings stay");
     assert_eq!(in_sql(&nodes, secret).await?, [false; 2]);
     assert_eq!(in_sql(&nodes, kept).await?, [true; 2]);
