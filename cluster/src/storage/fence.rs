@@ -20,6 +20,7 @@ use std::time::Duration;
 use drover_core::ids::GroupId;
 
 use super::failure::Failure;
+use super::sectors::{self, SECTOR_BYTES};
 use super::{Error, Fence};
 
 /// Minimum time between two background writes. Acknowledgements within it are not protected against a truncated log.
@@ -32,8 +33,6 @@ const FORMAT: u8 = 6;
 const ENCRYPTED: u8 = 7;
 /// The group, then four numbers.
 const RECORD_BYTES: usize = 4 + 4 * 8;
-/// A disk writes this many bytes completely or not at all.
-const SECTOR_BYTES: usize = 512;
 const CHECKSUM_BYTES: usize = 4;
 const RECORDS_PER_SECTOR: usize = (SECTOR_BYTES - MAGIC.len() - 1 - CHECKSUM_BYTES) / RECORD_BYTES;
 
@@ -218,11 +217,9 @@ pub fn check_format(folder: &Path) -> Result<(), Error> {
     Err(Error::Unsupported { what })
 }
 
-/// The file must have this length already. Then the file system allocates nothing and changes no folder.
+/// The file must have this layout already, so its short last sector stays the same.
 fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::options().write(true).open(path)?;
-    file.write_all(bytes)?;
-    file.sync_data()
+    sectors::overwrite(path, &bytes[..bytes.len() - bytes.len() % SECTOR_BYTES])
 }
 
 /// Replaces a file as a whole: after a crash it has its old or its new content.
@@ -248,13 +245,15 @@ fn failed(path: &Path, error: &io::Error) -> Error {
     Error::Io { what: format!("the fence file {}: {error}", path.display()) }
 }
 
-/// Each sector has the magic, the format, records and a checksum. All but the last are padded with zeros before the checksum.
+/// Each sector has the magic, the format, records and a checksum. It is filled by repeating its records, and then with zeros.
+/// A short sector without records ends the file, because a direct write that reaches the end of a file is padded to a block.
 fn encode(format: u8, fences: &Fences) -> Vec<u8> {
-    let (mut bytes, mut records) = (Vec::new(), fences.iter());
-    for following in (0..fences.len().div_ceil(RECORDS_PER_SECTOR).max(1)).rev() {
+    let (mut bytes, records) = (Vec::new(), Vec::from_iter(fences));
+    let mut parts = records.chunks(RECORDS_PER_SECTOR);
+    for following in (0..=fences.len().div_ceil(RECORDS_PER_SECTOR)).rev() {
         let mut body = MAGIC.to_vec();
         body.push(b'0' + format);
-        for (group, fence) in records.by_ref().take(RECORDS_PER_SECTOR) {
+        for (group, fence) in parts.next().unwrap_or_default().iter().cycle().take(RECORDS_PER_SECTOR) {
             body.extend(group.number().to_be_bytes());
             for number in [fence.last_term, fence.last_index, fence.vote_term, fence.vote_node] {
                 body.extend(number.to_be_bytes());
@@ -379,7 +378,9 @@ mod tests {
     #[test]
     fn any_number_of_groups_is_read_back() {
         for all in (0..=40).map(|groups| fences(groups, 4)) {
-            assert_eq!(decode(&encode(ENCRYPTED, &all)), Some((ENCRYPTED, all)));
+            let bytes = encode(ENCRYPTED, &all);
+            assert_eq!(bytes.len(), all.len().div_ceil(13) * SECTOR_BYTES + 12);
+            assert_eq!(decode(&bytes), Some((ENCRYPTED, all)));
         }
     }
 

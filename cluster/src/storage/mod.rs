@@ -56,6 +56,7 @@ pub mod rules;
 pub(crate) mod runs;
 pub(crate) mod scan;
 mod scrub;
+mod sectors;
 pub mod segments;
 pub(crate) mod selection;
 pub(crate) mod senders;
