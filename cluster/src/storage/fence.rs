@@ -253,7 +253,9 @@ fn encode(format: u8, fences: &Fences) -> Vec<u8> {
     for following in (0..=fences.len().div_ceil(RECORDS_PER_SECTOR)).rev() {
         let mut body = MAGIC.to_vec();
         body.push(b'0' + format);
-        for (group, fence) in parts.next().unwrap_or_default().iter().cycle().take(RECORDS_PER_SECTOR) {
+        for (group, fence) in
+            parts.next().unwrap_or_default().iter().cycle().take(RECORDS_PER_SECTOR)
+        {
             body.extend(group.number().to_be_bytes());
             for number in [fence.last_term, fence.last_index, fence.vote_term, fence.vote_node] {
                 body.extend(number.to_be_bytes());

@@ -17,7 +17,7 @@ use minicbor::{Decode, Encode};
 
 use super::readings::{SOURCES, Subject};
 use super::rollups::midnight;
-use super::runs::late_bounds;
+use super::runs::{late_bounds, of_chunk};
 use super::scan::for_each;
 use super::state::decoded;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
@@ -179,12 +179,12 @@ pub(crate) fn writes(
                 found.entry(*owner).or_default().push((chunk_end(chunk), bounds, None));
             }
         }
-        let (mut end, at) = (Offset::new(chunk.first_offset), LogTime::new(chunk.at_ms));
-        for run in &chunk.runs {
-            end = end.plus(places(run));
+        let at = LogTime::new(chunk.at_ms);
+        for (first, run) in of_chunk(chunk) {
+            let end = first.plus(places(run));
             let source = source_from_record(run.source());
             let is_cut = thinning.is_none_or(|it| it.removes(&run.device, source));
-            if is_cut && source.has_samples() && !run.messages.is_empty() {
+            if is_cut && source.has_samples() {
                 let bounds = late_bounds(run, at).unwrap_or(record::Measured {
                     earliest_ms: at.minus_ms(LATE_MS).get(),
                     latest_ms: at.plus_ms(AHEAD_MS_MAX).get(),

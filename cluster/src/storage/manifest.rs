@@ -13,7 +13,8 @@ use super::scan::{for_each, id_in};
 use super::segments::{self, Segment};
 use super::state::{self, decoded};
 use super::{
-    Chunk, Error, Order, ScanLimit, Storage, Table, Write, extents, keys, late, rollups, stream,
+    Chunk, Error, Order, ScanLimit, Storage, Table, Write, extents, keys, late, rollups, runs,
+    stream,
 };
 use crate::wire::history::{FileKind, FileName, HistoryFile, numbered_shard};
 use crate::wire::record::{device_id, places, source_from_record};
@@ -183,12 +184,11 @@ pub fn widened_extents(
         }
     } else if let Some(part) = &replace.rollups {
         for chunk in chunks(storage, shard, &part.offsets)? {
-            let mut end = chunk.first_offset;
-            for run in chunk.runs {
-                let (first, source) = (end, source_from_record(run.source()));
-                end += places(&run);
-                if source.has_samples() && !run.messages.is_empty() {
-                    add(run.device, source, first..end, chunk.at_ms);
+            for (first, run) in runs::of_chunk(&chunk) {
+                let source = source_from_record(run.source());
+                if source.has_samples() {
+                    let offsets = first.get()..first.get() + places(run);
+                    add(run.device.clone(), source, offsets, chunk.at_ms);
                 }
             }
         }

@@ -19,7 +19,7 @@ use tracing::warn;
 use super::keys::Shelf;
 use super::scan::for_each;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, chunks, keys};
-use crate::wire::record::{places, source_from_record};
+use crate::wire::record::{chunk_end, places, source_from_record};
 
 /// A read of a single run decodes its whole record.
 const RECORD_RUNS_MAX: usize = 64;
@@ -196,8 +196,8 @@ pub(crate) struct Tail {
     pub(crate) offsets: Range<Offset>,
     /// For each shelf, in the order of offsets.
     devices: BTreeMap<String, [Vec<Packed>; 2]>,
-    /// The runs before this offset are missing, because one of their chunks is damaged.
-    unread_before: Offset,
+    /// From the first damaged chunk to the end of the last. Their runs are missing.
+    unread: Range<Offset>,
 }
 
 impl Tail {
@@ -211,7 +211,7 @@ impl Tail {
         let read = Self::read(storage, shard, &offsets);
         if let Err(error @ Error::Corrupt { .. }) = &read {
             warn!(%shard, %error, "recent messages cannot be read");
-            return Ok(Self { offsets, devices: BTreeMap::new(), unread_before: stream.next });
+            return Ok(Self::read_around_damage(storage, shard, offsets));
         }
         read
     }
@@ -219,17 +219,43 @@ impl Tail {
     fn read(storage: &dyn Storage, shard: ShardId, offsets: &Range<Offset>) -> Result<Self, Error> {
         let mut tail = Self { offsets: offsets.clone(), ..Self::default() };
         for_each(storage, Table::Stream, keys::chunks(shard, offsets), |found| {
-            let chunk = chunks::chunk(found)?;
-            for (first, run) in of_chunk(&chunk) {
-                tail.add(&run.device, entry(&chunk, first, run));
-            }
+            tail.add_chunk(&chunks::chunk(found)?);
             Ok(())
         })?;
         Ok(tail)
     }
 
-    fn covers(&self, stream: &Stream) -> bool {
-        self.unread_before <= stream.unindexed().start && stream.next <= self.offsets.end
+    /// Reads from both ends until a chunk fails. A caller that needs the rest reads it again, and gets the error.
+    fn read_around_damage(storage: &dyn Storage, shard: ShardId, offsets: Range<Offset>) -> Self {
+        let mut tail = Self { unread: offsets.clone(), offsets, devices: BTreeMap::new() };
+        while let Ok(Some(chunk)) = chunks::chunk_at(storage, shard, tail.unread.start)
+            && (tail.unread.start.next()..=tail.unread.end).contains(&chunk_end(&chunk))
+        {
+            tail.unread.start = chunk_end(&chunk);
+            tail.add_chunk(&chunk);
+        }
+        let mut later = Vec::new();
+        while let Ok(Some(chunk)) = chunks::chunk_before(storage, shard, tail.unread.end)
+            && tail.unread.contains(&Offset::new(chunk.first_offset))
+        {
+            tail.unread.end = Offset::new(chunk.first_offset);
+            later.push(chunk);
+        }
+        for chunk in later.iter().rev() {
+            tail.add_chunk(chunk);
+        }
+        tail
+    }
+
+    fn add_chunk(&mut self, chunk: &record::Chunk) {
+        for (first, run) in of_chunk(chunk) {
+            self.add(&run.device, entry(chunk, first, run));
+        }
+    }
+
+    /// The unread offsets that are neither indexed nor sealed.
+    fn unread(&self, stream: &Stream) -> Range<Offset> {
+        self.unread.start.max(stream.unindexed().start)..self.unread.end.min(stream.next)
     }
 
     /// Shows apply all runs that are not indexed. Unread chunks are tried again, because sealing may have replaced the damaged one.
@@ -240,7 +266,7 @@ impl Tail {
         stream: &Stream,
         look: impl FnOnce(&Self) -> T,
     ) -> Result<T, Error> {
-        let unread = stream.unindexed().start..self.unread_before;
+        let unread = self.unread(stream);
         if unread.is_empty() {
             return Ok(look(self));
         }
@@ -249,6 +275,9 @@ impl Tail {
             for run in shelves.iter().flatten() {
                 whole.add(device, run.unpack());
             }
+        }
+        for runs in whole.devices.values_mut().flatten() {
+            runs.sort_by_key(|run| run.unpack().first);
         }
         Ok(look(&whole))
     }
@@ -331,8 +360,19 @@ pub(super) fn tail(
     shard: ShardId,
     stream: &Stream,
 ) -> Result<SharedTail, Error> {
+    tail_if(storage, shard, stream, |tail| tail.unread(stream).is_empty())
+}
+
+/// Returns the tail of the replica if it is usable, and reads the chunks otherwise.
+fn tail_if(
+    storage: &dyn Storage,
+    shard: ShardId,
+    stream: &Stream,
+    is_usable: impl Fn(&Tail) -> bool,
+) -> Result<SharedTail, Error> {
     let shared = storage.files().tails.0.read().get(&shard).and_then(Weak::upgrade);
-    match shared.filter(|tail| tail.read().covers(stream)) {
+    let covers = |tail: &Tail| stream.next <= tail.offsets.end && is_usable(tail);
+    match shared.filter(|tail| covers(&tail.read())) {
         Some(tail) => Ok(tail),
         // The replica is not running, has just installed a snapshot, or has found a damaged chunk.
         None => Ok(Arc::new(RwLock::new(Tail::read(storage, shard, &stream.unindexed())?))),
@@ -383,7 +423,12 @@ impl<'a> Listing<'a> {
         // After a regression the periods of records overlap, so any record may have the next run.
         let is_sorted = stream.regressions.iter().all(|it| it.offset <= stream.sealed.until);
         let enough = if is_sorted { count } else { usize::MAX };
-        let (recent, from) = self.in_tail(order, enough)?;
+        let shared = tail_if(storage, shard, stream, |_| true)?;
+        let tail = shared.read();
+        // The runs before this offset are in records.
+        let from = tail.offsets.start.clamp(stream.unindexed().start, stream.next);
+        let (recent, unread) = (self.in_tail(&tail, order, enough), tail.unread(stream));
+        drop(tail);
         let needed = if order == Order::Descending { enough - recent.len() } else { enough };
         let (listed, mut found) = (stream.sealed.until.get()..from.get(), BTreeMap::new());
         if needed > 0 && !listed.is_empty() {
@@ -398,17 +443,37 @@ impl<'a> Listing<'a> {
             })?;
         }
         found.extend(recent.into_iter().map(|run| (place(&run), run)));
+        if !unread.is_empty() {
+            let page = take(found.keys().copied(), order, count);
+            let searched = match (page.last().filter(|_| page.len() == count), order) {
+                (Some(last), Order::Ascending) => left.start..*last,
+                (Some(last), Order::Descending) => *last..left.end,
+                (None, _) => left.clone(),
+            };
+            if !is_sorted || self.may_overlap(&unread, &searched) {
+                let rest = self.in_tail(&Tail::read(storage, shard, &unread)?, order, enough);
+                found.extend(rest.into_iter().map(|run| (place(&run), run)));
+            }
+        }
         Ok(take(found.into_values(), order, count))
     }
 
-    /// Also returns the offset before which the runs are in records.
-    fn in_tail(&self, order: Order, count: usize) -> Result<(Vec<HistoryRun>, Offset), Error> {
-        let shared = tail(self.storage, self.shard, self.stream)?;
-        let tail = shared.read();
-        let from = tail.offsets.start.clamp(self.stream.unindexed().start, self.stream.next);
+    fn in_tail(&self, tail: &Tail, order: Order, count: usize) -> Vec<HistoryRun> {
         let runs = tail.runs(self.stream, self.device, self.shelf).iter().map(Packed::unpack);
-        let runs = take(runs.filter(|run| self.left.contains(&place(run))), order, count);
-        Ok((runs, from))
+        take(runs.filter(|run| self.left.contains(&place(run))), order, count)
+    }
+
+    /// Whether unread chunks may have runs at these places. Without a regression, their unsealed neighbours bound their stamps.
+    fn may_overlap(&self, unread: &Range<Offset>, searched: &Range<Place>) -> bool {
+        let unsealed = self.stream.sealed.until.get()..self.stream.next.get();
+        let stamp = |found: Result<Option<record::Chunk>, Error>| {
+            let chunk = found.ok().flatten()?;
+            unsealed.contains(&chunk.first_offset).then_some(LogTime::new(chunk.at_ms))
+        };
+        let before = stamp(chunks::chunk_before(self.storage, self.shard, unread.start));
+        let after = stamp(chunks::chunk_at(self.storage, self.shard, unread.end));
+        before.is_none_or(|at| (at, unread.start) < searched.end)
+            && after.is_none_or(|at| searched.start < (at, unread.end))
     }
 }
 

@@ -19,7 +19,9 @@ pub(super) fn overwrite(path: &Path, sectors: &[u8]) -> io::Result<()> {
     file.write_all(aligned)?;
     match path.parent() {
         // The sectors are in the disk's cache, which any sync flushes here. A sync of the file would also write its inode.
-        Some(folder) if is_direct && is_ext4_without_journal(&file) => File::open(folder)?.sync_data(),
+        Some(folder) if is_direct && is_ext4_without_journal(&file) => {
+            File::open(folder)?.sync_data()
+        }
         Some(_) | None => file.sync_data(),
     }
 }
@@ -46,7 +48,8 @@ fn is_ext4_without_journal(file: &File) -> bool {
         let device = file.metadata().ok()?.dev() as rustix::fs::Dev;
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
         let disk = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-        fs::read_to_string(Path::new("/sys/fs/ext4").join(disk.file_name()?).join("journal_task")).ok()
+        fs::read_to_string(Path::new("/sys/fs/ext4").join(disk.file_name()?).join("journal_task"))
+            .ok()
     };
     journal_task().is_some_and(|task| task.trim() == "<none>")
 }

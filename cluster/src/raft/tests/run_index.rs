@@ -179,9 +179,15 @@ async fn a_replica_starts_with_a_damaged_chunk_and_lists_no_partial_history() {
     let send =
         |count: usize| Change::Device(id("pump"), telemetry(Sender::Request(Etag::new(1)), count));
     for replica in &mut replicas {
-        replica.apply_all(vec![Change::Device(id("pump"), create()), send(1)]).await;
+        replica.at = 10_000_000;
+        replica.apply(Change::Device(id("pump"), create())).await;
+        for _ in 0..4 {
+            replica.at += 1_000;
+            replica.apply(send(1)).await;
+        }
     }
-    let (storage, key) = (replicas[1].storage.clone(), keys::chunk(SHARD, Offset::default()));
+    let sent = replicas[0].page(Offset::default(), usize::MAX, Sources::TELEMETRY).messages;
+    let (storage, key) = (replicas[1].storage.clone(), keys::chunk(SHARD, sent[2].offset));
     let intact = storage.get(Table::Stream, &key).expect("readable");
     let store = |value: Option<Bytes>| {
         let writes = vec![Write::set(Table::Stream, key.clone(), value)];
@@ -190,13 +196,29 @@ async fn a_replica_starts_with_a_damaged_chunk_and_lists_no_partial_history() {
     store(Some(Bytes::from_static(b"\xff")));
     for replica in &mut replicas {
         replica.restart();
+        replica.at += 1_000;
         replica.apply(send(1)).await;
     }
     let (stream, ever) = (replicas[1].stream(), LogTime::default()..LogTime::new(u64::MAX));
-    let listed = Listing::new(&storage, SHARD, &stream, &pump, Shelf::Telemetry, ever).newest(9);
-    assert!(matches!(listed, Err(Error::Corrupt { .. })), "{listed:?}");
+    let listing = |times| Listing::new(&storage, SHARD, &stream, &pump, Shelf::Telemetry, times);
+    let reads = || {
+        [
+            listing(ever.clone()).newest(2),
+            listing(ever.clone()).next_page(2),
+            listing(ever.start..sent[1].at).newest(9),
+            listing(sent[3].at.plus_ms(1)..ever.end).next_page(9),
+            // These need the damaged chunk.
+            listing(ever.clone()).newest(3),
+            listing(ever.clone()).next_page(3),
+            listing(sent[2].at..sent[3].at).newest(9),
+        ]
+    };
+    let damaged = reads();
+    assert!(damaged[4..].iter().all(|it| matches!(it, Err(Error::Corrupt { .. }))), "{damaged:?}");
 
     store(intact);
+    assert_eq!(damaged[..4], reads()[..4]);
+    assert_eq!(reads().map(|runs| runs.expect("readable").len()), [2, 2, 1, 1, 3, 3, 1]);
     for replica in &mut replicas {
         replica.apply_all(vec![send(1); 2_048]).await;
         assert!(replica.stream().unindexed().is_empty());
