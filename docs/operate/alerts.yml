@@ -34,6 +34,13 @@ groups:
           summary: "{{ $labels.instance }} has stopped a replica whose data it cannot trust"
           action: "Check the disk, then drover cluster rebuild."
 
+      - alert: DroverDownlinkOverwritten
+        expr: increase(drover_types_queue_conflicts_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} may have removed another sender's downlink at The Things Stack"
+          action: "Its log names the sensor. See docs/guides/devices/ttn.md."
+
       - alert: DroverStorageFailed
         expr: drover_storage_failures_total > 0
         labels: { severity: critical }

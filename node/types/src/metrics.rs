@@ -9,6 +9,8 @@ drover_cluster::declare_metrics! {
     pub const CHILDREN_CREATED: Counter = "drover_types_children_created_total";
     /// Messages of gateways with data of a child that is disabled or cannot be created.
     pub const CHILDREN_REFUSED: Counter = "drover_types_children_refused_total";
+    /// Withdrawals at The Things Stack that may have removed the downlink of another sender.
+    pub const QUEUE_CONFLICTS: Counter = "drover_types_queue_conflicts_total";
     /// Starts of the process that runs JavaScript codecs.
     pub const DECODER_STARTS: Counter = "drover_types_decoder_starts_total";
 }

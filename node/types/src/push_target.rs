@@ -5,13 +5,17 @@
 use drover_core::definitions::{Members, violation};
 use drover_core::document::{Object, Value, Violation};
 use drover_core::ids::{DeviceId, LogTime};
+use metrics::counter;
 
+use crate::metrics::QUEUE_CONFLICTS;
 use crate::rows::{parsed, within};
 
 const SETTINGS: &str = "settings";
 const DOWNLINKS: &str = "downlinks";
 const KEY: &str = "key";
 const MARK: &str = "drover:";
+const EXPIRY_ADVICE: &str = "give best-effort (any sensor, but a command can run late after an \
+    outage of the hub) or strict (never late, but only sensors of class C get commands)";
 /// The reported properties that name a sensor at the server.
 pub(crate) const IDS: [&str; 2] = ["applicationId", "deviceId"];
 
@@ -23,6 +27,8 @@ pub struct PushTarget {
     pub url: String,
     pub webhook: String,
     pub key: String,
+    /// A command is posted only if the server itself will not transmit it after its expiry.
+    pub is_strict: bool,
 }
 
 impl PushTarget {
@@ -47,6 +53,11 @@ impl PushTarget {
         mark.strip_prefix(MARK)?.rsplitn(3, ':').nth(2)
     }
 
+    /// Counts a withdrawal that may have removed the downlink of another sender.
+    pub fn count_conflict() {
+        counter!(QUEUE_CONFLICTS).increment(1);
+    }
+
     pub(crate) fn of(document: &Object) -> Result<Option<Self>, Violation> {
         given(document).map(|it| within("settings.downlinks", it, Self::read)).transpose()
     }
@@ -59,13 +70,18 @@ impl PushTarget {
         };
         let url = text("url", is_url, "give a URL such as https://eu1.cloud.thethings.network")?;
         let webhook = text("webhook", is_id, "give the id of the webhook")?;
-        let key =
-            text(KEY, is_printable, "give an API key that may read traffic and write downlinks")?;
+        let key = text(
+            KEY,
+            is_printable,
+            "give an API key that may view devices, read traffic and write downlinks",
+        )?;
+        let expiry = text("expiry", |it| matches!(it, "strict" | "best-effort"), EXPIRY_ADVICE)?;
+        let is_strict = expiry == "strict";
         let id = |text: &str| text.parse::<DeviceId>().map_err(|wrong| wrong.to_string());
         let device = parsed(&mut members, "device", id)?;
         let device = device.ok_or_else(|| violation("device", "give the id of the gateway"))?;
         members.end()?;
-        Ok(Self { device, url: url.trim_end_matches('/').to_owned(), webhook, key })
+        Ok(Self { device, url: url.trim_end_matches('/').to_owned(), webhook, key, is_strict })
     }
 }
 

@@ -349,7 +349,7 @@ async fn lorawan_sensors_use_the_codecs_of_their_own_types() -> Result<()> {
 async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
     let ttn = json!({
         "dialect": "ttn", "own": ["{device}/#"], "children": {},
-        "settings": {"downlinks": {"device": "things", "url": "http://127.0.0.1:1", "webhook": "hub", "key": "NNSXS.K"}},
+        "settings": {"downlinks": {"device": "things", "url": "http://127.0.0.1:1", "webhook": "hub", "key": "NNSXS.K", "expiry": "best-effort"}},
     });
     broker::create_device(nodes, "things", "ttn").await?;
     let sensor = things_stack::SENSOR;

@@ -2,21 +2,23 @@
 //!
 //! A downlink carries the mark of its command. So the queue and the mailbox are the only durable state: a marked downlink whose
 //! command is not open is withdrawn. A command is posted only to an empty queue, and is complete once it has left the queue.
-//! A command that may have reached the queue is never posted again, because the server may have transmitted it.
+//! A command that may have reached the queue is posted again only if the server has transmitted nothing since.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drover_cluster::{Cluster, Error};
 use drover_core::change::Refusal;
+use drover_core::documents::iso_time;
 use drover_core::ids::{CommandSequence, DeviceId, LogTime, SessionEpoch};
 use drover_core::mailbox::{Command, Handover, Remark};
 use drover_core::operations::{ConcludeCommand, HandOverCommand};
 use drover_types::PushTarget;
 use reqwest::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +37,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const ROUTINE_GAP: Duration = Duration::from_millis(200);
 /// The server takes downlinks out of the queue for a moment when it encrypts them again.
 const REQUEUE_TIME: Duration = Duration::from_millis(500);
+/// How long a downlink must be missing before it counts as lost. The server may still be working on it.
+const SETTLE_MS: u64 = 5_000;
+/// From a strict post to its transmission. The server demands half of the sensor's receive delay, which is at most 15 s.
+const LEAD_MS: u64 = 10_000;
 const SENSORS_AT_ONCE: usize = 32;
+
+const DROPPED: &str = "The Things Stack dropped the downlink without transmitting it";
+const NOT_STRICT: &str = "a strict expiry needs a sensor of class C, a key that may view it, and \
+    13 s to live: otherwise set the type's downlinks.expiry to best-effort";
 
 /// The encoded commands of one sensor, by mark.
 type Bodies = BTreeMap<String, Bytes>;
@@ -60,9 +70,18 @@ struct Sensor {
     posted: Option<String>,
     /// The delivery that is marked as unconfirmed, but is known not to have reached the queue.
     unsent: Option<(CommandSequence, SessionEpoch)>,
+    trace: Option<Trace>,
     /// The command whose end cuts the pause short.
     watched: Option<CommandSequence>,
     pause: Duration,
+}
+
+/// The last post, until its outcome is known.
+struct Trace {
+    mark: String,
+    /// The sensor's transmissions before the post.
+    history: String,
+    missing_since: Option<LogTime>,
 }
 
 impl Sensors {
@@ -82,6 +101,7 @@ impl Sensors {
                 address: None,
                 posted: None,
                 unsent: None,
+                trace: None,
                 watched: None,
                 pause: PAUSE_MIN,
             };
@@ -214,6 +234,7 @@ impl Sensor {
             self.commands().await?;
             return Ok(());
         };
+        let now = self.all.cluster.now();
         // The queue comes first, so the mailbox has seen the command of each downlink.
         let listed = self.queue(&address).await;
         let (mut commands, bodies) = self.commands().await?;
@@ -221,6 +242,9 @@ impl Sensor {
             Ok(queue) => queue,
             Err(failure) => return self.unlisted(failure, &commands).await,
         };
+        if self.follow_post(&address, &queue, &commands, now).await?.is_break() {
+            return Ok(());
+        }
         if self.has_left(&queue) {
             if let Some(index) = commands.iter().position(|it| Some(self.mark(it)) == self.posted) {
                 self.conclude(&commands.remove(index), Remark::Unconfirmed).await?;
@@ -229,6 +253,7 @@ impl Sensor {
         }
         commands.retain(|it| self.all.is_open(it));
         let count = queue.len();
+        let last = queue.iter().filter_map(|it| it["f_cnt"].as_u64()).max().unwrap_or(0);
         queue.retain(|it| mark_in(it).is_none_or(|mark| self.find(&commands, mark).is_some()));
         // Set before the withdrawal. If its answer is lost, the missing downlink must not count as transmitted.
         self.posted = queue.iter().find_map(mark_in).map(str::to_owned);
@@ -236,7 +261,7 @@ impl Sensor {
         self.watched = posted.map(|command| command.sequence);
         let is_empty = queue.is_empty();
         if queue.len() < count {
-            self.all.server.keep(&address, queue).await?;
+            self.all.server.keep(&address, queue, last).await?;
         }
         commands.retain(|it| {
             !may_be_posted(it)
@@ -245,6 +270,43 @@ impl Sensor {
         let next = commands.iter().find_map(|it| Some((it, bodies.get(&self.mark(it))?.clone())));
         let Some((command, body)) = next.filter(|_| is_empty) else { return Ok(()) };
         self.post(&address, command, body).await
+    }
+
+    /// Finds out why the last post is not in the queue that was listed at `now`. `Break`: the step must end here.
+    async fn follow_post(
+        &mut self,
+        address: &Address,
+        queue: &[Value],
+        commands: &[Command],
+        now: LogTime,
+    ) -> Result<ControlFlow<()>, Failure> {
+        let mark = self.trace.as_ref().map(|it| it.mark.clone()).unwrap_or_default();
+        let command = self.find(commands, &mark);
+        let Some((command, trace)) = command.zip(self.trace.as_mut()) else {
+            return Ok(ControlFlow::Continue(()));
+        };
+        if queue.iter().any(|it| mark_in(it) == Some(mark.as_str())) {
+            trace.missing_since = None;
+            return Ok(ControlFlow::Continue(()));
+        }
+        let history =
+            self.all.server.radio(address).await?.map(|it| it.history).unwrap_or_default();
+        if history == trace.history {
+            if now < trace.missing_since.get_or_insert(now).plus_ms(SETTLE_MS) {
+                self.pause = Duration::from_millis(SETTLE_MS);
+                return Ok(ControlFlow::Break(()));
+            }
+            if self.posted.as_ref() == Some(&mark) {
+                self.conclude(command, Remark::Reason(DROPPED.to_owned())).await?;
+                (self.posted, self.pause) = (None, PAUSE_MIN);
+                return Ok(ControlFlow::Break(()));
+            }
+            (self.unsent, self.pause) = (Some((command.sequence, epoch_of(command)?)), PAUSE_MIN);
+        } else if history.contains(&mark) {
+            self.posted = Some(mark);
+        }
+        self.trace = None;
+        Ok(ControlFlow::Continue(()))
     }
 
     async fn queue(&self, address: &Address) -> Result<Vec<Value>, Failure> {
@@ -292,17 +354,36 @@ impl Sensor {
         if !command.is_locked() || !self.all.cluster.leads(&self.id) {
             return Ok(());
         }
+        let radio = self.all.server.radio(to).await?;
+        if !self.all.is_open(command) {
+            return Ok(());
+        }
+        let body = if self.all.server.target.is_strict {
+            let is_class_c = radio.as_ref().is_some_and(|it| it.is_class_c);
+            scheduled(&body, self.all.cluster.now(), command.expires).filter(|_| is_class_c)
+        } else {
+            Some(body)
+        };
+        let Some(body) = body else {
+            self.conclude(command, Remark::Reason(NOT_STRICT.to_owned())).await?;
+            self.pause = PAUSE_MIN;
+            return Ok(());
+        };
+        let mark = self.mark(command);
+        let trace = radio.map(|it| Trace { mark, history: it.history, missing_since: None });
         let (epoch, sequence) = (epoch_of(command)?, command.sequence);
         let request = HandOverCommand { epoch, sequence, handover: Handover::Repeatable };
         self.unsent = Some((sequence, epoch));
         self.all.cluster.ask(&self.id, request).await?;
         self.watched = Some(sequence);
         match self.all.server.push(to, body).await {
-            Ok(()) => (self.posted, self.unsent) = (Some(self.mark(command)), None),
+            Ok(()) => {
+                (self.posted, self.unsent, self.trace) = (Some(self.mark(command)), None, trace);
+            }
             Err(Failure::Refused(_, why)) => self.conclude(command, Remark::Reason(why)).await?,
             Err(busy @ Failure::Busy(_)) => return Err(busy),
             Err(outage @ Failure::Outage(_)) => {
-                self.unsent = None;
+                (self.unsent, self.trace) = (None, trace);
                 return Err(outage);
             }
         }
@@ -327,6 +408,15 @@ impl Sensor {
         let name = self.id.child_name().unwrap_or_default();
         PushTarget::mark(&name, command.sequence.get(), command.expires)
     }
+}
+
+/// Adds the only time at which the server may transmit the downlink. `None`: the command expires too soon.
+fn scheduled(body: &[u8], now: LogTime, expires: LogTime) -> Option<Bytes> {
+    let at = now.plus_ms(LEAD_MS);
+    let mut body: Value = drover_core::json::from_slice(body).ok()?;
+    let downlink = body.pointer_mut("/downlinks/0")?.as_object_mut()?;
+    downlink.insert("class_b_c".to_owned(), json!({ "absolute_time": iso_time(at) }));
+    (at.plus_ms(MARGIN_MS) <= expires).then(|| body.to_string().into())
 }
 
 fn may_be_posted(command: &Command) -> bool {

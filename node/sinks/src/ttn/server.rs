@@ -1,4 +1,4 @@
-//! The requests to the application server of The Things Stack.
+//! The requests to the application server and the network server of The Things Stack.
 
 use std::fmt;
 
@@ -9,11 +9,12 @@ use drover_types::PushTarget;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use serde_json::{Value, json};
+use tracing::{info, warn};
 
 use crate::ANSWER_TIMEOUT;
 use crate::webhook::{beginning, client_builder};
 
-const QUEUE_BYTES_MAX: usize = 1024 * 1024;
+const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// The ids of an application and of a sensor in it.
 pub(super) type Address = [String; 2];
@@ -27,9 +28,16 @@ pub(super) enum Failure {
     Outage(String),
 }
 
+/// The network server's state of a sensor.
+pub(super) struct Radio {
+    pub(super) is_class_c: bool,
+    /// Changes with each transmission. It contains the correlation ids of the last one.
+    pub(super) history: String,
+}
+
 pub(super) struct Server {
     client: Client,
-    target: PushTarget,
+    pub(super) target: PushTarget,
 }
 
 impl Server {
@@ -39,29 +47,55 @@ impl Server {
     }
 
     pub(super) async fn queue(&self, address: &Address) -> Result<Vec<Value>, Failure> {
+        let body = self.get("as", address, "/down").await?;
+        Ok(body["downlinks"].as_array().cloned().unwrap_or_default())
+    }
+
+    /// `None`: the sensor has no session, the key may not view it, or the network server has another address.
+    pub(super) async fn radio(&self, address: &Address) -> Result<Option<Radio>, Failure> {
+        let mask = "?field_mask=session.dev_addr,mac_state.device_class,mac_state.recent_downlinks";
+        let body = match self.get("ns", address, mask).await {
+            Err(Failure::Refused(..)) => return Ok(None),
+            body => body?,
+        };
+        let state = &body["mac_state"];
+        Ok(body["session"]["dev_addr"].as_str().map(|session| Radio {
+            is_class_c: state["device_class"] == "CLASS_C",
+            history: format!("{session}{}", state["recent_downlinks"]),
+        }))
+    }
+
+    /// The `f_cnt` of the last downlink that any sender has queued.
+    async fn frame_counter(&self, address: &Address) -> Option<u64> {
+        let body = self.get("as", address, "?field_mask=session.last_a_f_cnt_down").await.ok()?;
+        body["session"]["last_a_f_cnt_down"].as_u64()
+    }
+
+    async fn get(&self, component: &str, address: &Address, rest: &str) -> Result<Value, Failure> {
         let ([application, device], url) = (address, &self.target.url);
-        let url = format!("{url}/api/v3/as/applications/{application}/devices/{device}/down");
+        let url =
+            format!("{url}/api/v3/{component}/applications/{application}/devices/{device}{rest}");
         let (mut answer, mut bytes) = (self.send(self.client.get(url)).await?, Vec::new());
         while let Some(chunk) = answer.chunk().await? {
             bytes.extend_from_slice(&chunk);
-            if bytes.len() > QUEUE_BYTES_MAX {
-                return Err(Failure::Outage("the sensor's queue is too long".to_owned()));
+            if bytes.len() > ANSWER_BYTES_MAX {
+                return Err(Failure::Outage("the server's answer is too long".to_owned()));
             }
         }
-        let body: Value = drover_core::json::from_slice(&bytes)
-            .map_err(|_| Failure::Outage("the sensor's queue is not JSON".to_owned()))?;
-        Ok(body["downlinks"].as_array().cloned().unwrap_or_default())
+        drover_core::json::from_slice(&bytes)
+            .map_err(|_| Failure::Outage("the server's answer is not JSON".to_owned()))
     }
 
     pub(super) async fn push(&self, address: &Address, body: Bytes) -> Result<(), Failure> {
         self.post(address, "push", body).await
     }
 
-    /// Leaves only these listed downlinks in the queue. If the server refuses one of them, the queue is emptied.
+    /// Leaves only these listed downlinks in the queue. `last` is the highest `f_cnt` in the whole list.
     pub(super) async fn keep(
         &self,
         address: &Address,
         mut kept: Vec<Value>,
+        last: u64,
     ) -> Result<(), Failure> {
         // The list has both forms of a payload, and the formatter must not run again.
         for downlink in kept.iter_mut().filter_map(Value::as_object_mut) {
@@ -69,12 +103,29 @@ impl Server {
                 downlink.remove("decoded_payload");
             }
         }
-        let body = json!({ "downlinks": kept }).to_string();
-        let replaced = self.post(address, "replace", body.into()).await;
-        if kept.is_empty() || !matches!(replaced, Err(Failure::Refused(..))) {
+        info!(?address, "withdrawing a downlink from The Things Stack");
+        let mut replaced = self.post(address, "replace", body_of(&kept)).await;
+        let mut is_intact = true;
+        if !kept.is_empty() && matches!(replaced, Err(Failure::Refused(..))) {
+            // One invalid downlink must neither prevent the withdrawal nor take the others with it.
+            replaced = self.post(address, "replace", body_of(&[])).await;
+            for downlink in kept.chunks(1) {
+                is_intact &=
+                    replaced.is_ok() && self.push(address, body_of(downlink)).await.is_ok();
+            }
+        }
+        if matches!(replaced, Err(Failure::Refused(..) | Failure::Busy(_))) {
             return replaced;
         }
-        self.post(address, "replace", Bytes::from_static(br#"{"downlinks":[]}"#)).await
+        // Each queued downlink takes a number, so a higher one shows a downlink that was not listed.
+        let expected = last..=last.saturating_add(kept.len() as u64);
+        let counter = self.frame_counter(address).await;
+        is_intact &= counter.is_some_and(|it| expected.contains(&it));
+        if !is_intact {
+            PushTarget::count_conflict();
+            warn!(?address, ?counter, "a withdrawal may have removed another sender's downlink");
+        }
+        replaced
     }
 
     async fn post(&self, address: &Address, verb: &str, body: Bytes) -> Result<(), Failure> {
@@ -101,6 +152,10 @@ impl Server {
         }
         Err(Failure::Outage(problem))
     }
+}
+
+fn body_of(downlinks: &[Value]) -> Bytes {
+    json!({ "downlinks": downlinks }).to_string().into()
 }
 
 /// The mark of the command that a downlink carries. The server adds correlation ids of its own.
