@@ -98,7 +98,7 @@ impl ShardState {
     pub(crate) fn load(&mut self) -> Result<(), Error> {
         self.held.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
-        self.stream = state::stream(&*self.storage, self.shard)?;
+        self.stream = state::stream_with_outages(&*self.storage, self.shard)?;
         self.outage_lists = state::outage_lists(&*self.storage, self.shard)?.unwrap_or_default();
         self.index.load(&*self.storage, &self.stream)?;
         self.source_ends.load(self.stream.next);

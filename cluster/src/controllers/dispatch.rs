@@ -116,12 +116,14 @@ fn heartbeat_answer(shared: &Shared, from: NodeId) -> HeartbeatAnswer {
     let node = shared.config.node;
     let wanted = shared.liveness.wanted(from);
     let disk = shared.peers.disks().spaces.lock().get(&node).copied();
-    let locks_out = shared.state::<Lockouts>().has(node) || shared.flow_control.is_overloaded();
+    let locks_out = shared.state::<Lockouts>().is_total(node);
+    let unheard = shared.flow_control.unheard();
     HeartbeatAnswer {
         wanted,
         clock: Some(shared.clock.wall()),
         disk,
         locks_out: locks_out.then_some(true),
+        unheard: (!unheard.is_empty()).then_some(unheard),
     }
 }
 

@@ -337,9 +337,13 @@ impl Cluster {
             let _share = self.share_of(&self.back_ends().requests).await?;
             // The messages of a session pass no actor. So `Busy` is about the hub, and not about one device.
             let is_of_session = is_of_device && entry.device.is_none();
+            let note_held = || {
+                self.shared.flow_control.note_overload();
+                self.shared.flow_control.note_unheard(shard);
+            };
             let note_busy = |error: &Error| {
                 if is_of_session && matches!(error, Error::Busy { .. }) {
-                    self.shared.flow_control.note_overload();
+                    note_held();
                 }
             };
             let _permit = self.enter(entry.encoded.len()).inspect_err(note_busy)?;
@@ -349,8 +353,12 @@ impl Cluster {
             if is_of_session && self.shared.flow_control.is_overloaded() {
                 deadline += 2 * self.shared.config.limits.deadline;
             }
-            let done =
-                self.shared.router.ask_leader(address(shard), &request, deadline, here).await;
+            let on_held = is_of_session.then_some::<&(dyn Fn() + Sync)>(&note_held);
+            let done = self
+                .shared
+                .router
+                .ask_leader(address(shard), &request, deadline, on_held, here)
+                .await;
             done.inspect_err(note_busy)
         })
     }

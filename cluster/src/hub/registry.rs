@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::{OpenSession, Session};
 use crate::reads::devices::{GetCredentials, GetDevice, GetTwin, ListDevices, ListModules};
+use crate::storage::state;
 
 /// A page of devices, in the order of shards and then ids.
 #[derive(Debug, Clone)]
@@ -26,6 +27,23 @@ impl Cluster {
     pub async fn credentials(&self, device: &DeviceId) -> Result<Option<Device>, Error> {
         let shard = self.shard_of(device)?;
         self.with_permit(shard, || self.read(shard, GetCredentials(device.clone()))).await
+    }
+
+    /// The same for a client that only claims to be the device. A long wait is an outage of the shard (P12), unless this node's
+    /// replica has no identity that `fits` the client's credential.
+    pub async fn claimed_credentials(
+        &self,
+        device: &DeviceId,
+        fits: &(dyn Fn(&Device) -> bool + Sync),
+    ) -> Result<Option<Device>, Error> {
+        let shard = self.shard_of(device)?;
+        let claim = || {
+            let known =
+                self.local_store(shard).and_then(|it| state::device(it, shard, device).ok());
+            let may_be_true = known.is_none_or(|identity| identity.as_ref().is_some_and(fits));
+            if may_be_true { vec![shard] } else { Vec::new() }
+        };
+        self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
     }
 
     /// Makes a connection the live one of its device and ends the former one. Success: the epoch is durable on a majority.

@@ -3,6 +3,8 @@
 //! If a connection ends without closing its session, the drop removes the session from this node and commits its end in the
 //! background. If that fails, the shard's leader learns of the end from this node's next announcement (`sessions`).
 
+use std::future::ready;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -36,7 +38,7 @@ use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
 use crate::sessions::commit_delay::Recency;
-use crate::sessions::flow_control::{Lane, Turn};
+use crate::sessions::flow_control::{Lane, Turn, UNHEARD_WAIT};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
 use crate::wire::publication::isolate;
@@ -53,6 +55,9 @@ const CLOSE_PAUSE: Duration = Duration::from_millis(500);
 const INTERRUPT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The longest id of a model (Digital Twins Definition Language). A longer one is not stored.
 const MODEL_ID_BYTES_MAX: usize = 128;
+
+/// The shards in which an unauthenticated client may be a device. It is evaluated only if the client is held back.
+pub(crate) type Claim<'a> = &'a (dyn Fn() -> Vec<ShardId> + Sync);
 
 /// Input for a new live connection of a device.
 #[derive(Debug)]
@@ -240,7 +245,7 @@ impl Session {
 
     /// Waits for the turn of a batch. The caller can then include the messages that have arrived meanwhile.
     pub async fn turn(&self) -> Result<Turn, Error> {
-        self.cluster.wait_for_turn(self.shard, Lane::Batch).await
+        self.cluster.wait_for_turn(self.shard, Lane::Batch, None).await
     }
 
     /// Like [`Self::append`], after [`Self::turn`].
@@ -252,9 +257,9 @@ impl Session {
         let Self { cluster, shard, device, mark, .. } = self;
         check_rate(self.rate_limit.as_deref(), |it, now| it.take(&messages, now))?;
         cluster.annotate(*shard, device, Some(mark), messages.iter_mut().collect()).await?;
-        let (sender, begun) = (Sender::Session(self.epoch), Instant::now());
-        let appended = cluster.ask(device, Telemetry { sender, messages }).await;
-        turn.finish(appended.as_ref().err(), begun.elapsed());
+        let sender = Sender::Session(self.epoch);
+        let send = || cluster.ask(device, Telemetry { sender, messages });
+        let appended = cluster.in_turn(*shard, None, Box::pin(ready(Ok(turn))), send).await;
         self.recency.touch();
         Ok(appended?.first)
     }
@@ -492,7 +497,7 @@ impl Cluster {
             (Lane::Batch, Urgency::Immediate)
         };
         let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
-        let done = self.in_lane(shard, lane, send).await;
+        let done = self.in_turn(shard, None, self.wait_for_turn(shard, lane, None), send).await;
         // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
         recency.touch();
         done
@@ -504,40 +509,85 @@ impl Cluster {
         shard: ShardId,
         request: impl FnOnce() -> F,
     ) -> impl Future<Output = Result<T, Error>> {
-        self.in_lane(shard, Lane::Control, request)
+        self.in_turn(shard, None, self.wait_for_turn(shard, Lane::Control, None), request)
+    }
+
+    /// Runs a read for a client that has not proved its identity yet.
+    pub(crate) fn read_unproven<'a, T: Send + 'a>(
+        &'a self,
+        shard: ShardId,
+        claim: Claim<'a>,
+        read: impl FnOnce() -> BoxFuture<'a, Result<T, Error>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, Error>> {
+        let turn = self.wait_for_turn(shard, Lane::Unproven, Some(claim));
+        Box::pin(self.in_turn(shard, Some(claim), turn, read))
     }
 
     /// The request begins in its turn, so that its deadline counts from then on.
     ///
     /// The future is made here, because an async function has room for a future that it is given twice.
-    async fn in_lane<T, F: Future<Output = Result<T, Error>>>(
+    async fn in_turn<T, F: Future<Output = Result<T, Error>>>(
         &self,
         shard: ShardId,
-        lane: Lane,
+        claim: Option<Claim<'_>>,
+        turn: BoxFuture<'_, Result<Turn, Error>>,
         request: impl FnOnce() -> F,
     ) -> Result<T, Error> {
-        let turn = self.wait_for_turn(shard, lane).await?;
+        let turn = turn.await?;
         let begun = Instant::now();
         let answer = request().await;
-        turn.finish(answer.as_ref().err(), begun.elapsed());
+        let took = begun.elapsed();
+        turn.finish(answer.as_ref().err(), took);
+        let is_held = took >= UNHEARD_WAIT || matches!(answer, Err(Error::Busy { .. }));
+        if is_held && self.shared.flow_control.is_overloaded() {
+            self.note_unheard(shard, claim);
+        }
         answer
     }
 
-    /// Reports that this node holds back the messages of devices. Timers on absence then stand still for ten seconds (P12).
+    /// Reports that this node holds back the messages of any devices. All timers on absence then stand still for ten seconds (P12).
     pub fn note_overload(&self) {
         self.shared.flow_control.note_overload();
+        for shard in self.every_shard() {
+            self.shared.flow_control.note_unheard(shard);
+        }
+    }
+
+    pub(crate) fn every_shard(&self) -> Vec<ShardId> {
+        self.shard_count().map(|count| count.shards().collect()).unwrap_or_default()
+    }
+
+    fn note_unheard(&self, asked: ShardId, claim: Option<Claim<'_>>) {
+        for shard in claim.map_or_else(|| vec![asked], |shards| shards()) {
+            self.shared.flow_control.note_unheard(shard);
+        }
     }
 
     /// Fails if the group has answered no request for the length of a deadline.
-    fn wait_for_turn(&self, shard: ShardId, lane: Lane) -> BoxFuture<'_, Result<Turn, Error>> {
+    fn wait_for_turn<'a>(
+        &'a self,
+        shard: ShardId,
+        lane: Lane,
+        claim: Option<Claim<'a>>,
+    ) -> BoxFuture<'a, Result<Turn, Error>> {
         let (shared, group) = (&self.shared, self.shared.groups.group_of(shard));
         let (window, patience) =
             (shared.flow_control.window(group, lane), shared.config.limits.deadline);
         Box::pin(async move {
             let arrived = Instant::now();
-            let turn = window.enter(patience, move || shared.router.is_cut_off(shard)).await;
-            shared.flow_control.note_wait(arrived.elapsed());
-            turn.ok_or(Error::NoLeader { group })
+            let mut entering =
+                pin!(window.enter(patience, move || shared.router.is_cut_off(shard)));
+            // The shard must learn of the wait before it ends, because a timer may expire meanwhile.
+            loop {
+                let entered = timeout(UNHEARD_WAIT, &mut entering).await;
+                if arrived.elapsed() >= UNHEARD_WAIT {
+                    shared.flow_control.note_overload();
+                    self.note_unheard(shard, claim);
+                }
+                if let Ok(turn) = entered {
+                    return turn.ok_or(Error::NoLeader { group });
+                }
+            }
         })
     }
 }

@@ -108,8 +108,8 @@ fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
     let now = leader.shared.clock.now();
-    let is_locked_out =
-        leader.shared.state::<Lockouts>().any() || leader.shared.flow_control.is_overloaded();
+    let is_locked_out = leader.shared.state::<Lockouts>().affect(leader.shard)
+        || leader.shared.flow_control.unheard().contains(&leader.shard);
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if is_locked_out => Due::LockedOut,
         (true, Some(heard)) if stream.outages().locked_out.is_none() => {

@@ -145,7 +145,7 @@ impl Read for GetOutages {
     type Answer = Outages;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Outages, ReadError> {
-        Ok(state::stream(view.store, view.shard)?.outages_at(view.shared.clock.now()))
+        Ok(state::stream_with_outages(view.store, view.shard)?.outages_at(view.shared.clock.now()))
     }
 }
 

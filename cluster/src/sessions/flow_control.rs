@@ -6,13 +6,13 @@
 //!
 //! The right number depends on the machine and its load. It follows the response time, as TCP's window follows the network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drover_core::ids::GroupId;
+use drover_core::ids::{GroupId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
@@ -35,8 +35,8 @@ const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 /// In an overload, a node may lose contact with a group for a moment. Its queue survives this long after the last answer.
 const CONTACT_GRACE: Duration = Duration::from_secs(5);
 const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
-/// After a longer wait for a turn, the silence of a device may be the hub's fault (P12).
-const UNHEARD_WAIT: Duration = Duration::from_secs(2);
+/// After a longer wait, the silence of a device may be the hub's fault (P12).
+pub(crate) const UNHEARD_WAIT: Duration = Duration::from_secs(2);
 /// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
 const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
 /// Overloads add up for this long, or until the node is calm after that.
@@ -55,7 +55,9 @@ struct Overloads {
 /// Each kind of request has a window of its own, so that it does not wait behind a flood of another kind (decision 99).
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Lane {
-    /// Logins, twins, settlements and all other requests without messages.
+    /// Reads for a client that has not proved its identity yet.
+    Unproven,
+    /// Connects, twins, settlements and all other requests without messages.
     Control,
     Message,
     /// Several messages of one sender.
@@ -66,16 +68,23 @@ pub(crate) enum Lane {
 /// the turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 3]>>,
+    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 4]>>,
     overloads: Mutex<Option<Overloads>>,
+    /// When this node last held back a device of each shard.
+    unheard: Mutex<BTreeMap<ShardId, Instant>>,
 }
 
 impl FlowControl {
-    /// Notes how long a request has waited for its turn. No request behind it has waited longer.
-    pub(crate) fn note_wait(&self, waited: Duration) {
-        if waited >= UNHEARD_WAIT {
-            self.note_overload();
-        }
+    /// Notes that this node holds back a device of the shard, or has turned one away.
+    pub(crate) fn note_unheard(&self, shard: ShardId) {
+        self.unheard.lock().insert(shard, Instant::now());
+    }
+
+    /// The shards that must record this time as an outage.
+    pub(crate) fn unheard(&self) -> BTreeSet<ShardId> {
+        let mut unheard = self.unheard.lock();
+        unheard.retain(|_, at| at.elapsed() < OVERLOAD_HOLD);
+        unheard.keys().copied().collect()
     }
 
     pub(crate) fn note_overload(&self) {
@@ -92,7 +101,7 @@ impl FlowControl {
         all.last_sign = now;
     }
 
-    /// Whether this node holds back the requests of devices. Shards record that time as an outage.
+    /// Whether this node holds back the requests of any clients.
     pub(crate) fn is_overloaded(&self) -> bool {
         self.overloads.lock().is_some_and(|it| it.last_sign.elapsed() < OVERLOAD_HOLD)
     }
@@ -107,7 +116,7 @@ impl FlowControl {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {
             let answered = Arc::new(Mutex::new(Instant::now()));
-            [(); 3].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+            [(); 4].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
         });
         Arc::clone(&lanes[lane as usize])
     }
@@ -245,8 +254,9 @@ mod tests {
             for second in 0..7_200_u64 {
                 if second.is_multiple_of(pause_s) {
                     flow.note_overload();
+                    flow.note_unheard(ShardId::FIRST);
                 }
-                outage_s += u64::from(flow.is_overloaded());
+                outage_s += u64::from(flow.unheard().contains(&ShardId::FIRST));
                 sleep(Duration::from_secs(1)).await;
             }
             assert_eq!(outage_s, expected_s);
@@ -291,7 +301,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_one_kind_leaves_room_for_the_others() {
         let control = FlowControl::default();
-        let lanes = [Lane::Batch, Lane::Control, Lane::Message];
+        let lanes = [Lane::Batch, Lane::Unproven, Lane::Control, Lane::Message];
         let turns = lanes.map(|lane| fill(&control.window(GroupId::Meta, lane)));
         assert!(turns.iter().all(|turns| turns.len() == START));
     }

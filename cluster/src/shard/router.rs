@@ -35,6 +35,7 @@ use crate::raft::Leadership;
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
 use crate::raft::shard_group::ShardGroup;
+use crate::sessions::flow_control::UNHEARD_WAIT;
 use crate::shard::inbox::{Growth, ShardMsg};
 use crate::shard::queue::Queue;
 use crate::wire::record::{self, Record};
@@ -49,6 +50,11 @@ const LAST_WORD_MAX: Duration = Duration::from_secs(2);
 const LATE: Duration = Duration::from_millis(250);
 /// How often a request that was lost with an actor's inbox is repeated. The request itself may be what makes the actor fail.
 const RESTARTS_MAX: u32 = 4;
+/// How far the progress of its group can extend the deadline of a request.
+const EXTENSION_MAX: Duration = Duration::from_mins(5);
+
+/// Called again and again while a request waits at a leader that commits other entries.
+type OnHeld<'a> = &'a (dyn Fn() + Sync);
 
 /// The address of a shard in requests and announcements, whichever group holds it.
 pub(crate) fn address(shard: ShardId) -> GroupId {
@@ -215,7 +221,7 @@ impl Router {
         H: Fn() -> F + Send + Sync + 'a,
         F: Future<Output = Response<T>> + Send + 'a,
     {
-        Box::pin(self.ask_leader(address(shard), request, deadline, here))
+        Box::pin(self.ask_leader(address(shard), request, deadline, None, here))
     }
 
     /// The same for the leader of the meta group.
@@ -229,15 +235,18 @@ impl Router {
         deadline: Instant,
         here: impl Fn() -> F + Send + Sync + 'a,
     ) -> BoxFuture<'a, Result<T, Error>> {
-        Box::pin(self.ask_leader(GroupId::Meta, request, deadline, here))
+        Box::pin(self.ask_leader(GroupId::Meta, request, deadline, None, here))
     }
 
     /// The same for any address, and for a caller that boxes the future itself.
+    ///
+    /// With `on_held`, the deadline of a request in flight restarts whenever this node sees its group commit.
     pub(crate) async fn ask_leader<T: Record, H, F>(
         &self,
         to: GroupId,
         request: &Request,
         deadline: Instant,
+        on_held: Option<OnHeld<'_>>,
         here: H,
     ) -> Result<T, Error>
     where
@@ -271,7 +280,9 @@ impl Router {
             let result = tokio::select! {
                 biased;
                 result = asking => result,
-                error = self.give_up(to, local.as_ref(), target, deadline) => Attempt::Lost(error),
+                error = self.give_up(to, local.as_ref(), target, deadline, on_held) => {
+                    Attempt::Lost(error)
+                }
             };
             match result {
                 Attempt::Answered(Ok(answer)) => return Ok(answer),
@@ -333,13 +344,30 @@ impl Router {
         to: GroupId,
         local: Option<&Group>,
         asked: Target,
-        deadline: Instant,
+        mut deadline: Instant,
+        on_held: Option<OnHeld<'_>>,
     ) -> Error {
         sleep_until(deadline.min(Instant::now() + LATE)).await;
         // Boxed, so that other requests need no room for it.
-        let in_vain = Box::pin(self.in_vain(to, local, asked));
-        if tokio::time::timeout_at(deadline, in_vain).await.is_err() {
-            return Error::Timeout;
+        let mut in_vain = Box::pin(self.in_vain(to, local, asked));
+        let committed =
+            || local.filter(|_| on_held.is_some()).map(|it| it.progress().committed_index);
+        let patience = deadline.saturating_duration_since(Instant::now());
+        let latest = deadline + EXTENSION_MAX;
+        loop {
+            let (before, check) = (committed(), deadline.min(Instant::now() + UNHEARD_WAIT));
+            if tokio::time::timeout_at(check, &mut in_vain).await.is_ok() {
+                break;
+            }
+            if let Some(on_held) = on_held
+                && committed() > before
+            {
+                on_held();
+                deadline = latest.min(Instant::now() + patience);
+            }
+            if Instant::now() >= deadline {
+                return Error::Timeout;
+            }
         }
         self.learn(to, None);
         Error::LeaderLost { group: to }

@@ -1,10 +1,10 @@
 //! This node's part of the cluster's status: its groups, sessions, disk and problems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_core::gaps::ReaderKind;
-use drover_core::ids::{GroupId, NodeId};
+use drover_core::ids::{GroupId, NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -15,9 +15,6 @@ use crate::storage::{Usage, state};
 use crate::wire::consumer::Loss;
 use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary, Validity};
 
-/// One of a node's problems. The check `node-overloaded` looks for this text.
-pub(crate) const OVERLOADED: &str = "it is overloaded";
-
 /// The certificates that this node serves, as the program has last reported them.
 #[derive(Default)]
 pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>>);
@@ -26,26 +23,34 @@ pub(crate) struct ServedCertificates(pub(crate) Mutex<BTreeMap<String, Validity>
 #[derive(Default)]
 pub(crate) struct Losses(pub(crate) Mutex<BTreeMap<ReaderKind, Loss>>);
 
-/// When each node last said that it is overloaded, or that devices refuse its expired certificate. Devices of every shard may depend on that node.
+/// The last report of each node about the devices that it does not hear.
 #[derive(Default)]
-pub(crate) struct Lockouts(Mutex<BTreeMap<NodeId, Instant>>);
+pub(crate) struct Lockouts(Mutex<BTreeMap<NodeId, Lockout>>);
+
+struct Lockout {
+    at: Instant,
+    /// Devices refuse the node's expired certificate. They may belong to any shard.
+    is_total: bool,
+    shards: Option<BTreeSet<ShardId>>,
+}
 
 impl Lockouts {
     /// Many reports, so that a busy node stays listed and a dead one does not.
     const AGE_MAX: Duration = Duration::from_mins(1);
 
-    pub(crate) fn note(&self, node: NodeId, locks_out: bool) {
-        let mut nodes = self.0.lock();
-        nodes.remove(&node);
-        nodes.extend(locks_out.then(|| (node, Instant::now())));
+    pub(crate) fn note(&self, node: NodeId, is_total: bool, shards: Option<BTreeSet<ShardId>>) {
+        self.0.lock().insert(node, Lockout { at: Instant::now(), is_total, shards });
     }
 
-    pub(crate) fn has(&self, node: NodeId) -> bool {
-        self.0.lock().contains_key(&node)
+    pub(crate) fn is_total(&self, node: NodeId) -> bool {
+        self.0.lock().get(&node).is_some_and(|it| it.is_total)
     }
 
-    pub(crate) fn any(&self) -> bool {
-        self.0.lock().values().any(|at| at.elapsed() < Self::AGE_MAX)
+    pub(crate) fn affect(&self, shard: ShardId) -> bool {
+        self.0.lock().values().any(|it| {
+            let is_named = it.shards.as_ref().is_some_and(|shards| shards.contains(&shard));
+            (it.is_total || is_named) && it.at.elapsed() < Self::AGE_MAX
+        })
     }
 }
 
@@ -59,7 +64,8 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
     let (stopped_replica, firmware_problem) = (problems.clone().next(), shared.artifacts.problem());
     let problems = problems.chain(firmware_problem.clone()).chain(full);
     let history = shared.history.summary();
-    let overloaded = shared.flow_control.has_lasting_overload().then(|| OVERLOADED.to_owned());
+    let is_overloaded = shared.flow_control.has_lasting_overload();
+    let overloaded = is_overloaded.then(|| "it is overloaded".to_owned());
     let problems = problems.chain(history.problems()).chain(overloaded);
     let replicas = shared.router.replicas();
     let actors: usize = replicas.values().map(|replica| replica.group.held().actors()).sum();
@@ -74,6 +80,7 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         started: shared.started,
         certificates: shared.state::<ServedCertificates>().0.lock().clone(),
         disk_free_bytes: usage.map_or(0, |usage| usage.free_bytes),
+        is_overloaded,
         is_disk_full,
         is_disk_low: usage.is_some_and(Usage::is_low),
         stopped_replica,

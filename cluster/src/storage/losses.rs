@@ -10,6 +10,7 @@ use std::ops::Range;
 use drover_core::change::Thinning;
 use drover_core::ids::{CutCount, DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::Sources;
+use drover_core::outages::cover;
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
 use drover_core::stream::Stream;
 use drover_proto::record;
@@ -36,20 +37,8 @@ struct Periods(#[n(0)] Vec<Range<LogTime>>);
 
 impl Periods {
     fn add(&mut self, bounds: record::Measured) {
-        let all = &mut self.0;
-        let mut new = LogTime::new(bounds.earliest_ms)..LogTime::new(bounds.latest_ms).plus_ms(1);
-        let from = all.partition_point(|it| it.end < new.start);
-        let until = all.partition_point(|it| it.start <= new.end).max(from);
-        for old in all.drain(from..until) {
-            new = new.start.min(old.start)..new.end.max(old.end);
-        }
-        all.insert(from, new);
-        if all.len() > PERIODS_MAX {
-            let gap = |place: &usize| all[*place].start.since_ms(all[*place - 1].end);
-            let closest = (1..all.len()).min_by_key(gap).unwrap_or(1);
-            let later = all.remove(closest);
-            all[closest - 1].end = later.end;
-        }
+        let new = LogTime::new(bounds.earliest_ms)..LogTime::new(bounds.latest_ms).plus_ms(1);
+        cover(&mut self.0, new, PERIODS_MAX);
     }
 
     /// The end of the last period that overlaps this one.

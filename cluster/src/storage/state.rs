@@ -93,12 +93,17 @@ pub(crate) fn identities(
     records.into_iter().map(device).collect()
 }
 
-/// The state of a shard's stream. It is empty before anything was applied.
+/// The state of a shard's stream, without its lists of outages. It is empty before anything was applied.
 pub fn stream(storage: &dyn Storage, shard: ShardId) -> Result<Stream, Error> {
     let Some(record) = storage.get(Table::Group, &keys::stream(shard))? else {
         return Ok(Stream::default());
     };
-    let mut stream: Stream = decoded("the stream's state", wire::record::decode(record))?;
+    decoded("the stream's state", wire::record::decode(record))
+}
+
+/// The same with the lists, for apply and for timers on absence.
+pub(crate) fn stream_with_outages(storage: &dyn Storage, shard: ShardId) -> Result<Stream, Error> {
+    let mut stream = stream(storage, shard)?;
     // The lists are read last, so that none of the outages before the stream's time is missing.
     if let Some(outages) = &mut stream.outages
         && let Some(mut lists) = outage_lists(storage, shard)?
@@ -169,7 +174,8 @@ mod tests {
         let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
         let (shard, mut stored) = (ShardId::FIRST, Outages::default());
         for (count, records) in [(0_u64, 1), (32, 2), (32, 1), (31, 2), (0, 2)] {
-            let periods = (0..count).map(|at| LogTime::new(at)..LogTime::new(at + 1)).collect();
+            let periods =
+                (0..count).map(|at| (LogTime::new(at)..LogTime::new(at + 1)).into()).collect();
             let outages = Some(Outages { periods, ..Outages::default() });
             let (expected, mut writes) = (Stream { outages, ..Stream::default() }, Vec::new());
             let mut written = expected.clone();
@@ -177,7 +183,8 @@ mod tests {
             assert_eq!((writes.len(), &written), (records, &expected));
             assert!(matches!(&writes[0], Write::Put { value, .. } if value.len() < 50));
             conformance::write(&store, writes);
-            assert_eq!(stream(&store, shard), Ok(expected));
+            assert_eq!(stream_with_outages(&store, shard), Ok(expected));
+            assert!(stream(&store, shard).is_ok_and(|it| it.outages().periods.is_empty()));
         }
     }
 }

@@ -15,7 +15,8 @@ async fn heartbeats_travel_with_other_changes_and_leave_no_outage() {
     let mut devices = (0..100).map(|number: u32| id(&format!("pump-{number}")));
     let pump = devices.find(|it| shard(cluster, it) != ShardId::FIRST).expect("an id");
     create(cluster, &pump).await;
-    let stream = |shard| state::stream(&*cluster.shared.storage, shard).expect("readable");
+    let stream =
+        |shard| state::stream_with_outages(&*cluster.shared.storage, shard).expect("readable");
     let heard = || stream(ShardId::FIRST).outages().heard;
     until("the first heartbeat", async || heard().is_some()).await;
     let mut carried = 0;

@@ -1,21 +1,31 @@
 //! An overload is the hub's own trouble, so it must not count as the silence of devices (P12).
 
 use drover_core::alarm::hub;
+use drover_core::change::Done;
 use drover_core::definitions::Kind;
+use drover_core::device::Device;
 use drover_core::documents::{members, text};
+use tokio::time::Instant;
 
 use super::history::paused_clock;
 use super::*;
 use crate::reads::streams::GetOutages;
+use crate::sessions::flow_control::Lane;
+use crate::shard::router::address;
 use crate::storage::rules::alarms;
+use crate::wire::request::{Failure, Request};
+
+async fn watch_silence(cluster: &Cluster) {
+    let rule = members([("when", text("missing(n, '30s')")), ("alarm", text("medium"))]);
+    cluster.define(Kind::Rule, "silent", Condition::Any, rule).await.expect("a rule");
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_long_wait_for_a_turn_at_any_node_is_an_outage_that_ends() {
     let clock = paused_clock();
     let (_pipes, nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump-7"));
-    let rule = members([("when", text("missing(n, '30s')")), ("alarm", text("medium"))]);
-    cluster.define(Kind::Rule, "silent", Condition::Any, rule).await.expect("a rule");
+    watch_silence(cluster).await;
     create(cluster, &pump).await;
     let home = shard(cluster, &pump);
     for node in &nodes {
@@ -34,7 +44,53 @@ async fn a_long_wait_for_a_turn_at_any_node_is_an_outage_that_ends() {
         let outages = cluster.read(home, GetOutages).await.expect("readable");
         assert!(outages.deadline(began, 30_000) > began.plus_ms(35_000), "{outages:?}");
         assert_eq!(outages.locked_out, None);
+        for other in cluster.every_shard().into_iter().filter(|it| *it != home) {
+            let outages = cluster.read(other, GetOutages).await.expect("readable");
+            assert_eq!(outages.deadline(began, 30_000), began.plus_ms(30_000), "{outages:?}");
+        }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
+    let (_pipes, nodes) = start_whole(1, |_| {}).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump-7"));
+    create(cluster, &pump).await;
+    let (home, flow) = (shard(cluster, &pump), &cluster.shared.flow_control);
+    let window = flow.window(cluster.shared.groups.group_of(home), Lane::Unproven);
+    let (mut turns, wait) = (Vec::new(), Duration::from_secs(3));
+    while !window.is_full() {
+        turns.push(Arc::clone(&window).enter(PATIENCE, || false).await);
+    }
+    assert!(timeout(wait, cluster.hint([7; 32])).await.is_err());
+    for (name, is_right, shards) in [("nobody", true, 0), ("pump-7", false, 0), ("pump-7", true, 1)]
+    {
+        let (device, fits) = (id(name), |_: &Device| is_right);
+        assert!(timeout(wait, cluster.claimed_credentials(&device, &fits)).await.is_err());
+        assert_eq!(flow.unheard().len(), shards, "{name}");
+    }
+    assert!(flow.unheard().contains(&home));
+    drop(turns);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_in_flight_outlasts_its_deadline_while_its_group_commits() {
+    let clock = paused_clock();
+    let (_pipes, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, request) = (&nodes[0].cluster, Request::Change(Bytes::new()));
+    let ask = async |takes_s: u64| {
+        let here = move || async move {
+            sleep(Duration::from_secs(takes_s)).await;
+            Err::<Done, _>(Failure::Stopping)
+        };
+        let (to, deadline) = (address(ShardId::FIRST), Instant::now() + Duration::from_secs(10));
+        let on_held: &(dyn Fn() + Sync) = &|| {};
+        cluster.shared.router.ask_leader(to, &request, deadline, Some(on_held), here).await.err()
+    };
+    assert_eq!(ask(120).await, Some(Error::Timeout), "the log stands still");
+    watch_silence(cluster).await;
+    assert_eq!(ask(120).await, Some(Error::Stopping), "the leader's answer arrives");
+    assert_eq!(ask(600).await, Some(Error::Timeout), "the wait has a limit");
 }
 
 #[tokio::test(start_paused = true)]

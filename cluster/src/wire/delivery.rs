@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_core::ids::{DeliveryNumber, DeviceId, LogTime, SessionEpoch, Version};
+use drover_core::ids::{DeliveryNumber, DeviceId, LogTime, SessionEpoch, ShardId, Version};
 use minicbor::{Decode, Encode};
 
 /// A moment at the leader of a shard. Everything that the leader learned earlier in this term has a smaller count.
@@ -64,7 +64,7 @@ pub struct AnnouncedSession {
 }
 
 /// The answer to a heartbeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct HeartbeatAnswer {
     /// A number that changes when the answering node wants all sessions announced again.
     #[n(0)]
@@ -74,9 +74,12 @@ pub struct HeartbeatAnswer {
     pub clock: Option<LogTime>,
     #[n(2)]
     pub disk: Option<DiskSpace>,
-    /// Whether it is overloaded, or devices refuse its expired certificate. Absent if not.
+    /// Whether devices refuse its expired certificate. Absent if not.
     #[n(3)]
     pub locks_out: Option<bool>,
+    /// The shards whose devices it holds back. Absent if there are none.
+    #[n(4)]
+    pub unheard: Option<BTreeSet<ShardId>>,
 }
 
 /// The free space of a node's disk.

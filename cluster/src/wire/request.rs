@@ -154,6 +154,9 @@ pub struct NodeSummary {
     /// The sums over the shards that it leads.
     #[n(19)]
     pub losses: BTreeMap<ReaderKind, Loss>,
+    /// It has held back requests for a minute in total, and still does.
+    #[n(20)]
+    pub is_overloaded: bool,
 }
 
 /// A node's report about its scheduled backups.

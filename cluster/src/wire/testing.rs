@@ -527,7 +527,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                     heard: Some(LogTime::new(at)),
                     locked_out: Some(LogTime::new(at)),
                     lost: Some(vec![LogTime::new(first)..LogTime::new(next); 2]),
-                    periods: vec![LogTime::new(first)..LogTime::new(next); 2],
+                    periods: vec![(LogTime::new(first)..LogTime::new(next)).into(); 2],
                 }),
             }
         },

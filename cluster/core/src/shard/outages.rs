@@ -17,9 +17,33 @@ const GRACE_MS_MIN: u64 = 60_000;
 const GRACE_FACTOR: u64 = 10;
 /// Grace periods of one timer. Without a limit, frequent outages would hide a silent device for ever.
 const GRACES_MAX: u32 = 3;
-/// The list is read with the shard's state, so it must stay short.
+/// Each timer passes the list, so it must stay short.
 const OUTAGES_MAX: usize = 32;
 const OUTAGE_AGE_MS_MAX: u64 = 30 * 24 * 3_600_000;
+
+/// One outage, or several old ones that were merged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Outage {
+    #[n(0)]
+    start: LogTime,
+    #[n(1)]
+    end: LogTime,
+    /// The time between the merged outages. Timers run during it.
+    #[n(2)]
+    heard_ms: u64,
+}
+
+impl From<Range<LogTime>> for Outage {
+    fn from(period: Range<LogTime>) -> Self {
+        Self { start: period.start, end: period.end, heard_ms: 0 }
+    }
+}
+
+impl Outage {
+    fn unheard_ms(&self) -> u64 {
+        self.end.since_ms(self.start).saturating_sub(self.heard_ms)
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Outages {
@@ -28,7 +52,7 @@ pub struct Outages {
     pub heard: Option<LogTime>,
     /// Oldest first. An empty one is the failure of a node, whose devices have to reconnect.
     #[n(1)]
-    pub periods: Vec<Range<LogTime>>,
+    pub periods: Vec<Outage>,
     /// Since when devices cannot connect or are held back, although the log continues.
     #[n(2)]
     pub locked_out: Option<LogTime>,
@@ -52,7 +76,7 @@ impl Outages {
             if due <= start {
                 break;
             }
-            due = due.plus_ms(outage.end.since_ms(start));
+            due = due.plus_ms(outage.end.since_ms(start).min(outage.unheard_ms())).max(outage.end);
             if graces < GRACES_MAX && due < grace_end(outage, length_ms) {
                 (due, graces) = (grace_end(outage, length_ms), graces + 1);
             }
@@ -80,10 +104,7 @@ impl Outages {
     }
 
     pub(crate) fn lose(&mut self, period: Range<LogTime>) {
-        let lost = self.lost.get_or_insert_default();
-        lost.push(period);
-        lost.sort_by_key(|period| period.start);
-        shorten(lost);
+        cover(self.lost.get_or_insert_default(), period, OUTAGES_MAX);
     }
 
     /// The reverse of [`Self::deadline`]: when a timer must have begun to have expired by `now`.
@@ -107,7 +128,7 @@ impl Outages {
     }
 
     /// Those that have ended after a time.
-    pub fn after(&self, time: LogTime) -> &[Range<LogTime>] {
+    pub fn after(&self, time: LogTime) -> &[Outage] {
         &self.periods[self.periods.partition_point(|outage| outage.end <= time)..]
     }
 
@@ -132,24 +153,46 @@ impl Outages {
         let periods = &mut self.periods;
         match periods.last_mut() {
             Some(last) if last.end >= outage.start => last.end = outage.end,
-            Some(_) | None => periods.push(outage),
+            Some(_) | None => periods.push(outage.into()),
         }
         shorten(periods);
     }
 }
 
-/// Forgetting a period would let running timers expire at once. So the two closest ones are merged.
-fn shorten(periods: &mut Vec<Range<LogTime>>) {
-    let distance = |place: &usize| periods[*place].start.since_ms(periods[place - 1].end);
+/// Forgetting an outage would let running timers expire at once. So the two neighbours that span the least time are merged.
+/// No timer expires within a merged outage, so the newer half of the list stays exact.
+fn shorten(periods: &mut Vec<Outage>) {
+    let span = |place: &usize| periods[*place].end.since_ms(periods[place - 1].start);
     if periods.len() > OUTAGES_MAX
-        && let Some(place) = (1..periods.len()).min_by_key(distance)
+        && let Some(place) = (1..=OUTAGES_MAX / 2).min_by_key(span)
     {
-        periods[place - 1].end = periods.remove(place).end;
+        let later = periods.remove(place);
+        let earlier = &mut periods[place - 1];
+        let between_ms = later.start.since_ms(earlier.end);
+        earlier.heard_ms =
+            earlier.heard_ms.saturating_add(between_ms).saturating_add(later.heard_ms);
+        earlier.end = later.end;
     }
 }
 
-fn grace_end(outage: &Range<LogTime>, length_ms: u64) -> LogTime {
-    let grace_ms = outage.end.since_ms(outage.start).saturating_mul(GRACE_FACTOR);
+/// Adds a period to disjoint, ascending ones. Beyond `count_max`, the two closest ones are joined.
+pub fn cover(all: &mut Vec<Range<LogTime>>, mut new: Range<LogTime>, count_max: usize) {
+    let from = all.partition_point(|it| it.end < new.start);
+    let until = all.partition_point(|it| it.start <= new.end).max(from);
+    for old in all.drain(from..until) {
+        new = new.start.min(old.start)..new.end.max(old.end);
+    }
+    all.insert(from, new);
+    let gap = |place: &usize| all[*place].start.since_ms(all[*place - 1].end);
+    if all.len() > count_max
+        && let Some(place) = (1..all.len()).min_by_key(gap)
+    {
+        all[place - 1].end = all.remove(place).end;
+    }
+}
+
+fn grace_end(outage: &Outage, length_ms: u64) -> LogTime {
+    let grace_ms = outage.unheard_ms().saturating_mul(GRACE_FACTOR);
     outage.end.plus_ms(grace_ms.max(GRACE_MS_MIN).min(length_ms))
 }
 
@@ -184,6 +227,20 @@ mod tests {
     }
 
     #[test]
+    fn the_time_between_merged_outages_counts_as_silence() {
+        let (mut outages, week_s) = (Outages::default(), 7 * 24 * 3_600_u64);
+        for hour in 0..24 * 365_u64 {
+            let now_s = hour * 3_600 + 10;
+            outages.add(time(now_s - 10)..time(now_s));
+            outages.hear(time(now_s));
+            if let Some(since_s) = now_s.checked_sub(week_s + 3_600) {
+                let due = outages.deadline(time(since_s), week_s * 1_000);
+                assert!(time(since_s + week_s + 1_680) <= due && due < time(now_s), "{hour}");
+            }
+        }
+    }
+
+    #[test]
     fn a_lockout_is_an_outage_in_a_busy_shard_and_delays_no_escalation() {
         let mut outages =
             Outages { heard: Some(time(10)), locked_out: Some(time(10)), ..Outages::default() };
@@ -215,7 +272,7 @@ mod tests {
         }
         outages.hear(time(200));
         outages.follow(time(200), time(202));
-        assert_eq!(outages.periods.pop(), Some(time(103)..time(200)));
+        assert_eq!(outages.periods.pop(), Some(Outage::from(time(103)..time(200))));
         outages.follow(time(202), time(9_000));
         outages.hear(time(9_000));
         outages.follow(time(9_000), time(210));

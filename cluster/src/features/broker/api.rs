@@ -30,6 +30,7 @@ use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::Session;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::shard::serve::serving;
+use crate::storage::broker::Ledger;
 use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
 
@@ -390,7 +391,16 @@ impl Cluster {
     /// The device that may have the token of this hash. Its record decides.
     pub async fn hint(&self, hash: [u8; 32]) -> Result<Option<DeviceId>, Error> {
         let shard = self.shard_of_hint(hash)?;
-        self.with_permit(shard, || self.read(shard, GetHint { hash })).await
+        let claim = || {
+            let ledger = Ledger::new(&self.shared.storage, shard);
+            match self.local_store(shard).and_then(|_| ledger.hint(&hash).ok()) {
+                Some(device) => {
+                    device.iter().filter_map(|it| self.shard_of(it).ok()).collect::<Vec<_>>()
+                }
+                None => self.every_shard(),
+            }
+        };
+        self.read_unproven(shard, &claim, || self.read(shard, GetHint { hash })).await
     }
 
     fn shard_of_hint(&self, [a, b, c, d, ..]: [u8; 32]) -> Result<ShardId, Error> {

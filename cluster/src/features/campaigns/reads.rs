@@ -43,7 +43,8 @@ impl Read for ListCandidates {
         let campaign = self.campaign.campaign();
         let campaign = campaign.ok_or_else(|| ReadError::invalid("campaign", "it is none"))?;
         let (key, until) = (campaign.key(&self.campaign.name), Instant::now() + TIME_MAX);
-        let outages = state::stream(view.store, view.shard)?.outages_at(view.shared.clock.now());
+        let outages =
+            state::stream_with_outages(view.store, view.shard)?.outages_at(view.shared.clock.now());
         at_length(|| {
             let after = self.after.as_ref();
             let devices = state::identities_after(view.store, view.shard, after, SCANNED_MAX)?;

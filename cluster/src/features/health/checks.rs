@@ -5,7 +5,6 @@ use drover_core::alarm::hub::{Check, Finding, Findings};
 use drover_core::ids::NodeId;
 
 use crate::hub::status::ClusterStatus;
-use crate::shard::summary::OVERLOADED;
 use crate::wire::request::{NodeSummary, Occupancy};
 
 const NODE_DOWN: Check = Check {
@@ -21,7 +20,7 @@ const NODE_BEHIND: Check = Check {
 const NODE_OVERLOADED: Check = Check {
     name: "node-overloaded",
     severity: Severity::High,
-    advice: "Limit the busiest senders, or add capacity. Until the overload ends, rules find no silent device.",
+    advice: "Limit the busiest senders, or add capacity. Rules find no silent device in a shard whose devices have to wait.",
 };
 const REPLICA_STOPPED: Check = Check {
     name: "replica-stopped",
@@ -97,11 +96,11 @@ fn reported(node: &NodeSummary) -> Vec<(Check, Option<String>)> {
     let of_table = node.history.damaged_table.as_ref().map(|it| format!("reports that {it}"));
     let of_file =
         node.history.has_recent_damage.then(|| "has found a damaged file of history".to_owned());
-    let is_overloaded = node.problems.iter().any(|it| it == OVERLOADED);
     vec![
         (
             NODE_OVERLOADED,
-            is_overloaded.then(|| "is overloaded, so alarms on silence are postponed".to_owned()),
+            node.is_overloaded
+                .then(|| "is overloaded, so alarms on silence may be postponed".to_owned()),
         ),
         (DATA_DAMAGED, of_table.or(of_file)),
         (REPLICA_STOPPED, stopped.map(|it| format!("has stopped its replica of {it}"))),

@@ -210,7 +210,7 @@ impl Caller {
     }
 
     pub(super) fn outages(&self, now: LogTime) -> Result<Outages, Error> {
-        Ok(self.leader.read(state::stream)?.outages_at(now))
+        Ok(self.leader.read(state::stream_with_outages)?.outages_at(now))
     }
 
     /// Commits steps. One that was taken already has no effect.

@@ -135,7 +135,7 @@ impl<'s> Reading<'s> {
     ) -> Result<Self, Error> {
         let mut engine = Engine::new(rules.definitions.iter().cloned(), true, zones::local_time)
             .starting_at(now);
-        let stored = state::stream(storage, shard)?;
+        let stored = state::stream_with_outages(storage, shard)?;
         let outages = stored.outages();
         engine.set_outages(outages);
         let (live_from, noticed) = (progress.next.unwrap_or_default(), progress.until);
@@ -274,7 +274,7 @@ impl<'s> Reading<'s> {
 
     /// Reads on. Answers whether there may be more to read.
     pub(super) fn step(&mut self) -> Result<bool, Error> {
-        let now = state::stream(self.storage, self.shard)?;
+        let now = state::stream_with_outages(self.storage, self.shard)?;
         self.engine.set_outages(now.outages());
         let before = self.next;
         self.read_tail(now.next.min(before.plus(ITEMS_AT_ONCE as u64)))?;
@@ -342,7 +342,7 @@ impl<'s> Reading<'s> {
             page => page?,
         };
         // The page may end after an outage that this step has not seen yet.
-        self.engine.set_outages(state::stream(self.storage, self.shard)?.outages());
+        self.engine.set_outages(state::stream_with_outages(self.storage, self.shard)?.outages());
         // The rules have decided on the items of a replay already.
         let from = self.next.max(self.live_from);
         self.gap = Gap::in_page(&page, from, limit.sources, || ReaderKind::Rules.named(""));

@@ -87,10 +87,10 @@ async fn admit(server: &Server, uri: &Uri, headers: &HeaderMap) -> Result<Blob, 
         if let Some((device, name)) = path.split_once('/')
             && let Ok(device) = device.parse::<DeviceId>()
             && let Some(ticket) = Ticket::of(&secret, name.to_owned())
+            && ticket.is_granted(&server.cluster.trust())
             && let upload = ticket.upload()
             && let Some(found) = server.cluster.credentials(&device).await?
             && found.uploads.has(upload, server.cluster.now())
-            && ticket.is_granted(&server.cluster.trust())
         {
             return Ok(Blob {
                 device,

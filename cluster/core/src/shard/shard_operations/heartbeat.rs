@@ -18,7 +18,7 @@ pub enum Heartbeat {
     /// No timer needs further ones.
     #[n(2)]
     Last,
-    /// Devices refuse the hub's certificate, or a node is overloaded. The outage lasts until the next heartbeat of another kind.
+    /// Devices refuse the hub's certificate, or a node holds back devices of this shard. The outage lasts until the next heartbeat of another kind.
     #[n(3)]
     LockedOut,
 }

@@ -103,7 +103,9 @@ impl Authenticator {
             return Ok(device.map_or(Claimant::Unknown(Denied::UnknownToken), Claimant::Token));
         }
         let Ok(id) = login.user.parse() else { return Ok(Claimant::Password(None)) };
-        Ok(Claimant::Password(self.cluster.credentials(&id).await?.map(Box::new)))
+        // A password costs too much to check it twice.
+        let fits = |device: &Device| passwords(device).is_some();
+        Ok(Claimant::Password(self.cluster.claimed_credentials(&id, &fits).await?.map(Box::new)))
     }
 
     pub(super) async fn prove_claim(
