@@ -1,8 +1,7 @@
 //! Overwrites the first sectors of a file durably, and writes as little else as the file system permits (decision 95).
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// A disk writes this many bytes completely or not at all.
@@ -11,19 +10,13 @@ pub(super) const SECTOR_BYTES: usize = 512;
 /// The file must be durable and longer than `sectors`. Then the file system allocates nothing and pads no block.
 pub(super) fn overwrite(path: &Path, sectors: &[u8]) -> io::Result<()> {
     let mut file = File::options().write(true).open(path)?;
-    let is_direct = bypass_cache(&file);
+    bypass_cache(&file);
     let mut buffer = vec![0_u8; sectors.len() + SECTOR_BYTES];
     let start = buffer.as_ptr().align_offset(SECTOR_BYTES);
     let aligned = &mut buffer[start..start + sectors.len()];
     aligned.copy_from_slice(sectors);
     file.write_all(aligned)?;
-    match path.parent() {
-        // The sectors are in the disk's cache, which any sync flushes here. A sync of the file would also write its inode.
-        Some(folder) if is_direct && is_ext4_without_journal(&file) => {
-            File::open(folder)?.sync_data()
-        }
-        Some(_) | None => file.sync_data(),
-    }
+    file.sync_data()
 }
 
 /// Switches to direct I/O if the kernel supports it for single sectors of this file. The page cache writes whole pages.
@@ -42,20 +35,10 @@ fn bypass_cache(_file: &File) -> bool {
     false
 }
 
-/// `false` if it is unknown.
-fn is_ext4_without_journal(file: &File) -> bool {
-    let journal_task = || {
-        let device = file.metadata().ok()?.dev() as rustix::fs::Dev;
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-        let disk = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-        fs::read_to_string(Path::new("/sys/fs/ext4").join(disk.file_name()?).join("journal_task"))
-            .ok()
-    };
-    journal_task().is_some_and(|task| task.trim() == "<none>")
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// The bytes that the kernel has charged to this thread, or 0 if it does not count them.
@@ -77,8 +60,9 @@ mod tests {
             assert_eq!(fs::read(file.path()).unwrap(), [&sector[..], &[0][..]].concat());
             cost
         });
-        // The inode's block is charged again whenever another program has flushed it.
+        // Without a journal, the page of the inode is charged too.
         let least = costs.min().unwrap();
-        assert!(least <= SECTOR_BYTES || !bypass_cache(file.as_file()), "{least} bytes");
+        let is_one_sector = least == 0 || least % 4096 == SECTOR_BYTES;
+        assert!(is_one_sector || !bypass_cache(file.as_file()), "{least} bytes");
     }
 }
