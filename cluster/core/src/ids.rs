@@ -230,6 +230,18 @@ impl fmt::Display for ShardId {
     }
 }
 
+/// A device with its modules and children, as a short hash. Many ids have the same one, so an erasure need not remove it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(transparent)]
+pub struct FamilyHash(#[n(0)] u16);
+
+impl FamilyHash {
+    pub fn of(device: &DeviceId) -> Self {
+        // A prime above any count of shards, so that the devices of one shard use all values.
+        Self((stable_hash(device.placed_by().bytes()) % 65_521) as u16)
+    }
+}
+
 /// The id of a node's data folder: a random number, drawn when the folder is made.
 ///
 /// A member has one store for as long as it is a member. A node that comes back with another one has lost its data: it does not

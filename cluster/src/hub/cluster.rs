@@ -11,7 +11,7 @@ use drover_core::audit::{Category, Repeats};
 use drover_core::change::{Change, DeviceChange, Done, StreamChange};
 use drover_core::definitions::Scope;
 use drover_core::document::Object;
-use drover_core::ids::{DeviceId, GroupId, ShardCount, ShardId};
+use drover_core::ids::{DeviceId, FamilyHash, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
 use drover_core::shard_operations::ShardOperation;
@@ -330,16 +330,17 @@ impl Cluster {
         if let Some(scope) = &self.scope {
             return Box::pin(self.change_within(scope, shard, change));
         }
-        let is_of_device = matches!(change, Change::Device(..));
+        let family =
+            if let Change::Device(id, _) = &change { Some(FamilyHash::of(id)) } else { None };
         let entry = self.audited(change).and_then(|change| self.encode(shard, &change, urgency));
         Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;
             // The messages of a session pass no actor. So `Busy` is about the hub, and not about one device.
-            let is_of_session = is_of_device && entry.device.is_none();
+            let is_of_session = family.is_some() && entry.device.is_none();
             let note_held = || {
                 self.shared.flow_control.note_overload();
-                self.shared.flow_control.note_unheard(shard);
+                self.shared.flow_control.note_unheard(shard, family);
             };
             let note_busy = |error: &Error| {
                 if is_of_session && matches!(error, Error::Busy { .. }) {

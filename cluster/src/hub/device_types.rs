@@ -21,7 +21,7 @@ impl Cluster {
     /// The name in the device's tag `deviceType`, and whether it is isolated, as the shard's leader has applied them.
     pub async fn topic_tags(&self, device: &DeviceId) -> Result<(Option<String>, bool), Error> {
         let shard = self.shard_of(device)?;
-        self.with_permit(shard, || self.read(shard, GetTopicTags(device.clone()))).await
+        self.with_permit(shard, device, || self.read(shard, GetTopicTags(device.clone()))).await
     }
 
     /// Adds the layout of the device's type to its messages, if that has one.
@@ -36,7 +36,7 @@ impl Cluster {
             known.layout
         } else {
             let read = || self.read(shard, GetDeviceType(device.clone()));
-            let name = self.with_permit(shard, read).await?;
+            let name = self.with_permit(shard, device, read).await?;
             let layout = name.and_then(|name| self.layout(&name)).map(Into::into);
             layouts.put(device, layout.clone(), version, Instant::now());
             layout

@@ -34,7 +34,7 @@ impl Cluster {
         let generation = GenerationId::new(self.shared.draw());
         let provision = Box::new(Provision { generation, registrant, spec, again, migrated });
         let shard = self.shard_of(device)?;
-        let device = self.with_permit(shard, || self.ask(device, provision)).await?;
+        let device = self.with_permit(shard, device, || self.ask(device, provision)).await?;
         Ok(*device.registration.ok_or_else(|| unexpected(shard))?)
     }
 
@@ -49,13 +49,13 @@ impl Cluster {
         device: &DeviceId,
         assign: AssignElsewhere,
     ) -> Result<(), Error> {
-        self.with_permit(self.shard_of(device)?, || self.ask(device, assign)).await
+        self.with_permit(self.shard_of(device)?, device, || self.ask(device, assign)).await
     }
 
     /// The registration of a device, at whichever hub. Linearizable.
     pub async fn registration_of(&self, device: &DeviceId) -> Result<Option<Registration>, Error> {
         let shard = self.shard_of(device)?;
-        self.with_permit(shard, || self.read(shard, GetRegistration(device.clone()))).await
+        self.with_permit(shard, device, || self.read(shard, GetRegistration(device.clone()))).await
     }
 
     /// The device that has registered with this id: the one that its enrollment names, or the one of the same id, as it is written

@@ -26,10 +26,10 @@ impl Cluster {
     /// credential carry this etag, and apply refuses them if the identity has changed since.
     pub async fn credentials(&self, device: &DeviceId) -> Result<Option<Device>, Error> {
         let shard = self.shard_of(device)?;
-        self.with_permit(shard, || self.read(shard, GetCredentials(device.clone()))).await
+        self.with_permit(shard, device, || self.read(shard, GetCredentials(device.clone()))).await
     }
 
-    /// The same for a client that only claims to be the device. A long wait is an outage of the shard (P12), unless this node's
+    /// The same for a client that only claims to be the device. A long wait excuses the device's silence (P12), unless this node's
     /// replica has no identity that `fits` the client's credential.
     pub async fn claimed_credentials(
         &self,
@@ -41,7 +41,9 @@ impl Cluster {
             let known =
                 self.local_store(shard).and_then(|it| state::device(it, shard, device).ok());
             let may_be_true = known.is_none_or(|identity| identity.as_ref().is_some_and(fits));
-            if may_be_true { vec![shard] } else { Vec::new() }
+            if may_be_true {
+                self.note_unheard(device);
+            }
         };
         self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
     }

@@ -76,7 +76,7 @@ impl Cluster {
         };
         let Some((first, last)) = period else { return Ok(()) };
         let read = || self.read(shard, FindSent { device: device.clone(), first, last });
-        let (mut sent, newest) = self.with_permit(shard, read).await?;
+        let (mut sent, newest) = self.with_permit(shard, device, read).await?;
         if let Some(mark) = mark {
             mark.lock().load(newest);
         }

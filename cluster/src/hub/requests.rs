@@ -67,7 +67,9 @@ impl Requests {
     /// The device's twin, linearizable. It does not check whether the credential still counts.
     pub async fn twin(&self) -> Result<Twin, Error> {
         check_rate(self.rate_limit.as_deref(), |it, now| it.spend(1, 0, now))?;
-        self.cluster.with_permit(self.shard, || self.cluster.twin(self.device())).await
+        self.cluster
+            .with_permit(self.shard, self.device(), || self.cluster.twin(self.device()))
+            .await
     }
 
     /// Merges a patch into the reported properties. Success: durable on a majority.
@@ -144,6 +146,8 @@ impl Requests {
 
     async fn ask<O: Operation>(&self, operation: O) -> Result<O::Answer, Error> {
         let device = &self.proven.device;
-        self.cluster.with_permit(self.shard, || self.cluster.ask(device, operation)).await
+        self.cluster
+            .with_permit(self.shard, self.device(), || self.cluster.ask(device, operation))
+            .await
     }
 }

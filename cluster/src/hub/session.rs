@@ -16,7 +16,7 @@ use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
 use drover_core::document::{Object, json_size};
 use drover_core::ids::{
-    CallId, CommandSequence, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version,
+    CallId, CommandSequence, DeviceId, FamilyHash, NodeId, Offset, SessionEpoch, ShardId, Version,
 };
 use drover_core::json;
 use drover_core::mailbox::Settlement;
@@ -56,8 +56,13 @@ const INTERRUPT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The longest id of a model (Digital Twins Definition Language). A longer one is not stored.
 const MODEL_ID_BYTES_MAX: usize = 128;
 
-/// The shards in which an unauthenticated client may be a device. It is evaluated only if the client is held back.
-pub(crate) type Claim<'a> = &'a (dyn Fn() -> Vec<ShardId> + Sync);
+/// The sender of a request that may be held back.
+#[derive(Clone, Copy)]
+enum Waiter<'a> {
+    Device(&'a DeviceId),
+    /// An unauthenticated client. The function notes the device that it may be.
+    Unproven(&'a (dyn Fn() + Sync)),
+}
 
 /// Input for a new live connection of a device.
 #[derive(Debug)]
@@ -162,7 +167,7 @@ impl Session {
         let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
         let mut opened = cluster.shared.sessions.opening(shard, &device);
         let change = Change::Device(device.clone(), change);
-        let answer = cluster.with_permit(shard, || cluster.change(shard, change)).await;
+        let answer = cluster.with_permit(shard, &device, || cluster.change(shard, change)).await;
         let answer = answer.and_then(|done| Connected::from_done(done).ok_or(unexpected(shard)));
         if answer.as_ref().is_err_and(|error| !error.is_unknown()) {
             opened.settle();
@@ -245,7 +250,7 @@ impl Session {
 
     /// Waits for the turn of a batch. The caller can then include the messages that have arrived meanwhile.
     pub async fn turn(&self) -> Result<Turn, Error> {
-        self.cluster.wait_for_turn(self.shard, Lane::Batch, None).await
+        self.cluster.wait_for_turn(self.shard, Lane::Batch, Waiter::Device(&self.device)).await
     }
 
     /// Like [`Self::append`], after [`Self::turn`].
@@ -259,7 +264,8 @@ impl Session {
         cluster.annotate(*shard, device, Some(mark), messages.iter_mut().collect()).await?;
         let sender = Sender::Session(self.epoch);
         let send = || cluster.ask(device, Telemetry { sender, messages });
-        let appended = cluster.in_turn(*shard, None, Box::pin(ready(Ok(turn))), send).await;
+        let appended =
+            cluster.in_turn(Waiter::Device(device), Box::pin(ready(Ok(turn))), send).await;
         self.recency.touch();
         Ok(appended?.first)
     }
@@ -273,7 +279,7 @@ impl Session {
     pub async fn twin(&self) -> Result<Twin, Error> {
         self.spend(0)?;
         let twin = || self.cluster.twin(&self.device);
-        let twin = self.cluster.with_permit(self.shard, twin).await?;
+        let twin = self.cluster.with_permit(self.shard, &self.device, twin).await?;
         self.charge(twin.json_size());
         let read = twin.desired.version;
         self.cluster.shared.sessions.has_read(self.shard, &self.device, self.epoch, read);
@@ -337,7 +343,9 @@ impl Session {
 
     async fn ask<O: Operation>(&self, operation: O) -> Result<O::Answer, Error> {
         self.recency.flush().await;
-        self.cluster.with_permit(self.shard, || self.cluster.ask(&self.device, operation)).await
+        self.cluster
+            .with_permit(self.shard, &self.device, || self.cluster.ask(&self.device, operation))
+            .await
     }
 
     /// Notes that the hub ends this connection for its own reasons. Closing the session then starts the device's grace period
@@ -425,7 +433,10 @@ async fn record_end(
     let shard = cluster.shard_of(closed.device())?;
     loop {
         let change = Change::Device(closed.device().clone(), change.clone());
-        let done = cluster.with_permit(shard, || cluster.change(shard, change)).await.map(drop);
+        let done = cluster
+            .with_permit(shard, closed.device(), || cluster.change(shard, change))
+            .await
+            .map(drop);
         if matches!(done, Ok(()) | Err(Error::Refused(_))) {
             closed.settle();
             return done;
@@ -497,30 +508,34 @@ impl Cluster {
             (Lane::Batch, Urgency::Immediate)
         };
         let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
-        let done = self.in_turn(shard, None, self.wait_for_turn(shard, lane, None), send).await;
+        let waiter = Waiter::Device(device);
+        let done = self.in_turn(waiter, self.wait_for_turn(shard, lane, waiter), send).await;
         // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
         recency.touch();
         done
     }
 
     /// Runs a device's request without messages when flow control permits it.
-    pub(crate) fn with_permit<T, F: Future<Output = Result<T, Error>>>(
-        &self,
+    pub(crate) fn with_permit<'a, T, F: Future<Output = Result<T, Error>>>(
+        &'a self,
         shard: ShardId,
+        device: &'a DeviceId,
         request: impl FnOnce() -> F,
     ) -> impl Future<Output = Result<T, Error>> {
-        self.in_turn(shard, None, self.wait_for_turn(shard, Lane::Control, None), request)
+        let waiter = Waiter::Device(device);
+        self.in_turn(waiter, self.wait_for_turn(shard, Lane::Control, waiter), request)
     }
 
-    /// Runs a read for a client that has not proved its identity yet.
+    /// Runs a read for a client that has not proved its identity yet. `note_claim` runs only if it is held back.
     pub(crate) fn read_unproven<'a, T: Send + 'a>(
         &'a self,
         shard: ShardId,
-        claim: Claim<'a>,
+        note_claim: &'a (dyn Fn() + Sync),
         read: impl FnOnce() -> BoxFuture<'a, Result<T, Error>> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, Error>> {
-        let turn = self.wait_for_turn(shard, Lane::Unproven, Some(claim));
-        Box::pin(self.in_turn(shard, Some(claim), turn, read))
+        let waiter = Waiter::Unproven(note_claim);
+        let turn = self.wait_for_turn(shard, Lane::Unproven, waiter);
+        Box::pin(self.in_turn(waiter, turn, read))
     }
 
     /// The request begins in its turn, so that its deadline counts from then on.
@@ -528,8 +543,7 @@ impl Cluster {
     /// The future is made here, because an async function has room for a future that it is given twice.
     async fn in_turn<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        shard: ShardId,
-        claim: Option<Claim<'_>>,
+        waiter: Waiter<'_>,
         turn: BoxFuture<'_, Result<Turn, Error>>,
         request: impl FnOnce() -> F,
     ) -> Result<T, Error> {
@@ -540,26 +554,31 @@ impl Cluster {
         turn.finish(answer.as_ref().err(), took);
         let is_held = took >= UNHEARD_WAIT || matches!(answer, Err(Error::Busy { .. }));
         if is_held && self.shared.flow_control.is_overloaded() {
-            self.note_unheard(shard, claim);
+            self.note_waiter(waiter);
         }
         answer
     }
 
-    /// Reports that this node holds back the messages of any devices. All timers on absence then stand still for ten seconds (P12).
-    pub fn note_overload(&self) {
+    /// Reports that this node holds back a device. That postpones the timers on absence of its [family](FamilyHash) (P12).
+    pub fn note_held_back(&self, device: &DeviceId) {
         self.shared.flow_control.note_overload();
-        for shard in self.every_shard() {
-            self.shared.flow_control.note_unheard(shard);
-        }
+        self.note_unheard(device);
     }
 
     pub(crate) fn every_shard(&self) -> Vec<ShardId> {
         self.shard_count().map(|count| count.shards().collect()).unwrap_or_default()
     }
 
-    fn note_unheard(&self, asked: ShardId, claim: Option<Claim<'_>>) {
-        for shard in claim.map_or_else(|| vec![asked], |shards| shards()) {
-            self.shared.flow_control.note_unheard(shard);
+    pub(crate) fn note_unheard(&self, device: &DeviceId) {
+        if let Ok(shard) = self.shard_of(device) {
+            self.shared.flow_control.note_unheard(shard, Some(FamilyHash::of(device)));
+        }
+    }
+
+    fn note_waiter(&self, waiter: Waiter<'_>) {
+        match waiter {
+            Waiter::Device(device) => self.note_unheard(device),
+            Waiter::Unproven(note_claim) => note_claim(),
         }
     }
 
@@ -568,7 +587,7 @@ impl Cluster {
         &'a self,
         shard: ShardId,
         lane: Lane,
-        claim: Option<Claim<'a>>,
+        waiter: Waiter<'a>,
     ) -> BoxFuture<'a, Result<Turn, Error>> {
         let (shared, group) = (&self.shared, self.shared.groups.group_of(shard));
         let (window, patience) =
@@ -582,7 +601,7 @@ impl Cluster {
                 let entered = timeout(UNHEARD_WAIT, &mut entering).await;
                 if arrived.elapsed() >= UNHEARD_WAIT {
                     shared.flow_control.note_overload();
-                    self.note_unheard(shard, claim);
+                    self.note_waiter(waiter);
                 }
                 if let Ok(turn) = entered {
                     return turn.ok_or(Error::NoLeader { group });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use drover_core::broker::Wakeup;
 use drover_core::definitions::{Definition, Kind, Notification, Rule};
+use drover_core::ids::FamilyHash;
 use drover_core::shard_operations::Heartbeat;
 use futures::future::BoxFuture;
 use tokio::time::sleep;
@@ -71,7 +72,10 @@ impl LeaderTask for SendHeartbeats {
                     Ok(Due::Within(wait_ms)) if seen == failures => {
                         send(&leader, Heartbeat::Regular, wait_ms).await;
                     }
-                    Ok(Due::Within(_)) => {
+                    Ok(Due::Holding(families)) if seen == failures => {
+                        send(&leader, Heartbeat::Holding(families), 0).await;
+                    }
+                    Ok(Due::Within(_) | Due::Holding(_)) => {
                         if send(&leader, Heartbeat::NodeFailed, 0).await {
                             failures = seen;
                         }
@@ -98,6 +102,7 @@ fn has_timers(definition: &Definition) -> bool {
 enum Due {
     /// In milliseconds.
     Within(u16),
+    Holding(Vec<FamilyHash>),
     LockedOut,
     Last,
     Never,
@@ -108,10 +113,11 @@ fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
     let now = leader.shared.clock.now();
-    let is_locked_out = leader.shared.state::<Lockouts>().affect(leader.shard)
-        || leader.shared.flow_control.unheard().contains(&leader.shard);
+    let mut unheard = leader.shared.state::<Lockouts>().unheard(leader.shard);
+    unheard.extend(leader.shared.flow_control.unheard().remove(&leader.shard).unwrap_or_default());
     Ok(match (is_needed, stream.outages().heard) {
-        (true, _) if is_locked_out => Due::LockedOut,
+        (true, _) if unheard.contains(&None) => Due::LockedOut,
+        (true, _) if !unheard.is_empty() => Due::Holding(unheard.into_iter().flatten().collect()),
         (true, Some(heard)) if stream.outages().locked_out.is_none() => {
             Due::Within(heard.plus_ms(PAUSE_MS_MAX).since_ms(now).min(WAIT_MS_MAX) as u16)
         }

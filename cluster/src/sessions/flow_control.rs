@@ -6,18 +6,19 @@
 //!
 //! The right number depends on the machine and its load. It follows the response time, as TCP's window follows the network.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drover_core::ids::{GroupId, ShardId};
+use drover_core::ids::{FamilyHash, GroupId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
+use crate::wire::delivery::Unheard;
 
 /// Initial size of a window, and its bounds: enough for some batches, and few enough that even a slow machine answers them all
 /// well within a deadline.
@@ -39,6 +40,8 @@ const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const UNHEARD_WAIT: Duration = Duration::from_secs(2);
 /// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
 const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
+/// If a node holds back more families of a shard, the whole shard has an outage.
+const NAMED_MAX: usize = 32;
 /// Overloads add up for this long, or until the node is calm after that.
 const COUNTING_PERIOD: Duration = Duration::from_hours(1);
 /// A node reports overloads that add up to this time, until it has been calm for as long.
@@ -70,21 +73,27 @@ pub(crate) enum Lane {
 pub(crate) struct FlowControl {
     by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 4]>>,
     overloads: Mutex<Option<Overloads>>,
-    /// When this node last held back a device of each shard.
-    unheard: Mutex<BTreeMap<ShardId, Instant>>,
+    /// When this node last held back each entry of [`Unheard`].
+    unheard: Mutex<BTreeMap<ShardId, BTreeMap<Option<FamilyHash>, Instant>>>,
 }
 
 impl FlowControl {
-    /// Notes that this node holds back a device of the shard, or has turned one away.
-    pub(crate) fn note_unheard(&self, shard: ShardId) {
-        self.unheard.lock().insert(shard, Instant::now());
+    /// Notes that this node holds back a device of the shard, or has turned one away. `None`: it may be any.
+    pub(crate) fn note_unheard(&self, shard: ShardId, family: Option<FamilyHash>) {
+        let (mut unheard, now) = (self.unheard.lock(), Instant::now());
+        let named = unheard.entry(shard).or_default();
+        named.retain(|_, at| now < *at + OVERLOAD_HOLD);
+        let has_room = named.len() < NAMED_MAX || named.contains_key(&family);
+        named.insert(family.filter(|_| has_room), now);
     }
 
-    /// The shards that must record this time as an outage.
-    pub(crate) fn unheard(&self) -> BTreeSet<ShardId> {
-        let mut unheard = self.unheard.lock();
-        unheard.retain(|_, at| at.elapsed() < OVERLOAD_HOLD);
-        unheard.keys().copied().collect()
+    pub(crate) fn unheard(&self) -> Unheard {
+        let (mut unheard, now) = (self.unheard.lock(), Instant::now());
+        unheard.retain(|_, named| {
+            named.retain(|_, at| now < *at + OVERLOAD_HOLD);
+            !named.is_empty()
+        });
+        unheard.iter().map(|(shard, named)| (*shard, named.keys().copied().collect())).collect()
     }
 
     pub(crate) fn note_overload(&self) {
@@ -247,6 +256,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn many_waiting_devices_stand_for_their_shard() {
+        let flow = FlowControl::default();
+        for (count, is_whole) in [(NAMED_MAX, false), (1_000, true), (1, false)] {
+            for number in 0..count {
+                let family =
+                    FamilyHash::of(&format!("pump-{count}-{number}").parse().expect("an id"));
+                flow.note_unheard(ShardId::FIRST, Some(family));
+            }
+            let named = flow.unheard().remove(&ShardId::FIRST).expect("devices wait");
+            assert_eq!(named.contains(&None), is_whole);
+            assert!(named.len() <= NAMED_MAX + 1);
+            sleep(OVERLOAD_HOLD).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn an_endless_overload_stays_an_outage_and_is_reported() {
         let flow = FlowControl::default();
         for (pause_s, expected_s) in [(1, 7_200), (30, 2_400)] {
@@ -254,9 +279,9 @@ mod tests {
             for second in 0..7_200_u64 {
                 if second.is_multiple_of(pause_s) {
                     flow.note_overload();
-                    flow.note_unheard(ShardId::FIRST);
+                    flow.note_unheard(ShardId::FIRST, None);
                 }
-                outage_s += u64::from(flow.unheard().contains(&ShardId::FIRST));
+                outage_s += u64::from(flow.unheard().contains_key(&ShardId::FIRST));
                 sleep(Duration::from_secs(1)).await;
             }
             assert_eq!(outage_s, expected_s);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drover_core::gaps::ReaderKind;
-use drover_core::ids::{GroupId, NodeId, ShardId};
+use drover_core::ids::{FamilyHash, GroupId, NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -13,6 +13,7 @@ use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::{Usage, state};
 use crate::wire::consumer::Loss;
+use crate::wire::delivery::Unheard;
 use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary, Validity};
 
 /// The certificates that this node serves, as the program has last reported them.
@@ -31,14 +32,14 @@ struct Lockout {
     at: Instant,
     /// Devices refuse the node's expired certificate. They may belong to any shard.
     is_total: bool,
-    shards: Option<BTreeSet<ShardId>>,
+    shards: Option<Unheard>,
 }
 
 impl Lockouts {
     /// Many reports, so that a busy node stays listed and a dead one does not.
     const AGE_MAX: Duration = Duration::from_mins(1);
 
-    pub(crate) fn note(&self, node: NodeId, is_total: bool, shards: Option<BTreeSet<ShardId>>) {
+    pub(crate) fn note(&self, node: NodeId, is_total: bool, shards: Option<Unheard>) {
         self.0.lock().insert(node, Lockout { at: Instant::now(), is_total, shards });
     }
 
@@ -46,11 +47,16 @@ impl Lockouts {
         self.0.lock().get(&node).is_some_and(|it| it.is_total)
     }
 
-    pub(crate) fn affect(&self, shard: ShardId) -> bool {
-        self.0.lock().values().any(|it| {
-            let is_named = it.shards.as_ref().is_some_and(|shards| shards.contains(&shard));
-            (it.is_total || is_named) && it.at.elapsed() < Self::AGE_MAX
-        })
+    /// The shard's entry of [`Unheard`], over all reports.
+    pub(crate) fn unheard(&self, shard: ShardId) -> BTreeSet<Option<FamilyHash>> {
+        let (nodes, mut all) = (self.0.lock(), BTreeSet::new());
+        for report in nodes.values().filter(|it| it.at.elapsed() < Self::AGE_MAX) {
+            if report.is_total {
+                all.insert(None);
+            }
+            all.extend(report.shards.iter().filter_map(|it| it.get(&shard)).flatten().copied());
+        }
+        all
     }
 }
 

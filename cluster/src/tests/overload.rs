@@ -5,6 +5,7 @@ use drover_core::change::Done;
 use drover_core::definitions::Kind;
 use drover_core::device::Device;
 use drover_core::documents::{members, text};
+use drover_core::ids::FamilyHash;
 use tokio::time::Instant;
 
 use super::history::paused_clock;
@@ -21,7 +22,7 @@ async fn watch_silence(cluster: &Cluster) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_wait_for_a_turn_at_any_node_is_an_outage_that_ends() {
+async fn a_long_wait_for_a_turn_at_any_node_excuses_only_that_device() {
     let clock = paused_clock();
     let (_pipes, nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump-7"));
@@ -42,11 +43,13 @@ async fn a_long_wait_for_a_turn_at_any_node_is_an_outage_that_ends() {
         tokio::join!(sending, others).0.expect("stored");
         sleep(Duration::from_secs(20)).await;
         let outages = cluster.read(home, GetOutages).await.expect("readable");
-        assert!(outages.deadline(began, 30_000) > began.plus_ms(35_000), "{outages:?}");
+        let due = outages.of(FamilyHash::of(&pump)).deadline(began, 30_000);
+        assert!(due > began.plus_ms(35_000), "{outages:?}");
         assert_eq!(outages.locked_out, None);
-        for other in cluster.every_shard().into_iter().filter(|it| *it != home) {
+        for other in cluster.every_shard() {
             let outages = cluster.read(other, GetOutages).await.expect("readable");
-            assert_eq!(outages.deadline(began, 30_000), began.plus_ms(30_000), "{outages:?}");
+            let due = outages.of(FamilyHash::of(&id("valve"))).deadline(began, 30_000);
+            assert_eq!(due, began.plus_ms(30_000), "{outages:?}");
         }
     }
 }
@@ -69,7 +72,7 @@ async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
         assert!(timeout(wait, cluster.claimed_credentials(&device, &fits)).await.is_err());
         assert_eq!(flow.unheard().len(), shards, "{name}");
     }
-    assert!(flow.unheard().contains(&home));
+    assert!(flow.unheard()[&home].iter().eq([&Some(FamilyHash::of(&pump))]));
     drop(turns);
 }
 

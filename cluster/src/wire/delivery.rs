@@ -1,8 +1,10 @@
 //! Announcements of sessions, and heartbeats.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use drover_core::ids::{DeliveryNumber, DeviceId, LogTime, SessionEpoch, ShardId, Version};
+use drover_core::ids::{
+    DeliveryNumber, DeviceId, FamilyHash, LogTime, SessionEpoch, ShardId, Version,
+};
 use minicbor::{Decode, Encode};
 
 /// A moment at the leader of a shard. Everything that the leader learned earlier in this term has a smaller count.
@@ -63,6 +65,9 @@ pub struct AnnouncedSession {
     pub commands: DeliveryNumber,
 }
 
+/// The devices that a node holds back. `None` stands for the whole shard: they are too many, or unknown.
+pub type Unheard = BTreeMap<ShardId, BTreeSet<Option<FamilyHash>>>;
+
 /// The answer to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct HeartbeatAnswer {
@@ -77,9 +82,9 @@ pub struct HeartbeatAnswer {
     /// Whether devices refuse its expired certificate. Absent if not.
     #[n(3)]
     pub locks_out: Option<bool>,
-    /// The shards whose devices it holds back. Absent if there are none.
+    /// Absent if it is empty.
     #[n(4)]
-    pub unheard: Option<BTreeSet<ShardId>>,
+    pub unheard: Option<Unheard>,
 }
 
 /// The free space of a node's disk.

@@ -23,8 +23,8 @@ use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{
-    CutCount, DeviceId, Etag, GenerationId, LogTime, ModuleId, NodeId, Offset, SessionEpoch,
-    ShardCount, Version,
+    CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId, NodeId, Offset,
+    SessionEpoch, ShardCount, Version,
 };
 use drover_core::message::{Source, Sources};
 use drover_core::operations::{
@@ -340,7 +340,8 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             Heartbeat::Regular,
             Heartbeat::NodeFailed,
             Heartbeat::Last,
-            Heartbeat::LockedOut
+            Heartbeat::LockedOut,
+            Heartbeat::Holding(vec![family()])
         ])
         .prop_map(StreamChange::from),
         broker::stream_change(),
@@ -525,6 +526,9 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),
+                    holds: Some(
+                        [(family(), vec![(LogTime::new(first)..LogTime::new(next)).into()])].into(),
+                    ),
                     locked_out: Some(LogTime::new(at)),
                     lost: Some(vec![LogTime::new(first)..LogTime::new(next); 2]),
                     periods: vec![(LogTime::new(first)..LogTime::new(next)).into(); 2],
@@ -571,4 +575,8 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
             SetExtents { version, extents: vec![(device, source, extent)] }.into()
         }),
     ]
+}
+
+fn family() -> FamilyHash {
+    FamilyHash::of(&DeviceId::client("user", "client"))
 }

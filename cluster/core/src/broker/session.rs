@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::post::Post;
 use crate::ids::{Etag, LogTime, ShardCount};
-use crate::outages::Outages;
+use crate::outages::DeviceOutages;
 
 /// What a connection of the broker asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -70,17 +70,17 @@ pub struct SessionState {
 
 impl SessionState {
     /// When it expires, if its connection has ended at this time.
-    pub fn expires(self, ended: LogTime, outages: &Outages) -> LogTime {
+    pub fn expires(self, ended: LogTime, outages: DeviceOutages<'_>) -> LogTime {
         outages.deadline(ended, u64::from(self.expiry_s) * 1_000)
     }
 
     /// When its will is published: after the delay, or at the end of the session (MQTT 5.0, section 3.1.2.5).
-    pub(crate) fn will_due(self, ended: LogTime, outages: &Outages) -> Option<LogTime> {
+    pub(crate) fn will_due(self, ended: LogTime, outages: DeviceOutages<'_>) -> Option<LogTime> {
         Some(outages.deadline(ended, u64::from(self.will_delay_s?.min(self.expiry_s)) * 1_000))
     }
 
     /// When it publishes its will, or else expires.
-    pub(crate) fn due(self, ended: LogTime, outages: &Outages) -> LogTime {
+    pub(crate) fn due(self, ended: LogTime, outages: DeviceOutages<'_>) -> LogTime {
         self.will_due(ended, outages).unwrap_or(self.expires(ended, outages))
     }
 }

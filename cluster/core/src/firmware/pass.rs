@@ -11,7 +11,7 @@ use super::gate::{self, Windows};
 use super::state::{Actions, Counts, State, Status};
 use super::window::LocalTime;
 use crate::definitions::{Campaign, Definition, Firmware, Kind, Plan};
-use crate::ids::{LogTime, ShardCount, ShardId};
+use crate::ids::{FamilyHash, LogTime, ShardCount, ShardId};
 use crate::operations::{ActionStep, MoveAction, NewOffer};
 use crate::outages::Outages;
 
@@ -226,8 +226,8 @@ impl<'a, E: Environment> Pass<'a, E> {
     ) {
         let former = if of.update.offer.is_some() { &of.previous } else { &device.version };
         let can_roll_back = self.rollback_image(former.as_deref()).is_some();
-        let has_soaked =
-            self.has_passed(of.update.changed, self.plan.soak_ms()) && !device.observed.is_awaited;
+        let has_soaked = self.has_passed(device, of.update.changed, self.plan.soak_ms())
+            && !device.observed.is_awaited;
         let counts = &mut self.tally.counts;
         counts.without_rollback += u32::from(self.plan.rolls_back() && !can_roll_back);
         if is_rollback {
@@ -251,7 +251,7 @@ impl<'a, E: Environment> Pass<'a, E> {
             (ActionState::Offered, false) => ActionState::Cancelled,
             (ActionState::Offered, true) if !self.is_in_window(device) => ActionState::Waiting,
             (ActionState::Working, false) => ActionState::Cancelling,
-            _ if self.has_passed(since, self.plan.deadline_ms()) => ActionState::Lost,
+            _ if self.has_passed(device, since, self.plan.deadline_ms()) => ActionState::Lost,
             _ => return None,
         };
         Some(Move::To(to, None))
@@ -376,8 +376,9 @@ impl<'a, E: Environment> Pass<'a, E> {
             && self.chosen_image(device, membership, true).is_ok()
     }
 
-    fn has_passed(&self, since: LogTime, length_ms: u64) -> bool {
-        self.outages.deadline(since, length_ms) <= self.now.max(since)
+    fn has_passed(&self, device: &Candidate, since: LogTime, length_ms: u64) -> bool {
+        self.outages.of(FamilyHash::of(&device.device)).deadline(since, length_ms)
+            <= self.now.max(since)
     }
 
     fn has_retry(&self, action: &Action) -> bool {

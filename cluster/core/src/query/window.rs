@@ -15,7 +15,7 @@ use super::latest::Latest;
 use super::{Datum, Expression};
 use crate::duration;
 use crate::ids::LogTime;
-use crate::outages::Outages;
+use crate::outages::DeviceOutages;
 
 /// Parts of a window. With more, a rule would need more than 200 bytes for each device.
 pub const PARTS: usize = 8;
@@ -39,7 +39,7 @@ pub struct Moment<'a> {
     pub latest: LogTime,
     /// How far the time of the device is behind that of the log.
     pub lag_s: i32,
-    pub outages: &'a Outages,
+    pub outages: DeviceOutages<'a>,
     /// The end of the last period whose items could not be read.
     pub unread_until: Option<LogTime>,
 }
@@ -52,7 +52,7 @@ impl From<LogTime> for Moment<'_> {
             received: at,
             latest: at,
             lag_s: 0,
-            outages: Outages::none(),
+            outages: DeviceOutages::none(),
             unread_until: None,
         }
     }

@@ -13,7 +13,7 @@ use super::version::{Version, signals};
 use super::{Needs, Transition};
 use crate::alarm::Spending;
 use crate::definitions::{Rule, Share, Zones};
-use crate::ids::{DeviceId, Etag, LogTime};
+use crate::ids::{DeviceId, Etag, FamilyHash, LogTime};
 use crate::outages::Outages;
 use crate::query::Scope;
 use crate::query::budget::OverBudget;
@@ -198,7 +198,7 @@ impl Backtester {
         let concerns = concerns.inspect_err(|_| self.over_budget = Some(row.device.id.clone()));
         concerns.ok()?.then(|| {
             let rule = &self.version.rule;
-            let mut instance = Instance::begin(0, rule, None, at);
+            let mut instance = Instance::begin(0, FamilyHash::of(&row.device.id), rule, None, at);
             instance.read_zone(rule, row.twin);
             // An identity that has never changed was never disabled.
             let matters = row.device.etag != Etag::new(1)

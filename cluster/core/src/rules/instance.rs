@@ -4,7 +4,6 @@
 
 mod arrival;
 
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 pub(super) use self::arrival::Arrival;
@@ -13,7 +12,7 @@ use super::timeline::{Disorder, Timeline, Wait, is_late};
 use super::version::Version;
 use crate::alarm::{Alarm, Escalation, Response};
 use crate::definitions::Rule;
-use crate::ids::{Etag, LogTime, Offset};
+use crate::ids::{Etag, FamilyHash, LogTime, Offset};
 use crate::query::rule_condition::{Condition, Given, Memory};
 use crate::query::window::{Moment, State};
 use crate::run::Remembered;
@@ -28,7 +27,8 @@ pub(super) struct Instance {
     states: Box<[State]>,
     rare: Option<Box<Rare>>,
     /// When to evaluate it again, in the time of the log.
-    due_ms: Option<NonZeroU64>,
+    due: PackedTime,
+    family: FamilyHash,
     /// As in [`Timeline`].
     latest: LogTime,
     lag_s: i32,
@@ -36,6 +36,23 @@ pub(super) struct Instance {
     place: u16,
     phase: Phase,
     pub(super) progress: Progress,
+}
+
+/// A time in six bytes. Zero means never, and so does a time after the year 10,000 that does not fit.
+#[derive(Debug, Clone, Copy, Default)]
+struct PackedTime([u8; 6]);
+
+impl PackedTime {
+    fn new(time: LogTime) -> Self {
+        if let [low @ .., 0, 0] = time.get().to_le_bytes() { Self(low) } else { Self::default() }
+    }
+
+    fn get(self) -> Option<LogTime> {
+        let mut bytes = [0; 8];
+        bytes[..6].copy_from_slice(&self.0);
+        let ms = u64::from_le_bytes(bytes);
+        (ms > 0).then(|| LogTime::new(ms))
+    }
 }
 
 /// The state that most instances do not need.
@@ -69,11 +86,18 @@ enum Phase {
 }
 
 impl Instance {
-    pub(super) fn begin(place: usize, rule: &Rule, known: Option<&Alarm>, at: LogTime) -> Self {
+    pub(super) fn begin(
+        place: usize,
+        family: FamilyHash,
+        rule: &Rule,
+        known: Option<&Alarm>,
+        at: LogTime,
+    ) -> Self {
         let mut instance = Self {
             states: rule.conditions().flat_map(|condition| condition.begin(at)).collect(),
             rare: None,
-            due_ms: None,
+            due: PackedTime::default(),
+            family,
             latest: LogTime::default(),
             lag_s: 0,
             place: place as u16,
@@ -96,7 +120,7 @@ impl Instance {
 
     /// An instance for the same rule and device that knows nothing.
     pub(super) fn fresh(&self, rule: &Rule, at: LogTime) -> Self {
-        let mut fresh = Self::begin(self.place(), rule, None, at);
+        let mut fresh = Self::begin(self.place(), self.family, rule, None, at);
         fresh.set_zone(self.zone());
         fresh
     }
@@ -129,7 +153,7 @@ impl Instance {
 
     /// When to evaluate it again, even if no message comes.
     pub(super) fn due(&self) -> Option<LogTime> {
-        self.due_ms.map(|ms| LogTime::new(ms.get()))
+        self.due.get()
     }
 
     /// Whether its conditions have functions over time, or keep latest values.
@@ -260,7 +284,7 @@ impl Instance {
 
     fn moment<'v>(&self, version: &'v Version, now: LogTime) -> Moment<'v> {
         let time = self.time_at(now);
-        let (latest, lag_s, outages) = (self.latest, self.lag_s, &*version.outages);
+        let (latest, lag_s, outages) = (self.latest, self.lag_s, version.outages.of(self.family));
         let unread_until = version.unread_until;
         Moment { time, measured: time, received: now, latest, lag_s, outages, unread_until }
     }
@@ -456,10 +480,10 @@ impl Instance {
     pub(super) fn schedule(&mut self, version: &Version, now: LogTime, is_replay: bool) {
         if self.remembers() || self.rare.is_some() || self.phase == Phase::Muted {
             let due = self.next_due(version, now, is_replay).map(|due| due.max(now.next()));
-            self.due_ms = due.and_then(|due| NonZeroU64::new(due.get()));
+            self.due = due.map(PackedTime::new).unwrap_or_default();
             self.rare.take_if(|rare| **rare == Rare::default());
         } else {
-            self.due_ms = None;
+            self.due = PackedTime::default();
         }
     }
 

@@ -26,7 +26,7 @@ use self::instance::{Arrival, Instance, Progress};
 use self::version::Version;
 use crate::alarm::{Alarm, Alarms};
 use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Zones};
-use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::ids::{DeviceId, Etag, FamilyHash, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
 use crate::query::fleet::Row;
@@ -142,10 +142,17 @@ impl Active {
     }
 
     /// An instance for a device, with its stored alarm and memory.
-    fn begin(&self, place: usize, known: &Known, at: LogTime, is_replay: bool) -> Instance {
+    fn begin(
+        &self,
+        place: usize,
+        id: &DeviceId,
+        known: &Known,
+        at: LogTime,
+        is_replay: bool,
+    ) -> Instance {
         let Definition { name, origin, etag, .. } = &*self.definition;
         let alarm = known.alarms.get(name).filter(|alarm| alarm.origin == *origin);
-        let mut instance = Instance::begin(place, self.rule(), alarm, at);
+        let mut instance = Instance::begin(place, FamilyHash::of(id), self.rule(), alarm, at);
         let saved = known.remembered.iter().find(|saved| saved.rule == *etag);
         if let Some(saved) = saved {
             instance.remember(self.rule(), saved);
@@ -211,7 +218,8 @@ impl Engine {
     /// Takes the outages of the shard. The engine must know them before it advances into one. A timer that they postpone still
     /// fires, and is then set again.
     pub fn set_outages(&mut self, outages: &Outages) {
-        if self.rules.first().is_some_and(|it| it.version.outages.periods != outages.periods) {
+        let known = self.rules.first().map(|it| &it.version.outages);
+        if known.is_some_and(|it| it.periods != outages.periods || it.holds != outages.holds) {
             let outages = Arc::new(outages.clone());
             for active in &mut self.rules {
                 active.version.outages = Arc::clone(&outages);
@@ -356,7 +364,7 @@ impl Engine {
                 continue;
             }
             let mut instance = left.remove(&active.key()).flatten().unwrap_or_else(|| {
-                let instance = active.begin(place, known, at, self.is_replay);
+                let instance = active.begin(place, device, known, at, self.is_replay);
                 // The next leader must know since when the rule concerns the device.
                 watched.has_unsaved |= is_known && instance.is_worth_saving();
                 self.needs_checkpoint |= is_known && instance.is_worth_saving();

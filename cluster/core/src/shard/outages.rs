@@ -2,12 +2,15 @@
 //!
 //! While such timers exist, the leader commits a heartbeat every two seconds. So a longer pause in the log is an outage,
 //! whatever its cause. An outage never begins before the log's previous time, so it cannot undo a timer that has expired.
+//!
+//! A hold is an outage of one [family](FamilyHash), whose requests a node keeps waiting (decision 99).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use crate::ids::LogTime;
+use crate::ids::{FamilyHash, LogTime};
 
 /// A longer pause between two changes is an outage. A usual failover is shorter.
 const PAUSE_MS_MAX: u64 = 5_000;
@@ -20,6 +23,10 @@ const GRACES_MAX: u32 = 3;
 /// Each timer passes the list, so it must stay short.
 const OUTAGES_MAX: usize = 32;
 const OUTAGE_AGE_MS_MAX: u64 = 30 * 24 * 3_600_000;
+/// Maximum number of families with holds.
+const FAMILIES_MAX: usize = 64;
+/// Holds are kept for this long after their longest grace period, for rules that lag or replay.
+const HOLD_AGE_MS_MAX: u64 = 3_600_000;
 
 /// One outage, or several old ones that were merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -59,13 +66,79 @@ pub struct Outages {
     /// The periods whose messages were given up with a lost file, by their starts.
     #[n(3)]
     pub lost: Option<Vec<Range<LogTime>>>,
+    /// Oldest first. The last one of a family may end in the future.
+    #[n(4)]
+    pub holds: Option<BTreeMap<FamilyHash, Vec<Outage>>>,
+}
+
+/// The outages of a shard, with the holds of one of its devices.
+#[derive(Debug, Clone, Copy)]
+pub struct DeviceOutages<'a> {
+    shard: &'a Outages,
+    holds: &'a [Outage],
+}
+
+impl DeviceOutages<'_> {
+    pub fn none() -> Self {
+        Self { shard: Outages::none(), holds: &[] }
+    }
+
+    /// Like [`Outages::deadline`]. A hold postpones only a timer that would expire in it or in its grace period.
+    /// So forgetting an old hold moves no running timer.
+    pub fn deadline(self, since: LogTime, length_ms: u64) -> LogTime {
+        let (mut due, mut graces) = (self.shard.deadline(since, length_ms), 0);
+        if self.holds.is_empty() {
+            return due;
+        }
+        let later = self.shard.after(due);
+        loop {
+            let all = self.holds.iter().chain(later);
+            let end = all
+                .filter(|it| since < it.end && it.start.max(since) < due)
+                .map(|it| if graces < GRACES_MAX { grace_end(it, length_ms) } else { it.end })
+                .max();
+            let Some(end) = end.filter(|end| due < *end) else { return due };
+            (due, graces) = (end, graces + 1);
+        }
+    }
+
+    /// Until when a count over a window of this length may be too low. `None`: at this time, it is reliable.
+    pub fn doubt_until(self, now: LogTime, length_ms: u64) -> Option<LogTime> {
+        let all = self.shard.after(now.minus_ms(length_ms)).iter().chain(self.holds);
+        let begun = all.filter(|outage| outage.start < now);
+        begun.map(|outage| grace_end(outage, length_ms)).max().filter(|end| now < *end)
+    }
 }
 
 impl Outages {
     pub fn none() -> &'static Self {
         static NONE: Outages =
-            Outages { heard: None, periods: Vec::new(), locked_out: None, lost: None };
+            Outages { heard: None, periods: Vec::new(), locked_out: None, lost: None, holds: None };
         &NONE
+    }
+
+    pub fn of(&self, family: FamilyHash) -> DeviceOutages<'_> {
+        let holds = self.holds.as_ref().and_then(|all| all.get(&family));
+        DeviceOutages { shard: self, holds: holds.map(Vec::as_slice).unwrap_or_default() }
+    }
+
+    /// Begins or extends a hold, until the next heartbeat is overdue. `false`: there is no room for it.
+    pub(crate) fn hold(&mut self, family: FamilyHash, at: LogTime) -> bool {
+        let all = self.holds.get_or_insert_default();
+        let has_room = all.len() < FAMILIES_MAX || all.contains_key(&family);
+        if has_room {
+            append(all.entry(family).or_default(), at..at.plus_ms(PAUSE_MS_MAX));
+        }
+        has_room
+    }
+
+    pub(crate) fn forget_old_holds(&mut self, now: LogTime) {
+        let is_recent =
+            |hold: &Outage| now < grace_end(hold, OUTAGE_AGE_MS_MAX).plus_ms(HOLD_AGE_MS_MAX);
+        self.holds.take_if(|all| {
+            all.retain(|_, holds| holds.iter().any(is_recent));
+            all.is_empty()
+        });
     }
 
     /// When a timer on absence expires. It stands still during an outage, and then has at least the grace period left.
@@ -97,6 +170,7 @@ impl Outages {
     pub fn swap_lists(&mut self, other: &mut Self) {
         std::mem::swap(&mut self.periods, &mut other.periods);
         std::mem::swap(&mut self.lost, &mut other.lost);
+        std::mem::swap(&mut self.holds, &mut other.holds);
     }
 
     pub fn lost(&self) -> &[Range<LogTime>] {
@@ -121,12 +195,6 @@ impl Outages {
         LogTime::new(early)
     }
 
-    /// Until when a count over a window of this length may be too low. `None`: at this time, it is reliable.
-    pub fn doubt_until(&self, now: LogTime, length_ms: u64) -> Option<LogTime> {
-        let begun = self.after(now.minus_ms(length_ms)).iter().filter(|outage| outage.start < now);
-        begun.map(|outage| grace_end(outage, length_ms)).max().filter(|end| now < *end)
-    }
-
     /// Those that have ended after a time.
     pub fn after(&self, time: LogTime) -> &[Outage] {
         &self.periods[self.periods.partition_point(|outage| outage.end <= time)..]
@@ -137,6 +205,9 @@ impl Outages {
         let has_paused = self.heard.is_some_and(|heard| to.since_ms(heard) > PAUSE_MS_MAX);
         if to < from {
             self.periods.retain(|outage| outage.end <= to);
+            for holds in self.holds.iter_mut().flat_map(BTreeMap::values_mut) {
+                holds.retain(|hold| hold.end <= to);
+            }
             self.heard = self.heard.min(Some(to));
         } else if from < to && (has_paused || self.locked_out.is_some()) {
             self.add(from..to);
@@ -150,13 +221,16 @@ impl Outages {
     }
 
     pub(crate) fn add(&mut self, outage: Range<LogTime>) {
-        let periods = &mut self.periods;
-        match periods.last_mut() {
-            Some(last) if last.end >= outage.start => last.end = outage.end,
-            Some(_) | None => periods.push(outage.into()),
-        }
-        shorten(periods);
+        append(&mut self.periods, outage);
     }
+}
+
+fn append(periods: &mut Vec<Outage>, outage: Range<LogTime>) {
+    match periods.last_mut() {
+        Some(last) if last.end >= outage.start => last.end = outage.end,
+        Some(_) | None => periods.push(outage.into()),
+    }
+    shorten(periods);
 }
 
 /// Forgetting an outage would let running timers expire at once. So the two neighbours that span the least time are merged.
@@ -224,6 +298,20 @@ mod tests {
         assert_eq!(deadline(60, &often), 320);
         let crash_loop: Vec<_> = (2..50).map(|minute| (minute * 60, minute * 60 + 59)).collect();
         assert!(deadline(60, &crash_loop) > 3_000);
+    }
+
+    #[test]
+    fn holds_are_bounded_reach_into_an_outage_and_are_forgotten() {
+        let family = |number: u32| FamilyHash::of(&format!("pump-{number}").parse().unwrap());
+        let mut outages = Outages::default();
+        assert!(!(0..100).all(|number| outages.hold(family(number), time(150))));
+        let due = |all: &Outages, number: u32| all.of(family(number)).deadline(time(100), 60_000);
+        assert_eq!([due(&outages, 0), due(&outages, 99)], [time(215), time(160)]);
+        outages.add(time(200)..time(300));
+        outages.forget_old_holds(time(3_000));
+        assert_eq!([due(&outages, 0), due(&outages, 99)], [time(360), time(160)]);
+        outages.forget_old_holds(time(4_000));
+        assert_eq!(outages.holds, None);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
 use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
 use drover_core::operations::{Answer as _, ChildPart, Create, CreateChild, Publish, Published};
-use drover_core::outages::Outages;
+use drover_core::outages::DeviceOutages;
 use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
@@ -74,7 +74,7 @@ impl ClientSession {
             expiry_s: session.expiry_s,
             expires: presence
                 .ended()
-                .map(|ended| session.expires(ended, Outages::none()))
+                .map(|ended| session.expires(ended, DeviceOutages::none()))
                 .max(session.postponed),
         })
     }
@@ -134,7 +134,7 @@ impl Session {
         };
         let change = Change::Device(self.device.clone(), publish.into());
         let save = || self.cluster.change_with(self.shard, change, Urgency::NextTick);
-        self.cluster.with_permit(self.shard, save).await.map(drop)
+        self.cluster.with_permit(self.shard, &self.device, save).await.map(drop)
     }
 
     fn publisher(&self) -> Publisher<'_> {
@@ -152,7 +152,9 @@ impl Session {
         if !self.session_present() {
             return Ok(Vec::new());
         }
-        self.cluster.with_permit(self.shard, || self.cluster.session_entries(&self.device)).await
+        self.cluster
+            .with_permit(self.shard, &self.device, || self.cluster.session_entries(&self.device))
+            .await
     }
 }
 
@@ -256,7 +258,7 @@ impl Cluster {
         try_join_all(checks.collect::<Vec<_>>()).await?;
         // The message of a back end may be a command, so it never waits.
         let answer = if device.is_client() || publish.posts.is_empty() {
-            self.with_permit(shard, || self.ask(device, publish)).await
+            self.with_permit(shard, device, || self.ask(device, publish)).await
         } else {
             let done = self.commit_messages(shard, device, session, publish.into()).await;
             done.and_then(|done| Published::from_done(done).ok_or_else(|| unexpected(shard)))
@@ -394,10 +396,13 @@ impl Cluster {
         let claim = || {
             let ledger = Ledger::new(&self.shared.storage, shard);
             match self.local_store(shard).and_then(|_| ledger.hint(&hash).ok()) {
-                Some(device) => {
-                    device.iter().filter_map(|it| self.shard_of(it).ok()).collect::<Vec<_>>()
+                Some(Some(device)) => self.note_unheard(&device),
+                Some(None) => {}
+                None => {
+                    for any in self.every_shard() {
+                        self.shared.flow_control.note_unheard(any, None);
+                    }
                 }
-                None => self.every_shard(),
             }
         };
         self.read_unproven(shard, &claim, || self.read(shard, GetHint { hash })).await

@@ -20,7 +20,7 @@ const NODE_BEHIND: Check = Check {
 const NODE_OVERLOADED: Check = Check {
     name: "node-overloaded",
     severity: Severity::High,
-    advice: "Limit the busiest senders, or add capacity. Rules find no silent device in a shard whose devices have to wait.",
+    advice: "Limit the busiest senders, or add capacity. Alarms on silence are postponed for devices that have to wait, or for their shard if they are many.",
 };
 const REPLICA_STOPPED: Check = Check {
     name: "replica-stopped",

@@ -1,14 +1,16 @@
 //! The node, as an agent uses it, and the ways in which an agent waits for the cluster.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_cluster::sessions::back_off;
 use drover_cluster::{Cluster, Error};
+use drover_core::ids::DeviceId;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt as _, StreamExt as _, stream};
-use tokio::time::timeout;
+use futures::{StreamExt as _, stream};
+use tokio::time::{Instant, timeout};
 
 use super::queues::Queues;
 use crate::catalogs::Catalogs;
@@ -18,6 +20,8 @@ use crate::formats::Decoders;
 const TOGETHER_MAX: usize = 64;
 /// The longest wait for a codec. It frees the memory of a sender that is gone, and a retry uses a corrected codec.
 const DECODING_MAX: Duration = Duration::from_mins(5);
+/// A wait is reported before it ends, because a timer may expire meanwhile.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Hub {
     pub(super) cluster: Cluster,
@@ -35,18 +39,27 @@ where
 }
 
 /// Refuses a message as busy if it waits too long for its codec. It is then neither stored nor acknowledged.
-/// Also reports an overload of the decoder, so that rules do not take the waiting devices for silent.
-pub(super) fn in_time<F: Future>(
+/// Also reports a sender that is held back, so that rules do not take it or its siblings for silent (P12).
+pub(super) async fn in_time<F: Future>(
     cluster: &Cluster,
     decoders: &Decoders,
-    decoding: F,
-) -> impl Future<Output = Result<F::Output, Error>> {
-    timeout(DECODING_MAX, decoding).map(move |decoded| {
-        if decoders.runner.take_overload() {
-            cluster.note_overload();
+    sender: &DeviceId,
+    mut decoding: Pin<&mut F>,
+) -> Result<F::Output, Error> {
+    let mut total = Duration::ZERO;
+    while total < DECODING_MAX {
+        let began = Instant::now();
+        let result = timeout(REPORT_INTERVAL, decoding.as_mut()).await;
+        let wait = began.elapsed();
+        if decoders.runner.count_wait(sender, wait) {
+            cluster.note_held_back(sender);
         }
-        decoded.map_err(|_| Error::Busy { what: "the decoder".to_owned() })
-    })
+        if let Ok(output) = result {
+            return Ok(output);
+        }
+        total += wait;
+    }
+    Err(Error::Busy { what: "the decoder".to_owned() })
 }
 
 /// Runs one request for each of many children. The results keep the order.

@@ -3,6 +3,7 @@
 //! Nothing can be sent back, so replies and requests are only stored. Children are created, but do not count as connected.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 
 use drover_cluster::admission::{Holder, Pool};
@@ -52,7 +53,8 @@ pub async fn ingest(
         let uplink = in_time(
             cluster,
             reader.decoders,
-            reader.read(device_type, &tags, &mut dialect, publication.clone()),
+            device,
+            pin!(reader.read(device_type, &tags, &mut dialect, publication.clone())),
         )
         .await?;
         let actual = uplink.footprint();
@@ -124,7 +126,13 @@ async fn children(
                 in_time(
                     cluster,
                     reader.decoders,
-                    reader.write((&child, &tags), share, &uplinks[0].publication, &mut writes),
+                    &child,
+                    pin!(reader.write(
+                        (&child, &tags),
+                        share,
+                        &uplinks[0].publication,
+                        &mut writes
+                    )),
                 )
                 .await?;
             }

@@ -4,6 +4,7 @@
 //! Messages that name no child cost no read.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use drover_cluster::admission::Holder;
@@ -75,7 +76,8 @@ impl Worker {
             let mut uplink = in_time(
                 &self.hub.cluster,
                 reader.decoders,
-                reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication),
+                self.own.session.device(),
+                pin!(reader.read(&self.kind, &self.own.tags, &mut self.dialect, publication)),
             )
             .await?;
             uplink.claim(&claimed);
@@ -250,7 +252,8 @@ impl Worker {
                 in_time(
                     cluster,
                     reader.decoders,
-                    reader.write((child, &link.tags), share, publication, &mut writes),
+                    child,
+                    pin!(reader.write((child, &link.tags), share, publication, &mut writes)),
                 )
                 .await?;
                 share.writes = writes;

@@ -3,11 +3,10 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_cluster::admission::Pool;
+use drover_cluster::admission::{Holder, Pool, Rate, Rates};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::render_value;
@@ -28,13 +27,15 @@ const QUICK: Duration = Duration::from_millis(10);
 const COST_MAX: Duration = Duration::from_millis(2 * CPU_MS_MAX);
 /// The pause after a decoder has failed to start.
 const START_RETRY: Duration = Duration::from_secs(5);
+/// A sender is held back after two seconds of waiting, or if it keeps waiting for over half of its time.
+const WAIT_MS: Rate = Rate { per_second: 500.0, burst: 1_000.0 };
 
 #[derive(Debug)]
 pub(crate) struct Runner {
     /// One for each identity, over all scripts: each put of a codec brings a new script.
     places: Pool,
     process: Arc<Mutex<Option<Process>>>,
-    is_overloaded: AtomicBool,
+    waits: Rates,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -60,17 +61,24 @@ impl Default for Runner {
         Self {
             places: Pool::new("codec calls", usize::MAX).with_share(1),
             process: Arc::default(),
-            is_overloaded: AtomicBool::new(false),
+            waits: Rates::new("codec waits", WAIT_MS),
         }
     }
 }
 
 impl Runner {
-    /// Whether a call has shown an overload since the last time that this returned true.
-    pub(crate) fn take_overload(&self) -> bool {
-        // Each typed message asks, and a write would move the cache line between cores.
-        self.is_overloaded.load(Ordering::Relaxed)
-            && self.is_overloaded.swap(false, Ordering::Relaxed)
+    /// Counts a wait, and returns whether its sender is held back. A gateway's messages queue behind each other, so short waits add up.
+    pub(crate) fn count_wait(&self, device: &DeviceId, wait: Duration) -> bool {
+        if wait <= QUICK {
+            return false;
+        }
+        let identity = Holder::device(device);
+        let is_in_debt = || self.waits.try_spend(&identity, 0).is_err();
+        // The debt stays small, so that it ends with the waits.
+        if !is_in_debt() {
+            self.waits.charge(&identity, wait.as_millis() as u64);
+        }
+        is_in_debt()
     }
 
     /// Returns the member `data` as JSON.
@@ -136,8 +144,7 @@ impl Runner {
         input: String,
     ) -> Result<Vec<u8>, String> {
         let place = self.places.take(&sender.identity, 1).await;
-        let Admission { turn, shared_place, shows_overload } = script.admit(&sender).await?;
-        self.is_overloaded.fetch_or(shows_overload, Ordering::Relaxed);
+        let Admission { turn, shared_place } = script.admit(&sender).await?;
         let (script, process) = (Arc::clone(script), Arc::clone(&self.process));
         let (reply, result) = oneshot::channel();
         // In a task, so that a sender cannot avoid the cost by disconnecting.
@@ -215,7 +222,6 @@ impl fmt::Display for Listed<'_> {
 mod tests {
     use std::sync::LazyLock;
 
-    use drover_cluster::admission::Holder;
     use drover_core::json::parse_value;
     use futures::FutureExt as _;
     use rustix::process::{Pid, Signal, kill_process};
@@ -345,5 +351,19 @@ mod tests {
             assert!(runner.check(script).now_or_never().is_none());
         }
         assert_eq!(scripts.map(|script| script.is_in_use()), [true, false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_short_waits_of_many_children_hold_back_their_gateway() {
+        let (gateway, wait) = ("gateway".parse::<DeviceId>().unwrap(), Duration::from_millis(100));
+        for (interval, expected) in [(wait, true), (wait * 3, false)] {
+            let (runner, mut is_held) = (Runner::default(), false);
+            for number in 0..25_u32 {
+                sleep(interval).await;
+                is_held |= runner.count_wait(&gateway.child(&number.to_string()).unwrap(), wait);
+            }
+            assert_eq!(is_held, expected);
+            assert!(!runner.count_wait(&"pump".parse().unwrap(), wait));
+        }
     }
 }

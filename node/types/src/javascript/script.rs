@@ -35,8 +35,6 @@ const FAMILY_PERIOD: Duration = Duration::from_hours(7 * 24);
 const OVERRUNS_AHEAD_MAX: u64 = 32;
 /// For this long after an overrun, good calls do not make an identity proven. Otherwise it could alternate good and bad input.
 const PROBATION: Duration = Duration::from_mins(10);
-/// A newcomer that has waited for this many overruns shows an overload. An identity is a newcomer once, so it cannot prolong that.
-const OVERRUNS_OF_OVERLOAD: u64 = 8;
 
 /// One version of a codec in JavaScript.
 pub struct Script {
@@ -89,8 +87,6 @@ pub(super) struct Admission {
     pub(super) turn: OwnedMutexGuard<()>,
     /// The place of all newcomers, or of all suspects.
     pub(super) shared_place: Option<OwnedMutexGuard<()>>,
-    /// Whether the messages of new senders wait behind many overruns.
-    pub(super) shows_overload: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -233,13 +229,7 @@ impl Script {
         if ahead >= OVERRUNS_AHEAD_MAX && records.lock().culprits.contains(&sender.own) {
             return Err("the codec breaks limits for many devices: correct it".to_owned());
         }
-        let shows_overload =
-            standing.is_none() && sender.is_uplink() && ahead >= OVERRUNS_OF_OVERLOAD;
-        Ok(Admission {
-            turn: Arc::clone(&self.turn).lock_owned().await,
-            shared_place,
-            shows_overload,
-        })
+        Ok(Admission { turn: Arc::clone(&self.turn).lock_owned().await, shared_place })
     }
 
     pub(super) fn is_in_use(&self) -> bool {
@@ -414,18 +404,6 @@ mod tests {
         let [bad, sibling] = ["a", "b"].map(|name| up(&id("gateway").child(name).unwrap()));
         script.count_overrun(&bad);
         assert_eq!(overruns(&script, fleet(1_000).chain([sibling])).await, 32 + 1);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_flood_shows_an_overload_only_while_its_senders_are_new() {
-        let script = Script::new("");
-        for expected in [true, false] {
-            let newcomer = async {
-                sleep(Duration::from_millis(2)).await;
-                script.admit(&up(&id("valve"))).await.unwrap().shows_overload
-            };
-            assert_eq!(tokio::join!(overruns(&script, fleet(30)), newcomer).1, expected);
-        }
     }
 
     #[tokio::test(start_paused = true)]

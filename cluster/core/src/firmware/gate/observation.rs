@@ -12,7 +12,7 @@ use crate::alarm::Alarms;
 use crate::definitions::Campaign;
 use crate::event::Event;
 use crate::firmware::poll::Poll;
-use crate::ids::LogTime;
+use crate::ids::{FamilyHash, LogTime};
 use crate::outages::Outages;
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
@@ -186,7 +186,8 @@ impl<H: History> Observer<'_, H> {
         };
         let Some(sleep_ms) = self.sleep_ms()? else { return Ok(None) };
         let patience_ms = sleep_ms * 3 / 2 + (plan.soak_ms() / 2).min(LATE_MS_MAX);
-        let is_overdue = |since| self.history.outages().deadline(since, patience_ms) <= now;
+        let outages = self.history.outages().of(FamilyHash::of(&self.row.device.id));
+        let is_overdue = |since| outages.deadline(since, patience_ms) <= now;
         if !is_overdue(start) {
             *is_awaited = contact < start.plus_ms(sleep_ms / 2);
             return Ok(None);

@@ -121,3 +121,23 @@ fn a_count_stays_in_doubt_after_a_failover() {
     shard.pass(300);
     assert_eq!(shard.story(), "+240 !240");
 }
+
+#[test]
+fn a_hold_excuses_only_the_family_of_its_device() {
+    for (held, found) in [("truck", 265), ("truck~trailer", 265), ("van", 70)] {
+        for fails_over in [false, true] {
+            let mut shard = Shard::new(r#"{"when":"missing(t, '60s')"}"#, "{}");
+            shard.send(10, r#"{"t":1}"#);
+            shard.save();
+            for at in (60..=200).step_by(2) {
+                shard.hold(held, at);
+                shard.pass(at);
+            }
+            if fails_over {
+                shard.fail_over();
+            }
+            shard.pass(600);
+            assert_eq!(shard.story(), format!("+{found} !{found}"), "{held}");
+        }
+    }
+}

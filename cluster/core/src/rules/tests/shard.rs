@@ -118,6 +118,11 @@ impl Shard {
         self.engine.set_outages(&self.outages);
     }
 
+    pub(super) fn hold(&mut self, device: &str, at: i64) {
+        self.outages.hold(crate::ids::FamilyHash::of(&device.parse().expect("an id")), time(at));
+        self.engine.set_outages(&self.outages);
+    }
+
     pub(super) fn pass(&mut self, until: i64) {
         let cause = Offset::new(self.messages.len() as u64);
         let decided = self.engine.advance(time(until), cause);

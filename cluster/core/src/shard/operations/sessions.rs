@@ -11,8 +11,9 @@ use crate::broker::{BrokerWrite, Login, SessionState, Terms, isolation};
 use crate::definitions::DeviceType;
 use crate::device::{Authentication, Device, DeviceSpec, Sender, Status};
 use crate::document::Object;
-use crate::ids::{DeviceId, GenerationId, LogTime, NodeId, SessionEpoch, ShardCount};
+use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, NodeId, SessionEpoch, ShardCount};
 use crate::mutants::{Mutation, is_planted};
+use crate::outages::DeviceOutages;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
@@ -298,7 +299,7 @@ impl Subject<'_> {
 
     fn postpone_session_timer(&mut self) {
         let Some(session) = self.session() else { return };
-        let postponed = Some(session.due(self.ended(), self.stream.outages()));
+        let postponed = Some(session.due(self.ended(), self.outages()));
         if self.device().is_ok_and(|device| device.presence.session_due() < postponed) {
             self.device_mut().presence.session = Some(SessionState { postponed, ..session });
         }
@@ -322,15 +323,17 @@ impl Subject<'_> {
         self.device().ok().and_then(|device| device.presence.ended()).unwrap_or(self.at)
     }
 
+    fn outages(&self) -> DeviceOutages<'_> {
+        self.stream.outages().of(FamilyHash::of(self.id))
+    }
+
     fn has_expired(&self) -> bool {
         self.session()
-            .is_none_or(|session| session.expires(self.ended(), self.stream.outages()) <= self.at)
+            .is_none_or(|session| session.expires(self.ended(), self.outages()) <= self.at)
     }
 
     fn publish_will_if_due(&mut self) {
-        let due = self
-            .session()
-            .and_then(|session| session.will_due(self.ended(), self.stream.outages()));
+        let due = self.session().and_then(|session| session.will_due(self.ended(), self.outages()));
         if due.is_some_and(|due| due <= self.at) {
             self.publish_posts_of_will();
             self.write_broker(BrokerWrite::Will(Vec::new()));

@@ -3,12 +3,12 @@
 use minicbor::{Decode, Encode};
 
 use super::{ShardOperation, Transaction};
+use crate::ids::FamilyHash;
 use crate::refusal::Refusal;
 use crate::stream::Stream;
 
 /// A full disk must refuse it, as it refuses messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-#[cbor(index_only)]
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Heartbeat {
     #[n(0)]
     Regular,
@@ -18,9 +18,12 @@ pub enum Heartbeat {
     /// No timer needs further ones.
     #[n(2)]
     Last,
-    /// Devices refuse the hub's certificate, or a node holds back devices of this shard. The outage lasts until the next heartbeat of another kind.
+    /// Devices refuse the hub's certificate, or a node holds back many devices of this shard. The outage lasts until the next heartbeat of another kind.
     #[n(3)]
     LockedOut,
+    /// Nodes hold back only these devices.
+    #[n(4)]
+    Holding(#[n(0)] Vec<FamilyHash>),
 }
 
 impl ShardOperation for Heartbeat {
@@ -33,10 +36,18 @@ impl ShardOperation for Heartbeat {
     ) -> Result<(), Refusal> {
         let (outages, at) = (stream.outages.get_or_insert_default(), transaction.at);
         outages.heard = (*self != Self::Last).then_some(at);
-        outages.locked_out = (*self == Self::LockedOut).then_some(outages.locked_out.unwrap_or(at));
-        if *self == Self::NodeFailed {
-            outages.add(at..at);
+        outages.forget_old_holds(at);
+        let mut is_locked_out = false;
+        match self {
+            Self::Regular => {}
+            Self::NodeFailed => outages.add(at..at),
+            Self::Last => outages.holds = None,
+            Self::LockedOut => is_locked_out = true,
+            Self::Holding(families) => {
+                is_locked_out = !families.iter().all(|family| outages.hold(*family, at));
+            }
         }
+        outages.locked_out = is_locked_out.then_some(outages.locked_out.unwrap_or(at));
         Ok(())
     }
 }
