@@ -25,6 +25,8 @@ const OUTAGES_MAX: usize = 32;
 const OUTAGE_AGE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Maximum number of families with holds.
 const FAMILIES_MAX: usize = 64;
+/// While any family is held back, another may have just begun to wait. So its timers allow this long for the report of its node.
+const REPORT_MS_MAX: u64 = 10_000;
 /// Holds are kept for this long after their longest grace period, for rules that lag or replay.
 const HOLD_AGE_MS_MAX: u64 = 3_600_000;
 
@@ -87,10 +89,16 @@ impl DeviceOutages<'_> {
     /// So forgetting an old hold moves no running timer.
     pub fn deadline(self, since: LogTime, length_ms: u64) -> LogTime {
         let (mut due, mut graces) = (self.shard.deadline(since, length_ms), 0);
-        if self.holds.is_empty() {
+        let Some(families) = &self.shard.holds else { return due };
+        let later = self.shard.after(due);
+        let has_hold = |holds: &Vec<Outage>| {
+            holds.iter().rev().take_while(|it| due <= it.end).any(|it| it.start < due)
+        };
+        if length_ms > 0 && families.values().any(has_hold) {
+            due = due.plus_ms(REPORT_MS_MAX);
+        } else if self.holds.is_empty() {
             return due;
         }
-        let later = self.shard.after(due);
         loop {
             let all = self.holds.iter().chain(later);
             let end = all
@@ -312,6 +320,16 @@ mod tests {
         assert_eq!([due(&outages, 0), due(&outages, 99)], [time(360), time(160)]);
         outages.forget_old_holds(time(4_000));
         assert_eq!(outages.holds, None);
+    }
+
+    #[test]
+    fn during_a_hold_the_timers_of_others_wait_for_a_report() {
+        let [greedy, quiet] = ["greedy", "quiet"].map(|id| FamilyHash::of(&id.parse().unwrap()));
+        let mut outages = Outages::default();
+        outages.hold(greedy, time(158));
+        assert_eq!(outages.of(quiet).deadline(time(100), 60_000), time(170));
+        outages.hold(quiet, time(164));
+        assert_eq!(outages.of(quiet).deadline(time(100), 60_000), time(229));
     }
 
     #[test]

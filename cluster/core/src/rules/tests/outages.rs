@@ -124,7 +124,7 @@ fn a_count_stays_in_doubt_after_a_failover() {
 
 #[test]
 fn a_hold_excuses_only_the_family_of_its_device() {
-    for (held, found) in [("truck", 265), ("truck~trailer", 265), ("van", 70)] {
+    for (held, found) in [("truck", 265), ("truck~trailer", 265), ("van", 80)] {
         for fails_over in [false, true] {
             let mut shard = Shard::new(r#"{"when":"missing(t, '60s')"}"#, "{}");
             shard.send(10, r#"{"t":1}"#);
