@@ -2,14 +2,14 @@
 
 use std::ops::RangeInclusive;
 
-use drover_core::ids::LogTime;
+use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::message::{Source, Sources};
 use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::repeats::{self, Fingerprint, SentSamples};
 
 use super::readings::{Subject, parsing_turn};
 use super::stream::{self, PageLimit};
-use super::{Error, at_length};
+use super::{Error, Storage, at_length};
 use crate::wire::message::Content;
 use crate::wire::publication;
 
@@ -32,19 +32,28 @@ struct Search {
     is_done: bool,
 }
 
+/// The samples from a period in a device's last messages, and the newest time of any sample there.
+pub(crate) fn sent_samples(
+    storage: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+    times: &RangeInclusive<LogTime>,
+) -> Result<(SentSamples, LogTime), Error> {
+    // A device that wakes up after a long sleep needs neither its record nor a file.
+    let bound =
+        stream::newest_at(storage, shard, device)?.unwrap_or_default().plus_ms(AHEAD_MS_MAX);
+    if bound < *times.start() {
+        return Ok((SentSamples::default(), bound));
+    }
+    Subject::new(storage, shard, device)?.search_sent(times)
+}
+
 impl Subject<'_> {
-    /// The samples from a period in the last messages, and the newest time of any sample there.
-    pub(crate) fn sent_samples(
+    fn search_sent(
         &self,
         times: &RangeInclusive<LogTime>,
     ) -> Result<(SentSamples, LogTime), Error> {
-        // A device that wakes up after a long sleep opens no file.
-        let last = stream::newest_at(self.storage, self.shard, self.device)?;
-        let bound = last.unwrap_or_default().plus_ms(AHEAD_MS_MAX);
         let (mut sent, mut search) = (SentSamples::default(), Search::default());
-        if bound < *times.start() {
-            return Ok((sent, bound));
-        }
         for count in [1, 16, MESSAGES_MAX] {
             let run = || self.search_last(count, times);
             let found = if count == MESSAGES_MAX { at_length(run) } else { run() };

@@ -96,7 +96,7 @@ fn family(table: Table, cache: &Cache) -> Options {
     if table.tuning() == Tuning::Filtered {
         blocks.set_bloom_filter(10.0, false);
     }
-    let mut options = file(table);
+    let mut options = with_insert_hints(file(table), table);
     options.set_block_based_table_factory(&blocks);
     options.set_write_buffer_size(MEMTABLE_BYTES_MAX);
     options.set_arena_block_size(ARENA_BYTES);
@@ -106,6 +106,18 @@ fn family(table: Table, cache: &Cache) -> Options {
         options.set_level_zero_file_num_compaction_trigger(STREAM_FLUSHES_PER_COMPACTION);
     }
     options
+}
+
+/// In these tables a shard's next key is close to its last one. The memtable remembers that place, which saves a search.
+fn with_insert_hints(mut options: Options, table: Table) -> Options {
+    if !matches!(table, Table::Log | Table::Group | Table::Stream | Table::History | Table::Alarm) {
+        return options;
+    }
+    // Each kind of record in `Group` has a place of its own.
+    let prefix_bytes = if table == Table::Group { 5 } else { 4 };
+    // The binding has no setter for this option.
+    let hints = format!("memtable_insert_with_hint_prefix_extractor=capped:{prefix_bytes}");
+    options.get_options_from_string(hints).expect("RocksDB knows the option")
 }
 
 /// Options for the files of a table, including the files of a received snapshot.
