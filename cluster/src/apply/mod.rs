@@ -11,6 +11,7 @@ pub(crate) mod held;
 mod mailbox;
 pub(crate) mod meta;
 mod mutant;
+pub(crate) mod recent;
 pub mod response;
 mod run_index;
 pub(crate) mod shard;

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::audit::AuditLog;
 use super::chunk::{self, ChunkBuilder, Origin};
 use super::held::Feed;
+use super::recent::Recorder;
 use super::response::Applied;
 use super::run_index::RunIndex;
 use super::source_ends::SourceEnds;
@@ -55,6 +56,7 @@ pub(crate) struct ShardState {
     source_ends: SourceEnds,
     tail: Publisher,
     held: Feed,
+    recorder: Recorder,
     audit: AuditLog,
 }
 
@@ -66,6 +68,7 @@ impl ShardState {
         let (records, stream) = (WorkingSet::new(Arc::clone(&storage), shard), Stream::default());
         let (ledger, writes, reuse) = (Ledger::new(&storage, shard), Vec::new(), Reuse::default());
         let held = Feed::default();
+        let recorder = Recorder::new(shard);
         let (audit, audit_end) = AuditLog::new(shard);
         let source_ends = SourceEnds::default();
         let view = ShardView {
@@ -74,6 +77,7 @@ impl ShardState {
             source_ends: source_ends.clone(),
             tail: readers,
             held: held.held(),
+            recent: recorder.recent(),
         };
         let state = Self {
             shard,
@@ -90,6 +94,7 @@ impl ShardState {
             source_ends,
             tail,
             held,
+            recorder,
             audit,
         };
         (state, view)
@@ -97,6 +102,7 @@ impl ShardState {
 
     pub(crate) fn load(&mut self) -> Result<(), Error> {
         self.held.clear();
+        self.recorder.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream_with_outages(&*self.storage, self.shard)?;
         self.outage_lists = state::outage_lists(&*self.storage, self.shard)?.unwrap_or_default();
@@ -120,6 +126,7 @@ impl ShardState {
         writes.extend(self.audit.write());
         state::write_stream(self.shard, &mut self.stream, &mut self.outage_lists, writes);
         self.held.storing(&writes[first..]);
+        self.recorder.storing(&writes[first..]);
     }
 
     /// Publishes the state.
@@ -134,6 +141,7 @@ impl ShardState {
 
     fn publish(&mut self) {
         self.held.stored();
+        self.recorder.stored(&self.stream);
         self.tail.publish();
         let next = self.stream.next;
         self.stream_end.send_if_modified(|seen| std::mem::replace(seen, next) != next);
@@ -179,6 +187,8 @@ impl ShardState {
             self.index.add(&chunk, &mut self.writes);
             self.writes.push(chunk::put(self.shard, &chunk));
             self.source_ends.add(&chunk);
+            let chunk = Arc::new(chunk);
+            self.recorder.add(&chunk, bytes);
             self.tail.add(chunk, bytes);
         }
         self.index.finish(&*self.storage, &mut self.stream, &mut self.writes)?;

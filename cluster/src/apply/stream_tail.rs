@@ -37,9 +37,9 @@ impl Publisher {
     }
 
     /// `entry_bytes`: the size of the log entry, which the messages of the chunk keep in memory.
-    pub(crate) fn add(&mut self, chunk: Chunk, entry_bytes: usize) {
+    pub(crate) fn add(&mut self, chunk: Arc<Chunk>, entry_bytes: usize) {
         if entry_bytes <= ENTRY_BYTES_MAX && self.readers.exist() {
-            self.unstored.push(Arc::new(chunk));
+            self.unstored.push(chunk);
         }
     }
 
@@ -81,8 +81,8 @@ impl StreamTail {
 mod tests {
     use super::*;
 
-    fn chunk(first_offset: u64) -> Chunk {
-        Chunk { first_offset, ..Chunk::default() }
+    fn chunk(first_offset: u64) -> Arc<Chunk> {
+        Arc::new(Chunk { first_offset, ..Chunk::default() })
     }
 
     fn found(tail: &mut StreamTail, offset: u64) -> Option<u64> {

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::definitions::Definitions;
 use super::held::Held;
+use super::recent::Recent;
 use super::source_ends::SourceEnds;
 use super::stream_tail::Readers;
 
@@ -38,6 +39,7 @@ pub struct ShardView {
     pub(crate) source_ends: SourceEnds,
     pub(crate) tail: Readers,
     pub(crate) held: Held,
+    pub(crate) recent: Recent,
 }
 
 impl Default for View {

@@ -211,7 +211,8 @@ impl Consumer {
             return Ok(StreamPage { messages: Vec::new(), next, first: from, removed: 0 });
         }
         if !consumers::reads_audit(&self.name) {
-            return stream::read(store, shard, from, limit);
+            let page = self.leader.recent().page(shard, from, limit);
+            return page.map_or_else(|| stream::read(store, shard, from, limit), Ok);
         }
         let (entries, next) =
             storage::audit::in_order(store, shard, audit::number(from), limit.messages)?;

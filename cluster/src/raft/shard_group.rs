@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use super::group::Group;
 use super::{Error, Leadership};
 use crate::apply::held::Held;
+use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
 use crate::apply::view::ShardView;
 
@@ -90,6 +91,10 @@ impl ShardGroup {
     /// The chunks that are appended from now on.
     pub(crate) fn stream_tail(&self) -> StreamTail {
         self.0.view.tail.subscribe()
+    }
+
+    pub(crate) fn recent(&self) -> &Recent {
+        &self.0.view.recent
     }
 
     /// The records that the actors of devices hold.

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
+use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
 use crate::error::{Error, error_of, failure_of, unreadable};
 use crate::raft::shard_group::ShardGroup;
@@ -62,6 +63,10 @@ impl ShardLeader {
 
     pub(crate) fn stream_tail(&self) -> StreamTail {
         self.group.stream_tail()
+    }
+
+    pub(crate) fn recent(&self) -> &Recent {
+        self.group.recent()
     }
 
     /// Waits until this node has applied everything that former leaders have committed.

@@ -76,7 +76,7 @@ impl History for StoredHistory<'_> {
     fn messages(&self, times: Range<LogTime>, limit: usize, look: Look<'_>) -> Result<bool, Error> {
         let (items, has_more) = self.page(Source::Telemetry, times, limit)?;
         for stored in &items {
-            with_item(stored, Body::Samples, Some(self.row), |item| look(stored.at, item));
+            with_item(stored, Body::Samples, Some(self.row.scope()), |item| look(stored.at, item));
         }
         Ok(has_more)
     }

@@ -130,6 +130,26 @@ pub fn read(
     })
 }
 
+/// [`read`] from the last chunks of a stream with these offsets. `None`: offsets are missing, and only the store can tell why.
+pub(crate) fn page_of(
+    shard: ShardId,
+    offsets: Range<Offset>,
+    from: Offset,
+    limit: PageLimit,
+    chunks: impl Iterator<Item = record::Chunk>,
+) -> Option<StreamPage> {
+    let read = StreamPage { messages: vec![], next: from, first: offsets.start, removed: 0 };
+    let mut page = Page { limit, bytes: 0, read };
+    for chunk in chunks {
+        if page.is_full() || Offset::new(chunk.first_offset) > page.read.next {
+            break;
+        }
+        page.add(shard, chunk).ok()?;
+    }
+    let is_complete = page.is_full() || page.read.next == offsets.end;
+    (is_complete && page.read.removed == 0).then_some(page.read)
+}
+
 /// The segment that has this offset. `None`: the offset is not sealed.
 pub fn segment_at(
     storage: &dyn Storage,

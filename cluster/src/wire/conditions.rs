@@ -2,9 +2,9 @@
 
 use drover_core::document::Value;
 use drover_core::message::StoredMessage;
-use drover_core::query::Datum;
-use drover_core::query::fleet::Row;
+use drover_core::query::fleet::{Attribute, Row};
 use drover_core::query::routing::{Message, System};
+use drover_core::query::{Datum, Scope};
 use drover_core::rules::Item;
 
 use super::json::parse_value;
@@ -28,7 +28,7 @@ pub(crate) enum Body {
 pub(crate) fn with_item<T>(
     stored: &StoredMessage,
     body: Body,
-    twin: Option<Row<'_>>,
+    twin: Option<&dyn Scope<Attribute>>,
     look: impl FnOnce(Item<'_, '_>) -> T,
 ) -> Option<T> {
     let content = notifications::content(stored).ok()?;
@@ -52,14 +52,14 @@ pub(crate) fn show<T>(
 ) -> Option<T> {
     let content = notifications::content(stored).ok()?;
     let body = (needs_body && content.json().is_some()).then(|| read_body(&content)).flatten();
-    Some(with_content(stored, &content, body, twin, look))
+    Some(with_content(stored, &content, body, twin.as_ref().map(Row::scope), look))
 }
 
 fn with_content<T>(
     stored: &StoredMessage,
     content: &Content,
     body: Option<Value>,
-    twin: Option<Row<'_>>,
+    twin: Option<&dyn Scope<Attribute>>,
     look: impl FnOnce(&Message<'_>) -> T,
 ) -> T {
     let property =

@@ -262,6 +262,10 @@ impl Scope<Attribute> for Row<'_> {
 }
 
 impl<'a> Row<'a> {
+    pub fn scope(&self) -> &dyn Scope<Attribute> {
+        self
+    }
+
     /// The value as documents have it, digit by digit. `None`: it is undefined.
     pub fn value(&self, attribute: &Attribute) -> Option<Value> {
         Some(match self.find(attribute)? {

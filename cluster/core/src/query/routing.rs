@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::budget::OverBudget;
-use super::fleet::{Attribute, Row};
+use super::fleet::Attribute;
 use super::{Datum, Expression, Name, ParseError, Scope, Segment};
 use crate::document::Value;
 use crate::named::named;
@@ -60,7 +60,7 @@ pub struct Message<'a> {
     /// `None`: it is not JSON, or the condition does not ask for it.
     pub body: Option<Value>,
     /// The twin of the device. `None`: there is none, or the condition does not ask for it.
-    pub twin: Option<Row<'a>>,
+    pub twin: Option<&'a dyn Scope<Attribute>>,
 }
 
 impl Name for Part {
@@ -106,9 +106,7 @@ impl Scope<Part> for Message<'_> {
                 };
                 found.map_or(Datum::Undefined, Datum::from)
             }
-            Part::Twin(attribute) => {
-                self.twin.as_ref().map_or(Datum::Undefined, |twin| twin.get(attribute))
-            }
+            Part::Twin(attribute) => self.twin.map_or(Datum::Undefined, |twin| twin.get(attribute)),
         }
     }
 }

@@ -3,8 +3,9 @@
 //! Unlike routes, rules read a text such as `"42.0"` as a number, and a comparison with a missing twin property is false.
 
 use std::cell::Cell;
+use std::sync::Arc;
 
-use super::fleet::Row;
+use super::fleet::{Attribute, Row};
 use super::routing::{Message, Part};
 use super::{Datum, Name, Scope, Segment};
 use crate::document::Value;
@@ -14,6 +15,8 @@ use crate::readings::samples::Sample;
 
 /// Values of one sample that are kept for the next rule.
 const CACHED: usize = 8;
+/// Maximum memory of the values in an [`Excerpt`].
+const EXCERPT_BYTES_MAX: usize = 512;
 
 /// A name in a condition of a rule: `temperature` is short for `$body.temperature`. All others are those of routes, and
 /// application properties stand after `$properties`.
@@ -83,6 +86,57 @@ impl Signal {
     fn is_missing_in(&self, twin: Option<&Row<'_>>) -> bool {
         self.in_twin(twin) == Some(Datum::Undefined)
     }
+}
+
+/// Some values of a twin. It stands for the twin in conditions that name no others.
+#[derive(Debug)]
+pub struct Excerpt {
+    names: Arc<[Attribute]>,
+    values: Vec<Datum<'static>>,
+}
+
+impl Excerpt {
+    pub(crate) fn names(signals: &[Signal]) -> Arc<[Attribute]> {
+        let name = |signal: &Signal| {
+            let Part::Twin(attribute) = &signal.part else { return None };
+            Some(attribute.clone())
+        };
+        signals.iter().filter_map(name).collect()
+    }
+
+    /// `None`: the values are too large.
+    pub(crate) fn of(names: &Arc<[Attribute]>, row: Row<'_>) -> Option<Self> {
+        let mut room = EXCERPT_BYTES_MAX.checked_sub(names.len() * size_of::<Datum<'_>>())?;
+        let mut values = Vec::with_capacity(names.len());
+        for name in names.iter() {
+            let value = row.get(name);
+            // The size of an array leaves out the content of such items.
+            let is_nested = |item: &Value| matches!(item, Value::Array(_) | Value::Object(_));
+            if matches!(&value, Datum::Array(items) if items.iter().any(is_nested)) {
+                return None;
+            }
+            room = room.checked_sub(heap_bytes(&value))?;
+            values.push(value.into_owned());
+        }
+        Some(Self { names: Arc::clone(names), values })
+    }
+
+    pub fn scope(&self) -> &dyn Scope<Attribute> {
+        self
+    }
+}
+
+impl Scope<Attribute> for Excerpt {
+    fn get<'a>(&'a self, name: &'a Attribute) -> Datum<'a> {
+        let place = self.names.iter().position(|known| known == name);
+        place.map_or(Datum::Undefined, |place| self.values[place].borrowed())
+    }
+}
+
+fn heap_bytes(value: &Datum<'_>) -> usize {
+    // Each item of an array is a whole `Value`.
+    let factor = if matches!(value, Datum::Array(_)) { 16 } else { 1 };
+    factor * value.bytes()
 }
 
 /// The result of a lookup in a sample.
@@ -174,7 +228,9 @@ impl Scope<Signal> for Cached<'_, '_> {
     }
 
     fn lacks(&self, signal: &Signal) -> bool {
-        signal.is_missing_in(self.message.twin.as_ref())
+        signal.is_of_twin()
+            && self.message.twin.is_some()
+            && self.message.get(&signal.part) == Datum::Undefined
     }
 }
 
@@ -224,11 +280,8 @@ impl Extract {
 
     /// About the memory that it takes, with its place in a list.
     pub(crate) fn bytes(&self) -> usize {
-        let value = |(_, value): &(Key, Datum<'_>)| {
-            // Each item of an array is a whole `Value`.
-            let factor = if matches!(value, Datum::Array(_)) { 16 } else { 1 };
-            size_of::<(Key, Datum<'_>)>() + factor * value.bytes()
-        };
+        let value =
+            |(_, value): &(Key, Datum<'_>)| size_of::<(Key, Datum<'_>)>() + heap_bytes(value);
         48 + self.0.iter().map(value).sum::<usize>()
     }
 

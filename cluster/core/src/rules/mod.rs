@@ -29,10 +29,10 @@ use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Zones};
 use crate::ids::{DeviceId, Etag, FamilyHash, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
-use crate::query::fleet::Row;
+use crate::query::fleet::{Attribute, Row};
 use crate::query::routing::Message;
 use crate::query::rule_condition::Condition;
-use crate::query::signal::Cached;
+use crate::query::signal::{Cached, Excerpt};
 use crate::readings::samples::Sample;
 use crate::run::Remembered;
 
@@ -48,6 +48,8 @@ pub struct Engine {
     rules: Vec<Active>,
     /// By the index of a rule: the first rule with the same condition `devices`.
     selectors: Vec<usize>,
+    /// The names of the twin in the conditions of all rules.
+    twin_names: Arc<[Attribute]>,
     sources: Sources,
     devices: BTreeMap<DeviceId, Watched>,
     /// When to evaluate a device again, even if no message comes.
@@ -192,6 +194,7 @@ impl Engine {
         Self {
             sources: sources.fold(CHOOSING, Sources::and),
             selectors,
+            twin_names: Excerpt::names(&version::signals(rules.iter().map(|it| &**it.rule()))),
             rules,
             devices: BTreeMap::new(),
             timers: BTreeSet::new(),
@@ -450,6 +453,13 @@ impl Engine {
                 twin: all.twin || needs.twin,
             },
         )
+    }
+
+    /// The values that rules read of a twin. `None`: the device's rules read none, or they are too large to keep.
+    pub fn excerpt(&self, row: Row<'_>) -> Option<Excerpt> {
+        let instances = &self.devices.get(&row.device.id)?.instances;
+        let is_read = instances.iter().any(|it| self.rules[it.place()].version.needs.twin);
+        if is_read { Excerpt::of(&self.twin_names, row) } else { None }
     }
 
     /// Takes an item of a device that the engine knows. The caller must first [`Engine::advance`] to its time.

@@ -1,5 +1,6 @@
 //! A reading of a shard's stream by the rules: where they are, what they remember, and what they have decided.
 
+use std::collections::BTreeMap;
 use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::fleet::Row;
+use drover_core::query::signal::Excerpt;
 use drover_core::rules::review::Review;
 use drover_core::rules::{Decision, Engine, Known, Transition};
 use drover_core::run::{Remembered, Saved};
@@ -20,6 +22,7 @@ use tracing::warn;
 use super::backlog::Telemetry;
 use super::schedule;
 use super::state::Rules;
+use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
 use crate::consumers::twins::{Records, Twins};
 use crate::storage::stream::{self, PageLimit};
@@ -40,6 +43,8 @@ pub(super) const ACTION_BYTES_AT_ONCE: usize = 64 * 1024;
 pub(super) const STATES_AT_ONCE: usize = 400;
 /// In the length of a replay, this many bytes count as a further item.
 const ITEM_BYTES: u64 = 1024;
+/// The twins of further devices are read for each message.
+const EXCERPTS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(super) struct Reading<'s> {
@@ -48,6 +53,11 @@ pub(super) struct Reading<'s> {
     shard: ShardId,
     engine: Engine,
     twins: Arc<Twins>,
+    recent: &'s Recent,
+    /// The values that the rules read of each twin, with [`Recent::twin_version`].
+    excerpts: BTreeMap<DeviceId, (u64, Excerpt)>,
+    /// The version of the outages that the engine has.
+    outages_version: Option<u64>,
     /// The number of runs that are committed.
     pub(super) runs: u64,
     /// The next item to read.
@@ -128,6 +138,7 @@ impl<'s> Reading<'s> {
     pub(super) fn begin(
         storage: &'s dyn Storage,
         tail: StreamTail,
+        recent: &'s Recent,
         shard: ShardId,
         rules: &Rules,
         progress: RulesProgress,
@@ -172,6 +183,9 @@ impl<'s> Reading<'s> {
             shard,
             engine,
             twins: Arc::clone(&rules.twins),
+            recent,
+            excerpts: BTreeMap::new(),
+            outages_version: None,
             runs: progress.runs,
             next,
             live_from,
@@ -248,11 +262,13 @@ impl<'s> Reading<'s> {
             if self.engine.knows(&device.id) {
                 continue;
             }
+            let version = self.recent.twin_version(&device.id);
             let twin = self.twins.twin(self.storage, self.shard, &device.id)?;
             let row = twin.as_deref().map(|twin| Row { device, twin });
             // A device that was disabled or deleted could not send.
             let since = at.max(device.status_updated);
             let decided = self.engine.choose(&device.id, row, &nothing, since, self.live_from);
+            self.keep_excerpt(&device.id, version, row);
             self.decisions.extend(decided);
         }
         Ok(page.last().map(|device| device.id.clone()))
@@ -274,11 +290,10 @@ impl<'s> Reading<'s> {
 
     /// Reads on. Answers whether there may be more to read.
     pub(super) fn step(&mut self) -> Result<bool, Error> {
-        let now = state::stream_with_outages(self.storage, self.shard)?;
-        self.engine.set_outages(now.outages());
+        let (end, at) = self.read_head()?;
         let before = self.next;
-        self.read_tail(now.next.min(before.plus(ITEMS_AT_ONCE as u64)))?;
-        if self.next == before && self.next != now.next {
+        self.read_tail(end.min(before.plus(ITEMS_AT_ONCE as u64)))?;
+        if self.next == before && self.next != end {
             self.read_store()?;
         }
         if self.has_enough() {
@@ -288,15 +303,30 @@ impl<'s> Reading<'s> {
             self.go_live()?;
         }
         // All that came until then has been read, and what follows is not earlier.
-        if self.is_live && self.next == now.next {
-            self.notice(now.at)?;
+        if self.is_live && self.next == end {
+            self.notice(at)?;
         }
         let has_more = self.next != before;
         if !has_more && !self.is_live {
             let what = format!("the rules of shard {} are ahead of its stream", self.shard);
             return Err(Error::Corrupt { what });
         }
-        Ok(has_more && (self.next < now.next || !self.is_live))
+        Ok(has_more && (self.next < end || !self.is_live))
+    }
+
+    /// Returns the end and the time of the stream, and gives the engine the outages until then.
+    fn read_head(&mut self) -> Result<(Offset, LogTime), Error> {
+        let head = self.recent.head();
+        if let Some(head) = head
+            && self.outages_version == Some(head.outages_version)
+            && self.next <= head.next
+        {
+            return Ok((head.next, head.at));
+        }
+        let stored = state::stream_with_outages(self.storage, self.shard)?;
+        self.engine.set_outages(stored.outages());
+        self.outages_version = head.map(|head| head.outages_version).or(self.outages_version);
+        Ok((stored.next, stored.at))
     }
 
     /// Takes the chunks in memory that begin before `end`.
@@ -342,7 +372,7 @@ impl<'s> Reading<'s> {
             page => page?,
         };
         // The page may end after an outage that this step has not seen yet.
-        self.engine.set_outages(state::stream_with_outages(self.storage, self.shard)?.outages());
+        self.read_head()?;
         // The rules have decided on the items of a replay already.
         let from = self.next.max(self.live_from);
         self.gap = Gap::in_page(&page, from, limit.sources, || ReaderKind::Rules.named(""));
@@ -461,11 +491,14 @@ impl<'s> Reading<'s> {
             self.passed.read += 1;
             self.passed.oldest.get_or_insert(*at);
         }
-        let row = if needs.twin { self.row(device)? } else { None };
-        let row = row.as_ref().map(Records::row);
+        let version = if needs.twin { self.recent.twin_version(device) } else { None };
+        let kept = version.and_then(|now| self.excerpts.get(device).filter(|it| it.0 == now));
+        let records = if needs.twin && kept.is_none() { self.row(device)? } else { None };
+        let row = records.as_ref().map(Records::row);
+        let twin = kept.map(|it| it.1.scope()).or(row.as_ref().map(Row::scope));
         let body = if needs.body { Body::Samples } else { Body::Unread };
         let Self { storage, shard, .. } = *self;
-        let decided = with_item(stored, body, row, |item| {
+        let decided = with_item(stored, body, twin, |item| {
             if self.engine.must_recall(device, item, *at) {
                 let telemetry = Telemetry { storage, shard, device, generation: *generation };
                 telemetry.recall(&mut self.engine, (*offset, *at), item.samples[0].time)?;
@@ -474,7 +507,20 @@ impl<'s> Reading<'s> {
         });
         // An item that this build cannot read tells the rules nothing.
         self.decisions.extend(decided.transpose()?.into_iter().flatten());
+        if row.is_some() {
+            self.keep_excerpt(device, version, row);
+        }
         Ok(())
+    }
+
+    /// `version` must be from before `row` was read.
+    fn keep_excerpt(&mut self, device: &DeviceId, version: Option<u64>, row: Option<Row<'_>>) {
+        self.excerpts.remove(device);
+        if self.excerpts.len() < EXCERPTS_MAX
+            && let Some(kept) = version.zip(row.and_then(|row| self.engine.excerpt(row)))
+        {
+            self.excerpts.insert(device.clone(), kept);
+        }
     }
 
     /// The records of a device as they are now, which may be newer than the item that is read.
@@ -483,6 +529,7 @@ impl<'s> Reading<'s> {
     }
 
     fn choose(&mut self, device: &DeviceId, at: LogTime, cause: Offset) -> Result<(), Error> {
+        let version = self.recent.twin_version(device);
         let row = self.row(device)?;
         let Self { storage, shard, .. } = *self;
         let known = if self.engine.knows(device) {
@@ -495,6 +542,7 @@ impl<'s> Reading<'s> {
         };
         let row = row.as_ref().map(Records::row);
         self.decisions.extend(self.engine.choose(device, row, &known, at, cause));
+        self.keep_excerpt(device, version, row);
         Ok(())
     }
 

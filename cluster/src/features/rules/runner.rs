@@ -158,7 +158,8 @@ impl Runner {
         let Self { leader, rules } = self;
         let (store, tail, now) =
             (leader.storage(), leader.stream_tail(), leader.shared.clock.now());
-        let begin = || Reading::begin(store, tail, leader.shard, rules, progress, now);
+        let begin =
+            || Reading::begin(store, tail, leader.recent(), leader.shard, rules, progress, now);
         let mut reading = rules.turns.take(begin).await?;
         while rules.turns.take(|| reading.meet()).await? {
             // A runner whose term has ended stops here.

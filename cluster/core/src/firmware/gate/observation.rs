@@ -270,7 +270,7 @@ impl<H: History> Observer<'_, H> {
         };
         if condition.readings().is_some_and(|names| names.is_empty()) {
             let (properties, system) = ([].into(), &|_| Datum::Undefined);
-            let twin = Message { properties, system, body: None, twin: Some(self.row) };
+            let twin = Message { properties, system, body: None, twin: Some(self.row.scope()) };
             return Ok(Some(holds(self.window.now, &Cached::new(&twin)).into()));
         }
         let (mut matching, mut all) = (0_u32, 0_u32);

@@ -259,6 +259,7 @@ fn with_item<T>(
     look: impl FnOnce(Item<'_, '_>) -> T,
 ) -> T {
     let system = &|_| Datum::Undefined;
+    let twin = twin.as_ref().map(Row::scope);
     let message = &Message { properties: BTreeMap::new(), system, body: None, twin };
     look(Item { source: Source::Telemetry, message, samples })
 }

@@ -69,7 +69,7 @@ fn with_samples(
 ) {
     let body =
         if rule.conditions().any(Condition::needs_body) { Body::Samples } else { Body::Unread };
-    with_item(stored, body, twin, |item| {
+    with_item(stored, body, twin.as_ref().map(Row::scope), |item| {
         for (at, sample) in item.samples(stored.at).filter(|(at, _)| *at >= from) {
             look(&sample, at);
         }
