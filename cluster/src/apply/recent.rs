@@ -132,7 +132,7 @@ impl Recorder {
                     }
                 }
                 Write::DeleteRange { table: Table::Twin, .. } => {
-                    state.twin_versions.fill(state.batch)
+                    state.twin_versions.fill(state.batch);
                 }
                 Write::DeleteRange { .. } => {}
             }

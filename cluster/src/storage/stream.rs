@@ -556,4 +556,54 @@ mod tests {
         });
         assert!(matches!(damaged, Err(Error::Corrupt { .. })));
     }
+
+    /// Two messages and an import.
+    fn three_items(first_offset: u64) -> record::Chunk {
+        let run = |source: record::Source, count: usize| record::Run {
+            device: "pump".to_owned(),
+            messages: vec![first_offset.to_string().into(); count],
+            source: source.into(),
+            ..record::Run::default()
+        };
+        let runs = vec![run(record::Source::Telemetry, 2), run(record::Source::Imports, 1)];
+        record::Chunk { first_offset, runs, ..record::Chunk::default() }
+    }
+
+    #[tokio::test]
+    async fn the_page_from_memory_equals_the_page_from_the_store() {
+        let behaviour = Behaviour { sync_us_max: 0, failing_syncs_per_mille: 0 };
+        let storage = SimulatedDisk::new(1, behaviour).open();
+        let (shard, first, next) = (ShardId::FIRST, Offset::new(3), Offset::new(12));
+        let chunks = [3, 6, 9].map(three_items);
+        let value = wire::record::encode(&Stream { first, next, ..Stream::default() });
+        let mut writes = vec![Write::Put { table: Table::Group, key: keys::stream(shard), value }];
+        for chunk in &chunks {
+            let key = keys::chunk(shard, Offset::new(chunk.first_offset));
+            let value = prost::Message::encode_to_vec(chunk).into();
+            writes.push(Write::Put { table: Table::Stream, key, value });
+        }
+        storage.write(Batch { writes }).expect("the store works");
+        for sources in [Sources::ALL, Sources::TELEMETRY, Sources::of(Source::Lifecycle)] {
+            for (messages, bytes) in [(1, 99), (2, 99), (99, 4), (99, 99)] {
+                let limit = PageLimit { messages, bytes, sources };
+                for from in (3..12).map(Offset::new) {
+                    let stored = read(&storage, shard, from, limit).expect("readable");
+                    let kept = page_of(shard, first..next, from, limit, chunks.iter().cloned());
+                    assert_eq!(kept, Some(stored), "{from:?} {limit:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn memory_has_no_page_where_offsets_are_missing() {
+        let limit = PageLimit { messages: 99, bytes: 99, sources: Sources::ALL };
+        let (from, end) = (Offset::new(0), Offset::new(9));
+        let mut skipping = [0, 6].map(three_items);
+        skipping[0].runs.push(record::Run { removed: 3, ..record::Run::default() });
+        let partial = [[3, 6], [0, 6], [0, 3]].map(|firsts| firsts.map(three_items));
+        for chunks in partial.into_iter().chain([skipping]) {
+            assert_eq!(page_of(ShardId::FIRST, from..end, from, limit, chunks.into_iter()), None);
+        }
+    }
 }

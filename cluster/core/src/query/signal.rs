@@ -121,6 +121,11 @@ impl Excerpt {
         Some(Self { names: Arc::clone(names), values })
     }
 
+    /// About the memory of its values.
+    pub fn bytes(&self) -> usize {
+        self.values.iter().map(|value| size_of::<Datum<'_>>() + heap_bytes(value)).sum()
+    }
+
     pub fn scope(&self) -> &dyn Scope<Attribute> {
         self
     }
@@ -305,5 +310,55 @@ impl Scope<Signal> for Extracted<'_> {
 
     fn lacks(&self, signal: &Signal) -> bool {
         signal.is_missing_in(self.twin.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::device::Device;
+    use crate::ids::{Etag, GenerationId};
+    use crate::testing::{object, spec};
+    use crate::twin::Twin;
+
+    fn tag(name: &str) -> Signal {
+        let path = ["$twin", "tags", name].map(|part| Segment::Member(part.into()));
+        Signal::resolve(&path).expect(name)
+    }
+
+    fn pump() -> (Device, Twin) {
+        let (id, at) = ("pump".parse().expect("a legal id"), LogTime::new(1));
+        let mut tags = object("{site:north,floor:3,list:[a,b],place:{x:1}}");
+        tags.insert("limit".into(), Value::Text("42.0".into()));
+        tags.insert("long".into(), Value::Text("x".repeat(EXCERPT_BYTES_MAX)));
+        tags.insert("nested".into(), Value::Array(vec![Value::Object(object("{x:1}"))]));
+        let twin = Twin::new(Etag::new(1), &tags, &object("{rate:5}"), at).expect("legal");
+        (Device::new(id, GenerationId::new(1), &spec(), 0, at), twin)
+    }
+
+    #[test]
+    fn rules_read_the_same_in_an_excerpt_as_in_the_twin() {
+        let (device, twin) = pump();
+        let row = Row { device: &device, twin: &twin };
+        let signals = ["site", "floor", "list", "place", "limit", "absent"].map(tag);
+        let excerpt = Excerpt::of(&Excerpt::names(&signals), row).expect("small values");
+        let (properties, system) = ([].into(), &|_| Datum::Undefined);
+        let message = Message { properties, system, body: None, twin: Some(excerpt.scope()) };
+        let kept = Cached::new(&message);
+        let whole = Cells { columns: &[], row: 0, twin: Some(row) };
+        for signal in &signals {
+            assert_eq!(kept.get(signal), whole.get(signal), "{signal:?}");
+            assert_eq!(kept.lacks(signal), whole.lacks(signal), "{signal:?}");
+        }
+        assert_eq!(signals.iter().filter(|signal| kept.lacks(signal)).count(), 1);
+    }
+
+    #[test]
+    fn large_nested_or_many_values_have_no_excerpt() {
+        let (device, twin) = pump();
+        let row = Row { device: &device, twin: &twin };
+        for signals in [vec![tag("long")], vec![tag("nested")], vec![tag("floor"); 100]] {
+            assert!(Excerpt::of(&Excerpt::names(&signals), row).is_none(), "{signals:?}");
+        }
     }
 }

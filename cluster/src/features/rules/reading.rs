@@ -17,11 +17,12 @@ use drover_core::rules::{Decision, Engine, Known, Transition};
 use drover_core::run::{Remembered, Saved};
 use drover_core::stream::RulesProgress;
 use drover_proto::record;
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::warn;
 
 use super::backlog::Telemetry;
 use super::schedule;
-use super::state::Rules;
+use super::state::{ExcerptRoom, Rules};
 use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
 use crate::consumers::twins::{Records, Twins};
@@ -43,8 +44,6 @@ pub(super) const ACTION_BYTES_AT_ONCE: usize = 64 * 1024;
 pub(super) const STATES_AT_ONCE: usize = 400;
 /// In the length of a replay, this many bytes count as a further item.
 const ITEM_BYTES: u64 = 1024;
-/// The twins of further devices are read for each message.
-const EXCERPTS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(super) struct Reading<'s> {
@@ -55,7 +54,8 @@ pub(super) struct Reading<'s> {
     twins: Arc<Twins>,
     recent: &'s Recent,
     /// The values that the rules read of each twin, with [`Recent::twin_version`].
-    excerpts: BTreeMap<DeviceId, (u64, Excerpt)>,
+    excerpts: BTreeMap<DeviceId, (u64, Excerpt, OwnedSemaphorePermit)>,
+    excerpt_room: ExcerptRoom,
     /// The version of the outages that the engine has.
     outages_version: Option<u64>,
     /// The number of runs that are committed.
@@ -185,6 +185,7 @@ impl<'s> Reading<'s> {
             twins: Arc::clone(&rules.twins),
             recent,
             excerpts: BTreeMap::new(),
+            excerpt_room: rules.excerpt_room.clone(),
             outages_version: None,
             runs: progress.runs,
             next,
@@ -516,10 +517,11 @@ impl<'s> Reading<'s> {
     /// `version` must be from before `row` was read.
     fn keep_excerpt(&mut self, device: &DeviceId, version: Option<u64>, row: Option<Row<'_>>) {
         self.excerpts.remove(device);
-        if self.excerpts.len() < EXCERPTS_MAX
-            && let Some(kept) = version.zip(row.and_then(|row| self.engine.excerpt(row)))
+        if let Some(version) = version
+            && let Some(excerpt) = row.and_then(|row| self.engine.excerpt(row))
+            && let Some(room) = self.excerpt_room.take(device.as_str().len() + excerpt.bytes())
         {
-            self.excerpts.insert(device.clone(), kept);
+            self.excerpts.insert(device.clone(), (version, excerpt, room));
         }
     }
 

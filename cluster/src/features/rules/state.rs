@@ -7,11 +7,16 @@ use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{Etag, ShardId};
 use drover_core::stream::RulesProgress;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::apply::definitions::Definitions;
 use crate::consumers::twins::Twins;
 use crate::storage::at_length;
+
+/// Memory for the excerpts of twins in all shards of a node. Further twins are read for each message.
+const EXCERPTS_BYTES_MAX: usize = 16 << 20;
+/// An excerpt's place in a map that is half full.
+const EXCERPT_PLACE_BYTES: usize = 192;
 
 /// The rules of the cluster, as a runner uses them.
 #[derive(Debug, Clone, Default)]
@@ -22,6 +27,7 @@ pub(crate) struct Rules {
     /// The runners of all shards share them.
     pub(super) twins: Arc<Twins>,
     pub(super) turns: Turns,
+    pub(super) excerpt_room: ExcerptRoom,
     /// The position up to which a shard's runner has decided nothing since its last run. Any later run makes it void.
     pub(super) noted: Arc<Mutex<BTreeMap<ShardId, RulesProgress>>>,
 }
@@ -46,6 +52,23 @@ impl Turns {
     }
 }
 
+/// The unused part of [`EXCERPTS_BYTES_MAX`].
+#[derive(Debug, Clone)]
+pub(super) struct ExcerptRoom(Arc<Semaphore>);
+
+impl Default for ExcerptRoom {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(EXCERPTS_BYTES_MAX)))
+    }
+}
+
+impl ExcerptRoom {
+    pub(super) fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let bytes = u32::try_from(EXCERPT_PLACE_BYTES + bytes).ok()?;
+        Arc::clone(&self.0).try_acquire_many_owned(bytes).ok()
+    }
+}
+
 impl Rules {
     pub(crate) fn update(&mut self, definitions: &Definitions) {
         self.definitions = definitions.all_of(Kind::Rule);
@@ -61,5 +84,20 @@ impl Rules {
     /// Tells whether a runner has these rules.
     pub(crate) fn versions(&self) -> (Vec<Etag>, bool) {
         (self.definitions.iter().map(|definition| definition.etag).collect(), self.is_halted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_runners_of_a_node_share_the_room_for_excerpts() {
+        let (one, half) = (Rules::default(), EXCERPTS_BYTES_MAX / 2);
+        let other = one.clone();
+        let taken = one.excerpt_room.take(half).expect("room");
+        assert!(other.excerpt_room.take(half).is_none());
+        drop(taken);
+        assert!(other.excerpt_room.take(half).is_some());
     }
 }
