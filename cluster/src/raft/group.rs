@@ -273,14 +273,6 @@ impl Group {
         Some(confirmed.elapsed())
     }
 
-    /// Whether this replica has applied its whole log, and the group has no other replica, not even a learner.
-    pub(crate) fn is_alone_and_idle(&self) -> bool {
-        let watched = self.inner.raft.metrics();
-        let now = watched.borrow_watched();
-        now.membership_config.membership().nodes().map(|(id, _)| *id).eq([self.inner.replica])
-            && now.last_applied.as_ref().map(|id| id.index) == now.last_log_index
-    }
-
     /// The sets of voters, each of which decides by majority: two while the voters change.
     pub(crate) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
         let watched = self.inner.raft.metrics();

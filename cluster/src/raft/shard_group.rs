@@ -67,11 +67,6 @@ impl ShardGroup {
         Err(Error::NotLeader { leader: None })
     }
 
-    /// [`Group::is_alone_and_idle`], unless a split has taken the shard away.
-    pub(crate) fn is_alone_and_idle(&self) -> bool {
-        self.0.group.is_alone_and_idle() && self.is_held()
-    }
-
     /// The offset of the stream's next message.
     pub fn stream_end(&self) -> watch::Receiver<Offset> {
         self.0.view.stream_end.clone()

@@ -6,7 +6,6 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::repeats::sent_samples;
-use crate::wire::request::Response;
 
 /// The samples from `first` through `last` in a device's last messages, and the newest time of any sample there.
 #[derive(Debug, Encode, Decode)]
@@ -24,13 +23,5 @@ impl Read for FindSent {
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         Ok(sent_samples(view.store, view.shard, &self.device, &(self.first..=self.last))?)
-    }
-
-    /// A group's only replica has stored every acknowledged message, so it can save the barrier's thread switches.
-    async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
-        if !view.is_alone_and_idle() {
-            view.read_barrier().await?;
-        }
-        view.run(self)
     }
 }

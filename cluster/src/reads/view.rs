@@ -120,12 +120,6 @@ impl<'a> ShardView<'a> {
         self.replica.group.read_barrier().await.map_err(failure_of)
     }
 
-    /// Whether the shard is served by its only replica, which has applied its whole log.
-    pub(crate) fn is_alone_and_idle(&self) -> bool {
-        let is_serving = self.replica.leadership.borrow().serving;
-        is_serving && self.replica.group.is_alone_and_idle()
-    }
-
     /// Asks the device's actor for the encoded twin. `None`: no actor has answered, or there is no such twin.
     pub(crate) async fn twin_of_actor(&self, device: &DeviceId) -> Option<Bytes> {
         let (reader, answer) = oneshot::channel();
