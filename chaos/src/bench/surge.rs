@@ -119,16 +119,28 @@ async fn probe(nodes: &Nodes, bystanders: &Fleet, length: Duration) -> [f64; 2] 
         let command = SendCommandRequest { device_id, body: "on".into(), ..Default::default() };
         let query = "SELECT COUNT() AS n FROM devices".to_owned();
         let query = QueryDevicesRequest { query, ..Default::default() };
-        let (sent, counted, ()) = tokio::join!(
-            nodes.admin().send_command(node, command),
-            timeout(PATIENCE, backends[node].queries.query_devices(query)),
+        let ((sent, sent_in), (counted, counted_in), ()) = tokio::join!(
+            timed(nodes.admin().send_command(node, command)),
+            timed(timeout(PATIENCE, backends[node].queries.query_devices(query))),
             sleep(2 * SECOND),
         );
-        failed[0] += u32::from(sent.is_err());
-        failed[1] += u32::from(!matches!(counted, Ok(Ok(_))));
+        let at = begun.elapsed();
+        if let Err(error) = sent {
+            tracing::warn!(node, ?at, took = ?sent_in, ?error, "a command has failed");
+            failed[0] += 1;
+        }
+        if !matches!(counted, Ok(Ok(_))) {
+            tracing::warn!(node, ?at, took = ?counted_in, error = ?counted, "a query has failed");
+            failed[1] += 1;
+        }
         calls += 1;
     }
     failed.map(|failed| 100.0 * f64::from(failed) / calls as f64)
+}
+
+async fn timed<T>(call: impl Future<Output = T>) -> (T, Duration) {
+    let begun = Instant::now();
+    (call.await, begun.elapsed())
 }
 
 /// The devices for which the rule has ever raised its alarm.

@@ -9,6 +9,7 @@ use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Live, Sources};
 use drover_core::query::fleet::Row;
 use drover_core::query::{Found, Groups, JobQuery, Page, Query};
+use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::sleep;
 
@@ -21,6 +22,9 @@ use crate::wire::json;
 /// Groups of one query. All of them are in memory.
 const GROUPS_MAX: usize = 10_000;
 const GROUP_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Shards that an aggregating query reads at once: half of a caller's share of the scans. Concurrent reads of a Raft group share
+/// a read barrier, which is slow in an overload.
+const AGGREGATED_AT_ONCE: usize = 16;
 /// A page ends when its rows have so many bytes.
 pub(crate) const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Rows that are asked of a shard at once for a live query.
@@ -149,13 +153,22 @@ impl Cluster {
     }
 
     async fn groups(&self, text: &str, query: &Query, shards: Vec<ShardId>) -> Result<Rows, Error> {
-        let mut pages = stream::iter(shards)
-            .map(|shard| self.groups_of(text, shard))
-            .buffer_unordered(SHARDS_AT_ONCE);
+        let read = |shard: ShardId, after: Option<DeviceId>| async move {
+            (shard, self.query_shard(text, shard, after, ROWS_AT_ONCE).await)
+        };
+        let (mut shards, mut pages) = (shards.into_iter(), FuturesUnordered::new());
+        for shard in shards.by_ref().take(AGGREGATED_AT_ONCE) {
+            pages.push(read(shard, None));
+        }
         let mut groups = Groups::default();
         let mut result = Rows { columns: query.columns(), is_indexed: true, ..Rows::default() };
-        while let Some(page) = pages.next().await {
+        while let Some((shard, page)) = pages.next().await {
             let page = page?;
+            if page.next.is_some() {
+                pages.push(read(shard, page.next));
+            } else if let Some(next) = shards.next() {
+                pages.push(read(next, None));
+            }
             groups.merge(page.groups);
             check_groups(&groups)?;
             result.scanned += page.scanned;
@@ -163,23 +176,6 @@ impl Cluster {
         }
         result.rows = rows_of_groups(groups, query)?;
         Ok(result)
-    }
-
-    /// The groups of one shard.
-    async fn groups_of(&self, text: &str, shard: ShardId) -> Result<Page, Error> {
-        let (mut groups, mut all) = (Groups::default(), Page::default());
-        all.is_indexed = true;
-        loop {
-            let page = self.query_shard(text, shard, all.next.take(), ROWS_AT_ONCE).await?;
-            groups.merge(page.groups);
-            check_groups(&groups)?;
-            all.scanned += page.scanned;
-            all.is_indexed &= page.is_indexed;
-            all.next = page.next;
-            if all.next.is_none() {
-                return Ok(Page { groups: groups.into_groups(), ..all });
-            }
-        }
     }
 
     /// A page of one shard's part of the result, for callers that ask all shards side by side.

@@ -2,6 +2,7 @@
 
 use drover_core::audit::{Actor, ActorKind, Protocol};
 use drover_core::operations::Delete;
+use futures::FutureExt as _;
 
 use super::*;
 use crate::admission::Holder;
@@ -97,6 +98,21 @@ async fn groups_are_those_of_all_shards() {
     drop(session);
     let wrong = cluster.query("SELECT site FROM devices", None, 10).await;
     assert!(matches!(wrong, Err(Error::Invalid { .. })), "{wrong:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_count_reads_half_of_32_shards_at_once() {
+    let (nodes, members) = start_apart(switches_in_memory(1).1, |_| {}).await;
+    let cluster = &nodes[0].cluster;
+    let founding = Initialization { shard_count: 32, ..initialization(members, 1) };
+    cluster.initialize(founding).await.expect("initialized");
+    until("the node is ready", async || cluster.ready().is_ok()).await;
+    fleet(cluster, 40).await;
+    let actor = Actor::new(ActorKind::User, "ada", "10.0.0.7", Protocol::Grpc);
+    let mut count = Box::pin(acting(actor, query(cluster, "SELECT COUNT() AS n FROM devices")));
+    assert!(tokio::task::coop::unconstrained(count.as_mut()).now_or_never().is_none());
+    assert_eq!(cluster.back_ends().scans.used(), 16);
+    assert_eq!(count.await.rows, [r#"{"n":40}"#]);
 }
 
 async fn told(query: &mut LiveQuery) -> String {
