@@ -98,6 +98,7 @@ impl Cluster {
             wakeups: Arc::default(),
             liveness: Arc::new(Liveness::new(started)),
             moments: Arc::default(),
+            search_turn: Arc::default(),
             timer_delay: TimerDelay::default(),
             limiter: RequestLimiter::new(limits.node_requests_max, limits.node_bytes_max),
             back_ends: BackEnds::new(limits.back_end_requests, limits.node_bytes_max),

@@ -59,7 +59,7 @@ impl Twins {
         record.map(|record| self.decode(record)).transpose()
     }
 
-    fn decode(&self, record: Bytes) -> Result<Arc<Twin>, Error> {
+    pub(crate) fn decode(&self, record: Bytes) -> Result<Arc<Twin>, Error> {
         let decode = |record| state::decoded("a twin", record::decode(record)).map(Arc::new);
         if record.len() < LARGE_BYTES {
             return decode(record);

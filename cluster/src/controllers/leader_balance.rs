@@ -31,17 +31,39 @@ const STALL_TIMES: u64 = 8;
 const STALL_REMEMBERED: Duration = Duration::from_mins(1);
 /// A group is split if it is busy in so many looks in a row. Groups never merge, so a burst must not split one.
 const BUSY_LOOKS: u32 = 6;
+/// Load moves no leader until the cluster was calm in one look for every so many devices, up to a limit.
+const DEVICES_PER_CALM_LOOK: u64 = 10_000;
+const CALM_LOOKS_MAX: u64 = 6;
+
+/// Counts the looks since the last election or overload.
+///
+/// A new leader reads all its devices, and measures its load from zero. A plan from those figures would move it again.
+#[derive(Debug, Default)]
+struct Calm {
+    terms: Vec<u64>,
+    looks: u64,
+}
+
+impl Calm {
+    /// Whether load may move leaders now.
+    fn look(&mut self, terms: Vec<u64>, is_overloaded: bool, devices: u64) -> bool {
+        self.looks = if is_overloaded || terms != self.terms { 0 } else { self.looks + 1 };
+        self.terms = terms;
+        self.looks >= (devices / DEVICES_PER_CALM_LOOK).min(CALM_LOOKS_MAX)
+    }
+}
 
 /// Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster) {
     let (mut stalled, mut busy) = (BTreeMap::new(), BTreeMap::new());
+    let mut calm = Calm::default();
     loop {
         sleep(cluster.shared.config.limits.balance_interval).await;
         let Some(group) = cluster.shared.groups.led(GroupId::Meta) else {
             busy.clear();
             continue;
         };
-        if let Err(error) = look(&cluster, &group, &mut stalled, &mut busy).await {
+        if let Err(error) = look(&cluster, &group, &mut stalled, &mut busy, &mut calm).await {
             debug!(%error, "cannot balance the leaders now");
         }
     }
@@ -52,6 +74,7 @@ async fn look(
     group: &Group,
     stalled: &mut BTreeMap<NodeId, Instant>,
     busy: &mut BTreeMap<ShardId, u32>,
+    calm: &mut Calm,
 ) -> Result<(), Error> {
     let status = cluster.status().await?;
     let now = Instant::now();
@@ -69,7 +92,14 @@ async fn look(
     let loads =
         loads(&status, stalled.keys().copied().chain(full_disks(cluster, &status)).collect());
     let Some(meta) = cluster.meta() else { return Ok(()) };
-    let placement = moves::preferences(&meta, Some(&loads));
+    let mut placement = moves::preferences(&meta, Some(&loads));
+    let late = reachable().filter(|node| node.summary.delay_ms >= DELAY_MS_MIN).count();
+    let terms = status.groups().map(|row| row.term).collect();
+    let devices = status.shards.iter().map(|row| row.device_count).sum();
+    if !calm.look(terms, 2 * late > reachable().count(), devices) {
+        let is_slow = |node: &NodeId| loads.slow.contains(node);
+        placement.retain(|shard, _| meta.placed(*shard).first().is_some_and(is_slow));
+    }
     let limit = cluster.shared.config.limits.split_bytes_per_second;
     if let Some(at) = splits::next(&meta, &lasting(busy, &loads, limit)) {
         busy.remove(&meta.group_of(at));
@@ -115,6 +145,16 @@ fn loads(status: &ClusterStatus, slow: BTreeSet<NodeId>) -> Loads {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn load_moves_the_leaders_of_a_large_fleet_only_after_a_calm_minute() {
+        let mut calm = Calm::default();
+        assert!(calm.look(vec![1], true, 100), "a small fleet");
+        for is_overloaded in [false, true] {
+            assert!(!calm.look(vec![2], is_overloaded, 1_000_000));
+            assert_eq!((1..10).find(|_| calm.look(vec![2], false, 1_000_000)), Some(6));
+        }
+    }
 
     #[test]
     fn only_a_lasting_load_makes_a_group_busy() {

@@ -147,8 +147,8 @@ impl ShardState {
     fn start(myself: ActorRef<ShardMsg>, arguments: ShardArguments) -> Self {
         let ShardArguments { group, queue, shared } = arguments;
         let (node, limits) = (shared.config.node, shared.config.limits.clone());
-        let (shard, disconnects) =
-            (group.shard(), Disconnects::new(group.span(), limits.reconnect_grace));
+        let (shard, turn) = (group.shard(), Arc::clone(&shared.search_turn));
+        let disconnects = Disconnects::new(group.span(), limits.reconnect_grace, turn);
         let tasks = [
             tokio::spawn(follow(group.leadership(), myself.clone())),
             tokio::spawn(tick(limits.idle / 2, myself.clone())),

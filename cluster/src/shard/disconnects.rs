@@ -12,6 +12,7 @@ use drover_core::change::DeviceChange;
 use drover_core::device::{Device, Presence};
 use drover_core::ids::{DeviceId, LogTime, SessionEpoch, ShardId, Span};
 use drover_core::operations::{Disconnect, Interrupt};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
@@ -22,7 +23,7 @@ use crate::sessions::addresses::Addresses;
 use crate::shard::context::DeviceContext;
 use crate::shard::inbox::{Connected, ShardMsg};
 use crate::storage;
-use crate::storage::{Storage, keys, state};
+use crate::storage::{Storage, at_length, keys, state};
 use crate::wire::request::Failure;
 
 /// Limit of ends in flight: as many as fit into one entry. The shards of a group share it, but each gets the minimum.
@@ -41,6 +42,7 @@ pub(crate) struct Disconnects {
     limiter: Arc<RequestLimiter>,
     /// The search through the records at the beginning of a term.
     look: Option<AbortOnDropHandle<()>>,
+    turn: Arc<Mutex<()>>,
     grace: Duration,
     lost: BTreeMap<DeviceId, Lost>,
 }
@@ -55,11 +57,12 @@ struct Lost {
 }
 
 impl Disconnects {
-    pub(crate) fn new(group: Span, grace: Duration) -> Self {
+    pub(crate) fn new(group: Span, grace: Duration, turn: Arc<Mutex<()>>) -> Self {
         let together = (TOGETHER_MAX / group.width() as usize).max(TOGETHER_MIN);
         Self {
             limiter: RequestLimiter::new(together, usize::MAX),
             look: None,
+            turn,
             grace,
             lost: BTreeMap::new(),
         }
@@ -110,10 +113,10 @@ impl Disconnects {
 
     /// Reports the connections in the records to the shard's actor, once nodes have had time to announce them.
     pub(crate) fn look(&mut self, context: &Arc<DeviceContext>) {
-        let context = Arc::clone(context);
+        let (context, turn) = (Arc::clone(context), Arc::clone(&self.turn));
         let look = tokio::spawn(async move {
             tokio::time::sleep(LOOK_AFTER).await;
-            look(&context).await;
+            look(&context, &turn).await;
         });
         self.look = Some(AbortOnDropHandle::new(look));
     }
@@ -151,10 +154,14 @@ fn propose(
     true
 }
 
-async fn look(context: &DeviceContext) {
+async fn look(context: &DeviceContext, turn: &Mutex<()>) {
     let mut after = None;
     loop {
-        let connected = match page(&*context.storage, context.shard, &mut after) {
+        let found = {
+            let _turn = turn.lock().await;
+            at_length(|| page(&*context.storage, context.shard, &mut after))
+        };
+        let connected = match found {
             Ok(Some(connected)) => connected,
             Ok(None) => return,
             Err(error) => {

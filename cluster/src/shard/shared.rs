@@ -83,6 +83,8 @@ pub(crate) struct Shared {
     pub(crate) closing: mpsc::Sender<Closed>,
     /// Orders changes of definitions that conflict with each other: see `meta_proposer`.
     pub(crate) defining: tokio::sync::RwLock<()>,
+    /// One shard at a time reads a page in its search for connections. All at once would delay the heartbeats.
+    pub(crate) search_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) audit: AuditQueue,
     pub(crate) started: LogTime,
     pub(crate) random: parking_lot::Mutex<rand::rngs::StdRng>,

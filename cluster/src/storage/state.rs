@@ -15,7 +15,7 @@ use drover_core::outages::Outages;
 use drover_core::stream::Stream;
 use drover_core::twin::Twin;
 
-use super::{Error, Order, ScanLimit, Storage, Table, Write, keys};
+use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys};
 use crate::wire::{self, Invalid};
 
 /// Limit of the bytes that are read for one page.
@@ -67,6 +67,17 @@ pub fn identities_after(
     limit: usize,
 ) -> Result<Vec<Device>, Error> {
     identities(storage, keys::identities_after(shard, after), limit)
+}
+
+/// The encoded twins of up to `limit` devices and modules after `after`, by their keys.
+pub(crate) fn twin_records_after(
+    storage: &dyn Storage,
+    shard: ShardId,
+    after: Option<&DeviceId>,
+    limit: usize,
+) -> Result<Vec<Record>, Error> {
+    let limit = ScanLimit { records: limit, bytes: PAGE_BYTES_MAX };
+    storage.scan(Table::Twin, keys::identities_after(shard, after), Order::Ascending, limit)
 }
 
 /// The modules of a device in the order of their ids.

@@ -27,7 +27,7 @@ use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
 use crate::consumers::twins::{Records, Twins};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{Error, Storage, rules, state};
+use crate::storage::{Error, Storage, keys, rules, state};
 use crate::wire::conditions::{Body, with_item};
 use crate::wire::record::{decode, places, run_messages, source_from_record};
 use crate::wire::zones;
@@ -259,12 +259,22 @@ impl<'s> Reading<'s> {
     ) -> Result<Option<DeviceId>, Error> {
         let page = state::identities_after(self.storage, self.shard, after, DEVICES_AT_ONCE)?;
         let nothing = Known::default();
-        for device in &page {
+        if page.iter().all(|device| self.engine.knows(&device.id)) {
+            return Ok(page.last().map(|device| device.id.clone()));
+        }
+        // The versions must be from before the scan.
+        let versions: Vec<_> = page.iter().map(|it| self.recent.twin_version(&it.id)).collect();
+        let twins = state::twin_records_after(self.storage, self.shard, after, page.len())?;
+        for (device, version) in page.iter().zip(versions) {
             if self.engine.knows(&device.id) {
                 continue;
             }
-            let version = self.recent.twin_version(&device.id);
-            let twin = self.twins.twin(self.storage, self.shard, &device.id)?;
+            let key = keys::device(self.shard, &device.id);
+            let twin = match twins.binary_search_by(|(found, _)| found[..].cmp(key.as_slice())) {
+                Ok(place) => Some(self.twins.decode(twins[place].1.clone())?),
+                // Large twins or new devices have ended the scan early.
+                Err(_) => self.twins.twin(self.storage, self.shard, &device.id)?,
+            };
             let row = twin.as_deref().map(|twin| Row { device, twin });
             // A device that was disabled or deleted could not send.
             let since = at.max(device.status_updated);

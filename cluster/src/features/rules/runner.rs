@@ -161,7 +161,7 @@ impl Runner {
         let begin =
             || Reading::begin(store, tail, leader.recent(), leader.shard, rules, progress, now);
         let mut reading = rules.turns.take(begin).await?;
-        while rules.turns.take(|| reading.meet()).await? {
+        while rules.turns.take_for_scan(|| reading.meet()).await? {
             // A runner whose term has ended stops here.
             tokio::task::yield_now().await;
         }

@@ -35,20 +35,30 @@ pub(crate) struct Rules {
 /// Limits the runners of a node that work at length. A thread for each shard would starve the heartbeats, and each election would
 /// start the same work at another node.
 #[derive(Debug, Clone)]
-pub(super) struct Turns(Arc<Semaphore>);
+pub(super) struct Turns {
+    all: Arc<Semaphore>,
+    scans: Arc<Semaphore>,
+}
 
 impl Default for Turns {
     /// One for each core, and at least two, so that one slow shard does not stop the others.
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(0, usize::from);
-        Self(Arc::new(Semaphore::new(cores.max(2))))
+        let turns = cores.max(2);
+        Self { all: Arc::new(Semaphore::new(turns)), scans: Arc::new(Semaphore::new(turns / 2)) }
     }
 }
 
 impl Turns {
     pub(super) async fn take<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _turn = self.0.acquire().await;
+        let _turn = self.all.acquire().await;
         at_length(work)
+    }
+
+    /// Scans of all devices get only half of the turns.
+    pub(super) async fn take_for_scan<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _scan = self.scans.acquire().await;
+        self.take(work).await
     }
 }
 
