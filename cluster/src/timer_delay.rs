@@ -12,6 +12,9 @@ use crate::moving_average::MovingAverage;
 /// A single long stop counts no more than this: the node has lost its leaderships to elections, and may be well afterwards.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
+/// With this mean delay, long scans make room for other work.
+const STARVED: Duration = Duration::from_millis(20);
+
 /// The mean delay over the last seconds.
 #[derive(Debug, Default)]
 pub(crate) struct TimerDelay {
@@ -21,6 +24,16 @@ pub(crate) struct TimerDelay {
 impl TimerDelay {
     pub(crate) fn get(&self) -> Duration {
         self.recent.lock().get()
+    }
+
+    /// Yields between two steps of a long scan. A starved node pauses, because a late heartbeat would start the scan at another node.
+    pub(crate) async fn give_way(&self) {
+        let delay = self.get();
+        if delay < STARVED {
+            tokio::task::yield_now().await;
+        } else {
+            tokio::time::sleep(LATE_MAX.min(4 * delay)).await;
+        }
     }
 
     pub(crate) fn add(&self, late: Duration) {
@@ -41,5 +54,10 @@ mod tests {
         }
         assert_eq!(starved.get(), Duration::from_millis(90));
         assert_eq!(stopped.get(), Duration::from_millis(5));
+        for (node, pause_ms) in [(stopped, 0), (starved, 360)] {
+            let began = tokio::time::Instant::now();
+            node.give_way().await;
+            assert_eq!(began.elapsed(), Duration::from_millis(pause_ms));
+        }
     }
 }

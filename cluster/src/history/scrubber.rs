@@ -25,6 +25,8 @@ const EVERY_MS: u64 = 30 * DAY_MS;
 const LOOK_EVERY: Duration = Duration::from_mins(10);
 /// Enough for 20 TB a month.
 const BYTES_PER_SECOND: u32 = 8 << 20;
+/// A smaller record counts as this large, because the CPU time of a scan follows the number of records.
+const RECORD_BYTES_MIN: usize = 1_024;
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 const RECORDS_AT_ONCE: ScanLimit = ScanLimit { records: 1_024, bytes: 256 * 1024 };
 
@@ -174,12 +176,13 @@ impl History {
     }
 }
 
-/// Reads some records. Returns the place after them, and their size.
+/// Reads some records. Returns the place after them, and their cost in bytes.
 fn read(storage: &dyn Storage, (table, key): &Place) -> Result<(Place, u64), Error> {
     let range = key.clone()..keys::store_id();
     let found =
         storage.scan(Table::ALL[usize::from(*table)], range, Order::Ascending, RECORDS_AT_ONCE)?;
-    let bytes = found.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+    let bytes =
+        found.iter().map(|(key, value)| RECORD_BYTES_MIN.max(key.len() + value.len()) as u64).sum();
     let last = found.last().filter(|_| RECORDS_AT_ONCE.is_reached_by(&found));
     Ok((last.map_or((table + 1, Vec::new()), |(key, _)| (*table, [key, &[0][..]].concat())), bytes))
 }

@@ -4,7 +4,7 @@
 //! first one is back and has caught up, it gets the leadership again, a few groups at a time, because each hand-over pauses
 //! writes for an election.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_core::ids::{GroupId, NodeId};
@@ -14,11 +14,15 @@ use tokio::time::sleep;
 
 use super::group::Group;
 use super::groups::Groups;
+use crate::storage::state;
 
 /// How often a node checks the groups that it leads.
 const PERIOD: Duration = Duration::from_secs(2);
 /// Limit of hand-overs in one period.
 const TRANSFERS_MAX: usize = 8;
+/// Each new leader reads all devices of its group. So a term lasts one more period for every so many, up to a minute.
+const DEVICES_PER_PERIOD: u64 = 4_000;
+const PERIODS_MAX: u64 = 30;
 
 /// Runs until the node stops.
 pub(crate) async fn run(groups: Groups) {
@@ -26,17 +30,18 @@ pub(crate) async fn run(groups: Groups) {
         Some(seed) => SmallRng::seed_from_u64(seed),
         None => SmallRng::from_os_rng(),
     };
-    let mut known = BTreeSet::new();
+    let mut ages = BTreeMap::<(GroupId, u64), u64>::new();
     loop {
         // Random intervals, so that nodes do not hand over all at once.
         sleep(PERIOD.mul_f64(random.random_range(0.75..1.25))).await;
         let running = groups.watch().borrow().clone();
         // A group that was just handed over stays for a period, because its former leader may be about to stop.
         let term = |group: &Group| (group.id(), group.leadership().borrow().term);
-        let before = std::mem::replace(&mut known, running.values().map(term).collect());
-        let settled = running.values().filter(|group| before.contains(&term(group)));
-        let misplaced = settled.filter_map(|group| {
-            preferred(&groups, group).map(|preferred| (group.clone(), preferred))
+        let terms = running.values().map(term);
+        ages = terms.map(|term| (term, ages.get(&term).map_or(0, |age| age + 1))).collect();
+        let misplaced = running.values().filter_map(|group| {
+            let (to, age) = (preferred(&groups, group)?, *ages.get(&term(group))?);
+            (age > extra_periods(&groups, group)).then(|| (group.clone(), to))
         });
         for (group, to) in misplaced.take(TRANSFERS_MAX).collect::<Vec<_>>() {
             match group.transfer_leader(to).await {
@@ -48,6 +53,12 @@ pub(crate) async fn run(groups: Groups) {
             }
         }
     }
+}
+
+fn extra_periods(groups: &Groups, group: &Group) -> u64 {
+    let streams = group.shards().into_iter().map(|it| state::stream(groups.store(), it.shard()));
+    let devices: u64 = streams.flatten().map(|stream| stream.device_count).sum();
+    PERIODS_MAX.min(devices / DEVICES_PER_PERIOD)
 }
 
 /// The node that should lead instead of this one, if its replica can.
