@@ -79,10 +79,8 @@ impl Cluster {
             })?;
         let (live, publisher) = LiveHub::new(Arc::clone(&storage), groups.clone(), peers.clone());
         let (closing, closed) = mpsc::channel(CLOSING_MAX);
-        let random = match seed {
-            Some(seed) => rand::rngs::StdRng::seed_from_u64(seed),
-            None => rand::rngs::StdRng::from_os_rng(),
-        };
+        let random =
+            seed.map_or_else(rand::rngs::StdRng::from_os_rng, rand::rngs::StdRng::seed_from_u64);
         let limits = &config.limits;
         let started = config.clock.now();
         let clock = start_clock(Arc::clone(&config.clock), &groups, Arc::clone(&storage));

@@ -119,7 +119,7 @@ impl Shard {
     }
 
     pub(super) fn hold(&mut self, device: &str, at: i64) {
-        self.outages.hold(crate::ids::FamilyHash::of(&device.parse().expect("an id")), time(at));
+        self.outages.hold(FamilyHash::of(&device.parse().expect("an id")), time(at));
         self.engine.set_outages(&self.outages);
     }
 
