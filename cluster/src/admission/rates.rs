@@ -61,6 +61,11 @@ impl Rates {
         self.with(holder, |bucket| bucket.spend(count));
     }
 
+    /// Unlike [`Self::try_spend`], it counts no refusal.
+    pub fn is_in_debt(&self, holder: &Holder) -> bool {
+        self.with(holder, |bucket| bucket.tokens < 0.0)
+    }
+
     fn reserve(
         &self,
         holder: &Holder,
@@ -151,7 +156,9 @@ mod tests {
         let (greedy, began) = (Holder::User("greedy".into()), Instant::now());
         assert_eq!(rates.try_spend(&greedy, 2), Ok(()));
         assert_eq!(rates.try_spend(&greedy, 1), Err(SECOND));
+        assert!(!rates.is_in_debt(&greedy));
         rates.charge(&greedy, 2);
+        assert!(rates.is_in_debt(&greedy));
         assert_eq!(rates.spend(&greedy, 1, SECOND).await, Err(3 * SECOND));
         assert_eq!(rates.try_spend(&Holder::Hub, 2), Ok(()));
         assert_eq!(rates.spend(&greedy, 1, 3 * SECOND).await, Ok(()));

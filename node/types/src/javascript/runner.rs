@@ -73,12 +73,11 @@ impl Runner {
             return false;
         }
         let identity = Holder::device(device);
-        let is_in_debt = || self.waits.try_spend(&identity, 0).is_err();
         // The debt stays small, so that it ends with the waits.
-        if !is_in_debt() {
+        if !self.waits.is_in_debt(&identity) {
             self.waits.charge(&identity, wait.as_millis() as u64);
         }
-        is_in_debt()
+        self.waits.is_in_debt(&identity)
     }
 
     /// Returns the member `data` as JSON.

@@ -103,8 +103,7 @@ impl Authenticator {
             return Ok(device.map_or(Claimant::Unknown(Denied::UnknownToken), Claimant::Token));
         }
         let Ok(id) = login.user.parse() else { return Ok(Claimant::Password(None)) };
-        // A password costs too much to check it twice.
-        let fits = |device: &Device| passwords(device).is_some();
+        let fits = |device: &Device| passwords(device).is_some_and(|it| may_fit(it, login.password));
         Ok(Claimant::Password(self.cluster.claimed_credentials(&id, &fits).await?.map(Box::new)))
     }
 
@@ -186,6 +185,11 @@ pub(super) fn proof_of(device: &Device) -> Result<DeviceProof, Failure> {
     Ok(DeviceProof { proven, expires_s: u64::MAX, grant: None })
 }
 
+/// Checks only generated passwords. A chosen one costs too much to check it twice.
+fn may_fit(known: &Secrets, password: &[u8]) -> bool {
+    known.all().any(|hash| hash.stretching.is_some() || secret::is_hash_of(hash, password))
+}
+
 fn passwords(device: &Device) -> Option<&Secrets> {
     if let Authentication::Password(known) = &device.authentication { Some(known) } else { None }
 }
@@ -220,6 +224,15 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn a_wrong_guess_of_a_generated_password_excuses_no_silence() {
+        let mut known = Secrets { current: secret::token_hash(b"right"), former: None };
+        assert!(may_fit(&known, b"right"));
+        assert!(!may_fit(&known, b"wrong"));
+        known.current = secret::NO_PASSWORD;
+        assert!(may_fit(&known, b"unchecked"));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_guess_counts_although_its_client_leaves_before_the_answer() {
