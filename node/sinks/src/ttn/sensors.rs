@@ -301,7 +301,11 @@ impl Sensor {
                 (self.posted, self.pause) = (None, PAUSE_MIN);
                 return Ok(ControlFlow::Break(()));
             }
-            (self.unsent, self.pause) = (Some((command.sequence, epoch_of(command)?)), PAUSE_MIN);
+            // The first request may still arrive, so a repeat can be a second delivery.
+            if command.deliveries_max > 1 {
+                self.unsent = Some((command.sequence, epoch_of(command)?));
+            }
+            self.pause = PAUSE_MIN;
         } else if history.contains(&mark) {
             self.posted = Some(mark);
         }

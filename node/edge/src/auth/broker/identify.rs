@@ -103,7 +103,8 @@ impl Authenticator {
             return Ok(device.map_or(Claimant::Unknown(Denied::UnknownToken), Claimant::Token));
         }
         let Ok(id) = login.user.parse() else { return Ok(Claimant::Password(None)) };
-        let fits = |device: &Device| passwords(device).is_some_and(|it| may_fit(it, login.password));
+        let fits =
+            |device: &Device| passwords(device).is_some_and(|it| may_fit(it, login.password));
         Ok(Claimant::Password(self.cluster.claimed_credentials(&id, &fits).await?.map(Box::new)))
     }
 
