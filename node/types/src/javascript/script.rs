@@ -1,8 +1,8 @@
 //! A codec in JavaScript, with its queue and the penalties of its senders (`docs/decisions/0089`).
 //!
 //! An overrun counts against the sender of the input. The codec itself is never switched off, because other devices need it.
-//! The overruns of others can delay a proven sender, but never fail its call.
-//! The messages of a gateway are decoded in order. So a penalty fails the call of a child, because waiting would delay its siblings.
+//! The overruns of others can delay an innocent sender, but never fail its call.
+//! The messages of a gateway are decoded in order. So a penalty fails the call of a suspect child, because waiting would delay its siblings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,14 +16,17 @@ use drover_cluster::hub::audit::current_holder;
 use drover_core::ids::DeviceId;
 use metrics::counter;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::metrics::CODEC_OVERRUNS;
 
 /// The third overrun suspends a sender for about a minute. Good messages in between earn nothing.
 const OF_SENDER: Rate = Rate { per_second: 1.0 / 60.0, burst: 2.0 };
-/// A gateway can invent children, so its new children share one such account. Its suspects share another.
-const OF_GATEWAY: Rate = Rate { per_second: 0.1, burst: 8.0 };
+/// A gateway can invent children, so its new children share one account.
+const OF_NEW_CHILDREN: Rate = Rate { per_second: 1.0, burst: 8.0 };
+/// While that account is in debt, a new child waits this long. It may be honest, so its call does not fail.
+const NEW_CHILD_PAUSE: Duration = Duration::from_secs(1);
+const OF_SUSPECT_CHILDREN: Rate = Rate { per_second: 0.1, burst: 8.0 };
 /// The longest wait of a suspect child behind other suspects.
 const SUSPECT_PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum number of children with a [`Standing`], for each gateway. Further ones stay new.
@@ -48,7 +51,7 @@ pub struct Script {
 
 struct Penalties {
     senders: Rates,
-    /// By gateway. They are separate, so that known broken children do not suspend new ones.
+    /// By gateway. They are separate, so that known broken children do not delay new ones.
     new_children: Rates,
     suspect_children: Rates,
     records: parking_lot::Mutex<Records>,
@@ -144,13 +147,14 @@ impl Penalties {
         sender: &Sender,
         gateway: Option<Standing>,
     ) -> Result<Option<OwnedMutexGuard<()>>, &'static str> {
-        const NEW: &str = "the codec is suspended for new children of this gateway, because too many children break limits";
         const SUSPECT: &str = "the codec is suspended for this child, because its input and that of others have broken limits";
         let standing = self.records.lock().child(sender);
         match standing {
             Some(Standing::Proven) => Ok(None),
             None => {
-                self.new_children.try_spend(&sender.identity, 0).map_err(|_| NEW)?;
+                if self.new_children.is_in_debt(&sender.identity) {
+                    sleep(NEW_CHILD_PAUSE).await;
+                }
                 Ok(self.place(gateway).await)
             }
             Some(Standing::Suspect(_)) => {
@@ -197,8 +201,8 @@ impl Script {
     pub(crate) fn new(source: &str) -> Self {
         let penalties = || Penalties {
             senders: Rates::new("codec overruns", OF_SENDER),
-            new_children: Rates::new("codec overruns of new children", OF_GATEWAY),
-            suspect_children: Rates::new("codec overruns of suspect children", OF_GATEWAY),
+            new_children: Rates::new("codec overruns of new children", OF_NEW_CHILDREN),
+            suspect_children: Rates::new("codec overruns of suspect children", OF_SUSPECT_CHILDREN),
             records: parking_lot::Mutex::default(),
             newcomers: Arc::default(),
             suspects: Arc::default(),
@@ -260,7 +264,7 @@ impl Script {
             records.culprits.insert(sender.own.clone());
             return;
         }
-        // Both accounts pay for a proven child, so a gateway cannot prove replacements until it has paid.
+        // Both accounts pay for a proven child, so a gateway proves replacements slowly until it has paid.
         let former = records.child(sender);
         new_children
             .charge(&sender.identity, u64::from(!matches!(former, Some(Standing::Suspect(_)))));
@@ -291,7 +295,6 @@ mod tests {
     use drover_cluster::hub::audit::acting;
     use drover_core::audit::{Actor, ActorKind, Protocol};
     use futures::future::join_all;
-    use tokio::time::sleep;
 
     use super::*;
 
@@ -338,33 +341,32 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn hostile_children_have_a_budget_and_a_proven_sibling_does_not_wait() {
+    async fn hostile_children_are_paced_and_fail_no_innocent_sibling() {
         let (script, began) = (Script::new(""), Instant::now());
         let [honest, new] = ["a", "b"].map(|name| up(&id("gateway").child(name).unwrap()));
         script.trust(&honest);
-        assert_eq!(overruns(&script, children(0..1_000)).await, 9);
+        assert_eq!(overruns(&script, children(0..100)).await, 100);
+        assert!(began.elapsed() >= NEW_CHILD_PAUSE * 90);
+        let began = Instant::now();
+        assert_eq!(overruns(&script, children(0..100)).await, 9, "they are suspects now");
         assert!(script.admit(&honest).await.unwrap().shared_place.is_none());
         assert!(script.admit(&up(&id("gateway"))).await.is_ok());
         assert!(began.elapsed() < Duration::from_millis(100));
-        sleep(Duration::from_secs(10)).await;
-        assert_eq!(overruns(&script, children(0..9).chain(children(0..9))).await, 9);
-        assert!(script.admit(&new).await.is_ok(), "suspects have their own account");
-        assert_eq!(overruns(&script, children(1_000..2_000)).await, 1);
+        assert!(script.admit(&new).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_gateway_gains_no_overruns_by_proving_its_children_first() {
-        let (script, mut count) = (Script::new(""), 0);
+        let (script, began) = (Script::new(""), Instant::now());
         for round in 0..6 {
-            for child in children(0..200 * (round + 1)) {
-                if script.admit(&child).await.is_ok() {
-                    script.trust(&child);
-                }
+            let numbers = 200 * round..200 * (round + 1);
+            for child in children(numbers.clone()) {
+                drop(script.admit(&child).await.unwrap());
+                script.trust(&child);
             }
-            count += overruns(&script, children(0..2_000)).await;
-            sleep(PROBATION / 2).await;
+            assert_eq!(overruns(&script, children(numbers)).await, 200);
         }
-        assert_eq!(count, 200, "their debt lasts for half an hour");
+        assert!(began.elapsed() >= NEW_CHILD_PAUSE * 990, "each round pays for the one before");
     }
 
     #[tokio::test(start_paused = true)]
