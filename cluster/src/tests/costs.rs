@@ -4,15 +4,18 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use drover_core::alarm::notices::Notice;
 use drover_core::definitions::{Kind, Route};
 use drover_core::documents::{iso_time, members, text};
-use drover_core::ids::ShardCount;
+use drover_core::ids::{LogTime, ShardCount};
+use drover_core::json::parse_object;
 use futures::future::{BoxFuture, join, join_all, ready};
 use tokio::time::{Instant, sleep_until};
 
 use super::history::paused_clock;
 use super::*;
 use crate::consumers::{MakeSink, Routed, Sink, SinkError};
+use crate::features::notifications::{MakeMessenger, Messenger};
 use crate::storage::Table;
 use crate::storage::state;
 use crate::wire::message::Content;
@@ -91,6 +94,15 @@ impl Sink for Webhook {
     }
 }
 
+/// The loads raise no alarm, so it gets no message.
+struct Mail;
+
+impl Messenger for Mail {
+    fn send<'a>(&'a self, _: &'a [Notice], _: LogTime) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(ready(Ok(())))
+    }
+}
+
 /// Has the default number of shards, because bookkeeping for each shard would not show with a few.
 async fn hub(count: u32) -> Vec<Node> {
     let clock = paused_clock();
@@ -145,10 +157,15 @@ async fn measure(nodes: &[Node], devices: u32, webhook: &Webhook) -> Cost {
 }
 
 async fn with_rules_and_webhook(count: u32, devices: u32) -> Cost {
-    let (nodes, webhook) = (Box::pin(hub(count)).await, Webhook::default());
+    let nodes = Box::pin(hub(count)).await;
+    measure_with_rules_and_webhook(&nodes, devices).await
+}
+
+async fn measure_with_rules_and_webhook(nodes: &[Node], devices: u32) -> Cost {
+    let webhook = Webhook::default();
     let (cluster, sink) = (&nodes[0].cluster, webhook.clone());
     let make: MakeSink = Arc::new(move |_: &Route| Ok(Box::new(sink.clone()) as Box<dyn Sink>));
-    for node in &nodes {
+    for node in nodes {
         node.cluster.follow_routes("hub", Arc::clone(&make));
     }
     let route = members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
@@ -158,7 +175,7 @@ async fn with_rules_and_webhook(count: u32, devices: u32) -> Cost {
         let rule = members([("when", text(when)), ("alarm", text("medium"))]);
         cluster.define(Kind::Rule, &name, Condition::Any, rule).await.expect("a rule");
     }
-    let cost = measure(&nodes, devices, &webhook).await;
+    let cost = measure(nodes, devices, &webhook).await;
     // A route that falls behind would look cheap.
     let routed = webhook.messages.load(Ordering::Relaxed);
     assert!(routed >= u64::from(devices * COUNTED_SECONDS), "only {routed} messages were routed");
@@ -194,6 +211,22 @@ async fn three_nodes_need_as_few_entries_as_one() {
 async fn one_message_a_second_causes_little_bookkeeping() {
     let cost = Box::pin(with_rules_and_webhook(1, 1)).await;
     cost.assert_within(&Cost { entries: 26, fsyncs: 26, bytes: 50_000, requests: 21 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_contact_adds_few_writes_to_one_message_a_second() {
+    const CONTACT: &str = r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
+    const NOTIFICATION: &str = r#"{"steps":[{"contacts":["shift"]}]}"#;
+    let nodes = Box::pin(hub(1)).await;
+    let cluster = &nodes[0].cluster;
+    let make: MakeMessenger = Arc::new(|_: &Route| Ok(Box::new(Mail) as Box<dyn Messenger>));
+    cluster.notify_contacts(make);
+    for (kind, json) in [(Kind::Route, CONTACT), (Kind::Notification, NOTIFICATION)] {
+        let document = parse_object(json.as_bytes()).expect("JSON");
+        cluster.define(kind, "shift", Condition::Any, document).await.expect("accepted");
+    }
+    let cost = Box::pin(measure_with_rules_and_webhook(&nodes, 1)).await;
+    cost.assert_within(&Cost { entries: 30, fsyncs: 30, bytes: 60_000, requests: 21 });
 }
 
 #[tokio::test(start_paused = true)]
