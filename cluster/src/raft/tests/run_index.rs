@@ -15,7 +15,7 @@ use super::changes::create;
 use super::sealed::Replica;
 use crate::storage::keys::Shelf;
 use crate::storage::runs::Listing;
-use crate::storage::segments::plan::Sealing;
+use crate::storage::segments::plan::{self, Sealing};
 use crate::storage::senders::first_id;
 use crate::storage::{
     Batch, Error, Order, Record, ScanLimit, Storage as _, Table, Write, keys, state,
@@ -224,6 +224,34 @@ async fn a_replica_starts_with_a_damaged_chunk_and_lists_no_partial_history() {
         assert!(replica.stream().unindexed().is_empty());
     }
     assert_eq!(records(&replicas[0]), records(&replicas[1]));
+}
+
+#[tokio::test]
+async fn a_damaged_chunk_fails_sealing_and_after_a_start_the_end_of_its_block() {
+    let send = || Change::Device(id("pump"), telemetry(Sender::Request(Etag::new(1)), 1));
+    for has_restarted in [false, true] {
+        let mut replica = Replica::new();
+        replica.at = 10_000_000;
+        replica.apply(Change::Device(id("pump"), create())).await;
+        replica.apply(send()).await;
+        let key = keys::chunk(SHARD, replica.stream().next);
+        replica.apply(send()).await;
+        let writes = vec![Write::set(Table::Stream, key, Some(Bytes::from_static(b"\xff")))];
+        replica.storage.write(Batch { writes }).expect("written");
+        if has_restarted {
+            replica.restart();
+        }
+        replica.apply(send()).await;
+
+        let before = records(&replica);
+        let ended = replica.try_apply_all(vec![send(); 2_048]).await;
+        assert_eq!(ended.is_err(), has_restarted, "{ended:?}");
+        assert_eq!(records(&replica) == before, has_restarted, "no partial index is stored");
+
+        let days_later = LogTime::new(1_000_000_000);
+        let planned = plan::sealing(&replica.storage, SHARD, &Sealing::default(), days_later, 0);
+        assert!(matches!(planned, Err(Error::Corrupt { .. })), "{planned:?}");
+    }
 }
 
 fn live_epoch(replica: &Replica) -> Option<u64> {

@@ -140,12 +140,16 @@ impl Replica {
     }
 
     pub(super) async fn apply_all(&mut self, changes: Vec<Change>) {
+        self.try_apply_all(changes).await.expect("the store works");
+    }
+
+    pub(super) async fn try_apply_all(&mut self, changes: Vec<Change>) -> std::io::Result<()> {
         self.index += 1;
         let batch = Batch { at: LogTime::new(self.at), changes };
         let payload = EntryPayload::Normal(Proposal(record::encode(&batch)));
         let entry = Entry { log_id: log_id(1, self.index), payload };
         let entries = futures::stream::iter([Ok((entry, None))]);
-        self.machine.apply(entries).await.expect("the store works");
+        self.machine.apply(entries).await
     }
 
     pub(super) fn stream(&self) -> drover_core::stream::Stream {
