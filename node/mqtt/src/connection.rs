@@ -393,6 +393,13 @@ impl<S: Stream> Connection<S> {
     async fn finish(&mut self, reason: CloseReason) {
         Meters::closed(reason);
         self.log_fault();
+        if let Some(session) = &self.cluster_session {
+            self.shared.note_lost(
+                session.device(),
+                self.peer.address,
+                self.session.lost_messages(),
+            );
+        }
         self.in_flight = None;
         let unsent = self.deliveries.take().map(calls_left).unwrap_or_default();
         self.encode(self.shared.now());

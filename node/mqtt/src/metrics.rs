@@ -16,6 +16,8 @@ drover_cluster::declare_metrics! {
     pub const MQTT_CONNECTIONS: Gauge = "drover_mqtt_connections";
     /// Messages that the broker has sent to its clients.
     pub const MQTT_DELIVERIES: Counter = "drover_mqtt_deliveries_total";
+    /// Messages of QoS 0 whose connection has ended before they were known to be stored.
+    pub const MQTT_LOST_MESSAGES: Counter = "drover_mqtt_lost_messages_total";
     /// Messages that the broker has dropped, because they exceed the Maximum Packet Size of their receiver.
     pub const MQTT_OVERSIZED: Counter = "drover_mqtt_oversized_total";
     /// Messages that the broker has denied, or refused because of a quota.

@@ -210,6 +210,8 @@ struct Closed {
     end: End,
     will: Option<Message>,
     replies: VecDeque<Outgoing>,
+    /// Messages of QoS 0 that were not known to be stored.
+    lost: usize,
 }
 
 impl Session {
@@ -265,6 +267,14 @@ impl Session {
         match &self.phase {
             Phase::Closed(closed) => closed.end.fault.as_ref(),
             Phase::Silent | Phase::Opening(_) | Phase::Live(_) | Phase::Registering(_) => None,
+        }
+    }
+
+    /// The number of messages of QoS 0 that were not known to be stored when the connection ended.
+    pub fn lost_messages(&self) -> usize {
+        match &self.phase {
+            Phase::Closed(closed) => closed.lost,
+            Phase::Silent | Phase::Opening(_) | Phase::Live(_) | Phase::Registering(_) => 0,
         }
     }
 
@@ -514,6 +524,7 @@ impl Session {
     }
 
     fn close_with(&mut self, end: End, reply: Option<Reply>) {
+        let lost = if let Phase::Live(live) = &self.phase { live.unstored_at_qos_0() } else { 0 };
         let (will, mut replies) = match std::mem::replace(&mut self.phase, Phase::Silent) {
             Phase::Live(live) => live.into_rest(),
             Phase::Registering(registering) => (None, registering.into_replies()),
@@ -528,7 +539,7 @@ impl Session {
         // A device that was revoked may not publish its will (S-8).
         let will = will
             .filter(|_| !matches!(end.reason, CloseReason::Disconnected | CloseReason::Revoked));
-        self.phase = Phase::Closed(Box::new(Closed { end, will, replies }));
+        self.phase = Phase::Closed(Box::new(Closed { end, will, replies, lost }));
     }
 }
 

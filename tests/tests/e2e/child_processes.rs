@@ -4,12 +4,15 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Context as _, Result};
+use drover_chaos::http::metric;
 use drover_node::{DECODER_COMMAND, ENGINE_COMMAND};
-use drover_tests::clients::broker::{self, Client};
+use drover_tests::clients::broker::{self, Client, Publish};
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::{needs, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::queries::lines;
+use crate::rules::alarms;
 
 const CODEC: &str = "function decodeUplink({ bytes: [level] }) {
     while (level == 255);
@@ -39,11 +42,53 @@ async fn a_device_that_makes_a_codec_loop_does_not_silence_the_alarms_of_others(
             client.publish(&format!("tanks/{device}"), [*level]).await?;
         }
     }
-    let alarms = async || lines(&nodes, 0, &["alarms", "list"]).await.unwrap_or_default();
-    until("the alarm of the good device", alarms, |alarms| alarms.len() == 1).await;
+    let open = async || lines(&nodes, 0, &["alarms", "list"]).await.unwrap_or_default();
+    until("the alarm of the good device", open, |open| open.len() == 1).await;
     let history = nodes.drover(0, &["messages", "history", "bad"]).await?;
     let counts = ["200 ms of CPU", "suspended"].map(|error| history.matches(error).count());
     assert_eq!(counts, [3, 1], "{history}");
+    Ok(())
+}
+
+/// Connects a new device, and waits until its first message is decoded and stored.
+async fn new_tank(nodes: &Nodes, device: &str) -> Result<Client> {
+    let login = broker::create_device(nodes, device, "tank").await?;
+    let mut client = Client::connect(nodes.mqtt(0), &login).await?;
+    client.publish(&format!("tanks/{device}"), [1_u8]).await?;
+    Ok(client)
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_wait_for_the_decoder_is_no_silence_and_a_lost_message_is_shown() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    define_tanks(&nodes).await?;
+    let rule = ["rules", "put", "silent", "--when", "missing(level, '15s')", "--enable"];
+    nodes.drover(0, &rule).await?;
+    let mut gone = new_tank(&nodes, "gone").await?;
+    // Without its wait, the timer of this device would expire before that of the dead one.
+    let mut waiting = new_tank(&nodes, "waiting").await?;
+    let _dead = new_tank(&nodes, "dead").await?;
+
+    let decoder = nodes.child(0, DECODER_COMMAND).context("no decoder")?;
+    let decoder = Pid::from_raw(decoder.cast_signed()).context("no process")?;
+    kill_process(decoder, Signal::STOP)?;
+    waiting.begin(Publish::new("tanks/waiting", [2_u8])).await?;
+    gone.send(Publish::new("tanks/gone", [2_u8]).qos(0)).await?;
+    drop(gone);
+
+    let lost =
+        async || metric(&nodes.get(0, "/metrics").await.ok()?, "drover_mqtt_lost_messages_total");
+    until("the count of the lost message", lost, |count| *count >= Some(1.0)).await;
+    let of_dead = async || alarms(&nodes, "dead").await.unwrap_or_default();
+    until("the alarm of the dead device", of_dead, |steps| !steps.is_empty()).await;
+    assert_eq!(alarms(&nodes, "waiting").await?, [""; 0]);
+    let trace = nodes.drover(0, &["messages", "trace", "--device", "gone"]).await?;
+    assert!(trace.contains("QoS 0 may be lost"), "{trace}");
+
+    // The node replaces a decoder that stays silent for long, so this one may be gone.
+    kill_process(decoder, Signal::CONT).ok();
+    waiting.expect(broker::Kind::Puback).await?;
     Ok(())
 }
 

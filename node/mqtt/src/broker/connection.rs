@@ -329,6 +329,7 @@ impl Connection {
     pub(super) async fn finish(mut self: Box<Self>, end: End) {
         let (device, address) = (self.client.rights.sender(), self.peer.address);
         Meters::closed(end.reason);
+        self.shared.note_lost(device, address, self.client.session.unstored_at_qos_0());
         debug!(%device, reason = end.reason.label(), "closed");
         if let Some(fault) = &end.fault {
             self.shared.authenticator.note_problem(device, address, &fault.text);

@@ -439,6 +439,15 @@ impl Live {
         }
     }
 
+    /// The number of messages of QoS 0 that wait or are in progress.
+    pub(super) fn unstored_at_qos_0(&self) -> usize {
+        let is_waiting =
+            |work: &&Work| matches!(work, Work::Telemetry(Telemetry { ack: None, .. }));
+        let waiting = self.waiting.iter().filter(is_waiting).count();
+        let InFlight::Telemetry(batch) = &self.in_flight else { return waiting };
+        waiting + batch.iter().filter(|telemetry| telemetry.ack.is_none()).count()
+    }
+
     fn acknowledge(&mut self, ack: Option<Ack>) {
         let Some(Ack { packet_id, received }) = ack else { return };
         self.replies.push_back(Outgoing {
@@ -467,6 +476,8 @@ impl Live {
         config: &Config,
         now: Instant,
     ) -> Result<(), CloseReason> {
+        // Even if the connection ends, because its unstored messages are counted then.
+        self.in_flight = in_flight;
         if let Remedy::Close(reason) = status::remedy(error) {
             return Err(reason);
         }
@@ -477,7 +488,6 @@ impl Live {
         if now >= since + patience(error, config.backlog_max) {
             return Err(CloseReason::Throttled);
         }
-        self.in_flight = in_flight;
         self.throttle = Some(Throttle { since, wait, retry: Some(now + wait) });
         Ok(())
     }

@@ -405,6 +405,18 @@ fn a_connection_outlasts_an_overload_of_minutes() {
 }
 
 #[test]
+fn the_end_of_a_connection_counts_its_unstored_messages_of_qos_0() {
+    let mut device = Device::connected(Config::default());
+    device.send(publish(TELEMETRY, None, b"x"));
+    assert_eq!(device.appended(), [b"x"]);
+    device.publish(TELEMETRY, 1, b"y");
+    device.send(publish(TELEMETRY, None, b"z"));
+    device.answer(Outcome::Appended(Err(Error::Stopping)));
+    assert!(device.closed().is_some());
+    assert_eq!(device.session.lost_messages(), 2);
+}
+
+#[test]
 fn a_lasting_throttle_is_the_end() {
     let mut device = Device::connected(Config::default());
     device.publish(TELEMETRY, 1, b"x");

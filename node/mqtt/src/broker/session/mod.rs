@@ -148,6 +148,11 @@ impl Session {
         self.queue.has_backlog() || self.ending.is_some()
     }
 
+    /// The number of messages of QoS 0 that wait or are in progress.
+    pub fn unstored_at_qos_0(&self) -> usize {
+        self.queue.unstored_at_qos_0()
+    }
+
     /// Whether the connection should go on sending messages to the client.
     pub fn is_open(&self) -> bool {
         self.ending.is_none()

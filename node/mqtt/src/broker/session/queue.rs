@@ -103,6 +103,13 @@ impl Queue {
         self.waiting.len() > self.in_progress
     }
 
+    pub(super) fn unstored_at_qos_0(&self) -> usize {
+        let is_unstored = |work: &&Work| {
+            matches!(work.task, Task::Exchange(Exchange { step: None, reason: None, .. }))
+        };
+        self.waiting.iter().filter(is_unstored).count()
+    }
+
     /// While subscriptions change, acknowledgements of messages could not be processed, so no packets are accepted.
     pub(super) fn has_room(&self, config: &Config) -> bool {
         let is_exchange = |work: &Work| matches!(work.task, Task::Exchange(_));

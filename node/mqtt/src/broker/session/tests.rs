@@ -343,3 +343,17 @@ fn small_packets_that_cost_much_memory_stop_the_reading() {
     };
     assert!(taken(&mut client, &with_properties) < 64, "properties count towards the window");
 }
+
+#[test]
+fn messages_of_qos_0_count_as_unstored_until_their_commit() {
+    let mut client = Client::new(Version::V5, 0);
+    client.publish("a", 0, 0);
+    assert_eq!(client.request(), "a");
+    client.publish("b", 1, 1);
+    client.publish("c", 0, 0);
+    assert_eq!(client.session.unstored_at_qos_0(), 2);
+    assert_eq!(client.commit(&[OK]), []);
+    assert_eq!(client.request(), "b c");
+    client.session.abort(CloseReason::Throttled.into());
+    assert_eq!(client.session.unstored_at_qos_0(), 1);
+}
