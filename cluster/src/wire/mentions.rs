@@ -39,7 +39,7 @@ pub(crate) struct Mentions {
     name: String,
     /// The name in lower case, if it is an EUI-64. That is unique, so it counts anywhere.
     address: Option<String>,
-    /// Filters for the topics that have the name in the place of a child.
+    /// Filters for the topics that have the name in the place of a child, and for those that the type declares as logs.
     topics: Vec<String>,
     /// The aliases of the child and its siblings. For each: when it was taken, and whether by the child.
     aliases: BTreeMap<String, BTreeMap<LogTime, bool>>,

@@ -77,6 +77,8 @@ pub struct Children {
     pub create_at_most: u32,
     /// The type of a new child, by the profile that the gateway names.
     pub types: BTreeMap<String, String>,
+    /// The topics of the gateway's log lines. They are never decoded, and are erased with any child.
+    pub(crate) logs: Vec<Template>,
 }
 
 impl Type {
@@ -152,6 +154,11 @@ impl Type {
         self.own.iter().chain(&self.private)
     }
 
+    /// The templates of the topics with the log lines of a gateway.
+    pub(crate) fn logs(&self) -> impl Iterator<Item = &Template> {
+        self.children.iter().flat_map(|children| &children.logs)
+    }
+
     pub fn down_row(&self, name: &str) -> Option<&DownRow> {
         self.down.get(name).or_else(|| self.down.get("*"))
     }
@@ -199,7 +206,8 @@ impl Children {
             types.map(|(profile, name)| Some((profile.clone(), name.as_text()?.to_owned())));
         let types = types.collect::<Option<_>>();
         let types = types.ok_or_else(|| violation("types", "give the name of a type for each"))?;
-        members.end().map(|()| Self { create_at_most, types })
+        let logs = all_parsed(&mut members, "logs", grant)?;
+        members.end().map(|()| Self { create_at_most, types, logs })
     }
 }
 

@@ -17,7 +17,7 @@ impl Catalog {
         self.homes.roots().map(DeviceId::unowned).collect()
     }
 
-    /// Filters for the topics that name a child in a gateway of this type. If the type is unknown, all types count.
+    /// Filters for the topics that name a child in a gateway of this type, and for its log lines. If the type is unknown, all types count.
     pub fn topics_of_child(&self, gateway_type: &str, name: &str) -> Vec<String> {
         let sparkplug = Template::parse("spBv1.0/+/+/+/{child}").expect("it is a template");
         let (is_known, mut filters) = (self.get(gateway_type).is_some(), Vec::new());
@@ -27,6 +27,7 @@ impl Catalog {
             let of_dialect = (kind.dialect == Some(DialectName::Sparkplug)).then_some(&sparkplug);
             let all = up.chain(down).chain(of_dialect);
             filters.extend(all.filter_map(|template| template.filter_with(CHILD, name)));
+            filters.extend(kind.logs().map(|log| log.filter().to_owned()));
         }
         filters
     }

@@ -89,6 +89,10 @@ impl Decoders {
     }
 
     async fn apply_rows(&self, kind: &Type, context: Context<'_>, input: Input<'_>) -> Up {
+        // A log line can have the data of a child, which must not become the gateway's readings or properties.
+        if kind.logs().any(|log| log.read(input.topic).is_some()) {
+            return Up::default();
+        }
         // Rows that differ only in their conditions decode once.
         let mut last: Option<(&Format, Body)> = None;
         for (index, row) in kind.up.iter().enumerate() {
@@ -352,7 +356,8 @@ mod tests {
     use super::*;
     use crate::codec::{Codec, Codecs};
 
-    const TYPE: &str = r#"{"up": [
+    const TYPE: &str = r#"{"children": {"logs": ["+/log/#"]}, "up": [
+        {"topic": "g/log/+"},
         {"topic": "g/{child}/online", "decode": "text", "to": ["presence"]},
         {"topic": "g/{child}/senml", "decode": "senml", "to": ["reported"]},
         {"topic": "g/re/{id}", "when": "$body.ok = false", "to": ["reply"], "error": "true"},
@@ -379,6 +384,12 @@ mod tests {
         assert_eq!(error.as_deref(), Some("the payload is not JSON"));
         let other = up("g/other", r#"{"t": 1}"#).await;
         assert_eq!((other.row, other.meaning.has_readings), (None, false));
+    }
+
+    #[tokio::test]
+    async fn no_row_reads_the_log_lines_of_a_gateway() {
+        let line = up("g/log/bus", r#"{"unit 3": 7}"#).await;
+        assert_eq!((line.row, line.meaning.has_readings), (None, false));
     }
 
     #[tokio::test]

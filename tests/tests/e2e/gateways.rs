@@ -166,7 +166,7 @@ async fn a_sparkplug_value_of_bad_quality_does_not_replace_the_last_good_one() -
 /// A gateway without a dialect: `{child}` in its rows names the children.
 fn bus() -> Value {
     json!({
-        "own": ["bus/{device}/#"], "children": {"createAtMost": 2},
+        "own": ["bus/{device}/#"], "children": {"createAtMost": 2, "logs": ["bus/{device}/log"]},
         "up": [
             {"topic": "bus/{device}/up/{child}", "to": ["readings", "reported"]},
             {"topic": "bus/{device}/online/{child}", "decode": "text", "to": ["presence"]},

@@ -25,7 +25,7 @@ const PAGE: u32 = 1_000;
 
 impl Cluster {
     /// Returns the size of the erased messages. `common` has the keys of the common topics on which the gateway may have published.
-    /// `topics` has filters for the topics that name the child.
+    /// `topics` has filters for the topics that name the child, or have log lines of the gateway.
     ///
     /// It does nothing for other devices than children. Call it before [`Self::erase`], which removes the child's former names.
     pub async fn erase_from_gateway(

@@ -61,6 +61,7 @@ async fn send(nodes: &Nodes, notes: &[String; 2]) -> Result<()> {
         let (topic, value) = (format!("bus/gw/down/{name}/a"), json!({ "a": note }).to_string());
         connect(nodes, "app").await?.publish(&topic, value).await?;
         connect(nodes, "gw").await?.publish(&format!("bus/gw/up/{name}"), body.to_string()).await?;
+        connect(nodes, "gw").await?.publish("bus/gw/log", format!("unit 3: {note}")).await?;
         // The `Int32` whose name is the note is 9.
         let birth = [&b"\x12\x26\x0a\x20"[..], note.as_bytes(), b"\x20\x03\x50\x09"].concat();
         connect(nodes, "g:n").await?.publish(&format!("spBv1.0/g/DBIRTH/n/{name}"), birth).await?;
@@ -132,8 +133,8 @@ async fn an_erased_child_leaves_no_byte_under_any_kind_of_gateway() -> Result<()
     let all = admin.all_messages().await?;
     assert_eq!(
         [count(&all, secret), count(&all, kept)],
-        [0, before - 6],
-        "but for two batches and four log lines"
+        [0, before - 8],
+        "but for two batches and six log lines"
     );
     assert_eq!(count(&telemetry(&admin, "hall").await?, "load"), 4, "its own readings stay");
     assert_eq!(in_sql(&nodes, secret).await?, [false; 2]);
