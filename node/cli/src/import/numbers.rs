@@ -13,6 +13,8 @@ const MISSING: [&str; 12] =
     ["", "null", "undefined", "nan", "na", "<na>", "n/a", "#n/a", "#div/0!", "inf", "-inf", "\\N"];
 /// Thousands separators that are never decimal separators.
 const GAPS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '\u{2019}'];
+/// Grafana's format "short" writes 1,200 as `1.20 K`, and 900 without a unit.
+const MAGNITUDES: [&str; 4] = ["K", "Mil", "Bil", "Tri"];
 const UNIT_CHARACTERS_MAX: usize = 8;
 
 #[derive(Debug)]
@@ -65,6 +67,12 @@ impl Numbers {
             return Ok(Guess::Json(flag.into(), ""));
         }
         let (digits, unit) = split_unit(text);
+        let is_number = |mark: char| number(digits, mark).is_some();
+        if MAGNITUDES.contains(&unit) && (is_number('.') || is_number(',')) {
+            return Err(format!(
+                "{text:.40} may be abbreviated: export unformatted data, or give --text-column"
+            ));
+        }
         let (usual, other) = if has_commas { (',', '.') } else { ('.', ',') };
         let is_only_grouped = digits.contains(other) && !digits.contains(usual);
         let is_mixed = self.has_decimal_points

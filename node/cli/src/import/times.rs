@@ -37,13 +37,15 @@ type Parsed = (DateTime, Option<Offset>);
 pub(super) struct Times {
     pub(super) zone: Option<TimeZone>,
     pub(super) format: Option<String>,
-    /// The last time of each series that lay in a repeated hour.
-    repeated: BTreeMap<(String, String), Timestamp>,
+    /// The last time of each series that lay in a repeated hour, and whether the series descends.
+    repeated: BTreeMap<(String, String), (Timestamp, bool)>,
+    /// The last local time outside a repeated hour, and whether the times rose to it.
+    last: Option<(Timestamp, bool)>,
 }
 
 impl Times {
     pub(super) fn new(zone: Option<TimeZone>) -> Self {
-        Self { zone, format: None, repeated: BTreeMap::new() }
+        Self { zone, format: None, repeated: BTreeMap::new(), last: None }
     }
 
     pub(super) fn of_value(
@@ -102,6 +104,7 @@ impl Times {
     }
 
     /// When summer time ends, an hour occurs twice. A time that does not follow the one before is in the second.
+    /// A file with the newest line first enters that hour from above, and so begins with the second.
     pub(super) fn of_local(
         &mut self,
         local: DateTime,
@@ -115,12 +118,20 @@ impl Times {
         {
             let key = (series.0.to_owned(), series.1.to_owned());
             let repeated_hour = later.duration_since(time);
-            let is_passed =
-                |last: &Timestamp| time <= *last && last.duration_since(later) < repeated_hour;
-            if self.repeated.get(&key).is_some_and(is_passed) {
+            let is_near =
+                |(last, _): &(Timestamp, bool)| last.duration_since(time).abs() < repeated_hour * 2;
+            let is_from_above = self.last.is_some_and(|(last, rose)| last > later && !rose);
+            let (is_second, descends) = match self.repeated.get(&key).copied().filter(is_near) {
+                None => (is_from_above, is_from_above),
+                Some((last, false)) => (time <= last, false),
+                Some((last, true)) => (later < last, true),
+            };
+            if is_second {
                 time = later;
             }
-            self.repeated.insert(key, time);
+            self.repeated.insert(key, (time, descends));
+        } else if self.last.is_none_or(|(last, _)| last != time) {
+            self.last = Some((time, self.last.is_some_and(|(last, _)| last < time)));
         }
         since_1970(time)
     }
@@ -193,6 +204,12 @@ mod tests {
             time.since_ms(LogTime::new(FIRST)) / 60_000
         });
         assert_eq!(minutes, [0, 0, 30, 60, 90]);
+        let mut newest_first = berlin();
+        let minutes = ["03:30", "03:00", "02:45", "02:30", "02:45", "02:30"].map(|time| {
+            let time = newest_first.of_text(&format!("2026-10-25 {time}"), ("a", "")).expect(time);
+            time.since_ms(LogTime::new(FIRST)) / 60_000
+        });
+        assert_eq!(minutes, [120, 90, 75, 60, 15, 0]);
         for text in ["", "17", "20261025", "noon", "1969-12-31T23:59:59Z", "2026-10-25 02:30"] {
             Times::new(None).of_text(text, ("a", "")).expect_err(text);
         }
