@@ -32,12 +32,17 @@ pub(super) struct Pause {
 }
 
 impl Pause {
-    /// The pause after a commit that `took` so long. `answered`: the number of its changes; `waiting`: those that came meanwhile.
+    /// The pause after a commit that `took` so long. `answered`: its [urgent](count_urgent) changes; `waiting`: all that came meanwhile.
     pub(super) fn after(answered: usize, waiting: usize, took: Duration) -> Option<Self> {
         let changes = answered.min(CHANGES_ENOUGH.saturating_sub(waiting));
         let pays = changes > 0 && answered + waiting >= SIBLINGS_MIN && took >= COMMIT_MIN;
         pays.then(|| Self { changes, limit: took.min(PAUSE_MAX) })
     }
+}
+
+/// Counts the changes that could not wait. The others come from quiet senders and timers, so their answers bring no new requests.
+pub(super) fn count_urgent(entry: &[Proposal]) -> usize {
+    entry.iter().filter(|proposal| proposal.due.is_none()).count()
 }
 
 /// Until when all these changes may wait. `None`: their entry is due.
@@ -101,15 +106,25 @@ mod tests {
         assert_eq!(Pause::after(10, 10, COMMIT_MIN / 2), None);
     }
 
+    fn proposal(shard: u32, text: &'static str, due: Option<Instant>) -> Proposal {
+        let shard = ShardId::new(shard, ShardCount::DEFAULT).expect("a shard");
+        let permit = RequestLimiter::new(1, 1).enter(0).expect("room");
+        let reply = Waiting::new(Caller::Here(oneshot::channel().0), None, permit);
+        Proposal { shard, change: text.into(), connects: None, frees: false, due, reply }
+    }
+
+    #[test]
+    fn no_pause_follows_an_entry_of_delayed_changes() {
+        for (due, pauses) in [(None, true), (Some(Instant::now()), false)] {
+            let entry: Vec<_> = (0..SIBLINGS_MIN).map(|_| proposal(0, "a", due)).collect();
+            assert_eq!(Pause::after(count_urgent(&entry), 0, PAUSE_MAX).is_some(), pauses);
+        }
+    }
+
     /// The texts of each entry, until no change waits.
     fn entries(changes: &[(u32, &'static str)], limits: &Limits) -> Vec<String> {
-        let proposal = |&(shard, text): &(u32, &'static str)| {
-            let shard = ShardId::new(shard, ShardCount::DEFAULT).expect("a shard");
-            let permit = RequestLimiter::new(1, 1).enter(0).expect("room");
-            let reply = Waiting::new(Caller::Here(oneshot::channel().0), None, permit);
-            Proposal { shard, change: text.into(), connects: None, frees: false, due: None, reply }
-        };
-        let mut waiting: Vec<_> = changes.iter().map(proposal).collect();
+        let mut waiting: Vec<_> =
+            changes.iter().map(|&(shard, text)| proposal(shard, text, None)).collect();
         let text = |proposal: Proposal| String::from_utf8_lossy(&proposal.change).into_owned();
         let next = || Some(gather(&mut waiting, limits)).filter(|entry| !entry.is_empty());
         std::iter::from_fn(next).map(|entry| entry.into_iter().map(text).collect()).collect()

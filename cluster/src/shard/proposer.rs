@@ -25,7 +25,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::raft::group::Group;
 use crate::raft::{Error, Response};
-use crate::shard::batching::{DELAYED_MAX, Pause, delayed_until, gather};
+use crate::shard::batching::{DELAYED_MAX, Pause, count_urgent, delayed_until, gather};
 use crate::shard::inbox::{Connected, Growth, Proposal, ShardMsg};
 use crate::shard::mutant::{acknowledge_early, connect_early};
 use crate::shard::queue::{Queue, redirect};
@@ -106,6 +106,7 @@ impl Proposer {
         let entry = encode_batch(at, self.first, proposals.iter().map(|it| (it.shard, &it.change)));
         metrics::entry_proposed(changes, entry.len());
         self.plant_mistakes(&mut proposals);
+        let urgent = count_urgent(&proposals);
         let callers = callers_of(proposals);
         let mut leadership = self.group.leadership();
         let result = tokio::select! {
@@ -119,7 +120,7 @@ impl Proposer {
         // Counted before the answers, which bring new requests.
         waiting.extend(self.queue.take());
         self.finish(callers, result);
-        if let Some(Pause { changes, limit }) = Pause::after(changes, waiting.len(), took) {
+        if let Some(Pause { changes, limit }) = Pause::after(urgent, waiting.len(), took) {
             timeout(limit, self.queue.until(changes, None)).await.ok();
         }
     }
