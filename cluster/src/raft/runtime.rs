@@ -26,9 +26,8 @@ tokio::task_local! {
 /// Ticks happen at multiples of this. It may delay an election time-out by as much, so it is short compared with the shortest
 /// one.
 const TICK_GRID: Duration = Duration::from_millis(100);
-/// Shorter waits are no ticks: openraft waits for a microsecond to gather completed writes, which tokio's timers would turn into
-/// a millisecond.
-const TICK_MIN: Duration = Duration::from_millis(5);
+/// openraft waits this long to gather completed writes, which tokio's timers would turn into a millisecond.
+const GATHERING: Duration = Duration::from_micros(1);
 
 /// Tokio behind openraft's interface.
 #[derive(Debug)]
@@ -59,8 +58,9 @@ impl Runtime {
 /// When to wake for a deadline, as time since the grid's start: at the next line of the grid, or at once if the wait is shorter
 /// than timers can be.
 fn wake_for(now: Duration, deadline: Duration) -> Duration {
-    if deadline.saturating_sub(now) < TICK_MIN {
-        return now;
+    if deadline.saturating_sub(now) <= GATHERING {
+        // Tokio rounds up to the next millisecond, so only a time in the past is due at once.
+        return Duration::ZERO;
     }
     align_up(TICK_GRID, deadline)
 }
@@ -208,8 +208,10 @@ mod tests {
         assert_eq!(wake_for(0, 40), 100);
         assert_eq!(wake_for(60, 100), 100);
         assert_eq!(wake_for(60, 101), 200);
-        assert_eq!(wake_for(60, 61), 60);
-        assert_eq!(wake_for(60, 10), 60);
+        assert_eq!(wake_for(60, 61), 100, "an early tick would be repeated until its deadline");
+        assert_eq!(wake_for(60, 10), 0);
+        let now = Duration::from_micros(60_500);
+        assert_eq!(super::wake_for(now, now + GATHERING), Duration::ZERO);
     }
 
     #[tokio::test]
