@@ -24,13 +24,26 @@ pub(super) fn interval_aligned(period: Duration) -> Interval {
     ticks
 }
 
+/// The last multiple of `period` on the grid that is not after `deadline`. For a timer that may fire early.
+pub fn align_down(period: Duration, deadline: Instant) -> Instant {
+    let ahead = deadline.saturating_duration_since(Instant::now());
+    let excess = period.saturating_sub(until_line(period, ahead));
+    deadline.checked_sub(excess).unwrap_or(deadline)
+}
+
 fn until_next(period: Duration) -> Duration {
+    until_line(period, Duration::ZERO)
+}
+
+/// The time until the next multiple of `period`, counted from a moment that is this far `ahead`.
+fn until_line(period: Duration, ahead: Duration) -> Duration {
     // A simulation has one thread. It must not depend on when the process began.
     if period.is_zero() || Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return period;
     }
     let origin = *ORIGIN;
-    rest_of(period, TokioInstant::now() - origin)
+    let now = TokioInstant::now() - origin;
+    rest_of(period, now + ahead)
 }
 
 fn rest_of(period: Duration, time: Duration) -> Duration {
