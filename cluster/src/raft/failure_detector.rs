@@ -47,7 +47,8 @@ pub(crate) async fn watch(groups: Groups, published: watch::Sender<Arc<Unreachab
         probe(groups.peers(), &silences, lease, &mut probes);
         detector.look(&silences, lease * SILENT_LEASES);
         let running = Arc::clone(&groups.watch().borrow());
-        let cut_off = running.values().filter(|group| is_cut_off(&groups, group, &detector));
+        let cut_off =
+            running.values().filter(|group| is_cut_off(&groups, group, &detector, &awake));
         let now =
             Unreachable { groups: cut_off.map(Group::id).collect(), nodes: detector.suspects() };
         published.send_if_modified(|before| {
@@ -87,7 +88,7 @@ fn probe(
     }
 }
 
-fn is_cut_off(groups: &Groups, group: &Group, detector: &FailureDetector) -> bool {
+fn is_cut_off(groups: &Groups, group: &Group, detector: &FailureDetector, awake: &Awake) -> bool {
     // This mutant lets a leader serve without a check of its leadership, so this check must not help it.
     if is_planted(Mutation::ReadWithoutBarrier) {
         return false;
@@ -95,7 +96,8 @@ fn is_cut_off(groups: &Groups, group: &Group, detector: &FailureDetector) -> boo
     let (me, lease) = (groups.node(), lease(groups, group.id()));
     let leader = group.leadership().borrow().leader;
     if leader == Some(me) {
-        return group.quorum_silence().is_some_and(|silence| silence > lease + PATIENCE);
+        let silence = group.quorum_silence().map(|silence| silence.min(awake.since.elapsed()));
+        return silence.is_some_and(|silence| silence > lease + PATIENCE);
     }
     detector.is_in_vain(me, leader, &group.voters(), lease * ELECTION_LEASES)
 }

@@ -13,6 +13,8 @@ use drover_core::mutants::{Mutation, is_planted};
 use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
+use openraft::impls::OneshotResponder;
+use openraft::raft::ClientWriteResult;
 use openraft::{ChangeMembers, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, oneshot, watch};
@@ -56,6 +58,8 @@ struct Inner {
     meter: Meter,
     /// Read-locked by each entry in flight, write-locked by a hand-over: that waits until there is none, and refuses new ones.
     under_way: RwLock<()>,
+    /// The last entry that [`Group::propose_in_term`] has committed. openraft reports it as applied only a moment later.
+    written: Mutex<Option<LogId>>,
     /// Why it stopped.
     problem: OnceLock<String>,
 }
@@ -141,6 +145,7 @@ impl Group {
             barrier: Mutex::new(Barrier::default()),
             meter: Meter::default(),
             under_way: RwLock::default(),
+            written: Mutex::default(),
             problem: OnceLock::new(),
         });
         let group = Self { inner };
@@ -189,6 +194,55 @@ impl Group {
         })?;
         metrics::proposed(started.elapsed());
         Ok(response.data)
+    }
+
+    /// Like [`Self::propose`], for a leader that serves. If another leader replaces the entry, the error is `NotLeader` once that
+    /// is final. The caller must limit the wait, because a replica without contact never learns it.
+    pub(crate) async fn propose_in_term(self, entry: Bytes) -> Result<Response, Error> {
+        let Inner { raft, written, .. } = &*self.inner;
+        let before = raft.watch_apply_progress().get().max(*written.lock());
+        let (Some(before), Ok(_under_way)) = (before, self.inner.under_way.try_read()) else {
+            return Err(Error::NotLeader { leader: None });
+        };
+        let started = tokio::time::Instant::now();
+        self.inner.meter.count(entry.len());
+        let (responder, answer) =
+            OneshotResponder::<TypeConfig, ClientWriteResult<TypeConfig>>::new_pair();
+        // The entry gets the term of `before` and a higher index, or it is refused.
+        let write = raft.write(Proposal(entry)).with_leader(before.leader_id).responder(responder);
+        write.await.map_err(|fatal| self.stopped(&fatal))?;
+        let to = match answer.await {
+            Ok(Ok(response)) => {
+                *written.lock() = Some(response.log_id);
+                metrics::proposed(started.elapsed());
+                return Ok(response.data);
+            }
+            Ok(Err(ClientWriteError::ForwardToLeader(to))) => to,
+            Ok(Err(ClientWriteError::LogEntryDiscarded(to))) => {
+                if !self.ends_its_term(before).await {
+                    return Err(Error::Unknown);
+                }
+                to
+            }
+            Ok(Err(_)) | Err(_) => return Err(Error::Unknown),
+        };
+        Err(Error::NotLeader { leader: to.leader_id.map(ReplicaId::node) })
+    }
+
+    /// Whether a later term has committed the entry after `last`. Terms never fall in a log, so no further entry of the term of
+    /// `last` can commit then. A truncation alone does not prove that (Raft paper, figure 8).
+    async fn ends_its_term(&self, last: LogId) -> bool {
+        let is_later = move |id: LogId| id.leader_id.term > last.leader_id.term;
+        let mut applied = self.inner.raft.watch_apply_progress();
+        while !applied.get().is_some_and(is_later) {
+            if applied.changed().await.is_err() {
+                return false;
+            }
+        }
+        // A snapshot may have replaced that entry. Then its term is unknown.
+        let index = last.index + 1;
+        let next = self.inner.raft.with_raft_state(move |state| state.log_ids.get(index)).await;
+        next.ok().flatten().is_some_and(is_later)
     }
 
     /// `ReadIndex` (Raft thesis, 6.4): on return this node was the leader after the call began, and has applied everything that

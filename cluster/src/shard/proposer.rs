@@ -4,10 +4,13 @@
 //! cluster's time; until that is known, nothing is proposed. Outcomes go to the callers and effects to the actors of the shards,
 //! in the order of the log. A shard's actor gets its message first, so that it knows the address of a new connection before the
 //! device can send anything.
+//!
+//! A former leader still finds out what became of its last entry. So the devices with messages in it keep their connections.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_core::change::{Done, Effect};
 use drover_core::event::{Event, Happened};
@@ -25,6 +28,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::raft::group::Group;
 use crate::raft::{Error, Response};
+use crate::sessions::live::LiveHub;
 use crate::shard::batching::{DELAYED_MAX, Pause, count_urgent, delayed_until, gather};
 use crate::shard::inbox::{Connected, Growth, Proposal, ShardMsg};
 use crate::shard::mutant::{acknowledge_early, connect_early};
@@ -33,6 +37,9 @@ use crate::shard::reply::Proposed;
 use crate::shard::shared::Shared;
 use crate::wire::batch::encode_batch;
 use crate::wire::request::Failure;
+
+/// How long a former leader waits for the outcome of its last entry. With contact, it learns that right after the election.
+const LAST_ENTRY_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Proposer {
     pub(super) group: Group,
@@ -109,11 +116,15 @@ impl Proposer {
         let urgent = count_urgent(&proposals);
         let callers = callers_of(proposals);
         let mut leadership = self.group.leadership();
+        let mut in_flight = Box::pin(self.group.clone().propose_in_term(entry));
         let result = tokio::select! {
             biased;
-            result = self.group.propose(entry) => result,
-            // An entry of a former leader may wait for ever.
-            _ = leadership.wait_for(|now| !now.serving || now.term != term) => Err(Error::Unknown),
+            result = &mut in_flight => Some(result),
+            _ = leadership.wait_for(|now| !now.serving || now.term != term) => None,
+        };
+        let Some(result) = result else {
+            tokio::spawn(finish_late(in_flight, callers, self.shared.live.clone()));
+            return;
         };
         let took = proposed.elapsed();
         metrics::entry_committed(took);
@@ -221,6 +232,41 @@ impl Callers {
         for reply in self.replies {
             reply.answer(Err(Failure::NotLeader { leader }));
         }
+    }
+
+    /// Answers only telemetry. Other changes have effects, which a former leader does not perform, so their outcomes stay unknown.
+    fn acknowledge_messages(self, applied: Applied, live: &LiveHub) {
+        for (reply, outcome) in self.replies.into_iter().zip(applied.outcomes) {
+            if let Ok(Done::Appended(appended)) = outcome {
+                live.appended(self.shard, appended.first, appended.count);
+                reply.answer(Ok(Done::Appended(appended)));
+            }
+        }
+    }
+}
+
+/// Answers the callers of an entry that was in flight when this node stopped serving.
+async fn finish_late(
+    in_flight: impl Future<Output = Result<Response, Error>>,
+    callers: Vec<Callers>,
+    live: LiveHub,
+) {
+    match timeout(LAST_ENTRY_MAX, in_flight).await {
+        Ok(Ok(Response::Shards(parts))) => {
+            for (callers, applied) in callers.into_iter().zip(parts) {
+                match applied {
+                    Some(applied) => callers.acknowledge_messages(applied, &live),
+                    None => callers.redirect(None),
+                }
+            }
+        }
+        Ok(Err(Error::NotLeader { leader })) => {
+            for callers in callers {
+                callers.redirect(leader);
+            }
+        }
+        // Dropping the replies answers that the outcome is unknown.
+        Ok(_) | Err(_) => {}
     }
 }
 

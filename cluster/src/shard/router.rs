@@ -6,7 +6,8 @@
 //! caller decides. Reads are repeated after any loss. One deadline covers all attempts.
 //!
 //! The router does not wait for nodes that cannot answer. A request is given up when this node's replica learns of another
-//! leader, or when the node is silent for too long (`raft/failure_detector`). A silent node gets no new requests until the next
+//! leader, or when the node is silent for too long (`raft/failure_detector`). The message of a quiet device outlasts the first of these,
+//! so that a short stall of its leader does not end its connection. A silent node gets no new requests until the next
 //! contact. If this node itself cannot reach the group, requests fail at once, so that callers can try another node.
 //!
 //! A request is addressed to a shard. Its group is looked up for each attempt, because a split may have moved the shard.
@@ -280,7 +281,7 @@ impl Router {
             let result = tokio::select! {
                 biased;
                 result = asking => result,
-                error = self.give_up(to, local.as_ref(), target, deadline, on_held) => {
+                error = self.give_up(to, request, local.as_ref(), target, deadline, on_held) => {
                     Attempt::Lost(error)
                 }
             };
@@ -342,14 +343,17 @@ impl Router {
     async fn give_up(
         &self,
         to: GroupId,
+        request: &Request,
         local: Option<&Group>,
         asked: Target,
         mut deadline: Instant,
         on_held: Option<OnHeld<'_>>,
     ) -> Error {
         sleep_until(deadline.min(Instant::now() + LATE)).await;
+        // Only the message of a quiet sender takes the commit delay. Nothing waits behind it.
+        let is_quiet = on_held.is_some() && matches!(request, Request::DelayedChange { .. });
         // Boxed, so that other requests need no room for it.
-        let mut in_vain = Box::pin(self.in_vain(to, local, asked));
+        let mut in_vain = Box::pin(self.in_vain(to, local, asked, is_quiet));
         let committed =
             || local.filter(|_| on_held.is_some()).map(|it| it.progress().committed_index);
         let patience = deadline.saturating_duration_since(Instant::now());
@@ -373,7 +377,7 @@ impl Router {
         Error::LeaderLost { group: to }
     }
 
-    async fn in_vain(&self, to: GroupId, local: Option<&Group>, asked: Target) {
+    async fn in_vain(&self, to: GroupId, local: Option<&Group>, asked: Target, is_quiet: bool) {
         let group = local.map_or_else(|| self.group_of(to), Group::id);
         let Target::Node(node) = asked else {
             return self.groups.until_cut_off(group).await;
@@ -381,22 +385,22 @@ impl Router {
         tokio::select! {
             () = self.groups.until_cut_off(group) => {}
             () = self.groups.until_silent(node) => {}
-            () = self.deposed(local, node) => {}
+            () = self.deposed(local, node, is_quiet) => {}
         }
     }
 
     /// Completes when this node's replica knows a leader other than `node`, and `node` has had time for a last answer: it can no
     /// longer commit the request.
-    async fn deposed(&self, local: Option<&Group>, node: NodeId) {
+    async fn deposed(&self, local: Option<&Group>, node: NodeId, is_quiet: bool) {
         let Some(group) = local else { return std::future::pending().await };
         let mut leadership = group.leadership();
         let is_other = |now: &Leadership| now.leader.is_some_and(|leader| leader != node);
         if leadership.wait_for(is_other).await.is_err() {
             return std::future::pending().await;
         }
-        // A leader that was replaced for its silence will not answer.
+        // A leader that was replaced for its silence answers only if it has just stalled. A busy sender does not wait for that.
         let election = Duration::from_millis(self.groups.timing(group.id()).election_min_ms);
-        if self.peers.silence(node).is_some_and(|silence| silence < election) {
+        if is_quiet || self.peers.silence(node).is_some_and(|silence| silence < election) {
             tokio::time::sleep(LAST_WORD_MAX).await;
         }
     }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use drover_core::change::{Change, Sender};
 use drover_core::ids::{DeviceId, GroupId, NodeId, Offset};
 use drover_core::message::Sources;
-use tokio::time::Instant;
+use drover_core::operations::Telemetry;
+use tokio::time::{Instant, advance, sleep, timeout};
 
 use super::Node;
 use super::PAGE;
@@ -20,6 +22,8 @@ use super::until;
 use crate::error::Error;
 use crate::hub::streams::ReadLimits;
 use crate::shard::router::Target;
+use crate::storage::simulated::Behaviour;
+use crate::wire::request::Urgency;
 
 /// A dead connection is noticed after five seconds, and a request may take ten. No caller may have to wait that long.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -57,6 +61,95 @@ async fn what_a_silent_leader_was_asked_is_unknown_as_soon_as_another_one_leads(
     assert!(begin.elapsed() < PATIENCE, "{:?}", begin.elapsed());
     let found = home.device(&device).await.expect("a read");
     assert_eq!(found.id, device);
+}
+
+/// Silences the leader of a device's shard until the first node knows its successor.
+async fn stall(nodes: &[Node], device: &DeviceId, leader: NodeId) {
+    let (home, switch) = (&nodes[0].cluster, &node(nodes, leader).switch);
+    switch.set_silent(true);
+    until("another node leads", async || {
+        let target = home.shared.router.target(shard(home, device));
+        target != Target::Unknown && target != Target::Node(leader)
+    })
+    .await;
+    switch.set_silent(false);
+}
+
+/// The node reads its own replica, which may be behind for a moment.
+async fn assert_stored_once(home: &Node, device: &DeviceId) {
+    until("each message is stored once", async || {
+        let page = home.cluster.read_stream(shard(&home.cluster, device), Offset::default(), PAGE);
+        let stored = page.await.expect("a page").messages.into_iter().map(|stored| stored.message);
+        stored.eq([message("before"), message("during")])
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_the_next_leader_has_replaced_is_repeated_there() {
+    let nodes = start_in_memory(3).await;
+    let home = &nodes[0].cluster;
+    let (device, leader) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let (session, _queue) = open(&node(&nodes, leader).cluster, &device).await;
+    session.append(vec![message("before")]).await.expect("stored");
+
+    let during = Box::pin(session.append(vec![message("during")]));
+    let (stored, ()) = tokio::join!(during, Box::pin(stall(&nodes, &device, leader)));
+    stored.expect("the first attempt can no longer commit");
+    Box::pin(assert_stored_once(&nodes[0], &device)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_the_next_leader_has_committed_is_acknowledged_by_the_former_one() {
+    let nodes = start_in_memory(3).await;
+    let home = &nodes[0].cluster;
+    let (device, leader) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let (session, _queue) = open(&node(&nodes, leader).cluster, &device).await;
+    session.append(vec![message("before")]).await.expect("stored");
+
+    let sync_within = |sync_us_max| {
+        for node in &nodes {
+            node.disk.set_behaviour(Behaviour { sync_us_max, failing_syncs_per_mille: 0 });
+        }
+    };
+    sync_within(400_000);
+    let during = Box::pin(session.append(vec![message("during")]));
+    let stalled = Box::pin(async {
+        // Time is paused. By then both followers have the entry, and are still syncing it.
+        sleep(Duration::from_millis(20)).await;
+        sync_within(500);
+        stall(&nodes, &device, leader).await;
+    });
+    let (stored, ()) = tokio::join!(during, stalled);
+    stored.expect("the former leader applies the entry");
+    Box::pin(assert_stored_once(&nodes[0], &device)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_message_of_a_quiet_device_outlasts_a_short_stall_of_its_leader() {
+    let nodes = start_in_memory(3).await;
+    let home = &nodes[0].cluster;
+    let (device, leader) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let (session, _queue) = open(home, &device).await;
+    session.append(vec![message("before")]).await.expect("stored");
+
+    let (sender, messages) = (Sender::Session(session.epoch()), vec![message("during")]);
+    let change = Change::Device(device.clone(), Telemetry { sender, messages }.into());
+    let during = home.change_with(shard(home, &device), change, Urgency::Released);
+    let (stored, ()) = tokio::join!(during, Box::pin(stall(&nodes, &device, leader)));
+    stored.expect("the former leader answers that it has proposed nothing");
+    Box::pin(assert_stored_once(&nodes[0], &device)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_does_not_take_its_own_stall_for_the_loss_of_its_quorum() {
+    let nodes = start_in_memory(3).await;
+    let cluster = &nodes[0].cluster;
+    let own = shard(cluster, &led_here(&nodes[0]).await);
+    let groups = &cluster.shared.groups;
+    advance(Duration::from_millis(1_200)).await;
+    let cut_off = groups.until_cut_off(groups.group_of(own));
+    assert!(timeout(Duration::from_millis(500), cut_off).await.is_err());
 }
 
 /// A device whose shard has no replica on this node, and the leader of that shard.
@@ -105,7 +198,7 @@ async fn nodes_that_have_nothing_to_ask_each_other_do_not_take_each_other_for_si
     let quiet = SILENCE_MAX * 5;
     let begin = Instant::now();
     while begin.elapsed() < quiet {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(100)).await;
         for node in &nodes {
             let groups = &node.cluster.shared.groups;
             let silent: Vec<_> = ids.iter().filter(|id| groups.is_silent(**id)).collect();
