@@ -3,6 +3,7 @@
 //! Latency counts from the time at which a message was due. A device notices a lost connection when it sends, and connects again.
 //! A process may hold few open files, so a large fleet runs in child processes that report their [`Counts`].
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -40,6 +41,8 @@ pub struct Counts {
     pub connects: u64,
     /// Connections that ended, or on which an acknowledgement did not come.
     pub lost: u64,
+    /// The same by the error that the device saw.
+    pub causes: BTreeMap<String, u64>,
     /// Of each acknowledged message.
     pub latencies_us: Vec<u64>,
     /// The [`fingerprint`] of each acknowledged message. Child processes do not report them.
@@ -48,6 +51,11 @@ pub struct Counts {
 }
 
 impl Counts {
+    fn lose(&mut self, cause: String, count: u64) {
+        self.lost += count;
+        *self.causes.entry(cause).or_default() += count;
+    }
+
     pub fn report(&self, elapsed: Duration) -> Report {
         let mut tally = Tally::new();
         for latency in &self.latencies_us {
@@ -116,11 +124,13 @@ impl Paced {
                 {
                     let mut counts = counts.lock();
                     counts.connects += more.connects;
-                    counts.lost += more.lost;
+                    for (cause, lost) in more.causes {
+                        counts.lose(cause, lost);
+                    }
                     counts.latencies_us.extend(more.latencies_us);
                 }
                 tracing::warn!(first, "a process of devices has ended");
-                counts.lock().lost += count as u64;
+                counts.lock().lose("the process of the device ended".to_owned(), count as u64);
                 drop(child);
             });
         }
@@ -167,7 +177,7 @@ impl Devices {
                 due += self.every;
             };
             tracing::warn!(number, "a connection was lost: {error:#}");
-            self.counts.lock().lost += 1;
+            self.counts.lock().lose(format!("{error:#}"), 1);
         }
     }
 

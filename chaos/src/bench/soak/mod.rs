@@ -1,11 +1,14 @@
 //! Runs a large fleet for an hour, with rules, a route and sealing, and checks that memory, disk and latency level off.
 //!
 //! The disk can level off only if retention deletes messages during the run. So they are kept for a quarter of it, and the nodes
-//! seal correspondingly early. [`samples`] records the run.
+//! seal correspondingly early. [`samples`] records the run, and [`incidents`] explains lost connections. Both are printed as the
+//! run goes, so that an interrupted one is still useful.
 
+mod incidents;
 mod samples;
 
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -24,6 +27,7 @@ use crate::nodes::{NodeSetup, Nodes};
 use crate::peers::until_ok;
 use crate::process::{disk_bytes, file_limit};
 use crate::receiver::Receiver;
+use incidents::Incidents;
 use samples::{Sample, Samples};
 
 pub(super) const GROWN: [&str; 3] =
@@ -45,6 +49,11 @@ const HANDSHAKES: &str = "1000";
 const REGISTRARS: usize = 4;
 const PATIENCE: Duration = Duration::from_mins(20);
 const LOOK: Duration = Duration::from_secs(1);
+/// How often to print the progress while devices connect.
+const REPORT: Duration = Duration::from_secs(10);
+/// The logs also name each election and hand-over, and each loss of contact.
+const LOG: &str =
+    "warn,rumqttd=off,drover_cluster::raft=info,drover_cluster::controllers::leader_balance=info";
 const RULE: (&str, &str) = ("rule", "rule-0");
 const ROUTE: (&str, &str) = ("route", "all");
 const MB: f64 = 1e6;
@@ -82,6 +91,7 @@ async fn start(connected: usize, length: Duration) -> anyhow::Result<Nodes> {
     let environment = vec![
         ("DROVER_RETENTION__AGE".to_owned(), format!("{}s", (length / 4).max(AGE_MIN).as_secs())),
         ("DROVER_LIMITS__HANDSHAKES".to_owned(), HANDSHAKES.to_owned()),
+        ("DROVER_LOG__FILTER".to_owned(), LOG.to_owned()),
     ];
     Nodes::start_at(vec![NodeSetup { environment, ..NodeSetup::default() }; count], SHARDS).await
 }
@@ -107,7 +117,10 @@ async fn measure(
     length: Duration,
 ) -> anyhow::Result<()> {
     let (options, fleet) = (sitting.options.clone(), nodes.fleet(DEVICES));
-    let mut add = |metric, value| sitting.add(Row::Soak, System::Drover3, metric, vec![value]);
+    let mut add = |metric: &'static str, value: f64| {
+        eprintln!("soak: {metric}: {value:.2}");
+        sitting.add(Row::Soak, System::Drover3, metric, vec![value]);
+    };
     let registered = options.scaled(REGISTERED);
     add("nodes", nodes.count() as f64);
     add("devices registered", registered as f64);
@@ -120,17 +133,17 @@ async fn measure(
     add("start: MB of memory, registered", nodes.usage()?.rss_bytes as f64 / MB);
     add("start: MB of disk, registered", disk_bytes(nodes.folder()).await? as f64 / MB);
 
-    let (begun, mut load) = (Instant::now(), Paced::default());
+    let (mut incidents, mut load) = (Incidents::default(), Paced::default());
+    incidents.look(nodes, &load.take()).await;
+    let begun = Instant::now();
     load.add_in_children(&fleet, 0..connected, EVERY)?;
-    while load.connects() < connected as u64 {
-        ensure!(begun.elapsed() < PATIENCE, "only {} devices have connected", load.connects());
-        sleep(LOOK).await;
-    }
+    let lost_before = until_connected(nodes, &load, connected, &mut incidents).await? as f64;
     add("start: s to connect", begun.elapsed().as_secs_f64());
     add("start: MB of memory, connected", nodes.usage()?.rss_bytes as f64 / MB);
-    let lost_before = load.take().lost as f64;
+    add("start: leader changes while connecting", incidents.leader_changes as f64);
 
-    let samples = watch(nodes, &load, length, Samples::new(options.samples)).await?;
+    let samples = watch(nodes, &load, length, &options.samples, &mut incidents).await?;
+    add("leader changes, in all", incidents.leader_changes as f64);
     add(LOST, lost_before + samples.sum(|sample| sample.lost));
     let levels: [fn(&Sample) -> f64; 3] = [|it| it.memory_mb, |it| it.disk_mb, |it| it.p99_ms];
     for (metric, level) in GROWN.into_iter().zip(levels) {
@@ -171,6 +184,7 @@ async fn register(
         let parts = numbers.step_by(share).map(|first| first..end.min(first + share));
         try_join_all(parts.map(|part| nodes.admin().create_with_twins(fleet, part, twin))).await?;
     }
+    eprintln!("soak: the devices are registered, and the rules are reading them");
     until_ok("the rules have seen all devices", PATIENCE, async || {
         sleep(LOOK).await;
         let left = backlog(nodes, RULE).await?;
@@ -180,13 +194,36 @@ async fn register(
     .await
 }
 
+/// Waits until all devices are connected. Returns how many connections were lost meanwhile.
+async fn until_connected(
+    nodes: &Nodes,
+    load: &Paced,
+    devices: usize,
+    incidents: &mut Incidents,
+) -> anyhow::Result<u64> {
+    let (begun, mut connects, mut lost) = (Instant::now(), 0, 0);
+    while connects < devices as u64 + lost {
+        ensure!(begun.elapsed() < PATIENCE, "only {connects} logins have succeeded: {incidents}");
+        let report = Instant::now() + REPORT;
+        while connects + load.connects() < devices as u64 + lost && Instant::now() < report {
+            sleep(LOOK).await;
+        }
+        let counts = load.take();
+        (connects, lost) = (connects + counts.connects, lost + counts.lost);
+        incidents.look(nodes, &counts).await;
+        eprintln!("soak: {connects} logins; {incidents}");
+    }
+    Ok(lost)
+}
+
 async fn watch(
     nodes: &mut Nodes,
     load: &Paced,
     length: Duration,
-    mut samples: Samples,
+    folder: &Path,
+    incidents: &mut Incidents,
 ) -> anyhow::Result<Samples> {
-    let begun = Instant::now();
+    let (begun, mut samples) = (Instant::now(), Samples::new(folder.to_owned()));
     let (mut at, mut cpu) = (begun, nodes.usage()?.cpu);
     for number in 1..=SAMPLES {
         sleep_until(begun + length * number / SAMPLES).await;
@@ -195,7 +232,9 @@ async fn watch(
         let report = counts.report(now - at);
         // A call that fails must not end the hour: the sample has a gap instead.
         let backlogs = tokio::try_join!(backlog(nodes, RULE), backlog(nodes, ROUTE));
-        samples.add(Sample {
+        let leader_changes = incidents.leader_changes;
+        incidents.look(nodes, &counts).await;
+        let sample = Sample {
             minute: (now - begun).as_secs_f64() / 60.0,
             per_second: report.per_second,
             p50_ms: report.p50_ms,
@@ -205,7 +244,11 @@ async fn watch(
             cores: usage.cpu.saturating_sub(cpu).as_secs_f64() / report.seconds,
             backlog: backlogs.map_or(f64::NAN, |(rules, route)| rules.max(route) as f64),
             lost: counts.lost as f64,
-        })?;
+            leader_changes: (incidents.leader_changes - leader_changes) as f64,
+        };
+        eprintln!("soak: {}. So far {incidents}", sample.line());
+        samples.add(sample)?;
+        nodes.copy_logs(folder)?;
         (at, cpu) = (now, usage.cpu);
     }
     Ok(samples)

@@ -14,7 +14,7 @@ const GAP: f64 = 36.0;
 /// One value of each sample.
 type Column = fn(&Sample) -> f64;
 
-const COLUMNS: [(&str, Column); 9] = [
+const COLUMNS: [(&str, Column); 10] = [
     ("minute", |it| it.minute),
     ("per_second", |it| it.per_second),
     ("p50_ms", |it| it.p50_ms),
@@ -24,6 +24,7 @@ const COLUMNS: [(&str, Column); 9] = [
     ("cores", |it| it.cores),
     ("backlog", |it| it.backlog),
     ("lost", |it| it.lost),
+    ("leader_changes", |it| it.leader_changes),
 ];
 const PLOTS: [(&str, Column); 4] = [
     ("Memory of all nodes, MB", |it| it.memory_mb),
@@ -46,6 +47,14 @@ pub(super) struct Sample {
     pub(super) backlog: f64,
     /// Connections.
     pub(super) lost: f64,
+    pub(super) leader_changes: f64,
+}
+
+impl Sample {
+    /// All columns in one line, for a person who watches the run.
+    pub(super) fn line(&self) -> String {
+        COLUMNS.map(|(name, column)| format!("{name} {:.1}", column(self))).join(", ")
+    }
 }
 
 pub(super) struct Samples {
