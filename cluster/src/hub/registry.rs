@@ -3,7 +3,7 @@
 use drover_core::change::DeviceSpec;
 use drover_core::definitions::Kind;
 use drover_core::device::{Authentication, Device};
-use drover_core::ids::{DeviceId, GenerationId};
+use drover_core::ids::{DeviceId, FamilyHash, GenerationId};
 use drover_core::operations::{Create, Supplement, Update};
 use drover_core::twin::Twin;
 
@@ -40,9 +40,10 @@ impl Cluster {
         let claim = || {
             let known =
                 self.local_store(shard).and_then(|it| state::device(it, shard, device).ok());
-            let may_be_true = known.is_none_or(|identity| identity.as_ref().is_some_and(fits));
-            if may_be_true {
-                self.note_unheard(device);
+            match known {
+                Some(Some(identity)) if fits(&identity) => self.note_unheard(device),
+                Some(_) => {}
+                None => self.shared.flow_control.note_unchecked(shard, FamilyHash::of(device)),
             }
         };
         self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await

@@ -114,7 +114,7 @@ fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
     let now = leader.shared.clock.now();
     let mut unheard = leader.shared.state::<Lockouts>().unheard(leader.shard);
-    unheard.extend(leader.shared.flow_control.unheard().remove(&leader.shard).unwrap_or_default());
+    unheard.extend(leader.shared.flow_control.unheard_in(leader.shard));
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if unheard.contains(&None) => Due::LockedOut,
         (true, _) if !unheard.is_empty() => Due::Holding(unheard.into_iter().flatten().collect()),

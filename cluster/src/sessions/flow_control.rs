@@ -6,7 +6,7 @@
 //!
 //! The right number depends on the machine and its load. It follows the response time, as TCP's window follows the network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -40,8 +40,8 @@ const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const UNHEARD_WAIT: Duration = Duration::from_secs(2);
 /// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
 const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
-/// If a node holds back more families of a shard, the whole shard has an outage.
-const NAMED_MAX: usize = 32;
+/// Unchecked logins can invent any number of names. Beyond this many in a shard, the whole shard has an outage.
+const UNCHECKED_MAX: usize = 32;
 /// Overloads add up for this long, or until the node is calm after that.
 const COUNTING_PERIOD: Duration = Duration::from_hours(1);
 /// A node reports overloads that add up to this time, until it has been calm for as long.
@@ -53,6 +53,23 @@ struct Overloads {
     first_sign: Instant,
     last_sign: Instant,
     length: Duration,
+}
+
+/// When this node last held back each entry of [`Unheard`] in one shard. The size of the hash limits their number.
+#[derive(Debug, Default)]
+struct Waiting {
+    known: BTreeMap<Option<FamilyHash>, Instant>,
+    unchecked: BTreeMap<Option<FamilyHash>, Instant>,
+}
+
+impl Waiting {
+    /// Forgets the old entries, and returns the others.
+    fn recent(&mut self) -> BTreeSet<Option<FamilyHash>> {
+        let now = Instant::now();
+        self.known.retain(|_, at| now < *at + OVERLOAD_HOLD);
+        self.unchecked.retain(|_, at| now < *at + OVERLOAD_HOLD);
+        self.known.keys().chain(self.unchecked.keys()).copied().collect()
+    }
 }
 
 /// Each kind of request has a window of its own, so that it does not wait behind a flood of another kind (decision 99).
@@ -73,27 +90,32 @@ pub(crate) enum Lane {
 pub(crate) struct FlowControl {
     by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 4]>>,
     overloads: Mutex<Option<Overloads>>,
-    /// When this node last held back each entry of [`Unheard`].
-    unheard: Mutex<BTreeMap<ShardId, BTreeMap<Option<FamilyHash>, Instant>>>,
+    waiting: Mutex<BTreeMap<ShardId, Waiting>>,
 }
 
 impl FlowControl {
     /// Notes that this node holds back a device of the shard, or has turned one away. `None`: it may be any.
     pub(crate) fn note_unheard(&self, shard: ShardId, family: Option<FamilyHash>) {
-        let (mut unheard, now) = (self.unheard.lock(), Instant::now());
-        let named = unheard.entry(shard).or_default();
+        self.waiting.lock().entry(shard).or_default().known.insert(family, Instant::now());
+    }
+
+    /// The same for a login whose device may not exist.
+    pub(crate) fn note_unchecked(&self, shard: ShardId, family: FamilyHash) {
+        let (mut waiting, now) = (self.waiting.lock(), Instant::now());
+        let named = &mut waiting.entry(shard).or_default().unchecked;
         named.retain(|_, at| now < *at + OVERLOAD_HOLD);
-        let has_room = named.len() < NAMED_MAX || named.contains_key(&family);
-        named.insert(family.filter(|_| has_room), now);
+        let has_room = named.len() < UNCHECKED_MAX || named.contains_key(&Some(family));
+        named.insert(has_room.then_some(family), now);
     }
 
     pub(crate) fn unheard(&self) -> Unheard {
-        let (mut unheard, now) = (self.unheard.lock(), Instant::now());
-        unheard.retain(|_, named| {
-            named.retain(|_, at| now < *at + OVERLOAD_HOLD);
-            !named.is_empty()
-        });
-        unheard.iter().map(|(shard, named)| (*shard, named.keys().copied().collect())).collect()
+        let mut waiting = self.waiting.lock();
+        let all = waiting.iter_mut().map(|(shard, it)| (*shard, it.recent()));
+        all.filter(|(_, named)| !named.is_empty()).collect()
+    }
+
+    pub(crate) fn unheard_in(&self, shard: ShardId) -> BTreeSet<Option<FamilyHash>> {
+        self.waiting.lock().get_mut(&shard).map(Waiting::recent).unwrap_or_default()
     }
 
     pub(crate) fn note_overload(&self) {
@@ -256,17 +278,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn many_waiting_devices_stand_for_their_shard() {
+    async fn many_unchecked_logins_stand_for_their_shard() {
         let flow = FlowControl::default();
-        for (count, is_whole) in [(NAMED_MAX, false), (1_000, true), (1, false)] {
+        for (count, is_whole) in [(UNCHECKED_MAX, false), (1_000, true), (1, false)] {
             for number in 0..count {
                 let family =
                     FamilyHash::of(&format!("pump-{count}-{number}").parse().expect("an id"));
-                flow.note_unheard(ShardId::FIRST, Some(family));
+                flow.note_unchecked(ShardId::FIRST, family);
             }
             let named = flow.unheard().remove(&ShardId::FIRST).expect("devices wait");
             assert_eq!(named.contains(&None), is_whole);
-            assert!(named.len() <= NAMED_MAX + 1);
+            assert!(named.len() <= UNCHECKED_MAX + 1);
             sleep(OVERLOAD_HOLD).await;
         }
     }

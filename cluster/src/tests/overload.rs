@@ -55,6 +55,28 @@ async fn a_long_wait_for_a_turn_at_any_node_excuses_only_that_device() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn hundreds_of_waiting_devices_hide_no_silence_of_their_neighbour() {
+    let clock = paused_clock();
+    let (_pipes, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump-7"));
+    create(cluster, &pump).await;
+    watch_silence(cluster).await;
+    let (home, began) = (shard(cluster, &pump), cluster.now());
+    let many = (0..200).map(|number: u32| FamilyHash::of(&id(&format!("valve-{number}"))));
+    let many: Vec<_> = many.filter(|it| *it != FamilyHash::of(&pump)).collect();
+    for _ in 0..12 {
+        for family in &many {
+            cluster.shared.flow_control.note_unheard(home, Some(*family));
+        }
+        sleep(Duration::from_secs(5)).await;
+    }
+    let raised = alarms(&*cluster.shared.storage, home, &pump).expect("readable");
+    assert!(raised.contains_key("silent"), "{raised:?}");
+    let outages = cluster.read(home, GetOutages).await.expect("readable");
+    assert!(many.iter().all(|it| outages.of(*it).deadline(began, 30_000) > cluster.now()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
     let (_pipes, nodes) = start_whole(1, |_| {}).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump-7"));

@@ -65,7 +65,7 @@ pub struct AnnouncedSession {
     pub commands: DeliveryNumber,
 }
 
-/// The devices that a node holds back. `None` stands for the whole shard: they are too many, or unknown.
+/// The devices that a node holds back. `None` stands for the whole shard: the node cannot tell whose logins wait.
 pub type Unheard = BTreeMap<ShardId, BTreeSet<Option<FamilyHash>>>;
 
 /// The answer to a heartbeat.

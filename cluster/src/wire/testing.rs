@@ -10,7 +10,7 @@ mod mailbox;
 mod provisioning;
 mod upload;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drover_core::change::{Batch, Change, Condition, DeviceChange, DeviceSpec, Message};
@@ -32,7 +32,7 @@ use drover_core::operations::{
     ImportVersion, PatchReported, PatchShadow, Subscribe, Supplement, Telemetry, Unsubscribe,
     Update, UpdateTwin,
 };
-use drover_core::outages::Outages;
+use drover_core::outages::{Outage, Outages};
 use drover_core::readings::horizons::Horizons;
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
@@ -527,7 +527,11 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),
                     holds: Some(
-                        [(family(), vec![(LogTime::new(first)..LogTime::new(next)).into()])].into(),
+                        BTreeMap::from([(
+                            family(),
+                            vec![Outage::from(LogTime::new(first)..LogTime::new(next))],
+                        )])
+                        .into(),
                     ),
                     locked_out: Some(LogTime::new(at)),
                     lost: Some(vec![LogTime::new(first)..LogTime::new(next); 2]),

@@ -6,10 +6,13 @@
 //! A hold is an outage of one [family](FamilyHash), whose requests a node keeps waiting (decision 99).
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
+use crate::encoding::{Decoded, Decoder, Encoded, Encoder, Write};
 use crate::ids::{FamilyHash, LogTime};
 
 /// A longer pause between two changes is an outage. A usual failover is shorter.
@@ -23,8 +26,9 @@ const GRACES_MAX: u32 = 3;
 /// Each timer passes the list, so it must stay short.
 const OUTAGES_MAX: usize = 32;
 const OUTAGE_AGE_MS_MAX: u64 = 30 * 24 * 3_600_000;
-/// Maximum number of families with holds.
-const FAMILIES_MAX: usize = 64;
+/// Each heartbeat with holds writes all of them. So beyond this many families, each has a shorter list.
+const FAMILIES_FEW: usize = 64;
+const HOLDS_OF_MANY_MAX: usize = 8;
 /// While any family is held back, another may have just begun to wait. So its timers allow this long for the report of its node.
 const REPORT_MS_MAX: u64 = 10_000;
 /// Holds are kept for this long after their longest grace period, for rules that lag or replay.
@@ -68,9 +72,44 @@ pub struct Outages {
     /// The periods whose messages were given up with a lost file, by their starts.
     #[n(3)]
     pub lost: Option<Vec<Range<LogTime>>>,
-    /// Oldest first. The last one of a family may end in the future.
     #[n(4)]
-    pub holds: Option<BTreeMap<FamilyHash, Vec<Outage>>>,
+    pub holds: Option<Holds>,
+}
+
+/// The holds of each family, oldest first. The last one may end in the future.
+///
+/// An overload can name every device of a shard. Copies share their memory, so that apply compares them in constant time.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Holds(Arc<BTreeMap<FamilyHash, Vec<Outage>>>);
+
+impl Holds {
+    fn of(&self, family: FamilyHash) -> &[Outage] {
+        self.0.get(&family).map(Vec::as_slice).unwrap_or_default()
+    }
+}
+
+impl From<BTreeMap<FamilyHash, Vec<Outage>>> for Holds {
+    fn from(by_family: BTreeMap<FamilyHash, Vec<Outage>>) -> Self {
+        Self(Arc::new(by_family))
+    }
+}
+
+impl fmt::Debug for Holds {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, formatter)
+    }
+}
+
+impl<C> Encode<C> for Holds {
+    fn encode<W: Write>(&self, encoder: &mut Encoder<W>, context: &mut C) -> Encoded<W> {
+        encoder.encode_with(&*self.0, context)?.ok()
+    }
+}
+
+impl<'b, C> Decode<'b, C> for Holds {
+    fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Decoded<Self> {
+        Ok(Self(Arc::new(decoder.decode_with(context)?)))
+    }
 }
 
 /// The outages of a shard, with the holds of one of its devices.
@@ -91,10 +130,9 @@ impl DeviceOutages<'_> {
         let (mut due, mut graces) = (self.shard.deadline(since, length_ms), 0);
         let Some(families) = &self.shard.holds else { return due };
         let later = self.shard.after(due);
-        let has_hold = |holds: &Vec<Outage>| {
-            holds.iter().rev().take_while(|it| due <= it.end).any(|it| it.start < due)
-        };
-        if length_ms > 0 && families.values().any(has_hold) {
+        let has_hold =
+            families.of(FamilyHash::ANY).iter().any(|it| it.start < due && due <= it.end);
+        if length_ms > 0 && has_hold {
             due = due.plus_ms(REPORT_MS_MAX);
         } else if self.holds.is_empty() {
             return due;
@@ -126,25 +164,27 @@ impl Outages {
     }
 
     pub fn of(&self, family: FamilyHash) -> DeviceOutages<'_> {
-        let holds = self.holds.as_ref().and_then(|all| all.get(&family));
-        DeviceOutages { shard: self, holds: holds.map(Vec::as_slice).unwrap_or_default() }
+        let holds = self.holds.as_ref().map(|all| all.of(family));
+        DeviceOutages { shard: self, holds: holds.unwrap_or_default() }
     }
 
-    /// Begins or extends a hold, until the next heartbeat is overdue. `false`: there is no room for it.
-    pub(crate) fn hold(&mut self, family: FamilyHash, at: LogTime) -> bool {
-        let all = self.holds.get_or_insert_default();
-        let has_room = all.len() < FAMILIES_MAX || all.contains_key(&family);
-        if has_room {
-            append(all.entry(family).or_default(), at..at.plus_ms(PAUSE_MS_MAX));
+    /// Begins or extends a hold, until the next heartbeat is overdue.
+    pub(crate) fn hold(&mut self, family: FamilyHash, at: LogTime) {
+        let all = Arc::make_mut(&mut self.holds.get_or_insert_default().0);
+        let count_max = if all.len() > FAMILIES_FEW { HOLDS_OF_MANY_MAX } else { OUTAGES_MAX };
+        for (key, count_max) in [(family, count_max), (FamilyHash::ANY, OUTAGES_MAX)] {
+            append(all.entry(key).or_default(), at..at.plus_ms(PAUSE_MS_MAX), count_max);
         }
-        has_room
     }
 
     pub(crate) fn forget_old_holds(&mut self, now: LogTime) {
         let is_recent =
             |hold: &Outage| now < grace_end(hold, OUTAGE_AGE_MS_MAX).plus_ms(HOLD_AGE_MS_MAX);
-        self.holds.take_if(|all| {
-            all.retain(|_, holds| holds.iter().any(is_recent));
+        self.holds.take_if(|Holds(all)| {
+            // A change copies the map.
+            if !all.values().all(|holds| holds.iter().any(is_recent)) {
+                Arc::make_mut(all).retain(|_, holds| holds.iter().any(is_recent));
+            }
             all.is_empty()
         });
     }
@@ -213,7 +253,9 @@ impl Outages {
         let has_paused = self.heard.is_some_and(|heard| to.since_ms(heard) > PAUSE_MS_MAX);
         if to < from {
             self.periods.retain(|outage| outage.end <= to);
-            for holds in self.holds.iter_mut().flat_map(BTreeMap::values_mut) {
+            for holds in
+                self.holds.iter_mut().flat_map(|all| Arc::make_mut(&mut all.0).values_mut())
+            {
                 holds.retain(|hold| hold.end <= to);
             }
             self.heard = self.heard.min(Some(to));
@@ -229,24 +271,24 @@ impl Outages {
     }
 
     pub(crate) fn add(&mut self, outage: Range<LogTime>) {
-        append(&mut self.periods, outage);
+        append(&mut self.periods, outage, OUTAGES_MAX);
     }
 }
 
-fn append(periods: &mut Vec<Outage>, outage: Range<LogTime>) {
+fn append(periods: &mut Vec<Outage>, outage: Range<LogTime>, count_max: usize) {
     match periods.last_mut() {
         Some(last) if last.end >= outage.start => last.end = outage.end,
         Some(_) | None => periods.push(outage.into()),
     }
-    shorten(periods);
+    shorten(periods, count_max);
 }
 
 /// Forgetting an outage would let running timers expire at once. So the two neighbours that span the least time are merged.
 /// No timer expires within a merged outage, so the newer half of the list stays exact.
-fn shorten(periods: &mut Vec<Outage>) {
+fn shorten(periods: &mut Vec<Outage>, count_max: usize) {
     let span = |place: &usize| periods[*place].end.since_ms(periods[place - 1].start);
-    if periods.len() > OUTAGES_MAX
-        && let Some(place) = (1..=OUTAGES_MAX / 2).min_by_key(span)
+    if periods.len() > count_max
+        && let Some(place) = (1..=count_max / 2).min_by_key(span)
     {
         let later = periods.remove(place);
         let earlier = &mut periods[place - 1];
@@ -309,10 +351,10 @@ mod tests {
     }
 
     #[test]
-    fn holds_are_bounded_reach_into_an_outage_and_are_forgotten() {
+    fn holds_reach_into_an_outage_and_are_forgotten() {
         let family = |number: u32| FamilyHash::of(&format!("pump-{number}").parse().unwrap());
         let mut outages = Outages::default();
-        assert!(!(0..100).all(|number| outages.hold(family(number), time(150))));
+        outages.hold(family(0), time(150));
         let due = |all: &Outages, number: u32| all.of(family(number)).deadline(time(100), 60_000);
         assert_eq!([due(&outages, 0), due(&outages, 99)], [time(215), time(160)]);
         outages.add(time(200)..time(300));
@@ -320,6 +362,26 @@ mod tests {
         assert_eq!([due(&outages, 0), due(&outages, 99)], [time(360), time(160)]);
         outages.forget_old_holds(time(4_000));
         assert_eq!(outages.holds, None);
+    }
+
+    #[test]
+    fn many_holds_excuse_no_other_device_and_their_lists_stay_short() {
+        let family = |id: &str| FamilyHash::of(&id.parse().unwrap());
+        let quiet = family("quiet");
+        let many = (0..500).map(|number: u32| family(&format!("pump-{number}")));
+        let many: Vec<_> = many.filter(|it| *it != quiet).collect();
+        let mut outages = Outages::default();
+        for minute in 1..=20 {
+            for family in &many {
+                outages.hold(*family, time(minute * 60));
+            }
+        }
+        let due = |family: FamilyHash| outages.of(family).deadline(time(1_150), 60_000);
+        assert_eq!(due(quiet), time(1_210));
+        for family in many {
+            assert_eq!(due(family), time(1_265));
+            assert_eq!(outages.of(family).holds.len(), HOLDS_OF_MANY_MAX);
+        }
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub enum Heartbeat {
     /// No timer needs further ones.
     #[n(2)]
     Last,
-    /// Devices refuse the hub's certificate, or a node holds back many devices of this shard. The outage lasts until the next heartbeat of another kind.
+    /// Devices refuse the hub's certificate, or a node cannot name the logins that it holds back. The outage lasts until the next heartbeat of another kind.
     #[n(3)]
     LockedOut,
     /// Nodes hold back only these devices.
@@ -37,16 +37,17 @@ impl ShardOperation for Heartbeat {
         let (outages, at) = (stream.outages.get_or_insert_default(), transaction.at);
         outages.heard = (*self != Self::Last).then_some(at);
         outages.forget_old_holds(at);
-        let mut is_locked_out = false;
         match self {
-            Self::Regular => {}
+            Self::Regular | Self::LockedOut => {}
             Self::NodeFailed => outages.add(at..at),
             Self::Last => outages.holds = None,
-            Self::LockedOut => is_locked_out = true,
             Self::Holding(families) => {
-                is_locked_out = !families.iter().all(|family| outages.hold(*family, at));
+                for family in families {
+                    outages.hold(*family, at);
+                }
             }
         }
+        let is_locked_out = *self == Self::LockedOut;
         outages.locked_out = is_locked_out.then_some(outages.locked_out.unwrap_or(at));
         Ok(())
     }
