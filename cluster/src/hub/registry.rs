@@ -49,6 +49,21 @@ impl Cluster {
         self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
     }
 
+    /// The same for a client whose request is no sign of the device's life. Its wait excuses no silence.
+    pub async fn credentials_for_stranger(
+        &self,
+        device: &DeviceId,
+    ) -> Result<Option<Device>, Error> {
+        let (shard, claim) = (self.shard_of(device)?, || {});
+        self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
+    }
+
+    /// The identity in this node's replica, if it has one. It may be old, so it must neither admit nor refuse a client.
+    pub fn local_identity(&self, device: &DeviceId) -> Option<Device> {
+        let shard = self.shard_of(device).ok()?;
+        state::device(self.local_store(shard)?, shard, device).ok()?
+    }
+
     /// Makes a connection the live one of its device and ends the former one. Success: the epoch is durable on a majority.
     pub async fn open_session(&self, request: OpenSession) -> Result<Session, Error> {
         if self.shared.leaving_reason().is_some()

@@ -88,6 +88,8 @@ async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
         turns.push(Arc::clone(&window).enter(PATIENCE, || false).await);
     }
     assert!(timeout(wait, cluster.hint([7; 32])).await.is_err());
+    assert!(timeout(wait, cluster.credentials_for_stranger(&pump)).await.is_err());
+    assert!(cluster.local_identity(&pump).is_some());
     for (name, is_right, shards) in [("nobody", true, 0), ("pump-7", false, 0), ("pump-7", true, 1)]
     {
         let (device, fits) = (id(name), |_: &Device| is_right);

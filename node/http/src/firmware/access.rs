@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use drover_core::definitions::{Definition, Firmware, Kind};
-use drover_core::device::{Device, Status};
+use drover_core::device::Status;
 use drover_core::firmware::action::Offer;
 use drover_core::ids::DeviceId;
 use drover_edge::peer::Peer;
@@ -93,8 +93,7 @@ impl Server {
     async fn open_offer(&self, device: &DeviceId) -> Result<Option<Offer>, Refusal> {
         counter!(DOWNLOAD_CHECKS).increment(1);
         // Any client can ask, and a download is no sign of life. So a wait here is no outage.
-        let fits = |_: &Device| false;
-        let identity = self.cluster.claimed_credentials(device, &fits).await?;
+        let identity = self.cluster.credentials_for_stranger(device).await?;
         if identity.is_none_or(|identity| identity.status != Status::Enabled) {
             return Ok(None);
         }

@@ -97,7 +97,7 @@ impl Authenticator {
         password: &[u8],
     ) -> Result<(ProvenDevice, Arc<Type>, Rights), OpenError> {
         let login = Login { user, password, client_id: "" };
-        let (name, admitted) = match self.claimed_device(login).await {
+        let (name, admitted) = match self.claimed_device(peer, login).await {
             Ok(claimant) => (claimant.known_name(), self.requester(peer, login, &claimant).await),
             Err(error) => (None, Err(Failure::Unchecked(error))),
         };

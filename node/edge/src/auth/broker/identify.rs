@@ -1,8 +1,10 @@
 //! Finds out who a client claims to be, and checks its proof. The first kind of credential that it has decides:
 //! the password of a user, the password of a device, a certificate, a token, or nothing.
 
+use std::future::pending;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use drover_base::client_log;
 use drover_base::credentials::{Denied, DeviceProof, connectable, secret};
@@ -13,12 +15,15 @@ use drover_core::definitions::Definition;
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::DeviceId;
 use drover_core::secret::Secrets;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::passwords::Passwords;
 use crate::auth::attempts::Attempts;
 use crate::auth::{Authenticator, Failure, OpenError, Refused};
 use crate::peer::Peer;
+
+/// A login whose lookup takes this long has its chosen password checked meanwhile, before the wait counts as a hold.
+const EARLY_CHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// The credentials of a client. Those that it has not sent are empty.
 #[derive(Clone, Copy)]
@@ -75,7 +80,7 @@ impl Authenticator {
             if let Some(user) = user(login.user) {
                 return Ok(Claimant::User(user));
             }
-            let claimant = self.claimed_device(login).await?;
+            let claimant = self.claimed_device(peer, login).await?;
             let fits = matches!(&claimant, Claimant::Password(Some(it)) if passwords(it).is_some());
             if fits || !has_certificate {
                 return Ok(claimant);
@@ -88,7 +93,7 @@ impl Authenticator {
             return Ok(device.map_or(Claimant::Unknown(nameless), Claimant::Certificate));
         }
         if !login.user.is_empty() {
-            return self.claimed_device(login).await;
+            return self.claimed_device(peer, login).await;
         }
         let nothing = Denied::Barred("it has no user name, and mqtt.anonymous_user names no user");
         let anonymous = self.anonymous_user.as_deref().and_then(user);
@@ -96,16 +101,33 @@ impl Authenticator {
     }
 
     /// With a password the user name is an id, and without one it is a token.
-    pub(super) async fn claimed_device(&self, login: Login<'_>) -> Result<Claimant, Error> {
+    pub(super) async fn claimed_device(
+        &self,
+        peer: &Peer,
+        login: Login<'_>,
+    ) -> Result<Claimant, Error> {
         if login.password.is_empty() {
             let token = secret::token_hash(login.user.as_bytes()).digest;
             let device = self.cluster.device_with_token(token).await?.map(Box::new);
             return Ok(device.map_or(Claimant::Unknown(Denied::UnknownToken), Claimant::Token));
         }
-        let Ok(id) = login.user.parse() else { return Ok(Claimant::Password(None)) };
-        let fits =
-            |device: &Device| passwords(device).is_some_and(|it| may_fit(it, login.password));
-        Ok(Claimant::Password(self.cluster.claimed_credentials(&id, &fits).await?.map(Box::new)))
+        let Ok(id) = login.user.parse::<DeviceId>() else { return Ok(Claimant::Password(None)) };
+        let guess = Guess::new(&self.attempts, peer.address, login);
+        let fits = |device: &Device| passwords(device).is_some_and(|known| guess.may_fit(known));
+        let check = Box::pin(async {
+            sleep(EARLY_CHECK_AFTER).await;
+            let identity = self.cluster.local_identity(&id);
+            if let Some(known) = identity.as_ref().and_then(passwords) {
+                guess.check(&self.passwords, known).await;
+            }
+            pending::<Result<Option<Device>, Error>>().await
+        });
+        let found = tokio::select! {
+            biased;
+            found = self.cluster.claimed_credentials(&id, &fits) => found,
+            never = check => never,
+        };
+        Ok(Claimant::Password(found?.map(Box::new)))
     }
 
     pub(super) async fn prove_claim(
@@ -186,9 +208,48 @@ pub(super) fn proof_of(device: &Device) -> Result<DeviceProof, Failure> {
     Ok(DeviceProof { proven, expires_s: u64::MAX, grant: None })
 }
 
-/// Checks only generated passwords. A chosen one costs too much to check it twice.
-fn may_fit(known: &Secrets, password: &[u8]) -> bool {
-    known.all().any(|hash| hash.stretching.is_some() || secret::is_hash_of(hash, password))
+/// The password of a login that waits for its lookup. It decides whether the wait excuses the device's silence (P12), and admits no client.
+struct Guess<'a> {
+    attempts: &'a Attempts,
+    address: IpAddr,
+    login: Login<'a>,
+    is_right: OnceLock<bool>,
+}
+
+impl<'a> Guess<'a> {
+    fn new(attempts: &'a Attempts, address: IpAddr, login: Login<'a>) -> Self {
+        Self { attempts, address, login, is_right: OnceLock::new() }
+    }
+
+    /// Until a chosen password is checked, it fits unless its client has failed too often.
+    fn may_fit(&self, known: &Secrets) -> bool {
+        known.all().any(|hash| {
+            if hash.stretching.is_some() {
+                self.is_right.get().copied().unwrap_or_else(|| !self.is_suspect())
+            } else {
+                secret::is_hash_of(hash, self.login.password)
+            }
+        })
+    }
+
+    /// Checks a chosen password. A right one is cached, so only a wrong one costs a second check.
+    async fn check(&self, passwords: &Passwords, known: &Secrets) {
+        if known.all().all(|hash| hash.stretching.is_none()) {
+            return;
+        }
+        let is_suspect = || self.is_suspect();
+        let checked = passwords.check(Some(known), self.login.password, self.address, is_suspect);
+        let Some(is_right) = checked.await else { return };
+        self.is_right.get_or_init(|| is_right);
+        // The client may leave before its lookup ends, and learn the result from the cache.
+        if !is_right {
+            self.attempts.failed(self.address, &self.login.name(), Instant::now());
+        }
+    }
+
+    fn is_suspect(&self) -> bool {
+        self.attempts.is_suspect(self.address, &self.login.name(), Instant::now())
+    }
 }
 
 fn passwords(device: &Device) -> Option<&Secrets> {
@@ -226,13 +287,34 @@ mod tests {
 
     use super::*;
 
+    fn guess<'a>(attempts: &'a Attempts, host: u8, password: &'a str) -> Guess<'a> {
+        let login = Login { user: "kettle", password: password.as_bytes(), client_id: "" };
+        Guess::new(attempts, IpAddr::from([10, 0, 0, host]), login)
+    }
+
     #[test]
     fn a_wrong_guess_of_a_generated_password_excuses_no_silence() {
-        let mut known = Secrets { current: secret::token_hash(b"right"), former: None };
-        assert!(may_fit(&known, b"right"));
-        assert!(!may_fit(&known, b"wrong"));
-        known.current = secret::NO_PASSWORD;
-        assert!(may_fit(&known, b"unchecked"));
+        let attempts = Attempts::new(1, Instant::now());
+        let known = Secrets { current: secret::token_hash(b"right"), former: None };
+        assert!(guess(&attempts, 1, "right").may_fit(&known));
+        assert!(!guess(&attempts, 1, "wrong").may_fit(&known));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wrong_guess_of_a_chosen_password_excuses_no_silence() {
+        let (attempts, passwords) = (Attempts::new(2, Instant::now()), Passwords::default());
+        let known = Secrets { current: secret::hash("winter"), former: None };
+        for _ in 0..2 {
+            let wrong = guess(&attempts, 1, "summer");
+            assert!(wrong.may_fit(&known), "it may be the device");
+            wrong.check(&passwords, &known).await;
+            assert!(!wrong.may_fit(&known));
+        }
+        assert!(!guess(&attempts, 1, "spring").may_fit(&known), "its client has failed too often");
+        assert!(guess(&attempts, 2, "winter").may_fit(&known));
+        let right = guess(&attempts, 1, "winter");
+        right.check(&passwords, &known).await;
+        assert!(right.may_fit(&known));
     }
 
     #[tokio::test(start_paused = true)]
