@@ -19,7 +19,15 @@ pub(crate) async fn silent_site(nodes: &Nodes, pumps: usize, rest: &str) -> Resu
         nodes.admin(0)?.create_device(&format!("pump-{number}")).await?;
         run(nodes, 0, &format!(r#"twins patch pump-{number} --tags {{"site":"north"}}"#)).await?;
     }
-    run(nodes, 0, &format!("{SILENT} {rest}")).await.map(drop)
+    run(nodes, 0, &format!("{SILENT} {rest}")).await?;
+    // Each pump is found eleven seconds after its creation.
+    let is_pump = |id: &str| id.starts_with("pump-");
+    let found = async || {
+        let held = run(nodes, 0, "alarms list --held").await.unwrap_or_default();
+        held.iter().filter(|alarm| alarm["deviceId"].as_str().is_some_and(is_pump)).count()
+    };
+    until("an alarm for each pump", found, |found| *found == pumps).await;
+    Ok(())
 }
 
 /// Waits until the open alarms are these, each as its device, severity and text.

@@ -16,7 +16,8 @@ use crate::backup::restore;
 use crate::disk::fill_up;
 use crate::rules::alarms;
 
-const WHEN: &str = "missing(n, '15s')";
+/// True after 15 seconds, with the time for the report of a hold.
+const WHEN: &str = "missing(n, '5s')";
 /// The fatal alert of a client (RFC 8446, section 6).
 const CERTIFICATE_EXPIRED: [u8; 7] = [21, 3, 3, 0, 2, 2, 45];
 /// Longer than the rule allows.
@@ -24,7 +25,7 @@ pub(crate) const OUTAGE: Duration = Duration::from_secs(16);
 
 /// A new rule, which looks back an hour, must count the silence of a device from `since` at the earliest.
 pub(crate) async fn assert_silent_since(nodes: &Nodes, id: &str, since: Instant) -> Result<()> {
-    let when = "missing(n, '15s') OR missing(n, '1h')";
+    let when = "missing(n, '5s') OR missing(n, '1h')";
     let put = ["rules", "put", "silent", "--when", when, "--command", r#""reboot""#, "--enable"];
     nodes.drover(0, &put).await?;
     let admin = nodes.admin(0)?;

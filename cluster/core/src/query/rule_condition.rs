@@ -256,7 +256,7 @@ impl Condition {
 
     /// The longest time that it looks back.
     pub fn reach_ms(&self) -> u64 {
-        let lengths = self.parsed.windows.iter().map(|window| window.length_ms);
+        let lengths = self.parsed.windows.iter().map(Window::reach_ms);
         lengths.chain(self.kept.first().map(|_| self.stale_ms)).max().unwrap_or_default()
     }
 
@@ -492,14 +492,14 @@ mod tests {
             ("x > 8 for '10s'", "0 {x:9}, 5, 9 {x:9}, 10, 11 {y:1}, 12 {x:1}, 13", "???++--"),
             ("x > 8 for '10s'", "0 {x:9}, 5 {x:1}, 6 {x:9}, 12, 15, 16", "?-???+"),
             ("(x > 8 AND y = 1) for '5s'", "0 {x:9,y:1}, 5, 6 {x:9,y:2}", "?+-"),
-            ("missing(x, '10s')", "5 {y:1}, 10, 11 {x:1}, 12, 20, 21", "-+---+"),
+            ("missing(x, '10s')", "5 {y:1}, 20, 21 {x:1}, 22, 40, 41", "-+---+"),
             ("avg(x, '8s') = 4", "0 {x:2}, 1 {x:6}, 2 {x:1}, 8, 9, 10", "-+---?"),
             ("min(x, '8s') = 2 AND max(x, '8s') = 6", "0 {x:2}, 1 {x:6}, 7, 8", "-++-"),
             ("count(x, '8s') < 2", "0 {x:2}, 1 {x:text}, 2 {y:1}, 8, 9", "+--++"),
             ("avg(x, '8s') = 4", "0 {x:9}, 1 {x:9}, 8 {x:4}, 9, 800 {x:4}", "---++"),
             ("rate(x, '80s') = 2", "3 {x:0}, 8 {x:10}, 14 {x:20}, 85 {x:164}", "?+-+"),
             ("rate(x, '80s') > 1", "0 {x:0}, 10 {x:5}, 20 {x:30}, 99, 100", "?-++?"),
-            ("missing(x, '10s')", "0 {x:1}, 9 {x:null}, 10", "--+"),
+            ("missing(x, '10s')", "0 {x:1}, 19 {x:null}, 20", "--+"),
             ("NOT changed(x, '10s')", "0 {x:a}, 9 {x:a}, 10 {x:a}, 11 {x:b}, 20, 21", "??+--+"),
             ("avg(x, '8s') > 4 for '4s'", "0 {x:9}, 4 {x:9}, 5 {x:0}, 6 {x:0}, 7 {x:0}", "?+++-"),
         ] {

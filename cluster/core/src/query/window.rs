@@ -15,7 +15,7 @@ use super::latest::Latest;
 use super::{Datum, Expression};
 use crate::duration;
 use crate::ids::LogTime;
-use crate::outages::DeviceOutages;
+use crate::outages::{DeviceOutages, REPORT_MS_MAX};
 
 /// Parts of a window. With more, a rule would need more than 200 bytes for each device.
 pub const PARTS: usize = 8;
@@ -85,7 +85,7 @@ pub struct Window<N> {
 pub enum Function {
     /// Whether a condition has held all the time, as far as messages tell. Undefined while it holds, but not yet for so long.
     For,
-    /// Whether no value has come.
+    /// Whether no value has come, and no node has reported in time that it holds one back.
     Missing,
     /// Whether the value has changed. Undefined as long as nothing is known of the whole length.
     Changed,
@@ -280,9 +280,9 @@ impl<N> Window<N> {
         match state {
             State::Held(None) => Datum::Bool(false),
             State::Held(Some(since)) if has_passed(*since) => Datum::Bool(true),
-            State::Seen(last) => {
-                Datum::Bool(moment.outages.deadline(*last, self.length_ms) <= moment.received)
-            }
+            State::Seen(last) => Datum::Bool(
+                moment.outages.silence_deadline(*last, self.length_ms) <= moment.received,
+            ),
             State::Constant { value: Some(_), since, .. } if has_passed(*since) => {
                 Datum::Bool(false)
             }
@@ -296,6 +296,11 @@ impl<N> Window<N> {
             State::Numbers(numbers) => numbers.value(self.function, self.part_ms(), at),
             State::Baseline(baseline) => Datum::truth(baseline.finding.is_unusual()),
         }
+    }
+
+    /// How far back its samples matter.
+    pub(super) fn reach_ms(&self) -> u64 {
+        self.length_ms + if self.function == Function::Missing { REPORT_MS_MAX } else { 0 }
     }
 
     /// Why the value is true, for functions whose reasons are not in the condition.
@@ -318,7 +323,8 @@ impl<N> Window<N> {
     /// When the time of the log changes the value next.
     pub(super) fn silence_due(&self, state: &State, moment: Moment<'_>) -> Option<LogTime> {
         let State::Seen(last) = state else { return self.doubt_until(moment) };
-        Some(moment.outages.deadline(*last, self.length_ms)).filter(|due| *due > moment.received)
+        Some(moment.outages.silence_deadline(*last, self.length_ms))
+            .filter(|due| *due > moment.received)
     }
 
     /// When the time of the device changes the value next.

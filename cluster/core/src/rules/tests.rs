@@ -141,7 +141,7 @@ fn time_alone_raises_escalates_and_clears() {
     let members = [("when", "t > 8 for '10s'"), ("until", "missing(t, '100s')"), escalation];
     let mut test = Test::new(&members, false);
     test.choose("{}", NOTHING);
-    assert_eq!(test.all("0 {t:9}, 5 {t:9}, 9, 60, 200"), ". . . +10 !70-105");
+    assert_eq!(test.all("0 {t:9}, 5 {t:9}, 9, 60, 200"), ". . . +10 !70-115");
 }
 
 #[test]
@@ -216,13 +216,13 @@ fn a_new_leader_notices_the_silence_of_a_device_that_has_just_got_its_tag() {
     next.engine.replay_choice(&truck, Source::TwinChanges, LogTime::new(50_000), &saved);
     assert_eq!(next.at("60"), ".");
     assert_eq!(next.engine.go_live(&saved, Offset::new(1)), []);
-    assert_eq!(next.at("200"), "+110");
+    assert_eq!(next.at("200"), "+120");
     // A longer replay also has a message from before the tag.
     let mut next = Test::new(&members, true);
     next.choose("{kind:truck}", NOTHING);
     assert_eq!(next.all("1 {t:1}, 100"), ". .");
     assert_eq!(next.engine.go_live(&saved, Offset::new(2)), []);
-    assert_eq!(next.at("200"), "+160");
+    assert_eq!(next.at("200"), "+170");
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn time_alone_escalates_a_second_time() {
     let mut test =
         Test::new(&[("when", "missing(t, '10s')"), ("until", "t < 6"), escalation], false);
     test.choose("{}", NOTHING);
-    assert_eq!(test.all("80 {t:9}, 200"), "+10!70~80 !140");
+    assert_eq!(test.all("90 {t:9}, 200"), "+20!80~90 !150");
 }
 
 #[test]
@@ -387,10 +387,10 @@ proptest! {
     #[test]
     fn a_test_decides_as_the_live_rule(
         when in prop::sample::select(vec![
-            "t > 5", "t > 3 for '5s'", "missing(t, '4s')", "avg(t, '8s') > 5 for '2s'",
+            "t > 5", "t > 3 for '5s'", "missing(t, '1s')", "avg(t, '8s') > 5 for '2s'",
             "count(t, '8s') < 2", "rate(t, '16s') > 0", "NOT changed(t, '3s')",
         ]),
-        steps in prop::collection::vec((0_u64..7, 0..10), 1..30),
+        steps in prop::collection::vec((prop_oneof![4 => 0_u64..7, 1 => 7_u64..14], 0..10), 1..30),
     ) {
         let events = steps.iter().scan(0, |second, (pause, value)| {
             *second += pause;

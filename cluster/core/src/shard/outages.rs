@@ -29,8 +29,9 @@ const OUTAGE_AGE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Each heartbeat with holds writes all of them. So beyond this many families, each has a shorter list.
 const FAMILIES_FEW: usize = 64;
 const HOLDS_OF_MANY_MAX: usize = 8;
-/// While any family is held back, another may have just begun to wait. So its timers allow this long for the report of its node.
-const REPORT_MS_MAX: u64 = 10_000;
+/// How long a request can wait at a node before its hold is in the log: two seconds for its turn, two in flight, one for the node's
+/// heartbeat and two for the shard's. The rest is for queues.
+pub(crate) const REPORT_MS_MAX: u64 = 10_000;
 /// Holds are kept for this long after their longest grace period, for rules that lag or replay.
 const HOLD_AGE_MS_MAX: u64 = 3_600_000;
 
@@ -124,19 +125,28 @@ impl DeviceOutages<'_> {
         Self { shard: Outages::none(), holds: &[] }
     }
 
-    /// Like [`Outages::deadline`]. A hold postpones only a timer that would expire in it or in its grace period.
-    /// So forgetting an old hold moves no running timer.
+    /// Like [`Outages::deadline`]. While any family is held back, this one may have just begun to wait, so it allows for the report.
     pub fn deadline(self, since: LogTime, length_ms: u64) -> LogTime {
-        let (mut due, mut graces) = (self.shard.deadline(since, length_ms), 0);
+        let due = self.shard.deadline(since, length_ms);
         let Some(families) = &self.shard.holds else { return due };
-        let later = self.shard.after(due);
-        let has_hold =
-            families.of(FamilyHash::ANY).iter().any(|it| it.start < due && due <= it.end);
-        if length_ms > 0 && has_hold {
-            due = due.plus_ms(REPORT_MS_MAX);
-        } else if self.holds.is_empty() {
+        let is_held = |hold: &Outage| hold.start < due && due <= hold.end;
+        let awaits_report = length_ms > 0 && families.of(FamilyHash::ANY).iter().any(is_held);
+        self.postpone(since, length_ms, due, if awaits_report { REPORT_MS_MAX } else { 0 })
+    }
+
+    /// When a device counts as silent. Nothing announces an overload, so this always allows for the report of a hold.
+    pub fn silence_deadline(self, since: LogTime, length_ms: u64) -> LogTime {
+        let length_ms = length_ms + REPORT_MS_MAX;
+        self.postpone(since, length_ms, self.shard.deadline(since, length_ms), 0)
+    }
+
+    /// A hold postpones only a timer that would expire in it or in its grace period. So forgetting an old hold moves no running timer.
+    fn postpone(self, since: LogTime, length_ms: u64, due: LogTime, report_ms: u64) -> LogTime {
+        if report_ms == 0 && self.holds.is_empty() {
             return due;
         }
+        let later = self.shard.after(due);
+        let (mut due, mut graces) = (due.plus_ms(report_ms), 0);
         loop {
             let all = self.holds.iter().chain(later);
             let end = all

@@ -181,9 +181,9 @@ fn a_wrong_clock_revives_no_expired_value() {
 #[test]
 fn missing_goes_by_the_time_of_the_hub() {
     let messages = [(0, sample(0, 4)), (6 * HOUR, array(trip(DAY)))];
-    assert_eq!(story(r#"{"when":"missing(t, '5m')"}"#, &messages), "+300 !300 -21600");
+    assert_eq!(story(r#"{"when":"missing(t, '5m')"}"#, &messages), "+310 !310 -21600");
     let both = r#"{"when":"missing(t, '5m') OR t > 8 for '15m'"}"#;
-    assert_eq!(story(both, &messages), "+300 !300 -21600 +8100L -10800");
+    assert_eq!(story(both, &messages), "+310 !310 -21600 +8100L -10800");
 }
 
 #[test]

@@ -1,4 +1,6 @@
 //! Tests of rules across an outage of the hub (P12).
+//!
+//! With the ten seconds for the report of a hold, the timer of `missing(t, '50s')` runs for a minute.
 
 use super::shard::{Shard, array, seconds, time};
 
@@ -27,8 +29,8 @@ fn after_an_outage(rule: &str, t: impl Fn(i64) -> i64, fails_over: bool) -> Shar
 #[test]
 fn an_outage_raises_no_alarm_and_a_device_that_stays_silent_is_found_afterwards() {
     let conditions = [
-        ("missing(t, '60s')", 460),
-        ("missing(t, '60s') for '10s'", 470),
+        ("missing(t, '50s')", 460),
+        ("missing(t, '50s') for '10s'", 470),
         ("count(t, '80s') < 3", 480),
         ("NOT changed(t, '60s')", 460),
         ("t = 100 for '60s'", 460),
@@ -54,7 +56,7 @@ fn an_outage_raises_no_alarm_and_a_device_that_stays_silent_is_found_afterwards(
 fn an_outage_neither_clears_nor_escalates_an_alarm() {
     let rules = [
         r#"{"when":"count(t, '80s') > 3"}"#,
-        r#"{"when":"t > 8","until":"missing(t, '60s')"}"#,
+        r#"{"when":"t > 8","until":"missing(t, '50s')"}"#,
         r#"{"when":"t > 8","escalation":{"after":"2m","to":"critical"}}"#,
     ];
     for rule in rules {
@@ -80,7 +82,7 @@ fn samples_count_at_once_after_an_outage() {
 #[test]
 fn a_gap_is_no_silence_and_clears_no_alarm() {
     for (when, story) in [
-        ("missing(t, '60s')", "+220 !220"),
+        ("missing(t, '50s')", "+220 !220"),
         ("count(t, '80s') < 1", "+240 !240"),
         ("NOT changed(t, '60s')", ""),
         ("t = 1 for '60s'", ""),
@@ -98,7 +100,7 @@ fn a_gap_is_no_silence_and_clears_no_alarm() {
 
 #[test]
 fn a_backtest_takes_no_accepted_gap_for_silence() {
-    for (when, found) in [("missing(t, '60s')", 460), ("count(t, '80s') < 1", 480)] {
+    for (when, found) in [("missing(t, '50s')", 460), ("count(t, '80s') < 1", 480)] {
         let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
         shard.send(10, r#"{"t":1}"#);
         shard.send(210, r#"{"t":1}"#);
@@ -124,9 +126,9 @@ fn a_count_stays_in_doubt_after_a_failover() {
 
 #[test]
 fn a_hold_excuses_only_the_family_of_its_device() {
-    for (held, found) in [("truck", 265), ("truck~trailer", 265), ("van", 80)] {
+    for (held, found) in [("truck", 265), ("truck~trailer", 265), ("van", 70)] {
         for fails_over in [false, true] {
-            let mut shard = Shard::new(r#"{"when":"missing(t, '60s')"}"#, "{}");
+            let mut shard = Shard::new(r#"{"when":"missing(t, '50s')"}"#, "{}");
             shard.send(10, r#"{"t":1}"#);
             shard.save();
             for at in (60..=200).step_by(2) {
@@ -140,4 +142,17 @@ fn a_hold_excuses_only_the_family_of_its_device() {
             assert_eq!(shard.story(), format!("+{found} !{found}"), "{held}");
         }
     }
+}
+
+#[test]
+fn a_message_that_waits_at_the_start_of_an_overload_raises_no_alarm() {
+    let mut shard = Shard::new(r#"{"when":"missing(t, '50s')"}"#, "{}");
+    shard.send(10, r#"{"t":1}"#);
+    // The next message reaches a node at the second 59. The first hold of the shard takes eight seconds.
+    shard.pass(67);
+    shard.hold("truck", 67);
+    shard.send(90, r#"{"t":1}"#);
+    assert_eq!(shard.story(), "");
+    shard.pass(600);
+    assert_eq!(shard.story(), "+150 !150");
 }
