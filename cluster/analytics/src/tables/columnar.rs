@@ -10,7 +10,7 @@ use datafusion::arrow::array::{
     StringArray, TimestampMicrosecondArray, new_null_array,
 };
 use datafusion::arrow::buffer::BooleanBuffer;
-use datafusion::arrow::compute::{cast, filter_record_batch};
+use datafusion::arrow::compute::{cast, filter, filter_record_batch};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::error::ArrowError;
 use drover_cluster::storage::segments::ReadingColumns;
@@ -204,6 +204,10 @@ impl Iterator for Rows {
 }
 
 impl Rows {
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.ready.is_empty() && self.left.is_empty()
+    }
+
     fn read(&mut self) -> Result<()> {
         let texts = self.texts.as_mut().and_then(Iterator::next).transpose()?;
         let count = texts.as_ref().map_or(ROWS_AT_ONCE.min(self.left.len()), RecordBatch::num_rows);
@@ -231,13 +235,7 @@ impl Rows {
         texts: Option<&RecordBatch>,
         mut is_wanted: BooleanBuffer,
     ) -> Result<()> {
-        let count = rows.len();
         let text = |name| texts.and_then(|texts| texts.column_by_name(name));
-        let columns = self.wanted.attributes.iter().zip(self.wanted.schema.fields());
-        let columns = columns.map(|(attribute, field)| {
-            self.column(*attribute, field.data_type(), &rows, times, text(DEVICE))
-        });
-        let columns = columns.collect::<Result<Vec<_>>>()?;
         if let Some(offsets) = &self.offsets {
             let is_inside: BooleanBuffer = self
                 .numbers
@@ -252,16 +250,32 @@ impl Rows {
                 (self.numbers.sample_numbers(&rows)?, text(SOURCE).map(AsArray::as_string::<i32>));
             let is_telemetry =
                 |row| sources.is_none_or(|sources| sources.value(row) == Source::Telemetry.name());
-            let is_message =
-                BooleanBuffer::collect_bool(count, |row| samples[row] == 0 && is_telemetry(row));
-            self.ready.push(self.batch(columns, &is_wanted & &is_message)?);
+            let is_message = BooleanBuffer::collect_bool(rows.len(), |row| {
+                samples[row] == 0 && is_telemetry(row)
+            });
+            is_wanted = &is_wanted & &is_message;
+        }
+        let count = is_wanted.count_set_bits();
+        if count == 0 {
             return Ok(());
         }
+        let columns = self.wanted.attributes.iter().zip(self.wanted.schema.fields());
+        let columns = columns.map(|(attribute, field)| {
+            self.column(*attribute, field.data_type(), &rows, &is_wanted, times, text(DEVICE))
+        });
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        if self.wanted.items == Items::Messages {
+            self.ready.push(self.batch(columns, BooleanBuffer::new_set(count))?);
+            return Ok(());
+        }
+        let runs: Vec<_> = is_wanted
+            .set_slices()
+            .map(|(start, end)| rows.start + start..rows.start + end)
+            .collect();
         for name in &self.readings {
-            let Some(values) = self.numbers.values(name, &rows)? else { continue };
+            let Some(values) = self.numbers.values(name, &runs)? else { continue };
             let is_there = BooleanBuffer::collect_bool(count, |row| values[row].is_some());
-            let is_wanted = &is_wanted & &is_there;
-            if is_wanted.count_set_bits() == 0 {
+            if is_there.count_set_bits() == 0 {
                 continue;
             }
             let column = |(attribute, shared): (&Attribute, &ArrayRef)| -> ArrayRef {
@@ -274,41 +288,47 @@ impl Rows {
                 }
             };
             let columns = self.wanted.attributes.iter().zip(&columns).map(column).collect();
-            self.ready.push(self.batch(columns, is_wanted)?);
+            self.ready.push(self.batch(columns, is_there)?);
         }
         Ok(())
     }
 
-    /// A column that all readings of these rows share. `devices` has their ids, unless they are of one device.
+    /// A column that all readings of the wanted rows share. `devices` has the ids of all `rows`, unless they are of one device.
     fn column(
         &self,
         attribute: Attribute,
         of: &DataType,
         rows: &Range<usize>,
+        is_wanted: &BooleanBuffer,
         measured: &[LogTime],
         devices: Option<&ArrayRef>,
     ) -> Result<ArrayRef> {
+        let count = is_wanted.count_set_bits();
         let times = |times: &[LogTime]| {
-            let micros = times.iter().map(|time| time.get().cast_signed() * 1_000);
+            let times = pick(times, is_wanted).into_iter();
+            let micros = times.map(|time| time.get().cast_signed() * 1_000);
             Arc::new(TimestampMicrosecondArray::from_iter_values(micros).with_data_type(of.clone()))
         };
         Ok(match (attribute, &self.device, devices) {
             (Attribute::Measured, ..) => times(measured),
             (Attribute::Received, ..) => times(&self.numbers.received(rows)?[..]),
             (Attribute::Offset, ..) => {
-                let offsets = self.numbers.offsets(rows)?.into_iter();
+                let offsets = pick(&self.numbers.offsets(rows)?[..], is_wanted).into_iter();
                 Arc::new(Int64Array::from_iter_values(
                     offsets.map(|offset| offset.get().cast_signed()),
                 ))
             }
             (Attribute::Shard, ..) => {
-                Arc::new(Int64Array::from_value(self.shard.number().into(), rows.len()))
+                Arc::new(Int64Array::from_value(self.shard.number().into(), count))
             }
             (Attribute::Device, Some(device), _) => {
-                cast(&StringArray::new_repeated(device.as_str(), rows.len()), of)?
+                cast(&StringArray::new_repeated(device.as_str(), count), of)?
             }
-            (Attribute::Device, _, Some(devices)) => cast(devices, of)?,
-            _ => new_null_array(of, rows.len()),
+            (Attribute::Device, _, Some(devices)) => {
+                let devices = filter(devices, &BooleanArray::new(is_wanted.clone(), None))?;
+                cast(&devices, of)?
+            }
+            _ => new_null_array(of, count),
         })
     }
 
@@ -321,6 +341,14 @@ impl Rows {
         )?;
         filter_record_batch(&batch, &BooleanArray::new(is_wanted, None))
     }
+}
+
+fn pick<T: Copy>(all: &[T], is_wanted: &BooleanBuffer) -> Vec<T> {
+    let mut picked = Vec::with_capacity(is_wanted.count_set_bits());
+    for (start, end) in is_wanted.set_slices() {
+        picked.extend_from_slice(&all[start..end]);
+    }
+    picked
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Reads the numbers of a segment from their columns, without the messages that they came in.
 
 use std::ops::Range;
+use std::slice;
 
 use drover_core::ids::{LogTime, Offset};
 use drover_core::readings::NAME_BYTES_MAX;
@@ -62,7 +63,7 @@ impl Numbers<'_> {
         rows: &Range<usize>,
     ) -> Result<Vec<Option<f64>>, Error> {
         let leaves = [Leaf::Readings.index() + column.place];
-        self.read(leaves, rows, |file, rows| file.reading(column.place, rows))
+        self.read(leaves, rows, |file, rows| file.reading(column.place, slice::from_ref(rows)))
     }
 
     /// When the sample of each row was measured.

@@ -3,9 +3,11 @@
 //! Parquet's reader creates a compressor and a decompressor for each column. Both ask the CPU for its features, which is slow in
 //! a virtual machine. A chart reads only a page or two of each file, so that would take about as long as decompressing them.
 
+use std::array;
+use std::ops::Range;
 use std::sync::Arc;
 
-use parquet::basic::Compression;
+use parquet::basic::{Compression, Encoding};
 use parquet::column::page::{Page, PageMetadata, PageReader};
 use parquet::errors::Result;
 use parquet::file::metadata::ColumnChunkMetaData;
@@ -34,6 +36,32 @@ impl Pages {
             compressed: SerializedPageReader::new(file, &as_stored.build()?, rows, locations)?,
             bytes_max: column.uncompressed_size().unsigned_abs(),
         })
+    }
+
+    /// The integers in these rows of a required column. Parquet's own decoder checks and stores each byte separately.
+    pub(super) fn integers(mut self, rows: &Range<usize>) -> Result<Vec<i64>> {
+        let (mut integers, mut first) = (Vec::with_capacity(rows.len()), 0_usize);
+        while first < rows.end {
+            let count = self.peek_next_page()?.and_then(|page| page.num_rows);
+            let count = count.ok_or_else(|| general("a column has too few rows"))?;
+            if first + count <= rows.start {
+                self.skip_next_page()?;
+            } else if let Some(Page::DataPage { buf, encoding, .. }) = self.get_next_page()?
+                && encoding == Encoding::BYTE_STREAM_SPLIT
+                && buf.len() == count * size_of::<i64>()
+            {
+                let (bytes, start) = (&buf[..], rows.start.saturating_sub(first));
+                let length = count.min(rows.end - first) - start;
+                let streams: [&[u8]; 8] =
+                    array::from_fn(|stream| &bytes[stream * count + start..][..length]);
+                let integer = |row: usize| i64::from_le_bytes(streams.map(|stream| stream[row]));
+                integers.extend((0..length).map(integer));
+            } else {
+                return Err(general("a page of integers is not split into byte streams"));
+            }
+            first += count;
+        }
+        Ok(integers)
     }
 }
 

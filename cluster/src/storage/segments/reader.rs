@@ -85,50 +85,63 @@ impl Reader {
         self.integers(Leaf::Sample, rows, |number| number)
     }
 
-    /// The numbers in the column of a reading, one for each row. A boolean is 0 or 1. `None`: there is no such column.
+    /// The numbers in the column of a reading, one for each row of these runs. A boolean is 0 or 1. `None`: there is no such column.
+    ///
+    /// The runs ascend, and none is empty. The blocks of rows between them are not decoded.
     pub fn values(
         &self,
         name: &str,
-        rows: &Range<usize>,
+        runs: &[Range<usize>],
     ) -> Result<Option<Vec<Option<f64>>>, ParquetError> {
         let column = readings::column(self.columns.file_metadata(), name);
-        column.map(|(place, _)| self.reading(place, rows)).transpose()
+        column.map(|(place, _)| self.reading(place, runs)).transpose()
     }
 
     pub(super) fn reading(
         &self,
         place: usize,
-        rows: &Range<usize>,
+        runs: &[Range<usize>],
     ) -> Result<Vec<Option<f64>>, ParquetError> {
         let number =
             readings::number(readings::decimals(self.columns.file_metadata()).nth(place).flatten());
-        let column = self.decoded(Leaf::Readings.index() + place, rows)?;
-        Ok(column.by_row().map(|integer| integer.map(&number)).collect())
+        let mut reader = self.column::<Int64Type>(Leaf::Readings.index() + place)?;
+        let count: usize = runs.iter().map(ExactSizeIterator::len).sum();
+        let (mut numbers, mut passed) = (Vec::with_capacity(count), 0_usize);
+        for near in runs.chunk_by(|one, next| deltas::start(next.start) <= one.end) {
+            let rows = deltas::start(near[0].start)..near[near.len() - 1].end;
+            let column = Column::<Int64Type>::read(&mut reader, rows.start - passed, rows.len())?;
+            let mut integers = column.summed().by_row();
+            passed = rows.start;
+            for run in near {
+                let wanted = integers.by_ref().skip(run.start - passed).take(run.len());
+                numbers.extend(wanted.map(|integer| integer.map(&number)));
+                passed = run.end;
+            }
+        }
+        Ok(numbers)
     }
 
+    /// A required column of integers, with its differences summed up.
     fn integers<T>(
         &self,
         leaf: Leaf,
         rows: &Range<usize>,
         typed: impl Fn(u64) -> T,
     ) -> Result<Vec<T>, ParquetError> {
-        let integers = self.decoded(leaf.index(), rows)?.values.into_iter();
-        Ok(integers.map(|integer| typed(integer.cast_unsigned())).collect())
+        let start = deltas::start(rows.start);
+        let mut integers = self.open(leaf.index())?.integers(&(start..rows.end))?;
+        deltas::decode_dense(&mut integers);
+        integers.drain(..rows.start - start);
+        Ok(integers.into_iter().map(|integer| typed(integer.cast_unsigned())).collect())
     }
 
-    /// A column of integers, with its differences summed up.
+    /// The same for an optional column.
     fn decoded(&self, leaf: usize, rows: &Range<usize>) -> Result<Column<Int64Type>, ParquetError> {
         let start = deltas::start(rows.start);
-        let mut column = self.read::<Int64Type>(leaf, &(start..rows.end))?;
-        let Column { values, definitions, .. } = &mut column;
-        let is_there = |row: &usize| definitions.get(row - start).is_none_or(|level| *level > 0);
-        if values.len() == rows.end - start {
-            deltas::decode_dense(values);
-        } else {
-            deltas::decode(values, (start..rows.end).filter(is_there));
-        }
-        values.drain(..(start..rows.start).filter(is_there).count());
-        definitions.drain(..definitions.len().min(rows.start - start));
+        let mut column = self.read::<Int64Type>(leaf, &(start..rows.end))?.summed();
+        let before = column.definitions.drain(..rows.start - start);
+        let present = before.filter(|level| *level > 0).count();
+        column.values.drain(..present);
         Ok(column)
     }
 
@@ -263,25 +276,18 @@ impl Reader {
         leaf: usize,
         rows: &Range<usize>,
     ) -> Result<Column<T>, ParquetError> {
+        Column::<T>::read(&mut self.column::<T>(leaf)?, rows.start, rows.len())
+    }
+
+    fn column<T: DataType>(&self, leaf: usize) -> Result<ColumnReaderImpl<T>, ParquetError> {
+        let description = self.columns.file_metadata().schema_descr().column(leaf);
+        Ok(ColumnReaderImpl::<T>::new(description, Box::new(self.open(leaf)?)))
+    }
+
+    fn open(&self, leaf: usize) -> Result<Pages, ParquetError> {
         let group = self.columns.row_group(0);
         let total = usize::try_from(group.num_rows()).map_err(general)?;
-        let pages = self.pages(leaf).cloned();
-        let reader = Pages::new(Arc::clone(&self.pieces), group.column(leaf), total, pages)?;
-        let description = self.columns.file_metadata().schema_descr().column(leaf);
-        let mut reader = ColumnReaderImpl::<T>::new(description, Box::new(reader));
-        reader.skip_records(rows.start)?;
-        let mut column =
-            Column { values: Vec::new(), definitions: Vec::new(), repetitions: Vec::new() };
-        let (read, ..) = reader.read_records(
-            rows.len(),
-            Some(&mut column.definitions),
-            Some(&mut column.repetitions),
-            &mut column.values,
-        )?;
-        if read != rows.len() {
-            return Err(general(format!("column {leaf} has {read} of {} rows", rows.len())));
-        }
-        Ok(column)
+        Pages::new(Arc::clone(&self.pieces), group.column(leaf), total, self.pages(leaf).cloned())
     }
 }
 
@@ -291,10 +297,102 @@ struct Column<T: DataType> {
     repetitions: Vec<i16>,
 }
 
+impl Column<Int64Type> {
+    /// Sums up the differences of an optional column that was read from the start of a block.
+    fn summed(mut self) -> Self {
+        let Self { values, definitions, .. } = &mut self;
+        if values.len() == definitions.len() {
+            deltas::decode_dense(values);
+        } else {
+            deltas::decode(values, (0..definitions.len()).filter(|row| definitions[*row] > 0));
+        }
+        self
+    }
+}
+
 impl<T: DataType> Column<T> {
+    /// Reads `count` rows, after the next `skipped` ones.
+    fn read(
+        reader: &mut ColumnReaderImpl<T>,
+        skipped: usize,
+        count: usize,
+    ) -> Result<Self, ParquetError> {
+        reader.skip_records(skipped)?;
+        let mut column =
+            Self { values: Vec::new(), definitions: Vec::new(), repetitions: Vec::new() };
+        let (read, ..) = reader.read_records(
+            count,
+            Some(&mut column.definitions),
+            Some(&mut column.repetitions),
+            &mut column.values,
+        )?;
+        if read != count {
+            return Err(general(format!("a column has {read} of {count} rows")));
+        }
+        Ok(column)
+    }
+
     /// The value of each row of an optional column.
     fn by_row(self) -> impl Iterator<Item = Option<T::T>> {
         let mut values = self.values.into_iter();
         self.definitions.into_iter().map(move |level| (level > 0).then(|| values.next()).flatten())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::file;
+    use super::*;
+
+    const ROWS: usize = 20_000;
+    const PIECE_BYTES: usize = 16;
+
+    /// Only some blocks have a row without a value.
+    fn value(row: usize) -> Option<f64> {
+        (row % 3_000 != 7).then(|| f64::from((row * row % 997) as u32))
+    }
+
+    fn time(row: usize) -> LogTime {
+        LogTime::new(1_700_000_000_000 + (row * row) as u64)
+    }
+
+    fn stored(row: usize) -> StoredMessage {
+        let body = value(row).map(|value| format!(r#"{{"t":{value}}}"#)).unwrap_or_default();
+        StoredMessage {
+            shard: ShardId::FIRST,
+            offset: Offset::new(row as u64),
+            at: time(row),
+            device: "pump".parse().expect("a legal id"),
+            generation: GenerationId::new(1),
+            epoch: None,
+            authentication: "sas",
+            source: Source::Telemetry,
+            message: Content { body: body.into(), ..Content::default() }.encode(),
+        }
+    }
+
+    #[test]
+    fn runs_of_rows_are_read_without_the_pages_between_them() {
+        let messages: Vec<_> = (0..ROWS).map(stored).collect();
+        let bytes = file::write(&messages).expect("any message can be sealed").bytes;
+        let mut all = Pieces::new(bytes.len(), bytes.len());
+        all.add(0, bytes.clone());
+        let columns = Arc::new(footer(&all).expect("it has a footer"));
+        let whole = Reader { pieces: Arc::new(all), columns: Arc::clone(&columns) };
+
+        let runs = [5..9, 20..1_100, 2_040..2_050, 3_100..4_100, 13_000..13_001, 19_990..ROWS];
+        let mut some = Pieces::new(bytes.len(), PIECE_BYTES);
+        for run in &runs {
+            let times: Vec<_> = run.clone().map(time).collect();
+            assert_eq!(whole.times(run).expect("readable"), times);
+            for range in whole.bytes_of(Leaf::Readings.index(), run) {
+                for number in some.numbers(range) {
+                    some.add(number, bytes.slice(number * PIECE_BYTES..(number + 1) * PIECE_BYTES));
+                }
+            }
+        }
+        let found = Reader { pieces: Arc::new(some), columns }.values("t", &runs);
+        let expected: Vec<_> = runs.into_iter().flatten().map(value).collect();
+        assert_eq!(found.expect("the runs are loaded"), Some(expected));
     }
 }
