@@ -375,10 +375,19 @@ struct Reading {
 }
 
 impl Reading {
+    fn is_exhausted(&self) -> bool {
+        self.sealed.as_ref().is_none_or(columnar::Rows::is_exhausted)
+            && self.items.as_slice().is_empty()
+            && self.scan.is_exhausted()
+    }
+
     /// The next rows, and whether there may be more.
     async fn next(&mut self) -> Result<(RecordBatch, bool)> {
         loop {
-            self.scan.pause().await?;
+            // A pause after the last rows would delay the answer and protect no device.
+            if !self.is_exhausted() {
+                self.scan.pause().await?;
+            }
             if let Some(batch) = self.sealed.as_mut().and_then(Iterator::next) {
                 return Ok((batch?, true));
             }

@@ -112,6 +112,11 @@ impl Scan {
         Ok(())
     }
 
+    /// Whether the last page has been returned.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.left.as_ref().is_some_and(|left| left.iter().all(|it| it.offsets.is_empty()))
+    }
+
     /// `None` after the last page.
     pub(crate) async fn page(&mut self) -> Result<Option<Page>> {
         let mut left = match self.left.take() {
@@ -240,5 +245,53 @@ impl Scan {
             received: Some(range(received)),
             measured: measured.as_ref().map(range),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, UnboundedMemoryPool};
+    use drover_cluster::socket_pair;
+    use drover_cluster::storage::segments::Footers;
+    use drover_core::ids::ShardCount;
+    use drover_proto::engine::store_client::StoreClient;
+    use tokio::net::UnixStream;
+
+    use super::super::Reading;
+    use super::super::batch::{Batch, schema};
+    use super::super::bounds::EVER;
+    use super::super::items::{Items, Rows};
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_scan_does_not_pause_after_its_last_rows() {
+        let (socket, _node) = UnixStream::pair().expect("two sockets");
+        let node = StoreClient::new(socket_pair::channel(socket));
+        let store = Store { node, shards: ShardCount::DEFAULT, footers: Arc::new(Footers::new(1)) };
+        let part = Part {
+            shard: ShardId::FIRST,
+            devices: None,
+            received: EVER,
+            measured: None,
+            sources: Sources::TELEMETRY,
+            reads_content: false,
+        };
+        let quota = CpuQuota::new(0.5);
+        let mut scan = Scan::new(store, &quota, part, None);
+        scan.left = Some(VecDeque::new());
+        scan.throttle = Some(quota.throttle(0));
+        // A device has sent, and the scan has worked beyond its free time.
+        scan.appended.0 = 1;
+        tokio::time::advance(Duration::from_millis(30)).await;
+
+        let pool: Arc<dyn MemoryPool> = Arc::new(UnboundedMemoryPool::default());
+        let memory = MemoryConsumer::new("test").register(&pool);
+        let rows = Rows::new(Items::Messages, Batch::new(schema::<()>(&[]), &[]), None, memory);
+        let mut reading = Reading { scan, rows, sealed: None, items: Vec::new().into_iter() };
+        let began = Instant::now();
+        let (_, has_more) = reading.next().await.expect("it reads nothing");
+        assert_eq!((has_more, began.elapsed()), (false, Duration::ZERO));
     }
 }
