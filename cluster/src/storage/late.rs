@@ -84,10 +84,17 @@ pub fn offsets(
         if received.start < repeated.end && repeated.start < received.end {
             received = received.start.min(repeated.start)..received.end.max(repeated.end);
         }
-        let at = |time| stream::offset_at(storage, shard, time);
-        let start =
-            if received.start == LogTime::default() { stream.first } else { at(received.start)? };
-        let end = if received.end > stream.at { stream.next } else { at(received.end)? };
+        let start = if received.start == LogTime::default() {
+            stream.first
+        } else {
+            stream::offset_at(storage, shard, received.start)?
+        };
+        // A segment knows the times of its samples, so the end needs no search in its file.
+        let end = if received.end > stream.at {
+            stream.next
+        } else {
+            stream::boundary_at(storage, shard, stream, received.end)?.max(start)
+        };
         let mut ranges = Vec::new();
         add(&mut ranges, start..end);
         let first = stream::segment_at(storage, shard, end)?.map_or(end, |segment| segment.first);

@@ -293,14 +293,33 @@ pub(super) fn chunks_from(
 /// The first offset whose message was appended at `at` or later, or the end of the stream. This is a binary search over chunks:
 /// apart from regressions, log time never falls.
 pub fn offset_at(storage: &dyn Storage, shard: ShardId, at: LogTime) -> Result<Offset, Error> {
-    between_cuts(storage, shard, |view| search(storage, shard, &view.stream, at))
+    between_cuts(storage, shard, |View { stream, .. }| {
+        search(storage, shard, stream, at, |segment| {
+            let places = segment.places(segment.all_rows())?.into_iter();
+            let later =
+                places.filter(|(offset, stamp)| stream.regressions.appended(*offset, *stamp) >= at);
+            Ok(later.map(|(offset, _)| offset).min())
+        })
+    })
 }
 
+/// [`offset_at`], rounded down to the start of a segment. It reads no file.
+pub(super) fn boundary_at(
+    storage: &dyn Storage,
+    shard: ShardId,
+    stream: &Stream,
+    at: LogTime,
+) -> Result<Offset, Error> {
+    search(storage, shard, stream, at, |segment| Ok(Some(segment.first)))
+}
+
+/// `within` searches a segment that begins before `at` and does not end before it.
 fn search(
     storage: &dyn Storage,
     shard: ShardId,
     stream: &Stream,
     at: LogTime,
+    within: impl Fn(&Segment<'_>) -> Result<Option<Offset>, Error>,
 ) -> Result<Offset, Error> {
     let (mut low, mut high) = (stream.first, stream.next);
     while low < high {
@@ -312,13 +331,9 @@ fn search(
         if stream.regressions.appended(first, LogTime::new(chunk.at_ms)) < at {
             if let Some(segment) = Segment::of(storage, shard, &chunk)
                 && stream.regressions.appended(segment.last(), segment.last_at()) >= at
+                && let Some(later) = within(&segment)?
             {
-                let places = segment.places(segment.all_rows())?.into_iter();
-                let later = places
-                    .filter(|(offset, stamp)| stream.regressions.appended(*offset, *stamp) >= at);
-                if let Some(later) = later.map(|(offset, _)| offset).min() {
-                    return Ok(later.max(stream.first));
-                }
+                return Ok(later.max(stream.first));
             }
             low = low.max(wire::record::chunk_end(&chunk));
         } else {

@@ -20,7 +20,7 @@ use crate::storage::former::Former;
 use crate::storage::readings::Subject;
 use crate::storage::segments::plan::Sealing;
 use crate::storage::segments::{file, sealed_until};
-use crate::storage::{late, measured, state, stream};
+use crate::storage::{Storage, late, measured, state, stream};
 use crate::wire::message::Content;
 
 /// 2026-10-22T00:00:00Z, the start of a period of merged weeks.
@@ -314,6 +314,23 @@ fn a_late_device_does_not_make_a_query_of_an_earlier_time_read_the_others() {
     hub.run(Step::Seal { messages_max: 10_000 });
     let segment = stream::segment_at(&hub.replica.storage, ShardId::FIRST, offsets[1].start);
     assert_eq!(segment.expect("readable").expect("sealed").rows_measured(&times), 601..602);
+}
+
+#[test]
+fn the_end_of_a_period_is_found_without_the_file_of_its_segment() {
+    let mut hub = Hub::new();
+    for later_s in [0, 1_200, 90_000] {
+        hub.run(Step::Send { device: 0, samples: vec![(0, 1)], style: 1, later_s });
+    }
+    assert_eq!(hub.seal(), 1);
+    let storage: &dyn Storage = &hub.replica.storage;
+    let shard = ShardId::FIRST;
+    let files = Vec::from_iter(storage.files().list(shard).expect("readable"));
+    storage.files().remove(shard, &files).expect("removed");
+    let times = LogTime::default()..LogTime::new(START_MS + 600_000);
+    let offsets = late::offsets(storage, shard, &times).expect("it needs no file");
+    let bounds: Vec<_> = offsets.iter().map(|range| (range.start.get(), range.end.get())).collect();
+    assert_eq!(bounds, [(0, 4)], "two creations and two messages");
 }
 
 #[test]
