@@ -66,7 +66,8 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
 
 async fn start(traffic: Traffic, cgroup: &Cgroup) -> anyhow::Result<History> {
     let setup = NodeSetup { wrapper: cgroup.wrapper(), ..NodeSetup::default() }.sealing_soon();
-    let traffic = Traffic { sealing: Sealing::for_cache(CACHE_BYTES), ..traffic };
+    // This node would cut each unsealed hour into 720 segments a shard, and seal no new message until then.
+    let traffic = Traffic { sealing: Sealing::for_cache(CACHE_BYTES), seals_rest: true, ..traffic };
     let mut history = History::start_at(setup, traffic).await?;
     for number in 0..traffic.devices {
         let (tags, desired) = input::twin(number);

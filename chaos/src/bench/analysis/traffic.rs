@@ -34,6 +34,8 @@ pub(super) struct Traffic {
     pub(super) end: LogTime,
     pub(super) shards: u32,
     pub(super) sealing: Sealing,
+    /// Whether the last hours are sealed even in a shard that would wait for more messages.
+    pub(super) seals_rest: bool,
 }
 
 impl Traffic {
@@ -48,6 +50,7 @@ impl Traffic {
             end: floor(now(), MINUTE_MS),
             shards: SHARDS,
             sealing: Sealing::default(),
+            seals_rest: false,
         }
     }
 
