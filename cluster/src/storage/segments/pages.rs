@@ -44,11 +44,12 @@ impl Pages {
         while first < rows.end {
             let count = self.peek_next_page()?.and_then(|page| page.num_rows);
             let count = count.ok_or_else(|| general("a column has too few rows"))?;
-            if first + count <= rows.start {
+            let end = first.saturating_add(count);
+            if end <= rows.start {
                 self.skip_next_page()?;
             } else if let Some(Page::DataPage { buf, encoding, .. }) = self.get_next_page()?
                 && encoding == Encoding::BYTE_STREAM_SPLIT
-                && buf.len() == count * size_of::<i64>()
+                && count.checked_mul(size_of::<i64>()) == Some(buf.len())
             {
                 let (bytes, start) = (&buf[..], rows.start.saturating_sub(first));
                 let length = count.min(rows.end - first) - start;
@@ -59,7 +60,7 @@ impl Pages {
             } else {
                 return Err(general("a page of integers is not split into byte streams"));
             }
-            first += count;
+            first = end;
         }
         Ok(integers)
     }
