@@ -26,9 +26,12 @@ pub(super) enum Guess<'a> {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts about a file")]
 pub(super) struct Numbers {
     /// The decimal separator that the user gave.
     pub(super) decimal: Option<char>,
+    /// The user has said that `K` is a unit. The cells cannot tell: all numbers of a column may be thousands.
+    pub(super) has_kelvin: bool,
     /// Spreadsheets separate fields by semicolons where the comma is the decimal separator.
     pub(super) has_semicolons: bool,
     pub(super) has_decimal_commas: bool,
@@ -68,9 +71,11 @@ impl Numbers {
         }
         let (digits, unit) = split_unit(text);
         let is_number = |mark: char| number(digits, mark).is_some();
-        if MAGNITUDES.contains(&unit) && (is_number('.') || is_number(',')) {
+        let is_kelvin = self.has_kelvin && unit == "K";
+        if MAGNITUDES.contains(&unit) && !is_kelvin && (is_number('.') || is_number(',')) {
+            let option = if unit == "K" { "--kelvin if K is the unit" } else { "--text-column" };
             return Err(format!(
-                "{text:.40} may be abbreviated: export unformatted data, or give --text-column"
+                "{text:.40} may be abbreviated: export unformatted data, or give {option}"
             ));
         }
         let (usual, other) = if has_commas { (',', '.') } else { ('.', ',') };

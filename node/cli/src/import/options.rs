@@ -38,6 +38,9 @@ pub(super) struct Options {
     /// The decimal separator, a point or a comma. It decides what 1,234 and 1.234 mean.
     #[arg(long, value_name = "CHARACTER", value_parser = decimal)]
     pub(super) decimal: Option<char>,
+    /// Read K after a number as the unit kelvin, and not as thousands.
+    #[arg(long)]
+    pub(super) kelvin: bool,
 }
 
 fn zone(name: &str) -> Result<TimeZone, String> {

@@ -53,7 +53,8 @@ impl Table {
     pub(super) fn new(options: &Options) -> Self {
         let mut times = Times::new(options.zone.clone());
         times.format.clone_from(&options.time_format);
-        let numbers = Numbers { decimal: options.decimal, ..Numbers::default() };
+        let numbers =
+            Numbers { decimal: options.decimal, has_kelvin: options.kelvin, ..Numbers::default() };
         Self { times, numbers, units: BTreeMap::new() }
     }
 
