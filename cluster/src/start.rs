@@ -45,7 +45,6 @@ use crate::shard::shared::Shared;
 use crate::shard::states::States;
 use crate::shard::supervisor::{NodeActor, actor_name, follow_groups};
 use crate::storage::{Storage, state};
-use crate::timer_delay::TimerDelay;
 
 impl Cluster {
     /// Starts a node: its groups from the stored data, and the actors above them. `peers` and `incoming` are the two ends of
@@ -97,7 +96,7 @@ impl Cluster {
             liveness: Arc::new(Liveness::new(started)),
             moments: Arc::default(),
             search_turn: Arc::default(),
-            timer_delay: TimerDelay::default(),
+            timer_delay: Arc::default(),
             limiter: RequestLimiter::new(limits.node_requests_max, limits.node_bytes_max),
             back_ends: BackEnds::new(limits.back_end_requests, limits.node_bytes_max),
             rate_limits: RateLimits::new(
@@ -146,7 +145,8 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(heartbeat::measure_delay(shared()));
     cluster.spawn(seal::run(shared()));
     cluster.spawn(Arc::clone(&cluster.shared.history).maintain());
-    cluster.spawn(Arc::clone(&cluster.shared.history).scrub());
+    cluster
+        .spawn(Arc::clone(&cluster.shared.history).scrub(Arc::clone(&cluster.shared.timer_delay)));
     cluster.spawn(scrub::run(shared()));
     cluster.spawn(drain::run(shared()));
     cluster.spawn(full_disks::run(shared()));

@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) moments: Arc<Moments>,
-    pub(crate) timer_delay: TimerDelay,
+    pub(crate) timer_delay: Arc<TimerDelay>,
     pub(crate) live: LiveHub,
     /// Problems and delays of consumers of this node's shards.
     pub(crate) consumer_states: ConsumerStates,
