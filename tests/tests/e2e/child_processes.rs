@@ -63,7 +63,8 @@ async fn new_tank(nodes: &Nodes, device: &str) -> Result<Client> {
 async fn a_wait_for_the_decoder_is_no_silence_and_a_lost_message_is_shown() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     define_tanks(&nodes).await?;
-    let rule = ["rules", "put", "silent", "--when", "missing(level, '15s')", "--enable"];
+    // True after 15 seconds, with the time for the report of a hold.
+    let rule = ["rules", "put", "silent", "--when", "missing(level, '5s')", "--enable"];
     nodes.drover(0, &rule).await?;
     let mut gone = new_tank(&nodes, "gone").await?;
     // Without its wait, the timer of this device would expire before that of the dead one.
