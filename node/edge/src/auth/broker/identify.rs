@@ -3,6 +3,7 @@
 
 use std::future::pending;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use drover_core::definitions::Definition;
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::DeviceId;
 use drover_core::secret::Secrets;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::passwords::Passwords;
 use crate::auth::attempts::Attempts;
@@ -24,6 +25,8 @@ use crate::peer::Peer;
 
 /// A login whose lookup takes this long has its chosen password checked meanwhile, before the wait counts as a hold.
 const EARLY_CHECK_AFTER: Duration = Duration::from_secs(1);
+/// A device is held back each time that the check of its password has waited this long, as in flow control.
+const HOLD_AFTER: Duration = Duration::from_secs(2);
 
 /// The credentials of a client. Those that it has not sent are empty.
 #[derive(Clone, Copy)]
@@ -139,7 +142,7 @@ impl Authenticator {
         let proved = match claimant {
             Claimant::User(user) => {
                 let known = user.mqtt_user().and_then(|user| user.passwords.as_ref());
-                self.check_password(peer, login, known, Denied::WrongPassword).await?;
+                self.check_password(peer, login, None, known, Denied::WrongPassword).await?;
                 Proved::User(Arc::clone(user))
             }
             Claimant::Anonymous(user) => Proved::User(Arc::clone(user)),
@@ -150,7 +153,7 @@ impl Authenticator {
                     (Some(_), None) => Denied::OtherAuthentication,
                     (Some(_), Some(_)) => Denied::WrongPassword,
                 };
-                self.check_password(peer, login, known, otherwise).await?;
+                self.check_password(peer, login, device.as_deref(), known, otherwise).await?;
                 Proved::Device(proof_of(device.as_deref().ok_or(Failure::Denied(otherwise))?)?)
             }
             Claimant::Certificate(device) => {
@@ -170,10 +173,16 @@ impl Authenticator {
         &self,
         peer: &Peer,
         login: Login<'_>,
+        device: Option<&Device>,
         known: Option<&Secrets>,
         otherwise: Denied,
     ) -> Result<(), Failure> {
-        match attempt(&self.attempts, &self.passwords, peer.address, login, known).await {
+        let on_held = || {
+            if let Some(device) = device {
+                self.cluster.note_held_back(&device.id);
+            }
+        };
+        match attempt(&self.attempts, &self.passwords, peer.address, login, known, on_held).await {
             Some(true) => Ok(()),
             Some(false) => Err(Failure::Denied(otherwise)),
             None => Err(Failure::Unchecked(Error::Busy { what: "the queue of passwords".into() })),
@@ -257,16 +266,27 @@ fn passwords(device: &Device) -> Option<&Secrets> {
 }
 
 /// Like [`Passwords::check`]. It counts as failed if it is dropped, or a guesser could leave when the answer takes long.
+///
+/// `on_held` runs again and again while a password waits that may be right (P12).
 async fn attempt(
     attempts: &Attempts,
     passwords: &Passwords,
     address: IpAddr,
     login: Login<'_>,
     known: Option<&Secrets>,
+    on_held: impl Fn(),
 ) -> Option<bool> {
     let is_suspect = || attempts.is_suspect(address, &login.name(), Instant::now());
     let mut unanswered = Unanswered(Some((attempts, address, login.name())));
-    let checked = passwords.check(known, login.password, address, is_suspect).await;
+    let mut checking = pin!(passwords.check(known, login.password, address, is_suspect));
+    let checked = loop {
+        if let Ok(checked) = timeout(HOLD_AFTER, &mut checking).await {
+            break checked;
+        }
+        if known.is_some_and(|known| Guess::new(attempts, address, login).may_fit(known)) {
+            on_held();
+        }
+    };
     unanswered.0.take();
     checked
 }
@@ -318,6 +338,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_wait_for_the_check_of_a_password_is_a_hold_if_it_may_be_right() {
+        let (attempts, passwords) = (Attempts::new(1, Instant::now()), Passwords::default());
+        let chosen = Secrets { current: secret::hash("winter"), former: None };
+        let generated = Secrets { current: secret::token_hash(b"right"), former: None };
+        let login = Login { user: "kettle", password: b"winter", client_id: "" };
+        let [home, guesser] = [1, 2].map(|host: u8| IpAddr::from([10, 0, 0, host]));
+        attempts.failed(guesser, &login.name(), Instant::now());
+        let _first = passwords.turn(Holder::Hub, || false).await;
+        let _second = passwords.turn(Holder::Hub, || false).await;
+        for (address, known, is_held) in [
+            (home, Some(&chosen), true),
+            (guesser, Some(&chosen), false),
+            (home, Some(&generated), false),
+            (home, None, false),
+        ] {
+            let (began, first_hold) = (Instant::now(), OnceLock::new());
+            let on_held = || {
+                first_hold.get_or_init(|| began.elapsed());
+            };
+            assert_eq!(attempt(&attempts, &passwords, address, login, known, on_held).await, None);
+            assert_eq!(first_hold.get().is_some_and(|after| *after < 2 * HOLD_AFTER), is_held);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_guess_counts_although_its_client_leaves_before_the_answer() {
         let (now, address) = (Instant::now(), IpAddr::from([10, 0, 0, 1]));
         let (attempts, passwords) = (Attempts::new(1, now), Passwords::default());
@@ -326,7 +371,8 @@ mod tests {
         attempts.failed(address, &login.name(), now);
         for _ in 1..10 {
             assert!(!attempts.is_suspect(address, &DeviceId::encoded("other"), now));
-            assert_eq!(attempt(&attempts, &passwords, address, login, None).now_or_never(), None);
+            let checking = attempt(&attempts, &passwords, address, login, None, || {});
+            assert_eq!(checking.now_or_never(), None);
         }
         assert!(
             attempts.is_suspect(address, &DeviceId::encoded("other"), now),
