@@ -54,7 +54,8 @@ const RESTARTS_MAX: u32 = 4;
 /// How far the progress of its group can extend the deadline of a request.
 const EXTENSION_MAX: Duration = Duration::from_mins(5);
 
-/// Called again and again while a request waits at a leader that commits other entries.
+/// Called again and again while a request waits at a leader that commits other entries. For a node without a replica, any
+/// contact with the leader is enough.
 type OnHeld<'a> = &'a (dyn Fn() + Sync);
 
 /// The address of a shard in requests and announcements, whichever group holds it.
@@ -340,7 +341,7 @@ impl Router {
     }
 
     /// Completes at the deadline, or when no answer can be expected any more.
-    async fn give_up(
+    pub(crate) async fn give_up(
         &self,
         to: GroupId,
         request: &Request,
@@ -363,11 +364,17 @@ impl Router {
             if tokio::time::timeout_at(check, &mut in_vain).await.is_ok() {
                 break;
             }
-            if let Some(on_held) = on_held
-                && committed() > before
-            {
-                on_held();
-                deadline = latest.min(Instant::now() + patience);
+            if let Some(on_held) = on_held {
+                if committed() > before {
+                    on_held();
+                    deadline = latest.min(Instant::now() + patience);
+                } else if local.is_none()
+                    && let Target::Node(node) = asked
+                    && self.peers.silence(node).is_some_and(|silence| silence < UNHEARD_WAIT)
+                {
+                    // This node cannot see whether the group commits, so the deadline stays.
+                    on_held();
+                }
             }
             if Instant::now() >= deadline {
                 return Error::Timeout;

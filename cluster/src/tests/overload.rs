@@ -121,6 +121,22 @@ async fn a_message_in_flight_outlasts_its_deadline_while_its_group_commits() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_without_a_replica_reports_a_slow_message_while_it_is_in_flight() {
+    let (_pipes, nodes) = start_whole(3, |_| {}).await;
+    let (router, leader) = (&nodes[0].cluster.shared.router, nodes[1].cluster.shared.config.node);
+    let (began, first_hold) = (Instant::now(), std::sync::OnceLock::new());
+    let on_held: &(dyn Fn() + Sync) = &|| {
+        first_hold.get_or_init(|| began.elapsed());
+    };
+    let (to, request) = (address(ShardId::FIRST), Request::Change(Bytes::new()));
+    let deadline = began + Duration::from_secs(10);
+    let error = router.give_up(to, &request, None, Target::Node(leader), deadline, Some(on_held));
+    assert_eq!(error.await, Error::Timeout);
+    assert!(first_hold.get().is_some_and(|after| *after < Duration::from_secs(3)));
+    assert!(began.elapsed() < Duration::from_secs(11), "the deadline stays");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lasting_overload_raises_an_alarm_of_the_hub() {
     let (_pipes, nodes) =
         start_whole(1, |config| config.alarm_delay = Some(Duration::from_secs(8))).await;
