@@ -30,11 +30,12 @@ impl Cluster {
     }
 
     /// The same for a client that only claims to be the device. A long wait excuses the device's silence (P12), unless this node's
-    /// replica has no identity that `fits` the client's credential.
+    /// replica has no identity that `fits` the client's credential. Without a replica, it does so unless the client `is_suspect`.
     pub async fn claimed_credentials(
         &self,
         device: &DeviceId,
         fits: &(dyn Fn(&Device) -> bool + Sync),
+        is_suspect: &(dyn Fn() -> bool + Sync),
     ) -> Result<Option<Device>, Error> {
         let shard = self.shard_of(device)?;
         let claim = || {
@@ -42,8 +43,10 @@ impl Cluster {
                 self.local_store(shard).and_then(|it| state::device(it, shard, device).ok());
             match known {
                 Some(Some(identity)) if fits(&identity) => self.note_unheard(device),
-                Some(_) => {}
-                None => self.shared.flow_control.note_unchecked(shard, FamilyHash::of(device)),
+                None if !is_suspect() => {
+                    self.shared.flow_control.note_unchecked(shard, FamilyHash::of(device));
+                }
+                Some(_) | None => {}
             }
         };
         self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
@@ -146,7 +149,8 @@ impl Cluster {
             return Err(invalid("a module cannot have a password or a token"));
         }
         for token in authentication.tokens() {
-            match self.unscoped().device_with_token(token).await? {
+            // No device waits for this lookup, so it must not count as an unchecked login.
+            match self.unscoped().device_with_token(token, &|| true).await? {
                 None => self.put_hint(token, Some(device.clone())).await?,
                 Some(owner) if owner.id == *device => {}
                 Some(_) => return Err(invalid("another device has this token")),
@@ -155,9 +159,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// The device that has the token with this digest, as [`Self::credentials`] returns it.
-    pub async fn device_with_token(&self, token: [u8; 32]) -> Result<Option<Device>, Error> {
-        let Some(hinted) = self.hint(token).await? else { return Ok(None) };
+    /// The device that has the token with this digest, as [`Self::credentials`] returns it. For `is_suspect`, see [`Self::hint`].
+    pub async fn device_with_token(
+        &self,
+        token: [u8; 32],
+        is_suspect: &(dyn Fn() -> bool + Sync),
+    ) -> Result<Option<Device>, Error> {
+        let Some(hinted) = self.hint(token, is_suspect).await? else { return Ok(None) };
         let found = self.credentials(&hinted).await?;
         Ok(found.filter(|device| device.authentication.tokens().contains(&token)))
     }

@@ -9,6 +9,7 @@ use drover_core::ids::FamilyHash;
 use tokio::time::Instant;
 
 use super::history::paused_clock;
+use super::partition::held_elsewhere;
 use super::*;
 use crate::reads::streams::GetOutages;
 use crate::sessions::flow_control::Lane;
@@ -87,16 +88,43 @@ async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
     while !window.is_full() {
         turns.push(Arc::clone(&window).enter(PATIENCE, || false).await);
     }
-    assert!(timeout(wait, cluster.hint([7; 32])).await.is_err());
+    assert!(timeout(wait, cluster.hint([7; 32], &|| false)).await.is_err());
     assert!(timeout(wait, cluster.credentials_for_stranger(&pump)).await.is_err());
     assert!(cluster.local_identity(&pump).is_some());
     for (name, is_right, shards) in [("nobody", true, 0), ("pump-7", false, 0), ("pump-7", true, 1)]
     {
         let (device, fits) = (id(name), |_: &Device| is_right);
-        assert!(timeout(wait, cluster.claimed_credentials(&device, &fits)).await.is_err());
+        assert!(
+            timeout(wait, cluster.claimed_credentials(&device, &fits, &|| true)).await.is_err()
+        );
         assert_eq!(flow.unheard().len(), shards, "{name}");
     }
     assert!(flow.unheard()[&home].iter().eq([&Some(FamilyHash::of(&pump))]));
+    drop(turns);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_replica_counts_no_waiting_login_of_a_suspect() {
+    let nodes = start_in_memory(5).await;
+    let (cluster, (device, _)) = (&nodes[0].cluster, held_elsewhere(&nodes[0]).await);
+    let (home, flow) = (shard(cluster, &device), &cluster.shared.flow_control);
+    let (mut turns, wait) = (Vec::new(), Duration::from_secs(3));
+    for any in cluster.every_shard() {
+        let window = flow.window(cluster.shared.groups.group_of(any), Lane::Unproven);
+        while !window.is_full() {
+            turns.push(Arc::clone(&window).enter(PATIENCE, || false).await);
+        }
+    }
+    for has_failed in [true, false] {
+        let (fits, is_suspect) = (|_: &Device| true, || has_failed);
+        let login = cluster.claimed_credentials(&device, &fits, &is_suspect);
+        let tokens = (0..=u8::MAX).map(|byte| cluster.hint([byte; 32], &is_suspect));
+        let all = futures::future::join(login, futures::future::join_all(tokens));
+        assert!(timeout(wait, all).await.is_err());
+        let named = flow.unheard_in(home);
+        assert_eq!(named.contains(&Some(FamilyHash::of(&device))), !has_failed);
+        assert_eq!(named.contains(&None), !has_failed);
+    }
     drop(turns);
 }
 

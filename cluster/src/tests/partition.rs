@@ -153,7 +153,7 @@ async fn a_leader_does_not_take_its_own_stall_for_the_loss_of_its_quorum() {
 }
 
 /// A device whose shard has no replica on this node, and the leader of that shard.
-async fn held_elsewhere(node: &Node) -> (DeviceId, NodeId) {
+pub(super) async fn held_elsewhere(node: &Node) -> (DeviceId, NodeId) {
     let cluster = &node.cluster;
     let is_here = |device: &DeviceId| {
         cluster.shared.groups.get(GroupId::Shard(shard(cluster, device))).is_some()

@@ -391,18 +391,24 @@ impl Cluster {
     }
 
     /// The device that may have the token of this hash. Its record decides.
-    pub async fn hint(&self, hash: [u8; 32]) -> Result<Option<DeviceId>, Error> {
+    ///
+    /// Without a replica, a long wait excuses the silence of all devices (P12), unless the client `is_suspect`.
+    pub async fn hint(
+        &self,
+        hash: [u8; 32],
+        is_suspect: &(dyn Fn() -> bool + Sync),
+    ) -> Result<Option<DeviceId>, Error> {
         let shard = self.shard_of_hint(hash)?;
         let claim = || {
             let ledger = Ledger::new(&self.shared.storage, shard);
             match self.local_store(shard).and_then(|_| ledger.hint(&hash).ok()) {
                 Some(Some(device)) => self.note_unheard(&device),
-                Some(None) => {}
-                None => {
+                None if !is_suspect() => {
                     for any in self.every_shard() {
                         self.shared.flow_control.note_unheard(any, None);
                     }
                 }
+                Some(None) | None => {}
             }
         };
         self.read_unproven(shard, &claim, || self.read(shard, GetHint { hash })).await

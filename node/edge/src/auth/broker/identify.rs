@@ -109,13 +109,14 @@ impl Authenticator {
         peer: &Peer,
         login: Login<'_>,
     ) -> Result<Claimant, Error> {
+        let guess = Guess::new(&self.attempts, peer.address, login);
+        let is_suspect = || guess.is_suspect();
         if login.password.is_empty() {
             let token = secret::token_hash(login.user.as_bytes()).digest;
-            let device = self.cluster.device_with_token(token).await?.map(Box::new);
+            let device = self.cluster.device_with_token(token, &is_suspect).await?.map(Box::new);
             return Ok(device.map_or(Claimant::Unknown(Denied::UnknownToken), Claimant::Token));
         }
         let Ok(id) = login.user.parse::<DeviceId>() else { return Ok(Claimant::Password(None)) };
-        let guess = Guess::new(&self.attempts, peer.address, login);
         let fits = |device: &Device| passwords(device).is_some_and(|known| guess.may_fit(known));
         let check = Box::pin(async {
             sleep(EARLY_CHECK_AFTER).await;
@@ -127,7 +128,7 @@ impl Authenticator {
         });
         let found = tokio::select! {
             biased;
-            found = self.cluster.claimed_credentials(&id, &fits) => found,
+            found = self.cluster.claimed_credentials(&id, &fits, &is_suspect) => found,
             never = check => never,
         };
         Ok(Claimant::Password(found?.map(Box::new)))
