@@ -146,13 +146,13 @@ pub(crate) fn write_stream(
     }
     let value = wire::record::encode(&*stream);
     writes.push(Write::Put { table: Table::Group, key: keys::stream(shard), value });
-    if lists != *stored {
+    if lists == *stored {
+        // Holds that share their memory are compared at once. After a load they do not.
+        stored.holds.clone_from(&lists.holds);
+    } else {
         let value = (lists != *Outages::none()).then(|| wire::record::encode(&lists));
         writes.push(Write::set(Table::Group, keys::outages(shard), value));
         stored.clone_from(&lists);
-    } else {
-        // Holds that share their memory are compared at once. After a load they do not.
-        stored.holds.clone_from(&lists.holds);
     }
     if let Some(outages) = &mut stream.outages {
         outages.swap_lists(&mut lists);
