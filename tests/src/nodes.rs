@@ -484,13 +484,19 @@ impl Nodes {
 
     /// The id of a node's child process that runs this subcommand.
     pub fn child(&self, index: usize, command: &str) -> Option<u32> {
+        self.children(index, command)?.first().copied()
+    }
+
+    /// All such processes. `None`: the node does not run.
+    pub fn children(&self, index: usize, command: &str) -> Option<Vec<u32>> {
         let parent = format!("\nPPid:\t{}\n", self.members[index].process.as_ref()?.id());
-        fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
+        let all = fs::read_dir("/proc").ok()?.flatten().filter_map(|process| {
             let status = fs::read_to_string(process.path().join("status")).ok()?;
             let line = || fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
             let is_meant = status.contains(&parent) && line().contains(command);
             process.file_name().to_str()?.parse().ok().filter(|_| is_meant)
-        })
+        });
+        Some(all.collect())
     }
 
     pub fn process_id(&self, index: usize) -> Result<u32> {

@@ -71,9 +71,10 @@ async fn a_wait_for_the_decoder_is_no_silence_and_a_lost_message_is_shown() -> R
     let mut waiting = new_tank(&nodes, "waiting").await?;
     let _dead = new_tank(&nodes, "dead").await?;
 
-    let decoder = nodes.child(0, DECODER_COMMAND).context("no decoder")?;
-    let decoder = Pid::from_raw(decoder.cast_signed()).context("no process")?;
-    kill_process(decoder, Signal::STOP)?;
+    // Trials of codecs have a decoder of their own.
+    let decoders = nodes.children(0, DECODER_COMMAND).context("no node")?;
+    let decoders = decoders.iter().filter_map(|id| Pid::from_raw(id.cast_signed()));
+    decoders.clone().try_for_each(|decoder| kill_process(decoder, Signal::STOP))?;
     waiting.begin(Publish::new("tanks/waiting", [2_u8])).await?;
     gone.send(Publish::new("tanks/gone", [2_u8]).qos(0)).await?;
     drop(gone);
@@ -87,8 +88,10 @@ async fn a_wait_for_the_decoder_is_no_silence_and_a_lost_message_is_shown() -> R
     let trace = nodes.drover(0, &["messages", "trace", "--device", "gone"]).await?;
     assert!(trace.contains("QoS 0 may be lost"), "{trace}");
 
-    // The node replaces a decoder that stays silent for long, so this one may be gone.
-    kill_process(decoder, Signal::CONT).ok();
+    // The node replaces a decoder that stays silent for long, so it may be gone.
+    for decoder in decoders {
+        kill_process(decoder, Signal::CONT).ok();
+    }
     waiting.expect(broker::Kind::Puback).await?;
     Ok(())
 }
