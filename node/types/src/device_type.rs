@@ -48,6 +48,8 @@ pub struct Type {
     pub settings: Object,
     pub push_target: Option<PushTarget>,
     pub children: Option<Children>,
+    /// It has paths into the decoded JSON for samples, times or tags.
+    pub(crate) names_samples: bool,
     /// Stored with each message that it reads.
     pub(crate) etags: Option<Arc<str>>,
 }
@@ -107,6 +109,9 @@ impl Type {
             settings: members.object("settings")?.cloned().unwrap_or_default(),
             push_target: PushTarget::of(document)?,
             children: children.transpose()?,
+            names_samples: ["samples", "time", "tagList"]
+                .iter()
+                .any(|key| document.contains_key(*key)),
             etags: None,
         };
         read.check().map(|()| read)

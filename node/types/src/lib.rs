@@ -20,6 +20,7 @@ mod javascript;
 pub mod keys;
 mod member;
 pub mod metrics;
+mod naming;
 mod posts;
 mod push_target;
 mod rows;

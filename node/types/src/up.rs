@@ -6,6 +6,7 @@ use bytes::Bytes;
 use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::broker::topic::check_topic;
 use drover_core::document::{self, Object, Value};
+use drover_core::ids::LogTime;
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::Datum;
 use drover_core::query::routing::{Condition, Message, System};
@@ -15,6 +16,7 @@ use crate::device_type::Type;
 use crate::formats::{Context, Decoders, Format, Input};
 use crate::keys;
 use crate::metrics::DECODE_ERRORS;
+use crate::naming;
 use crate::rows::{CHILD, Faults, ID, NAME, Target, UpRow};
 use crate::template::Captures;
 
@@ -22,7 +24,7 @@ use crate::template::Captures;
 pub const PORT: &str = "fPort";
 const ERROR_CHARACTERS_MAX: usize = 256;
 /// As for a packet of MQTT.
-const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 /// What a publication means.
 #[derive(Debug, Clone, Default)]
@@ -58,6 +60,8 @@ struct Fit<'a> {
     row: &'a UpRow,
     captures: Captures<'a>,
     input: Input<'a>,
+    /// `None`: the type itself says where the samples and their times are.
+    received: Option<LogTime>,
 }
 
 impl<'a> Input<'a> {
@@ -97,7 +101,8 @@ impl Decoders {
         let mut last: Option<(&Format, Body)> = None;
         for (index, row) in kind.up.iter().enumerate() {
             let Some(captures) = row.topic.read(input.topic) else { continue };
-            let fit = Fit { row, captures, input };
+            let received = (!kind.names_samples).then_some(context.now);
+            let fit = Fit { row, captures, input, received };
             if row.when.as_ref().is_some_and(|it| !it.needs_body && !fit.holds(it, &mut None)) {
                 continue;
             }
@@ -194,7 +199,8 @@ impl Fit<'_> {
         }
         let has_readings = row.goes_to(Target::Readings);
         if let Some(json) = body.json.filter(|_| has_readings || row.goes_to(Target::Reported)) {
-            let decoded = Decoders::body(self.named(json), self.input.payload)?;
+            let named = naming::named(&self.path(), json, self.received)?;
+            let decoded = Decoders::body(named, self.input.payload)?;
             up.meaning = Meaning { decoded, has_readings, ..Meaning::default() };
         }
         Ok(up)
@@ -238,25 +244,8 @@ impl Fit<'_> {
         }
     }
 
-    fn named(&self, json: Bytes) -> Bytes {
-        let path = self.path();
-        if path.is_empty() {
-            return json;
-        }
-        let mut named = Vec::with_capacity(self.input.topic.len() + json.len() + 16);
-        for key in &path {
-            named.push(b'{');
-            serde_json::to_writer(&mut named, key).expect("memory does not fail");
-            named.push(b':');
-        }
-        named.extend_from_slice(&json);
-        named.resize(named.len() + path.len(), b'}');
-        named.into()
-    }
-
     fn patch(&self, value: Value) -> Object {
-        let around = |value: Value, key: String| Value::Object([(key, value)].into());
-        let mut state = state(self.path().into_iter().rev().fold(value, around));
+        let mut state = state(naming::nested(&self.path(), value));
         if !self.row.report.is_empty() {
             let all = std::mem::take(&mut state);
             for member in &self.row.report {
@@ -350,7 +339,6 @@ fn presence(value: &Value) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use drover_core::ids::LogTime;
     use drover_core::json::parse_object;
 
     use super::*;

@@ -4,6 +4,7 @@ use anyhow::Result;
 use drover_base::clock::unix_ms;
 use drover_chaos::http::metric;
 use drover_tests::clients::Device;
+use drover_tests::clients::broker::{self, Client};
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
 use serde_json::json;
@@ -60,5 +61,20 @@ async fn a_sample_that_is_sent_again_counts_once_and_both_messages_stay() -> Res
     assert_eq!(ask(&nodes, SUMS).await?, "20,20,9");
     let chart = run(&nodes, 0, "readings tap litres --since 1h --every 10m").await?;
     assert_eq!(chart.iter().filter_map(|bucket| bucket["count"].as_u64()).sum::<u64>(), 4);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sample_on_a_topic_with_a_name_keeps_its_time_and_counts_once() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let login = broker::create_device(&nodes, "tap", "generic").await?;
+    let mut tap = Client::connect(nodes.mqtt(0), &login).await?;
+    let sample = json!({ "ts": unix_ms() - 3_600_000, "litres": 5 }).to_string();
+    for _ in 0..2 {
+        tap.publish("tap/flow", sample.clone()).await?;
+    }
+    let earlier = "SELECT name, sum(value) FROM readings \
+        WHERE time < now() - interval '30 minutes' GROUP BY name";
+    assert_eq!(ask(&nodes, earlier).await?, "flow.litres,5");
     Ok(())
 }
