@@ -28,6 +28,8 @@ const FORMATS: &[&str] = &[
     "%d-%b-%y %H:%M:%S%.f",
 ];
 pub(super) const NO_ZONE: &str = "give --zone, such as --zone Europe/Berlin or --zone UTC";
+const WRONG_DIRECTION: &str = "the lines before it begin in the hour that occurs twice when summer time ends, \
+    and may have been misdated by an hour: sort the file with the oldest line first";
 
 /// The device, and the name of the reading if each line has only one.
 pub(super) type Series<'a> = (&'a str, &'a str);
@@ -37,15 +39,24 @@ type Parsed = (DateTime, Option<Offset>);
 pub(super) struct Times {
     pub(super) zone: Option<TimeZone>,
     pub(super) format: Option<String>,
-    /// The last time of each series that lay in a repeated hour, and whether the series descends.
-    repeated: BTreeMap<(String, String), (Timestamp, bool)>,
-    /// The last local time outside a repeated hour, and whether the times rose to it.
-    last: Option<(Timestamp, bool)>,
+    /// The last local time of each series.
+    last: BTreeMap<(String, String), Last>,
+    /// Whether the series that last showed a direction has its newest line first.
+    descends: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Last {
+    time: Timestamp,
+    /// In a repeated hour: whether the series is read as descending.
+    descends: Option<bool>,
+    /// The series began in this repeated hour, so its direction is assumed.
+    is_assumed: bool,
 }
 
 impl Times {
     pub(super) fn new(zone: Option<TimeZone>) -> Self {
-        Self { zone, format: None, repeated: BTreeMap::new(), last: None }
+        Self { zone, format: None, last: BTreeMap::new(), descends: false }
     }
 
     pub(super) fn of_value(
@@ -104,7 +115,8 @@ impl Times {
     }
 
     /// When summer time ends, an hour occurs twice. A time that does not follow the one before is in the second.
-    /// A file with the newest line first enters that hour from above, and so begins with the second.
+    /// A series with the newest line first enters that hour from above, and so begins with the second.
+    /// A series that begins in that hour takes the direction of the series before it. It is an error if it leaves the other way.
     pub(super) fn of_local(
         &mut self,
         local: DateTime,
@@ -112,27 +124,38 @@ impl Times {
     ) -> Result<LogTime, String> {
         let zone = self.zone.as_ref().ok_or_else(|| format!("its time has no zone: {NO_ZONE}"))?;
         let meanings = zone.to_ambiguous_timestamp(local);
-        let mut time = meanings.compatible().map_err(|error| error.to_string())?;
-        if meanings.is_ambiguous()
-            && let Ok(later) = meanings.later()
-        {
-            let key = (series.0.to_owned(), series.1.to_owned());
-            let repeated_hour = later.duration_since(time);
-            let is_near =
-                |(last, _): &(Timestamp, bool)| last.duration_since(time).abs() < repeated_hour * 2;
-            let is_from_above = self.last.is_some_and(|(last, rose)| last > later && !rose);
-            let (is_second, descends) = match self.repeated.get(&key).copied().filter(is_near) {
-                None => (is_from_above, is_from_above),
-                Some((last, false)) => (time <= last, false),
-                Some((last, true)) => (later < last, true),
-            };
-            if is_second {
-                time = later;
+        let first = meanings.compatible().map_err(|error| error.to_string())?;
+        let second = meanings.later().unwrap_or(first);
+        let key = (series.0.to_owned(), series.1.to_owned());
+        let last = self.last.get(&key).copied();
+        if first == second {
+            self.last.insert(key, Last { time: first, descends: None, is_assumed: false });
+            if let Some(last) = last.filter(|last| last.time != first) {
+                self.descends = first < last.time;
+                if last.is_assumed && last.descends != Some(self.descends) {
+                    return Err(WRONG_DIRECTION.to_owned());
+                }
             }
-            self.repeated.insert(key, (time, descends));
-        } else if self.last.is_none_or(|(last, _)| last != time) {
-            self.last = Some((time, self.last.is_some_and(|(last, _)| last < time)));
+            return since_1970(first);
         }
+        let repeated_hour = second.duration_since(first);
+        let is_near = |last: &Last| last.time.duration_since(first).abs() < repeated_hour * 2;
+        let (descends, is_assumed) = match last {
+            None => (self.descends, true),
+            Some(last) => match last.descends.filter(|_| is_near(&last)) {
+                Some(descends) => (descends, last.is_assumed),
+                None => (last.time > second, false),
+            },
+        };
+        let is_second =
+            last.map_or(
+                descends,
+                |last| {
+                    if descends { second < last.time } else { first <= last.time }
+                },
+            );
+        let time = if is_second { second } else { first };
+        self.last.insert(key, Last { time, descends: Some(descends), is_assumed });
         since_1970(time)
     }
 }
@@ -213,5 +236,33 @@ mod tests {
         for text in ["", "17", "20261025", "noon", "1969-12-31T23:59:59Z", "2026-10-25 02:30"] {
             Times::new(None).of_text(text, ("a", "")).expect_err(text);
         }
+    }
+
+    /// The minutes after 00:00 UTC at which the lines are dated, on the day when summer time ends in Berlin.
+    fn night(lines: &[(&str, &str)]) -> Vec<Result<u64, String>> {
+        const MIDNIGHT: LogTime = LogTime::new(1_792_886_400_000);
+        let mut times = Times::new(TimeZone::get("Europe/Berlin").ok());
+        let mut date = |&(device, time): &(&str, &str)| {
+            let time = times.of_text(&format!("2026-10-25 {time}"), (device, ""))?;
+            Ok(time.since_ms(MIDNIGHT) / 60_000)
+        };
+        lines.iter().map(&mut date).collect()
+    }
+
+    #[test]
+    fn a_device_that_begins_in_the_repeated_hour_has_the_direction_of_the_others() {
+        // From the last line of `a` to the only one of `b`, the times fall.
+        let rising = [("a", "04:00"), ("a", "05:00"), ("b", "03:30")];
+        let lines = [("c", "02:30"), ("c", "02:15"), ("c", "03:00")];
+        assert_eq!(night(&[rising, lines].concat()), [180, 240, 150, 30, 75, 120].map(Ok));
+        let falling = [("a", "04:00"), ("a", "03:00"), ("b", "05:00")];
+        let lines = [("c", "02:15"), ("c", "02:30"), ("c", "01:59")];
+        assert_eq!(night(&[falling, lines].concat()), [180, 120, 240, 75, 30, 0].map(Ok));
+    }
+
+    #[test]
+    fn a_file_that_begins_in_the_repeated_hour_and_falls_is_reported() {
+        let dated = night(&[("a", "02:30"), ("a", "02:00"), ("a", "01:30"), ("a", "01:00")]);
+        assert_eq!(dated[2..], [Err(WRONG_DIRECTION.to_owned()), Ok(0)]);
     }
 }
