@@ -62,4 +62,4 @@ pub use error::Error;
 pub use hub::Cluster;
 /// The version of the protocol between nodes.
 pub use peers::PEER_FORMAT;
-pub use raft::timer_coalescing::align_down;
+pub use raft::timer_coalescing::poll_deadline;

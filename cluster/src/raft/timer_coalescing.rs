@@ -1,13 +1,18 @@
 //! Timer coalescing: times are aligned to a grid. Work that a node does at the same moment shares one wake-up, one frame to each
 //! peer and one fsync.
 
+use std::pin::Pin;
 use std::sync::LazyLock;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use openraft::async_runtime::Instant as _;
 use openraft_rt_tokio::TokioInstant;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval_at, sleep};
+
+/// A timer is postponed to a multiple of this, so that the thread wakes once for the timers of many connections.
+const TIMER_GRID: Duration = Duration::from_secs(1);
 
 /// The start of the grid.
 pub(super) static ORIGIN: LazyLock<TokioInstant> = LazyLock::new(TokioInstant::now);
@@ -24,8 +29,28 @@ pub(super) fn interval_aligned(period: Duration) -> Interval {
     ticks
 }
 
+/// Ready when the deadline has passed. The timer follows a later deadline in steps of one second. So a busy connection does
+/// not reset it for each packet, and a former deadline does not wake a quiet one.
+pub fn poll_deadline(
+    mut timer: Pin<&mut Sleep>,
+    deadline: Instant,
+    context: &mut Context<'_>,
+) -> Poll<()> {
+    if deadline < timer.deadline() {
+        timer.as_mut().reset(deadline);
+    } else if deadline >= timer.deadline() + TIMER_GRID {
+        timer.as_mut().reset(align_down(TIMER_GRID, deadline));
+    }
+    ready!(timer.as_mut().poll(context));
+    if deadline <= Instant::now() {
+        return Poll::Ready(());
+    }
+    timer.as_mut().reset(deadline);
+    timer.poll(context)
+}
+
 /// The last multiple of `period` on the grid that is not after `deadline`. For a timer that may fire early.
-pub fn align_down(period: Duration, deadline: Instant) -> Instant {
+fn align_down(period: Duration, deadline: Instant) -> Instant {
     let ahead = deadline.saturating_duration_since(Instant::now());
     let excess = period.saturating_sub(until_line(period, ahead));
     deadline.checked_sub(excess).unwrap_or(deadline)
@@ -58,7 +83,25 @@ pub(crate) fn align_up(period: Duration, time: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::pin::pin;
+
+    use tokio::time::sleep_until;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_postponed_deadline_wakes_its_connection_only_when_it_has_passed() {
+        let begun = Instant::now();
+        let mut timer = pin!(sleep_until(begun + Duration::from_secs(90)));
+        let (deadline, mut polls) = (begun + Duration::from_secs(150), 0_u32);
+        poll_fn(|context| {
+            polls += 1;
+            poll_deadline(timer.as_mut(), deadline, context)
+        })
+        .await;
+        assert_eq!((polls, begun.elapsed().as_secs()), (2, 150));
+    }
 
     #[test]
     fn loops_that_pause_at_different_times_wake_together_and_never_spin() {

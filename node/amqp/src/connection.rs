@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use drover_base::client_log::{self, Who};
+use drover_cluster::poll_deadline;
 use drover_edge::peer::Peer;
 use metrics::{counter, gauge};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
@@ -194,14 +195,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Connection<S> {
         written > 0
     }
 
-    /// The timer is reset only when it fires or the deadline becomes earlier, so that a busy connection does not reset it for
-    /// each frame.
     fn check_time(&mut self, context: &mut Context<'_>) -> bool {
         let deadline = self.client.transport.lock().deadline().min(self.next_check);
-        if deadline < self.timer.deadline() {
-            self.timer.as_mut().reset(deadline);
-        }
-        if self.timer.as_mut().poll(context).is_pending() {
+        if poll_deadline(self.timer.as_mut(), deadline, context).is_pending() {
             return false;
         }
         let now = Instant::now();
@@ -217,7 +213,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Connection<S> {
         let mut transport = self.client.transport.lock();
         transport.excuse_stall(now);
         transport.handle_time(now);
-        self.timer.as_mut().reset(transport.deadline().min(self.next_check));
         true
     }
 

@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use drover_base::client_log::{self, Who};
 use drover_cluster::Error;
 use drover_cluster::hub::session::Session as ClusterSession;
+use drover_cluster::poll_deadline;
 use drover_cluster::sessions::Turn;
 use drover_core::delivery::Delivery;
 use drover_core::ids::CallId;
@@ -31,7 +32,7 @@ use super::context::ServerContext;
 use super::login::Refused;
 use super::metrics::Meters;
 use super::session::{Claim, Fault, Now, Opened, Outcome, Outgoing, Request, Session};
-use super::socket::{Socket, Stream, advance, poll_deadline};
+use super::socket::{Socket, Stream, advance};
 use super::status::close_reason;
 
 /// An answer from the cluster.

@@ -10,9 +10,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use drover_cluster::align_down;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::{Instant, Sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::trace;
 
 /// Bytes in one read: about 80 messages of 200 bytes.
@@ -26,9 +25,6 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
 /// Time for a client to read the last packets and close its side.
 const LINGER_MAX: Duration = Duration::from_secs(1);
-
-/// A timer is postponed to a multiple of this, so that the thread wakes once for the timers of many connections.
-const TIMER_GRID: Duration = Duration::from_secs(1);
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
@@ -191,46 +187,9 @@ pub(crate) fn advance<C>(
     }
 }
 
-/// Ready when the deadline has passed. The timer follows a later deadline in steps of [`TIMER_GRID`]. So a busy connection does
-/// not reset it for each packet, and a former deadline does not wake a quiet one.
-pub(crate) fn poll_deadline(
-    mut timer: Pin<&mut Sleep>,
-    deadline: Instant,
-    context: &mut Context<'_>,
-) -> Poll<()> {
-    if deadline < timer.deadline() {
-        timer.as_mut().reset(deadline);
-    } else if deadline >= timer.deadline() + TIMER_GRID {
-        timer.as_mut().reset(align_down(TIMER_GRID, deadline));
-    }
-    ready!(timer.as_mut().poll(context));
-    if deadline <= Instant::now() {
-        return Poll::Ready(());
-    }
-    timer.as_mut().reset(deadline);
-    timer.poll(context)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
-    use tokio::time::sleep_until;
-
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_postponed_deadline_wakes_its_connection_only_when_it_has_passed() {
-        let begun = Instant::now();
-        let mut timer = pin!(sleep_until(begun + Duration::from_secs(90)));
-        let (deadline, mut polls) = (begun + Duration::from_secs(150), 0_u32);
-        poll_fn(|context| {
-            polls += 1;
-            poll_deadline(timer.as_mut(), deadline, context)
-        })
-        .await;
-        assert_eq!((polls, begun.elapsed().as_secs()), (2, 150));
-    }
 
     /// Numbers of pings and of their replies.
     struct Flood {

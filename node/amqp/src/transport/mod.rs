@@ -103,6 +103,8 @@ pub struct Transport {
     heartbeat: Option<Duration>,
     peer_frame_bytes: usize,
     heard: Instant,
+    /// The hub was not reading at the last frame or the last check of the time. So frames may wait unread.
+    was_paused: bool,
     /// When the socket last took bytes.
     wrote: Instant,
     /// Since when the socket has taken nothing of the output.
@@ -137,6 +139,7 @@ impl Transport {
             heartbeat: None,
             peer_frame_bytes: FRAME_BYTES_MIN as usize,
             heard: now,
+            was_paused: false,
             wrote: now,
             stalled: None,
             sessions: BTreeMap::new(),
@@ -224,6 +227,9 @@ impl Transport {
                 Ok(count) => (used, self.heard) = (used + count, now),
                 Err(error) => self.close(Some(error)),
             }
+        }
+        if used > 0 {
+            self.was_paused = !self.wants_input();
         }
         used
     }
@@ -403,10 +409,12 @@ impl Transport {
 
     pub fn handle_time(&mut self, now: Instant) {
         let seconds = self.idle_timeout.as_secs();
-        if self.is_full() || self.phase == Phase::Login {
-            // While the hub is not reading, silence is not the client's fault.
+        let is_paused = !self.wants_input();
+        if is_paused || self.was_paused {
+            // While the hub is not reading, silence is not the client's fault. The pause may have ended only just now.
             self.heard = now;
         }
+        self.was_paused = is_paused;
         if self.next_heartbeat().is_some_and(|due| now >= due) {
             self.output.extend(HEARTBEAT);
         }

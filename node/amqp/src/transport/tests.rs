@@ -269,3 +269,25 @@ fn the_hub_sends_heartbeats_and_closes_a_silent_connection() {
     peer.transport.handle_time(peer.now + IDLE);
     assert_eq!(peer.transport.failure().map(|it| it.condition), Some(Condition::ResourceLimit));
 }
+
+#[test]
+fn a_client_is_not_idle_while_the_hub_does_not_read_it() {
+    for checks_while_full in 0..3_u32 {
+        let mut peer = Peer::begun(10);
+        peer.transport.set_limits(Limits { held_bytes: 2_000, ..Limits::STRANGER });
+        let link = peer.attach(0, RECEIVE);
+        (0..2).for_each(|delivery| peer.transfer(0, delivery, false, &[0; 1000]));
+        for _ in 0..checks_while_full {
+            peer.now += IDLE;
+            peer.transport.handle_time(peer.now);
+        }
+        peer.now += IDLE;
+        for message in peer.transport.take_messages(link) {
+            peer.transport.settle(link, message.receipt, None);
+        }
+        peer.transport.handle_time(peer.now);
+        assert!(!peer.transport.is_closed(), "the hub has not read the socket again yet");
+        peer.transport.handle_time(peer.now + IDLE);
+        assert!(peer.transport.is_closed(), "the client is silent");
+    }
+}

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 
 use drover_base::client_log;
 use drover_cluster::hub::session::Session as ClusterSession;
+use drover_cluster::poll_deadline;
 use drover_edge::auth::Revocation;
 use drover_edge::auth::broker::Rights;
 use drover_edge::peer::Peer;
@@ -28,7 +29,7 @@ use crate::context::ServerContext;
 use crate::metrics::Meters;
 use crate::packets::{self, Encoder, Reason, Reply};
 use crate::session::Now;
-use crate::socket::{OUTPUT_BYTES_MAX, Socket, Stream, advance, poll_deadline};
+use crate::socket::{OUTPUT_BYTES_MAX, Socket, Stream, advance};
 use crate::status;
 
 /// A connection remembers this many denied filters, each of at most this size.
