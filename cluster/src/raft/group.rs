@@ -178,12 +178,35 @@ impl Group {
 
     /// Proposes one entry (an encoded `GroupEntry` or `MetaEntry`) and waits until it is applied here.
     pub async fn propose(&self, entry: Bytes) -> Result<Response, Error> {
+        self.run_proposal(entry, |proposal| self.write(proposal)).await
+    }
+
+    /// Like [`Self::propose`], for a leader that serves. If another leader replaces the entry, the error is `NotLeader` once that
+    /// is final. The caller must limit the wait, because a replica without contact never learns it.
+    pub(crate) async fn propose_in_term(self, entry: Bytes) -> Result<Response, Error> {
+        let before = self.inner.raft.watch_apply_progress().get().max(*self.inner.written.lock());
+        let before = before.ok_or(Error::NotLeader { leader: None })?;
+        self.run_proposal(entry, |proposal| self.write_after(before, proposal)).await
+    }
+
+    /// Refuses an entry during a hand-over. Otherwise it measures the write, and a hand-over waits for it.
+    async fn run_proposal<F: Future<Output = Result<Response, Error>>>(
+        &self,
+        entry: Bytes,
+        write: impl FnOnce(Proposal) -> F,
+    ) -> Result<Response, Error> {
         let Ok(_under_way) = self.inner.under_way.try_read() else {
             return Err(Error::NotLeader { leader: None });
         };
         let started = tokio::time::Instant::now();
         self.inner.meter.count(entry.len());
-        let written = self.inner.raft.client_write(Proposal(entry)).await;
+        let response = write(Proposal(entry)).await?;
+        metrics::proposed(started.elapsed());
+        Ok(response)
+    }
+
+    async fn write(&self, proposal: Proposal) -> Result<Response, Error> {
+        let written = self.inner.raft.client_write(proposal).await;
         let response = written.map_err(|error| match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
                 Error::NotLeader { leader: to.leader_id.map(ReplicaId::node) }
@@ -192,29 +215,19 @@ impl Group {
             RaftError::APIError(_) => Error::Unknown,
             RaftError::Fatal(fatal) => self.stopped(&fatal),
         })?;
-        metrics::proposed(started.elapsed());
         Ok(response.data)
     }
 
-    /// Like [`Self::propose`], for a leader that serves. If another leader replaces the entry, the error is `NotLeader` once that
-    /// is final. The caller must limit the wait, because a replica without contact never learns it.
-    pub(crate) async fn propose_in_term(self, entry: Bytes) -> Result<Response, Error> {
+    /// The entry gets the term of `before` and a higher index, or it is refused.
+    async fn write_after(&self, before: LogId, proposal: Proposal) -> Result<Response, Error> {
         let Inner { raft, written, .. } = &*self.inner;
-        let before = raft.watch_apply_progress().get().max(*written.lock());
-        let (Some(before), Ok(_under_way)) = (before, self.inner.under_way.try_read()) else {
-            return Err(Error::NotLeader { leader: None });
-        };
-        let started = tokio::time::Instant::now();
-        self.inner.meter.count(entry.len());
         let (responder, answer) =
             OneshotResponder::<TypeConfig, ClientWriteResult<TypeConfig>>::new_pair();
-        // The entry gets the term of `before` and a higher index, or it is refused.
-        let write = raft.write(Proposal(entry)).with_leader(before.leader_id).responder(responder);
+        let write = raft.write(proposal).with_leader(before.leader_id).responder(responder);
         write.await.map_err(|fatal| self.stopped(&fatal))?;
         let to = match answer.await {
             Ok(Ok(response)) => {
                 *written.lock() = Some(response.log_id);
-                metrics::proposed(started.elapsed());
                 return Ok(response.data);
             }
             Ok(Err(ClientWriteError::ForwardToLeader(to))) => to,
