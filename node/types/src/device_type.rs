@@ -18,6 +18,7 @@ use drover_core::ids::DeviceId;
 
 use crate::codec::Codecs;
 use crate::formats::Format;
+use crate::naming::Times;
 use crate::push_target::PushTarget;
 use crate::rows::{
     DownRow, Expects, Target, UpRow, all_parsed, all_read, check_count, parsed, within,
@@ -48,8 +49,7 @@ pub struct Type {
     pub settings: Object,
     pub push_target: Option<PushTarget>,
     pub children: Option<Children>,
-    /// It has paths into the decoded JSON for samples, times or tags.
-    pub(crate) names_samples: bool,
+    pub(crate) times: Times,
     /// Stored with each message that it reads.
     pub(crate) etags: Option<Arc<str>>,
 }
@@ -109,9 +109,7 @@ impl Type {
             settings: members.object("settings")?.cloned().unwrap_or_default(),
             push_target: PushTarget::of(document)?,
             children: children.transpose()?,
-            names_samples: ["samples", "time", "tagList"]
-                .iter()
-                .any(|key| document.contains_key(*key)),
+            times: Times::of(document),
             etags: None,
         };
         read.check().map(|()| read)

@@ -16,7 +16,7 @@ use crate::device_type::Type;
 use crate::formats::{Context, Decoders, Format, Input};
 use crate::keys;
 use crate::metrics::DECODE_ERRORS;
-use crate::naming;
+use crate::naming::{self, Times};
 use crate::rows::{CHILD, Faults, ID, NAME, Target, UpRow};
 use crate::template::Captures;
 
@@ -24,7 +24,7 @@ use crate::template::Captures;
 pub const PORT: &str = "fPort";
 const ERROR_CHARACTERS_MAX: usize = 256;
 /// As for a packet of MQTT.
-pub(crate) const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 /// What a publication means.
 #[derive(Debug, Clone, Default)]
@@ -60,8 +60,8 @@ struct Fit<'a> {
     row: &'a UpRow,
     captures: Captures<'a>,
     input: Input<'a>,
-    /// `None`: the type itself says where the samples and their times are.
-    received: Option<LogTime>,
+    times: Times,
+    received: LogTime,
 }
 
 impl<'a> Input<'a> {
@@ -101,8 +101,8 @@ impl Decoders {
         let mut last: Option<(&Format, Body)> = None;
         for (index, row) in kind.up.iter().enumerate() {
             let Some(captures) = row.topic.read(input.topic) else { continue };
-            let received = (!kind.names_samples).then_some(context.now);
-            let fit = Fit { row, captures, input, received };
+            let times = if row.goes_to(Target::Readings) { kind.times } else { Times::Ignored };
+            let fit = Fit { row, captures, input, times, received: context.now };
             if row.when.as_ref().is_some_and(|it| !it.needs_body && !fit.holds(it, &mut None)) {
                 continue;
             }
@@ -199,7 +199,7 @@ impl Fit<'_> {
         }
         let has_readings = row.goes_to(Target::Readings);
         if let Some(json) = body.json.filter(|_| has_readings || row.goes_to(Target::Reported)) {
-            let named = naming::named(&self.path(), json, self.received)?;
+            let named = naming::named(&self.path(), json, self.times, self.received)?;
             let decoded = Decoders::body(named, self.input.payload)?;
             up.meaning = Meaning { decoded, has_readings, ..Meaning::default() };
         }

@@ -272,7 +272,7 @@ impl Reader<'_> {
 }
 
 /// The members that may hold a time, in the order of preference.
-fn time_members(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
+pub fn time_members(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
     TIME_KEYS.into_iter().flat_map(move |name| {
         object
             .iter()
