@@ -240,10 +240,14 @@ async fn a_waiting_position_delays_no_alarm() {
     let stream =
         || state::stream(&*cluster.shared.storage, shard(cluster, &pump)).expect("readable");
     until("the rules begin", async || stream().rules.next.is_some()).await;
-    let content = Content { body: Bytes::from(r#"{"n":2}"#), ..Content::default() };
-    session.append(vec![content.encode()]).await.expect("stored");
+    let content = |body: &'static str| Content { body: Bytes::from(body), ..Content::default() };
+    session.append(vec![content(r#"{"n":2}"#).encode()]).await.expect("stored");
+    let sent = Instant::now();
+    // The timer allows ten seconds for the report of a hold. Another message moves the position in its last second.
+    sleep(Duration::from_secs(10)).await;
+    session.append(vec![content(r#"{"other":1}"#).encode()]).await.expect("stored");
     let before = stream().next;
-    sleep(Duration::from_millis(1_090)).await;
+    sleep(Duration::from_millis(11_090).saturating_sub(sent.elapsed())).await;
     assert!(stream().next > before, "the alarm is not in the stream");
 }
 

@@ -124,6 +124,7 @@ async fn a_replay_does_not_compare_old_messages_with_a_new_twin() {
     hub.define("other", "t > 99").await;
     hub.send_each_second(3, r#"{"t":5}"#).await;
     assert!(hub.causes().is_empty());
+    hub.send_each_second(10, r#"{"t":5}"#).await;
     until("the alarm", async || !hub.causes().is_empty()).await;
 }
 

@@ -59,15 +59,20 @@ impl From<LogTime> for Moment<'_> {
 }
 
 impl Moment<'_> {
-    /// When a value has lasted for a length, in the time of the device. Unless a sample has shown that, an outage postpones it:
-    /// the hub may have missed a change.
+    /// When a value has lasted for a length, in the time of the device. Unless a sample has shown that, it follows from silence:
+    /// a change may be waiting at a node, or the hub may have missed it in an outage.
     fn lasted(self, since: LogTime, length_ms: u64) -> LogTime {
         let due = since.plus_ms(length_ms);
         if due <= self.latest {
             return due;
         }
         let in_log = LogTime::new(since.get().saturating_add_signed(i64::from(self.lag_s) * 1_000));
-        since.plus_ms(self.outages.deadline(in_log, length_ms).since_ms(in_log))
+        since.plus_ms(self.outages.silence_deadline(in_log, length_ms).since_ms(in_log))
+    }
+
+    /// The time of the device up to which a count is complete. A later sample may wait at a node that has not reported it yet.
+    fn complete_until(self) -> LogTime {
+        self.time.minus_ms(REPORT_MS_MAX).max(self.latest)
     }
 }
 
@@ -293,6 +298,9 @@ impl<N> Window<N> {
             | State::Constant { .. }
             | State::Rate(_)
             | State::Latest(_) => Datum::Undefined,
+            State::Numbers(numbers) if self.function == Function::Count => {
+                numbers.value(self.function, self.part_ms(), moment.complete_until())
+            }
             State::Numbers(numbers) => numbers.value(self.function, self.part_ms(), at),
             State::Baseline(baseline) => Datum::truth(baseline.finding.is_unusual()),
         }
@@ -300,7 +308,7 @@ impl<N> Window<N> {
 
     /// How far back its samples matter.
     pub(super) fn reach_ms(&self) -> u64 {
-        self.length_ms + if self.function == Function::Missing { REPORT_MS_MAX } else { 0 }
+        self.length_ms + if self.function.takes_numbers() { 0 } else { REPORT_MS_MAX }
     }
 
     /// Why the value is true, for functions whose reasons are not in the condition.
@@ -343,8 +351,9 @@ impl<N> Window<N> {
             }
             // Of the others, only the count means something while nothing comes.
             State::Numbers(numbers) if self.function == Function::Count => {
-                let oldest = numbers.present(self.part_ms(), at).next();
-                oldest.map(|oldest| LogTime::new((oldest + PARTS as u64) * self.part_ms()))
+                let oldest = numbers.present(self.part_ms(), moment.complete_until()).next();
+                let leaves = oldest.map(|it| LogTime::new((it + PARTS as u64) * self.part_ms()));
+                leaves.map(|it| it.plus_ms(REPORT_MS_MAX))
             }
             State::Numbers(_) => None,
         };

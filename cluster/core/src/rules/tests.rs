@@ -141,14 +141,14 @@ fn time_alone_raises_escalates_and_clears() {
     let members = [("when", "t > 8 for '10s'"), ("until", "missing(t, '100s')"), escalation];
     let mut test = Test::new(&members, false);
     test.choose("{}", NOTHING);
-    assert_eq!(test.all("0 {t:9}, 5 {t:9}, 9, 60, 200"), ". . . +10 !70-115");
+    assert_eq!(test.all("0 {t:9}, 5 {t:9}, 9, 60, 200"), ". . . +20 !80-115");
 }
 
 #[test]
 fn a_new_leader_continues_where_the_former_one_was() {
     let members = [("when", "avg(t, '8s') > 8 for '4s'"), ("until", "t < 6")];
     let events =
-        "0 {t:9}, 1 {t:9}, 2 {t:10}, 3 {t:2}, 4 {t:20}, 6 {t:20}, 9, 11 {t:5}, 12 {t:9}, 17";
+        "0 {t:9}, 1 {t:9}, 2 {t:10}, 3 {t:2}, 4 {t:20}, 6 {t:20}, 9 {t:20}, 11 {t:5}, 12 {t:9}, 17";
     let events: Vec<_> = events.split(", ").collect();
     let mut first = Test::new(&members, false);
     first.choose("{}", NOTHING);
@@ -235,7 +235,7 @@ fn a_replay_skips_the_checked_messages_of_a_device_that_got_its_tag_later() {
     next.choose("{kind:truck}", NOTHING);
     assert_eq!(next.all("1 {t:9}, 60 {t:9}, 90 {t:9}"), ". . .");
     assert_eq!(next.engine.go_live(&saved.rules, Offset::new(3)), []);
-    assert_eq!(next.at("200"), "+190");
+    assert_eq!(next.at("200"), "+200");
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn what_has_lasted_since_a_wrong_time_begins_anew() {
     test.choose("{}", NOTHING);
     let year = 365 * 24 * 3600;
     assert_eq!(test.at(&format!("{year} {{t:9}}")), ".");
-    assert_eq!(test.all("5 {t:9}, 14, 15"), ". . +15");
+    assert_eq!(test.all("5 {t:9}, 24, 25"), ". . +25");
 }
 
 #[test]

@@ -61,13 +61,13 @@ fn samples_that_are_less_than_a_minute_old_count_at_once() {
     let over = [(100, array([(80, 9), (90, 4)]))];
     assert_eq!(story(WARM, &over), "+100 -100", "the problem is over");
     let behind = [(100, sample(70, 9)), (105, sample(75, 9))];
-    assert_eq!(story(r#"{"when":"t > 8 for '10s'"}"#, &behind), "+110 !110");
+    assert_eq!(story(r#"{"when":"t > 8 for '10s'"}"#, &behind), "+120 !120");
 }
 
 #[test]
 fn a_backlog_raises_late_alarms_and_acts_only_on_one_that_is_still_open() {
-    assert_eq!(story(LASTING, &upload(6 * HOUR, trip(DAY))), "+8100L -10800");
-    let still_warm = "+8100L -10800 +18900L";
+    assert_eq!(story(LASTING, &upload(6 * HOUR, trip(DAY))), "+8110L -10800");
+    let still_warm = "+8110L -10800 +18910L";
     assert_eq!(story(LASTING, &upload(6 * HOUR, trip(5 * HOUR))), format!("{still_warm} !21645"));
     let newest_first = [(6 * HOUR, array(trip(5 * HOUR).rev()))];
     assert_eq!(story(LASTING, &newest_first), format!("{still_warm} !21610"));
@@ -116,7 +116,7 @@ fn a_backlog_after_the_present_is_recorded_once_and_leaves_the_live_alarm_alone(
     shard.send(now, &sample(now, 9));
     shard.send(now, &array(trip(DAY)));
     shard.pass(now + 10);
-    assert_eq!(shard.story(), "+18900 !18900 +8100L -10800");
+    assert_eq!(shard.story(), "+18910 !18910 +8110L -10800");
     let (_, step, last) = shard.events.last().expect("events");
     assert!(*step == Step::Updated && last.is_open() && shard.alarm() == Some(&**last));
 }
@@ -149,9 +149,9 @@ fn a_reading_without_a_time_does_not_turn_the_others_into_a_backlog() {
     let hour = |it: &[(i64, i64)]| format!(r#"{{"battery":80,"samples":{}}}"#, array(it.to_vec()));
     let mut messages: Vec<_> = (6 * HOUR..).zip(samples.chunks(6).map(hour)).collect();
     let rule = r#"{"when":"t > 8 for '15m' AND battery > 10"}"#;
-    assert_eq!(story(rule, &messages), "+8100L -10800");
+    assert_eq!(story(rule, &messages), "+8110L -10800");
     messages.insert(0, (6 * HOUR, r#"{"battery":80}"#.to_owned()));
-    assert_eq!(story(rule, &messages), "+8100L -10800");
+    assert_eq!(story(rule, &messages), "+8110L -10800");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn an_upload_that_is_interrupted_is_not_a_wrong_clock() {
 fn a_clock_that_stops_during_sleep_does_not_stop_a_window() {
     let messages: Vec<_> =
         (0..8).map(|step| (step * 600, sample(step * 2, 4 + 5 * step.min(1)))).collect();
-    assert_eq!(story(LASTING, &messages), "+2700 !2700", "the hub's time counts from 1800");
+    assert_eq!(story(LASTING, &messages), "+2710 !2710", "the hub's time counts from 1800");
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn missing_goes_by_the_time_of_the_hub() {
     let messages = [(0, sample(0, 4)), (6 * HOUR, array(trip(DAY)))];
     assert_eq!(story(r#"{"when":"missing(t, '5m')"}"#, &messages), "+310 !310 -21600");
     let both = r#"{"when":"missing(t, '5m') OR t > 8 for '15m'"}"#;
-    assert_eq!(story(both, &messages), "+310 !310 -21600 +8100L -10800");
+    assert_eq!(story(both, &messages), "+310 !310 -21600 +8110L -10800");
 }
 
 #[test]

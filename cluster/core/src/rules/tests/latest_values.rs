@@ -36,7 +36,7 @@ fn a_name_means_its_latest_value() {
     assert_eq!(when("a > 25 AND b > 80", &bodies), "+2 -4");
     assert_eq!(when("a > 25 OR b > 80", &bodies), "+1 -5");
     assert_eq!(when("count(a, '1m') > 1 AND b > 80", &bodies), "+4 -5", "a counts once");
-    let door = [r#"{"door":"open"}"#, r#"{"t":9}"#, "", "", r#"{"door":"shut"}"#];
+    let door = [r#"{"door":"open"}"#, r#"{"t":9}"#, "", r#"{"t":9}"#, r#"{"door":"shut"}"#];
     assert_eq!(when("door = 'open' AND t > $twin.tags.high for '2s'", &door), "+4 -5");
     assert_eq!(when("NOT IS_DEFINED(b)", &bodies), "+1 -2");
 }

@@ -30,10 +30,10 @@ fn after_an_outage(rule: &str, t: impl Fn(i64) -> i64, fails_over: bool) -> Shar
 fn an_outage_raises_no_alarm_and_a_device_that_stays_silent_is_found_afterwards() {
     let conditions = [
         ("missing(t, '50s')", 460),
-        ("missing(t, '50s') for '10s'", 470),
+        ("missing(t, '50s') for '10s'", 480),
         ("count(t, '80s') < 3", 480),
-        ("NOT changed(t, '60s')", 460),
-        ("t = 100 for '60s'", 460),
+        ("NOT changed(t, '60s')", 470),
+        ("t = 100 for '60s'", 470),
     ];
     for ((when, found), fails_over) in
         conditions.into_iter().flat_map(|it| [(it, false), (it, true)])
@@ -155,4 +155,31 @@ fn a_message_that_waits_at_the_start_of_an_overload_raises_no_alarm() {
     assert_eq!(shard.story(), "");
     shard.pass(600);
     assert_eq!(shard.story(), "+150 !150");
+}
+
+#[test]
+fn no_window_concludes_from_silence_before_a_hold_can_be_in_the_log() {
+    for when in ["t > 8 for '80s'", "NOT changed(t, '80s')", "count(t, '80s') < 1"] {
+        let [mut waiting, mut silent] =
+            [(); 2].map(|()| Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}"));
+        waiting.send(10, r#"{"t":9}"#);
+        // The next message reaches a node at the second 89. The first hold of the shard takes eight seconds.
+        waiting.pass(97);
+        waiting.hold("truck", 97);
+        waiting.send(120, r#"{"t":1}"#);
+        assert_eq!(waiting.story(), "", "{when}");
+        silent.send(10, r#"{"t":9}"#);
+        silent.pass(120);
+        assert_eq!(silent.story(), "+100 !100", "{when}");
+    }
+}
+
+#[test]
+fn a_sample_proves_a_duration_or_a_low_count_at_once() {
+    for when in ["t > 8 for '80s'", "NOT changed(t, '80s')", "count(t, '80s') < 1 AND u = 1"] {
+        let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+        shard.send(10, r#"{"t":9}"#);
+        shard.send(90, if when.contains("u = 1") { r#"{"u":1}"# } else { r#"{"t":9}"# });
+        assert_eq!(shard.story(), "+90 !90", "{when}");
+    }
 }
