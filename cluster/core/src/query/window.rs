@@ -63,11 +63,17 @@ impl Moment<'_> {
     /// a change may be waiting at a node, or the hub may have missed it in an outage.
     fn lasted(self, since: LogTime, length_ms: u64) -> LogTime {
         let due = since.plus_ms(length_ms);
-        if due <= self.latest {
+        if due <= self.shown_until() {
             return due;
         }
         let in_log = LogTime::new(since.get().saturating_add_signed(i64::from(self.lag_s) * 1_000));
         since.plus_ms(self.outages.silence_deadline(in_log, length_ms).since_ms(in_log))
+    }
+
+    /// How far the latest sample shows that a value has lasted. One without a time of its own may be as old as its hold.
+    fn shown_until(self) -> LogTime {
+        let held_since = self.outages.held_since(self.latest).filter(|_| self.lag_s == 0);
+        held_since.unwrap_or(self.latest)
     }
 
     /// The time of the device up to which a count is complete. A later sample may wait at a node that has not reported it yet.

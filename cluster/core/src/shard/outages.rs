@@ -158,6 +158,11 @@ impl DeviceOutages<'_> {
         }
     }
 
+    /// The start of the hold in which the device was at a time.
+    pub(crate) fn held_since(self, at: LogTime) -> Option<LogTime> {
+        self.holds.iter().find(|hold| hold.start < at && at < hold.end).map(|hold| hold.start)
+    }
+
     /// Until when a count over a window of this length may be too low. `None`: at this time, it is reliable.
     pub fn doubt_until(self, now: LogTime, length_ms: u64) -> Option<LogTime> {
         let all = self.shard.after(now.minus_ms(length_ms)).iter().chain(self.holds);

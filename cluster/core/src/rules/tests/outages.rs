@@ -183,3 +183,21 @@ fn a_sample_proves_a_duration_or_a_low_count_at_once() {
         assert_eq!(shard.story(), "+90 !90", "{when}");
     }
 }
+
+#[test]
+fn a_sample_that_has_waited_proves_no_duration_without_a_time_of_its_own() {
+    for when in ["t > 8 for '60s'", "NOT changed(t, '60s')"] {
+        for (next, story) in [(r#"{"t":1}"#, ""), (r#"{"t":9}"#, "+90 !90")] {
+            let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+            shard.send(10, r#"{"t":9}"#);
+            for at in (20..=80).step_by(2) {
+                shard.hold("truck", at);
+                shard.pass(at);
+            }
+            // The device has sent this at the second 15.
+            shard.send(81, r#"{"t":9}"#);
+            shard.send(90, next);
+            assert_eq!(shard.story(), story, "{when}");
+        }
+    }
+}
