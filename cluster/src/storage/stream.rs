@@ -322,8 +322,9 @@ fn search(
     within: impl Fn(&Segment<'_>) -> Result<Option<Offset>, Error>,
 ) -> Result<Offset, Error> {
     let (mut low, mut high) = (stream.first, stream.next);
+    // The first record is tried first. A look into the middle of a segment steps back over the chunks that it has replaced.
+    let mut middle = low;
     while low < high {
-        let middle = Offset::new(low.get().midpoint(high.get()));
         let Some(chunk) = chunk_before(storage, shard, middle.next())? else {
             return Err(hole(shard, middle));
         };
@@ -339,6 +340,7 @@ fn search(
         } else {
             high = high.min(first).max(low);
         }
+        middle = Offset::new(low.get().midpoint(high.get()));
     }
     Ok(low)
 }
