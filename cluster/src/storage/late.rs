@@ -84,7 +84,7 @@ pub fn offsets(
         if received.start < repeated.end && repeated.start < received.end {
             received = received.start.min(repeated.start)..received.end.max(repeated.end);
         }
-        let start = if received.start == LogTime::default() {
+        let mut start = if received.start == LogTime::default() {
             stream.first
         } else {
             stream::offset_at(storage, shard, received.start)?
@@ -95,9 +95,19 @@ pub fn offsets(
         } else {
             stream::boundary_at(storage, shard, stream, received.end)?.max(start)
         };
+        // A search among unsealed offsets would step back over each chunk that the last segment has replaced.
+        let segment_at = |at: Offset| {
+            if at < sealed.until { stream::segment_at(storage, shard, at) } else { Ok(None) }
+        };
+        while start < end
+            && let Some(segment) = segment_at(start)?
+            && segment.rows_measured(times).is_empty()
+        {
+            start = segment.end();
+        }
         let mut ranges = Vec::new();
         add(&mut ranges, start..end);
-        let first = stream::segment_at(storage, shard, end)?.map_or(end, |segment| segment.first);
+        let first = segment_at(end)?.map_or(end, |segment| segment.first);
         let later = keys::chunk(shard, first)..keys::chunk(shard, sealed.until);
         for_each(storage, Table::Stream, later, |found| {
             let chunk = stream::chunk(found)?;

@@ -278,6 +278,38 @@ fn an_import_is_sealed_when_it_has_ended() {
 }
 
 #[test]
+fn a_query_of_the_last_day_reads_only_the_end_of_a_long_import() {
+    let mut hub = Hub::new();
+    for part in (0..4).rev() {
+        hub.import(part * 4_000..(part + 1) * 4_000);
+    }
+    let day = LogTime::new(START_MS - DAY_MS)..LogTime::new(START_MS + 1);
+    // The merge after the hour keeps the end apart. A later one joins it to the rest.
+    for (later_ms, rows) in [(60_000, 4_000), (2 * HOUR_MS, 4_000), (3 * DAY_MS, 16_001)] {
+        hub.replica.at += later_ms;
+        assert_eq!(hub.seal(), 0);
+        let (storage, shard) = (&hub.replica.storage, ShardId::FIRST);
+        let offsets = late::offsets(storage, shard, &day).expect("readable");
+        let segment = stream::segment_at(storage, shard, offsets[0].start);
+        let segment = segment.expect("readable").expect("sealed");
+        assert_eq!((offsets.len(), offsets[0].end), (1, segment.end()));
+        assert_eq!(segment.rows_measured(&day).len(), rows, "{later_ms} ms later");
+        assert_eq!(hub.listed(0, &day, 1_000).len(), 24 * 60 + 1);
+    }
+}
+
+#[test]
+fn an_import_that_begins_with_recent_samples_stays_in_one_segment() {
+    let mut hub = Hub::new();
+    for part in 0..3 {
+        hub.import(part * 4_000..(part + 1) * 4_000);
+    }
+    hub.replica.at += 60_000;
+    assert_eq!(hub.seal(), 0);
+    assert_eq!(hub.segments().len(), 1);
+}
+
+#[test]
 fn a_busy_shard_leaves_five_minutes_to_parse_and_one_segment_for_each_hour() {
     const PER_MINUTE: usize = 300;
     let mut hub = Hub::new();

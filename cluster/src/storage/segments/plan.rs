@@ -4,10 +4,12 @@
 //! when the day is over, and those of a week when the week is.
 //!
 //! SQL must parse unsealed messages. So imports and busy shards are sealed early, and merged after their hour (`docs/decisions/0098`).
+//! The recent end of a long import has a segment of its own, so a query of the last day does not read the weeks before it.
 
 use std::ops::Range;
 
 use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::readings::clock::times_in;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::shard_operations::Replace;
 use drover_core::stream::Stream;
@@ -37,6 +39,8 @@ const BUSY_ITEMS: u64 = SMALL_ITEMS / 4;
 const BUSY_MS: u64 = HOUR_MS / 4;
 /// Smaller imports wait like other messages.
 const IMPORT_BYTES_MIN: u64 = 128 * 1024;
+/// Imports with samples of this age or less are kept apart from older ones. It covers all of yesterday.
+const RECENT_MS: u64 = 2 * DAY_MS;
 
 /// When chunks become a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,6 +170,8 @@ pub fn sealing(
 ) -> Result<Option<Job>, Error> {
     between_cuts(storage, shard, |View { stream, .. }| {
         let offsets = due_chunks(storage, shard, sealing, now, stream, unsealed_bytes)?;
+        let offsets =
+            offsets.map(|it| without_recent_imports(storage, shard, it, now)).transpose()?;
         let (version, kind) = (stream.history_version(), JobKind::Seal);
         Ok(offsets.map(|offsets| Job { shard, version, offsets, kind, inputs: Vec::new() }))
     })
@@ -222,6 +228,33 @@ fn due_chunks(
         }
     }
     Ok((is_early || is_over(last, sealing.span_ms)).then_some(first..end))
+}
+
+/// Ends these offsets where an import reaches recent samples, if most of it comes before, and the rest is worth a file.
+///
+/// The times in the messages are only guessed. A segment records the true ones, so a wrong guess changes no answer.
+fn without_recent_imports(
+    storage: &dyn Storage,
+    shard: ShardId,
+    offsets: Range<Offset>,
+    now: LogTime,
+) -> Result<Range<Offset>, Error> {
+    let (all_bytes, _) = late::imports(storage, shard, offsets.clone())?;
+    if all_bytes < 2 * IMPORT_BYTES_MIN {
+        return Ok(offsets);
+    }
+    let recent = now.minus_ms(RECENT_MS);
+    let has_recent = |chunk: &&record::Chunk| {
+        let imports = chunk.runs.iter().filter(|run| run.source() == record::Source::Imports);
+        let mut messages = imports.flat_map(|run| &run.messages);
+        messages.any(|message| times_in(message, now).flatten().any(|time| time >= recent))
+    };
+    let chunks = manifest::chunks(storage, shard, &offsets)?;
+    let Some(chunk) = chunks.iter().find(has_recent) else { return Ok(offsets) };
+    let older = offsets.start..Offset::new(chunk.first_offset);
+    let (older_bytes, _) = late::imports(storage, shard, older.clone())?;
+    let recent_bytes = all_bytes.saturating_sub(older_bytes);
+    Ok(if (IMPORT_BYTES_MIN..=older_bytes).contains(&recent_bytes) { older } else { offsets })
 }
 
 /// Whether an import has ended, or a busy shard has waited long enough. `oldest`: the time of the first unsealed item.
@@ -311,8 +344,9 @@ pub fn rewrites(
             let end = end_of(at, sealing.span_ms);
             (sealing.seals_early() && sealing.is_old(end, now)).then_some((end, 2))
         };
-        let segments = due(&segments, sealing, |at| closed(at, sealing.merge_ms_max).or(span(at)));
-        let rolled = due(&rolled, sealing, |at| closed(at, u64::MAX).or(Some(open(at))));
+        let segments =
+            due(&segments, sealing, now, |at| closed(at, sealing.merge_ms_max).or(span(at)));
+        let rolled = due(&rolled, sealing, now, |at| closed(at, u64::MAX).or(Some(open(at))));
         let segments = segments.into_iter().map(|members| job(JobKind::Segments, members));
         Ok(segments.chain(rolled.into_iter().map(|it| job(JobKind::Rollups(day), it))).collect())
     })
@@ -387,6 +421,8 @@ struct Member {
     file: Option<FileName>,
     rows: u64,
     size: Size,
+    /// The time of the newest late sample, if it has a large import.
+    imported_until: Option<LogTime>,
     needs_rewrite: bool,
 }
 
@@ -398,6 +434,7 @@ impl Member {
             file: None,
             rows: 0,
             size: Size::default(),
+            imported_until: None,
             needs_rewrite: false,
         };
         if let Some(segment) = Segment::of(storage, shard, chunk) {
@@ -407,6 +444,9 @@ impl Member {
             member.needs_rewrite = record.has_erased || is_lighter && !record.removals.is_empty();
             (member.file, member.rows) = (Some(segment.file.listed.name), record.rows);
             member.size = Size { bytes: weight.item_bytes, parts: record.parts };
+            let late = record.late.as_ref().and_then(|section| section.measured);
+            let imported = late.filter(|_| weight.import_bytes >= IMPORT_BYTES_MIN);
+            member.imported_until = imported.map(|measured| LogTime::new(measured.latest_ms));
         }
         member
     }
@@ -419,6 +459,7 @@ impl Member {
             file: Some(file.name),
             rows: 0,
             size: Size { bytes: record.day_bytes, parts: 0 },
+            imported_until: None,
             needs_rewrite: !record.erased.is_empty() || record.first_day < first_day,
         }
     }
@@ -429,9 +470,10 @@ impl Member {
 fn due<'a>(
     all: &'a [Member],
     sealing: &Sealing,
+    now: LogTime,
     period: impl Fn(LogTime) -> Option<(LogTime, usize)>,
 ) -> Vec<&'a [Member]> {
-    let (mut due, mut left) = (Vec::new(), all);
+    let (mut due, mut left, recent) = (Vec::new(), all, now.minus_ms(RECENT_MS));
     while let Some(first) = left.first() {
         let (until, count_min) = period(first.times.0).unwrap_or((LogTime::default(), 2));
         let (mut rows, mut size) = (first.rows, first.size);
@@ -442,7 +484,9 @@ fn due<'a>(
                 Size { bytes: size.bytes + next.size.bytes, parts: size.parts + next.size.parts };
             // After a regression of the log's time, stamps fall.
             let is_inside = last.times.1 <= next.times.0 && next.times.1 < until;
-            is_inside && rows <= sealing.messages_max && !size.exceeds(sealing)
+            let is_apart = last.imported_until.is_some_and(|time| time < recent)
+                && next.imported_until.is_some_and(|time| time >= recent);
+            is_inside && !is_apart && rows <= sealing.messages_max && !size.exceeds(sealing)
         };
         let (members, rest) = left.split_at(1 + left.windows(2).take_while(fits).count());
         due.extend((members.len() >= count_min).then_some(members));
