@@ -44,13 +44,16 @@ impl Purpose {
         }
     }
 
-    /// The niceness of the threads (`nice(2)`). With 10, a thread of the cluster gets about ten times as much processor time, with 19
-    /// about seventy times.
+    /// The niceness of the threads (`nice(2)`). With 10, a thread of the cluster gets about ten times as much processor time, with 12
+    /// about fifteen times.
+    ///
+    /// All threads share the locks of the allocator and the store, so the cluster may have to wait until such a thread runs again.
+    /// With 19, that outlasted a leader's lease on a full machine (`docs/decisions/0031`).
     fn niceness(self) -> i32 {
         match self {
             Self::Devices => 10,
-            Self::Downloads => 15,
-            Self::Background | Self::SqlClients | Self::SqlReads(_) => 19,
+            Self::Downloads => 11,
+            Self::Background | Self::SqlClients | Self::SqlReads(_) => 12,
         }
     }
 

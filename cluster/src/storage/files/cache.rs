@@ -30,7 +30,7 @@ impl<K: Ord + Copy, V> Cache<K, V> {
         }))
     }
 
-    /// `load` also returns the value's size. This never waits for the lock, because its holder may be a query of the lowest priority.
+    /// `load` also returns the value's size. This never waits for the lock, because its holder may be a query of low priority.
     pub(in crate::storage) fn get(
         &self,
         key: K,
