@@ -31,11 +31,11 @@ const STALL_TIMES: u64 = 8;
 const STALL_REMEMBERED: Duration = Duration::from_mins(1);
 /// A group is split if it is busy in so many looks in a row. Groups never merge, so a burst must not split one.
 const BUSY_LOOKS: u32 = 6;
-/// Load moves no leader until the cluster was calm in one look for every so many devices, up to a limit.
+/// Load moves no leader until the cluster was calm and uneven in one look for every so many devices, up to a limit.
 const DEVICES_PER_CALM_LOOK: u64 = 10_000;
 const CALM_LOOKS_MAX: u64 = 6;
 
-/// Counts the looks since the last election or overload.
+/// Counts the looks since the last election, overload or even load.
 ///
 /// A new leader reads all its devices, and measures its load from zero. A plan from those figures would move it again.
 #[derive(Debug, Default)]
@@ -45,9 +45,9 @@ struct Calm {
 }
 
 impl Calm {
-    /// Whether load may move leaders now.
-    fn look(&mut self, terms: Vec<u64>, is_overloaded: bool, devices: u64) -> bool {
-        self.looks = if is_overloaded || terms != self.terms { 0 } else { self.looks + 1 };
+    /// Whether load may move leaders now. `counts`: the cluster is uneven, and not overloaded.
+    fn look(&mut self, terms: Vec<u64>, counts: bool, devices: u64) -> bool {
+        self.looks = if !counts || terms != self.terms { 0 } else { self.looks + 1 };
         self.terms = terms;
         self.looks >= (devices / DEVICES_PER_CALM_LOOK).min(CALM_LOOKS_MAX)
     }
@@ -92,11 +92,12 @@ async fn look(
     let loads =
         loads(&status, stalled.keys().copied().chain(full_disks(cluster, &status)).collect());
     let Some(meta) = cluster.meta() else { return Ok(()) };
-    let mut placement = moves::preferences(&meta, Some(&loads));
+    let mut placement = moves::preferences(&meta, Some(&without_noise(&loads)));
     let late = reachable().filter(|node| node.summary.delay_ms >= DELAY_MS_MIN).count();
     let terms = status.groups().map(|row| row.term).collect();
     let devices = status.shards.iter().map(|row| row.device_count).sum();
-    if !calm.look(terms, 2 * late > reachable().count(), devices) {
+    let is_overloaded = 2 * late > reachable().count();
+    if !calm.look(terms, !is_overloaded && !placement.is_empty(), devices) {
         let is_slow = |node: &NodeId| loads.slow.contains(node);
         placement.retain(|shard, _| meta.placed(*shard).first().is_some_and(is_slow));
     }
@@ -142,17 +143,50 @@ fn loads(status: &ClusterStatus, slow: BTreeSet<NodeId>) -> Loads {
     Loads { shards: status.groups().filter_map(load).collect(), slow }
 }
 
+/// Counts each load within a factor of 1.5 of the median as the median.
+///
+/// If the groups do not divide evenly, some node leads one more. Each small change of the loads would choose another.
+fn without_noise(loads: &Loads) -> Loads {
+    let mut sorted: Vec<_> = loads.shards.values().copied().collect();
+    sorted.sort_unstable();
+    let median = sorted.get(sorted.len() / 2).copied().unwrap_or(0);
+    let usual = median - median / 3..=median.saturating_add(median / 2);
+    let mut steady = loads.clone();
+    for load in steady.shards.values_mut().filter(|load| usual.contains(&**load)) {
+        *load = median;
+    }
+    steady
+}
+
 #[cfg(test)]
 mod tests {
+    use drover_core::ids::ShardCount;
+    use drover_core::leaders;
+
     use super::*;
+
+    #[test]
+    fn noise_moves_no_leader_of_four_groups_on_three_nodes_but_a_busy_group_does() {
+        let nodes = [1, 2, 3].map(|number| NodeId::new(number, 0));
+        let groups = || ShardCount::DEFAULT.shards().take(4);
+        let led_by = |first: usize| (0..3).map(|next| nodes[(first + next) % 3]).collect();
+        let placement = groups().zip([0, 0, 1, 2].map(led_by)).collect();
+        let moved = |kilobytes: [u64; 4]| {
+            let shards = groups().zip(kilobytes.map(|load| load * 1024)).collect();
+            let loads = without_noise(&Loads { shards, ..Loads::default() });
+            leaders::level(&placement, &nodes.into(), &loads).len()
+        };
+        assert_eq!(moved([130, 110, 100, 80]), 0);
+        assert_ne!(moved([300, 110, 100, 80]), 0);
+    }
 
     #[test]
     fn load_moves_the_leaders_of_a_large_fleet_only_after_a_calm_minute() {
         let mut calm = Calm::default();
-        assert!(calm.look(vec![1], true, 100), "a small fleet");
-        for is_overloaded in [false, true] {
-            assert!(!calm.look(vec![2], is_overloaded, 1_000_000));
-            assert_eq!((1..10).find(|_| calm.look(vec![2], false, 1_000_000)), Some(6));
+        assert!(calm.look(vec![1], false, 100), "a small fleet");
+        for counts in [true, false] {
+            assert!(!calm.look(vec![2], counts, 1_000_000));
+            assert_eq!((1..10).find(|_| calm.look(vec![2], true, 1_000_000)), Some(6));
         }
     }
 
