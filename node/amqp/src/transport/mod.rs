@@ -216,6 +216,10 @@ impl Transport {
         if self.output.len() < OUTPUT_BYTES_FULL {
             self.unblock();
         }
+        if self.was_paused && self.wants_input() {
+            // The hub reads again, so silence counts from now.
+            (self.heard, self.was_paused) = (now, false);
+        }
     }
 
     /// Processes complete frames while it [wants input](Self::wants_input). Returns how many bytes it has used.
