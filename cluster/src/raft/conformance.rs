@@ -1,12 +1,14 @@
 //! openraft's own storage suite, and ours for logs, on RocksDB and on the simulated disk.
 
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Weak, mpsc};
+use std::task::{Context, Wake, Waker};
 
 use bytes::Bytes;
 use drover_core::ids::{GroupId, NodeId, ReplicaId};
 use futures::StreamExt;
 use openraft::StorageError;
-use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
+use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::testing::log::{StoreBuilder, Suite};
 use prost::Message as _;
 use tempfile::TempDir;
@@ -131,6 +133,33 @@ async fn an_entry_that_the_store_has_lost_is_an_error_and_not_a_short_answer() {
         storage.write(Batch { writes: vec![back] }).expect("the store works");
         assert_eq!(log.try_get_log_entries(1..21).await.expect("readable").len(), 20);
     }
+}
+
+/// Reports how many handles the store has at the moment of a wake, on the thread that wakes.
+struct Handles(Weak<RocksStorage>, mpsc::Sender<usize>);
+
+impl Wake for Handles {
+    fn wake(self: Arc<Self>) {
+        self.1.send(self.0.strong_count()).expect("the test waits");
+    }
+}
+
+#[tokio::test]
+async fn an_append_releases_the_store_before_it_wakes_its_waiter() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let storage = Arc::new(rocksdb(&folder));
+    let mut log = reopen(&storage).expect("an empty log");
+    // The commit thread stands still until the log is dropped.
+    let (resume, paused) = mpsc::channel();
+    storage.sync(Box::new(move |_| paused.recv().expect("the test goes on")));
+    let (report, handles) = mpsc::channel();
+    let waker = Waker::from(Arc::new(Handles(Arc::downgrade(&storage), report)));
+    let (done, mut flushed) = <TypeConfig as openraft::type_config::TypeConfigExt>::oneshot();
+    log.append([entry(1, 1, 10)], IOFlushed::signal(done)).await.expect("the store works");
+    assert!(Pin::new(&mut flushed).poll(&mut Context::from_waker(&waker)).is_pending());
+    drop(log);
+    resume.send(()).expect("the commit thread waits");
+    assert_eq!(handles.recv(), Ok(1));
 }
 
 /// The folder as a stopped node leaves it, with entries and a vote in the log.

@@ -412,6 +412,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if result.is_ok() {
                 inner.note_flushed(last, cuts);
             }
+            // Whoever is woken may drop the store, and expects that to close it.
+            drop(inner);
             callback.io_completed(result.map_err(io::Error::other));
         }));
         Ok(())

@@ -28,6 +28,7 @@ use super::commit::{Commit, Flush};
 use super::compression::{Compression, decompress};
 use super::encryption::Keyring;
 use super::encryption::cipher::{Cipher, DataKey, GROWTH_BYTES, is_secret};
+use super::export::Exports;
 use super::failure::Failure;
 use super::fence::{FenceFile, check_format, of_file, sync_folder};
 use super::files::Disk;
@@ -35,7 +36,7 @@ use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
 use super::{
     Batch, Error, Export, Fence, Files, Import, OnDurable, OnFailure, Order, Record, ScanLimit,
-    Statistics, Storage, Table, Usage, Write, export, import, scrub,
+    Statistics, Storage, Table, Usage, Write, import, scrub,
 };
 use crate::wire::request::Encryption;
 
@@ -43,6 +44,7 @@ use crate::wire::request::Encryption;
 pub struct RocksStorage {
     // Fields are dropped in this order: requests for an fsync are answered while the database is open.
     commit: Commit,
+    exports: Exports,
     pub(super) fence: FenceFile,
     pub(super) database: Arc<Database>,
     free_space: FreeSpace,
@@ -106,6 +108,7 @@ impl RocksStorage {
         let files = Files::new(history, settings.block_cache_bytes);
         let store = Self {
             commit,
+            exports: Exports::default(),
             fence,
             database,
             free_space,
@@ -173,7 +176,7 @@ impl Storage for RocksStorage {
 
     fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {
         self.database.failure.check()?;
-        export::start(Arc::clone(&self.database), span, chunk_bytes)
+        self.exports.start(Arc::clone(&self.database), span, chunk_bytes)
     }
 
     /// Refused while the disk is full: the snapshot can be requested again later.
@@ -412,6 +415,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::storage::conformance::{group, put, write};
 
     #[test]
     fn the_table_of_a_newer_build_is_ignored_only_while_it_is_empty() {
@@ -443,6 +447,33 @@ mod tests {
         fs::write(received.join("complete"), 1_u32.to_be_bytes()).expect("written");
         fs::write(received.join("later-000000.sst"), "").expect("written");
         assert_eq!((open(), received.exists()), (Err(unknown_table("later")), true));
+    }
+
+    #[test]
+    fn dropping_the_store_closes_it_and_fails_an_export_that_nobody_reads() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
+        write(&store, (0..100).map(|it| put(Table::Twin, 1, &it.to_string(), "1")).collect());
+        let mut export = store.export(group(1).into(), 1).expect("the store works");
+        let database = Arc::downgrade(&store.database);
+        drop(store);
+        assert_eq!(database.strong_count(), 0);
+        let last = std::iter::from_fn(|| export.chunks.blocking_recv()).last();
+        assert!(matches!(last, Some(Err(Error::Io { .. }))), "a part looks like the whole");
+    }
+
+    #[test]
+    fn a_scrub_releases_the_database_before_it_answers() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
+        let database = Arc::downgrade(&store.database);
+        let before = database.strong_count();
+        let (done, answered) = mpsc::channel();
+        let answer: OnDurable = Box::new(move |result| {
+            done.send((result, database.strong_count())).expect("the test waits");
+        });
+        store.scrub(vec![0]..vec![1], answer);
+        assert_eq!(answered.recv(), Ok((Ok(()), before)));
     }
 
     #[test]

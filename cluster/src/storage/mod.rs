@@ -165,6 +165,9 @@ impl ScanLimit {
 pub type Record = (Bytes, Bytes);
 
 /// Called once, from the store's own thread or task: when all earlier writes are durable, or when the store has failed.
+///
+/// If it holds a handle of the store, it drops that before it wakes anybody. Otherwise the store's own thread may close RocksDB
+/// while the process exits, which aborts the process.
 pub type OnDurable = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
 /// Called on any thread when a store has failed. It must not block.

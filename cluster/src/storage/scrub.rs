@@ -16,7 +16,12 @@ const SNAPSHOT_POLL: Duration = Duration::from_secs(1);
 pub(super) fn start(database: Arc<Database>, range: Range<Vec<u8>>, done: OnDurable) {
     let thread = thread::Builder::new().name("drover-scrub".into());
     // Without a thread `done` is dropped, which the caller takes for a failure.
-    drop(thread.spawn(move || done(run(&database, |_| range.clone()))));
+    drop(thread.spawn(move || {
+        let result = run(&database, |_| range.clone());
+        // Whoever is woken may drop the store, and expects that to close it.
+        drop(database);
+        done(result);
+    }));
 }
 
 /// `range` returns the keys to compact in each table.
