@@ -10,6 +10,7 @@ mod options;
 mod parquet_file;
 mod preview;
 mod readings;
+mod repeated_hour;
 mod table;
 #[cfg(test)]
 mod tests;

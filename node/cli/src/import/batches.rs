@@ -104,9 +104,9 @@ impl Batch {
 
 /// The readings of one line.
 #[derive(Debug)]
-pub(super) struct Row<'a> {
+pub(super) struct Row<'a, Time = LogTime> {
     pub(super) device: &'a str,
-    pub(super) time: LogTime,
+    pub(super) time: Time,
     /// A JSON object without spaces around it.
     pub(super) values: String,
     /// Whether it has one member, which may join the sample of the line before.
@@ -142,6 +142,11 @@ impl Batches {
         if let Err(problem) = outcome {
             self.counts.report(line, &problem);
         }
+    }
+
+    /// Reports a line that was counted before.
+    pub(super) fn report(&self, line: u64, problem: &str) {
+        self.counts.report(line, problem);
     }
 
     /// Waits while the lanes are busy.

@@ -72,6 +72,7 @@ pub(super) fn read(file: File, options: &Options, batches: &mut Batches) -> Resu
         };
         batches.end_line(number, outcome);
     }
+    table.times.repeated.finish(batches);
     Ok(())
 }
 

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use drover_core::document::Value;
-use drover_core::ids::LogTime;
 use drover_core::json::{parse_value, render_value};
 use drover_core::readings::import::fingerprint;
 use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, written};
@@ -16,7 +15,8 @@ use super::columns::Columns;
 use super::names::{nested, object, overlong, path, quoted};
 use super::numbers::{Guess, Numbers};
 use super::options::Options;
-use super::times::{Series, Times, since_1970};
+use super::repeated_hour::{Series, When};
+use super::times::{Times, since_1970};
 
 #[derive(Debug)]
 pub(super) enum Cell<'a> {
@@ -114,8 +114,8 @@ impl Table {
         let others = (!others.is_empty()).then(|| object(&others)).transpose()?;
         for json in value.map(Cow::into_owned).into_iter().chain(others) {
             let values = nested(&prefix, json);
-            batches
-                .add(line, Row { device: &device, time, values, is_single: !name.is_empty() })?;
+            let row = Row { device: &device, time, values, is_single: !name.is_empty() };
+            self.times.repeated.add(line, row, batches)?;
         }
         if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
     }
@@ -126,7 +126,7 @@ impl Table {
         columns: &Columns,
         cells: &[Cell<'_>],
         series: Series<'_>,
-    ) -> Result<(LogTime, Option<usize>), String> {
+    ) -> Result<(When, Option<usize>), String> {
         let cell = &cells[columns.time];
         if let Some(date) = columns.date
             && matches!(cell.text().find(':'), Some(1 | 2))
@@ -138,7 +138,7 @@ impl Table {
         let time = match cell {
             Cell::Untyped(text) => self.times.of_text(text, series),
             Cell::Value(value) => self.times.of_value(value, series),
-            Cell::Instant(time) => since_1970(*time),
+            Cell::Instant(time) => since_1970(*time).map(When::Known),
             Cell::Local(local) => self.times.of_local(*local, series),
         }?;
         Ok((time, None))

@@ -45,6 +45,7 @@ pub(super) fn read(
             Ok(line) => csv.add((number, &line), &mut lines, options, &mut table, batches)?,
         }
     }
+    table.times.repeated.finish(batches);
     if is_json || csv.current.is_some() { Ok(()) } else { Err("it is empty".to_owned()) }
 }
 
@@ -238,7 +239,8 @@ fn add_json(
     };
     let time = table.times.of_value(&time, (&device, ""))?;
     let values = render_object(readings);
-    batches.add(number, Row { device: &device, time, values, is_single: false })?;
+    let row = Row { device: &device, time, values, is_single: false };
+    table.times.repeated.add(number, row, batches)?;
     readings.iter().find_map(|(name, value)| overlong(name, value)).map_or(Ok(()), Err)
 }
 
