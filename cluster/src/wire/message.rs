@@ -66,6 +66,7 @@ impl Content {
             received,
             created: self.system_property("iothub-creation-time-utc"),
             component: self.system_property("dt-subject"),
+            name_levels: self.system_property(samples::NAME_LEVELS),
             layout: self.system_property(Layout::PROPERTY),
             is_import: source == Source::Imports,
         };

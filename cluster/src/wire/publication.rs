@@ -12,6 +12,7 @@ use bytes::Bytes;
 use drover_core::broker::{Post, Retain};
 use drover_core::change::Message;
 use drover_core::ids::{DeviceId, LogTime};
+use drover_core::readings::samples::NAME_LEVELS;
 
 use super::message::{Content, NO_READINGS, encode_parts};
 
@@ -57,6 +58,8 @@ pub struct Meaning {
     /// JSON. `None`: the payload is the body.
     pub decoded: Option<Bytes>,
     pub has_readings: bool,
+    /// How many outer members of the decoded JSON are the name from the topic. 0 for a single value, which needs no help.
+    pub name_levels: u8,
     /// Why decoding has failed.
     pub error: Option<String>,
     pub is_denied: bool,
@@ -109,6 +112,7 @@ impl Publication {
         let base64 = decoded.filter(|_| text.is_none()).map(|_| STANDARD.encode(&self.payload));
         let expires = self.expires.map(|at| at.to_string());
         let correlation = self.correlation.as_ref().map(|bytes| STANDARD.encode(bytes));
+        let levels = (meaning.name_levels > 0).then(|| meaning.name_levels.to_string());
         let flag = |is_set: bool| is_set.then_some("1");
         let facts = [
             (TOPIC, Some(self.topic.as_str())),
@@ -121,6 +125,7 @@ impl Publication {
             (RESPONSE_TOPIC, self.response_topic.as_deref()),
             (CORRELATION, correlation.as_deref()),
             (NO_READINGS, flag(!meaning.has_readings && !has_key)),
+            (NAME_LEVELS, decoded.and(levels.as_deref())),
             (DECODE_ERROR, meaning.error.as_deref()),
             (ETAGS, meaning.etags.as_deref()),
             (CHILD, meaning.child.as_deref()),
@@ -212,7 +217,7 @@ pub(crate) fn undecoded(message: Message) -> Message {
     let is_decoded = |content: &Content| content.system.iter().any(|(name, _)| is_payload(name));
     let Some(mut content) = content.filter(is_decoded) else { return message };
     content.body = raw(&content);
-    content.system.retain(|(name, _)| !is_payload(name));
+    content.system.retain(|(name, _)| !is_payload(name) && name != NAME_LEVELS);
     content.encode()
 }
 

@@ -18,7 +18,6 @@ use drover_core::ids::DeviceId;
 
 use crate::codec::Codecs;
 use crate::formats::Format;
-use crate::naming::Times;
 use crate::push_target::PushTarget;
 use crate::rows::{
     DownRow, Expects, Target, UpRow, all_parsed, all_read, check_count, parsed, within,
@@ -49,7 +48,6 @@ pub struct Type {
     pub settings: Object,
     pub push_target: Option<PushTarget>,
     pub children: Option<Children>,
-    pub(crate) times: Times,
     /// Stored with each message that it reads.
     pub(crate) etags: Option<Arc<str>>,
 }
@@ -109,7 +107,6 @@ impl Type {
             settings: members.object("settings")?.cloned().unwrap_or_default(),
             push_target: PushTarget::of(document)?,
             children: children.transpose()?,
-            times: Times::of(document),
             etags: None,
         };
         read.check().map(|()| read)

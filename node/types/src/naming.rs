@@ -1,67 +1,26 @@
-//! Puts the levels of `{name}` around a decoded value.
+//! Puts the levels of `{name}` around a decoded value, which stays as it is.
 //!
-//! The hub looks for times only at the top of a sample. So they stay outside of the name.
+//! The message says how many levels there are. So `readings::samples::of` finds samples and times under the name.
 
 use bytes::Bytes;
-use drover_core::document::{Object, Value};
-use drover_core::documents::{iso_time, members, text};
-use drover_core::ids::LogTime;
-use drover_core::json::render_value;
-use drover_core::readings::clock::time_of;
-use drover_core::readings::samples::{self, Envelope, Sample, TimeSource, time_members};
+use drover_core::document::Value;
 
-use crate::formats::check_result;
+/// About the memory of an object with one member.
+const LEVEL_BYTES: usize = 640;
+/// The memory that the copies of a name may take in the samples of one message.
+const COPIES_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Members with a meaning at the top of a sample.
-const RESERVED: [&str; 4] = ["ts", "time", "timestamp", "values"];
-
-/// The times that stay outside of the name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Times {
-    Usual,
-    /// Also times without a zone, because the type has one.
-    Local,
-    /// The type has its own paths into the decoded JSON, or the value gives no readings.
-    Ignored,
-}
-
-impl Times {
-    pub(crate) fn of(kind: &Object) -> Self {
-        if ["samples", "time", "tagList"].iter().any(|key| kind.contains_key(*key)) {
-            Self::Ignored
-        } else if kind.contains_key("timeZone") {
-            Self::Local
-        } else {
-            Self::Usual
-        }
+/// The levels that the message states. Fails if a copy of the name in each sample could take too much memory.
+pub(crate) fn levels(path: &[String], json: &[u8]) -> Result<u8, String> {
+    if path.is_empty() || !matches!(json.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        return Ok(0);
     }
-}
-
-/// Fails if the name in each sample would make the result too large.
-pub(crate) fn named(
-    path: &[String],
-    json: Bytes,
-    times: Times,
-    received: LogTime,
-) -> Result<Bytes, String> {
-    if path.is_empty() {
-        return Ok(json);
-    }
-    // The parsed value is charged to no pool, so the limit of the result applies before it is built.
-    check_result(json.len())?;
-    let is_nested = matches!(json.trim_ascii_start().first(), Some(b'{' | b'['));
-    if !is_nested || times == Times::Ignored {
-        return Ok(nested_text(path, &json));
-    }
-    let samples = samples::of(&json, &Envelope { received, ..Envelope::default() });
-    if !samples.iter().any(has_time) {
-        return Ok(nested_text(path, &json));
-    }
-    let name_bytes: usize = path.iter().map(|key| key.len() + r#"{"":}"#.len()).sum();
-    check_result(samples.len() * name_bytes)?;
-    let samples: Vec<_> = samples.into_iter().map(|it| with_name(path, it, times)).collect();
-    let all = <[Value; 1]>::try_from(samples).map_or_else(Value::Array, |[only]| only);
-    Ok(render_value(&all).into())
+    // Each sample begins with a brace, so nothing needs to be parsed.
+    let samples_max = json.split(|byte| *byte == b'{').count();
+    let name_bytes: usize = path.iter().map(|key| key.len() + LEVEL_BYTES).sum();
+    let fits = samples_max.saturating_mul(name_bytes) <= COPIES_BYTES_MAX;
+    let levels = u8::try_from(path.len()).ok().filter(|_| fits);
+    levels.ok_or_else(|| "the name in the topic is too long for so many samples".to_owned())
 }
 
 pub(crate) fn nested(path: &[String], value: Value) -> Value {
@@ -69,100 +28,143 @@ pub(crate) fn nested(path: &[String], value: Value) -> Value {
 }
 
 /// [`nested`] for JSON that is not parsed.
-fn nested_text(path: &[String], json: &[u8]) -> Bytes {
+pub(crate) fn named(path: &[String], json: Bytes) -> Bytes {
+    if path.is_empty() {
+        return json;
+    }
     let mut named = Vec::with_capacity(json.len() + 64);
     for key in path {
         named.push(b'{');
         serde_json::to_writer(&mut named, key).expect("memory does not fail");
         named.push(b':');
     }
-    named.extend_from_slice(json);
+    named.extend_from_slice(&json);
     named.resize(named.len() + path.len(), b'}');
     named.into()
 }
 
-/// The time need not be plausible, so that a wrong clock changes no name. A batch directly under a name would lose that name.
-fn has_time(sample: &Sample) -> bool {
-    sample.claimed.is_some()
-        || matches!(&sample.values, Value::Object(it) if time_members(it).next().is_some())
-}
-
-fn with_name(path: &[String], mut sample: Sample, times: Times) -> Value {
-    let time = if sample.source == TimeSource::Body {
-        Some(text(iso_time(sample.time)))
-    } else if times == Times::Local {
-        take_local_time(&mut sample.values)
-    } else {
-        None
-    };
-    let values = nested(&path[1..], sample.values);
-    let mut top: Object = [(path[0].clone(), values)].into();
-    if let Some(time) = time {
-        if RESERVED.iter().any(|key| key.eq_ignore_ascii_case(&path[0])) {
-            top = members([("values", Value::Object(top))]);
-        }
-        top.insert("ts".to_owned(), time);
-    }
-    Value::Object(top)
-}
-
-/// Removes a time without a zone. It stays a text, because the offsets of the zone are added to the message later.
-fn take_local_time(values: &mut Value) -> Option<Value> {
-    let Value::Object(object) = values else { return None };
-    let local =
-        time_members(object).find(|(_, it)| it.as_text().is_some() && time_of(it, None).is_none());
-    let key = local?.0.clone();
-    object.remove(&key)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::ops::ControlFlow;
+
+    use drover_cluster::wire::message::Content;
+    use drover_cluster::wire::publication::Publication;
+    use drover_core::ids::{DeviceId, LogTime};
+    use drover_core::json::{parse_object, parse_value};
+    use drover_core::message::Source;
+    use drover_core::readings::layout::Layout;
+    use drover_core::readings::samples::Sample;
+    use drover_core::readings::visit;
+
     use super::*;
+    use crate::codec::Codecs;
+    use crate::device_type::Type;
+    use crate::formats::{Context, Decoders};
 
+    /// 2027-01-15T08:00:00Z.
     const NOW: LogTime = LogTime::new(1_800_000_000_000);
+    const TYPE: &str = r#"{"up": [{"topic": "g/{name...}"}, {"topic": "plain"}]}"#;
+    /// Some have a meaning in a body or in a layout.
+    const NAMES: [&str; 8] = ["flow", "tank/in", "tank/out", "ts", "values", "log", "at", "id/v"];
+    /// Each with the text that a layout needs to take it for a sample.
+    const ELEMENTS: [(&str, &str); 9] = [
+        (r#"{"ts": 1799999000, "n": 5.50}"#, ""),
+        (r#"{"ts": 5, "n": 1}"#, ""),
+        (r#"{"Timestamp": "2027-01-15T07:00:00.123Z", "values": {"n": 1}}"#, ""),
+        (r#"{"time": "2027-01-15 07:00:00", "n": 1}"#, ""),
+        (r#"{"id": "p", "v": 3, "ts": 1799999000000}"#, ""),
+        (r#"{"at": 1799999000, "n": 1}"#, r#""at""#),
+        (r#"{"at": "2027-01-15 07:00:00", "n": 1}"#, r#""at""#),
+        (r#"{"id": "p", "v": 3}"#, r#""id""#),
+        (r#"{"n": [1, 2]}"#, "none has it"),
+    ];
+    /// `@` is an element.
+    const SHAPES: [&str; 6] = [
+        "@",
+        "[@, @]",
+        r#"{"log": [@]}"#,
+        r#"{"battery": 80, "log": [@, @]}"#,
+        r#"{"a": [@], "b": [@]}"#,
+        r#"{"ts": 1799998000, "values": [@]}"#,
+    ];
 
-    fn samples_of(json: &[u8]) -> Vec<(LogTime, Value)> {
-        let all = samples::of(json, &Envelope { received: NOW, ..Envelope::default() });
-        all.into_iter().map(|sample| (sample.time, sample.values)).collect()
-    }
-
-    #[test]
-    fn a_name_changes_no_time_of_a_sample() {
-        for json in [
-            r#"{"litres": 5}"#,
-            r#"{"time": 30, "litres": 5}"#,
-            r#"{"ts": 1799999000, "litres": 5.50}"#,
-            r#"{"Timestamp": "2027-01-15T07:00:00.123Z", "values": {"litres": 5}}"#,
-            r#"[{"ts": 1799999000000, "litres": 5}, {"ts": 1799999001000, "litres": 6}]"#,
-            r#"{"battery": 80, "log": [{"ts": 1799999000000, "litres": 5}]}"#,
-            r#"{"ts": 5, "values": {"litres": 5}}"#,
-            r#"[{"ts": 5, "litres": 5}, {"ts": 6, "litres": 6}]"#,
-            r#"[{"time": "2027-01-15 07:00:00", "litres": 5}]"#,
-            r#"{"battery": 80, "log": [{"ts": 5, "litres": 5}]}"#,
-        ] {
-            for name in ["data", "tank/in", "ts"] {
-                let path: Vec<_> = name.split('/').map(str::to_owned).collect();
-                let decoded = named(&path, json.into(), Times::Usual, NOW).expect("it is short");
-                let found = samples_of(&decoded);
-                let plain = samples_of(json.as_bytes()).into_iter();
-                let expected: Vec<_> = plain.map(|(time, it)| (time, nested(&path, it))).collect();
-                assert_eq!(found, expected, "{json} on {name}");
+    /// Each combination of `samples`, `time`, `timeZone` and `tagList`.
+    fn layouts() -> Vec<String> {
+        let mut all = Vec::new();
+        for array in ["null", r#""log""#] {
+            for time in ["true", "false", r#""at""#] {
+                for zone in ["[]", "[[0,60]]"] {
+                    for tags in ["null", r#"["id","v",null,null]"#] {
+                        all.push(format!("[{array},{time},null,{zone},{tags}]"));
+                    }
+                }
             }
         }
+        assert!(all.iter().all(|layout| Layout::decode(layout).is_some()));
+        all
     }
 
-    #[test]
-    fn a_local_time_stays_outside_of_the_name_if_the_type_has_a_zone() {
-        let times = Times::of(&members([("timeZone", Value::Text("Europe/Berlin".to_owned()))]));
-        let json = r#"{"Time": "2027-01-15 07:00:00", "litres": 5}"#;
-        let decoded = named(&["flow".to_owned()], json.into(), times, NOW).expect("it is short");
-        assert_eq!(decoded, r#"{"flow":{"litres":5},"ts":"2027-01-15 07:00:00"}"#);
+    /// The stored message, or the error of decoding.
+    async fn stored(topic: &str, body: &str) -> Result<Content, String> {
+        let document = parse_object(TYPE.as_bytes()).expect("it is JSON");
+        let kind = Type::read("t", &document, &Codecs::new()).expect("it is valid");
+        let device: DeviceId = "g".parse().expect("a legal id");
+        let context = Context { device: &device, now: NOW, variables: None };
+        let sent = Publication::new(device.clone(), topic, body.to_owned());
+        let meaning = Decoders::default().up(&kind, context, &sent).await.meaning;
+        let content = Content::decode(sent.message(&meaning, true)).expect("a message");
+        meaning.error.map_or(Ok(content), Err)
     }
 
-    #[test]
-    fn a_long_name_does_not_multiply_a_batch() {
-        let batch = format!("[{}]", vec![r#"{"ts":1799999000,"n":1}"#; 2_000].join(","));
-        assert!(named(&["n".repeat(200)], batch.clone().into(), Times::Usual, NOW).is_err());
-        assert!(named(&["n".to_owned()], batch.into(), Times::Usual, NOW).is_ok());
+    fn samples(content: &Content, layout: &str) -> Vec<Sample> {
+        let mut content = content.clone();
+        content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_owned())));
+        content.samples(NOW, Source::Telemetry)
+    }
+
+    #[tokio::test]
+    async fn a_name_changes_no_time_and_no_value_and_topics_share_no_series() {
+        let (layouts, mut topics) = (layouts(), BTreeMap::new());
+        let cases = SHAPES.into_iter().flat_map(|shape| ELEMENTS.map(|it| (shape, it)));
+        for (shape, (element, needed)) in cases {
+            let body = shape.replace('@', element);
+            let value = parse_value(body.as_bytes()).expect("it is JSON");
+            let plain = stored("plain", &body).await.expect("it is decoded");
+            for name in NAMES {
+                let path: Vec<_> = name.split('/').map(str::to_owned).collect();
+                let content = stored(&format!("g/{name}"), &body).await.expect("it is decoded");
+                assert_eq!(parse_value(&content.body).ok(), Some(nested(&path, value.clone())));
+                for layout in &layouts {
+                    let mut expected = samples(&plain, layout);
+                    // A list without times keeps the places of its elements.
+                    if shape.starts_with('[') && !layout.contains(needed) {
+                        expected.truncate(1);
+                        expected[0].values = value.clone();
+                    }
+                    for sample in &mut expected {
+                        sample.values = nested(&path, sample.values.clone());
+                    }
+                    let found = samples(&content, layout);
+                    assert_eq!(found, expected, "{body} on {name} with {layout}");
+                    for sample in &found {
+                        visit(&sample.values, &mut |series, _| {
+                            assert_eq!(*topics.entry(series.to_owned()).or_insert(name), name);
+                            ControlFlow::Continue(())
+                        });
+                    }
+                }
+            }
+        }
+        assert!(topics.contains_key("flow.n"));
+    }
+
+    #[tokio::test]
+    async fn a_large_batch_is_decoded_unless_its_name_multiplies_it() {
+        let batch = format!("[{}]", vec![r#"{"ts":1799999000,"n":1}"#; 10_000].join(","));
+        let content = stored("g/tank/in", &batch).await.expect("it is decoded");
+        assert_eq!(content.samples(NOW, Source::Telemetry).len(), 10_000);
+        let error = stored(&format!("g{}", "/n".repeat(20)), &batch).await.err();
+        assert!(error.is_some_and(|it| it.contains("too long")));
     }
 }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::broker::topic::check_topic;
 use drover_core::document::{self, Object, Value};
-use drover_core::ids::LogTime;
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::Datum;
 use drover_core::query::routing::{Condition, Message, System};
@@ -16,7 +15,7 @@ use crate::device_type::Type;
 use crate::formats::{Context, Decoders, Format, Input};
 use crate::keys;
 use crate::metrics::DECODE_ERRORS;
-use crate::naming::{self, Times};
+use crate::naming;
 use crate::rows::{CHILD, Faults, ID, NAME, Target, UpRow};
 use crate::template::Captures;
 
@@ -60,8 +59,6 @@ struct Fit<'a> {
     row: &'a UpRow,
     captures: Captures<'a>,
     input: Input<'a>,
-    times: Times,
-    received: LogTime,
 }
 
 impl<'a> Input<'a> {
@@ -101,8 +98,7 @@ impl Decoders {
         let mut last: Option<(&Format, Body)> = None;
         for (index, row) in kind.up.iter().enumerate() {
             let Some(captures) = row.topic.read(input.topic) else { continue };
-            let times = if row.goes_to(Target::Readings) { kind.times } else { Times::Ignored };
-            let fit = Fit { row, captures, input, times, received: context.now };
+            let fit = Fit { row, captures, input };
             if row.when.as_ref().is_some_and(|it| !it.needs_body && !fit.holds(it, &mut None)) {
                 continue;
             }
@@ -199,9 +195,10 @@ impl Fit<'_> {
         }
         let has_readings = row.goes_to(Target::Readings);
         if let Some(json) = body.json.filter(|_| has_readings || row.goes_to(Target::Reported)) {
-            let named = naming::named(&self.path(), json, self.times, self.received)?;
-            let decoded = Decoders::body(named, self.input.payload)?;
-            up.meaning = Meaning { decoded, has_readings, ..Meaning::default() };
+            let path = self.path();
+            let name_levels = if has_readings { naming::levels(&path, &json)? } else { 0 };
+            let decoded = Decoders::body(naming::named(&path, json), self.input.payload)?;
+            up.meaning = Meaning { decoded, has_readings, name_levels, ..Meaning::default() };
         }
         Ok(up)
     }
@@ -339,6 +336,7 @@ fn presence(value: &Value) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
+    use drover_core::ids::LogTime;
     use drover_core::json::parse_object;
 
     use super::*;

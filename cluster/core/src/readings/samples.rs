@@ -15,6 +15,8 @@ const TIME_KEYS: [&str; 3] = ["ts", "time", "timestamp"];
 const VALUES: &str = "values";
 /// The name of a reading that is the whole body.
 pub(crate) const VALUE: &str = "value";
+/// The system property that says how many outer members of the body are the name that its topic gives it.
+pub const NAME_LEVELS: &str = "mqtt-name-levels";
 
 /// Named values that were measured at one time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +67,8 @@ pub struct Envelope<'a> {
     pub created: Option<&'a str>,
     /// The property `dt-subject`: the component of IoT Plug and Play. The names of its readings begin with it.
     pub component: Option<&'a str>,
+    /// The system property [`NAME_LEVELS`]. The value under the name is read like a body, and the names of its readings begin with it.
+    pub name_levels: Option<&'a str>,
     /// The system property [`Layout::PROPERTY`].
     pub layout: Option<&'a str>,
     /// An import is an array of `{"ts": milliseconds, "values": {…}}`. Its times may have any age.
@@ -78,7 +82,9 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
     let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
     let mut reader = Reader { envelope, layout, samples: Vec::new() };
     let outer = reader.outer_time();
+    let levels: u8 = envelope.name_levels.and_then(|text| text.parse().ok()).unwrap_or(0);
     match lenient::parse(body) {
+        Some(Value::Object(object)) if levels > 0 => reader.named(object, levels, outer),
         Some(Value::Object(object)) => reader.object(object, outer),
         Some(Value::Array(items)) => reader.array(items, outer, None),
         Some(value) if is_reading(&value) => reader.push([(VALUE.to_owned(), value)].into(), outer),
@@ -86,10 +92,7 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
     }
     let is_name = |name: &&str| (1..NAME_BYTES_MAX).contains(&name.len());
     if let Some(component) = envelope.component.filter(is_name) {
-        for sample in &mut reader.samples {
-            let values = std::mem::replace(&mut sample.values, Value::Null);
-            sample.values = Value::Object([(component.to_owned(), values)].into());
-        }
+        reader.prefix(component);
     }
     reader.samples
 }
@@ -129,6 +132,56 @@ impl Reader<'_> {
         self.layout.time != TimeField::Received
             && time <= received.plus_ms(AHEAD_MS_MAX)
             && (is_import || time >= received.minus_ms(BEHIND_MS_MAX))
+    }
+
+    /// Puts all samples so far under a name.
+    fn prefix(&mut self, name: &str) {
+        for sample in &mut self.samples {
+            let values = std::mem::replace(&mut sample.values, Value::Null);
+            sample.values = Value::Object([(name.to_owned(), values)].into());
+        }
+    }
+
+    /// Reads a body whose outer members are a name. The reception of a radio message may stand beside the name.
+    fn named(&mut self, mut body: Object, levels: u8, outer: Timed) {
+        let is_nested = |value: &Value| matches!(value, Value::Object(_) | Value::Array(_));
+        let found = body.extract_if(.., |_, value| is_nested(value)).next();
+        let timed = self.take_time(&mut body, outer, Place::Alone);
+        if let Some((name, value)) = found {
+            self.under(name, value, levels - 1, timed);
+        }
+        if let Some(last) = self.samples.last_mut()
+            && (last.time, last.source) == (timed.time, timed.source)
+            && let Value::Object(values) = &mut last.values
+        {
+            values.append(&mut body);
+        }
+        self.push(body, timed);
+    }
+
+    /// Reads the value of one level of a name. `below` more levels follow.
+    fn under(&mut self, name: String, value: Value, below: u8, outer: Timed) {
+        match value {
+            Value::Object(mut object) if below > 0 && object.len() == 1 => {
+                let Some((inner, value)) = object.pop_first() else { return };
+                self.under(inner, value, below - 1, outer);
+            }
+            Value::Object(object) => self.object(object, outer),
+            Value::Array(items) if items.iter().any(|item| self.is_sample(item)) => {
+                self.array(items, outer, None);
+            }
+            // The elements of a list without times are told apart by their places.
+            whole @ (Value::Array(_)
+            | Value::Null
+            | Value::Bool(_)
+            | Value::Integer(_)
+            | Value::Decimal(_)
+            | Value::Text(_)) => {
+                self.push([(name, whole)].into(), outer);
+                return;
+            }
+        }
+        self.prefix(&name);
     }
 
     fn object(&mut self, mut object: Object, outer: Timed) {
@@ -191,15 +244,15 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether all elements are tags or have a time. It need not be plausible, so that a wrong clock changes no name.
     fn is_batch(&self, value: &Value) -> bool {
-        let has_time = |item: &Value| {
-            let Value::Object(object) = item else { return false };
-            self.is_tag(object)
-                || self.typed(object).is_some()
-                || time_members(object).next().is_some()
-        };
-        matches!(value, Value::Array(items) if !items.is_empty() && items.iter().all(has_time))
+        let Value::Array(items) = value else { return false };
+        !items.is_empty() && items.iter().all(|item| self.is_sample(item))
+    }
+
+    /// Whether an element is a tag or has a time. It need not be plausible, so that a wrong clock changes no name.
+    fn is_sample(&self, item: &Value) -> bool {
+        let Value::Object(object) = item else { return false };
+        self.is_tag(object) || self.typed(object).is_some() || time_members(object).next().is_some()
     }
 
     fn typed<'o>(&self, object: &'o Object) -> Option<&'o Value> {
@@ -272,7 +325,7 @@ impl Reader<'_> {
 }
 
 /// The members that may hold a time, in the order of preference.
-pub fn time_members(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
+fn time_members(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
     TIME_KEYS.into_iter().flat_map(move |name| {
         object
             .iter()

@@ -173,6 +173,7 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
         received: LogTime::new(received.unsigned_abs()),
         created: property("iothub-creation-time-utc"),
         component: property("dt-subject"),
+        name_levels: property(samples::NAME_LEVELS),
         layout: property(Layout::PROPERTY),
         is_import: source == Some(Source::Imports),
     };

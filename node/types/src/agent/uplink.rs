@@ -282,6 +282,7 @@ impl Uplink {
         }
         if child.is_none() && readings.is_some() {
             (self.meaning.decoded, self.meaning.has_readings) = (readings.take(), true);
+            self.meaning.name_levels = 0;
         }
         let reported = reported.filter(|members| !members.is_empty()).map(values::patch);
         let (meaning, writes) = (None, Writes::default());

@@ -45,6 +45,19 @@ fn the_names_of_a_component_begin_with_it() {
 }
 
 #[test]
+fn the_reception_beside_a_name_gives_its_time_to_samples_without_one() {
+    for (body, expected) in [
+        (r#"{"time":1792897100,"rssi":-9,"up":{"t":1}}"#, "100s rssi=-9 up.t=1"),
+        (
+            r#"{"time":1792897100,"rssi":-9,"up":{"ts":1792897000,"t":1}}"#,
+            "200s up.t=1; 100s rssi=-9",
+        ),
+    ] {
+        assert_eq!(shown(body, &Envelope { name_levels: Some("1"), ..envelope() }), expected);
+    }
+}
+
+#[test]
 fn each_shape_of_a_body_gives_its_samples() {
     for (body, expected) in [
         (r#"{"t":4.1}"#, "0s t=4.1"),
