@@ -111,7 +111,7 @@ impl Actor for ShardActor {
             }
             ShardMsg::Leadership(leadership) => state.led(&myself, leadership),
             ShardMsg::Sweep => state.sweep(),
-            ShardMsg::StartActors => state.actors.start_batch(),
+            ShardMsg::BatchDue => state.actors.run_due_batch(),
             ShardMsg::ResendCommands(device) => state.resend_commands(&device),
             #[cfg(test)]
             ShardMsg::PanicDevice(device, trigger) => {

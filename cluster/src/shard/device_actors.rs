@@ -4,6 +4,7 @@
 //! and loses it when it is idle. The sweep visits only those, so the actor of a silent connection is never woken.
 //!
 //! A new leader learns of all connections at once. It starts their actors in small batches, so that requests do not wait for them.
+//! A former leader stops them in the same batches. Each is a task, and Raft's heartbeats would queue behind all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,9 +26,12 @@ const STARTED_BY_READS_MAX: usize = 128;
 /// An import starts thousands of actors a second. While this many disconnected devices have one, idle actors stay only briefly.
 pub(crate) const CROWD: usize = 512;
 const CROWDED_IDLE: Duration = Duration::from_secs(2);
-/// The shards of a group together start this many pending actors after each pause: 10,000 a second.
+/// The shards of a group together start or stop this many actors after each pause: at most 10,000 a second.
 pub(crate) const BATCH: u32 = 256;
 const BATCH_PAUSE: Duration = Duration::from_millis(25);
+/// A batch that comes late shows that the node lacks CPU. The next pause is this many times the delay, up to a limit.
+const PAUSE_PER_DELAY: u32 = 8;
+const BATCH_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A new leader first serves the messages that have waited for its election.
 const AFTER_ELECTION: Duration = Duration::from_secs(2);
 
@@ -39,7 +43,9 @@ pub(super) struct DeviceActors {
     disconnected: BTreeMap<DeviceId, Instant>,
     /// Connected devices whose actors have not been started yet.
     pending: BTreeSet<DeviceId>,
-    is_batch_scheduled: bool,
+    /// Idle actors of former terms that have not been stopped yet.
+    retired: Vec<ActorRef<DeviceMsg>>,
+    batch_due: Option<Instant>,
     elected: Instant,
     swept: Instant,
 }
@@ -57,7 +63,8 @@ impl DeviceActors {
             running: BTreeMap::new(),
             disconnected: BTreeMap::new(),
             pending: BTreeSet::new(),
-            is_batch_scheduled: false,
+            retired: Vec::new(),
+            batch_due: None,
             elected: Instant::now(),
             swept: Instant::now(),
         }
@@ -73,7 +80,7 @@ impl DeviceActors {
             self.disconnected.remove(device);
         } else {
             self.pending.insert(device.clone());
-            self.schedule_batch();
+            self.schedule_batch(BATCH_PAUSE);
         }
     }
 
@@ -85,13 +92,23 @@ impl DeviceActors {
         }
     }
 
-    pub(super) fn start_batch(&mut self) {
-        self.is_batch_scheduled = false;
+    pub(super) fn run_due_batch(&mut self) {
+        let delay = self.batch_due.take().map_or(Duration::ZERO, |due| due.elapsed());
+        self.run_batch((delay * PAUSE_PER_DELAY).clamp(BATCH_PAUSE, BATCH_PAUSE_MAX));
+    }
+
+    /// Retired actors come first, so that repeated elections do not accumulate them.
+    fn run_batch(&mut self, pause: Duration) {
         for _ in 0..BATCH.div_ceil(self.context.group.span().width().max(1)) {
-            let Some(device) = self.pending.pop_first() else { return };
-            self.start(device);
+            if let Some(actor) = self.retired.pop() {
+                drop(actor.send_message(DeviceMsg::Passivate));
+            } else if let Some(device) = self.pending.pop_first() {
+                self.start(device);
+            } else {
+                return;
+            }
         }
-        self.schedule_batch();
+        self.schedule_batch(pause);
     }
 
     /// The actor of a device, with a permit for its inbox.
@@ -144,13 +161,18 @@ impl DeviceActors {
         });
     }
 
-    /// Stops all actors at the end of a term. The next leader starts its own.
+    /// Stops all actors at the end of a term. The next leader starts its own. Only actors with waiting callers stop at once.
     pub(super) fn stop_all(&mut self) {
         self.disconnected.clear();
         self.pending.clear();
-        for running in std::mem::take(&mut self.running).into_values() {
-            drop(running.actor.send_message(DeviceMsg::Passivate));
+        for Running { actor, limiter } in std::mem::take(&mut self.running).into_values() {
+            if limiter.is_empty() {
+                self.retired.push(actor);
+            } else {
+                drop(actor.send_message(DeviceMsg::Passivate));
+            }
         }
+        self.run_batch(BATCH_PAUSE);
     }
 
     fn activate(&mut self, device: &DeviceId) -> &Running {
@@ -176,10 +198,11 @@ impl DeviceActors {
         self.running.insert(device, Running { actor, limiter });
     }
 
-    fn schedule_batch(&mut self) {
-        if !std::mem::replace(&mut self.is_batch_scheduled, true) {
-            let pause = AFTER_ELECTION.saturating_sub(self.elected.elapsed()).max(BATCH_PAUSE);
-            self.context.owner.send_after(pause, || ShardMsg::StartActors);
+    fn schedule_batch(&mut self, pause: Duration) {
+        if self.batch_due.is_none() {
+            let pause = AFTER_ELECTION.saturating_sub(self.elected.elapsed()).max(pause);
+            self.batch_due = Some(Instant::now() + pause);
+            self.context.owner.send_after(pause, || ShardMsg::BatchDue);
         }
     }
 }

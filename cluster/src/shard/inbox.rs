@@ -141,8 +141,8 @@ pub(crate) enum ShardMsg {
     Leadership(Leadership),
     /// From its own timer: passivate the idle actors of disconnected devices.
     Sweep,
-    /// From its own timer: start the next actors of connected devices.
-    StartActors,
+    /// From its own timer: start or stop the next batch of device actors.
+    BatchDue,
     /// From its own timer: the device's actor has failed, and commands may have been in its inbox.
     ResendCommands(DeviceId),
     /// From a test: make a device's actor fail.

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use super::broker::join;
 use super::commands::command;
 use super::*;
+use crate::raft::Leadership;
 use crate::shard::device_actors::{BATCH, CROWD};
 
 /// The device actors that the shards of a node supervise.
@@ -127,6 +128,29 @@ async fn silent_connections_get_actors_at_the_new_leader_after_a_split_and_a_fai
     idle(home).await;
     assert!(are_at_leader(&others));
     assert!(sessions.iter_mut().all(|(_, queue)| queue.try_recv().is_err() && !queue.is_closed()));
+}
+
+/// Each actor that stops is a task in the queue that Raft's heartbeats use, too.
+#[tokio::test(start_paused = true)]
+async fn a_former_leader_stops_its_actors_in_batches_and_fewer_if_its_timers_are_late() {
+    let Node { cluster, .. } = start_in_memory_with(1, idle_soon).await.remove(0);
+    let (shard, sessions) = connect(&cluster, 2 * BATCH as usize + 1).await;
+    idle(&cluster).await;
+    let stopped = async |after_ms: u64| {
+        sleep(Duration::from_millis(after_ms)).await;
+        sessions.len() - actors(&cluster).len()
+    };
+    assert_eq!(stopped(1).await, 0);
+
+    let replica = cluster.shared.router.replica(shard).expect("a replica");
+    let deposed = ShardMsg::Leadership(Leadership::default());
+    replica.actor.send_message(deposed).expect("a running shard");
+    let batch = stopped(1).await;
+    assert!((1..=BATCH as usize).contains(&batch), "{batch} actors were stopped at once");
+    tokio::time::advance(Duration::from_millis(100)).await;
+    assert_eq!(stopped(200).await, 2 * batch, "a long pause follows a late batch");
+    idle(&cluster).await;
+    assert!(actors(&cluster).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
