@@ -11,6 +11,7 @@ use drover_core::ids::{GroupId, NodeId, ShardId};
 use drover_core::leaders::Loads;
 use drover_core::membership::MembershipChange;
 use drover_core::meta::MetaChange;
+use drover_core::placement::Placement;
 use drover_core::{moves, splits};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
@@ -20,6 +21,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::{ClusterStatus, ShardStatus};
 use crate::raft::group::Group;
+use crate::wire::request::NodeSummary;
 
 /// A disk stalls if a sync takes at least this long …
 const SYNC_MS_MIN: u64 = 100;
@@ -27,6 +29,8 @@ const SYNC_MS_MIN: u64 = 100;
 const DELAY_MS_MIN: u64 = 40;
 /// … and if that is also so many times the median of all nodes: where all are slow, no other would do better.
 const STALL_TIMES: u64 = 8;
+/// Timers of a node with a free core are late by a millisecond or two. From this delay on, it has no CPU for a hand-over.
+const CORES_FULL_DELAY_MS: u64 = 5;
 /// How long a node that has stalled leads nothing: leaders that come and go would be worse than a slow one.
 const STALL_REMEMBERED: Duration = Duration::from_mins(1);
 /// A group is split if it is busy in so many looks in a row. Groups never merge, so a burst must not split one.
@@ -45,7 +49,7 @@ struct Calm {
 }
 
 impl Calm {
-    /// Whether load may move leaders now. `counts`: the cluster is uneven, and not overloaded.
+    /// Whether load may move leaders now. `counts`: the cluster is uneven, and the nodes concerned are not strained.
     fn look(&mut self, terms: Vec<u64>, counts: bool, devices: u64) -> bool {
         self.looks = if !counts || terms != self.terms { 0 } else { self.looks + 1 };
         self.terms = terms;
@@ -93,11 +97,12 @@ async fn look(
         loads(&status, stalled.keys().copied().chain(full_disks(cluster, &status)).collect());
     let Some(meta) = cluster.meta() else { return Ok(()) };
     let mut placement = moves::preferences(&meta, Some(&without_noise(&loads)));
-    let late = reachable().filter(|node| node.summary.delay_ms >= DELAY_MS_MIN).count();
+    let strained: BTreeSet<_> =
+        reachable().filter(|it| is_strained(&it.summary)).map(|it| it.node).collect();
     let terms = status.groups().map(|row| row.term).collect();
     let devices = status.shards.iter().map(|row| row.device_count).sum();
-    let is_overloaded = 2 * late > reachable().count();
-    if !calm.look(terms, !is_overloaded && !placement.is_empty(), devices) {
+    let counts = !placement.is_empty() && !burdens(&placement, &strained);
+    if !calm.look(terms, counts, devices) {
         let is_slow = |node: &NodeId| loads.slow.contains(node);
         placement.retain(|shard, _| meta.placed(*shard).first().is_some_and(is_slow));
     }
@@ -111,6 +116,15 @@ async fn look(
         cluster.change_meta(MetaChange::Place { expected_version, placement }).await?;
     }
     leave_meta(group, |node| loads.slow.contains(&node)).await
+}
+
+fn is_strained(summary: &NodeSummary) -> bool {
+    summary.is_overloaded || summary.delay_ms >= CORES_FULL_DELAY_MS
+}
+
+/// Whether one of the nodes has a replica of a group whose leader would change. The new leader needs its followers' answers, too.
+fn burdens(planned: &Placement, nodes: &BTreeSet<NodeId>) -> bool {
+    planned.values().flatten().any(|node| nodes.contains(node))
 }
 
 /// Counts in how many looks in a row each group has written more than `limit`. Answers those that have done so for long enough.
@@ -188,6 +202,18 @@ mod tests {
             assert!(!calm.look(vec![2], counts, 1_000_000));
             assert_eq!((1..10).find(|_| calm.look(vec![2], true, 1_000_000)), Some(6));
         }
+    }
+
+    #[test]
+    fn one_strained_replica_holds_back_a_hand_over() {
+        let strained = |delay_ms, is_overloaded| {
+            is_strained(&NodeSummary { delay_ms, is_overloaded, ..NodeSummary::default() })
+        };
+        assert!(!strained(2, false) && strained(8, false) && strained(2, true));
+        let node = |number| NodeId::new(number, 0);
+        let planned = Placement::from([(ShardId::FIRST, vec![node(1), node(2), node(3)])]);
+        let held = [1, 2, 3, 4].map(|number| burdens(&planned, &[node(number)].into()));
+        assert_eq!(held, [true, true, true, false]);
     }
 
     #[test]
