@@ -357,18 +357,25 @@ impl Session {
     /// Ends the session and drops its stored will. `will` is appended to the stream if the session is still the live one.
     pub async fn close(self, will: Option<Message>) -> Result<(), Error> {
         let drops_will = will.is_none();
+        // The next login may overtake this end. That must not decide whether a will is published.
+        let lane = if drops_will && !self.has_will { Lane::End } else { Lane::Control };
         let change = Disconnect { epoch: self.epoch, will, is_lost: false };
-        self.finish(change.into(), drops_will).await
+        self.finish(change.into(), drops_will, lane).await
     }
 
     /// Ends a connection of the broker. `expiry_s` replaces that of its terms. A drop is like `end(true, None)`.
     pub async fn end(&self, publish_will: bool, expiry_s: Option<u32>) -> Result<(), Error> {
         let expiry_s = expiry_s.map(|asked| asked.min(self.cluster.session_expiry_s_max()));
         let change = Leave { epoch: self.epoch, publish_will, expiry_s };
-        self.finish(change.into(), !publish_will).await
+        self.finish(change.into(), !publish_will, Lane::Control).await
     }
 
-    async fn finish(&self, change: DeviceChange, drops_will: bool) -> Result<(), Error> {
+    async fn finish(
+        &self,
+        change: DeviceChange,
+        drops_will: bool,
+        lane: Lane,
+    ) -> Result<(), Error> {
         let closed = self.cluster.shared.sessions.close(self.shard, &self.device, self.epoch);
         if self.is_interrupted.load(Ordering::Relaxed) {
             // `closed` stays unsettled, so the leader learns from an announcement that the connection is gone.
@@ -380,7 +387,7 @@ impl Session {
         }
         // From here on the change is in flight. If the caller gives up, the drop ends the session once more.
         let retries = if self.has_will && drops_will { CLOSE_RETRIES } else { 0 };
-        let done = record_end(&self.cluster, closed, change, retries).await;
+        let done = record_end(&self.cluster, closed, change, lane, retries).await;
         self.is_closed.store(true, Ordering::Relaxed);
         done
     }
@@ -428,15 +435,15 @@ async fn record_end(
     cluster: &Cluster,
     closed: Closed,
     change: DeviceChange,
+    lane: Lane,
     mut retries: usize,
 ) -> Result<(), Error> {
     let shard = cluster.shard_of(closed.device())?;
     loop {
         let change = Change::Device(closed.device().clone(), change.clone());
-        let done = cluster
-            .with_permit(shard, closed.device(), || cluster.change(shard, change))
-            .await
-            .map(drop);
+        let waiter = Waiter::Device(closed.device());
+        let turn = cluster.wait_for_turn(shard, lane, waiter);
+        let done = cluster.in_turn(waiter, turn, || cluster.change(shard, change)).await.map(drop);
         if matches!(done, Ok(()) | Err(Error::Refused(_))) {
             closed.settle();
             return done;
@@ -459,7 +466,8 @@ pub(crate) async fn close_dropped(cluster: Cluster, closing: mpsc::Receiver<Clos
             async move {
                 let (device, epoch) = (closed.device().clone(), closed.epoch());
                 let change = Disconnect { epoch, will: None, is_lost: true };
-                if let Err(error) = record_end(&cluster, closed, change.into(), 0).await {
+                let done = record_end(&cluster, closed, change.into(), Lane::Control, 0).await;
+                if let Err(error) = done {
                     debug!(%device, %epoch, %error, "the end of a session could not be committed");
                 }
             }

@@ -82,13 +82,15 @@ pub(crate) enum Lane {
     Message,
     /// Several messages of one sender.
     Batch,
+    /// Ends of connections for which no client waits. After an outage, the logins would queue behind those of a whole fleet.
+    End,
 }
 
 /// The windows of a node, for each group and lane. A connection has one request in flight, so a busy device or shard cannot take
 /// the turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 4]>>,
+    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 5]>>,
     overloads: Mutex<Option<Overloads>>,
     waiting: Mutex<BTreeMap<ShardId, Waiting>>,
 }
@@ -147,7 +149,7 @@ impl FlowControl {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {
             let answered = Arc::new(Mutex::new(Instant::now()));
-            [(); 4].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+            [(); 5].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
         });
         Arc::clone(&lanes[lane as usize])
     }

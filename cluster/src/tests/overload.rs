@@ -23,6 +23,27 @@ async fn watch_silence(cluster: &Cluster) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_login_does_not_wait_behind_the_ends_of_connections() {
+    let Node { cluster, .. } = start_in_memory(1).await.remove(0);
+    let pump = id("pump-7");
+    create(&cluster, &pump).await;
+    let (former, _queue) = open(&cluster, &pump).await;
+    let group = cluster.shared.groups.group_of(shard(&cluster, &pump));
+    let (ends, mut turns) = (cluster.shared.flow_control.window(group, Lane::End), Vec::new());
+    while !ends.is_full() {
+        turns.push(Arc::clone(&ends).enter(Duration::ZERO, || false).await.expect("a free turn"));
+    }
+    let mut closing = Box::pin(former.close(None));
+    let waited = timeout(Duration::from_secs(1), &mut closing).await;
+    assert!(waited.is_err(), "the end has taken a turn of the logins");
+
+    let (session, _queue) = open(&cluster, &pump).await;
+    drop(turns);
+    closing.await.ok();
+    session.append(vec![message("a")]).await.expect("the late end spares the new session");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_long_wait_for_a_turn_at_any_node_excuses_only_that_device() {
     let clock = paused_clock();
     let (_pipes, nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
