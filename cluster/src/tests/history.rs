@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use drover_core::ids::LogTime;
+use drover_core::definitions::Kind;
+use drover_core::documents::{members, text};
+use drover_core::ids::{FamilyHash, LogTime};
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::Delete;
 use drover_core::readings::Grid;
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::shard::retention::Retention;
-use drover_core::shard_operations::{Replace, Retain, Thin};
+use drover_core::shard_operations::{Heartbeat, Replace, Retain, Thin};
 use tokio::time::Instant;
 
 use super::*;
@@ -252,6 +254,42 @@ const ROUNDS: Duration = Duration::from_secs(10);
 
 fn unmerged(config: &mut Config) {
     config.sealing.merge_ms_max = config.sealing.span_ms;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backtest_knows_which_held_samples_have_their_own_time_also_after_sealing() {
+    let nodes = sealing_with(1, |config| config.sealing.after_ms = 40_000).await;
+    let (cluster, devices) = (&nodes[0].cluster, [id("timed"), id("untimed")]);
+    // A shard keeps its holds only while a rule has timers.
+    let silent = members([("when", text("missing(t, '1h')"))]);
+    cluster.define(Kind::Rule, "silent", Condition::Any, silent).await.expect("a rule");
+    let (warm, cold) = (r#"{"t":9}"#, r#"{"t":1}"#);
+    for device in &devices {
+        create(cluster, device).await;
+        send(cluster, device, &[warm.to_owned()]).await;
+    }
+    let measured = cluster.now().plus_ms(15_000);
+    for _ in 0..11 {
+        sleep(Duration::from_secs(2)).await;
+        for device in &devices {
+            let hold = Heartbeat::Holding(vec![FamilyHash::of(device)]);
+            cluster.ask_shard(shard(cluster, device), hold).await.expect("recorded");
+        }
+    }
+    let waiting = [format!(r#"{{"ts":{},"t":9}}"#, measured.get()), warm.to_owned()];
+    for (device, body) in devices.iter().zip(waiting) {
+        send(cluster, device, &[body, cold.to_owned()]).await;
+    }
+    let rule = members([("when", text("t > 8 for '10s'"))]);
+    let fresh = Box::pin(cluster.backtest(&rule, START)).await.expect("tested");
+    let raised: Vec<_> = fresh.alarms.iter().map(|alarm| (&alarm.device, alarm.raised)).collect();
+    assert_eq!(raised, [(&devices[0], measured)]);
+
+    sleep(Duration::from_secs(45)).await;
+    for device in &devices {
+        until_sealed(&nodes, shard(cluster, device)).await;
+    }
+    assert_eq!(Box::pin(cluster.backtest(&rule, START)).await.expect("tested"), fresh);
 }
 
 fn has(node: &Node, file: &FileName) -> bool {

@@ -3,6 +3,7 @@
 //! A [`Backtester`] has the evaluator of the live [`Engine`](super::Engine), but keeps the time of each device apart. It takes samples in
 //! the order of arrival, which for most devices is that of time. The others are tested again from [`Sorted`] samples.
 //! As with a new rule, samples before the test are read, too.
+//! The time at which a sample was received only decides which outages and holds postpone `for` and `changed`, as in the live rule.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -108,8 +109,8 @@ pub struct PastAlarm {
 #[derive(Debug)]
 pub struct Sorted {
     signals: Vec<Signal>,
-    /// Each with its time, and whether the device has given that.
-    samples: Vec<(LogTime, bool, Extract)>,
+    /// Each with its time, and when it was received.
+    samples: Vec<(LogTime, LogTime, Extract)>,
     room_bytes: usize,
 }
 
@@ -126,7 +127,7 @@ impl Sorted {
     pub fn add(&mut self, sample: &dyn Scope<Signal>, at: LogTime, received: LogTime) -> bool {
         let values = Extract::of(&self.signals, sample);
         let has_room = spend(&mut self.room_bytes, values.bytes());
-        self.samples.extend(has_room.then_some((at, at != received, values)));
+        self.samples.extend(has_room.then_some((at, received, values)));
         has_room
     }
 }
@@ -210,7 +211,13 @@ impl Backtester {
     }
 
     /// Takes the next sample or event of a device. It must not be older than [`Self::looks_back_to`].
-    pub fn take(&mut self, device: &mut TestedDevice, sample: &dyn Scope<Signal>, at: LogTime) {
+    pub fn take(
+        &mut self,
+        device: &mut TestedDevice,
+        sample: &dyn Scope<Signal>,
+        at: LogTime,
+        received: LogTime,
+    ) {
         if at >= self.since {
             device.report.items += 1;
             device.report.cover((at, at));
@@ -228,6 +235,7 @@ impl Backtester {
         }
         device.order = Order::Ascending;
         self.advance(device, at);
+        device.instance.note_sample(at, received);
         let is_defined = self.look(device, Some(sample), at);
         self.count_defined(device, at);
         device.defined_since = is_defined.then_some(at);
@@ -238,9 +246,12 @@ impl Backtester {
         self.named -= self.restart(device, device.met).alarms.len();
         all.samples.sort_by_key(|(at, ..)| *at);
         for same_time in all.samples.chunk_by(|(one, ..), (next, ..)| one == next) {
-            for (place, sample @ (at, is_timed, values)) in same_time.iter().enumerate() {
-                if !is_timed || !same_time[..place.min(SAME_TIME_MAX)].contains(sample) {
-                    self.take(device, &values.with(twin), *at);
+            for (place, (at, received, values)) in same_time.iter().enumerate() {
+                let mut earlier = same_time[..place.min(SAME_TIME_MAX)].iter();
+                // A sample without its own time is never a repeat.
+                if at == received || !earlier.any(|(_, came, other)| came != at && other == values)
+                {
+                    self.take(device, &values.with(twin), *at, *received);
                 }
             }
         }

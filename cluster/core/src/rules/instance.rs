@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 pub(super) use self::arrival::Arrival;
 use super::decision::{Steps, Timing, Transition};
-use super::timeline::{Disorder, Timeline, Wait, is_late};
+use super::timeline::{Disorder, Timeline, Wait, is_late, lag_s};
 use super::version::Version;
 use crate::alarm::{Alarm, Escalation, Response};
 use crate::definitions::Rule;
@@ -64,6 +64,8 @@ struct Rare {
     /// The device's own time zone, if the rule's schedule asks for it.
     zone: Option<Box<str>>,
     disorder: Disorder,
+    /// The lag of the latest sample in a back-test. It moves no timer there, but it decides which outages concern a duration.
+    tested_lag_s: i32,
 }
 
 /// Which items of the device it has seen.
@@ -284,9 +286,19 @@ impl Instance {
 
     fn moment<'v>(&self, version: &'v Version, now: LogTime) -> Moment<'v> {
         let time = self.time_at(now);
-        let (latest, lag_s, outages) = (self.latest, self.lag_s, version.outages.of(self.family));
+        let lag_s = self.lag_s + self.rare.as_ref().map_or(0, |rare| rare.tested_lag_s);
+        let (latest, outages) = (self.latest, version.outages.of(self.family));
         let unread_until = version.unread_until;
         Moment { time, measured: time, received: now, latest, lag_s, outages, unread_until }
+    }
+
+    /// Notes the times of the sample that a back-test shows next.
+    pub(super) fn note_sample(&mut self, at: LogTime, received: LogTime) {
+        self.latest = at;
+        let lag_s = if self.remembers() { lag_s(at, received) } else { 0 };
+        if lag_s != 0 || self.rare.is_some() {
+            self.rare().tested_lag_s = lag_s;
+        }
     }
 
     /// Takes a sample, or that time has passed. `at` is the time of both the log and the device, as in a back-test.
@@ -298,9 +310,6 @@ impl Instance {
         is_replay: bool,
         steps: &mut Steps,
     ) {
-        if message.is_some() {
-            self.latest = at;
-        }
         self.step(version, message, self.moment(version, at), is_replay, steps);
         self.schedule(version, at, is_replay);
     }

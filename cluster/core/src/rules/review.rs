@@ -156,7 +156,7 @@ fn test(version: &Version, mut samples: Vec<&Arrived>, row: Row<'_>) -> Backtest
     let mut tester = Backtester::new(&version.rule, Share::ALL, first.time, version.zones);
     if let Some(mut device) = tester.meet(row, first.time) {
         for sample in &samples {
-            tester.take(&mut device, &sample.values.with(Some(row)), sample.time);
+            tester.take(&mut device, &sample.values.with(Some(row)), sample.time, sample.received);
         }
         tester.leave(device, last.time);
     }

@@ -345,7 +345,7 @@ fn tried(when: &str, since: u64, events: &str) -> Backtest {
     for (at, message) in events.split(", ").map(event) {
         end = at;
         if let Some(message) = message {
-            tester.take(&mut truck, &Cached::new(&message), at);
+            tester.take(&mut truck, &Cached::new(&message), at, at);
         }
     }
     tester.leave(truck, end);

@@ -173,6 +173,13 @@ impl Disorder {
     }
 }
 
+/// The lag of a sample, as in [`Timeline`].
+#[inline]
+pub(super) fn lag_s(time: LogTime, received: LogTime) -> i32 {
+    let lag_ms = received.get().wrapping_sub(time.get()).cast_signed();
+    (lag_ms + 999).div_euclid(1_000) as i32
+}
+
 pub(super) fn is_late(time: LogTime, received: LogTime) -> bool {
     received.since_ms(time) > LATE_MS
 }

@@ -10,7 +10,7 @@ use crate::query::rule_condition::Condition;
 use crate::query::signal::{Cached, Signal};
 use crate::query::window::Moment;
 use crate::rules::decision::Steps;
-use crate::rules::timeline::{Advance, Trust, is_late};
+use crate::rules::timeline::{Advance, Trust, is_late, lag_s};
 use crate::rules::version::Version;
 
 /// A message or an event, as one rule sees it.
@@ -132,8 +132,7 @@ impl Instance {
     #[inline]
     fn advance(&mut self, time: LogTime, received: LogTime) {
         self.latest = self.latest.max(time);
-        let lag_ms = received.get().wrapping_sub(self.latest.get()).cast_signed();
-        self.lag_s = (lag_ms + 999).div_euclid(1_000) as i32;
+        self.lag_s = lag_s(self.latest, received);
     }
 
     /// Samples without a time have set the present. A late sample of other names is not behind it: the rule follows its clock instead.

@@ -2,7 +2,10 @@
 //!
 //! With the ten seconds for the report of a hold, the timer of `missing(t, '50s')` runs for a minute.
 
-use super::shard::{Shard, array, seconds, time};
+use proptest::prelude::*;
+
+use super::shard::{Shard, array, sample, seconds, time};
+use crate::alarm::Step;
 
 /// The device sends `t` every ten seconds. The hub hears nothing from the second 105 to 400.
 fn after_an_outage(rule: &str, t: impl Fn(i64) -> i64, fails_over: bool) -> Shard {
@@ -198,6 +201,66 @@ fn a_sample_that_has_waited_proves_no_duration_without_a_time_of_its_own() {
             shard.send(81, r#"{"t":9}"#);
             shard.send(90, next);
             assert_eq!(shard.story(), story, "{when}");
+        }
+    }
+}
+
+#[test]
+fn a_sample_with_its_own_time_proves_a_duration_in_a_hold_also_in_a_backtest() {
+    for when in ["t > 8 for '60s'", "NOT changed(t, '60s')"] {
+        for (waiting, raised) in [(sample(75, 9), Some(75)), (r#"{"t":9}"#.to_owned(), None)] {
+            let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+            shard.send(10, r#"{"t":9}"#);
+            for at in (20..=80).step_by(2) {
+                shard.hold("truck", at);
+                shard.pass(at);
+            }
+            shard.send(81, &waiting);
+            shard.send(90, r#"{"t":1}"#);
+            assert_eq!(shard.alarm().is_some(), raised.is_some(), "{when}");
+            let tested = shard.backtest(0, 100).alarms.pop();
+            assert_eq!(tested.map(|alarm| seconds(alarm.raised)), raised, "{when}");
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_rule_and_its_backtest_find_the_same_alarms_around_holds(
+        when in prop::sample::select(vec!["t > 8 for '60s'", "NOT changed(t, '60s')"]),
+        pauses_and_lengths in prop::collection::vec((10..150_i64, 2..120_i64), 1..5),
+        samples in prop::collection::vec(
+            (1..70_i64, 0..40_i64, any::<bool>(), prop::bool::weighted(0.75)),
+            1..24,
+        ),
+    ) {
+        let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+        // Both know all holds from the start, because a live rule cannot allow for one that begins later (decision 99).
+        let (mut holds, mut end) = (Vec::new(), 0);
+        for (pause, length) in pauses_and_lengths {
+            let start = end + pause;
+            end = start + length;
+            (start..=end).step_by(2).for_each(|at| shard.hold("truck", at));
+            holds.push(start + 1..end);
+        }
+        let (mut latest, mut received) = (0, 0);
+        for (pause, wait, is_timed, is_warm) in samples {
+            let (sent, t) = (latest + pause, if is_warm { 9 } else { 1 });
+            let hold = holds.iter().find(|hold| hold.contains(&sent));
+            received = hold.map_or(sent, |hold| hold.end.min(sent + wait)).max(received);
+            latest = if is_timed { sent } else { received };
+            let body = if is_timed { sample(sent, t) } else { format!(r#"{{"t":{t}}}"#) };
+            shard.send(received, &body);
+        }
+        shard.pass(5_000);
+        let raised = shard.events.iter().filter(|(_, step, _)| *step == Step::Raised);
+        let live: Vec<_> = raised.map(|(.., alarm)| seconds(alarm.raised)).collect();
+        let tested = shard.backtest(0, 5_000).alarms;
+        prop_assert_eq!(live.len(), tested.len(), "{:?} and {:?}", live, tested);
+        for (live, tested) in live.iter().zip(&tested) {
+            // A live alarm that is at most a minute late has the time of the log.
+            let delay = live - seconds(tested.raised);
+            prop_assert!((0..=60).contains(&delay), "{} and {:?}", live, tested);
         }
     }
 }

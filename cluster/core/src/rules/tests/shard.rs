@@ -240,7 +240,7 @@ impl Shard {
         for (at, samples) in &self.messages {
             with_item(samples, Some(row), |item| {
                 for (time, sample) in item.samples(*at) {
-                    tester.take(&mut device, &sample, time);
+                    tester.take(&mut device, &sample, time, *at);
                     assert!(sorted.add(&sample, time, *at));
                 }
             });

@@ -25,6 +25,7 @@ pub(super) struct Table {
     /// The rows of each device, in the order of the stream. No range is empty.
     pub(super) devices: Vec<(DeviceId, Range<usize>)>,
     pub(super) times: Vec<LogTime>,
+    pub(super) received: Vec<LogTime>,
     pub(super) columns: Vec<Column>,
 }
 
@@ -71,7 +72,8 @@ impl Wanted {
         if !self.allows_gaps && columns.iter().any(has_gaps) {
             return None;
         }
-        Some(Table { devices, times: numbers.times(&all).ok()?, columns })
+        let (times, received) = (numbers.times(&all).ok()?, numbers.received(&all).ok()?);
+        Some(Table { devices, times, received, columns })
     }
 }
 

@@ -198,7 +198,8 @@ impl<'a> Replay<'a> {
     }
 
     async fn take_table(&mut self, table: &Table) -> Result<(), Error> {
-        let (Table { devices, times, columns }, from) = (table, self.tester.looks_back_to());
+        let (Table { devices, times, received, columns }, from) =
+            (table, self.tester.looks_back_to());
         for (id, _) in devices {
             self.meet(id, self.until).await?;
         }
@@ -208,7 +209,7 @@ impl<'a> Replay<'a> {
                 let twin = records.as_deref().map(row);
                 for (row, at) in rows.clone().zip(&times[rows.clone()]) {
                     if *at >= from {
-                        self.tester.take(device, &Cells { columns, row, twin }, *at);
+                        self.tester.take(device, &Cells { columns, row, twin }, *at, received[row]);
                     }
                 }
             }
@@ -239,7 +240,7 @@ impl<'a> Replay<'a> {
     fn take(&mut self, stored: &StoredMessage, from: LogTime) {
         let Some(Some((device, records))) = self.devices.get_mut(&stored.device) else { return };
         with_samples(self.rule, stored, records.as_deref().map(row), from, |sample, at| {
-            self.tester.take(device, sample, at);
+            self.tester.take(device, sample, at, stored.at);
         });
     }
 
