@@ -95,19 +95,15 @@ pub fn offsets(
         } else {
             stream::boundary_at(storage, shard, stream, received.end)?.max(start)
         };
-        // A search among unsealed offsets would step back over each chunk that the last segment has replaced.
-        let segment_at = |at: Offset| {
-            if at < sealed.until { stream::segment_at(storage, shard, at) } else { Ok(None) }
-        };
         while start < end
-            && let Some(segment) = segment_at(start)?
+            && let Some(segment) = stream::segment_at(storage, shard, start)?
             && segment.rows_measured(times).is_empty()
         {
             start = segment.end();
         }
         let mut ranges = Vec::new();
         add(&mut ranges, start..end);
-        let first = segment_at(end)?.map_or(end, |segment| segment.first);
+        let first = stream::segment_at(storage, shard, end)?.map_or(end, |segment| segment.first);
         let later = keys::chunk(shard, first)..keys::chunk(shard, sealed.until);
         for_each(storage, Table::Stream, later, |found| {
             let chunk = stream::chunk(found)?;

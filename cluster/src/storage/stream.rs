@@ -156,6 +156,10 @@ pub fn segment_at(
     shard: ShardId,
     at: Offset,
 ) -> Result<Option<Segment<'_>>, Error> {
+    // A search among unsealed offsets would step back over each chunk that the last segment has replaced.
+    if at >= segments::sealed_until(storage, shard)? {
+        return Ok(None);
+    }
     let chunk = chunk_before(storage, shard, at.next())?;
     let segment = chunk.and_then(|chunk| Segment::of(storage, shard, &chunk));
     Ok(segment.filter(|segment| at < segment.end()))
