@@ -103,7 +103,7 @@ pub struct Transport {
     heartbeat: Option<Duration>,
     peer_frame_bytes: usize,
     heard: Instant,
-    /// The hub was not reading at the last frame or the last check of the time. So frames may wait unread.
+    /// The hub was not reading at the last frame, write or check of the time. So frames may wait unread.
     was_paused: bool,
     /// When the socket last took bytes.
     wrote: Instant,
@@ -216,10 +216,16 @@ impl Transport {
         if self.output.len() < OUTPUT_BYTES_FULL {
             self.unblock();
         }
-        if self.was_paused && self.wants_input() {
-            // The hub reads again, so silence counts from now.
-            (self.heard, self.was_paused) = (now, false);
+        self.excuse_pause(now);
+    }
+
+    /// While the hub is not reading, silence is not the client's fault. The pause may have ended only just now.
+    fn excuse_pause(&mut self, now: Instant) {
+        let is_paused = !self.wants_input();
+        if is_paused || self.was_paused {
+            self.heard = now;
         }
+        self.was_paused = is_paused;
     }
 
     /// Processes complete frames while it [wants input](Self::wants_input). Returns how many bytes it has used.
@@ -233,7 +239,7 @@ impl Transport {
             }
         }
         if used > 0 {
-            self.was_paused = !self.wants_input();
+            self.excuse_pause(now);
         }
         used
     }
@@ -413,12 +419,7 @@ impl Transport {
 
     pub fn handle_time(&mut self, now: Instant) {
         let seconds = self.idle_timeout.as_secs();
-        let is_paused = !self.wants_input();
-        if is_paused || self.was_paused {
-            // While the hub is not reading, silence is not the client's fault. The pause may have ended only just now.
-            self.heard = now;
-        }
-        self.was_paused = is_paused;
+        self.excuse_pause(now);
         if self.next_heartbeat().is_some_and(|due| now >= due) {
             self.output.extend(HEARTBEAT);
         }
