@@ -21,8 +21,8 @@ use drover_core::ids::{DeviceId, ShardId};
 
 use crate::hub::cluster::Cluster;
 use crate::reads::{
-    Listed, alarms, consumers, deletions, devices, gaps, history, mailboxes, positions, readings,
-    registrations, scopes, serve_encoded, streams, summaries,
+    Listed, alarms, claims, consumers, deletions, devices, gaps, history, mailboxes, positions,
+    readings, registrations, scopes, serve_encoded, streams, summaries,
 };
 use crate::shard::shared::Shared;
 use crate::wire::record;
@@ -64,6 +64,7 @@ macro_rules! reads {
 reads! {
     0 => devices::GetDevice [0],
     1 => devices::GetCredentials [0],
+    231 => claims::LookUpClaims,
     2 => devices::ListDevices,
     3 => devices::ListModules [0],
     4 => devices::GetTwin [0],

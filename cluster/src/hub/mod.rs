@@ -4,6 +4,7 @@ pub mod alarms;
 pub mod artifacts;
 pub mod audit;
 pub mod backups;
+mod claims;
 pub mod cluster;
 pub mod commands;
 mod dead_letters;

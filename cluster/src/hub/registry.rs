@@ -3,15 +3,15 @@
 use drover_core::change::DeviceSpec;
 use drover_core::definitions::Kind;
 use drover_core::device::{Authentication, Device};
-use drover_core::ids::{DeviceId, FamilyHash, GenerationId};
+use drover_core::ids::{DeviceId, GenerationId};
 use drover_core::operations::{Create, Supplement, Update};
 use drover_core::twin::Twin;
 
 use crate::error::Error;
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::{OpenSession, Session};
+use crate::reads::claims::LoginClaim;
 use crate::reads::devices::{GetCredentials, GetDevice, GetTwin, ListDevices, ListModules};
-use crate::storage::state;
 
 /// A page of devices, in the order of shards and then ids.
 #[derive(Debug, Clone)]
@@ -29,27 +29,16 @@ impl Cluster {
         self.with_permit(shard, device, || self.read(shard, GetCredentials(device.clone()))).await
     }
 
-    /// The same for a client that only claims to be the device. A long wait excuses the device's silence (P12), unless this node's
-    /// replica has no identity that `fits` the client's credential. Without a replica, it does so unless the client `is_suspect`.
+    /// The same for a client that only claims to be the device. A long wait excuses the device's silence (P12), if its identity
+    /// `fits` the client's credential. If that cannot be checked, it does so unless the client `is_suspect`.
     pub async fn claimed_credentials(
         &self,
         device: &DeviceId,
         fits: &(dyn Fn(&Device) -> bool + Sync),
         is_suspect: &(dyn Fn() -> bool + Sync),
     ) -> Result<Option<Device>, Error> {
-        let shard = self.shard_of(device)?;
-        let claim = || {
-            let known =
-                self.local_store(shard).and_then(|it| state::device(it, shard, device).ok());
-            match known {
-                Some(Some(identity)) if fits(&identity) => self.note_unheard(device),
-                None if !is_suspect() => {
-                    self.shared.flow_control.note_unchecked(shard, FamilyHash::of(device));
-                }
-                Some(_) | None => {}
-            }
-        };
-        self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
+        let (shard, claim) = (self.shard_of(device)?, LoginClaim::Name(device.clone()));
+        self.read_claimed(shard, claim, fits, is_suspect, GetCredentials(device.clone())).await
     }
 
     /// The same for a client whose request is no sign of the device's life. Its wait excuses no silence.
@@ -59,12 +48,6 @@ impl Cluster {
     ) -> Result<Option<Device>, Error> {
         let (shard, claim) = (self.shard_of(device)?, || {});
         self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
-    }
-
-    /// The identity in this node's replica, if it has one. It may be old, so it must neither admit nor refuse a client.
-    pub fn local_identity(&self, device: &DeviceId) -> Option<Device> {
-        let shard = self.shard_of(device).ok()?;
-        state::device(self.local_store(shard)?, shard, device).ok()?
     }
 
     /// Makes a connection the live one of its device and ends the former one. Success: the epoch is durable on a majority.

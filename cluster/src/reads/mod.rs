@@ -4,6 +4,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod built_in;
+pub(crate) mod claims;
 pub(crate) mod consumers;
 pub(crate) mod deletions;
 pub(crate) mod devices;

@@ -6,13 +6,14 @@ use drover_core::definitions::Kind;
 use drover_core::device::Device;
 use drover_core::documents::{members, text};
 use drover_core::ids::FamilyHash;
+use futures::future::{join_all, join3};
 use tokio::time::Instant;
 
 use super::history::paused_clock;
 use super::partition::held_elsewhere;
 use super::*;
 use crate::reads::streams::GetOutages;
-use crate::sessions::flow_control::Lane;
+use crate::sessions::flow_control::{Lane, Turn};
 use crate::shard::router::address;
 use crate::storage::rules::alarms;
 use crate::wire::request::{Failure, Request};
@@ -111,7 +112,7 @@ async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
     }
     assert!(timeout(wait, cluster.hint([7; 32], &|| false)).await.is_err());
     assert!(timeout(wait, cluster.credentials_for_stranger(&pump)).await.is_err());
-    assert!(cluster.local_identity(&pump).is_some());
+    assert!(cluster.early_identity(&pump).await.is_some());
     for (name, is_right, shards) in [("nobody", true, 0), ("pump-7", false, 0), ("pump-7", true, 1)]
     {
         let (device, fits) = (id(name), |_: &Device| is_right);
@@ -125,22 +126,62 @@ async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_a_replica_counts_no_waiting_login_of_a_suspect() {
+async fn a_node_without_a_replica_tells_waiting_strangers_from_devices() {
     let nodes = start_in_memory(5).await;
     let (cluster, (device, _)) = (&nodes[0].cluster, held_elsewhere(&nodes[0]).await);
     let (home, flow) = (shard(cluster, &device), &cluster.shared.flow_control);
-    let (mut turns, wait) = (Vec::new(), Duration::from_secs(3));
+    // The hint of this token is in the device's shard.
+    let mut token = [1; 32];
+    token[..4].copy_from_slice(&home.number().to_be_bytes());
+    cluster.put_hint(token, Some(device.clone())).await.expect("stored");
+    let (turns, wait) = (fill_unproven_lanes(cluster).await, Duration::from_secs(3));
+    let (right, wrong, is_suspect) = (|_: &Device| true, |_: &Device| false, || false);
+    let names: Vec<_> = (0..1_000).map(|number| id(&format!("invented-{number}"))).collect();
+    for has_token in [false, true] {
+        let invented = names.iter().map(|it| cluster.claimed_credentials(it, &right, &is_suspect));
+        let guessed = cluster.claimed_credentials(&device, &wrong, &is_suspect);
+        let tokens = (0..=u8::MAX).map(|byte| cluster.hint([byte; 32], &is_suspect));
+        let strangers = join3(join_all(invented), guessed, join_all(tokens));
+        assert!(timeout(wait, strangers).await.is_err());
+        assert!(flow.unheard().is_empty(), "{:?}", flow.unheard());
+        if has_token {
+            assert!(timeout(wait, cluster.hint(token, &is_suspect)).await.is_err());
+        } else {
+            let login = cluster.claimed_credentials(&device, &right, &is_suspect);
+            assert!(timeout(wait, login).await.is_err());
+        }
+        assert!(flow.unheard_in(home).iter().eq([&Some(FamilyHash::of(&device))]));
+        sleep(Duration::from_secs(10)).await;
+    }
+    assert!(cluster.early_identity(&device).await.is_some());
+    drop(turns);
+}
+
+async fn fill_unproven_lanes(cluster: &Cluster) -> Vec<Option<Turn>> {
+    let (shared, mut turns) = (&cluster.shared, Vec::new());
     for any in cluster.every_shard() {
-        let window = flow.window(cluster.shared.groups.group_of(any), Lane::Unproven);
+        let window = shared.flow_control.window(shared.groups.group_of(any), Lane::Unproven);
         while !window.is_full() {
             turns.push(Arc::clone(&window).enter(PATIENCE, || false).await);
         }
+    }
+    turns
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_login_that_cannot_be_checked_counts_unless_its_client_is_a_suspect() {
+    let nodes = start_in_memory(5).await;
+    let (cluster, (device, _)) = (&nodes[0].cluster, held_elsewhere(&nodes[0]).await);
+    let (home, flow) = (shard(cluster, &device), &cluster.shared.flow_control);
+    let (turns, wait) = (fill_unproven_lanes(cluster).await, Duration::from_secs(3));
+    for node in &nodes {
+        node.switch.set_silent(true);
     }
     for has_failed in [true, false] {
         let (fits, is_suspect) = (|_: &Device| true, || has_failed);
         let login = cluster.claimed_credentials(&device, &fits, &is_suspect);
         let tokens = (0..=u8::MAX).map(|byte| cluster.hint([byte; 32], &is_suspect));
-        let all = futures::future::join(login, futures::future::join_all(tokens));
+        let all = futures::future::join(login, join_all(tokens));
         assert!(timeout(wait, all).await.is_err());
         let named = flow.unheard_in(home);
         assert_eq!(named.contains(&Some(FamilyHash::of(&device))), !has_failed);

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::change::{DeviceChange, Done, Message, Outcome, Refusal, Sender, StreamChange};
-use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId};
+use crate::ids::{
+    DeviceId, Etag, FamilyHash, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId,
+};
 use crate::message::Item;
 use crate::operations::{
     Connect, Connected, Create, Disconnect, EndConnection, Interrupt, Join, Leave, Publish,
@@ -150,6 +152,20 @@ fn an_outage_postpones_the_will_and_the_expiry_of_a_session() {
         assert!(!returns || shard.join(102, false, Terms::default()));
         shard.apply(103, RunSessionTimer).expect("it exists");
         assert_eq!(shard.appended, Vec::from_iter((!returns).then(|| ("gone".to_owned(), 103))));
+    }
+}
+
+#[test]
+fn a_waiting_login_cancels_a_will_only_if_a_hold_precedes_the_end_of_the_delay() {
+    for (held, is_published) in [(5, false), (6, true)] {
+        let mut shard = Shard::of(topic::key_of("pump"));
+        let will = vec![post("gone")];
+        shard.join(0, false, Terms { will, will_delay_s: 5, expiry_s: 60, ..Terms::default() });
+        shard.lose(1);
+        let outages = shard.stream.outages.get_or_insert_default();
+        outages.hold(FamilyHash::of(&shard.id), LogTime::new(held * 1_000));
+        assert!(shard.join(6, false, Terms::default()));
+        assert_eq!(shard.appended, Vec::from_iter(is_published.then(|| ("gone".to_owned(), 6))));
     }
 }
 

@@ -28,9 +28,9 @@ use super::reads::{
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::Session;
+use crate::reads::claims::LoginClaim;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::shard::serve::serving;
-use crate::storage::broker::Ledger;
 use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
 
@@ -392,26 +392,15 @@ impl Cluster {
 
     /// The device that may have the token of this hash. Its record decides.
     ///
-    /// Without a replica, a long wait excuses the silence of all devices (P12), unless the client `is_suspect`.
+    /// A long wait excuses that device's silence (P12). If it cannot be found meanwhile, that of all devices, unless the client `is_suspect`.
     pub async fn hint(
         &self,
         hash: [u8; 32],
         is_suspect: &(dyn Fn() -> bool + Sync),
     ) -> Result<Option<DeviceId>, Error> {
-        let shard = self.shard_of_hint(hash)?;
-        let claim = || {
-            let ledger = Ledger::new(&self.shared.storage, shard);
-            match self.local_store(shard).and_then(|_| ledger.hint(&hash).ok()) {
-                Some(Some(device)) => self.note_unheard(&device),
-                None if !is_suspect() => {
-                    for any in self.every_shard() {
-                        self.shared.flow_control.note_unheard(any, None);
-                    }
-                }
-                Some(None) | None => {}
-            }
-        };
-        self.read_unproven(shard, &claim, || self.read(shard, GetHint { hash })).await
+        let (shard, claim) = (self.shard_of_hint(hash)?, LoginClaim::Token(hash.into()));
+        let fits = |_: &Device| true;
+        self.read_claimed(shard, claim, &fits, is_suspect, GetHint { hash }).await
     }
 
     fn shard_of_hint(&self, [a, b, c, d, ..]: [u8; 32]) -> Result<ShardId, Error> {

@@ -120,7 +120,7 @@ impl Authenticator {
         let fits = |device: &Device| passwords(device).is_some_and(|known| guess.may_fit(known));
         let check = Box::pin(async {
             sleep(EARLY_CHECK_AFTER).await;
-            let identity = self.cluster.local_identity(&id);
+            let identity = self.cluster.early_identity(&id).await;
             if let Some(known) = identity.as_ref().and_then(passwords) {
                 guess.check(&self.passwords, known).await;
             }
