@@ -235,7 +235,7 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
     let ended = listed().await.flatten().expect("it is kept");
     assert_eq!(ended.client_id, "one/two");
     until("the will comes", async || !publications(other, &key).await.is_empty()).await;
-    assert!(other.now().plus_ms(10_000) >= ended.expires.expect("it has ended"), "too early");
+    assert!(other.now().plus_ms(20_000) >= ended.expires.expect("it has ended"), "too early");
     until("it expires", async || listed().await == Some(None)).await;
     until_clean(other).await;
     assert_eq!(publications(other, &key).await, [message("gone")]);

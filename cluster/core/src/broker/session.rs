@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::post::Post;
 use crate::ids::{Etag, LogTime, ShardCount};
-use crate::outages::DeviceOutages;
+use crate::outages::{DeviceOutages, REPORT_MS_MAX};
 
 /// What a connection of the broker asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -71,17 +71,28 @@ pub struct SessionState {
 impl SessionState {
     /// When it expires, if its connection has ended at this time.
     pub fn expires(self, ended: LogTime, outages: DeviceOutages<'_>) -> LogTime {
-        outages.deadline(ended, u64::from(self.expiry_s) * 1_000)
+        deadline(ended, self.expiry_s, outages)
     }
 
     /// When its will is published: after the delay, or at the end of the session (MQTT 5.0, section 3.1.2.5).
     pub(crate) fn will_due(self, ended: LogTime, outages: DeviceOutages<'_>) -> Option<LogTime> {
-        Some(outages.deadline(ended, u64::from(self.will_delay_s?.min(self.expiry_s)) * 1_000))
+        Some(deadline(ended, self.will_delay_s?.min(self.expiry_s), outages))
     }
 
     /// When it publishes its will, or else expires.
     pub(crate) fn due(self, ended: LogTime, outages: DeviceOutages<'_>) -> LogTime {
         self.will_due(ended, outages).unwrap_or(self.expires(ended, outages))
+    }
+}
+
+/// When a session's timer expires. The client's new login may be waiting in an overload that is not reported yet, so the timer
+/// allows for that report (P12). A timer that is shorter than the allowance is punctual: its client has asked for a prompt will.
+fn deadline(ended: LogTime, seconds: u32, outages: DeviceOutages<'_>) -> LogTime {
+    let length_ms = u64::from(seconds) * 1_000;
+    if length_ms > REPORT_MS_MAX {
+        outages.silence_deadline(ended, length_ms)
+    } else {
+        outages.deadline(ended, length_ms)
     }
 }
 

@@ -99,9 +99,10 @@ type Story = fn(&mut Shard);
 
 #[test]
 fn a_will_is_published_once_after_its_delay_or_at_the_end_of_its_session() {
-    let stories: [(u32, u32, Story, Option<u64>); 11] = [
+    let stories: [(u32, u32, Story, Option<u64>); 12] = [
         (0, 60, |shard| shard.lose(1), Some(1)),
         (5, 60, |shard| shard.lose(1), Some(6)),
+        (30, 60, |shard| shard.lose(1), Some(41)),
         (50, 7, |shard| shard.lose(1), Some(8)),
         (0, 60, |shard| assert!(shard.join(1, false, Terms::default())), Some(1)),
         (5, 60, |shard| assert!(shard.join(1, false, Terms::default())), None),
@@ -127,12 +128,12 @@ fn a_will_is_published_once_after_its_delay_or_at_the_end_of_its_session() {
                 Terms { will: vec![post("gone")], will_delay_s, expiry_s, ..Terms::default() };
             assert!(!shard.join(0, false, terms));
             story(&mut shard);
-            for second in 1..70 {
+            for second in 1..80 {
                 shard.apply(second, RunSessionTimer).ok();
             }
             let expected = Vec::from_iter(expected.map(|second| ("gone".to_owned(), second)));
             assert_eq!(shard.appended, expected, "story {number} of {id}");
-            assert!(!shard.join(70, false, Terms::default()), "story {number} has expired");
+            assert!(!shard.join(80, false, Terms::default()), "story {number} has expired");
         }
     }
 }
@@ -156,16 +157,18 @@ fn an_outage_postpones_the_will_and_the_expiry_of_a_session() {
 }
 
 #[test]
-fn a_waiting_login_cancels_a_will_only_if_a_hold_precedes_the_end_of_the_delay() {
-    for (held, is_published) in [(5, false), (6, true)] {
+fn a_login_that_waits_at_the_start_of_an_overload_cancels_a_will() {
+    // Both delays end in second 31. The login arrives just before, and its hold is reported later.
+    for (will_delay_s, lost, held, joined) in [(30, 1, 40, 42), (5, 26, 30, 31)] {
         let mut shard = Shard::of(topic::key_of("pump"));
         let will = vec![post("gone")];
-        shard.join(0, false, Terms { will, will_delay_s: 5, expiry_s: 60, ..Terms::default() });
-        shard.lose(1);
+        shard.join(0, false, Terms { will, will_delay_s, expiry_s: 60, ..Terms::default() });
+        shard.lose(lost);
+        shard.apply(held, RunSessionTimer).expect("it exists");
         let outages = shard.stream.outages.get_or_insert_default();
         outages.hold(FamilyHash::of(&shard.id), LogTime::new(held * 1_000));
-        assert!(shard.join(6, false, Terms::default()));
-        assert_eq!(shard.appended, Vec::from_iter(is_published.then(|| ("gone".to_owned(), 6))));
+        assert!(shard.join(joined, false, Terms::default()));
+        assert_eq!(shard.appended, [], "a delay of {will_delay_s} s");
     }
 }
 
