@@ -200,6 +200,23 @@ fn the_messages_of_zigbee2mqtt_have_their_meanings() {
 }
 
 #[test]
+fn a_repeated_zigbee_state_leaves_a_device_offline_after_the_bridge_has_reconnected() {
+    // The age of each state's `last_seen` in seconds, and whether the device is offline after it.
+    for states in
+        [[(7_200, true), (7_200, true), (1, false)], [(900, true), (890, false), (890, false)]]
+    {
+        let dialect = &mut *start("zigbee2mqtt", "z");
+        hear(dialect, "z/bridge/devices", json!([{"ieee_address": "0x1", "friendly_name": "a"}]));
+        dialect.recall_retained("z/a/availability", b"offline");
+        for (age_s, is_offline) in states {
+            let state = json!({"t": 1, "last_seen": NOW.minus_ms(age_s * 1_000).get()});
+            let part = hear(dialect, "z/a", state).parts.remove(0);
+            assert_eq!((part.is_offline, part.readings.is_none()), (is_offline, is_offline));
+        }
+    }
+}
+
+#[test]
 fn a_zigbee_device_is_offline_while_it_is_disabled() {
     let dialect = &mut *start("zigbee2mqtt", "z");
     for is_disabled in [true, false] {

@@ -18,7 +18,9 @@ const SETTABLE: u64 = 2;
 const REPEATED_BYTES_MAX: usize = 128;
 /// The first state of a device that is back may precede its `online` by this long.
 const EARLY_MS_MAX: u64 = 2_000;
-/// The memory of such a state, which may be kept as long as the connection lasts.
+/// The `last_seen` of a new state is at most this old, if the bridge's clock is right.
+const NEW_MS_MAX: u64 = 60_000;
+/// The memory of a withheld state, which may be kept as long as the connection lasts.
 const WITHHELD_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Zigbee2mqtt {
@@ -36,8 +38,9 @@ pub(super) struct Zigbee2mqtt {
 enum Availability {
     Online,
     Offline,
-    /// From an earlier connection. A state ends it, because an `online` may have been lost since.
-    WasOffline,
+    /// From an earlier connection. A new state ends it, because an `online` may have been lost since.
+    /// It has the `last_seen` of the state that the bridge has repeated.
+    WasOffline(Option<LogTime>),
     /// The bridge does not check a disabled device, but still repeats its last state.
     Disabled,
 }
@@ -69,8 +72,18 @@ impl Node {
         Part { is_offline: self.availability != Availability::Online, ..Part::of(&self.address) }
     }
 
-    fn state(&self, payload: &[u8], now: LogTime) -> Result<Part, String> {
-        let mut state = values::parse(payload)?;
+    /// Whether a state is the cached one of an offline device. A `last_seen` that moves shows new states, whatever the clock says.
+    fn is_repeat(&mut self, state: &Members, now: LogTime) -> bool {
+        match (&mut self.availability, last_seen(state)) {
+            (Availability::Offline | Availability::Disabled, _) => true,
+            (Availability::WasOffline(repeated), Some(seen)) => {
+                now.since_ms(seen) > NEW_MS_MAX && *repeated.get_or_insert(seen) == seen
+            }
+            (Availability::WasOffline(_), None) | (Availability::Online, _) => false,
+        }
+    }
+
+    fn state(&self, mut state: Members, now: LogTime) -> Result<Part, String> {
         let settable = state.iter().filter(|(key, _)| self.settable.contains(*key));
         let reported: Members = settable.map(|(key, it)| (key.clone(), it.clone())).collect();
         // As for SenML, a unit is a reading beside its value.
@@ -79,8 +92,7 @@ impl Node {
                 state.entry(format!("{property}_unit")).or_insert_with(|| unit.as_str().into());
             }
         }
-        let last_seen = state.get("last_seen").cloned().map(values::value);
-        if let Some(time) = last_seen.and_then(|it| clock::time_of(&it, None)) {
+        if let Some(time) = last_seen(&state) {
             // Such a sample would get the time of its arrival.
             if now.since_ms(time) > BEHIND_MS_MAX {
                 return Err("last_seen is too old: check the device and the bridge's clock".into());
@@ -155,8 +167,10 @@ impl Dialect for Zigbee2mqtt {
             return Ok(Some(Heard::of(self.list(payload)?)));
         }
         if let Some(node) = self.nodes.get_mut(path) {
-            let state = node.state(payload, now);
-            if matches!(node.availability, Availability::Offline | Availability::Disabled) {
+            let members = values::parse(payload);
+            let is_repeat = node.is_repeat(members.as_ref().unwrap_or(&Members::new()), now);
+            let state = members.and_then(|members| node.state(members, now));
+            if is_repeat {
                 let is_small = drover_core::json::footprint(payload) <= WITHHELD_BYTES_MAX;
                 self.withheld = state.ok().filter(|_| is_small).map(|state| (now, state));
                 return Ok(Some(Heard::of([node.presence()])));
@@ -204,10 +218,14 @@ impl Dialect for Zigbee2mqtt {
         let name = topic.split_once('/')?.1.strip_suffix("/availability")?;
         let node = self.nodes.get_mut(name).filter(|_| says_offline(payload) == Ok(true))?;
         if node.availability != Availability::Disabled {
-            node.availability = Availability::WasOffline;
+            node.availability = Availability::WasOffline(None);
         }
         Some(node.address.as_str())
     }
+}
+
+fn last_seen(state: &Members) -> Option<LogTime> {
+    clock::time_of(&values::value(state.get("last_seen")?.clone()), None)
 }
 
 /// Version 1 sends a bare word by default.
