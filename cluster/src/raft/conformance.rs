@@ -260,7 +260,7 @@ async fn what_was_acknowledged_survives_every_crash() {
         log.save_vote(&vote(2)).await.expect("the disk works");
         append(&mut log, (1..=seed).map(|index| entry(2, index, 10))).await;
         let unacknowledged = (seed + 1..seed + 4).map(|index| entry(2, index, 10));
-        log.append(unacknowledged, openraft::storage::IOFlushed::noop()).await.expect("it works");
+        log.append(unacknowledged, IOFlushed::noop()).await.expect("it works");
         disk.crash();
         let mut log = open().expect("nothing that was acknowledged is lost");
         let last = log.get_log_state().await.expect("readable").last_log_id;
