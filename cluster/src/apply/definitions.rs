@@ -84,15 +84,15 @@ impl Definitions {
         self.shared.version.load(Ordering::Acquire)
     }
 
-    /// Whether a device type has a layout.
+    /// Whether a device type has a layout or formulas.
     pub(crate) fn has_layouts(&self) -> bool {
         self.shared.has_layouts.load(Ordering::Relaxed)
     }
 
     fn note_layouts(&self) {
         let types = self.all_of(Kind::DeviceType);
-        let has_layouts =
-            types.iter().filter_map(|it| it.device_type()).any(DeviceType::has_layout);
+        let is_needed = |it: &DeviceType| it.has_layout() || it.formulas.is_some();
+        let has_layouts = types.iter().filter_map(|it| it.device_type()).any(is_needed);
         self.shared.has_layouts.store(has_layouts, Ordering::Relaxed);
     }
 

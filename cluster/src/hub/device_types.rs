@@ -1,9 +1,13 @@
 //! Device types: the node that receives a message writes the layout of its device's type into it, before the proposal.
 
 use drover_core::change::Message;
-use drover_core::definitions::Kind;
+use drover_core::definitions::{DeviceType, Kind};
+use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
+use drover_core::message::Source;
+use drover_core::query::formula::Formulas;
 use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
+use drover_core::readings::computed;
 use drover_core::readings::layout::Layout;
 use drover_core::readings::rollup::DAY_MS;
 use jiff::Timestamp;
@@ -24,7 +28,7 @@ impl Cluster {
         self.with_permit(shard, device, || self.read(shard, GetTopicTags(device.clone()))).await
     }
 
-    /// Adds the layout of the device's type to its messages, if that has one.
+    /// Adds the layout of the device's type and the results of its formulas to its messages, if it has any.
     pub(super) async fn add_layout(
         &self,
         shard: ShardId,
@@ -32,29 +36,60 @@ impl Cluster {
         messages: &mut [&mut Message],
     ) -> Result<(), Error> {
         let (layouts, version) = (&self.shared.layouts, self.definitions_version());
-        let layout = if let Some(known) = layouts.get(device, version, Instant::now()) {
-            known.layout
+        let (layout, formulas) = if let Some(known) = layouts.get(device, version, Instant::now()) {
+            (known.layout, known.formulas)
         } else {
             let read = || self.read(shard, GetDeviceType(device.clone()));
             let name = self.with_permit(shard, device, read).await?;
-            let layout = name.and_then(|name| self.layout(&name)).map(Into::into);
-            layouts.put(device, layout.clone(), version, Instant::now());
-            layout
+            let definition =
+                name.and_then(|it| self.shared.groups.definitions().get(Kind::DeviceType, &it));
+            let found = definition.as_ref().and_then(|it| it.device_type());
+            let layout = found.and_then(|it| self.layout(it)).map(Into::into);
+            let formulas = found.and_then(|it| it.formulas.clone());
+            layouts.put(device, layout.clone(), formulas.clone(), version, Instant::now());
+            (layout, formulas)
         };
-        let Some(layout) = layout else { return Ok(()) };
+        if layout.is_none() && formulas.is_none() {
+            return Ok(());
+        }
         for message in messages {
             if let Ok(mut content) = Content::decode(Message::clone(message)) {
-                content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_string())));
+                self.add_type(&mut content, layout.as_deref(), formulas.as_deref());
                 **message = content.encode();
             }
         }
         Ok(())
     }
 
+    fn add_type(&self, content: &mut Content, layout: Option<&str>, formulas: Option<&Formulas>) {
+        if let Some(layout) = layout {
+            content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_owned())));
+        }
+        let Some(formulas) = formulas else { return };
+        let samples = content.samples_as_sent(self.now(), Source::Telemetry);
+        if let Some(results) = computed::encode(formulas, &samples) {
+            content.system.push((computed::PROPERTY.to_owned(), Some(results)));
+        }
+    }
+
+    /// What the formulas of a type would give for a message that arrives now: an object for each sample.
+    pub fn try_formulas(&self, kind: &DeviceType, mut content: Content) -> Vec<Value> {
+        let Some(formulas) = &kind.formulas else { return Vec::new() };
+        self.add_type(&mut content, self.layout(kind).as_deref(), Some(formulas));
+        let mut all = Vec::new();
+        for sample in content.samples(self.now(), Source::Telemetry) {
+            let Value::Object(mut values) = sample.values else { continue };
+            values.retain(|key, _| formulas.names().any(|name| name == key));
+            all.push(Value::Object(values));
+        }
+        all
+    }
+
     /// The value of [`Layout::PROPERTY`] for a type.
-    fn layout(&self, name: &str) -> Option<String> {
-        let definition = self.shared.groups.definitions().get(Kind::DeviceType, name)?;
-        let found = definition.device_type().filter(|found| found.has_layout())?;
+    fn layout(&self, found: &DeviceType) -> Option<String> {
+        if !found.has_layout() {
+            return None;
+        }
         let zone = found.zone.as_deref().and_then(|name| zone(name, self.now()));
         Some(Layout { zone: zone.unwrap_or_default(), ..found.layout.clone() }.encode())
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::ids::DeviceId;
+use drover_core::query::formula::Formulas;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -25,6 +26,7 @@ struct State {
 pub(crate) struct Known {
     /// Encoded. `None`: the device has no type with a layout.
     pub(crate) layout: Option<Arc<str>>,
+    pub(crate) formulas: Option<Arc<Formulas>>,
     /// Of the definitions from which it was read.
     version: u64,
     until: Instant,
@@ -44,6 +46,7 @@ impl Layouts {
         &self,
         device: &DeviceId,
         layout: Option<Arc<str>>,
+        formulas: Option<Arc<Formulas>>,
         version: u64,
         now: Instant,
     ) {
@@ -52,6 +55,8 @@ impl Layouts {
             state.known.retain(|_, known| now < known.until);
             state.swept = Some(now);
         }
-        state.known.insert(device.clone(), Known { layout, version, until: now + VALID_FOR });
+        state
+            .known
+            .insert(device.clone(), Known { layout, formulas, version, until: now + VALID_FOR });
     }
 }

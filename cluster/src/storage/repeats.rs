@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 /// One for each sample of a message, including its repeats.
 pub(crate) fn fingerprints(content: &Content, received: LogTime) -> Vec<Option<Fingerprint>> {
     let topic = publication::topic(content).unwrap_or_default();
-    let samples = content.samples_with_repeats(received, Source::Telemetry);
+    let samples = content.samples_as_sent(received, Source::Telemetry);
     samples.iter().map(|sample| Fingerprint::of(sample, topic)).collect()
 }
 

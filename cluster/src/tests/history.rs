@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
 use drover_core::ids::{FamilyHash, LogTime};
+use drover_core::json::{parse_object, render_value};
 use drover_core::message::{StoredMessage, Thinning};
-use drover_core::operations::Delete;
+use drover_core::operations::{Delete, UpdateTwin};
 use drover_core::readings::Grid;
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::shard::retention::Retention;
@@ -105,6 +106,29 @@ async fn imports_that_race_or_are_repeated_after_sealing_store_each_reading_once
     assert_eq!(import(0..10).await, (20, 0), "the former device's readings are not its own");
     let own = cluster.own_history(&pump, EVER, None, 1, Sources::SAMPLES).await.expect("a page");
     assert_eq!(own.iter().map(|item| samples(item).len()).collect::<Vec<_>>(), [10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edited_formula_changes_no_stored_result_and_hides_no_repeat() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let object = |json: &str| parse_object(json.as_bytes()).expect("it is JSON");
+    create(cluster, &pump).await;
+    let tagged = UpdateTwin::merge(Some(object(r#"{"deviceType":"gauge"}"#)), None);
+    cluster.ask(&pump, tagged).await.expect("tagged");
+    let body = |age_ms| format!(r#"{{"ts":{},"ma":12,"bar":99}}"#, START.minus_ms(age_ms).get());
+    for (range, bodies) in [(10, vec![body(2_000)]), (16, vec![body(2_000), body(1_000)])] {
+        let gauge = format!(r#"{{"readings":{{"bar":{{"formula":"(ma - 4) / 16 * {range}"}}}}}}"#);
+        let defined = cluster.define(Kind::DeviceType, "gauge", Condition::Any, object(&gauge));
+        defined.await.expect("a type");
+        send(cluster, &pump, &bodies).await;
+    }
+    until_sealed(&nodes, shard(cluster, &pump)).await;
+    let stored = items(cluster, &pump, Sources::SAMPLES).await;
+    let mut found: Vec<_> =
+        stored.iter().flat_map(samples).map(|sample| render_value(&sample.values)).collect();
+    found.sort();
+    assert_eq!(found, [r#"{"bar":5,"ma":12}"#, r#"{"bar":8,"ma":12}"#]);
 }
 
 #[tokio::test(start_paused = true)]

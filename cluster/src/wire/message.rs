@@ -8,8 +8,8 @@ use drover_core::change::Message;
 use drover_core::ids::LogTime;
 use drover_core::message::{Source, StoredMessage};
 use drover_core::readings::layout::Layout;
-use drover_core::readings::repeats;
 use drover_core::readings::samples::{self, Envelope, Sample, TimeSource};
+use drover_core::readings::{computed, repeats};
 use drover_proto::record;
 use prost::Message as _;
 
@@ -62,6 +62,15 @@ impl Content {
     }
 
     pub(crate) fn samples_with_repeats(&self, received: LogTime, source: Source) -> Vec<Sample> {
+        let mut all = self.samples_as_sent(received, source);
+        if let Some(results) = self.system_property(computed::PROPERTY) {
+            computed::add(results, &mut all);
+        }
+        all
+    }
+
+    /// Including repeats, and without the results of formulas.
+    pub(crate) fn samples_as_sent(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let envelope = Envelope {
             received,
             created: self.system_property("iothub-creation-time-utc"),

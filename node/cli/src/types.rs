@@ -182,7 +182,12 @@ impl Test {
 }
 
 fn line(tried: &TriedMessage) -> String {
-    let parts = [("", &tried.readings), ("reported ", &tried.reported), ("error: ", &tried.error)];
+    let parts = [
+        ("", &tried.readings),
+        ("computed ", &tried.computed),
+        ("reported ", &tried.reported),
+        ("error: ", &tried.error),
+    ];
     let parts = parts.iter().filter(|(_, text)| !text.is_empty());
     let mut meaning =
         parts.map(|(label, text)| format!("{label}{text}")).collect::<Vec<_>>().join(" ");

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::{self, Publication};
 use drover_cluster::{Cluster, Error};
-use drover_core::definitions::{DeviceType, Kind};
+use drover_core::definitions::{self, DeviceType, Kind, Spec};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json;
@@ -31,6 +32,7 @@ pub(super) struct Trial<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) decoders: &'a Decoders,
     pub(super) kind: &'a Type,
+    pub(super) model: Option<DeviceType>,
 }
 
 /// The results so far.
@@ -43,6 +45,16 @@ struct Results {
 pub(super) fn not_found(name: &str) -> Status {
     let (kind, name) = (Kind::DeviceType.name().to_owned(), name.to_owned());
     status::of(Error::from(MetaRefusal::DefinitionNotFound { kind, name }))
+}
+
+/// The part of the tried type that has its formulas. `None`: the type is built in.
+pub(super) fn model(cluster: &Cluster, request: &TryTypeRequest) -> Option<DeviceType> {
+    if request.document.is_empty() {
+        return cluster.definition(Kind::DeviceType, &request.name).ok()?.device_type().cloned();
+    }
+    let document = json::parse_object(request.document.as_bytes()).ok()?;
+    let content = definitions::Content::read(Kind::DeviceType, document).ok()?;
+    if let Spec::DeviceType(found) = content.spec() { Some(DeviceType::clone(found)) } else { None }
 }
 
 impl Results {
@@ -91,10 +103,13 @@ impl Trial<'_> {
         let (device, now) = (device.unwrap_or_else(DeviceId::smallest), self.cluster.now());
         let context = Context { device: &device, now, variables: variables.as_ref() };
         for GivenMessage { topic, payload, port } in messages {
-            let (payload, port) = (payload.into(), port.and_then(|it| u8::try_from(it).ok()));
+            let (payload, port) = (Bytes::from(payload), port.and_then(|it| u8::try_from(it).ok()));
             let input = Input { topic: &topic, payload: &payload, port };
             let up = self.decoders.interpret(self.kind, context, input).await;
-            if !results.add(TriedMessage { device_id: device_id.clone(), ..tried(input, up) }) {
+            let sent = Publication::new(device.clone(), &topic, payload.clone());
+            let content = Content::decode(sent.message(&up.meaning, true)).unwrap_or_default();
+            let (device_id, computed) = (device_id.clone(), self.computed(content));
+            if !results.add(TriedMessage { device_id, computed, ..tried(input, up) }) {
                 break;
             }
         }
@@ -144,7 +159,19 @@ impl Trial<'_> {
             || now.body != content.body
             || now.has_readings() != content.has_readings();
         let (device_id, enqueued) = (device.to_string(), Some(timestamp(at)));
-        Some(TriedMessage { device_id, enqueued, changed, ..tried(input, up) })
+        Some(TriedMessage {
+            device_id,
+            enqueued,
+            changed,
+            computed: self.computed(now),
+            ..tried(input, up)
+        })
+    }
+
+    fn computed(&self, content: Content) -> String {
+        let all = self.model.as_ref().map(|model| self.cluster.try_formulas(model, content));
+        let all = all.filter(|all| !all.is_empty());
+        all.map(|all| json::render_value(&Value::Array(all))).unwrap_or_default()
     }
 
     async fn devices(&self, limit: u32) -> Result<Vec<DeviceId>, Error> {

@@ -92,7 +92,9 @@ impl Types for Service {
             failed.extend(own.into_iter().map(|wrong| (request.name.clone(), wrong)));
         }
         let kind = catalog.get(&request.name).ok_or_else(|| not_found(&request.name))?;
-        let trial = Trial { cluster: &self.cluster, decoders: &self.writer.decoders, kind: &kind };
+        let model = super::type_trial::model(&self.cluster, &request);
+        let trial =
+            Trial { cluster: &self.cluster, decoders: &self.writer.decoders, kind: &kind, model };
         let mut response = trial.run(request).await?;
         let worded = failed.iter().map(|(name, it)| format!("{name}: {}: {}", it.path, it.problem));
         response.failed_examples = worded.collect();

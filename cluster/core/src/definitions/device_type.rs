@@ -8,7 +8,9 @@
 //! A type may also have topics and decoders. The node that takes a put checks those keys, with the package `drover-types`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use super::formulas::{self, AssetType};
 use super::guard::Existing;
 use super::secrets::Secret;
 use super::{
@@ -17,6 +19,7 @@ use super::{
 use crate::access::Permission;
 use crate::document::{self, Object, Value, Violation};
 use crate::meta::MetaRefusal;
+use crate::query::formula::Formulas;
 use crate::query::{Path, Segment};
 use crate::readings::clock::Unit;
 use crate::readings::layout::{Layout, TimeField};
@@ -50,6 +53,10 @@ const BUILT_IN_WITH_COMMON: [&str; 6] =
 pub struct DeviceType {
     /// Its zone is empty: the node that receives a message fills that in.
     pub layout: Layout,
+    /// The formulas of one sample. The type of an asset has its own in `asset`.
+    pub formulas: Option<Arc<Formulas>>,
+    /// `None`: it has no `every`.
+    pub asset: Option<AssetType>,
     /// The name of the zone of times that have none.
     pub zone: Option<String>,
     /// By name, as [`written`] gives it.
@@ -133,11 +140,14 @@ impl Define for DeviceType {
         let readings = members.object("readings")?.into_iter().flatten();
         let readings = readings.map(|(name, value)| reading(name, value));
         let readings = readings.collect::<Result<_, _>>()?;
+        let (formulas, asset) = formulas::read(document, &mut members)?;
         let tag_list = members.object("tagList")?.map(read_tag_list).transpose();
         let tag_list = tag_list.map_err(|wrong| wrong.under("tagList"))?.map(Box::new);
         members.end()?;
         Ok(Self {
             layout: Layout { array, time, unit, tag_list, ..Layout::default() },
+            formulas,
+            asset,
             zone,
             readings,
         })
@@ -196,6 +206,8 @@ fn reading(text: &str, value: &Value) -> Result<(String, ReadingType), Violation
 impl ReadingType {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
+        members.take("formula");
+        members.take("atLeast");
         let mut short = |key| match members.text(key)? {
             Some(text) if text.chars().count() > LABEL_CHARACTERS_MAX => {
                 Err(violation(key, format!("use at most {LABEL_CHARACTERS_MAX} characters")))

@@ -55,6 +55,18 @@ const ALL: &[Function] = &[
         (Some(base), Some(exponent)) => Datum::number(base.powf(exponent)),
         _ => Datum::Undefined,
     }),
+    function("LN", 1, |given| on_number(given, f64::ln)),
+    function("LOG10", 1, |given| on_number(given, f64::log10)),
+    Function { name: "ROUND", arguments: 1..=2, call: round },
+    Function { name: "LEAST", arguments: 2..=usize::MAX, call: |given| extreme(given, f64::min) },
+    Function {
+        name: "GREATEST",
+        arguments: 2..=usize::MAX,
+        call: |given| extreme(given, f64::max),
+    },
+    function("IF", 3, |given| {
+        given[0].as_bool().map_or(Datum::Undefined, |is| given[if is { 1 } else { 2 }].clone())
+    }),
     function("AS_NUMBER", 1, |given| {
         let parsed = || given[0].as_text().and_then(|text| text.trim().parse().ok());
         given[0].as_number().or_else(parsed).map_or(Datum::Undefined, Datum::number)
@@ -133,6 +145,19 @@ fn on_text<'a>(given: &[Datum<'a>], function: fn(&str) -> String) -> Datum<'a> {
 
 fn texts<'d>(given: &'d [Datum<'_>]) -> Option<(&'d str, &'d str)> {
     given[0].as_text().zip(given[1].as_text())
+}
+
+/// To a whole number, or to some decimals. A half goes away from zero.
+fn round<'a>(given: &[Datum<'a>]) -> Datum<'a> {
+    let decimals = given.get(1).map_or(Some(0.0), Datum::as_number);
+    let scale = decimals.map(|decimals| 10_f64.powf(decimals.trunc()));
+    let rounded = given[0].as_number().zip(scale).map(|(it, scale)| (it * scale).round() / scale);
+    rounded.map_or(Datum::Undefined, Datum::number)
+}
+
+fn extreme<'a>(given: &[Datum<'a>], choose: fn(f64, f64) -> f64) -> Datum<'a> {
+    let chosen = given.iter().map(Datum::as_number).reduce(|one, other| Some(choose(one?, other?)));
+    chosen.flatten().map_or(Datum::Undefined, Datum::number)
 }
 
 fn sign(number: f64) -> f64 {

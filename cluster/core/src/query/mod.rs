@@ -10,6 +10,7 @@ mod datum;
 mod expression;
 pub(crate) mod firmware;
 pub mod fleet;
+pub mod formula;
 mod functions;
 pub mod index;
 mod jobs;

@@ -3,9 +3,11 @@
 //! This is a recursive-descent parser with one function for each level of precedence. It is written by hand, because people read
 //! its errors, and because it must refuse deep nesting before the stack overflows. Brackets, `NOT` and signs all count.
 
+mod formula;
 mod over_time;
 
 use super::expression::{Call, Comparison, Expression, Operator};
+use super::formula::Aggregate;
 use super::path::{Path, RESERVED, Segment, is_of_name};
 use super::window::{self, Window};
 use super::{Name, ParseError, functions};
@@ -63,11 +65,12 @@ pub(super) struct Parser<'t> {
     nesting: usize,
     /// The functions over time so far. `None`: there may be none.
     windows: Option<Vec<Window<Path>>>,
+    is_formula: bool,
 }
 
 impl<'t> Parser<'t> {
     pub(super) fn new(text: &'t str) -> Parsed<Self> {
-        let parser = Self { text, place: 0, nesting: 0, windows: None };
+        let parser = Self { text, place: 0, nesting: 0, windows: None, is_formula: false };
         if text.len() > TEXT_CHARACTERS_MAX && text.chars().count() > TEXT_CHARACTERS_MAX {
             let at = TEXT_CHARACTERS_MAX + 1;
             let problem = format!("the text is longer than {TEXT_CHARACTERS_MAX} characters");
@@ -267,6 +270,9 @@ impl<'t> Parser<'t> {
                 self.require(")")?;
                 Ok(inner)
             }
+            Some('[') if self.is_formula && self.is_at_quoted_key() => {
+                Ok(Expression::Name(self.path(&[])?))
+            }
             // In a rule, two brackets begin the name of a reading, even if that begins with `$`.
             Some('[') if self.windows.is_some() && self.is_at_quoted_key() => {
                 let mut path = self.path(&[])?;
@@ -319,13 +325,17 @@ impl<'t> Parser<'t> {
             return self.call(name, at);
         }
         self.place = after_name;
-        Ok(Expression::Name(self.path_after(name, at)?))
+        self.operand(name, at)
     }
 
     fn call(&mut self, name: &str, at: usize) -> Parsed<Expression<Path>> {
         let over_time = self.windows.as_ref().and_then(|_| window::Function::find(name));
         if let Some(function) = over_time {
             return self.over_time(function, at);
+        }
+        let is_named = |it: &Aggregate| self.is_formula && it.name().eq_ignore_ascii_case(name);
+        if let Some(place) = Aggregate::ALL.iter().position(is_named) {
+            return self.aggregate(place, at);
         }
         let Some(function) = functions::find(name) else {
             return Err(ParseError { at, problem: self.no_function(name) });

@@ -1,6 +1,7 @@
 //! Readings: numbers, booleans and short texts that devices send in JSON bodies, and their statistics over time.
 
 pub mod clock;
+pub mod computed;
 pub mod horizons;
 pub mod import;
 pub mod layout;

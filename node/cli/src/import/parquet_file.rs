@@ -7,6 +7,7 @@ use drover_core::document::Value;
 use drover_core::ids::LogTime;
 use drover_core::json::render_value;
 use drover_core::message::Source;
+use drover_core::readings::computed;
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope};
 use drover_core::readings::shortest;
@@ -178,7 +179,11 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
         is_import: source == Some(Source::Imports),
     };
     let body = body.trim_start_matches('\u{feff}').trim_end_matches('\0');
-    samples::of(body.as_bytes(), &envelope).into_iter().try_for_each(|sample| {
+    let mut all = samples::of(body.as_bytes(), &envelope);
+    if let Some(results) = property(computed::PROPERTY) {
+        computed::add(results, &mut all);
+    }
+    all.into_iter().try_for_each(|sample| {
         let values = render_value(&sample.values);
         batches.add(number, Row { device, time: sample.time, values, is_single: false })
     })
