@@ -7,6 +7,7 @@ pub mod backups;
 mod claims;
 pub mod cluster;
 pub mod commands;
+pub mod consumption;
 mod dead_letters;
 pub(crate) mod definitions;
 pub mod deletions;

@@ -8,9 +8,10 @@ use super::client::{Client, HubArguments};
 use super::output::Output;
 use super::{
     Failure, alarms, audit, authorities, campaigns, codecs, commands, configurations, console,
-    contacts, cursors, definitions, devices, drawings, enrollments, firmware, history, import,
-    issuers, jobs, linked_hubs, login, manifests, messages, methods, modules, mqtt, notifications,
-    policies, query, readings, registrations, routes, rules, sql, twins, types, users,
+    consumption, contacts, cursors, definitions, devices, drawings, enrollments, firmware, history,
+    import, issuers, jobs, linked_hubs, login, manifests, messages, methods, modules, mqtt,
+    notifications, policies, query, readings, registrations, routes, rules, sql, twins, types,
+    users,
 };
 
 #[derive(Debug, Subcommand)]
@@ -38,6 +39,8 @@ pub enum Command {
     Query(query::Arguments),
     /// Show or chart a device's readings.
     Readings(readings::Arguments),
+    /// Sum the increase of counters by hour, day or month.
+    Consumption(consumption::Arguments),
     /// Run SQL on devices, messages, readings, events and commands.
     Sql(sql::Arguments),
     /// Manage the modules of a device.
@@ -163,6 +166,10 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Readings(arguments) => {
             let form = arguments.connection.form();
             readings::call(arguments, &mut Output::new(stdout, form)).await
+        }
+        Command::Consumption(arguments) => {
+            let form = arguments.connection.form();
+            consumption::call(arguments, &mut Output::new(stdout, form)).await
         }
         Command::Sql(arguments) => {
             let form = arguments.connection.form();

@@ -15,6 +15,7 @@ mod codecs;
 mod commands;
 mod configurations;
 pub mod console;
+mod consumption;
 mod contacts;
 mod credentials;
 mod cursors;

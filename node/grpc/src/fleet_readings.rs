@@ -15,7 +15,8 @@ use drover_core::query::{Expression, Path};
 use drover_core::readings::{self, Bucket};
 use drover_proto::admin::{
     FleetBucket, LatestReadings, ListLatestReadingsRequest, ListLatestReadingsResponse, Reading,
-    SummarizeFleetReadingsRequest, SummarizeFleetReadingsResponse,
+    SummarizeConsumptionRequest, SummarizeConsumptionResponse, SummarizeFleetReadingsRequest,
+    SummarizeFleetReadingsResponse,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ const BUCKETS_MAX: u64 = 1_000;
 /// Calls of each method that a node runs at a time. One caller gets two.
 const TURNS: usize = 3;
 /// Devices that one call reads at a time.
-const DEVICES_AT_ONCE: usize = 4;
+pub(super) const DEVICES_AT_ONCE: usize = 4;
 /// How long a call may wait for its turn, and how long it may then run.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -55,6 +56,14 @@ impl FleetReadings {
         request: SummarizeFleetReadingsRequest,
     ) -> Result<SummarizeFleetReadingsResponse, Status> {
         in_turn(&self.summaries, summarize(cluster, request)).await
+    }
+
+    pub(crate) async fn consumption(
+        &self,
+        cluster: &Cluster,
+        request: SummarizeConsumptionRequest,
+    ) -> Result<SummarizeConsumptionResponse, Status> {
+        in_turn(&self.summaries, super::consumption::summarize(cluster, request)).await
     }
 
     pub(crate) async fn latest(
@@ -162,13 +171,13 @@ async fn latest(
 }
 
 /// The name of a reading as the hub lists it.
-fn listed_name(field: &'static str, name: &str) -> Result<String, Status> {
+pub(super) fn listed_name(field: &'static str, name: &str) -> Result<String, Status> {
     let path = Path::parse(name).map_err(|wrong| Invalid::new(field, wrong.to_string()));
     Ok(readings::written(&path.map_err(status::of)?.segments))
 }
 
 /// At most `limit` devices that match, each with its row of these columns, and whether more match.
-async fn find(
+pub(super) async fn find(
     cluster: &Cluster,
     columns: &str,
     condition: &str,
@@ -181,7 +190,7 @@ async fn find(
     let statement = format!("SELECT {columns} FROM devices WHERE {condition}");
     let (mut rows, mut from) = (Vec::new(), None);
     loop {
-        let wanted = (limit + 1 - rows.len()) as u32;
+        let wanted = (limit + 1 - rows.len()).min(1_000) as u32;
         let page = cluster.query(&statement, from, wanted).await.map_err(status::of)?;
         rows.extend(page.rows);
         from = page.next;

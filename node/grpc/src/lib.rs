@@ -30,6 +30,7 @@ mod campaigns;
 mod cluster;
 mod commands;
 mod configurations;
+mod consumption;
 pub mod convert;
 mod cursors;
 mod definitions;

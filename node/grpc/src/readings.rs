@@ -11,8 +11,9 @@ use drover_proto::admin::readings_server::Readings;
 use drover_proto::admin::{
     Bucket, DeviceClock, GetNewestReadingsRequest, GetNewestReadingsResponse,
     ListLatestReadingsRequest, ListLatestReadingsResponse, ListReadingsRequest,
-    ListReadingsResponse, Reading, SummarizeFleetReadingsRequest, SummarizeFleetReadingsResponse,
-    SummarizeReadingsRequest, SummarizeReadingsResponse,
+    ListReadingsResponse, Reading, SummarizeConsumptionRequest, SummarizeConsumptionResponse,
+    SummarizeFleetReadingsRequest, SummarizeFleetReadingsResponse, SummarizeReadingsRequest,
+    SummarizeReadingsResponse,
 };
 use prost_types::Timestamp;
 use tonic::{Request, Response};
@@ -81,6 +82,14 @@ impl Readings for Service {
         request: Request<SummarizeFleetReadingsRequest>,
     ) -> Reply<SummarizeFleetReadingsResponse> {
         self.fleet_readings.summarize(&self.cluster, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn summarize_consumption(
+        &self,
+        request: Request<SummarizeConsumptionRequest>,
+    ) -> Reply<SummarizeConsumptionResponse> {
+        let summary = self.fleet_readings.consumption(&self.cluster, request.into_inner());
+        summary.await.map(Response::new)
     }
 
     async fn list_latest_readings(

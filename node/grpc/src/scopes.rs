@@ -65,6 +65,7 @@ const FILTERED: &[&str] = &[
     "Readings/GetNewestReadings",
     "Readings/ListLatestReadings",
     "Readings/ListReadings",
+    "Readings/SummarizeConsumption",
     "Readings/SummarizeFleetReadings",
     "Readings/SummarizeReadings",
     "Twins/GetTwin",

@@ -67,6 +67,7 @@ OF_THE_FLEET = {
         {"query": "SELECT * FROM devices", "time": NOW},
     ],
     "Readings/ListLatestReadings": [{"names": ["temperature"]}],
+    "Readings/SummarizeConsumption": [{"name": "temperature", "per": "hour", "by": "deviceId", **HOUR}],
 }
 # `special` below calls the first ones, and moves.py the streams.
 SPECIAL = """Devices/CreateDevice Devices/BulkCreateDevices Devices/DeleteDevice Past/TraceMessage Readings/SummarizeFleetReadings

@@ -83,6 +83,7 @@ impl<'a> Checker<'a> {
             "chart" => self.chart(tile)?,
             "figure" => self.source(tile)?,
             "fleet" => check_condition(tile).and_then(|()| check_reading(tile))?,
+            "consumption" => check_consumption(tile)?,
             "table" => check_table(tile)?,
             "alarms" => check_alarms(tile)?,
             "switch" => self.switch(tile)?,
@@ -90,7 +91,7 @@ impl<'a> Checker<'a> {
             "drawing" => self.drawing(tile)?,
             "map" => check_map(tile)?,
             _ => {
-                let all = "chart, figure, fleet, table, alarms, switch, setpoint, drawing or map";
+                let all = "chart, figure, fleet, consumption, table, alarms, switch, setpoint, drawing or map";
                 return Err(violation("show", format!("use {all}")));
             }
         }
@@ -229,6 +230,19 @@ fn check_path(key: &str, name: &str) -> Result<(), Violation> {
     Path::parse(name).map(drop).map_err(|wrong| violation(key, wrong.to_string()))
 }
 
+fn check_consumption(tile: &mut Members<'_>) -> Result<(), Violation> {
+    check_condition(tile)?;
+    check_reading(tile)?;
+    if tile.text("per")?.is_some_and(|per| !["hour", "day", "month"].contains(&per)) {
+        return Err(violation("per", "use hour, day or month"));
+    }
+    match tile.text("by")? {
+        None | Some("deviceId") => Ok(()),
+        Some(tag) if tag.starts_with("tags.") => check_path("by", tag),
+        Some(_) => Err(violation("by", "use deviceId, or a tag such as tags.site")),
+    }
+}
+
 fn check_table(tile: &mut Members<'_>) -> Result<(), Violation> {
     check_condition(tile)?;
     let names = tile.texts("readings")?;
@@ -275,10 +289,11 @@ mod tests {
 
     const TILE: &str = "{device:pump,module:ai,reading:flow,show:figure,width:3,label:Flow}";
     /// Each way to show something, and each option.
-    const OTHERS: [&str; 9] = [
+    const OTHERS: [&str; 10] = [
         "{device:pump,reading:flow,height:3}",
         "{device:pump,reading:flow,lines:[{device:fan,reading:speed}]}",
         "{show:fleet,reading:flow}",
+        "{show:consumption,reading:kwh,per:day,by:tags.site}",
         "{show:table,devices:*,readings:[flow,cells.voltage]}",
         "{show:alarms,severity:high}",
         "{show:switch,device:pump,property:motor.mode,on:run,off:stop}",
@@ -309,6 +324,8 @@ mod tests {
             ("{device:pump,reading:flow,colour:red}", "colour"),
             ("{device:pump,reading:flow,lines:[{device:fan}]}", "lines[0].reading"),
             ("{show:fleet,reading:flow,devices:site}", "devices"),
+            ("{show:consumption,reading:kwh,per:week}", "per"),
+            ("{show:consumption,reading:kwh,by:site}", "by"),
             ("{show:table,readings:[]}", "readings"),
             ("{show:alarms,severity:dire}", "severity"),
             ("{show:switch,device:pump}", "property"),

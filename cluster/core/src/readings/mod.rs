@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod computed;
+pub mod consumption;
 pub mod horizons;
 pub mod import;
 pub mod layout;

@@ -28,8 +28,8 @@
         ['chart', 'figure', 'switch', 'setpoint'],
         ['device', 'module'],
       ],
-      [['chart', 'figure', 'fleet'], ['reading']],
-      [['fleet', 'table', 'alarms', 'map'], ['devices']],
+      [['chart', 'figure', 'fleet', 'consumption'], ['reading']],
+      [['fleet', 'consumption', 'table', 'alarms', 'map'], ['devices']],
       [
         ['switch', 'setpoint'],
         ['property', 'reported'],

@@ -33,6 +33,13 @@ export const KINDS: Record<Show, Kind> = {
     tile: () => import('./tiles/Fleet.svelte'),
     editor: () => import('./editors/Fleet.svelte'),
   },
+  consumption: {
+    name: 'Consumption',
+    size: [6, 2],
+    blank: { reading: '' },
+    tile: () => import('./tiles/Consumption.svelte'),
+    editor: () => import('./editors/Consumption.svelte'),
+  },
   table: {
     name: 'Latest values',
     size: [6, 2],

@@ -43,6 +43,14 @@ export interface FleetTile extends OfMany {
   show: 'fleet';
   reading: string;
 }
+export interface ConsumptionTile extends OfMany {
+  show: 'consumption';
+  reading: string;
+  /** Without it, the range of the page decides. */
+  per?: 'hour' | 'day' | 'month';
+  /** `deviceId`, or a tag such as `tags.site`. */
+  by?: string;
+}
 export interface TableTile extends OfMany {
   show: 'table';
   readings: string[];
@@ -81,7 +89,16 @@ export interface MapTile extends OfMany {
   tracks?: boolean;
 }
 export type Tile =
-  ChartTile | FigureTile | FleetTile | TableTile | AlarmsTile | SwitchTile | SetpointTile | DrawingTile | MapTile;
+  | ChartTile
+  | FigureTile
+  | FleetTile
+  | ConsumptionTile
+  | TableTile
+  | AlarmsTile
+  | SwitchTile
+  | SetpointTile
+  | DrawingTile
+  | MapTile;
 
 /** The props of a tile's component. The component is made anew when the tile or the chosen device changes. */
 export interface TileProps<T extends Tile> {

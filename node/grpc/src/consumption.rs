@@ -1,0 +1,102 @@
+//! The consumption of all devices that match a condition, summed by group.
+//!
+//! A fleet query finds the devices, so a caller's scope applies. Too many devices are refused, because a part of a sum misleads.
+
+use std::collections::BTreeMap;
+
+use drover_cluster::Cluster;
+use drover_cluster::hub::consumption::{Calendar, Per};
+use drover_core::document::Value;
+use drover_core::json::{parse_object, render_value};
+use drover_core::query::{Path, Segment};
+use drover_core::readings::consumption::Bar;
+use drover_proto::admin::{
+    ConsumptionBar, ConsumptionGroup, SummarizeConsumptionRequest, SummarizeConsumptionResponse,
+};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tonic::Status;
+
+use super::convert;
+use super::fleet_readings::{DEVICES_AT_ONCE, find, listed_name};
+use super::readings::times;
+use super::status::{self, Invalid};
+
+const DEVICES_MAX: usize = 2_000;
+/// Bars of all groups together, so that the answer fits into one message.
+const BARS_MAX: usize = 100_000;
+
+pub(super) async fn summarize(
+    cluster: &Cluster,
+    request: SummarizeConsumptionRequest,
+) -> Result<SummarizeConsumptionResponse, Status> {
+    let times = times(request.from, request.until).map_err(status::of)?;
+    let per = match request.per.as_str() {
+        "hour" => Per::Hour,
+        "day" => Per::Day,
+        "month" => Per::Month,
+        _ => return Err(status::of(Invalid::new("per", "use hour, day or month"))),
+    };
+    let zone = if request.zone.is_empty() { "UTC" } else { request.zone.as_str() };
+    let calendar = &Calendar::new(per, zone, &times).map_err(status::of)?;
+    let name = &listed_name("name", &request.name)?;
+    let by = grouping(&request.by).map_err(status::of)?;
+    let columns = if by.len() > 1 { "deviceId, tags" } else { "deviceId" };
+    let (found, has_more) = find(cluster, columns, &request.devices, DEVICES_MAX).await?;
+    if has_more {
+        let problem = format!("more than {DEVICES_MAX} devices match: narrow the condition");
+        return Err(status::of(Invalid::new("devices", problem)));
+    }
+    let mut devices = stream::iter(found)
+        .map(|(device, row)| async move {
+            cluster.consumption(&device, name, calendar).await.map(|bars| (row, bars))
+        })
+        .buffered(DEVICES_AT_ONCE);
+    let (mut groups, mut silent_devices) = (BTreeMap::<String, ConsumptionGroup>::new(), 0);
+    while let Some((row, bars)) = devices.try_next().await.map_err(status::of)? {
+        if bars.iter().all(|bar| bar.increase.is_none()) {
+            silent_devices += 1;
+            continue;
+        }
+        add_device(groups.entry(group_of(&row, &by)).or_default(), &bars);
+        if groups.len() * bars.len() > BARS_MAX {
+            let problem = format!("the groups have more than {BARS_MAX} bars: make them longer");
+            return Err(status::of(Invalid::new("by", problem)));
+        }
+    }
+    Ok(SummarizeConsumptionResponse {
+        edges: calendar.edges().iter().copied().map(convert::timestamp).collect(),
+        groups: groups
+            .into_iter()
+            .map(|(name, group)| ConsumptionGroup { name, ..group })
+            .collect(),
+        silent_devices,
+    })
+}
+
+/// The path of the group's name in a device's row. Empty: there is one group.
+fn grouping(by: &str) -> Result<Vec<Segment>, Invalid> {
+    if by.is_empty() {
+        return Ok(Vec::new());
+    }
+    let path = Path::parse(by).ok().filter(|_| by == "deviceId" || by.starts_with("tags."));
+    let wrong = || Invalid::new("by", "use deviceId, or a tag such as tags.site");
+    path.map(|path| path.segments).ok_or_else(wrong)
+}
+
+fn group_of(row: &str, by: &[Segment]) -> String {
+    let row = parse_object(row.as_bytes()).unwrap_or_default();
+    let text = |value: &Value| value.as_text().map_or_else(|| render_value(value), str::to_owned);
+    Segment::find(&row, by).map(text).unwrap_or_default()
+}
+
+fn add_device(group: &mut ConsumptionGroup, bars: &[Bar]) {
+    group.devices += 1;
+    group.bars.resize_with(bars.len(), ConsumptionBar::default);
+    for (sum, bar) in group.bars.iter_mut().zip(bars) {
+        if let Some(increase) = bar.increase {
+            *sum.increase.get_or_insert(0.0) += increase;
+        }
+        sum.resets += bar.resets;
+        sum.incomplete_devices += u32::from(bar.is_incomplete);
+    }
+}
