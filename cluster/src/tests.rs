@@ -22,6 +22,7 @@ mod live;
 mod log;
 mod members;
 mod methods;
+mod models;
 mod modules;
 mod network;
 mod overload;

@@ -191,6 +191,9 @@ refusals! {
         CommandTooLarge { bytes: u64, limit_bytes: u64 }
             => Invalid, "COMMAND_TOO_LARGE",
             "the command has {bytes} bytes with its properties: at most {limit_bytes} are allowed";
+        /// The type of the device refuses the input of a command or a method.
+        InvalidCommand { path: String, problem: String }
+            => Invalid, "INVALID_COMMAND", "command {path}: {problem}";
         CommandExpired
             => Invalid, "INVALID_EXPIRY", "the command would expire before it could be sent: give it a later expiry";
         CommandExpiryTooFar { latest: String }

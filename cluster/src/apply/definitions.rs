@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use drover_core::definitions::{
-    self, All, Change, Definition, DeletedRoute, DeviceType, Guard, Kind, Ranking, Trust,
+    self, All, Change, Definition, DeletedRoute, DeviceType, Guard, Kind, Models, Ranking, Trust,
 };
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::meta::MetaRefusal;
@@ -33,13 +33,18 @@ struct Shared {
     trust: watch::Sender<Arc<Trust>>,
     has_layouts: AtomicBool,
     version: AtomicU64,
+    models: RwLock<Arc<Models>>,
+    has_schemas: AtomicBool,
 }
 
 impl Default for Definitions {
     fn default() -> Self {
         let (newest, trust) = (watch::Sender::new(Etag::new(0)), watch::Sender::default());
         let (by_name, reserved, has_layouts, version) = Default::default();
-        Self { shared: Arc::new(Shared { by_name, reserved, newest, trust, has_layouts, version }) }
+        let (models, has_schemas) = Default::default();
+        let shared =
+            Shared { by_name, reserved, newest, trust, has_layouts, version, models, has_schemas };
+        Self { shared: Arc::new(shared) }
     }
 }
 
@@ -84,6 +89,15 @@ impl Definitions {
         self.shared.version.load(Ordering::Acquire)
     }
 
+    /// The models of the device types.
+    pub(crate) fn models(&self) -> Arc<Models> {
+        Arc::clone(&self.shared.models.read())
+    }
+
+    pub(crate) fn has_schemas(&self) -> bool {
+        self.shared.has_schemas.load(Ordering::Acquire)
+    }
+
     /// Whether a device type has a layout or formulas.
     pub(crate) fn has_layouts(&self) -> bool {
         self.shared.has_layouts.load(Ordering::Relaxed)
@@ -94,6 +108,10 @@ impl Definitions {
         let is_needed = |it: &DeviceType| it.has_layout() || it.formulas.is_some();
         let has_layouts = types.iter().filter_map(|it| it.device_type()).any(is_needed);
         self.shared.has_layouts.store(has_layouts, Ordering::Relaxed);
+        let models = Arc::new(Models::new(&types));
+        let has_schemas = models.has_schemas();
+        *self.shared.models.write() = models;
+        self.shared.has_schemas.store(has_schemas, Ordering::Release);
     }
 
     /// The configurations in the order of their precedence.

@@ -330,6 +330,22 @@ impl Cluster {
         if let Some(scope) = &self.scope {
             return Box::pin(self.change_within(scope, shard, change));
         }
+        self.note_mistyped(&change);
+        if self.needs_model(&change) {
+            return Box::pin(async move {
+                self.check_model(shard, &change).await?;
+                self.send_change(shard, change, urgency).await
+            });
+        }
+        self.send_change(shard, change, urgency)
+    }
+
+    fn send_change(
+        &self,
+        shard: ShardId,
+        change: Change,
+        urgency: Urgency,
+    ) -> BoxFuture<'_, Result<Done, Error>> {
         let family =
             if let Change::Device(id, _) = &change { Some(FamilyHash::of(id)) } else { None };
         let entry = self.audited(change).and_then(|change| self.encode(shard, &change, urgency));

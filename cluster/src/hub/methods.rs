@@ -40,6 +40,9 @@ impl Cluster {
             self.check_covered(device).await?;
         }
         let shard = self.shard_of(device)?;
+        if self.shared.groups.has_schemas() {
+            Box::pin(self.check_call(shard, device, &call)).await?;
+        }
         let _share = self.share_of(&self.back_ends().methods).await?;
         let _permit = self.enter(call.payload.len())?;
         self.record_call(shard, device, &call.name).await?;

@@ -22,6 +22,7 @@ pub mod imports;
 pub mod initial;
 mod members;
 pub mod methods;
+pub(crate) mod models;
 mod parsed_json;
 mod past;
 pub mod positions;

@@ -222,6 +222,11 @@ impl Groups {
         self.inner.definitions.get().is_some_and(Definitions::has_layouts)
     }
 
+    /// The same for schemas of settings or commands.
+    pub(crate) fn has_schemas(&self) -> bool {
+        self.inner.definitions.get().is_some_and(Definitions::has_schemas)
+    }
+
     /// The meta state as this node has applied it.
     pub fn meta(&self) -> watch::Receiver<Option<Arc<Meta>>> {
         let published = self.inner.meta.get().cloned();

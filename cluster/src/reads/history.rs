@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use drover_core::change::Refusal;
-use drover_core::definitions::DeviceType;
-use drover_core::ids::{DeviceId, Offset};
+use drover_core::definitions::{DeviceType, Models};
+use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::Sources;
 use drover_core::operations::ImportVersion;
 use drover_core::readings::import::Times;
@@ -14,7 +14,7 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::former::Former;
-use crate::storage::{at_length, duplicates, erasure, manifest, state};
+use crate::storage::{self, Storage, at_length, duplicates, erasure, manifest, state};
 use crate::wire::history::{FileName, HistoryFile};
 use crate::wire::request::Response;
 
@@ -90,7 +90,26 @@ impl Read for GetFormer {
     }
 }
 
-/// The type that a device names in its tags.
+/// The type that a device names in its tags, or else the one with the model id that it has announced. Topics never depend on it.
+pub(crate) fn type_of(
+    store: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+    models: &Models,
+) -> Result<Option<String>, storage::Error> {
+    let Some(twin) = state::twin(store, shard, device)? else { return Ok(None) };
+    let named = DeviceType::named_in(&twin.tags);
+    if !named.is_empty() {
+        return Ok(Some(named.to_owned()));
+    }
+    if !models.has_ids() {
+        return Ok(None);
+    }
+    let announced = state::device(store, shard, device)?.and_then(|device| device.model_id);
+    Ok(announced.and_then(|id| models.type_with_id(&id)).map(str::to_owned))
+}
+
+/// The result of [`type_of`].
 #[derive(Debug, Encode, Decode)]
 #[cbor(transparent)]
 pub(crate) struct GetDeviceType(#[n(0)] pub(crate) DeviceId);
@@ -99,11 +118,11 @@ impl Read for GetDeviceType {
     type Answer = Option<String>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let twin = state::twin(view.store, view.shard, &self.0)?;
-        Ok(twin.and_then(|twin| Some(twin.tags.get(DeviceType::TAG)?.as_text()?.to_owned())))
+        let models = view.shared.groups.definitions().models();
+        Ok(type_of(view.store, view.shard, &self.0, &models)?)
     }
 
-    /// Needs no barrier, because the caller keeps the answer for seconds anyway.
+    /// Needs no barrier, because a leader serves only after it has applied all acknowledged changes.
     async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
         view.run(self)
     }

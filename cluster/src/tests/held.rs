@@ -42,6 +42,7 @@ fn run_of_rules(device: &DeviceId, desired: Object) -> Run {
         severity: Severity::Low,
         text: String::new(),
         advice: String::new(),
+        refusal: None,
         command: None,
         desired: Some(desired),
         at_most: Budget { count: 1, per_ms: 1_000 },
@@ -88,7 +89,12 @@ async fn a_read_sees_the_acknowledged_change_of_each_kind_of_writer() {
     desire(cluster, &device, 1).await.expect("a back end");
     assert_eq!(held(&node, &device).await.desired.properties, speed(1));
 
-    let work = Work::Patch { devices: vec![device.clone()], tags: None, desired: Some(speed(2)) };
+    let work = Work::Patch {
+        devices: vec![device.clone()],
+        tags: None,
+        desired: Some(speed(2)),
+        refused: None,
+    };
     let step = Step { job: JobKey { start, name: "job".to_owned() }, number: 0, work };
     cluster.ask_shard(shard, Box::new(step)).await.expect("a job");
     let twin = held(&node, &device).await;

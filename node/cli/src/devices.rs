@@ -214,8 +214,10 @@ async fn create(
         tags,
         desired,
     };
-    let client = connection.client()?;
-    show_login(&client.call(request).await?, example, &client, connection, out).await
+    let (client, tags) = (connection.client()?, request.tags.clone());
+    let device = client.call(request).await?;
+    super::types::warn_of_unknown(&client, &tags).await;
+    show_login(&device, example, &client, connection, out).await
 }
 
 /// Shows the settings for a device with a password or a token, and any other device as usual.

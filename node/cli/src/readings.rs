@@ -81,6 +81,11 @@ async fn newest(
         table.row(&[&reading.name, &value, &time, &meaning.unit, &meaning.label][..columns]);
     }
     out.table(&table)?;
+    for reading in &newest.readings {
+        if let Some(excess) = meanings.get(&reading.name).and_then(|it| it.excess(&reading.value)) {
+            out.line(&format!("{}: {excess}.", reading.name))?;
+        }
+    }
     newest.clock.map_or(Ok(()), |clock| out.line(&clock_text(&clock)))
 }
 

@@ -50,8 +50,12 @@ pub(super) async fn call(
             let request = GetTwinRequest { device_id: id, module_id: module };
             twins.get_twin(client.request(request)).await?
         }
-        Command::Patch(change) => twins.patch_twin(client.request(change.request()?)).await?,
-        Command::Replace(change) => twins.replace_twin(client.request(change.request()?)).await?,
+        Command::Patch(change) => {
+            twins.patch_twin(client.request(change.checked(client).await?)).await?
+        }
+        Command::Replace(change) => {
+            twins.replace_twin(client.request(change.checked(client).await?)).await?
+        }
         Command::Restore(restore) => return super::past::restore(restore, client, out).await,
     };
     show(twin.get_ref(), out)
@@ -80,6 +84,12 @@ fn section(argument: Option<String>) -> Result<String, Failure> {
 }
 
 impl Change {
+    async fn checked(self, client: &Client) -> Result<UpdateTwinRequest, Failure> {
+        let request = self.request()?;
+        super::types::warn_of_unknown(client, &request.tags).await;
+        Ok(request)
+    }
+
     fn request(self) -> Result<UpdateTwinRequest, Failure> {
         Ok(UpdateTwinRequest {
             device_id: self.identity.id,

@@ -1,16 +1,18 @@
 //! `drover types`: device types, which say what the topics and bytes of devices mean.
 
 use clap::{Args, Subcommand};
+use drover_core::definitions;
+use drover_core::json::parse_object;
 use drover_proto::admin::{
-    CodecDraft, DeleteTypeRequest, DeviceType, GetTypeRequest, GivenMessage, ListTypesRequest,
-    PutTypeRequest, TriedMessage, TryTypeRequest,
+    CodecDraft, ConvertDtdlRequest, ConvertedType, DeleteTypeRequest, DeviceType, GetTypeRequest,
+    GivenMessage, ListTypesRequest, PutTypeRequest, TriedMessage, TryTypeRequest,
 };
 
 use super::client::Client;
 use super::definitions::ABSENT;
 use super::json::{self, Printed, bytes_argument, object_argument};
 use super::output::{Form, Output, counted};
-use super::{Failure, codecs, times};
+use super::{Failure, codecs, files, times};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -34,6 +36,8 @@ pub(super) enum Command {
         #[command(flatten)]
         terms: Terms,
     },
+    /// Create types from DTDL v2, and list what they leave out.
+    Import(Import),
     /// Decode stored messages, or a given one, and change nothing.
     Test(Box<Test>),
     /// Delete a type. If it has replaced a built-in one, that is in effect again.
@@ -52,6 +56,19 @@ pub(super) struct Terms {
     /// Even if topics move to other shards, without their retained messages.
     #[arg(long)]
     force: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Import {
+    /// The files of the interfaces, with their components and parents.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<String>,
+    /// The name of the type, if the files give one. Without it, the name comes from the model id.
+    #[arg(long = "as", value_name = "NAME")]
+    name: Option<String>,
+    /// Show the types, and create none.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 #[derive(Debug, Args)]
@@ -106,11 +123,54 @@ pub(super) async fn call(
             let document = object_argument(&document)?;
             show(&client.call(PutTypeRequest { name, document, if_match, force }).await?, out)
         }
+        Command::Import(arguments) => import(arguments, client, out).await,
         Command::Test(arguments) => test(*arguments, client, out).await,
         Command::Delete { name, terms: Terms { if_match, force } } => {
             client.call(DeleteTypeRequest { name, if_match, force }).await?;
             Ok(())
         }
+    }
+}
+
+async fn import(arguments: Import, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+    let texts = arguments.files.iter().map(|file| files::read_text(file.as_str()));
+    let files = texts.collect::<Result<_, _>>()?;
+    let types = client.call(ConvertDtdlRequest { files }).await?.types;
+    if arguments.name.is_some() && types.len() > 1 {
+        return Err(Failure::Usage(format!("the files give {} types: remove --as", types.len())));
+    }
+    for ConvertedType { name, document, left_out } in types {
+        let name = arguments.name.clone().unwrap_or(name);
+        for part in left_out {
+            eprintln!("{name} leaves out {part}");
+        }
+        if arguments.dry_run {
+            show(&DeviceType { name, document, ..DeviceType::default() }, out)?;
+        } else {
+            let if_match = ABSENT.to_owned();
+            let put =
+                client.call(PutTypeRequest { name, document, if_match, force: false }).await?;
+            out.either(&json::of(&put), &format!("Created the type {}.", put.name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Warns if these tags name a type that does not exist. A caller who cannot list the types gets no warning.
+pub(super) async fn warn_of_unknown(client: &Client, tags: &str) {
+    let tags = parse_object(tags.as_bytes()).unwrap_or_default();
+    let name = definitions::DeviceType::named_in(&tags);
+    if name.is_empty() {
+        return;
+    }
+    let Ok(listed) = client.call(ListTypesRequest {}).await else { return };
+    let known = listed.types.iter().map(|it| it.name.as_str());
+    if !known.clone().any(|known| known == name) {
+        let other = || format!("there is no device type {name}: drover types list shows the types");
+        eprintln!(
+            "warning: {}",
+            definitions::DeviceType::mistyped(name, known).unwrap_or_else(other)
+        );
     }
 }
 

@@ -10,9 +10,11 @@ use drover_edge::definitions::References;
 use drover_edge::service::authorization::{Caller, denied};
 use drover_proto::admin::types_server::Types;
 use drover_proto::admin::{
-    DeleteTypeRequest, DeleteTypeResponse, DeviceType, GetTypeRequest, ListTypesRequest,
-    ListTypesResponse, PutTypeRequest, TryTypeRequest, TryTypeResponse,
+    ConvertDtdlRequest, ConvertDtdlResponse, ConvertedType, DeleteTypeRequest, DeleteTypeResponse,
+    DeviceType, GetTypeRequest, ListTypesRequest, ListTypesResponse, PutTypeRequest,
+    TryTypeRequest, TryTypeResponse,
 };
+use drover_types::dtdl::{self, Converted};
 use drover_types::{Catalog, changes};
 use tonic::{Request, Response, Status};
 
@@ -24,6 +26,7 @@ use super::type_trial::{Trial, not_found};
 
 /// Each draft builds the catalog again, and runs its examples.
 const CODEC_DRAFTS_MAX: usize = 16;
+const DTDL_FILES_MAX: usize = 1_000;
 /// What a trial keeps while it waits: copies of its draft, and the results.
 const TRIAL_BYTES: usize = 24 * 1024 * 1024;
 
@@ -62,6 +65,26 @@ impl Types for Service {
             .delete(&caller, Kind::DeviceType, &name, if_match)
             .await?;
         Ok(Response::new(DeleteTypeResponse {}))
+    }
+
+    async fn convert_dtdl(
+        &self,
+        request: Request<ConvertDtdlRequest>,
+    ) -> Reply<ConvertDtdlResponse> {
+        let invalid = |problem: String| status::of(status::Invalid::new("files", problem));
+        let files = request.into_inner().files;
+        if files.len() > DTDL_FILES_MAX {
+            return Err(invalid(format!("give at most {DTDL_FILES_MAX}")));
+        }
+        let texts: Vec<_> = files.iter().collect();
+        let _memory = self.lease_json(&texts).await?;
+        let converted = dtdl::convert(&files).map_err(invalid)?.into_iter();
+        let types = converted.map(|Converted { name, document, left_out }| ConvertedType {
+            name,
+            document,
+            left_out,
+        });
+        Ok(Response::new(ConvertDtdlResponse { types: types.collect() }))
     }
 
     async fn try_type(&self, request: Request<TryTypeRequest>) -> Reply<TryTypeResponse> {

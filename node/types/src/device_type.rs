@@ -18,6 +18,7 @@ use drover_core::ids::DeviceId;
 
 use crate::codec::Codecs;
 use crate::formats::Format;
+use crate::member::Member;
 use crate::push_target::PushTarget;
 use crate::rows::{
     DownRow, Expects, Target, UpRow, all_parsed, all_read, check_count, parsed, within,
@@ -126,6 +127,12 @@ impl Type {
         }
         if self.push_target.is_some() && self.dialect != Some(DialectName::Ttn) {
             return Err(violation("settings.downlinks", "only the dialect ttn posts downlinks"));
+        }
+        for (name, row) in &self.down {
+            if name != "*" && row.desired.as_ref().is_some_and(Member::is_any) {
+                let problem = "only the row * can send all desired properties";
+                return Err(violation(&format!("down.{name}.desired"), problem));
+            }
         }
         let has_replies = self.up.iter().any(|row| row.goes_to(Target::Reply));
         match self.down.iter().find(|(_, row)| row.expects != Expects::Nothing) {

@@ -13,6 +13,7 @@ mod codec;
 mod device_type;
 mod dialects;
 mod down;
+pub mod dtdl;
 mod examples;
 mod formats;
 mod homes;

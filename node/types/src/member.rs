@@ -13,6 +13,11 @@ impl Member {
         Ok(Self(text.split('.').map(str::to_owned).collect()))
     }
 
+    /// Whether it is `*`.
+    pub(crate) fn is_any(&self) -> bool {
+        self.0 == ["*"]
+    }
+
     pub fn find<'a>(&self, object: &'a Object) -> Option<&'a Value> {
         let (first, rest) = self.0.split_first()?;
         descend(object.get(first)?, rest)

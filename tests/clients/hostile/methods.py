@@ -83,6 +83,7 @@ OWN = {
     "Sessions": {"id": None, "digest": SHA256},
     "Sql": {"statement": "SELECT 1"},
     "Types/PutType": {"document": '{"own":["other/{device}/#"]}'},
+    "Types/ConvertDtdl": {"files": [compact({"@id": "dtmi:acme:Pump;1", "@type": "Interface", "contents": [{"@type": "Telemetry", "name": "t", "schema": "double"}]})]},
     "Types/TryType": {"name": "acme", "document": compact({**TYPE, "examples": [EXAMPLE]}), "messages": [{"topic": "acme/pump/t", "payload": "MQ=="}]},
 }
 # These methods and fields wait for news. The test hangs up instead.

@@ -99,7 +99,7 @@ REFUSED = {
     "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",
     "Sql": "QuerySql",
-    "Types": "DeleteType PutType TryType",
+    "Types": "ConvertDtdl DeleteType PutType TryType",
     "Views": "CountMessages",
 }
 

@@ -61,6 +61,7 @@ mod join;
 mod manifests;
 mod methods;
 mod metrics;
+mod models;
 mod modules;
 mod moving_in;
 mod notifications;

@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use super::formulas::{self, AssetType};
 use super::guard::Existing;
+use super::model::Model;
+use super::schema::Range;
 use super::secrets::Secret;
 use super::{
     Define, Definition, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
@@ -29,7 +31,7 @@ use crate::readings::written;
 const DEVICE_TYPES_MAX: usize = 1_000;
 /// Each message carries the paths of its type.
 const TYPE_PATH_BYTES_MAX: usize = 128;
-const LABEL_CHARACTERS_MAX: usize = 64;
+pub(super) const LABEL_CHARACTERS_MAX: usize = 64;
 /// The keys that the core stores without reading them.
 const BROKER_KEYS: [&str; 12] = [
     "children",
@@ -59,6 +61,7 @@ pub struct DeviceType {
     pub asset: Option<AssetType>,
     /// The name of the zone of times that have none.
     pub zone: Option<String>,
+    pub model: Model,
     /// By name, as [`written`] gives it.
     pub readings: BTreeMap<String, ReadingType>,
 }
@@ -69,6 +72,8 @@ pub struct ReadingType {
     pub label: Option<String>,
     pub unit: Option<String>,
     pub decimals: Option<u32>,
+    /// Its plausible values. Others are stored all the same.
+    pub range: Range,
     /// It only grows, until it is reset.
     pub is_counter: bool,
 }
@@ -137,6 +142,8 @@ impl Define for DeviceType {
             let problem = "the device's clock does not count: remove timeUnit and timeZone";
             return Err(violation("time", problem));
         }
+        let main = members.text("main")?.map(|text| path("main", text)).transpose()?;
+        let model = Model::read(&mut members, main.as_deref().map(written))?;
         let readings = members.object("readings")?.into_iter().flatten();
         let readings = readings.map(|(name, value)| reading(name, value));
         let readings = readings.collect::<Result<_, _>>()?;
@@ -149,11 +156,13 @@ impl Define for DeviceType {
             formulas,
             asset,
             zone,
+            model,
             readings,
         })
     }
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        self.model.admit(name, all)?;
         check_room(all, Kind::DeviceType, name, DEVICE_TYPES_MAX)
     }
 }
@@ -217,9 +226,10 @@ impl ReadingType {
         let (label, unit) = (short("label")?, short("unit")?);
         let has_decimals = document.get("decimals").is_some_and(|given| *given != Value::Null);
         let decimals = members.number("decimals", 0, 0..=15)?;
+        let range = Range::read(&mut members)?;
         let is_counter = members.flag("counter", false)?;
         members.end()?;
-        Ok(Self { label, unit, decimals: has_decimals.then_some(decimals), is_counter })
+        Ok(Self { label, unit, decimals: has_decimals.then_some(decimals), range, is_counter })
     }
 }
 

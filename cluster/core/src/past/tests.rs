@@ -101,6 +101,7 @@ impl Story {
             severity: Severity::Low,
             text: String::new(),
             advice: String::new(),
+            refusal: None,
             command: None,
             desired: None,
             at_most: crate::alarm::Budget { count: 1, per_ms: 1 },

@@ -317,6 +317,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         severity: Severity::Medium,
         text: String::new(),
         advice: String::new(),
+        refusal: None,
         command: None,
         desired: None,
         at_most: Budget { count: 1, per_ms: 10 },

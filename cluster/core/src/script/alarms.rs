@@ -53,6 +53,7 @@ impl Command<'_> {
             severity: self.severity(),
             text: String::new(),
             advice: String::new(),
+            refusal: None,
             command,
             desired: self.document("desired"),
             at_most: Budget { count: self.field("most").unwrap_or(9) as u32, per_ms: 1000 },

@@ -55,6 +55,9 @@ pub enum Work {
         tags: Option<Object>,
         #[n(2)]
         desired: Option<Object>,
+        /// The results of those devices whose types refuse the patch. Their twins stay as they are.
+        #[n(3)]
+        refused: Option<BTreeMap<DeviceId, State>>,
     },
     /// Records the results of calls, and that the next devices are about to be called. A call that was not sent because the job
     /// had to stop ends as [`State::Pending`].
@@ -189,9 +192,11 @@ impl Counts {
 impl Step {
     /// The changes of devices that are committed with this step.
     pub fn follows(&self) -> Vec<(DeviceId, DeviceChange)> {
-        let Work::Patch { devices, tags, desired } = &self.work else { return Vec::new() };
+        let Work::Patch { devices, tags, desired, refused } = &self.work else { return Vec::new() };
         let patch = DeviceChange::from(UpdateTwin::merge(tags.clone(), desired.clone()));
-        devices.iter().map(|device| (device.clone(), patch.clone())).collect()
+        let is_accepted =
+            |device: &&DeviceId| refused.as_ref().is_none_or(|it| !it.contains_key(*device));
+        devices.iter().filter(is_accepted).map(|device| (device.clone(), patch.clone())).collect()
     }
 }
 
@@ -221,10 +226,13 @@ impl Progress {
                 self.counts.devices += u32::try_from(devices.len()).unwrap_or_default();
                 (self.after, self.is_selected) = (next.clone(), next.is_none());
             }
-            Work::Patch { devices, .. } => {
-                for (device, outcome) in devices.iter().zip(outcomes) {
-                    let state =
-                        outcome.as_ref().map_or_else(State::failed, |_| State::Completed(None));
+            Work::Patch { devices, refused, .. } => {
+                let mut states = outcomes.iter().map(|outcome| {
+                    outcome.as_ref().map_or_else(State::failed, |_| State::Completed(None))
+                });
+                for device in devices {
+                    let refusal = refused.as_ref().and_then(|all| all.get(device)).cloned();
+                    let Some(state) = refusal.or_else(|| states.next()) else { break };
                     tasks.push(task(device, state, Some(at)));
                     self.after = Some(device.clone());
                 }
@@ -290,7 +298,7 @@ mod tests {
     #[test]
     fn a_refused_patch_fails_its_device_only() {
         let (mut progress, gone) = (selected(), Refusal::not_found(&ids()[0]));
-        let patch = Work::Patch { devices: ids(), tags: None, desired: None };
+        let patch = Work::Patch { devices: ids(), tags: None, desired: None, refused: None };
         let tasks = take(&mut progress, patch, &[Err(gone.clone()), Ok(Done::Finished(()))]);
         assert_eq!(tasks[0].state, State::failed(&gone));
         assert_eq!(progress.counts, Counts { devices: 2, running: 0, succeeded: 1, failed: 1 });

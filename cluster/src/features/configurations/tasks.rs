@@ -4,6 +4,7 @@
 //! that change. The name of its cursor contains the digest of the configurations, so that a new leader knows whether to sweep.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::models::Sent;
 use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
 use crate::leader_tasks::worker::{Pace, Worker, twins_per_step};
 use crate::shard::leader::ShardLeader;
@@ -209,7 +211,19 @@ impl Runner {
                     );
                 };
                 let row = Row { device: &device, twin: &twin };
-                let Some(plan) = self.ranking.plan(&row, skip) else { continue };
+                let Some(mut plan) = self.ranking.plan(&row, skip) else { continue };
+                let sent = Sent { desired: plan.desired.as_ref(), ..Sent::default() };
+                if let Some(refusal) = self.worker.leader.check_model(id, sent)? {
+                    let reason = format!("its configurations were not applied: {refusal}");
+                    self.worker.cluster.note_problem(id, Ipv4Addr::UNSPECIFIED.into(), &reason);
+                    // It stays targeted, and its next change is another attempt.
+                    let former = &twin.configured.applied;
+                    plan.configured.applied.retain(|name, hash| former.get(name) == Some(hash));
+                    plan.desired = None;
+                    if plan.configured == twin.configured {
+                        continue;
+                    }
+                }
                 room = room.min(twins_per_step(&plan.desired));
                 if plans.len() >= room {
                     return Ok((plans, done));

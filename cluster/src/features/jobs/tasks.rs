@@ -1,16 +1,18 @@
 //! Runs a job in one shard. Each step is planned from the committed progress, so a step whose outcome is unknown needs no care.
 
 use futures::future::BoxFuture;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Action, Job, Kind};
 use drover_core::ids::DeviceId;
-use drover_core::job::{JobKey, Progress, Read, Step, Work};
+use drover_core::job::{JobKey, Progress, Read, State, Step, Work};
 
 use super::calls::Calls;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::models::Sent;
 use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
 use crate::leader_tasks::worker::{Pace, Worker, twins_per_step};
 use crate::shard::leader::ShardLeader;
@@ -124,7 +126,9 @@ impl Runner {
         Ok(match &job.action {
             Action::Patch { tags, desired } => {
                 let devices = self.next(progress, twins_per_step(tags.iter().chain(desired)))?;
-                Work::Patch { devices, tags: tags.clone(), desired: desired.clone() }
+                let sent = Sent { tags: tags.as_ref(), desired: desired.as_ref(), command: None };
+                let refused = Some(self.refused(&devices, sent)?).filter(|all| !all.is_empty());
+                Work::Patch { devices, tags: tags.clone(), desired: desired.clone(), refused }
             }
             Action::Call(_) => {
                 let room = Calls::MAX.saturating_sub(progress.calls.len() - ended.len());
@@ -136,6 +140,24 @@ impl Runner {
                     Work::Call { ended, begun }
                 }
             }
+        })
+    }
+
+    /// The results of the devices whose types refuse the patch.
+    fn refused(
+        &self,
+        devices: &[DeviceId],
+        sent: Sent<'_>,
+    ) -> Result<BTreeMap<DeviceId, State>, Error> {
+        let leader = &self.worker.leader;
+        leader.read(|_, _| {
+            let mut refused = BTreeMap::new();
+            for device in devices {
+                if let Some(refusal) = leader.check_model(device, sent)? {
+                    refused.insert(device.clone(), State::failed(&refusal));
+                }
+            }
+            Ok(refused)
         })
     }
 

@@ -252,9 +252,13 @@ impl Runner {
     async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
         let Due { next, until, decisions } = reading.take_due();
         let commands = &self.leader.shared.config.commands;
+        let mut room_bytes = actions::REFUSAL_BYTES_MAX;
         let decide = |decision| {
             let group = reading.group_of(decision)?;
-            Ok(actions::decide(decision, group, commands, &self.rules))
+            let decided = actions::decide(decision, group, commands, &self.rules);
+            decided
+                .map(|decided| actions::checked(&self.leader, decided, &mut room_bytes))
+                .transpose()
         };
         let decisions = decisions.iter().map(decide).collect::<Result<Vec<_>, storage::Error>>()?;
         let decisions: Vec<_> = decisions.into_iter().flatten().collect();

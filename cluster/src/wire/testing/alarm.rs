@@ -134,12 +134,19 @@ pub(super) fn event() -> impl Strategy<Value = Event> {
 
 fn raise() -> impl Strategy<Value = Raise> {
     let command = prop::option::of(mailbox::new_command().prop_map(Box::new));
-    let texts = (severity(), ".{0,3}", ".{0,3}", prop::option::of(device_id()));
+    let refusal = prop::option::of(".{0,3}");
+    let texts = (severity(), ".{0,3}", ".{0,3}", prop::option::of(device_id()), refusal);
     (texts, command, prop::option::of(object()), any::<(u32, u64, bool)>()).prop_map(
-        |((severity, text, advice, group), command, desired, (count, per_ms, is_halted))| Raise {
+        |(
+            (severity, text, advice, group, refusal),
+            command,
+            desired,
+            (count, per_ms, is_halted),
+        )| Raise {
             severity,
             text,
             advice,
+            refusal,
             command,
             desired,
             at_most: Budget { count, per_ms },

@@ -50,11 +50,13 @@ pub(crate) fn progress() -> impl Strategy<Value = Progress> {
 pub(super) fn step() -> impl Strategy<Value = Step> {
     let devices = || prop::collection::vec(device_id(), 0..3);
     let ended = prop::collection::vec((device_id(), state()), 0..3);
+    let refused = prop::collection::btree_map(device_id(), state(), 0..3);
     let work = prop_oneof![
         (devices(), option::of(device_id()))
             .prop_map(|(devices, next)| Work::Select { devices, next }),
-        (devices(), option::of(object()), option::of(object()))
-            .prop_map(|(devices, tags, desired)| Work::Patch { devices, tags, desired }),
+        (devices(), option::of(object()), option::of(object()), option::of(refused)).prop_map(
+            |(devices, tags, desired, refused)| Work::Patch { devices, tags, desired, refused }
+        ),
         (ended, devices()).prop_map(|(ended, begun)| Work::Call { ended, begun }),
         Just(Work::End),
     ];

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use drover_core::definitions::{Content, DeviceType, Kind, ReadingType, Spec};
-use drover_core::json::parse_object;
+use drover_core::definitions::{Content, DeviceType, Kind, Range, ReadingType, Spec};
+use drover_core::json::{parse_object, parse_value};
 use drover_proto::admin::{Bucket, GetDefinitionRequest, GetTwinRequest};
 use serde_json::Value;
 
@@ -15,6 +15,7 @@ pub(super) struct Meaning {
     pub(super) label: String,
     pub(super) unit: String,
     decimals: Option<u32>,
+    range: Range,
     pub(super) counter: bool,
 }
 
@@ -38,13 +39,19 @@ pub(super) async fn of(client: &Client, device: &str, module: &str) -> BTreeMap<
 
 impl Meaning {
     fn of(reading: &ReadingType) -> Self {
-        let ReadingType { label, unit, decimals, is_counter } = reading.clone();
+        let ReadingType { label, unit, decimals, range, is_counter } = reading.clone();
         Self {
             label: label.unwrap_or_default(),
             unit: unit.unwrap_or_default(),
             decimals,
+            range,
             counter: is_counter,
         }
+    }
+
+    /// Says which limit of the type a JSON value exceeds.
+    pub(super) fn excess(&self, json: &str) -> Option<String> {
+        self.range.excess(&parse_value(json.trim_matches('"').as_bytes()).ok()?)
     }
 
     pub(super) fn number(&self, number: f64) -> String {

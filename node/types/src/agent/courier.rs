@@ -72,16 +72,8 @@ impl Courier<'_> {
             self.link.awaits_resume = true;
             return;
         }
-        let kind = self.encoder().kind;
-        for (name, row) in &kind.down {
-            let Some(member) = row.desired.as_ref().filter(|_| self.encoder().applies(row)) else {
-                continue;
-            };
-            let wanted = member.find(desired);
-            let is_due = match patch {
-                Some(patch) => member.find(patch).is_some(),
-                None => member.find(reported) != wanted,
-            };
+        for (name, wanted, is_due) in self.settings(twin, patch) {
+            let name = name.as_str();
             self.link.owed.retain(|(owed, _)| owed != name || (!is_due && wanted.is_some()));
             let Some(wanted) = wanted.filter(|_| is_due).cloned().map(keys::restored) else {
                 continue;
@@ -94,7 +86,7 @@ impl Courier<'_> {
                 fits.then_some(outgoing).ok_or_else(problem)
             });
             match encoded {
-                Ok(outgoing) => self.link.owed.push((name.clone(), outgoing)),
+                Ok(outgoing) => self.link.owed.push((name.to_owned(), outgoing)),
                 Err(error) => {
                     let reason = format!("the desired property of {name} was not sent: {error}");
                     self.link.note(&self.hub.cluster, &reason);
@@ -110,6 +102,35 @@ impl Courier<'_> {
             let (child, now) = (self.link.child.as_deref(), self.hub.cluster.now());
             self.hub.queues.answer(&dialect.desired(&Change { child, changed, twin, now }));
         }
+    }
+
+    /// The desired properties that rows send: the name of each as a command, its value, and whether it is due.
+    fn settings<'t>(
+        &self,
+        twin: &'t Twin,
+        patch: Option<&Object>,
+    ) -> Vec<(String, Option<&'t Value>, bool)> {
+        let (desired, reported) = (&twin.desired.properties, &twin.reported.properties);
+        let (encoder, mut all) = (self.encoder(), Vec::new());
+        for (name, row) in &encoder.kind.down {
+            let Some(member) = row.desired.as_ref().filter(|_| encoder.applies(row)) else {
+                continue;
+            };
+            if member.is_any() {
+                // A login gets all of them, like retained messages: the device may have lost them since it has reported them.
+                let changed = patch.unwrap_or(desired).keys();
+                let changed = changed.map(|key| (keys::level(key), desired.get(key), true));
+                all.extend(changed.filter(|(name, ..)| !encoder.kind.down.contains_key(name)));
+                continue;
+            }
+            let wanted = member.find(desired);
+            let is_due = match patch {
+                Some(patch) => member.find(patch).is_some(),
+                None => member.find(reported) != wanted,
+            };
+            all.push((name.clone(), wanted, is_due));
+        }
+        all
     }
 
     /// Sends everything that can be sent now.

@@ -164,3 +164,9 @@ async fn the_messages_of_tasmota_have_their_meanings() {
     "#;
     check("tasmota", table).await;
 }
+
+#[test]
+fn the_core_knows_the_names_of_the_built_in_types() {
+    let names: Vec<_> = super::TEXTS.iter().map(|(name, _)| *name).collect();
+    assert_eq!(names, drover_core::definitions::DeviceType::BUILT_IN);
+}

@@ -65,6 +65,7 @@ impl Site {
             severity: Severity::Medium,
             text: String::new(),
             advice: String::new(),
+            refusal: None,
             command: None,
             desired: None,
             at_most: Budget { count: 1, per_ms: 1 },

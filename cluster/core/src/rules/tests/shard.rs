@@ -270,6 +270,7 @@ fn verdict(what: Transition) -> Verdict {
             severity: rule.severity,
             text: String::new(),
             advice: String::new(),
+            refusal: None,
             command: None,
             desired: rule.desired.clone().filter(|_| acts),
             at_most: rule.at_most,

@@ -137,6 +137,9 @@ pub struct Raise {
     /// The group that holds the alarm. The rule acts on the device all the same.
     #[n(7)]
     pub group: Option<DeviceId>,
+    /// Why the type of the device refuses the command or the patch. Then neither is sent.
+    #[n(8)]
+    pub refusal: Option<String>,
 }
 
 /// A person does something with an alarm.
@@ -326,6 +329,8 @@ impl Raise {
             Response::Halted
         } else if self.is_held(subject) {
             Response::Waiting
+        } else if let Some(refusal) = &self.refusal {
+            Response::Refused(refusal.clone())
         } else if !spending.spend(self.at_most, subject.at) {
             Response::OverBudget
         } else {

@@ -1,0 +1,183 @@
+//! Checks everything that goes to a device against the model of its type, before the proposal.
+//!
+//! Requests of all protocols pass [`Cluster::change_with`] or [`Cluster::invoke_method`]. Rules, jobs and configurations propose at
+//! the shard's leader, and use [`ShardLeader::check_model`]. A type that changes meanwhile counts as changed after the request.
+
+use std::net::Ipv4Addr;
+
+use drover_core::change::{Change, DeviceChange, Refusal, TwinUpdate};
+use drover_core::definitions::{DeviceType, Kind, Model, Models};
+use drover_core::document::{Object, Value};
+use drover_core::ids::{DeviceId, ShardId};
+use drover_core::json::parse_value;
+use drover_core::mailbox::NewCommand;
+use drover_core::operations::{HubRequest, Reprovisioning, UpdateTwin};
+
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::hub::methods::MethodCall;
+use crate::reads::devices::GetCredentials;
+use crate::reads::history::{GetDeviceType, type_of};
+use crate::shard::leader::ShardLeader;
+use crate::storage;
+use crate::wire::message::Content;
+
+/// The application property that names a command.
+const NAME: &str = "name";
+
+/// What a change sends to a device.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Sent<'a> {
+    /// The tags that it writes, which may name another type.
+    pub(crate) tags: Option<&'a Object>,
+    pub(crate) desired: Option<&'a Object>,
+    pub(crate) command: Option<&'a NewCommand>,
+}
+
+impl<'a> Sent<'a> {
+    fn of(change: &'a DeviceChange) -> Self {
+        let twin = |tags, desired| Self { tags, desired, command: None };
+        let update = |it: &'a UpdateTwin| twin(it.tags.as_ref(), it.desired.as_ref());
+        let command = |it: &'a NewCommand| Self { command: Some(it), ..Self::default() };
+        if let DeviceChange::UpdateTwin(it) = change {
+            update(it)
+        } else if let DeviceChange::SendCommand(it) = change {
+            command(it)
+        } else if let DeviceChange::Once(once) = change {
+            match &once.request {
+                HubRequest::Command(it) => command(it),
+                HubRequest::Twin(it) => update(it),
+            }
+        } else if let DeviceChange::PatchShadow(it) = change {
+            twin(None, it.desired.as_ref())
+        } else if let DeviceChange::Create(it) = change {
+            twin(Some(&it.spec.tags), Some(&it.spec.desired))
+        } else if let DeviceChange::Provision(it) = change
+            && it.migrated.is_none()
+        {
+            // A device that comes from another hub keeps its stored values instead.
+            twin(Some(&it.spec.tags), Some(&it.spec.desired))
+        } else {
+            Self::default()
+        }
+    }
+
+    fn is_empty(self) -> bool {
+        self.command.is_none() && self.desired.is_none_or(Object::is_empty)
+    }
+
+    /// Checks it against the device's present type, and against the type that it gives to the device.
+    fn check(self, models: &Models, present: Option<&str>) -> Result<(), Refusal> {
+        let names = present.into_iter().chain(self.tags.map(DeviceType::named_in));
+        for model in names.filter_map(|name| models.get(name)) {
+            self.desired.map_or(Ok(()), |desired| model.check_desired(desired))?;
+            self.command.map_or(Ok(()), |command| check_command(model, command))?;
+        }
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// Whether a change needs [`Self::check_model`]. Every message asks this, so it takes no lock.
+    pub(super) fn needs_model(&self, change: &Change) -> bool {
+        self.shared.groups.has_schemas()
+            && matches!(change, Change::Device(_, change) if !Sent::of(change).is_empty())
+    }
+
+    pub(super) async fn check_model(&self, shard: ShardId, change: &Change) -> Result<(), Error> {
+        let Change::Device(id, change) = change else { return Ok(()) };
+        let (sent, models) = (Sent::of(change), self.shared.groups.definitions().models());
+        if let DeviceChange::Create(_) = change {
+            return Ok(sent.check(&models, None)?);
+        }
+        let identity = || self.read_unscoped(shard, GetCredentials(id.clone()));
+        // A device that keeps its twin must not be locked out by an initial twin that it does not get.
+        if matches!(change, DeviceChange::Provision(it) if it.again != Reprovisioning::Reset) {
+            let checked = sent.check(&models, None);
+            let is_refused = checked.is_err() && identity().await?.is_none();
+            return if is_refused { checked.map_err(Error::from) } else { Ok(()) };
+        }
+        let present = self.read_unscoped(shard, GetDeviceType(id.clone())).await?;
+        sent.check(&models, present.as_deref())?;
+        if models.has_ids() && drops_type(change) {
+            let announced = identity().await?.and_then(|device| device.model_id);
+            sent.check(&models, announced.and_then(|id| models.type_with_id(&id)))?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn check_call(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        call: &MethodCall,
+    ) -> Result<(), Error> {
+        let present = self.read_unscoped(shard, GetDeviceType(device.clone())).await?;
+        let models = self.shared.groups.definitions().models();
+        let Some(model) = present.and_then(|name| models.get(&name)) else { return Ok(()) };
+        Ok(model.check_command(Some(call.name.as_str()), &value(&call.payload))?)
+    }
+
+    /// Lists a type that looks mistyped among the device's problems. The tag is never refused: its type may be defined later.
+    pub(super) fn note_mistyped(&self, change: &Change) {
+        let Change::Device(id, change) = change else { return };
+        let name = Sent::of(change).tags.map(DeviceType::named_in).unwrap_or_default();
+        if name.is_empty() || DeviceType::BUILT_IN.contains(&name) {
+            return;
+        }
+        let definitions = self.shared.groups.definitions();
+        if definitions.get(Kind::DeviceType, name).is_some() {
+            return;
+        }
+        let defined = definitions.all_of(Kind::DeviceType);
+        let known = defined.iter().map(|it| it.name.as_str()).chain(DeviceType::BUILT_IN);
+        if let Some(warning) = DeviceType::mistyped(name, known) {
+            self.note_problem(id, Ipv4Addr::UNSPECIFIED.into(), &warning);
+        }
+    }
+}
+
+impl ShardLeader {
+    /// Why the type of a device in this shard refuses what is sent. Without schemas in the cluster, it reads nothing.
+    pub(crate) fn check_model(
+        &self,
+        device: &DeviceId,
+        sent: Sent<'_>,
+    ) -> Result<Option<Refusal>, storage::Error> {
+        if !self.shared.groups.has_schemas() || sent.is_empty() {
+            return Ok(None);
+        }
+        let models = self.shared.groups.definitions().models();
+        let present = type_of(self.storage(), self.shard, device, &models)?;
+        Ok(sent.check(&models, present.as_deref()).err())
+    }
+}
+
+/// Whether the device has no type afterwards, and so gets the model that it has announced.
+fn drops_type(change: &DeviceChange) -> bool {
+    let DeviceChange::UpdateTwin(UpdateTwin { mode, tags, .. }) = change else { return false };
+    match tags.as_ref().and_then(|tags| tags.get(DeviceType::TAG)) {
+        Some(given) => given.as_text().is_none_or(str::is_empty),
+        None => *mode == TwinUpdate::Replace,
+    }
+}
+
+/// A command may repeat the property of its name, and a device may read any of them.
+fn check_command(model: &Model, command: &NewCommand) -> Result<(), Refusal> {
+    let content = Content::decode(command.message.clone()).unwrap_or_default();
+    let value = value(&content.body);
+    let named = content.application.iter().filter(|(key, _)| key == NAME);
+    let mut names: Vec<_> = named.map(|(_, name)| name.as_deref()).collect();
+    names.sort_unstable();
+    names.dedup();
+    if names.is_empty() {
+        names.push(None);
+    }
+    names.into_iter().try_for_each(|name| model.check_command(name, &value))
+}
+
+/// A body as the broker reads it: JSON if it is that, else text. An empty body is null.
+fn value(body: &[u8]) -> Value {
+    let text = || Value::Text(String::from_utf8_lossy(body).into_owned());
+    if body.is_empty() { Value::Null } else { parse_value(body).unwrap_or_else(|_| text()) }
+}
