@@ -14,6 +14,7 @@ pub mod documents;
 pub mod duration;
 pub mod encoding;
 pub mod firmware;
+pub mod geometry;
 pub mod ids;
 pub mod json;
 pub mod meta;

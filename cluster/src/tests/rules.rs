@@ -2,6 +2,7 @@
 
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
+use drover_core::ids::LogTime;
 use drover_core::stream::RulesProgress;
 
 use super::history::paused_clock;
@@ -87,6 +88,43 @@ impl Hub {
         let alarms = storage::rules::alarms(self.store(), self.shard, self.session.device());
         alarms.expect("readable").values().map(|alarm| alarm.cause).collect()
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_changed_geofence_applies_to_a_running_rule_its_test_and_the_next_leader() {
+    async fn draw(hub: &Hub, radius: u32) {
+        let circle = format!(r#"{{"type":"Point","coordinates":[8,47],"radius":{radius}}}"#);
+        let circle = drover_core::json::parse_object(circle.as_bytes()).expect("JSON");
+        let cluster = &hub.nodes[0].cluster;
+        cluster.define(Kind::Geofence, "depot", Condition::Any, circle).await.expect("a circle");
+    }
+    async fn tested(hub: &Hub, rule: &Object) -> u64 {
+        let test = Box::pin(hub.nodes[0].cluster.backtest(rule, LogTime::new(0)));
+        test.await.expect("a test").alarm_count
+    }
+    let mut hub = Hub::start(3, "t > 8", None).await;
+    let rule = members([("when", text("NOT INSIDE('depot')"))]);
+    let (first, cluster) = (hub.saved().rules, &hub.nodes[0].cluster);
+    draw(&hub, 5_000).await;
+    cluster.define(Kind::Rule, "away", Condition::Any, rule.clone()).await.expect("a rule");
+    until("the rule's checkpoint", async || hub.saved().rules != first).await;
+    hub.send(1, r#"{"lat":47.01,"lon":8}"#).await;
+    let no_fix = hub.send(1, r#"{"lat":0,"lon":0}"#).await;
+    until("a decision", async || hub.progress().next > Some(no_fix)).await;
+    assert!(hub.causes().is_empty());
+    assert_eq!(tested(&hub, &rule).await, 0);
+
+    let wide = hub.saved().rules;
+    draw(&hub, 500).await;
+    until("a checkpoint of the new shape", async || hub.saved().rules != wide).await;
+    assert_eq!(tested(&hub, &rule).await, 1);
+    hub.send(1, r#"{"lat":47.02,"lon":8}"#).await;
+    until("the alarm", async || hub.causes().len() == 1).await;
+
+    let before = (hub.saved().rules, hub.causes());
+    hub.stop_leader().await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!((hub.saved().rules, hub.causes()), before);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,6 @@
 //! The definitions that a scoped caller may read, and the part of a board that it sees.
 //!
-//! All scopes share rules, types and drawings. A board loses the tiles, lines and points that name a device outside the scope.
+//! All scopes share rules, types, drawings and geofences. A board loses the tiles, lines and points that name a device outside the scope.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, GenerationId};
 use drover_core::meta::MetaRefusal;
 
-const SHARED: [Kind; 4] = [Kind::DeviceType, Kind::Drawing, Kind::Halt, Kind::Rule];
+const SHARED: [Kind; 5] = [Kind::DeviceType, Kind::Drawing, Kind::Geofence, Kind::Halt, Kind::Rule];
 /// More than a cluster can have.
 const ALL_BOARDS: u32 = 1_000;
 

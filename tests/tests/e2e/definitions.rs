@@ -60,6 +60,7 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
         | Kind::Halt
         | Kind::SigningKey
         | Kind::Drawing
+        | Kind::Geofence
         | Kind::User
         | Kind::IdentityProvider
         | Kind::Notification => vec![(json!({ "typo": 1 }), "typo")],
@@ -185,7 +186,7 @@ async fn an_engineer_writes_the_kinds_of_daily_work_and_no_others() -> Result<()
     }
     assert_eq!(
         written.join(" "),
-        "authority board rule job configuration halt device-type drawing"
+        "authority board rule job configuration halt device-type drawing geofence"
     );
     assert_eq!(read.join(" "), "transfer firmware campaign");
     let service = Caller::new(&nodes, "back-end", &["service-connect"]).await?;

@@ -62,6 +62,10 @@ fn condition(text: &str) -> Result<Signal, Violation> {
         let advice = "use functions over time in a rule: the gate compares the alarms of all rules";
         return Err(wrong(advice.to_owned()));
     }
+    if !condition.geofences().is_empty() {
+        let advice = "use geofences in a rule: the gate compares the alarms of all rules";
+        return Err(wrong(advice.to_owned()));
+    }
     Ok(Signal::Condition(condition))
 }
 

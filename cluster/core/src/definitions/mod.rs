@@ -22,6 +22,7 @@ mod enrollment;
 mod firmware;
 mod formulas;
 mod gate;
+mod geofence;
 mod group;
 mod guard;
 mod halt;
@@ -70,6 +71,7 @@ pub use enrichment::{ENRICHMENTS_MAX, Enrichment};
 pub use enrollment::{Enrollment, EnrollmentGroup, GROUPS_MAX, Terms};
 pub use firmware::{Delta, Firmware, Manifest, Signature};
 pub use formulas::AssetType;
+pub use geofence::{Geofence, Geofences};
 pub use group::GroupBy;
 pub use guard::{Guard, KindVersion};
 pub use halt::Halt;
@@ -226,6 +228,7 @@ kinds! {
     Codec = "codec",
     MqttUser = "mqtt-user",
     Drawing = "drawing",
+    Geofence = "geofence",
     User = "user",
     IdentityProvider = "identity-provider",
     Session = "session",

@@ -140,6 +140,7 @@ impl Define for Rule {
     }
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        self.admit_geofences(all)?;
         let others = || rules(all).filter(|(other, _)| *other != name);
         if others().count() >= RULES_MAX {
             return Err(MetaRefusal::TooManyRules { limit: RULES_MAX });

@@ -8,6 +8,7 @@ use super::functions::Function;
 use super::path::Path;
 use super::{Datum, ParseError};
 use crate::document::Value;
+use crate::geometry::Shape;
 
 /// An expression whose names are of the type `N`.
 ///
@@ -38,6 +39,14 @@ pub enum Expression<N> {
 pub struct Call<N> {
     pub(super) function: &'static Function,
     pub(super) arguments: Vec<Expression<N>>,
+}
+
+impl<N> Call<N> {
+    /// The name of the geofence that it tests.
+    pub(super) fn geofence(&self) -> Option<&str> {
+        let Expression::Literal(name) = self.arguments.first()? else { return None };
+        name.as_text().filter(|_| self.function.takes_geofence())
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +85,11 @@ pub trait Scope<N> {
     /// Whether the name is an optional setting that is not set. A comparison with it is false, and not undefined.
     fn lacks(&self, _name: &N) -> bool {
         false
+    }
+
+    /// The shape of a geofence.
+    fn geofence(&self, _name: &str) -> Option<&Shape> {
+        None
     }
 
     /// The value of a function over time.
@@ -137,6 +151,11 @@ impl<N> Expression<N> {
             Self::Name(name) => scope.get(name),
             Self::Array(items) => {
                 Datum::List(items.iter().map(|item| item.value(scope, budget)).collect())
+            }
+            Self::Call(call) if call.function.takes_geofence() => {
+                let shape = call.geofence().and_then(|name| scope.geofence(name));
+                let position = call.arguments[1].value(scope, budget);
+                call.function.measure(shape, &position, budget)
             }
             Self::Call(Call { function, arguments }) => {
                 let given = arguments.iter().map(|one| one.value(scope, budget).without_time());

@@ -1,5 +1,7 @@
 //! Functions of expressions (Azure IoT Hub: query language).
 
+pub(super) mod places;
+
 use std::fmt;
 use std::ops::RangeInclusive;
 

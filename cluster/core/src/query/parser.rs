@@ -5,6 +5,7 @@
 
 mod formula;
 mod over_time;
+mod places;
 
 use super::expression::{Call, Comparison, Expression, Operator};
 use super::formula::Aggregate;
@@ -337,6 +338,9 @@ impl<'t> Parser<'t> {
         if let Some(place) = Aggregate::ALL.iter().position(is_named) {
             return self.aggregate(place, at);
         }
+        if places::NAMES.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+            return self.call_on_places(name, at);
+        }
         let Some(function) = functions::find(name) else {
             return Err(ParseError { at, problem: self.no_function(name) });
         };
@@ -355,7 +359,7 @@ impl<'t> Parser<'t> {
     /// Suggests the function whose name is most similar, or lists all.
     fn no_function(&self, name: &str) -> String {
         let over_time = self.windows.iter().flat_map(|_| window::names());
-        let names: Vec<_> = over_time.chain(functions::names()).collect();
+        let names: Vec<_> = over_time.chain(functions::names()).chain(places::NAMES).collect();
         let likeness =
             |known: &str| strsim::normalized_damerau_levenshtein(&name.to_ascii_uppercase(), known);
         let nearest = names.iter().map(|known| (likeness(known), known));

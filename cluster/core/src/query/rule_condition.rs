@@ -17,6 +17,8 @@ use super::signal::Signal;
 use super::window::{Function, Moment, State, Window};
 use super::{Datum, Expression, Name as _, ParseError, Scope, Segment};
 use super::{Path, parser};
+use crate::definitions::Geofences;
+use crate::geometry::Shape;
 use crate::ids::LogTime;
 use crate::readings::TEXT_CHARACTERS_MAX;
 
@@ -31,6 +33,8 @@ pub struct Condition {
     kept: Arc<[Signal]>,
     /// How long a latest value counts.
     stale_ms: u64,
+    /// Until it is bound, its tests of geofences are undefined.
+    bound: Option<Geofences>,
 }
 
 struct Parsed {
@@ -42,6 +46,8 @@ struct Parsed {
     signals: Vec<Signal>,
     /// Whether a sample without any of its readings can matter, too.
     reads_all: bool,
+    /// The names of the geofences that it tests.
+    geofences: BTreeSet<String>,
 }
 
 /// The memory of a condition for one device: a state for each function over time, then one for each kept name.
@@ -107,6 +113,10 @@ impl Scope<Signal> for View<'_> {
         }
     }
 
+    fn geofence(&self, name: &str) -> Option<&Shape> {
+        self.condition.bound.as_ref()?.get(name)
+    }
+
     fn window(&self, place: usize) -> Datum<'_> {
         let window = self.condition.parsed.windows.get(place).zip(self.windows.get(place));
         window.map_or(Datum::Undefined, |(window, state)| {
@@ -123,6 +133,19 @@ fn has_window(expression: &Expression<Signal>) -> bool {
 }
 
 impl Parsed {
+    fn find_geofences(&self) -> BTreeSet<String> {
+        let names = RefCell::new(BTreeSet::new());
+        for expression in self.expressions() {
+            expression.any(&|part| {
+                if let Expression::Call(call) = part {
+                    names.borrow_mut().extend(call.geofence().map(str::to_owned));
+                }
+                false
+            });
+        }
+        names.into_inner()
+    }
+
     fn expressions(&self) -> impl Iterator<Item = &Expression<Signal>> {
         self.windows.iter().map(|window| &window.argument).chain([&self.expression])
     }
@@ -143,13 +166,24 @@ impl Condition {
         });
         let windows = windows.collect::<Result<_, ParseError>>()?;
         let (text, signals) = (text.to_owned(), found.into_inner().into_values().collect());
-        let mut parsed = Parsed { text, expression, windows, signals, reads_all: false };
+        let geofences = BTreeSet::new();
+        let mut parsed = Parsed { text, expression, windows, signals, reads_all: false, geofences };
+        parsed.geofences = parsed.find_geofences();
         let tests_presence = |part: &Expression<Signal>| matches!(part, Expression::Call(call) if call.function.tests_presence());
         let reads_all = !parsed.signals.iter().any(Signal::is_of_body)
             || parsed.signals.iter().any(|signal| !signal.is_of_body() && !signal.is_of_twin())
             || parsed.expressions().any(|expression| expression.any(&tests_presence));
         parsed.reads_all = reads_all;
-        Ok(Self { parsed: Arc::new(parsed), kept: Arc::default(), stale_ms: 0 })
+        Ok(Self { parsed: Arc::new(parsed), kept: Arc::default(), stale_ms: 0, bound: None })
+    }
+
+    /// The names of the geofences that it tests.
+    pub(crate) fn geofences(&self) -> &BTreeSet<String> {
+        &self.parsed.geofences
+    }
+
+    pub(crate) fn bind(&mut self, geofences: &Geofences) {
+        self.bound = Some(geofences.clone());
     }
 
     /// The same condition with a memory for latest values, if it can be evaluated without one of them. That costs memory and

@@ -2,7 +2,7 @@
 //!
 //! Unlike routes, rules read a text such as `"42.0"` as a number, and a comparison with a missing twin property is false.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use super::fleet::{Attribute, Row};
@@ -11,8 +11,11 @@ use super::{Datum, Name, Scope, Segment};
 use crate::document::Value;
 use crate::ids::{LogTime, stable_hash};
 use crate::readings;
+use crate::readings::position::Search;
 use crate::readings::samples::Sample;
 
+/// The name of a sample's position. Its value is the text `latitude,longitude`, which a rule can keep as a latest value.
+pub(super) const POSITION: &str = "$position";
 /// Values of one sample that are kept for the next rule.
 const CACHED: usize = 8;
 /// Maximum memory of the values in an [`Excerpt`].
@@ -31,6 +34,8 @@ pub struct Signal {
 pub struct Key(u64);
 
 impl Key {
+    const POSITION: Self = Self(0);
+
     /// `name`: as [`readings::written`] gives it.
     pub fn of(name: &str) -> Self {
         Self(stable_hash(name.bytes()))
@@ -39,6 +44,10 @@ impl Key {
 
 impl Name for Signal {
     fn resolve(path: &[Segment]) -> Result<Self, String> {
+        if matches!(path, [Segment::Member(name)] if name.eq_ignore_ascii_case(POSITION)) {
+            // It can be anywhere in the body.
+            return Ok(Self { key: Key::POSITION, part: Part::Body(Vec::new()) });
+        }
         let part = part(path)?;
         // No written name of a reading begins with `$`.
         let name = if let Part::Body(path) = &part {
@@ -158,24 +167,39 @@ pub struct Cached<'a, 'm> {
     values: Option<&'a Value>,
     pub(crate) is_repeat: bool,
     found: [Cell<Option<(Key, Found)>>; CACHED],
+    position: OnceCell<Option<String>>,
 }
 
 impl<'a, 'm> Cached<'a, 'm> {
     /// The body of the message takes the place of a sample.
     pub fn new(message: &'a Message<'m>) -> Self {
-        Self { message, values: message.body.as_ref(), is_repeat: false, found: Default::default() }
+        Self::of(message, message.body.as_ref(), false)
+    }
+
+    fn of(message: &'a Message<'m>, values: Option<&'a Value>, is_repeat: bool) -> Self {
+        Self { message, values, is_repeat, found: Default::default(), position: OnceCell::new() }
     }
 
     /// A sample with its time.
     pub(crate) fn timed(message: &'a Message<'m>, sample: &'a Sample) -> (LogTime, Self) {
-        let (values, is_repeat) = (Some(&sample.values), sample.is_repeat);
-        (sample.time, Self { message, values, is_repeat, found: Default::default() })
+        (sample.time, Self::of(message, Some(&sample.values), sample.is_repeat))
+    }
+
+    fn position(&self) -> Datum<'_> {
+        let text = self.position.get_or_init(|| {
+            let (point, _) = Search(None).in_document(self.values?)?;
+            Some(format!("{:?},{:?}", point.latitude, point.longitude))
+        });
+        text.as_deref().map_or(Datum::Undefined, |text| Datum::Text(text.into()))
     }
 
     fn look_up<'s>(&'s self, signal: &'s Signal) -> Datum<'s> {
         let Part::Body(path) = &signal.part else {
             return self.message.get(&signal.part).with_numeral();
         };
+        if signal.key == Key::POSITION {
+            return self.position();
+        }
         let found = match (self.values, path.is_empty()) {
             (Some(Value::Object(values)), false) => Segment::find(values, path),
             // A body that is a single value has become a sample with one reading.

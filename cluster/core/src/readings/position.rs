@@ -59,6 +59,11 @@ impl Point {
             Some((latitude, longitude)) => (degrees(latitude)?, degrees(longitude)?),
             None => (number(latitude)?, number(longitude)?),
         };
+        Self::checked(latitude, longitude)
+    }
+
+    /// `None` if a number is out of range, and for 0, 0.
+    pub fn checked(latitude: f64, longitude: f64) -> Option<Self> {
         let is_fix = latitude != 0.0 || longitude != 0.0;
         (is_fix && latitude.abs() <= 90.0 && longitude.abs() <= 180.0)
             .then_some(Self { latitude, longitude })

@@ -5,7 +5,7 @@ mod columns;
 mod names;
 mod replay;
 
-use drover_core::definitions::{Definition, Kind, Rule, Share};
+use drover_core::definitions::{Definition, Geofences, Kind, Rule, Share};
 use drover_core::document::Object;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::rules::backtest::{Backtest, Backtester};
@@ -39,7 +39,7 @@ struct Period {
 impl Cluster {
     /// Tests a rule on all of its devices, from `since` on. It may be off.
     pub async fn backtest(&self, document: &Object, since: LogTime) -> Result<Backtest, Error> {
-        self.try_out(&parse_rule(document)?, Share::ALL, &self.period(since).await?).await
+        self.try_out(&self.bound_rule(document)?, Share::ALL, &self.period(since).await?).await
     }
 
     /// Compares a draft with the rule that is defined; without one, the canary of the rule with its stable version. By default since
@@ -51,10 +51,10 @@ impl Cluster {
         since: Option<LogTime>,
     ) -> Result<Comparison, Error> {
         let Definition { content, changed, .. } = &*self.definition(Kind::Rule, name)?;
-        let (defined, since) = (parse_rule(content.document())?, since.unwrap_or(*changed));
+        let (defined, since) = (self.bound_rule(content.document())?, since.unwrap_or(*changed));
         let period = self.period(since).await?;
         if let Some(draft) = draft {
-            let candidate = self.try_out(&parse_rule(draft)?, Share::ALL, &period).await?;
+            let candidate = self.try_out(&self.bound_rule(draft)?, Share::ALL, &period).await?;
             let present = Some(self.try_out(&defined, Share::ALL, &period).await?);
             return Ok(Comparison { since, candidate, present, rest: None });
         }
@@ -72,6 +72,15 @@ impl Cluster {
         };
         let rest = Some(self.try_out(&defined, Share::after(defined.canary), &period).await?);
         Ok(Comparison { since, candidate, present, rest })
+    }
+
+    /// Reads a rule, with the geofences as they are now.
+    fn bound_rule(&self, document: &Object) -> Result<Rule, Error> {
+        let mut rule = parse_rule(document)?;
+        Geofences::new(&self.all_definitions(Kind::Geofence))
+            .bind_rule(&mut rule)
+            .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })?;
+        Ok(rule)
     }
 
     async fn period(&self, since: LogTime) -> Result<Period, Error> {

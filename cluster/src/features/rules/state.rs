@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drover_core::definitions::{Definition, Kind};
+use drover_core::definitions::{Definition, Geofences, Kind};
 use drover_core::ids::{Etag, ShardId};
 use drover_core::stream::RulesProgress;
 use parking_lot::Mutex;
@@ -21,7 +21,10 @@ const EXCERPT_PLACE_BYTES: usize = 192;
 /// The rules of the cluster, as a runner uses them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
+    /// They are bound to the geofences.
     pub(super) definitions: Vec<Arc<Definition>>,
+    /// The etags of the stored rules and geofences. Binding copies rules, so it is only repeated after a change.
+    pub(super) stored: Vec<Etag>,
     /// No rule may send commands or change twins.
     pub(super) is_halted: bool,
     /// The runners of all shards share them.
@@ -81,7 +84,15 @@ impl ExcerptRoom {
 
 impl Rules {
     pub(crate) fn update(&mut self, definitions: &Definitions) {
-        self.definitions = definitions.all_of(Kind::Rule);
+        // A geofence is older than its rules, so it is read after them.
+        let rules = definitions.all_of(Kind::Rule);
+        let geofences = definitions.all_of(Kind::Geofence);
+        let stored: Vec<_> = rules.iter().chain(&geofences).map(|it| it.etag).collect();
+        if stored != self.stored {
+            let geofences = Geofences::new(&geofences);
+            self.definitions = rules.into_iter().map(|rule| geofences.bind(rule)).collect();
+            self.stored = stored;
+        }
         self.is_halted = !definitions.all_of(Kind::Halt).is_empty();
     }
 

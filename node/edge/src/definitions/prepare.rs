@@ -49,6 +49,7 @@ impl Writer {
             | Kind::SavedQuery
             | Kind::Board
             | Kind::Drawing
+            | Kind::Geofence
             | Kind::Configuration
             | Kind::Halt
             | Kind::SigningKey

@@ -1,0 +1,340 @@
+//! Geofences: named areas for the conditions of rules (decision 104). A document is a `GeoJSON` polygon, or a point with a
+//! radius in metres. A position has its longitude first.
+//!
+//! ```json
+//! {"type": "Polygon", "coordinates": [[[8.5, 47.3], [8.6, 47.3], [8.6, 47.4], [8.5, 47.3]]]}
+//! {"type": "Point", "coordinates": [8.5, 47.3], "radius": 500}
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use super::{
+    Define, Definition, Existing, Kind, Members, Properties, Rule, Spec, WrittenBy, check_room,
+    violation,
+};
+use crate::access::Permission;
+use crate::document::{Object, Value, Violation};
+use crate::geometry::{Polygon, Shape};
+use crate::ids::{Etag, stable_hash};
+use crate::meta::MetaRefusal;
+use crate::query::number_of;
+use crate::query::rule_condition::Condition;
+use crate::readings::position::Point;
+
+const GEOFENCES_MAX: usize = 1_000;
+/// The corners of one polygon, with those of its holes. A rule visits them all for a sample.
+const CORNERS_MAX: usize = 1_000;
+/// The corners of all geofences. Each node holds their documents in memory.
+const ALL_CORNERS_MAX: usize = 100_000;
+const RADII_M: RangeInclusive<f64> = 1.0..=1_000_000.0;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Geofence {
+    shape: Arc<Shape>,
+}
+
+/// The geofences of a cluster at one moment, each with its etag. A rule must be bound to them before it runs.
+#[derive(Debug, Clone, Default)]
+pub struct Geofences(Arc<BTreeMap<String, (Etag, Arc<Shape>)>>);
+
+impl Define for Geofence {
+    const PROPERTIES: Properties = Properties {
+        read: &[Permission::ServiceRead, Permission::ClusterAdmin],
+        write: &[Permission::ServiceConnect, Permission::ClusterAdmin],
+        written_by: WrittenBy::Clients,
+        hub_fields: &[],
+        secrets: &[],
+        secrets_sent_to: &[],
+        file_rank: Some(1),
+    };
+
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::of(document);
+        let shape = match members.text("type")? {
+            Some("Polygon") => polygon(members.list("coordinates")?)?,
+            Some("Point") => circle(members.list("coordinates")?, members.take("radius"))?,
+            _ => {
+                let advice = "use Polygon, or Point with a radius. Of a Feature, give its geometry";
+                return Err(violation("type", advice));
+            }
+        };
+        members.end()?;
+        Ok(Self { shape: Arc::new(shape) })
+    }
+
+    fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        check_room(all, Kind::Geofence, name, GEOFENCES_MAX)?;
+        let others = all.of_kind(Kind::Geofence).filter(|other| other.name != name);
+        let corners: usize = others.filter_map(Definition::shape).map(|it| it.corners()).sum();
+        let checked = if corners + self.shape.corners() > ALL_CORNERS_MAX {
+            Err(format!("all geofences may have {ALL_CORNERS_MAX} corners together: simplify some"))
+        } else if let Shape::Polygon(polygon) = &*self.shape {
+            polygon.check()
+        } else {
+            Ok(())
+        };
+        checked.map_err(|problem| refusal(violation("coordinates", problem)))
+    }
+
+    fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        let uses = |it: &&Definition| it.rule().is_some_and(|it| it.geofences().contains(name));
+        let Some(user) = all.of_kind(Kind::Rule).find(uses) else { return Ok(()) };
+        let problem = format!("the rule {} uses it: change or delete that rule first", user.name);
+        Err(refusal(violation(name, problem)))
+    }
+}
+
+impl Geofences {
+    pub fn new(definitions: &[Arc<Definition>]) -> Self {
+        let entry = |it: &Arc<Definition>| Some((it.name.clone(), (it.etag, it.shape()?)));
+        Self(Arc::new(definitions.iter().filter_map(entry).collect()))
+    }
+
+    /// Binds a rule that need not be defined.
+    pub fn bind_rule(&self, rule: &mut Rule) -> Result<(), Violation> {
+        rule.check_geofences(&|name| self.0.contains_key(name))?;
+        self.attach(rule);
+        Ok(())
+    }
+
+    /// The definition of a rule as the engine runs it. It must not be stored or shown.
+    ///
+    /// The engine saves a rule's memory under its etag, so the etag here also covers the geofences. After one of them has
+    /// changed, no leader continues from a memory of the former shape. The highest bit sets it apart from real etags.
+    pub fn bind(&self, definition: Arc<Definition>) -> Arc<Definition> {
+        let names = definition.rule().map(Rule::geofences).unwrap_or_default();
+        if names.is_empty() {
+            return definition;
+        }
+        let etags = names.iter().filter_map(|name| self.0.get(name)).map(|(etag, _)| *etag);
+        let bytes = etags.chain([definition.etag]).flat_map(|etag| etag.get().to_be_bytes());
+        let etag = Etag::new(stable_hash(bytes) | (1 << 63));
+        let mut bound = Definition { etag, ..Definition::clone(&definition) };
+        if let Spec::Rule(rule) = &mut bound.content.spec {
+            self.attach(rule);
+        }
+        Arc::new(bound)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&Shape> {
+        self.0.get(name).map(|(_, shape)| &**shape)
+    }
+
+    fn attach(&self, rule: &mut Rule) {
+        rule.when.bind(self);
+        if let Some(until) = &mut rule.until {
+            until.bind(self);
+        }
+        if let Some(stable) = &mut rule.stable {
+            self.attach(stable);
+        }
+    }
+}
+
+impl Definition {
+    fn shape(&self) -> Option<Arc<Shape>> {
+        let Spec::Geofence(geofence) = self.content.spec() else { return None };
+        Some(Arc::clone(&geofence.shape))
+    }
+}
+
+impl Rule {
+    /// The names of the geofences in its conditions, also in those of its stable version.
+    fn geofences(&self) -> BTreeSet<String> {
+        let versions = [self].into_iter().chain(self.stable.as_deref());
+        versions.flat_map(Self::conditions).flat_map(Condition::geofences).cloned().collect()
+    }
+
+    pub(super) fn admit_geofences(&self, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        self.check_geofences(&|name| all.get(Kind::Geofence, name).is_some()).map_err(refusal)
+    }
+
+    fn check_geofences(&self, exists: &dyn Fn(&str) -> bool) -> Result<(), Violation> {
+        for (key, condition) in ["when", "until"].into_iter().zip(self.conditions()) {
+            if let Some(name) = condition.geofences().iter().find(|name| !exists(name)) {
+                let problem = format!("there is no geofence {name}: create it first");
+                return Err(violation(key, problem));
+            }
+        }
+        let Some(stable) = &self.stable else { return Ok(()) };
+        stable.check_geofences(exists).map_err(|wrong| wrong.under("stable"))
+    }
+}
+
+fn refusal(Violation { path, problem }: Violation) -> MetaRefusal {
+    MetaRefusal::InvalidDefinition { path, problem }
+}
+
+fn circle(centre: &[Value], radius: Option<&Value>) -> Result<Shape, Violation> {
+    let centre = position(centre)?;
+    if Point::checked(centre.latitude, centre.longitude).is_none() {
+        return Err(violation("coordinates", "0, 0 means that there is no fix: give the centre"));
+    }
+    let problem = || format!("use {} to {} metres", RADII_M.start(), RADII_M.end());
+    let radius_m = radius.and_then(number_of).filter(|radius| RADII_M.contains(radius));
+    Ok(Shape::Circle { centre, radius_m: radius_m.ok_or_else(|| violation("radius", problem()))? })
+}
+
+fn polygon(rings: &[Value]) -> Result<Shape, Violation> {
+    let ring = |ring: &Value| -> Result<Vec<Point>, Violation> {
+        items(ring)?.iter().map(|corner| position(items(corner)?)).collect()
+    };
+    let rings = rings.iter().map(ring).collect::<Result<Vec<_>, _>>()?;
+    if rings.iter().map(|ring| ring.len().saturating_sub(1)).sum::<usize>() > CORNERS_MAX {
+        let problem = format!("use at most {CORNERS_MAX} corners: simplify the polygon");
+        return Err(violation("coordinates", problem));
+    }
+    let (outline, holes) = rings.split_first().ok_or_else(no_rings)?;
+    let polygon = Polygon::new(outline, holes);
+    polygon.map(Shape::Polygon).map_err(|problem| violation("coordinates", problem))
+}
+
+fn items(list: &Value) -> Result<&[Value], Violation> {
+    if let Value::Array(items) = list { Ok(items) } else { Err(no_rings()) }
+}
+
+fn no_rings() -> Violation {
+    violation("coordinates", "give a list of rings, each a list of [longitude, latitude]")
+}
+
+/// An altitude is ignored.
+fn position(numbers: &[Value]) -> Result<Point, Violation> {
+    let numbers: Option<Vec<f64>> = numbers.iter().map(number_of).collect();
+    let Some(&[longitude, latitude] | &[longitude, latitude, _]) = numbers.as_deref() else {
+        return Err(violation("coordinates", "write a position as [longitude, latitude]"));
+    };
+    if latitude.abs() <= 90.0 && longitude.abs() <= 180.0 {
+        return Ok(Point { latitude, longitude });
+    }
+    let advice = if Point::checked(longitude, latitude).is_some() {
+        "the numbers seem swapped, so put the longitude first"
+    } else {
+        "use a longitude from -180 to 180, then a latitude from -90 to 90"
+    };
+    Err(violation("coordinates", format!("[{longitude}, {latitude}] is out of range: {advice}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::{All, Change, admit};
+    use crate::device;
+    use crate::documents::{members, text};
+    use crate::ids::LogTime;
+    use crate::query::routing::Message;
+    use crate::query::signal::Cached;
+    use crate::query::{Datum, routing};
+    use crate::testing::{define, object};
+
+    const DEPOT: &str = "{type:Polygon,coordinates:[[[8,47],[9,47],[9,48],[8,48],[8,47]]]}";
+
+    fn with_depot() -> All {
+        let mut all = All::new();
+        define(&mut all, Kind::Geofence, "depot", object(DEPOT)).unwrap();
+        all
+    }
+
+    fn bound(all: &All, rule: &str) -> Arc<Definition> {
+        let geofences = Geofences::new(&all.values().cloned().collect::<Vec<_>>());
+        geofences.bind(Arc::clone(&all[&(Kind::Rule, rule.to_owned())]))
+    }
+
+    /// The value of a condition after each sample.
+    fn values(when: &str, bodies: &str) -> String {
+        let (mut all, at) = (with_depot(), LogTime::new(1));
+        define(&mut all, Kind::Rule, "rule", members([("when", text(when))])).expect(when);
+        let rule = bound(&all, "rule");
+        let when = &rule.rule().unwrap().when;
+        let mut memory: Vec<_> = when.begin(at).collect();
+        let value = |body: &str| {
+            let message = Message {
+                properties: BTreeMap::new(),
+                system: &|_| Datum::Undefined,
+                body: Some(Value::Object(object(body))),
+                twin: None,
+            };
+            let sample = Cached::new(&message);
+            when.update(&mut memory, Some(&sample), at).unwrap();
+            let holds = when.holds(&memory, Some(&sample), at).unwrap();
+            holds.map_or('?', |holds| if holds { '+' } else { '-' })
+        };
+        bodies.split(' ').map(value).collect()
+    }
+
+    #[test]
+    fn conditions_use_the_position_of_a_sample_or_the_given_one() {
+        let trip = "{lat:47.5,lon:8.5} {gps:{latitude:47.5,longitude:9.01}} {lat:47.5,lon:10}";
+        assert_eq!(values("INSIDE('depot')", trip), "+--");
+        assert_eq!(values("distance('depot') > 1000", trip), "--+");
+        assert_eq!(values("DISTANCE(47.5, 8.5) < 50000", trip), "++-");
+        assert_eq!(values("inside('depot', y, x)", "{y:47.5,x:8.5} {y:8.5,x:47.5}"), "+-");
+        assert_eq!(values("DISTANCE(y, x, -1, 8) < 111000", "{y:0,x:8} {y:1,x:8}"), "+-");
+        assert_eq!(values("INSIDE('depot') AND v > 5", "{lat:47.5,lon:8.5,v:1} {v:9}"), "-+");
+    }
+
+    #[test]
+    fn a_position_without_a_fix_is_neither_inside_nor_outside() {
+        let bad = "{v:1} {lat:0,lon:0} {lat:91,lon:8} {lat:47,lon:181} {lat:north,lon:8}";
+        for when in ["NOT INSIDE('depot')", "INSIDE('depot', lat, lon)", "DISTANCE(47, 8) > 5"] {
+            assert_eq!(values(when, bad), "?????", "{when}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_geofence_is_refused_with_advice() {
+        let many = format!("Polygon,coordinates:[[{}]]", ["[8,47]"; CORNERS_MAX + 2].join(","));
+        for (rest, problem) in [
+            ("Feature", "its geometry"),
+            ("Polygon,coordinates:[[8,47],[9,47]]", "a list of rings"),
+            ("Polygon,coordinates:[[[8,47],[9,47],[9,48],[8,48]]]", "a ring is open"),
+            ("Polygon,coordinates:[[[8,47],[9,48],[9,47],[8,48],[8,47]]]", "crosses"),
+            ("Point,coordinates:[35,139],radius:5", "swapped"),
+            ("Point,coordinates:[181,47],radius:5", "from -180 to 180"),
+            ("Point,coordinates:[0,0],radius:5", "no fix"),
+            ("Point,coordinates:[8,47]", "metres"),
+            (many.as_str(), "at most 1000 corners"),
+        ] {
+            let document = object(&format!("{{type:{rest}}}"));
+            let wrong = define(&mut All::new(), Kind::Geofence, "a", document).expect_err(problem);
+            assert!(wrong.to_string().contains(problem), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_call_is_refused_with_advice() {
+        for (when, problem) in [
+            ("INSIDE('yard')", "there is no geofence yard"),
+            ("INSIDE(site)", "INSIDE('depot')"),
+            ("DISTANCE(1, 2, 3) > 5", "DISTANCE('depot')"),
+            ("DISTANCE(-122, 37) > 5", "latitude first"),
+            ("INSID('depot')", "did you mean INSIDE?"),
+        ] {
+            let rule = members([("when", text(when))]);
+            let wrong = define(&mut with_depot(), Kind::Rule, "a", rule).expect_err(when);
+            assert!(wrong.to_string().contains(problem), "{wrong}");
+        }
+        routing::Condition::parse("DISTANCE($body.lat, $body.lon, 47, 8) > 5").unwrap();
+        let wrong = routing::Condition::parse("INSIDE('depot')").unwrap_err();
+        assert!(wrong.problem.contains("only rules"), "{wrong}");
+    }
+
+    #[test]
+    fn a_geofence_in_use_stays_and_its_change_gives_each_rule_a_new_etag() {
+        let mut all = with_depot();
+        let (kind, name) = (Kind::Geofence, "depot".to_owned());
+        let delete = Change { kind, name, if_match: device::Condition::Any, document: None };
+        admit(&all, &delete).unwrap();
+        for (name, when) in [("a", "INSIDE('depot')"), ("b", "INSIDE('depot')"), ("c", "x > 1")] {
+            define(&mut all, Kind::Rule, name, members([("when", text(when))])).unwrap();
+        }
+        assert!(admit(&all, &delete).unwrap_err().to_string().contains("the rule a uses it"));
+        let before = ["a", "b", "c"].map(|rule| bound(&all, rule).etag);
+        define(&mut all, kind, "depot", object("{type:Point,coordinates:[8,47],radius:9}"))
+            .unwrap();
+        let after = ["a", "b", "c"].map(|rule| bound(&all, rule).etag);
+        assert_eq!(before[2], after[2]);
+        assert_eq!(before.iter().chain(&after).collect::<BTreeSet<_>>().len(), 5);
+    }
+}
