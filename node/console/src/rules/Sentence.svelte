@@ -6,6 +6,7 @@
   import { capital } from '../lib/text';
   import { clock } from '../lib/time.svelte';
   import Editor from '../parts/Editor.svelte';
+  import Geofence from './Geofence.svelte';
 
   interface Props {
     draft: Draft;
@@ -76,6 +77,7 @@
       names={[...readings, ...FUNCTIONS]}
       wrong={at('when')}
     />{@render wrong('when')}
+    <Geofence bind:when={draft.when} />
   </div>
   <span>on</span>
   <div>

@@ -7,8 +7,9 @@ import { tileLayer } from 'leaflet/src/layer/tile/TileLayer.js';
 import { map as leafletMap } from 'leaflet/src/map/index.js';
 
 import { never, soon } from '../../lib/paint';
+import { cornerAt, paintAreas, wrapped, type Areas, type Corner } from './geofences';
 import { clusters, paint, paintDots, paintGrid, resize, type Cluster, type Scene, type View } from './paint';
-import type { Fix } from './positions';
+import { fix, type Fix } from './positions';
 
 const ZOOM_MAX = 19;
 /** A single device is shown with its streets. */
@@ -32,6 +33,9 @@ export class Viewport {
   /** The view for which `#shown` was computed. */
   #view: View = { world: 0, left: 0, top: 0, width: 0, height: 0 };
   #hasTiles = false;
+  #areas: Areas = { saved: [], corner: -1 };
+  /** While a geofence is drawn, it gets the clicks. */
+  #place: ((at: Corner, under: number) => void) | undefined;
   /** Until the viewer moves the map, it keeps all markers in view. */
   #isFollowing = true;
   #isFitting = false;
@@ -72,7 +76,8 @@ export class Viewport {
     // The wheel scrolls the page until the map has the focus.
     map.on('focus blur', ({ type }) => map.scrollWheelZoom[type === 'focus' ? 'enable' : 'disable']());
     map.on('mousemove', (event) => element.classList.toggle('pointing', Boolean(this.#under(event))));
-    map.on('click', (event) => this.#click(event, events.selected));
+    map.on('click', (event) => (this.#place ? this.#pick(event.latlng) : this.#click(event, events.selected)));
+    map.on('keydown', ({ originalEvent }) => originalEvent.key === 'Enter' && this.#pick(map.getCenter()));
   }
 
   show(scene: Scene): void {
@@ -84,6 +89,19 @@ export class Viewport {
       latitude < south || latitude > north || longitude < west || longitude > east;
     if (this.#isFollowing && (isNew || scene.markers.some(isOutside))) this.showAll();
     soon(this.#draw);
+  }
+
+  showAreas(areas: Areas, place?: (at: Corner, under: number) => void): void {
+    [this.#areas, this.#place] = [areas, place];
+    // The map must keep still while somebody draws.
+    if (place) this.#isFollowing = false;
+    this.#map.doubleClickZoom[place ? 'disable' : 'enable']();
+    soon(this.#draw);
+  }
+
+  showCorners(corners: Corner[]): void {
+    const fixes = corners.map(([longitude, latitude]) => fix(latitude, longitude));
+    this.#fit(fixes, ZOOM_MAX);
   }
 
   showAll(): void {
@@ -135,6 +153,12 @@ export class Viewport {
     this.#isFitting = false;
   }
 
+  /** Six decimals are about 10 cm. */
+  #pick({ lat, lng }: { lat: number; lng: number }): void {
+    const at: Corner = [Number(wrapped(lng).toFixed(6)), Number(lat.toFixed(6))];
+    this.#place?.(at, cornerAt(this.#areas.draft?.corners ?? [], at, this.#view));
+  }
+
   #under({ containerPoint: at }: LeafletMouseEvent): Cluster | undefined {
     const distance = ({ x, y }: Cluster) => Math.hypot(x - at.x, y - at.y);
     return this.#shown.filter((cluster) => distance(cluster) < REACH).sort((a, b) => distance(a) - distance(b))[0];
@@ -173,7 +197,8 @@ export class Viewport {
     resize(this.#canvas, Math.round(width * ratio), Math.round(height * ratio));
     context.setTransform(ratio, 0, 0, ratio, 0, 0);
     context.clearRect(0, 0, width, height);
-    if (!this.#hasTiles && this.#scene.markers.length) paintGrid(context, view);
+    if (!this.#hasTiles && (this.#scene.markers.length || this.#place)) paintGrid(context, view);
+    paintAreas(context, this.#areas, view);
     paint(context, this.#scene, this.#shown, view);
   };
 }

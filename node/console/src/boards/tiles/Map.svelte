@@ -30,7 +30,8 @@
     width = $state(0);
   let selected = $state(''),
     typed = $state(''),
-    isFailing = $state(false);
+    isFailing = $state(false),
+    isEditing = $state(false);
 
   const found = polled(
     (signal) => {
@@ -69,6 +70,7 @@
 
   // Leaflet is evaluated in one task and started in the next, while the hub finds the positions.
   const library = loaded(() => import('../map/viewport').then(inNextTask));
+  const geofences = loaded(() => viewport && import('../map/Geofences.svelte'));
   $effect(() => {
     if (!element || !library.value) return;
     const made = (viewport = new library.value.Viewport(element, session.map.tiles, {
@@ -95,7 +97,7 @@
           : counted(shown.length, 'device')}</span
       >{/if}
   </Heading>
-  <Problem error={found.error ?? tracks.error ?? library.error ?? alarms.error} />
+  <Problem error={found.error ?? tracks.error ?? library.error ?? geofences.error ?? alarms.error} />
   <div class="frame" style:--height="{height - 34}px" bind:clientWidth={width}>
     <div
       class="map"
@@ -108,7 +110,7 @@
       <button type="button" class="btn" aria-label="Zoom out" onclick={() => viewport?.zoom(-1)}>−</button>
       <button type="button" class="btn" aria-label="Show all devices" onclick={() => viewport?.showAll()}>all</button>
     </div>
-    {#if found.value && !shown.length}<p class="none mid">
+    {#if found.value && !shown.length && !isEditing}<p class="none mid">
         {found.value.length ? 'No positions in this range.' : 'No matching device has a position.'}
       </p>{/if}
     {#if isFailing || (session.map.tiles && session.map.attribution)}<p class="credit">
@@ -130,6 +132,9 @@
       {:else if tile.tracks && moving.length > TRACKS_MAX}<span class="dim">Select a device to see its track.</span
         >{/if}
     </p>
+    <button type="button" class="btn" aria-expanded={isEditing} onclick={() => (isEditing = !isEditing)}
+      >Geofences</button
+    >
     <input
       class="input"
       type="search"
@@ -146,6 +151,7 @@
       >{#each suggested as marker (marker.id)}<option value={marker.id}>{marker.name}</option>{/each}</datalist
     >
   </div>
+  {#if viewport && geofences.value}<geofences.value.default {viewport} isOpen={isEditing} />{/if}
 </section>
 
 <style>
