@@ -38,6 +38,7 @@ mod routes;
 mod rules;
 mod splits;
 mod subscriptions;
+mod targets;
 mod versions;
 
 use std::collections::BTreeMap;

@@ -563,6 +563,7 @@ fn show_event(event: &Event) -> String {
             format!("command {command} {ending} after {deliveries} deliveries")
         }
         Event::AlarmChanged { step, alarm } => alarms::show_event(*step, alarm),
+        Event::RuleActed(record) => format!("rule {} {:?}", record.rule, record.result),
         Event::FileUploaded(UploadedFile { name, bytes }) => {
             format!("file {name} uploaded, {bytes} bytes")
         }

@@ -33,6 +33,7 @@ fn word(entry: &StoredMessage) -> String {
         Event::CommandEnded { ending: Ending::Cancelled, .. } => "cancelled",
         Event::CommandEnded { .. } => "ended",
         Event::AlarmChanged { step, .. } => step.name(),
+        Event::RuleActed(_) => "acted",
         Event::FileUploaded(_) => "uploaded",
         Event::FirmwareChanged(_) => "firmware",
     };

@@ -11,7 +11,7 @@ use drover_core::event::{ActionChange, Event, TwinChange, Written};
 use drover_core::ids::{DeviceId, LogTime, SessionEpoch};
 use drover_core::mailbox::Ending;
 use drover_core::message::{Source, StoredMessage};
-use drover_core::operations::UploadedFile;
+use drover_core::operations::{ActionRecord, ActionResult, UploadedFile};
 use drover_core::twin::Metadata;
 
 use super::Invalid;
@@ -104,6 +104,7 @@ impl Notification {
                 ]);
                 (commands, "endCommand", body)
             }
+            Event::RuleActed(record) => (commands, "ruleAction", rule_action(record)),
             Event::AlarmChanged { step, alarm } => {
                 ("deviceAlarmNotification", operation(*step), documents::alarm(alarm))
             }
@@ -153,6 +154,40 @@ fn operation(step: Step) -> &'static str {
         Step::Notifying => "notifyAlarm",
         Step::Notified => "notifiedAlarm",
     }
+}
+
+fn rule_action(record: &ActionRecord) -> Object {
+    let number = |number: u64| Value::Integer(i64::try_from(number).unwrap_or(i64::MAX));
+    let (result, reason) = match &record.result {
+        ActionResult::Sent => ("sent", None),
+        ActionResult::Done => ("done", None),
+        ActionResult::Skipped(reason) => ("skipped", Some(reason)),
+        ActionResult::Refused(reason) => ("refused", Some(reason)),
+        ActionResult::Expired => ("expired", None),
+    };
+    let mut body = members([
+        ("rule", text(&record.rule)),
+        ("on", text(if record.is_on_clear { "clear" } else { "raise" })),
+        ("result", text(result)),
+    ]);
+    let texts = [
+        ("reason", reason.cloned()),
+        ("commandId", record.command.as_ref().map(ToString::to_string)),
+        ("source", record.source.as_ref().map(ToString::to_string)),
+    ];
+    body.extend(texts.into_iter().filter_map(|(key, it)| Some((key.to_owned(), text(it?)))));
+    if let Some((shard, offset)) = record.cause {
+        let shard = number(shard.number().into());
+        body.extend(members([("causeShard", shard), ("causeOffset", number(offset.get()))]));
+    }
+    if let Some(trigger) = &record.trigger {
+        body.extend(members([
+            ("readings", Value::Object(trigger.readings.clone())),
+            ("readingTime", text(iso_time(trigger.time))),
+            ("readingOffset", number(trigger.offset.get())),
+        ]));
+    }
+    body
 }
 
 fn identity(status: Status, reason: Option<&str>) -> Object {

@@ -1,5 +1,6 @@
 //! Generators of core values, for the round trips of this layer.
 
+mod actions;
 mod alarm;
 pub(crate) mod audit;
 mod broker;
@@ -431,6 +432,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             modules,
             uploads,
             imported: (at % 2 == 0).then(|| Offset::new(at)),
+            controls: (at % 3 == 0).then(|| vec![actions::control(at)]),
             registration,
         }
     })

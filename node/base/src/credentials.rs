@@ -330,6 +330,7 @@ mod tests {
             modules: BTreeSet::new(),
             uploads: drover_core::upload::Uploads::default(),
             imported: None,
+            controls: None,
             registration: None,
         }
     }

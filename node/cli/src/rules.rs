@@ -87,6 +87,15 @@ pub(super) struct Put {
     /// A patch for the desired properties of the device.
     #[arg(long, value_name = "JSON")]
     desired: Option<String>,
+    /// Send the command and the patch to this device instead of the watched one. Repeat it for several devices.
+    #[arg(long, value_name = "DEVICE")]
+    to: Vec<String>,
+    /// The body of a command that is sent when the condition ends, as JSON.
+    #[arg(long, value_name = "JSON")]
+    on_clear_command: Option<String>,
+    /// A patch for the desired properties when the condition ends.
+    #[arg(long, value_name = "JSON")]
+    on_clear_desired: Option<String>,
     /// How often the rule may act on a device, such as 4/h. Alarms are not limited.
     #[arg(long, value_name = "RATE")]
     at_most: Option<String>,
@@ -161,6 +170,22 @@ impl Put {
         ])
     }
 
+    fn set_actions(&self, document: &mut Printed) -> Result<(), Failure> {
+        set_action(document, self.command.as_deref(), self.desired.as_deref())?;
+        match self.to.as_slice() {
+            [] => {}
+            [only] => document.set("to", json!(only)),
+            several => document.set("to", json!(several)),
+        }
+        let (command, patch) = (self.on_clear_command.as_deref(), self.on_clear_desired.as_deref());
+        if command.or(patch).is_some() {
+            let mut on_clear = Printed::from(json!({}));
+            set_action(&mut on_clear, command, patch)?;
+            document.set("onClear", on_clear);
+        }
+        Ok(())
+    }
+
     /// `former`: the rule that is replaced. The new one is on for the same devices.
     fn document(&self, former: Option<&Definition>) -> Result<Printed, Failure> {
         let mut document = Printed::from(json!({ "when": self.when, "alarm": self.alarm }));
@@ -178,12 +203,7 @@ impl Put {
                 document.set(key, json!(text));
             }
         }
-        if let Some(command) = &self.command {
-            document.set("command", Printed::document(command));
-        }
-        if let Some(patch) = &self.desired {
-            document.set("desired", Printed::document(&object_argument(patch)?));
-        }
+        self.set_actions(&mut document)?;
         if let Some((after, to)) = &self.escalate {
             document.set("escalation", json!({ "after": after, "to": to }));
         }
@@ -210,6 +230,16 @@ impl Put {
         }
         Ok(document)
     }
+}
+
+fn set_action(on: &mut Printed, command: Option<&str>, patch: Option<&str>) -> Result<(), Failure> {
+    if let Some(command) = command {
+        on.set("command", Printed::document(command));
+    }
+    if let Some(patch) = patch {
+        on.set("desired", Printed::document(&object_argument(patch)?));
+    }
+    Ok(())
 }
 
 /// The share of the devices in per cent, unless it is all of them.
@@ -268,11 +298,14 @@ pub(super) async fn call(
     }
 }
 
-/// Warns of readings that the devices of a rule have not sent. Prints nothing if the caller may not ask, or a shard is down.
+/// Warns of readings that the devices of a rule have not sent, and of problems with its targets. Prints nothing if the caller may not ask, or a shard is down.
 async fn warn_of_names(client: &Client, name: String, document: String) {
     let checked = client.call(CheckRuleRequest { name, document }).await.unwrap_or_default();
     for unknown in checked.unknown_names {
         eprintln!("warning: {}", unknown.warning);
+    }
+    for warning in checked.warnings {
+        eprintln!("warning: {warning}");
     }
 }
 
@@ -355,6 +388,8 @@ fn show(rule: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
         ("ADVICE", "advice"),
         ("COMMAND", "command"),
         ("DESIRED", "desired"),
+        ("TO", "to"),
+        ("ON CLEAR", "onClear"),
         ("AT MOST", "atMost"),
         ("ESCALATION", "escalation"),
         ("GROUP", "group"),

@@ -54,6 +54,7 @@ fn text(event: &DeviceEvent) -> String {
         DeviceEventKind::CommandQueued => "got a command".to_owned(),
         DeviceEventKind::CommandEnded => "a command has ended".to_owned(),
         DeviceEventKind::AlarmChanged => "an alarm has changed".to_owned(),
+        DeviceEventKind::RuleActed => "a rule has acted".to_owned(),
         DeviceEventKind::FileUploaded => "uploaded a file".to_owned(),
         DeviceEventKind::Firmware => "a firmware update has changed".to_owned(),
         DeviceEventKind::Deleted => "deleted".to_owned(),

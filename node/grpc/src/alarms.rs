@@ -139,8 +139,10 @@ impl Alarms for Service {
     async fn check_rule(&self, request: Request<CheckRuleRequest>) -> Reply<CheckRuleResponse> {
         let CheckRuleRequest { name, document } = request.into_inner();
         let _memory = self.lease_json(&[&document]).await?;
-        let checked = self.cluster.check_rule(&self.given_rule(&name, &document)?).await;
-        Ok(Response::new(alarms::name_check(checked.map_err(status::of)?)))
+        let document = self.given_rule(&name, &document)?;
+        let checked = self.cluster.check_rule(&document).await.map_err(status::of)?;
+        let warnings = self.cluster.target_warnings(&name, &document).await.map_err(status::of)?;
+        Ok(Response::new(CheckRuleResponse { warnings, ..alarms::name_check(checked) }))
     }
 }
 

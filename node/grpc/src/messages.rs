@@ -121,11 +121,12 @@ impl Messages for Service {
         request: Request<ReadHistoryRequest>,
     ) -> Reply<ReadHistoryResponse> {
         let read = ReadHistory::try_from(request.into_inner()).map_err(status::of)?;
-        let page = self.history(&read).await.map_err(status::of)?;
+        let mut page = self.history(&read).await.map_err(status::of)?;
         let bytes: u64 = page.iter().map(|stored| stored.message.bytes()).sum();
         let is_full = page.len() >= read.limit as usize || bytes >= HISTORY_BYTES_MAX as u64;
         let goes_on = is_full || read.wait.is_some();
         let last = page.last().map(|message| message.offset).or(read.after).filter(|_| goes_on);
+        self.cluster.add_causes(&mut page).await;
         let messages = page.into_iter().map(message).collect::<Result<_, _>>()?;
         let next_page_token = last.as_ref().map(Offset::to_string).unwrap_or_default();
         Ok(Response::new(ReadHistoryResponse { messages, next_page_token }))

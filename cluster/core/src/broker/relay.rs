@@ -10,6 +10,7 @@ use minicbor::{Decode, Encode};
 use super::post::Post;
 use super::retained::Account;
 use crate::ids::{DeviceId, LogTime, ShardId};
+use crate::operations::RemoteAction;
 use crate::refusal::Refusal;
 
 /// Publishing is refused while this much waits for one home. Wills are always accepted.
@@ -36,8 +37,8 @@ impl RelayNumber {
     }
 }
 
-/// Consecutive publications of one sender for one key.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+/// Consecutive publications of one sender for one key, or an action of a rule.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Parcel {
     #[n(0)]
     pub key: DeviceId,
@@ -46,12 +47,16 @@ pub struct Parcel {
     /// Their own keys are left out.
     #[n(2)]
     pub posts: Vec<Post>,
+    /// A parcel with an action has no posts.
+    #[n(3)]
+    pub action: Option<Box<RemoteAction>>,
 }
 
 impl Parcel {
     /// What it counts in an outbox.
     pub fn bytes(&self) -> u64 {
-        self.posts.iter().map(|post| post.message.bytes() + POST_BYTES).sum()
+        let posts: u64 = self.posts.iter().map(|post| post.message.bytes() + POST_BYTES).sum();
+        posts + self.action.as_deref().map_or(0, RemoteAction::bytes)
     }
 }
 

@@ -281,7 +281,8 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
 #[test]
 fn a_home_drops_repeats_but_not_the_parcels_of_a_sender_that_was_restored() {
     let key = topic::key_of("all");
-    let parcel = Parcel { account: Account::of(&key, false), key, posts: vec![post("a")] };
+    let parcel =
+        Parcel { account: Account::of(&key, false), key, posts: vec![post("a")], action: None };
     let (mut sender, mut home) = (Relays::default(), Stream::default());
     let mut backup = sender.clone();
     let issue = |relays: &mut Relays, ms| relays.issue(ShardId::FIRST, &parcel, LogTime::new(ms));

@@ -15,6 +15,7 @@ use crate::alarm::{Alarm, Severity, hub};
 use crate::document::{Object, Value, Violation};
 use crate::ids::LogTime;
 use crate::meta::MetaRefusal;
+use crate::operations::FAILED_ACTION;
 use crate::outages::Outages;
 use crate::query::fleet::Row;
 use crate::query::{Target, window};
@@ -118,6 +119,7 @@ impl Notification {
 
     /// Whether it is for the alarms of this rule. `@hub` names all alarms of the hub, and `@hub:CHECK` those of one check.
     pub fn reports(&self, rule: &str) -> bool {
+        let rule = rule.strip_suffix(FAILED_ACTION).unwrap_or(rule);
         let names_it = |name: &String| match hub::check_of(rule) {
             None => name == rule,
             Some(check) => name == hub::ID || name.split_once(':') == Some((hub::ID, check)),

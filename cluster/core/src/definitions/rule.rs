@@ -36,6 +36,8 @@ const FOOTPRINT_MAX: usize = 8 * 1024 * 1024;
 const CONDITION_FACTOR: usize = 24;
 /// Limit of the functions over time in all enabled rules. What they remember of one device is saved in one log entry.
 pub const STATES_MAX: usize = 2_000;
+/// How many devices `to` may name.
+const TARGETS_MAX: usize = 32;
 /// The most that a decision, a command, a group or a finding adds to a log entry for its ids and fixed texts.
 pub(crate) const PART_BYTES: usize = 400;
 
@@ -56,6 +58,9 @@ pub struct Rule {
     pub command: Option<Value>,
     /// A patch for the desired properties.
     pub desired: Option<Object>,
+    /// The devices that get the actions. Empty: the watched one.
+    pub to: BTreeSet<DeviceId>,
+    pub on_clear: Option<Box<OnClear>>,
     pub at_most: Budget,
     /// An alarm that is not acknowledged for this many milliseconds gets this severity.
     pub escalation: Option<(u64, Severity)>,
@@ -70,6 +75,13 @@ pub struct Rule {
     pub stale_ms: u64,
     /// `None`: it raises alarms at any time.
     pub schedule: Option<Box<Schedule>>,
+}
+
+/// The action of a rule when its condition ends.
+#[derive(Debug, Clone, PartialEq)]
+pub struct OnClear {
+    pub command: Option<Value>,
+    pub desired: Option<Object>,
 }
 
 /// A part of any fleet. The id of a device decides whether it belongs to it.
@@ -115,6 +127,7 @@ impl Define for Rule {
         let group = members.object("group")?.map(GroupBy::read).transpose();
         let stable = members.object("stable")?.map(stable).transpose();
         let schedule = members.object("schedule")?.map(Schedule::read).transpose();
+        let on_clear = members.object("onClear")?.map(on_clear).transpose();
         let stale_ms = window::length(members.text("staleAfter")?.unwrap_or("1h"));
         let rule = Self {
             devices: members.text("devices")?.map(devices).transpose()?,
@@ -126,6 +139,8 @@ impl Define for Rule {
             advice: short(&mut members, "advice")?,
             command: members.take("command").map(command).transpose()?,
             desired,
+            to: members.take("to").map(targets).transpose()?.unwrap_or_default(),
+            on_clear: on_clear.map_err(|wrong| wrong.under("onClear"))?.map(Box::new),
             at_most: members.text("atMost")?.map_or(Ok(BUDGET), budget)?,
             escalation: members.take("escalation").map(escalation).transpose()?,
             is_enabled: members.flag("enabled", true)?,
@@ -136,6 +151,10 @@ impl Define for Rule {
             schedule: schedule.map_err(|wrong| wrong.under("schedule"))?.map(Box::new),
         };
         members.end()?;
+        if rule.needs_plan() && !rule.acts() {
+            let key = if rule.has_targets() { "to" } else { "onClear" };
+            return Err(violation(key, "give the rule a command or desired properties, too"));
+        }
         Ok(rule.with_latest_values())
     }
 
@@ -191,6 +210,33 @@ impl Rule {
         self.command.is_some() || self.desired.is_some()
     }
 
+    /// Whether it acts on other devices than the watched one.
+    pub fn has_targets(&self) -> bool {
+        !self.to.is_empty()
+    }
+
+    /// Whether its decisions carry an [`ActionPlan`](crate::operations::ActionPlan).
+    pub fn needs_plan(&self) -> bool {
+        self.has_targets() || self.on_clear.is_some()
+    }
+
+    /// The bodies of its commands, at a raise and at a clear.
+    pub fn commands(&self) -> impl Iterator<Item = &Value> {
+        self.command.iter().chain(self.on_clear.as_ref().and_then(|it| it.command.as_ref()))
+    }
+
+    /// Its patches, at a raise and at a clear.
+    pub fn patches(&self) -> impl Iterator<Item = &Object> {
+        self.desired.iter().chain(self.on_clear.as_ref().and_then(|it| it.desired.as_ref()))
+    }
+
+    /// The most bytes that its targets, the readings of a sample and the decision of `onClear` add to a log entry.
+    fn plan_bytes(&self) -> usize {
+        let ids: usize = self.to.iter().map(|id| id.as_str().len() + 3).sum();
+        let parts = 4 * usize::from(self.has_targets()) + 2 * usize::from(self.on_clear.is_some());
+        ids + parts * PART_BYTES
+    }
+
     /// The most bytes that an alarm adds to a log entry if it is raised and cleared there, without actions.
     pub(crate) fn ended_alarm_bytes(&self) -> usize {
         let parts = 2 + usize::from(self.group.is_some()) + self.when.explaining();
@@ -200,9 +246,9 @@ impl Rule {
     /// The most bytes that the rule adds to a log entry when it raises an alarm.
     pub fn action_bytes(&self) -> usize {
         // A patch is not encoded as JSON, and can be three times as long.
-        let desired = 3 * self.desired.as_ref().map_or(0, document::json_size);
+        let desired = 3 * self.patches().map(document::json_size).sum::<usize>();
         let parts = 1 + usize::from(self.command.is_some()) + usize::from(self.group.is_some());
-        let fixed = (parts + self.when.explaining()) * PART_BYTES;
+        let fixed = (parts + self.when.explaining()) * PART_BYTES + self.plan_bytes();
         fixed + self.text.len() + self.advice.len() + self.command_bytes() + desired
     }
 
@@ -210,12 +256,12 @@ impl Rule {
     fn footprint(&self) -> usize {
         let texts = self.conditions().map(Condition::text).chain(self.devices.as_deref());
         CONDITION_FACTOR * texts.map(str::len).sum::<usize>()
-            + self.command.as_ref().map_or(0, value_footprint)
-            + self.desired.as_ref().map_or(0, object_footprint)
+            + self.commands().map(value_footprint).sum::<usize>()
+            + self.patches().map(object_footprint).sum::<usize>()
     }
 
     fn command_bytes(&self) -> usize {
-        self.command.as_ref().map_or(0, document::json_size_of)
+        self.commands().map(document::json_size_of).sum()
     }
 
     /// Keeps the log entries of all rules together below the largest entry. `others` are the enabled versions of other rules.
@@ -229,7 +275,8 @@ impl Rule {
         let states: usize =
             all.iter().flat_map(|rule| rule.conditions()).map(Condition::states).sum();
         let footprint: usize = all.iter().map(|rule| rule.footprint()).sum();
-        let (path, problem) = if own().any(|rule| rule.command_bytes() > COMMAND_BYTES_MAX) {
+        let mut commands = own().flat_map(Self::commands);
+        let (path, problem) = if commands.any(|it| document::json_size_of(it) > COMMAND_BYTES_MAX) {
             ("command", format!("use at most {COMMAND_BYTES_MAX} bytes of JSON"))
         } else if self.is_enabled && bytes > ACTIONS_BYTES_MAX {
             (
@@ -279,10 +326,9 @@ impl Rule {
     /// Whether it causes something that the other one looks at. Answers of devices cannot be known: budgets limit those.
     fn feeds(&self, other: &Self) -> bool {
         match other.source {
-            Source::Commands => self.command.is_some(),
-            Source::TwinChanges => {
-                self.desired.as_ref().is_some_and(|desired| other.reads_desired(desired))
-            }
+            // The record of an action has this source, too.
+            Source::Commands => self.command.is_some() || self.needs_plan(),
+            Source::TwinChanges => self.patches().any(|desired| other.reads_desired(desired)),
             Source::Telemetry
             | Source::Lifecycle
             | Source::Connections
@@ -399,6 +445,31 @@ fn patch(given: &Value) -> Result<Object, Violation> {
     Ok(patch.clone())
 }
 
+/// An id, or a list of ids.
+fn targets(given: &Value) -> Result<BTreeSet<DeviceId>, Violation> {
+    let ids = if let Value::Array(ids) = given { &ids[..] } else { std::slice::from_ref(given) };
+    if !(1..=TARGETS_MAX).contains(&ids.len()) {
+        return Err(violation("to", format!("name 1 to {TARGETS_MAX} devices")));
+    }
+    let target = |id: &Value| {
+        let id = DeviceId::from_key(id.as_text()?).ok()?;
+        (!id.is_client() && DeviceId::from_unowned_key(id.as_str()).is_none()).then_some(id)
+    };
+    let problem = || violation("to", "use the id of a device or DEVICE/MODULE, or a list of them");
+    ids.iter().map(target).collect::<Option<_>>().ok_or_else(problem)
+}
+
+fn on_clear(document: &Object) -> Result<OnClear, Violation> {
+    let mut members = Members::of(document);
+    let command = members.take("command").map(command).transpose()?;
+    let desired = members.take("desired").map(patch).transpose()?;
+    members.end()?;
+    if command.is_none() && desired.is_none() {
+        return Err(violation("command", "give a command, desired properties or both"));
+    }
+    Ok(OnClear { command, desired })
+}
+
 /// Such as `4/h`.
 fn budget(text: &str) -> Result<Budget, Violation> {
     let problem = || violation("atMost", "write how many in a minute, hour or day, such as 4/h");
@@ -468,6 +539,12 @@ mod tests {
             ("staleAfter", text("never"), "staleAfter: \"never\" is no length"),
             ("schedule", Value::Object(object("{days:[monday]}")), "schedule.days: use mon"),
             ("schedule", Value::Object(object("{from:noon}")), "schedule.from: give a time"),
+            ("to", Value::Integer(1), "to: use the id of a device"),
+            ("to", text("~topic"), "to: use the id of a device"),
+            ("to", Value::Array(Vec::new()), "to: name 1 to 32 devices"),
+            ("to", text("pump"), "to: give the rule a command"),
+            ("onClear", Value::Object(Object::new()), "onClear.command: give a command"),
+            ("onClear", Value::Object(object("{command:go}")), "onClear: give the rule a"),
             ("wen", text("x"), "wen: unknown key"),
         ] {
             let members = [("when", text("x > 1")), (key, value)];
@@ -496,6 +573,10 @@ mod tests {
         let itself = [commands, ("when", text("true")), ("command", text("go"))];
         let refused = put(&mut all, "d", &itself).expect_err("a circle").to_string();
         assert!(refused.contains("d → d"), "{refused}");
+        let undo = ("onClear", Value::Object([writes("x")].map(|(k, v)| (k.to_owned(), v)).into()));
+        let far = [twins, on("x"), writes("z"), ("to", text("pump")), undo];
+        let refused = put(&mut all, "e", &far).expect_err("a circle").to_string();
+        assert!(refused.contains("e → e"), "{refused}");
         put(&mut all, "c", &[&back[..], &[("enabled", Value::Bool(false))]].concat())
             .expect("it is off");
     }

@@ -142,6 +142,7 @@ impl Rewind {
             | Event::CommandQueued { .. }
             | Event::CommandEnded { .. }
             | Event::FileUploaded(_)
+            | Event::RuleActed(_)
             | Event::FirmwareChanged(_) => {}
         }
     }

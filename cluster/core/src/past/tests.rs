@@ -107,6 +107,7 @@ impl Story {
             at_most: crate::alarm::Budget { count: 1, per_ms: 1 },
             group: None,
             is_halted: false,
+            plan: None,
         })));
     }
 

@@ -322,6 +322,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         desired: None,
         at_most: Budget { count: 1, per_ms: 10 },
         is_halted: false,
+        plan: None,
         group: None,
     };
     let verdicts = vec![

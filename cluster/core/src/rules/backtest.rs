@@ -58,6 +58,8 @@ pub struct TestedDevice {
     is_replay: bool,
     order: Order,
     spending: Spending,
+    /// The raise of its active alarm has acted.
+    has_acted: bool,
     /// When its active alarm was raised.
     active: Option<LogTime>,
     /// The time of the last sample, if the condition was defined then.
@@ -94,6 +96,10 @@ pub struct Backtest {
     pub actions: u64,
     /// How often its budget would have prevented an action.
     pub held_back: u64,
+    /// How often `onClear` would have followed an action.
+    pub clear_actions: u64,
+    /// The devices that would have got the actions. Empty: the watched ones.
+    pub targets: Vec<DeviceId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -151,6 +157,7 @@ impl TestedDevice {
             is_replay,
             order: Order::Empty,
             spending: Spending::default(),
+            has_acted: false,
             active: None,
             defined_since: None,
             defined_ms: 0,
@@ -287,6 +294,7 @@ impl Backtester {
         all.alarms.extend(one.alarms);
         all.actions += one.actions;
         all.held_back += one.held_back;
+        all.clear_actions += one.clear_actions;
     }
 
     /// Fails once a condition was over its budget, because the result would be incomplete.
@@ -297,6 +305,7 @@ impl Backtester {
     /// The result, after all devices have left.
     pub fn finish(mut self) -> Backtest {
         self.report.alarms.sort_by_key(|alarm| (alarm.raised, alarm.device.clone()));
+        self.report.targets = self.version.rule.to.iter().cloned().collect();
         self.report
     }
 
@@ -362,6 +371,8 @@ impl Backtester {
         for what in steps.take() {
             if let Transition::Raise { text, .. } = what {
                 self.raise(device, text, at);
+            } else if let Transition::ActOnClear(_) = what {
+                device.report.clear_actions += u64::from(mem::take(&mut device.has_acted));
             } else if let Transition::Clear(_) = what
                 && let Some(alarm) = end_alarm(device, at)
             {
@@ -374,6 +385,7 @@ impl Backtester {
         let (rule, report) = (&self.version.rule, &mut device.report);
         if rule.acts() {
             let is_allowed = device.spending.spend(rule.at_most, at);
+            device.has_acted = is_allowed;
             *(if is_allowed { &mut report.actions } else { &mut report.held_back }) += 1;
         }
         report.alarm_count += 1;

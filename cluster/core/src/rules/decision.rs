@@ -9,6 +9,7 @@ use super::timeline::Stretch;
 use crate::alarm::Severity;
 use crate::definitions::{Definition, PART_BYTES, Rule};
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::operations::Trigger;
 
 /// A decision of a rule on a device.
 #[derive(Debug, Clone, PartialEq)]
@@ -22,6 +23,8 @@ pub struct Decision {
     /// The item that led to it, or the next one, if time did.
     pub cause: Offset,
     pub what: Transition,
+    /// Only for rules with targets. `None`: time has caused it, or the sample was lost with a former leader.
+    pub trigger: Option<Box<Trigger>>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -41,6 +44,8 @@ pub enum Transition {
     Withdraw,
     /// The device has caught up, and the late alarm is still active.
     Act(Arc<Rule>),
+    /// The alarm has ended, and no sample that the hub has or expects raises it again.
+    ActOnClear(Arc<Rule>),
     /// A backlog behind the present has ended. The caller must replace this by a [`Review`](super::review::Review).
     Backlog {
         /// The index of the rule.
@@ -70,7 +75,9 @@ impl Decision {
     /// The size of its actions, as [`Rule::action_bytes`] counts it.
     pub fn action_bytes(&self) -> usize {
         match &self.what {
-            Transition::Raise { rule, .. } | Transition::Act(rule) => rule.action_bytes(),
+            Transition::Raise { rule, .. }
+            | Transition::Act(rule)
+            | Transition::ActOnClear(rule) => rule.action_bytes(),
             Transition::Record { rule, periods, .. } => periods.len() * rule.ended_alarm_bytes(),
             Transition::Escalate(_)
             | Transition::Deescalate
@@ -95,6 +102,12 @@ pub fn withdrawal(rules: &[Arc<Definition>], origin: Etag) -> &'static str {
 pub(super) struct Steps {
     /// Those of the present rule.
     list: Vec<Transition>,
+    /// It follows the list, unless the rule raises its alarm again.
+    on_clear: Option<Transition>,
+    /// The sample of the present rule's last raise or clear.
+    pub(super) trigger: Option<Box<Trigger>>,
+    /// The offset of the message.
+    pub(super) offset: Offset,
     /// The room for alarms that are raised and cleared here.
     spare_bytes: usize,
     /// The room for clearing former alarms. It is separate, so that a flapping rule cannot take it from the others.
@@ -114,10 +127,17 @@ impl Steps {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.list.is_empty()
+        self.list.is_empty() && self.on_clear.is_none()
     }
 
     pub(super) fn push(&mut self, what: Transition) {
+        if let Transition::ActOnClear(_) = what {
+            self.on_clear = Some(what);
+            return;
+        }
+        if let Transition::Raise { .. } = what {
+            self.on_clear = None;
+        }
         if let Transition::Clear(_) = what
             && let Some(start) = self.open_alarm()
             && let Transition::Raise { rule, timing, .. } = &mut self.list[start]
@@ -146,6 +166,7 @@ impl Steps {
             self.omitted += start.div_ceil(2) as u64;
             self.list.clear();
         }
+        self.list.extend(self.on_clear.take());
         std::mem::take(&mut self.list)
     }
 

@@ -13,6 +13,7 @@ use super::version::Version;
 use crate::alarm::{Alarm, Escalation, Response};
 use crate::definitions::Rule;
 use crate::ids::{Etag, FamilyHash, LogTime, Offset};
+use crate::operations::Trigger;
 use crate::query::rule_condition::{Condition, Given, Memory};
 use crate::query::window::{Moment, State};
 use crate::run::Remembered;
@@ -60,7 +61,10 @@ impl PackedTime {
 struct Rare {
     /// When the alarm was raised or de-escalated, if the rule escalates.
     since: Option<LogTime>,
+    /// The actions of a late raise, or of a late clear.
     wait: Option<Wait>,
+    /// The sample that has caused them.
+    trigger: Option<Box<Trigger>>,
     /// The device's own time zone, if the rule's schedule asks for it.
     zone: Option<Box<str>>,
     disorder: Disorder,
@@ -116,6 +120,8 @@ impl Instance {
             if alarm.response == Response::Waiting {
                 instance.rare().wait = Some(Wait::resumed(at));
             }
+        } else if known.is_some_and(|alarm| alarm.pending_clear.is_some()) {
+            instance.rare().wait = Some(Wait::resumed(at));
         }
         instance
     }
@@ -151,6 +157,11 @@ impl Instance {
 
     pub(super) fn is_raised(&self) -> bool {
         !matches!(self.phase, Phase::Normal | Phase::Muted)
+    }
+
+    /// Whether it has an active alarm, or an `onClear` that waits.
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.is_raised() || self.rare.as_ref().is_some_and(|rare| rare.wait.is_some())
     }
 
     /// When to evaluate it again, even if no message comes.
@@ -323,13 +334,15 @@ impl Instance {
         steps: &mut Steps,
     ) {
         self.step(version, None, self.moment(version, now), is_replay, steps);
-        let place = self.place();
+        let (place, is_raised) = (self.place(), self.is_raised());
         if let Some(rare) = &mut self.rare {
             if let Some(wait) = &mut rare.wait {
                 wait.due = wait.due.max(version.acts_from);
             }
             if rare.wait.take_if(|wait| !is_replay && wait.due <= now).is_some() {
-                steps.push(Transition::Act(Arc::clone(&version.rule)));
+                let act = if is_raised { Transition::Act } else { Transition::ActOnClear };
+                steps.push(act(Arc::clone(&version.rule)));
+                steps.trigger = rare.trigger.take();
             }
             let ended = rare.disorder.backlog.take_if(|stretch| stretch.due() <= now);
             if let Some(stretch) = ended.filter(|_| !is_replay) {
@@ -443,8 +456,38 @@ impl Instance {
             }
             (Phase::Escalated | Phase::Deescalated, _) => return,
         };
+        let was_raised = self.is_raised();
         self.enter(rule, phase, now);
         steps.push(what);
+        if rule.needs_plan() && was_raised != self.is_raised() {
+            self.plan(version, message, moment, late(true).is_some(), steps);
+        }
+    }
+
+    /// Follows a raise or a clear of a rule with `to` or `onClear`. After a late clear, newer samples may raise the alarm again.
+    fn plan(
+        &mut self,
+        version: &Version,
+        message: Given<'_>,
+        moment: Moment<'_>,
+        is_late: bool,
+        steps: &mut Steps,
+    ) {
+        let (rule, now) = (&version.rule, moment.received);
+        if !self.is_raised() && rule.on_clear.is_some() {
+            if is_late {
+                self.rare().wait = Some(Wait::new(now.since_ms(moment.measured), now));
+            } else {
+                steps.push(Transition::ActOnClear(Arc::clone(rule)));
+            }
+        }
+        steps.trigger = message.filter(|_| rule.has_targets()).map(|sample| {
+            let readings = version.values(sample);
+            Box::new(Trigger { time: moment.measured, offset: steps.offset, readings })
+        });
+        if let Some(rare) = self.rare.as_mut().filter(|rare| rare.wait.is_some()) {
+            rare.trigger.clone_from(&steps.trigger);
+        }
     }
 
     fn raise(&mut self, rule: &Arc<Rule>, late: Option<LogTime>, now: LogTime) -> Transition {
@@ -463,7 +506,7 @@ impl Instance {
         if self.is_raised() && rule.escalation.is_some() {
             self.rare().since = Some(now);
         } else if let (Phase::Normal, Some(rare)) = (phase, &mut self.rare) {
-            (rare.since, rare.wait) = (None, None);
+            (rare.since, rare.wait, rare.trigger) = (None, None, None);
         }
     }
 

@@ -6,6 +6,7 @@
 
 pub mod backtest;
 pub mod common_cause;
+pub mod conflicts;
 mod decision;
 mod instance;
 pub mod names;
@@ -171,7 +172,8 @@ impl Active {
         what: Transition,
     ) -> Decision {
         let Definition { name, origin, .. } = &*self.definition;
-        Decision { device: device.clone(), rule: name.clone(), origin: *origin, at, cause, what }
+        let (device, rule) = (device.clone(), name.clone());
+        Decision { device, rule, origin: *origin, at, cause, what, trigger: None }
     }
 }
 
@@ -349,7 +351,9 @@ impl Engine {
         let nothing = Known::default();
         let (is_known, known) = if former.is_some() { (true, &nothing) } else { (false, known) };
         let mut watched = former.unwrap_or_else(|| Watched::new(&known.remembered));
-        let active = |alarm: &&Alarm| alarm.is_active && alarm.common().is_none();
+        let active = |alarm: &&Alarm| {
+            (alarm.is_active || alarm.pending_clear.is_some()) && alarm.common().is_none()
+        };
         let alarms = known.alarms.values().filter(active);
         let former = mem::take(&mut watched.instances).into_iter();
         let mut left: BTreeMap<(&str, Etag), Option<Instance>> = alarms
@@ -383,7 +387,7 @@ impl Engine {
             (watched.has_unsaved, self.needs_checkpoint) = (true, true);
         }
         let is_raised =
-            |instance: &Option<Instance>| instance.as_ref().is_none_or(Instance::is_raised);
+            |instance: &Option<Instance>| instance.as_ref().is_none_or(Instance::is_unfinished);
         let left = left.into_iter().filter(|(_, instance)| is_raised(instance));
         let clear = |((rule, origin), _): ((&str, Etag), _)| Decision {
             device: device.clone(),
@@ -392,6 +396,7 @@ impl Engine {
             at,
             cause,
             what: Transition::Withdraw,
+            trigger: None,
         };
         let decisions = left.map(clear).collect();
         watched.instances = instances.into();
@@ -537,6 +542,7 @@ impl Engine {
         let Some(watched) = self.devices.get_mut(device) else { return Vec::new() };
         let due_before = watched.first_due();
         let (mut decisions, mut steps) = (Vec::new(), Steps::new(self.spare_bytes));
+        steps.offset = cause;
         for instance in &mut watched.instances {
             let active = &self.rules[instance.place()];
             let was_worth_saving = instance.is_worth_saving();
@@ -548,8 +554,12 @@ impl Engine {
                 self.unrepeatable.insert(device.clone());
             }
             watched.has_unsaved |= was_worth_saving || instance.is_worth_saving();
+            let trigger = steps.trigger.take();
             if !steps.is_empty() {
-                let decision = |what| active.decision(device, at, cause, what);
+                let decision = |what| Decision {
+                    trigger: trigger.clone(),
+                    ..active.decision(device, at, cause, what)
+                };
                 decisions.extend(steps.take().into_iter().map(decision));
             }
             if mem::take(&mut steps.is_over_budget) {

@@ -88,6 +88,7 @@ impl<'e> Review<'e> {
                 self.spare_bytes -= periods.len() * alarm_bytes;
                 let (rule, (first, _)) = (Arc::clone(&version.rule), stretch.first);
                 decisions.push(Decision {
+                    trigger: None,
                     what: Transition::Record { rule, first, periods },
                     ..decision
                 });

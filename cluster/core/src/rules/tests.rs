@@ -2,6 +2,7 @@
 
 mod device_time;
 mod latest_values;
+mod on_clear;
 mod outages;
 mod shard;
 
@@ -102,6 +103,7 @@ fn show(decisions: &[Decision]) -> String {
         Transition::Escalate(_) => '!',
         Transition::Deescalate => '~',
         Transition::Clear(_) | Transition::Withdraw => '-',
+        Transition::ActOnClear(_) => '<',
         Transition::Act(_) | Transition::Backlog { .. } | Transition::Record { .. } => '?',
     };
     let one = |decision: &Decision| format!("{}{}", sign(&decision.what), decision.at.get() / 1000);

@@ -4,15 +4,21 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Needs;
+use crate::decimal::Decimal;
 use crate::definitions::{Rule, Share, Zones};
 use crate::device::Status;
+use crate::document::{Object, Value};
 use crate::ids::{LogTime, Offset};
 use crate::outages::Outages;
 use crate::query::budget::OverBudget;
 use crate::query::fleet::{Attribute, Row};
 use crate::query::rule_condition::Condition;
 use crate::query::signal::Signal;
-use crate::query::{Expression, Scope};
+use crate::query::{Datum, Expression, Scope};
+
+/// The readings of a sample that the log of a target shows, and the longest text among them.
+const SHOWN_MAX: usize = 4;
+const SHOWN_BYTES_MAX: usize = 64;
 
 /// A version of a rule, ready to run for a share of the devices.
 #[derive(Debug)]
@@ -90,6 +96,12 @@ impl Version {
             && (*selected.get_or_insert_with(|| self.devices.holds(&row)))?)
     }
 
+    /// The first readings of the rule that a sample has.
+    pub(super) fn values(&self, sample: &dyn Scope<Signal>) -> Object {
+        let named = |signal: &Signal| Some((signal.reading()?, shown(&sample.get(signal))?));
+        self.readings.iter().filter_map(named).take(SHOWN_MAX).collect()
+    }
+
     pub(super) fn has_any_reading(&self, sample: &dyn Scope<Signal>) -> bool {
         self.readings.iter().any(|reading| sample.has(reading))
     }
@@ -104,6 +116,26 @@ impl Version {
         !self.reads_samples
             || self.rule.when.is_touched(sample)
             || self.rule.until.as_ref().is_some_and(|until| until.is_touched(sample))
+    }
+}
+
+fn shown(value: &Datum<'_>) -> Option<Value> {
+    match value {
+        Datum::Bool(flag) => Some(Value::Bool(*flag)),
+        Datum::Number(number) | Datum::Numeral(number, _) => {
+            let text = number.to_string();
+            text.parse()
+                .ok()
+                .map(Value::Integer)
+                .or_else(|| Decimal::new(&text).map(Value::Decimal))
+        }
+        Datum::Text(text) => (text.len() <= SHOWN_BYTES_MAX).then(|| Value::Text(text.to_string())),
+        Datum::Undefined
+        | Datum::Null
+        | Datum::Time(_)
+        | Datum::Array(_)
+        | Datum::List(_)
+        | Datum::Object => None,
     }
 }
 

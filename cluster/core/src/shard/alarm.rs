@@ -14,6 +14,7 @@ use minicbor::{Decode, Encode};
 use self::notices::Notices;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::named::named;
+use crate::operations::PendingClear;
 use crate::refusal::Refusal;
 
 /// The longest comment, and the longest name of a person, in characters.
@@ -81,6 +82,9 @@ pub struct Alarm {
     /// For each contact, `raised` of the rule's last alarm whose end it was told. The rule's next alarm inherits them.
     #[n(20)]
     pub all_clears: Option<Vec<(String, LogTime)>>,
+    /// The rule's next alarm inherits it. Events leave it out.
+    #[n(21)]
+    pub pending_clear: Option<Box<PendingClear>>,
 }
 
 /// How the hub has learnt of a late alarm.
@@ -317,6 +321,7 @@ impl Alarm {
             recorded: None,
             notices: None,
             all_clears: None,
+            pending_clear: None,
         }
     }
 

@@ -14,6 +14,7 @@ use crate::encoding::encoded_as;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, Offset, SessionEpoch};
 use crate::mailbox;
 use crate::named::named;
+use crate::operations::Control;
 pub use crate::presence::{Channel, Presence, Qos, Subscriptions};
 use crate::provisioning::Registration;
 use crate::refusal::Refusal;
@@ -169,6 +170,9 @@ pub struct Device {
     /// The offset after its last import.
     #[n(14)]
     pub imported: Option<Offset>,
+    /// The rules of other devices that have acted on it lately, or that will act again at the end of an alarm.
+    #[n(15)]
+    pub controls: Option<Vec<Control>>,
 }
 
 /// Whether an update ended the live connection's right to send.
@@ -252,6 +256,7 @@ impl Device {
             modules: BTreeSet::new(),
             uploads: Uploads::default(),
             imported: None,
+            controls: None,
             registration: None,
         }
     }

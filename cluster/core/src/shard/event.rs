@@ -11,6 +11,7 @@ use crate::firmware::action::ActionState;
 use crate::ids::{CommandId, DeviceId, LogTime, NodeId, SessionEpoch, Version};
 use crate::json::object_footprint;
 use crate::message::Source;
+use crate::operations::ActionRecord;
 use crate::shard::ending::Ending;
 use crate::shard::payload::Message;
 use crate::twin::{Twin, TwinUpdate};
@@ -92,6 +93,9 @@ pub enum Event {
     /// An update or a rollback has entered another state.
     #[n(10)]
     FirmwareChanged(#[cbor(n(0), with = "crate::encoding::arc")] Arc<ActionChange>),
+    /// A rule with `to` or `onClear` has acted, or has failed to.
+    #[n(237)]
+    RuleActed(#[n(0)] Box<ActionRecord>),
 }
 
 /// A device's action in a campaign after a change. It leaves out the secret of the download URLs.
@@ -175,7 +179,9 @@ impl Event {
             Self::Created(_) | Self::Updated { .. } | Self::Deleted(_) => Source::Lifecycle,
             Self::Connected { .. } | Self::Disconnected { .. } => Source::Connections,
             Self::TwinChanged(_) => Source::TwinChanges,
-            Self::CommandQueued { .. } | Self::CommandEnded { .. } => Source::Commands,
+            Self::CommandQueued { .. } | Self::CommandEnded { .. } | Self::RuleActed(_) => {
+                Source::Commands
+            }
             Self::AlarmChanged { .. } => Source::Alarms,
             Self::FileUploaded(_) => Source::Uploads,
             Self::FirmwareChanged(_) => Source::Firmware,

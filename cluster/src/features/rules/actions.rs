@@ -1,11 +1,13 @@
 //! What a decision does to a device, as a change of its shard.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use drover_core::definitions::Rule;
-use drover_core::document::Value;
-use drover_core::ids::{CommandId, DeviceId};
+use drover_core::document::{Object, Value};
+use drover_core::ids::{CommandId, DeviceId, ShardId};
 use drover_core::mailbox::{Ack, Expiry, NewCommand};
-use drover_core::operations::{Decide, Raise, Recorded, Verdict};
+use drover_core::operations::{ActionPlan, Decide, Raise, Recorded, Targets, Verdict};
 use drover_core::rules::{Decision, Timing, Transition, withdrawal};
 
 use super::state::Rules;
@@ -39,20 +41,34 @@ pub(super) fn decide(
         at_most: rule.at_most,
         is_halted: rules.is_halted,
         group: group.clone(),
+        plan: None,
     };
-    let with_actions = |rule: &Rule, text: &str| Raise {
-        command: rule.command.as_ref().map(|body| Box::new(command(decision, body, commands))),
-        desired: rule.desired.clone(),
-        ..alarm(rule, text)
+    let acting = |rule: &Rule, text: &str, body: Option<&Value>, desired: Option<&Object>| {
+        let plan =
+            if rule.needs_plan() { Some(plan(decision, rule, commands, rules)?) } else { None };
+        let id = id(decision, plan.as_ref().and_then(|plan| plan.targets.as_ref()));
+        Some(Box::new(Raise {
+            command: body.map(|body| Box::new(command(decision, id, body, commands))),
+            desired: desired.cloned(),
+            plan: plan.map(Box::new),
+            ..alarm(rule, text)
+        }))
     };
+    let with_actions =
+        |rule: &Rule, text: &str| acting(rule, text, rule.command.as_ref(), rule.desired.as_ref());
     let mut cause = *cause;
     let verdict = match what {
         Transition::Raise { rule, text, timing } => match timing {
-            Timing::Now => Verdict::Raise(Box::new(with_actions(rule, text))),
+            Timing::Now => Verdict::Raise(with_actions(rule, text)?),
             Timing::Over => Verdict::Raise(Box::new(alarm(rule, text))),
             Timing::Late(at) => Verdict::RaiseLate(Box::new(alarm(rule, text)), *at, rule.acts()),
         },
-        Transition::Act(rule) => Verdict::Act(Box::new(with_actions(rule, ""))),
+        Transition::Act(rule) => Verdict::Act(with_actions(rule, "")?),
+        Transition::ActOnClear(rule) => {
+            let body = rule.on_clear.as_ref().and_then(|it| it.command.as_ref());
+            let desired = rule.on_clear.as_ref().and_then(|it| it.desired.as_ref());
+            Verdict::ActOnClear(acting(rule, "", body, desired)?)
+        }
         Transition::Record { rule, first, periods } => {
             cause = *first;
             Verdict::Record(Box::new(Recorded {
@@ -91,7 +107,33 @@ pub(super) fn checked(
     Ok((device, decide))
 }
 
-fn command(decision: &Decision, body: &Value, commands: &CommandSettings) -> NewCommand {
+/// The devices that get the actions of a rule. `None`: the watched one.
+fn targets(rule: &Rule) -> Option<BTreeSet<DeviceId>> {
+    rule.has_targets().then(|| rule.to.clone())
+}
+
+fn plan(
+    decision: &Decision,
+    rule: &Rule,
+    commands: &CommandSettings,
+    rules: &Rules,
+) -> Option<ActionPlan> {
+    let shards = rules.shards?;
+    Some(ActionPlan {
+        targets: targets(rule).map(|devices| Targets { devices, shards }),
+        refused: Vec::new(),
+        has_on_clear: rule.on_clear.is_some(),
+        ttl_ms: commands.ttl_ms,
+        trigger: decision.trigger.as_deref().cloned(),
+    })
+}
+
+fn command(
+    decision: &Decision,
+    id: CommandId,
+    body: &Value,
+    commands: &CommandSettings,
+) -> NewCommand {
     let property = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
     let content = Content {
         body: Bytes::from(json::render_value(body)),
@@ -102,7 +144,7 @@ fn command(decision: &Decision, body: &Value, commands: &CommandSettings) -> New
         application: vec![property(RULE, &decision.rule)],
     };
     NewCommand {
-        id: id(decision),
+        id,
         // A newer command of the same rule says what counts now.
         key: Some(format!("rule/{}", decision.rule)),
         ack: Ack::None,
@@ -113,10 +155,13 @@ fn command(decision: &Decision, body: &Value, commands: &CommandSettings) -> New
     }
 }
 
-/// Each decision has its own time and place, so each command has its own id.
-fn id(decision: &Decision) -> CommandId {
-    let Decision { rule, cause, at, .. } = decision;
-    let id = format!("{rule}.{cause}.{at}");
+/// Each decision has its own time and place, so each command has its own id. A target gets commands from several shards.
+fn id(decision: &Decision, targets: Option<&Targets>) -> CommandId {
+    let Decision { device, rule, cause, at, what, .. } = decision;
+    let shard =
+        targets.map(|it| format!(".{}", ShardId::of(device, it.shards))).unwrap_or_default();
+    let end = if matches!(what, Transition::ActOnClear(_)) { ".clear" } else { "" };
+    let id = format!("{rule}.{cause}.{at}{shard}{end}");
     id.parse().expect("the names of definitions and numbers are made of characters for ids")
 }
 
@@ -126,7 +171,7 @@ mod tests {
 
     use drover_core::change::{Change, StreamChange};
     use drover_core::definitions::{ACTIONS_BYTES_MAX, RULES_MAX, STATES_MAX};
-    use drover_core::ids::{Etag, LogTime, Offset};
+    use drover_core::ids::{Etag, LogTime, Offset, ShardCount};
     use drover_core::query::baseline::Baseline;
     use drover_core::query::baseline::extremes::Extremes;
     use drover_core::query::rule_condition::Memory;
@@ -164,7 +209,13 @@ mod tests {
     #[test]
     fn the_decisions_on_one_message_fit_into_an_entry() {
         let empty = format!(r#","desired":{{"a":[{}]}}"#, ["[[]]", "1"].repeat(4_000).join(","));
-        for members in ["", r#","command":1"#, r#","group":{"by":"tags.a"}"#, &empty] {
+        for members in [
+            "",
+            r#","command":1"#,
+            r#","group":{"by":"tags.a"}"#,
+            r#","command":1,"to":"pump""#,
+            &empty,
+        ] {
             let document = json::parse_object(format!(r#"{{"when":"x"{members}}}"#).as_bytes());
             let rule = Arc::new(Rule::parse(&document.expect("JSON")).expect("a rule"));
             let group = rule.group.as_ref().map(|_| longest_id());
@@ -175,8 +226,9 @@ mod tests {
                 at: LogTime::new(LARGE),
                 cause: Offset::new(LARGE),
                 what: Transition::Raise { rule, text: String::new(), timing: Timing::Now },
+                trigger: None,
             };
-            let rules = Rules { is_halted: true, ..Rules::default() };
+            let rules = Rules { is_halted: true, shards: ShardCount::new(4), ..Rules::default() };
             let decided =
                 decide(&decision, group, &CommandSettings::default(), &rules).expect("one");
             let count = (ACTIONS_BYTES_MAX + ACTION_BYTES_AT_ONCE) / decision.action_bytes();

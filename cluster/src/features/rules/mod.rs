@@ -11,6 +11,7 @@ mod reading;
 mod runner;
 mod schedule;
 mod state;
+mod targets;
 mod tasks;
 
 pub use backtest::{Comparison, NameCheck};

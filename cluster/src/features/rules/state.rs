@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_core::definitions::{Definition, Geofences, Kind};
-use drover_core::ids::{Etag, ShardId};
+use drover_core::ids::{Etag, ShardCount, ShardId};
 use drover_core::stream::RulesProgress;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -27,6 +27,8 @@ pub(crate) struct Rules {
     pub(super) stored: Vec<Etag>,
     /// No rule may send commands or change twins.
     pub(super) is_halted: bool,
+    /// Finds the shards of targets. `None`: the cluster is not formed, so it has no rules.
+    pub(super) shards: Option<ShardCount>,
     /// The runners of all shards share them.
     pub(super) twins: Arc<Twins>,
     pub(super) turns: Turns,

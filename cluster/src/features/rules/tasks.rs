@@ -28,7 +28,8 @@ impl LeaderTask for RunRules {
         Plan::new([(self.rules.versions(), is_held)], self.rules.any())
     }
 
-    fn run(&self, _: Cluster, leader: ShardLeader, _: Self::Key) -> BoxFuture<'static, ()> {
-        Box::pin(Runner { leader, rules: self.rules.clone() }.run())
+    fn run(&self, cluster: Cluster, leader: ShardLeader, _: Self::Key) -> BoxFuture<'static, ()> {
+        let rules = Rules { shards: cluster.shard_count().ok(), ..self.rules.clone() };
+        Box::pin(Runner { leader, rules }.run())
     }
 }

@@ -23,7 +23,7 @@ use drover_core::rules::timeline::{Disorder, Distrust, Stall, Stretch, Timeline}
 use drover_core::run::{Remembered, Run, Saved};
 use proptest::prelude::*;
 
-use super::{device_id, mailbox, object};
+use super::{actions, device_id, mailbox, object};
 
 fn time() -> impl Strategy<Value = LogTime> {
     any::<u64>().prop_map(LogTime::new)
@@ -119,6 +119,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             recorded: recorded.map(Offset::new),
             all_clears: shelved_until.map(|at| vec![("shift".to_owned(), at)]),
             notices: notices.map(Box::new),
+            pending_clear: shelved_until.map(|_| actions::pending_clear(is_active)),
         }
     })
 }
@@ -128,32 +129,42 @@ pub(crate) fn alarms() -> impl Strategy<Value = Alarms> {
 }
 
 pub(super) fn event() -> impl Strategy<Value = Event> {
-    (prop::sample::select(&Step::ALL[..]), alarm())
-        .prop_map(|(step, alarm)| Event::AlarmChanged { step, alarm: Arc::new(alarm) })
+    let changed = (prop::sample::select(&Step::ALL[..]), alarm())
+        .prop_map(|(step, alarm)| Event::AlarmChanged { step, alarm: Arc::new(alarm) });
+    prop_oneof![changed.boxed(), actions::event()]
 }
 
 fn raise() -> impl Strategy<Value = Raise> {
     let command = prop::option::of(mailbox::new_command().prop_map(Box::new));
     let refusal = prop::option::of(".{0,3}");
     let texts = (severity(), ".{0,3}", ".{0,3}", prop::option::of(device_id()), refusal);
-    (texts, command, prop::option::of(object()), any::<(u32, u64, bool)>()).prop_map(
-        |(
-            (severity, text, advice, group, refusal),
-            command,
-            desired,
-            (count, per_ms, is_halted),
-        )| Raise {
-            severity,
-            text,
-            advice,
-            refusal,
-            command,
-            desired,
-            at_most: Budget { count, per_ms },
-            is_halted,
-            group,
-        },
+    (
+        texts,
+        command,
+        prop::option::of(object()),
+        any::<(u32, u64, bool)>(),
+        prop::option::of(actions::plan()),
     )
+        .prop_map(
+            |(
+                (severity, text, advice, group, refusal),
+                command,
+                desired,
+                (count, per_ms, is_halted),
+                plan,
+            )| Raise {
+                plan,
+                refusal,
+                severity,
+                text,
+                advice,
+                command,
+                desired,
+                at_most: Budget { count, per_ms },
+                is_halted,
+                group,
+            },
+        )
 }
 
 fn late_verdict() -> impl Strategy<Value = Verdict> {
@@ -168,6 +179,7 @@ fn late_verdict() -> impl Strategy<Value = Verdict> {
         time().prop_map(Verdict::ClearLate),
         ".{0,3}".prop_map(Verdict::Withdraw),
         raise().prop_map(|raise| Verdict::Act(Box::new(raise))),
+        raise().prop_map(|raise| Verdict::ActOnClear(Box::new(raise))).boxed(),
         recorded.prop_map(|(severity, text, advice, has_actions, periods)| {
             Verdict::Record(Box::new(Recorded { severity, text, advice, has_actions, periods }))
         }),

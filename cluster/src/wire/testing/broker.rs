@@ -24,7 +24,7 @@ use proptest::prelude::*;
 use super::mailbox::new_command;
 use super::{create, device_id, message, object, sender};
 
-fn shards() -> ShardCount {
+pub(super) fn shards() -> ShardCount {
     ShardCount::new(16).expect("a legal count")
 }
 
@@ -61,11 +61,8 @@ fn posts() -> BoxedStrategy<Vec<Post>> {
 }
 
 fn parcel() -> impl Strategy<Value = Parcel> {
-    (device_id(), account(), posts()).prop_map(|(key, account, posts)| Parcel {
-        key,
-        account,
-        posts,
-    })
+    (device_id(), account(), posts(), option::of(super::actions::remote()))
+        .prop_map(|(key, account, posts, action)| Parcel { key, account, posts, action })
 }
 
 fn once() -> BoxedStrategy<DeviceChange> {

@@ -192,6 +192,12 @@ fn done(result: &TestRuleResponse) -> String {
     if result.actions + result.held_back > 0 {
         write!(text, ", {}", counted(result.actions, "action")).expect(WRITTEN);
     }
+    if result.clear_actions > 0 {
+        write!(text, " and {} on clear", result.clear_actions).expect(WRITTEN);
+    }
+    if !result.targets.is_empty() {
+        write!(text, " for {}", result.targets.join(", ")).expect(WRITTEN);
+    }
     if result.held_back > 0 {
         write!(text, " and {} over the budget", result.held_back).expect(WRITTEN);
     }

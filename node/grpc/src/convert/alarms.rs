@@ -105,6 +105,8 @@ pub(crate) fn backtest(test: Backtest) -> admin::TestRuleResponse {
         alarms: test.alarms.into_iter().map(past_alarm).collect(),
         actions: test.actions,
         held_back: test.held_back,
+        clear_actions: test.clear_actions,
+        targets: test.targets.iter().map(DeviceId::to_string).collect(),
         alarmed_devices: test.alarmed_devices,
         longest_ms: test.longest_ms,
     }
@@ -142,7 +144,8 @@ pub(crate) fn name_check(NameCheck { unknown, checked }: NameCheck) -> admin::Ch
         }
         admin::UnknownName { name, nearest, warning }
     };
-    admin::CheckRuleResponse { unknown_names: unknown.into_iter().map(name).collect() }
+    let unknown_names = unknown.into_iter().map(name).collect();
+    admin::CheckRuleResponse { unknown_names, warnings: Vec::new() }
 }
 
 fn past_alarm(PastAlarm { device, raised, cleared, text }: PastAlarm) -> admin::PastAlarm {

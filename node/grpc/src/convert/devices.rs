@@ -298,6 +298,7 @@ pub(crate) fn event(happened: Happened) -> admin::DeviceEvent {
         Event::CommandQueued { .. } => DeviceEventKind::CommandQueued,
         Event::CommandEnded { .. } => DeviceEventKind::CommandEnded,
         Event::AlarmChanged { .. } => DeviceEventKind::AlarmChanged,
+        Event::RuleActed(_) => DeviceEventKind::RuleActed,
         Event::FileUploaded(_) => DeviceEventKind::FileUploaded,
         Event::FirmwareChanged(_) => DeviceEventKind::Firmware,
     };
@@ -343,6 +344,7 @@ mod tests {
             modules: std::collections::BTreeSet::new(),
             uploads: drover_core::upload::Uploads::default(),
             imported: None,
+            controls: None,
             registration: None,
         }
     }

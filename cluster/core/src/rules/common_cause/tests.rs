@@ -70,6 +70,7 @@ impl Site {
             desired: None,
             at_most: Budget { count: 1, per_ms: 1 },
             is_halted: false,
+            plan: None,
             group: Some(id(NORTH)),
         };
         let told = self.decide(devices, Verdict::Raise(Box::new(raise)));

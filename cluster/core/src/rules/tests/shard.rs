@@ -275,6 +275,15 @@ fn verdict(what: Transition) -> Verdict {
             desired: rule.desired.clone().filter(|_| acts),
             at_most: rule.at_most,
             is_halted: false,
+            plan: rule.on_clear.is_some().then(|| {
+                Box::new(crate::operations::ActionPlan {
+                    targets: None,
+                    refused: Vec::new(),
+                    has_on_clear: true,
+                    ttl_ms: 1,
+                    trigger: None,
+                })
+            }),
             group: None,
         })
     };
@@ -286,6 +295,10 @@ fn verdict(what: Transition) -> Verdict {
             Verdict::Raise(raise(&rule, timing == Timing::Now))
         }
         Transition::Act(rule) => Verdict::Act(raise(&rule, true)),
+        Transition::ActOnClear(rule) => {
+            let desired = rule.on_clear.as_ref().and_then(|it| it.desired.clone());
+            Verdict::ActOnClear(Box::new(Raise { desired, ..*raise(&rule, true) }))
+        }
         Transition::Escalate(severity) => Verdict::Escalate(severity),
         Transition::Deescalate => Verdict::Deescalate,
         Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
-use super::{Activity, Facts, Mail, Operation, UpdateTwin};
+use super::{ActionPlan, Activity, Facts, Mail, Operation, UpdateTwin};
 use crate::alarm::{
-    Alarm, Budget, Common, Grouping, Handling, Late, Response, Severity, Spending, Step, forget_old,
+    Alarm, Budget, Common, Grouping, Handling, Late, Response, Severity, Step, forget_old,
 };
 use crate::command::NewCommand;
 use crate::document::Object;
@@ -71,6 +71,9 @@ pub enum Verdict {
     /// Raises an alarm of the [hub itself](crate::alarm::hub). If it is active already, replaces its text without an event.
     #[n(160)]
     Report(#[n(0)] Box<Trouble>),
+    /// Carries out `onClear`, if the alarm has ended and its raise has acted.
+    #[n(237)]
+    ActOnClear(#[n(0)] Box<Raise>),
 }
 
 /// The content of an alarm of the hub itself.
@@ -140,6 +143,9 @@ pub struct Raise {
     /// Why the type of the device refuses the command or the patch. Then neither is sent.
     #[n(8)]
     pub refusal: Option<String>,
+    /// `None`: the rule has neither `to` nor `onClear`.
+    #[n(9)]
+    pub plan: Option<Box<ActionPlan>>,
 }
 
 /// A person does something with an alarm.
@@ -158,7 +164,11 @@ impl Operation for Decide {
 
     fn facts(&self) -> Facts<'_> {
         let alarms = Facts { alarms: true, ..Facts::NONE };
-        let (Verdict::Raise(raise) | Verdict::Act(raise)) = &self.verdict else { return alarms };
+        let (Verdict::Raise(raise) | Verdict::Act(raise) | Verdict::ActOnClear(raise)) =
+            &self.verdict
+        else {
+            return alarms;
+        };
         let mail = raise.command.as_deref().map_or(Mail::Untouched, Mail::MetBy);
         Facts { twin: raise.desired.is_some(), mail, activity: Activity::IfSent, ..alarms }
     }
@@ -192,14 +202,17 @@ impl Decide {
             return self.record(recorded, known, subject);
         }
         let Some(mut alarm) = known.clone().filter(|known| known.is_active) else {
-            return self.raise(known.as_ref(), subject);
+            return self.after_end(known, subject);
         };
         let is_held = alarm.held_by().is_some();
         let step = match &self.verdict {
             Verdict::Escalate(severity) => Some(alarm.escalate(*severity)?).filter(|_| !is_held),
             Verdict::Deescalate => Some(alarm.deescalate(subject.at)?).filter(|_| !is_held),
             Verdict::Clear => alarm.end(self.cause, subject.at),
-            Verdict::Withdraw(reason) => alarm.withdraw(reason, self.cause, subject.at),
+            Verdict::Withdraw(reason) => {
+                subject.forgo_on_clear(&mut alarm);
+                alarm.withdraw(reason, self.cause, subject.at)
+            }
             // A timer may have raised the alarm after the time of the sample.
             Verdict::ClearLate(at) if *at < alarm.raised => alarm.end(self.cause, subject.at),
             Verdict::ClearLate(at) => alarm.end(self.cause, *at),
@@ -210,7 +223,7 @@ impl Decide {
                 alarm.response = if discarded.is_some_and(|until| alarm.noticed() <= until) {
                     Response::Refused("discarded when the hub was resumed".to_owned())
                 } else {
-                    raise.respond(&mut alarm.spending, subject)
+                    raise.respond(&mut alarm, subject)
                 };
                 alarm.late = alarm.late.map(|late| Late { acted: Some(subject.at), ..late });
                 Some(Step::Updated)
@@ -225,9 +238,26 @@ impl Decide {
             | Verdict::Report(_)
             | Verdict::RaiseLate(..)
             | Verdict::Act(_)
+            | Verdict::ActOnClear(_)
             | Verdict::Record(_) => return None,
         };
         Some((step, alarm))
+    }
+
+    /// Decides while the rule has no active alarm.
+    fn after_end(&self, known: Option<Alarm>, subject: &mut Subject<'_>) -> Changed {
+        let pending = |known: Option<Alarm>| known.filter(|it| it.pending_clear.is_some());
+        if let Verdict::ActOnClear(raise) = &self.verdict {
+            let mut alarm = pending(known)?;
+            raise.act_on_clear(&mut alarm, subject);
+            Some((None, alarm))
+        } else if let Verdict::Withdraw(_) = &self.verdict {
+            let mut alarm = pending(known)?;
+            subject.forgo_on_clear(&mut alarm);
+            Some((None, alarm))
+        } else {
+            self.raise(known.as_ref(), subject)
+        }
     }
 
     fn report(&self, it: &Trouble, known: Option<Alarm>, at: LogTime) -> (Option<Step>, Alarm) {
@@ -273,7 +303,7 @@ impl Decide {
             alarm.raised = at;
             alarm.response = if waits { Response::Waiting } else { Response::None };
         } else {
-            alarm.response = raise.respond(&mut alarm.spending, subject);
+            alarm.response = raise.respond(&mut alarm, subject);
         }
         Some((Some(if raise.group.is_some() { Step::Held } else { Step::Raised }), alarm))
     }
@@ -284,6 +314,7 @@ impl Decide {
             cause: self.cause,
             spending: former.map(|former| former.spending).unwrap_or_default(),
             recorded: former.and_then(|former| former.recorded),
+            pending_clear: former.and_then(|former| former.pending_clear.clone()),
             ..Alarm::new(&self.rule, self.origin, severity, at)
         }
     }
@@ -318,11 +349,11 @@ impl Decide {
 
 impl Raise {
     /// A held mailbox keeps a command, but a change of the twin would reach the device at once (P12).
-    fn is_held(&self, subject: &Subject<'_>) -> bool {
+    pub(super) fn is_held(&self, subject: &Subject<'_>) -> bool {
         self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_held)
     }
 
-    fn respond(&self, spending: &mut Spending, subject: &mut Subject<'_>) -> Response {
+    fn respond(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) -> Response {
         if self.command.is_none() && self.desired.is_none() {
             Response::None
         } else if self.is_halted {
@@ -331,8 +362,10 @@ impl Raise {
             Response::Waiting
         } else if let Some(refusal) = &self.refusal {
             Response::Refused(refusal.clone())
-        } else if !spending.spend(self.at_most, subject.at) {
+        } else if !alarm.spending.spend(self.at_most, subject.at) {
             Response::OverBudget
+        } else if let Some(plan) = &self.plan {
+            self.act_by_plan(plan, alarm, subject)
         } else {
             match self.act(subject) {
                 Ok(()) => Response::Done,
@@ -389,7 +422,9 @@ impl Subject<'_> {
         }
     }
 
-    fn announce(&mut self, step: Step, alarm: Alarm) {
+    fn announce(&mut self, step: Step, mut alarm: Alarm) {
+        // The list of targets can be long, and they may be in other scopes.
+        alarm.pending_clear = None;
         self.notify(Event::AlarmChanged { step, alarm: Arc::new(alarm) });
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The macro calls below list them. Code that forwards, logs or schedules operations needs only their [`Facts`].
 
+mod actions;
 mod alarms;
 mod commands;
 mod configure;
@@ -23,6 +24,10 @@ mod telemetry;
 mod undelete;
 mod uploads;
 
+pub use actions::{
+    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, FAILED_ACTION, Holding,
+    PendingClear, RemoteAction, SentAction, Targets, Trigger,
+};
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
 pub use commands::{
     CancelCommand, FetchCommand, PurgeCommands, RunCommandTimers, SettleCommand, SettleFetched,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use minicbor::{Decode, Decoder, Encode};
 
-use super::{DeviceChange, Facts, Operation, firmware, properties};
+use super::{DeviceChange, Facts, Operation, RemoteAction, firmware, properties};
 use crate::broker::{
     Account, BrokerRecords, BrokerWrite, Claim, Entry, Parcel, Post, RelayNumber, Retain, Retained,
     Wakeup,
@@ -173,10 +173,14 @@ impl Operation for Parcel {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
-        Facts::NONE
+        self.action.as_deref().map_or(Facts::NONE, RemoteAction::facts)
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
+        if let Some(action) = &self.action {
+            action.arrive(subject);
+            return Ok(());
+        }
         let admitted = self.posts.iter().filter(|post| subject.admits(post, &self.account.name));
         let posts: Vec<_> = admitted.cloned().collect();
         subject.retain(&posts, &self.account);
@@ -206,7 +210,7 @@ impl Subject<'_> {
             };
             let home = ShardId::of(&key, shards);
             let posts = posts.iter().map(|post| Post { key: None, ..post.clone() }).collect();
-            let parcel = Parcel { key, account: account.clone(), posts };
+            let parcel = Parcel { key, account: account.clone(), posts, action: None };
             if home == ShardId::of(self.id, shards) {
                 self.follow(vec![(parcel.key.clone(), parcel.into())]);
             } else {

@@ -226,6 +226,7 @@ impl Operation for Delete {
         let Subject { id, at, .. } = *subject;
         check_etag(self.if_match, subject.device()?.etag)?;
         let former = subject.device_mut().presence.revoke(at);
+        subject.forgo_all_on_clear();
         let device = subject.device_mut().clone();
         let twin = subject.twin().clone();
         subject.stream.retire(&device, &twin);

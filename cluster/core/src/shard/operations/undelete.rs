@@ -119,6 +119,8 @@ impl Operation for Undelete {
             mailbox: mailbox::Head { last: device.mailbox.last, ..mailbox::Head::default() },
             modules: [].into(),
             uploads: Uploads::default(),
+            // It has missed the ends of alarms.
+            controls: None,
             ..device
         };
         subject.add(device, Twin { etag, ..twin });

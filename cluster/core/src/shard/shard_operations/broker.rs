@@ -14,7 +14,7 @@ use crate::refusal::Refusal;
 use crate::stream::Stream;
 
 /// Appends the parcels of another shard at their home, and drops those that it has seen.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Relay {
     #[n(0)]
     pub from: ShardId,

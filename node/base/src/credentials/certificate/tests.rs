@@ -100,6 +100,7 @@ fn pump(authentication: Authentication) -> Device {
         modules: std::collections::BTreeSet::new(),
         uploads: drover_core::upload::Uploads::default(),
         imported: None,
+        controls: None,
         registration: None,
     }
 }

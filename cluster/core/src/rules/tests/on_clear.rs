@@ -1,0 +1,41 @@
+//! Tests of the action at the end of an alarm. Times are seconds.
+
+use super::shard::{Shard, array, sample};
+
+const RULE: &str = r#"{"when":"t > 8","atMost":"2/h","onClear":{"desired":{"cooling":false}}}"#;
+
+#[test]
+fn on_clear_follows_each_raise_that_has_acted_as_the_back_test_says() {
+    let mut shard = Shard::new(RULE, "{}");
+    for (at, t, actions) in [(1, 9, 1), (2, 4, 2), (3, 9, 3), (4, 4, 4), (5, 9, 4), (6, 4, 4)] {
+        shard.send(at, &sample(at, t));
+        assert_eq!(shard.actions(), actions, "at {at}");
+    }
+    let test = shard.backtest(0, 9);
+    assert_eq!((test.actions, test.clear_actions, test.held_back), (2, 2, 1));
+}
+
+#[test]
+fn only_the_last_state_of_a_message_acts() {
+    let mut shard = Shard::new(RULE, "{}");
+    shard.send(2, &array([(1, 9), (2, 4)]));
+    assert_eq!(shard.actions(), 0);
+    shard.send(3, &sample(3, 9));
+    shard.send(5, &array([(4, 4), (5, 9)]));
+    assert_eq!(shard.actions(), 2, "the raise is repeated, without an end in between");
+    shard.send(8, &array([(6, 4), (7, 9), (8, 4)]));
+    assert_eq!(shard.actions(), 3);
+}
+
+#[test]
+fn a_late_clear_acts_when_the_backlog_has_ended_and_survives_a_failover() {
+    let mut shard = Shard::new(RULE, "{}");
+    shard.send(1, &sample(1, 9));
+    for (at, measured, t) in [(3_600, 600, 4), (3_601, 1_200, 9), (3_602, 1_800, 4)] {
+        shard.send(at, &sample(measured, t));
+    }
+    shard.fail_over_at(3_603);
+    assert_eq!(shard.actions(), 1);
+    shard.pass(3_700);
+    assert_eq!(shard.actions(), 2);
+}

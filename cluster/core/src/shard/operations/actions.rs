@@ -1,0 +1,600 @@
+//! The actions of a rule on other devices, and its action at the end of an alarm (decision 102).
+//!
+//! The watched device is the source. The entry of its decision also puts a parcel for each target into the broker's relay, which
+//! delivers it in order and exactly once. A target has its own budget, and knows which sources still have an alarm.
+//!
+//! A target stores neither the id nor the readings of a source. Its log points to a record in the source's log instead.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+
+use super::{Activity, Facts, Mail, Operation, Raise, UpdateTwin};
+use crate::alarm::{Alarm, Alarms, Budget, Response, Severity, Spending, Step};
+use crate::broker::{Account, BrokerWrite, Parcel, Wakeup};
+use crate::command::{Expiry, NewCommand};
+use crate::document::{self, Object};
+use crate::event::Event;
+use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
+use crate::refusal::Refusal;
+use crate::restore::Restore;
+use crate::shard::effect::Effect;
+use crate::subject::Subject;
+
+/// Follows the name of a rule in the name of the alarm for its failed actions.
+pub const FAILED_ACTION: &str = ":@action";
+/// The sources that a target tells apart, for each rule. It only counts further ones.
+const HOLDERS_MAX: usize = 64;
+/// What an action counts in an outbox besides its command and its patch.
+const ACTION_BYTES: u64 = 512;
+
+/// The part of a decision that only rules with `to` or `onClear` need.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct ActionPlan {
+    /// `None`: the rule acts on the watched device.
+    #[n(0)]
+    pub targets: Option<Targets>,
+    /// Targets that cannot take this action, each with the reason. They only record that.
+    #[n(1)]
+    pub refused: Vec<(DeviceId, String)>,
+    #[n(2)]
+    pub has_on_clear: bool,
+    /// For how long after the decision a target may get the action.
+    #[n(3)]
+    pub ttl_ms: u64,
+    #[n(4)]
+    pub trigger: Option<Trigger>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Targets {
+    #[n(0)]
+    pub devices: BTreeSet<DeviceId>,
+    /// Finds their shards.
+    #[n(1)]
+    pub shards: ShardCount,
+}
+
+/// The sample that has raised or cleared an alarm.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Trigger {
+    #[n(0)]
+    pub time: LogTime,
+    /// Of its message.
+    #[n(1)]
+    pub offset: Offset,
+    /// Its first values that the rule reads, by name.
+    #[n(2)]
+    pub readings: Object,
+}
+
+/// A raise has acted, and `onClear` has not followed yet.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct PendingClear {
+    /// `None`: it has acted on the watched device.
+    #[n(0)]
+    pub targets: Option<Targets>,
+    /// It waits for the end of the hold after a restore.
+    #[n(1)]
+    pub is_held: bool,
+}
+
+/// What a target remembers of one rule.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Control {
+    /// The first etag of the rule.
+    #[n(0)]
+    pub origin: Etag,
+    #[n(1)]
+    pub spending: Spending,
+    /// When `spending` stops counting.
+    #[n(2)]
+    pub spent_until: LogTime,
+    /// Hashes of the sources whose alarms last. Unlike a count, they correct themselves after a restore.
+    #[n(3)]
+    pub holders: BTreeSet<u64>,
+    /// Further such sources.
+    #[n(4)]
+    pub more_holders: u64,
+    /// A raise has acted since the target last had no holder.
+    #[n(5)]
+    pub has_acted: bool,
+}
+
+/// The content of a parcel between a source and a target.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct RemoteAction {
+    #[n(0)]
+    pub rule: String,
+    #[n(1)]
+    pub origin: Etag,
+    #[n(2)]
+    pub sender: DeviceId,
+    #[n(3)]
+    pub shards: ShardCount,
+    #[n(4)]
+    pub request: ActionRequest,
+}
+
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+#[cbor(flat)]
+pub enum ActionRequest {
+    #[n(0)]
+    Raise(#[n(0)] Box<SentAction>, #[n(1)] Holding),
+    /// The action of `onClear`.
+    #[n(1)]
+    Clear(#[n(0)] Box<SentAction>),
+    /// The source stops holding the target, without an action.
+    #[n(2)]
+    Release,
+    /// The answer to the source if the target does not exist.
+    #[n(3)]
+    Missing,
+}
+
+/// Whether a `Clear` or a `Release` will follow a raise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Holding {
+    #[n(0)]
+    No,
+    #[n(1)]
+    Begins,
+    /// The source has raised its alarm again before `onClear` ran.
+    #[n(2)]
+    Continues,
+}
+
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct SentAction {
+    #[n(0)]
+    pub command: Option<Box<NewCommand>>,
+    #[n(1)]
+    pub desired: Option<Object>,
+    #[n(2)]
+    pub at_most: Budget,
+    #[n(3)]
+    pub expires: LogTime,
+    /// The offset of the source's [`ActionRecord`].
+    #[n(4)]
+    pub record: Offset,
+    /// From [`ActionPlan::refused`].
+    #[n(5)]
+    pub refusal: Option<String>,
+}
+
+/// An action in the log of its source or of its target.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct ActionRecord {
+    #[n(0)]
+    pub rule: String,
+    #[n(1)]
+    pub is_on_clear: bool,
+    #[n(2)]
+    pub result: ActionResult,
+    #[n(3)]
+    pub command: Option<CommandId>,
+    /// At a target: where the source's record is.
+    #[n(4)]
+    pub cause: Option<(ShardId, Offset)>,
+    /// Never stored. A reader who may see the source gets it, and `trigger`, from the record at `cause`.
+    #[n(5)]
+    pub source: Option<DeviceId>,
+    #[n(6)]
+    pub trigger: Option<Trigger>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum ActionResult {
+    /// It is on its way to the targets.
+    #[n(0)]
+    Sent,
+    #[n(1)]
+    Done,
+    /// `onClear` was not due, for this reason.
+    #[n(2)]
+    Skipped(#[n(0)] String),
+    #[n(3)]
+    Refused(#[n(0)] String),
+    #[n(4)]
+    Expired,
+}
+
+impl Control {
+    fn is_held(&self) -> bool {
+        !self.holders.is_empty() || self.more_holders > 0
+    }
+
+    fn hold(&mut self, holder: u64, holding: Holding) {
+        if holding == Holding::No || self.holders.contains(&holder) {
+            return;
+        }
+        if self.more_holders == 0 && self.holders.len() < HOLDERS_MAX {
+            self.holders.insert(holder);
+        } else if holding == Holding::Begins {
+            self.more_holders += 1;
+        }
+    }
+
+    /// Fails with the reason if `onClear` is not due.
+    fn release(&mut self, holder: u64) -> Result<(), &'static str> {
+        if !self.holders.remove(&holder) {
+            self.more_holders = self.more_holders.saturating_sub(1);
+        }
+        if self.is_held() {
+            Err("the alarm of another device lasts")
+        } else if std::mem::take(&mut self.has_acted) {
+            Ok(())
+        } else {
+            Err("the raise has not acted on this device")
+        }
+    }
+}
+
+impl RemoteAction {
+    fn action(&self) -> Option<&SentAction> {
+        match &self.request {
+            ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&**action),
+            ActionRequest::Release | ActionRequest::Missing => None,
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        let command = self.action().and_then(|it| it.command.as_ref());
+        let desired = self.action().and_then(|it| it.desired.as_ref());
+        ACTION_BYTES
+            + command.map_or(0, |it| it.message.bytes())
+            + desired.map_or(0, document::json_size) as u64
+    }
+
+    pub(super) fn facts(&self) -> Facts<'_> {
+        let command = self.action().and_then(|it| it.command.as_deref());
+        Facts {
+            alarms: true,
+            twin: self.action().is_some_and(|it| it.desired.is_some()),
+            mail: command.map_or(Mail::Untouched, Mail::MetBy),
+            activity: Activity::IfSent,
+            ..Facts::NONE
+        }
+    }
+
+    /// It is never refused, because nobody would get the refusal.
+    pub(super) fn arrive(&self, subject: &mut Subject<'_>) {
+        let cause = Cause { rule: &self.rule, origin: self.origin };
+        if subject.device().is_err() {
+            if self.action().is_some() {
+                cause.send(&self.sender, self.shards, ActionRequest::Missing, subject);
+            }
+            return;
+        }
+        if self.request == ActionRequest::Missing {
+            return cause.fail("a target of the rule does not exist", subject);
+        }
+        let mut controls = subject.device_mut().controls.take().unwrap_or_default();
+        let known = controls.iter().position(|it| it.origin == self.origin);
+        let mut control = known.map(|place| controls.remove(place)).unwrap_or_default();
+        control.origin = self.origin;
+        let result = self.decide(&mut control, subject);
+        controls.push(control);
+        controls.retain(|it| it.is_held() || it.spent_until > subject.at);
+        subject.device_mut().controls = (!controls.is_empty()).then_some(controls);
+        if let Some((action, result)) = self.action().zip(result) {
+            let is_on_clear = matches!(self.request, ActionRequest::Clear(_));
+            let record = ActionRecord {
+                cause: Some((ShardId::of(&self.sender, self.shards), action.record)),
+                ..cause.record(is_on_clear, result, action.command.as_deref())
+            };
+            cause.conclude(record, subject);
+        }
+    }
+
+    fn decide(&self, control: &mut Control, subject: &mut Subject<'_>) -> Option<ActionResult> {
+        let holder = stable_hash(self.sender.as_str().bytes());
+        match &self.request {
+            ActionRequest::Raise(action, holding) => {
+                control.hold(holder, *holding);
+                if let Some(obstacle) = action.obstacle(subject) {
+                    return Some(obstacle);
+                }
+                let is_allowed = control.spending.spend(action.at_most, subject.at);
+                control.spent_until = control.spending.since.plus_ms(action.at_most.per_ms);
+                if !is_allowed {
+                    return Some(refused("the rule has used up its budget for this device"));
+                }
+                let (has_acted, result) = action.perform(subject);
+                control.has_acted |= has_acted && control.is_held();
+                Some(result)
+            }
+            ActionRequest::Clear(action) => Some(match control.release(holder) {
+                Ok(()) => action.obstacle(subject).unwrap_or_else(|| action.perform(subject).1),
+                Err(reason) => ActionResult::Skipped(reason.to_owned()),
+            }),
+            ActionRequest::Release | ActionRequest::Missing => {
+                control.release(holder).ok();
+                None
+            }
+        }
+    }
+}
+
+impl SentAction {
+    fn obstacle(&self, subject: &Subject<'_>) -> Option<ActionResult> {
+        if self.expires <= subject.at {
+            Some(ActionResult::Expired)
+        } else if self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_held) {
+            Some(refused("the hub is held after a restore"))
+        } else {
+            self.refusal.as_deref().map(refused)
+        }
+    }
+
+    fn perform(&self, subject: &mut Subject<'_>) -> (bool, ActionResult) {
+        let mut command = self.command.clone();
+        if let Some(command) = &mut command {
+            // The time of this shard may be behind that of the source.
+            let ms = self.expires.since_ms(subject.at).min(command.limits.ttl_ms_max);
+            command.expiry = Expiry::After { ms };
+        }
+        perform(command.as_deref(), self.desired.as_ref(), subject)
+    }
+}
+
+/// Also returns whether the device has changed: it can take the patch and refuse the command.
+fn perform(
+    command: Option<&NewCommand>,
+    desired: Option<&Object>,
+    subject: &mut Subject<'_>,
+) -> (bool, ActionResult) {
+    if let Some(patch) = desired
+        && let Err(refusal) = UpdateTwin::merge(None, Some(patch.clone())).apply(subject)
+    {
+        return (false, refused(&refusal.to_string()));
+    }
+    if let Some(command) = command
+        && let Err(refusal) = subject.mail(|mailbox| mailbox.send(command))
+    {
+        return (desired.is_some(), refused(&refusal.to_string()));
+    }
+    (true, ActionResult::Done)
+}
+
+fn refused(reason: &str) -> ActionResult {
+    ActionResult::Refused(reason.to_owned())
+}
+
+/// The rule that acts.
+#[derive(Clone, Copy)]
+struct Cause<'a> {
+    rule: &'a str,
+    origin: Etag,
+}
+
+impl Cause<'_> {
+    fn send(
+        self,
+        to: &DeviceId,
+        shards: ShardCount,
+        request: ActionRequest,
+        from: &mut Subject<'_>,
+    ) {
+        let (rule, origin, sender) = (self.rule.to_owned(), self.origin, from.id.clone());
+        let action = Some(Box::new(RemoteAction { rule, origin, sender, shards, request }));
+        let account = Account::of(to, false);
+        let parcel = Parcel { key: to.clone(), account, posts: Vec::new(), action };
+        let home = ShardId::of(to, shards);
+        if home == ShardId::of(from.id, shards) {
+            from.follow(vec![(to.clone(), parcel.into())]);
+        } else {
+            let number = from.stream.relays().issue(home, &parcel, from.at);
+            from.write_broker(BrokerWrite::Parcel(home, number, parcel));
+            from.tell([Effect::Wakeup(Wakeup::Relay)]);
+        }
+    }
+
+    /// Releases the targets that are not in `kept`.
+    fn release(self, held: Option<&Targets>, kept: Option<&Targets>, subject: &mut Subject<'_>) {
+        let Some(held) = held else { return };
+        for target in held.devices.iter().filter(|target| !has(kept, target)) {
+            self.send(target, held.shards, ActionRequest::Release, subject);
+        }
+    }
+
+    fn record(
+        self,
+        is_on_clear: bool,
+        result: ActionResult,
+        command: Option<&NewCommand>,
+    ) -> ActionRecord {
+        let is_given = matches!(result, ActionResult::Sent | ActionResult::Done);
+        ActionRecord {
+            rule: self.rule.to_owned(),
+            is_on_clear,
+            result,
+            command: command.filter(|_| is_given).map(|it| it.id.clone()),
+            cause: None,
+            source: None,
+            trigger: None,
+        }
+    }
+
+    /// Logs an action. A failure raises an alarm, and the next success clears it.
+    fn conclude(self, record: ActionRecord, subject: &mut Subject<'_>) {
+        let result = record.result.clone();
+        subject.notify(Event::RuleActed(Box::new(record)));
+        match result {
+            ActionResult::Refused(reason) => self.fail(&reason, subject),
+            ActionResult::Expired => self.fail("it has expired on its way", subject),
+            ActionResult::Done => {
+                if let Some(mut alarm) = self.open_failure(subject) {
+                    let step = alarm.end(subject.stream.next, subject.at);
+                    subject.store(step, alarm);
+                }
+            }
+            ActionResult::Sent | ActionResult::Skipped(_) => {}
+        }
+    }
+
+    fn failure_name(self) -> String {
+        format!("{}{FAILED_ACTION}", self.rule)
+    }
+
+    fn open_failure(self, subject: &Subject<'_>) -> Option<Alarm> {
+        subject.alarm(&self.failure_name()).filter(|alarm| alarm.is_open()).cloned()
+    }
+
+    /// The alarm is open but not active, because no condition keeps it. So the rules do not withdraw it.
+    fn fail(self, reason: &str, subject: &mut Subject<'_>) {
+        let open = self.open_failure(subject);
+        let step = open.is_none().then_some(Step::Raised);
+        let alarm = open.unwrap_or_else(|| Alarm {
+            is_active: false,
+            cause: subject.stream.next,
+            advice: "Check the state of the rule's targets. The rule does not retry.".to_owned(),
+            ..Alarm::new(&self.failure_name(), self.origin, Severity::High, subject.at)
+        });
+        let text = format!("an action of the rule {} has failed: {reason}", self.rule);
+        subject.store(step, Alarm { text, ..alarm });
+    }
+}
+
+fn has(targets: Option<&Targets>, device: &DeviceId) -> bool {
+    targets.is_some_and(|it| it.devices.contains(device))
+}
+
+impl Raise {
+    /// Acts for a raise that the budget of the source allows.
+    pub(super) fn act_by_plan(
+        &self,
+        plan: &ActionPlan,
+        alarm: &mut Alarm,
+        subject: &mut Subject<'_>,
+    ) -> Response {
+        let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
+        let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
+        let mut response = Response::Done;
+        if let Some(targets) = &plan.targets {
+            let relays = subject.stream.broker.as_ref();
+            let mut homes = targets.devices.iter().map(|it| ShardId::of(it, targets.shards));
+            if relays.is_some_and(|relays| homes.any(|home| relays.check_room(home).is_err())) {
+                let reason = "too much waits for the shard of a target";
+                cause.fail(reason, subject);
+                return Response::Refused(reason.to_owned());
+            }
+            let record = self.log_sending(cause, plan, false, subject);
+            for target in &targets.devices {
+                let holding = match (plan.has_on_clear, has(held, target)) {
+                    (false, _) => Holding::No,
+                    (true, false) => Holding::Begins,
+                    (true, true) => Holding::Continues,
+                };
+                let action = self.sent(plan, target, record, subject.at);
+                cause.send(target, targets.shards, ActionRequest::Raise(action, holding), subject);
+            }
+        } else {
+            let (has_acted, result) =
+                perform(self.command.as_deref(), self.desired.as_ref(), subject);
+            if let ActionResult::Refused(reason) = result {
+                response = Response::Refused(reason);
+            }
+            if !has_acted {
+                return response;
+            }
+        }
+        cause.release(held, plan.targets.as_ref().filter(|_| plan.has_on_clear), subject);
+        let pending = || Box::new(PendingClear { targets: plan.targets.clone(), is_held: false });
+        alarm.pending_clear = plan.has_on_clear.then(pending);
+        response
+    }
+
+    /// Runs `onClear`, which `self` carries, on the devices that the raise has acted on and that the rule still names.
+    pub(super) fn act_on_clear(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
+        let Some(mut pending) = alarm.pending_clear.take() else { return };
+        if self.is_held(subject) {
+            pending.is_held = true;
+            alarm.pending_clear = Some(pending);
+            return;
+        }
+        let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
+        let held = pending.targets.as_ref();
+        let is_alike = |plan: &&ActionPlan| plan.targets.is_some() == held.is_some();
+        let Some(plan) = self.plan.as_deref().filter(|it| it.has_on_clear).filter(is_alike) else {
+            return cause.release(held, None, subject);
+        };
+        let discards = subject.stream.restore().is_some_and(|it| it.discards_until.is_some());
+        let obstacle = if self.is_halted {
+            Some("automatic commands are stopped")
+        } else {
+            (pending.is_held && discards).then_some("discarded when the hub was resumed")
+        };
+        if let Some(reason) = obstacle {
+            cause.release(held, None, subject);
+            cause.conclude(cause.record(true, refused(reason), None), subject);
+        } else if let Some(targets) = &plan.targets {
+            cause.release(held, Some(targets), subject);
+            let record = self.log_sending(cause, plan, true, subject);
+            for target in targets.devices.iter().filter(|target| has(held, target)) {
+                let action = self.sent(plan, target, record, subject.at);
+                cause.send(target, targets.shards, ActionRequest::Clear(action), subject);
+            }
+        } else {
+            let (_, result) = perform(self.command.as_deref(), self.desired.as_ref(), subject);
+            cause.conclude(cause.record(true, result, self.command.as_deref()), subject);
+        }
+    }
+
+    /// Returns the offset of the record.
+    fn log_sending(
+        &self,
+        cause: Cause<'_>,
+        plan: &ActionPlan,
+        is_on_clear: bool,
+        subject: &mut Subject<'_>,
+    ) -> Offset {
+        let offset = subject.stream.next;
+        let record = cause.record(is_on_clear, ActionResult::Sent, self.command.as_deref());
+        cause.conclude(ActionRecord { trigger: plan.trigger.clone(), ..record }, subject);
+        offset
+    }
+
+    fn sent(
+        &self,
+        plan: &ActionPlan,
+        to: &DeviceId,
+        record: Offset,
+        at: LogTime,
+    ) -> Box<SentAction> {
+        let refusal = plan.refused.iter().find(|(target, _)| target == to);
+        Box::new(SentAction {
+            command: self.command.clone(),
+            desired: self.desired.clone(),
+            at_most: self.at_most,
+            expires: at.plus_ms(plan.ttl_ms),
+            record,
+            refusal: refusal.map(|(_, reason)| reason.clone()),
+        })
+    }
+}
+
+impl Subject<'_> {
+    /// The rule does not watch the device any more. The condition may still hold, so `onClear` does not run.
+    pub(super) fn forgo_on_clear(&mut self, alarm: &mut Alarm) {
+        if let Some(pending) = alarm.pending_clear.take() {
+            let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
+            cause.release(pending.targets.as_ref(), None, self);
+        }
+    }
+
+    /// The same for all alarms of a device that is being deleted.
+    pub(super) fn forgo_all_on_clear(&mut self) {
+        let alarms = self.alarms().into_iter().flat_map(Alarms::values);
+        let pending: Vec<_> = alarms.filter(|it| it.pending_clear.is_some()).cloned().collect();
+        for mut alarm in pending {
+            self.forgo_on_clear(&mut alarm);
+            self.store(None, alarm);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,270 @@
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::broker::RelayNumber;
+use crate::command::{Ack, Limits};
+use crate::device::Condition;
+use crate::ids::GenerationId;
+use crate::message::Item;
+use crate::operations::{Create, Decide, Delete, DeviceChange, Verdict};
+use crate::restore::{EARLIEST, Stage};
+use crate::shard::payload::Message;
+use crate::shard::{Records, Stream};
+use crate::shard_operations::{AdvanceRestore, Relay};
+use crate::testing::{apply_all, apply_stream, object, spec};
+
+fn id(name: &str) -> DeviceId {
+    name.parse().expect("a legal id")
+}
+
+/// Tanks whose rule `full` acts on the device `pump`, twice a minute at most.
+struct Plant {
+    records: BTreeMap<DeviceId, Records>,
+    stream: Stream,
+    at: LogTime,
+    shards: ShardCount,
+    decisions: u32,
+    outbox: Vec<(RelayNumber, Parcel)>,
+    /// The actions in the log of the pump, such as `stop` or `start skipped`.
+    log: Vec<String>,
+}
+
+impl Plant {
+    fn new(shards: u32, devices: &str) -> Self {
+        let mut plant = Self {
+            records: BTreeMap::new(),
+            stream: Stream::default(),
+            at: EARLIEST,
+            shards: ShardCount::new(shards).expect("legal"),
+            decisions: 0,
+            outbox: Vec::new(),
+            log: Vec::new(),
+        };
+        for device in devices.split(' ') {
+            plant.apply(device, Create { generation: GenerationId::new(1), spec: spec() });
+        }
+        plant
+    }
+
+    fn apply(&mut self, device: &str, change: impl Into<DeviceChange>) {
+        let (device, change) = (id(device), change.into());
+        let all = apply_all(&mut self.records, &mut self.stream, &device, &change, self.at);
+        for (device, applied) in all {
+            applied.outcome.expect("accepted");
+            for write in applied.broker {
+                if let BrokerWrite::Parcel(_, number, parcel) = write {
+                    self.outbox.push((number, parcel));
+                }
+            }
+            for item in applied.appended.into_iter().filter(|_| device == id("pump")) {
+                let Item::Event(Event::RuleActed(record)) = item else { continue };
+                assert_eq!((&record.source, &record.trigger), (&None, &None));
+                let result = match record.result {
+                    ActionResult::Sent | ActionResult::Done => "",
+                    ActionResult::Skipped(_) => " skipped",
+                    ActionResult::Refused(_) => " refused",
+                    ActionResult::Expired => " expired",
+                };
+                let action = if record.is_on_clear { "start" } else { "stop" };
+                self.log.push(format!("{action}{result}"));
+            }
+        }
+    }
+
+    fn action(&mut self) -> Raise {
+        self.decisions += 1;
+        let command = NewCommand {
+            id: format!("c{}", self.decisions).parse().expect("a legal id"),
+            key: Some("rule/full".to_owned()),
+            ack: Ack::None,
+            expiry: Expiry::After { ms: 9_000 },
+            not_before: None,
+            message: Message(Bytes::from_static(b"go")),
+            limits: Limits {
+                depth_max: 9,
+                mailbox_bytes_max: 999,
+                command_bytes_max: 99,
+                ttl_ms_max: 9_000,
+                lock_ms: 1_000,
+                deliveries_max: 9,
+                ended_max: 9,
+                ended_ms: 1_000,
+            },
+        };
+        let plan = ActionPlan {
+            targets: Some(Targets { devices: [id("pump")].into(), shards: self.shards }),
+            refused: Vec::new(),
+            has_on_clear: true,
+            ttl_ms: 9_000,
+            trigger: None,
+        };
+        Raise {
+            severity: Severity::Low,
+            text: String::new(),
+            advice: String::new(),
+            command: Some(Box::new(command)),
+            desired: None,
+            at_most: Budget { count: 2, per_ms: 60_000 },
+            is_halted: false,
+            group: None,
+            refusal: None,
+            plan: Some(Box::new(plan)),
+        }
+    }
+
+    fn decide(&mut self, tank: &str, verdict: Verdict) {
+        let (rule, origin, cause) = ("full".to_owned(), Etag::new(1), Offset::default());
+        self.apply(tank, Decide { rule, origin, cause, verdict });
+    }
+
+    fn raise_with(&mut self, tank: &str, change: impl FnOnce(&mut Raise)) {
+        let mut raise = self.action();
+        change(&mut raise);
+        self.decide(tank, Verdict::Raise(Box::new(raise)));
+    }
+
+    fn clear_with(&mut self, tank: &str, change: impl FnOnce(&mut Raise)) {
+        let mut action = self.action();
+        change(&mut action);
+        self.decide(tank, Verdict::Clear);
+        self.decide(tank, Verdict::ActOnClear(Box::new(action)));
+    }
+
+    fn raise(&mut self, tank: &str) {
+        self.raise_with(tank, |_| {});
+    }
+
+    fn clear(&mut self, tank: &str) {
+        self.clear_with(tank, |_| {});
+    }
+
+    /// Sends all parcels that there ever were, as a new leader may.
+    fn relay(&mut self) {
+        let relay = Relay { from: ShardId::FIRST, parcels: self.outbox.clone() }.into();
+        let follows = apply_stream(&mut self.stream, &relay).0.follows;
+        for (device, change) in follows {
+            self.apply(device.as_str(), change);
+        }
+    }
+
+    fn failure(&self, device: &str) -> Option<&str> {
+        let alarm = self.records[&id(device)].alarms.as_ref()?.get("full:@action")?;
+        alarm.is_open().then_some(alarm.text.as_str())
+    }
+}
+
+#[test]
+fn the_budget_limits_raises_and_an_offline_target_keeps_only_the_last_command() {
+    let mut plant = Plant::new(1, "tank pump");
+    for _ in 0..3 {
+        plant.raise("tank");
+        plant.clear("tank");
+        plant.clear("tank");
+    }
+    assert_eq!(plant.log, ["stop", "start", "stop", "start"]);
+    let pump = plant.records[&id("pump")].device.as_ref().expect("a device");
+    assert_eq!(pump.mailbox.waiting, 1);
+}
+
+#[test]
+fn a_fleet_shares_the_budget_of_a_target_and_only_its_last_alarm_releases_it() {
+    let tanks: Vec<_> = (0..HOLDERS_MAX + 9).map(|number| format!("tank-{number}")).collect();
+    let mut plant = Plant::new(1, &format!("pump {}", tanks.join(" ")));
+    for tank in &tanks {
+        plant.raise(tank);
+    }
+    assert!(plant.failure("pump").is_some_and(|text| text.contains("budget")));
+    for tank in &tanks {
+        plant.clear(tank);
+    }
+    assert_eq!(plant.log.last().map(String::as_str), Some("start"));
+    plant.log.retain(|it| !it.contains(' '));
+    assert_eq!(plant.log, ["stop", "stop", "start"]);
+}
+
+#[test]
+fn a_source_that_is_deleted_or_not_watched_any_more_releases_without_an_action() {
+    let mut plant = Plant::new(1, "a b c pump");
+    for tank in ["a", "b", "c"] {
+        plant.raise(tank);
+    }
+    plant.apply("a", Delete::new(Condition::Any));
+    plant.decide("b", Verdict::Withdraw("rule no longer applies".to_owned()));
+    plant.clear("b");
+    assert_eq!(plant.log, ["stop", "stop", "stop refused"]);
+    plant.clear("c");
+    assert_eq!(plant.log[3..], ["start"]);
+}
+
+#[test]
+fn a_repeated_parcel_acts_once_and_an_old_one_expires() {
+    let mut plant = Plant::new(4096, "tank pump");
+    plant.raise("tank");
+    assert!(plant.log.is_empty(), "they are in different shards");
+    plant.relay();
+    plant.relay();
+    plant.clear("tank");
+    plant.at = plant.at.plus_ms(9_000);
+    plant.relay();
+    assert_eq!(plant.log, ["stop", "start expired"]);
+    assert!(plant.failure("pump").is_some_and(|text| text.contains("expired")));
+}
+
+#[test]
+fn a_missing_target_raises_an_alarm_at_the_source() {
+    let mut plant = Plant::new(1, "tank");
+    plant.raise("tank");
+    assert!(plant.failure("tank").is_some_and(|text| text.contains("does not exist")));
+    assert!(plant.log.is_empty());
+}
+
+#[test]
+fn a_refused_raise_is_not_undone_and_the_next_success_clears_its_alarm() {
+    let mut plant = Plant::new(1, "tank pump");
+    plant.raise_with("tank", |raise| {
+        raise.plan.as_mut().expect("a plan").refused.push((id("pump"), "too low".to_owned()));
+    });
+    plant.clear("tank");
+    assert!(plant.failure("pump").is_some_and(|text| text.contains("too low")));
+    plant.raise_with("tank", |raise| raise.command.as_mut().expect("one").limits.depth_max = 0);
+    plant.clear("tank");
+    assert!(plant.failure("pump").is_some_and(|text| text.contains("mailbox")));
+    plant.at = plant.at.plus_ms(60_000);
+    plant.raise("tank");
+    assert_eq!(
+        plant.log,
+        ["stop refused", "start skipped", "stop refused", "start skipped", "stop"]
+    );
+    assert_eq!(plant.failure("pump"), None);
+}
+
+#[test]
+fn stopped_rules_and_changed_targets_send_nothing_at_the_end() {
+    let mut plant = Plant::new(1, "tank pump valve");
+    plant.raise("tank");
+    plant.clear_with("tank", |action| action.is_halted = true);
+    assert!(plant.failure("tank").is_some_and(|text| text.contains("stopped")));
+    plant.raise("tank");
+    plant.clear_with("tank", |action| {
+        let targets = action.plan.as_mut().and_then(|plan| plan.targets.as_mut());
+        targets.expect("targets").devices = [id("valve")].into();
+    });
+    assert_eq!(plant.log, ["stop", "stop"]);
+    let valve = plant.records[&id("valve")].device.as_ref().expect("a device");
+    assert_eq!(valve.mailbox.waiting, 0);
+}
+
+#[test]
+fn a_patch_on_clear_waits_until_a_restored_hub_is_resumed() {
+    let mut plant = Plant::new(1, "tank pump");
+    plant.raise("tank");
+    for (stage, expected) in [(Stage::Held, 1), (Stage::Resumed, 2)] {
+        let restore = Restore { at: EARLIEST, stage, discards_until: None };
+        let step = AdvanceRestore { restore, shards: plant.shards, devices: Vec::new() }.into();
+        apply_stream(&mut plant.stream, &step);
+        plant.clear_with("tank", |action| action.desired = Some(object("{on:true}")));
+        assert_eq!(plant.log, ["stop", "start"][..expected]);
+    }
+}

@@ -1,0 +1,92 @@
+//! The rule of one device acts on another.
+
+use drover_core::definitions::{Kind, Scope};
+use drover_core::event::Event;
+use drover_core::ids::LogTime;
+use drover_core::json::parse_object;
+use drover_core::message::Source;
+use drover_core::operations::{ActionRecord, ActionResult};
+
+use super::history::paused_clock;
+use super::*;
+use crate::storage;
+use crate::wire::message::Content;
+use crate::wire::record;
+
+fn rule(pump: &DeviceId) -> Object {
+    let rule = format!(
+        r#"{{"when":"level > 90","until":"level < 70","to":"{pump}","command":"stop","onClear":{{"command":"start"}}}}"#
+    );
+    parse_object(rule.as_bytes()).expect("JSON")
+}
+
+async fn send(cluster: &Cluster, tank: &DeviceId, level: u32) -> Offset {
+    let (session, _queue) = open(cluster, tank).await;
+    let body = Bytes::from(format!(r#"{{"level":{level}}}"#));
+    session.append(vec![Content { body, ..Content::default() }.encode()]).await.expect("stored")
+}
+
+async fn actions(cluster: &Cluster, pump: &DeviceId) -> Vec<ActionRecord> {
+    let (ever, sources) = (LogTime::new(0)..LogTime::new(u64::MAX), Sources::of(Source::Commands));
+    let mut page = cluster.history(pump, ever, None, 100, sources).await.unwrap_or_default();
+    Box::pin(cluster.add_causes(&mut page)).await;
+    let mut found = Vec::new();
+    for item in page {
+        if let Ok(Event::RuleActed(action)) = record::decode::<Event>(item.message.0) {
+            found.push(*action);
+        }
+    }
+    found
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tank_stops_and_starts_a_pump_once_each_across_a_failover() {
+    let clock = paused_clock();
+    let (_, mut nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, tank) = (nodes[0].cluster.clone(), id("tank"));
+    let home = shard(&cluster, &tank);
+    let mut pumps = (0..99).map(|number| id(&format!("pump-{number}")));
+    let pump = pumps.find(|pump| shard(&cluster, pump) != home).expect("another shard");
+    let document = rule(&pump);
+    let refused = cluster.check_targets("full", &document).await.expect_err("no such device");
+    assert!(refused.to_string().contains("there is no device"), "{refused}");
+    create(&cluster, &tank).await;
+    create(&cluster, &pump).await;
+    let defined = cluster.define(Kind::Rule, "full", Condition::Any, document.clone()).await;
+    let etag = defined.expect("a rule").etag;
+    let saved = || storage::rules::saved(&*cluster.shared.storage, home).expect("readable");
+    until("the rule runs", async || saved().rules.contains(&etag)).await;
+    assert!(cluster.target_warnings("full", &document).await.expect("checked").is_empty());
+    let warnings = cluster.target_warnings("rival", &document).await.expect("checked");
+    assert!(warnings[0].starts_with("the rule full also acts on pump-"), "{warnings:?}");
+
+    let full = send(&cluster, &tank, 93).await;
+    let target = cluster.shared.router.target(home);
+    let leads =
+        |node: &Node| matches!(target, Target::Node(it) if it == node.cluster.shared.config.node);
+    let leader = nodes.iter().position(leads).unwrap_or_default();
+    nodes.remove(leader).cluster.stop(5_000).await;
+    let cluster = &nodes[0].cluster;
+    until("the stop", async || !actions(cluster, &pump).await.is_empty()).await;
+    send(cluster, &tank, 60).await;
+    until("the start", async || actions(cluster, &pump).await.len() > 1).await;
+
+    let all = actions(cluster, &pump).await;
+    let results: Vec<_> = all.iter().map(|it| (it.is_on_clear, it.result.clone())).collect();
+    assert_eq!(results, [(false, ActionResult::Done), (true, ActionResult::Done)]);
+    assert_eq!(all[0].source.as_ref(), Some(&tank));
+    let trigger = all[0].trigger.as_ref().expect("a reading");
+    assert_eq!((trigger.offset, &trigger.readings["level"]), (full, &Value::Integer(93)));
+
+    let is_hidden = |it: &ActionRecord| it.source.is_none() && it.trigger.is_none();
+    let tags = UpdateTwin::merge(parse_object(br#"{"site":1}"#).ok(), None);
+    cluster.ask(&pump, tags).await.expect("tagged");
+    let scoped = cluster.within(Some(&Scope::parse("tags.site = 1").expect("a legal scope")));
+    assert!(actions(&scoped, &pump).await.iter().map(is_hidden).eq([true, true]));
+
+    Box::pin(cluster.erase(&tank)).await.expect("erased");
+    until("the erasure", async || {
+        actions(cluster, &pump).await.iter().map(is_hidden).eq([true, true])
+    })
+    .await;
+}

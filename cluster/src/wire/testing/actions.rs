@@ -1,0 +1,103 @@
+//! The actions of rules on other devices.
+
+use drover_core::alarm::{Budget, Spending};
+use drover_core::event::Event;
+use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
+use drover_core::operations::{
+    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, PendingClear,
+    RemoteAction, SentAction, Targets, Trigger,
+};
+use proptest::option;
+use proptest::prelude::*;
+
+use super::broker::shards;
+use super::{device_id, mailbox, object};
+
+fn targets(device: DeviceId) -> Targets {
+    Targets { devices: [device].into(), shards: shards() }
+}
+
+pub(super) fn control(seed: u64) -> Control {
+    Control {
+        origin: Etag::new(seed),
+        spending: Spending { since: LogTime::new(seed / 2), count: 3 },
+        spent_until: LogTime::new(seed / 3),
+        holders: [seed / 5].into(),
+        more_holders: seed / 7,
+        has_acted: true,
+    }
+}
+
+pub(super) fn pending_clear(is_held: bool) -> Box<PendingClear> {
+    let targets = Some(targets("pump".parse().expect("a legal id")));
+    Box::new(PendingClear { targets, is_held })
+}
+
+fn trigger() -> impl Strategy<Value = Trigger> {
+    (any::<[u64; 2]>(), object()).prop_map(|([time, offset], readings)| Trigger {
+        time: LogTime::new(time),
+        offset: Offset::new(offset),
+        readings,
+    })
+}
+
+pub(super) fn plan() -> BoxedStrategy<Box<ActionPlan>> {
+    let parts = (device_id(), ".{0,3}", any::<(bool, u64)>(), option::of(trigger()));
+    let plan = parts.prop_map(|(device, reason, (has_on_clear, ttl_ms), trigger)| {
+        let refused = vec![(device.clone(), reason)];
+        let targets = Some(targets(device));
+        Box::new(ActionPlan { targets, refused, has_on_clear, ttl_ms, trigger })
+    });
+    plan.boxed()
+}
+
+fn sent() -> BoxedStrategy<Box<SentAction>> {
+    let parts = (mailbox::new_command(), object(), any::<[u64; 3]>(), option::of(".{0,3}"));
+    let sent = parts.prop_map(|(command, desired, [per_ms, expires, record], refusal)| {
+        Box::new(SentAction {
+            command: Some(Box::new(command)),
+            desired: Some(desired),
+            at_most: Budget { count: 2, per_ms },
+            expires: LogTime::new(expires),
+            record: Offset::new(record),
+            refusal,
+        })
+    });
+    sent.boxed()
+}
+
+pub(super) fn remote() -> BoxedStrategy<Box<RemoteAction>> {
+    let holding = prop::sample::select(vec![Holding::No, Holding::Begins, Holding::Continues]);
+    let request = prop_oneof![
+        (sent(), holding).prop_map(|(action, holding)| ActionRequest::Raise(action, holding)),
+        sent().prop_map(ActionRequest::Clear),
+        Just(ActionRequest::Release),
+        Just(ActionRequest::Missing),
+    ];
+    let parts = (".{0,3}", any::<u64>().prop_map(Etag::new), device_id(), request);
+    let remote = parts.prop_map(|(rule, origin, sender, request)| {
+        Box::new(RemoteAction { rule, origin, sender, shards: shards(), request })
+    });
+    remote.boxed()
+}
+
+pub(super) fn event() -> BoxedStrategy<Event> {
+    let result = prop_oneof![
+        prop::sample::select(vec![ActionResult::Sent, ActionResult::Done, ActionResult::Expired]),
+        ".{0,3}".prop_map(ActionResult::Skipped),
+        ".{0,3}".prop_map(ActionResult::Refused),
+    ];
+    let parts = (".{0,3}", any::<(bool, u64)>(), result, device_id(), option::of(trigger()));
+    let event = parts.prop_map(|(rule, (is_on_clear, offset), result, source, trigger)| {
+        Event::RuleActed(Box::new(ActionRecord {
+            rule,
+            is_on_clear,
+            result,
+            command: "stop".parse().ok(),
+            cause: Some((ShardId::FIRST, Offset::new(offset))),
+            source: Some(source),
+            trigger,
+        }))
+    });
+    event.boxed()
+}
