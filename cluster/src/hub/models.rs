@@ -2,9 +2,12 @@
 //!
 //! Requests of all protocols pass [`Cluster::change_with`] or [`Cluster::invoke_method`]. Rules, jobs and configurations propose at
 //! the shard's leader, and use [`ShardLeader::check_model`]. A type that changes meanwhile counts as changed after the request.
+//! The relay checks the actions of rules on other devices, with [`Cluster::check_parcels`].
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use drover_core::broker::{Parcel, RelayNumber};
 use drover_core::change::{Change, DeviceChange, Refusal, TwinUpdate};
 use drover_core::definitions::{DeviceType, Kind, Model, Models};
 use drover_core::document::{Object, Value};
@@ -24,6 +27,8 @@ use crate::wire::message::Content;
 
 /// The application property that names a command.
 const NAME: &str = "name";
+/// The refusals of all parcels in one relay must fit into its log entry.
+const PARCEL_REFUSAL_BYTES_MAX: usize = 200;
 
 /// What a change sends to a device.
 #[derive(Debug, Clone, Copy, Default)]
@@ -102,6 +107,36 @@ impl Cluster {
         if models.has_ids() && drops_type(change) {
             let announced = identity().await?.and_then(|device| device.model_id);
             sent.check(&models, announced.and_then(|id| models.type_with_id(&id)))?;
+        }
+        Ok(())
+    }
+
+    /// Notes in each action why its target's type refuses it. After an error, the parcels must not be sent.
+    pub(crate) async fn check_parcels(
+        &self,
+        home: ShardId,
+        parcels: &mut [(RelayNumber, Parcel)],
+    ) -> Result<(), Error> {
+        if !self.shared.groups.has_schemas() {
+            return Ok(());
+        }
+        let mut types = BTreeMap::<DeviceId, Option<String>>::new();
+        for (_, Parcel { key, action, .. }) in parcels {
+            let Some(action) = action.as_mut().and_then(|it| it.action_mut()) else { continue };
+            let present = match types.remove(&*key) {
+                Some(known) => known,
+                None => self.read_unscoped(home, GetDeviceType(key.clone())).await?,
+            };
+            let (desired, command) = (action.desired.as_ref(), action.command.as_deref());
+            let models = self.shared.groups.definitions().models();
+            let checked = Sent { tags: None, desired, command }.check(&models, present.as_deref());
+            action.refusal = checked.err().map(|refusal| {
+                let mut text = refusal.to_string();
+                let end = (0..=PARCEL_REFUSAL_BYTES_MAX).rfind(|end| text.is_char_boundary(*end));
+                text.truncate(end.unwrap_or_default());
+                text
+            });
+            types.insert(key.clone(), present);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The rule of one device acts on another.
 
-use drover_core::definitions::{Kind, Scope};
+use drover_core::definitions::{ABSENT, Kind, Scope};
 use drover_core::event::Event;
 use drover_core::ids::LogTime;
 use drover_core::json::parse_object;
@@ -89,4 +89,45 @@ async fn a_tank_stops_and_starts_a_pump_once_each_across_a_failover() {
         actions(cluster, &pump).await.iter().map(is_hidden).eq([true, true])
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_model_of_a_target_holds_in_any_shard_and_across_a_split() {
+    let clock = paused_clock();
+    let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, tank) = (&nodes[0].cluster, id("tank"));
+    let json = |text: &str| parse_object(text.as_bytes()).expect("JSON");
+    let kind = json(r#"{"desired":{"speed":{"maximum":600}}}"#);
+    cluster.define(Kind::DeviceType, "pump", ABSENT, kind).await.expect("a type");
+    until("the type is known", async || cluster.shared.groups.has_schemas()).await;
+    let home = shard(cluster, &tank);
+    let [near, far] = [true, false].map(|is_near| {
+        let mut pumps = (0..999).map(|number| id(&format!("pump-{number}")));
+        pumps.find(|pump| (shard(cluster, pump) == home) == is_near).expect("a pump")
+    });
+    create(cluster, &tank).await;
+    for pump in [&near, &far] {
+        create(cluster, pump).await;
+        let tag = UpdateTwin::merge(Some(json(r#"{"deviceType":"pump"}"#)), None);
+        cluster.ask(pump, tag).await.expect("tagged");
+    }
+    let document = json(&format!(
+        r#"{{"when":"level > 90","to":["{near}","{far}"],"desired":{{"speed":0}},"onClear":{{"desired":{{"speed":601}}}}}}"#
+    ));
+    let etag = cluster.define(Kind::Rule, "full", ABSENT, document).await.expect("a rule").etag;
+    let saved = || storage::rules::saved(&*cluster.shared.storage, home).expect("readable");
+    until("the rule runs", async || saved().rules.contains(&etag)).await;
+
+    send(cluster, &tank, 93).await;
+    cluster.split_group(home.max(shard(cluster, &far))).await.expect("split");
+    until("the stop", async || !actions(cluster, &far).await.is_empty()).await;
+    send(cluster, &tank, 60).await;
+    for pump in [&near, &far] {
+        until("the start", async || actions(cluster, pump).await.len() > 1).await;
+        let all = actions(cluster, pump).await;
+        assert_eq!((all.len(), &all[0].result), (2, &ActionResult::Done));
+        assert!(matches!(&all[1].result, ActionResult::Refused(why) if why.contains("600")));
+        let twin = cluster.twin(pump).await.expect("a twin");
+        assert_eq!(twin.desired.properties["speed"], Value::Integer(0));
+    }
 }

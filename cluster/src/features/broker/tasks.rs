@@ -110,9 +110,13 @@ async fn relay(
     let from = leader.shard;
     let found =
         Ledger::new(&leader.shared.storage, from).parcels_after(home, after, RELAYED_AT_ONCE);
-    let parcels = readable(leader, found).unwrap_or_default();
+    let mut parcels = readable(leader, found).unwrap_or_default();
     if let Some(last) = parcels.last().map(|(number, _)| *number) {
-        match cluster.ask_shard(home, Relay { from, parcels }).await {
+        let sent = match cluster.check_parcels(home, &mut parcels).await {
+            Ok(()) => cluster.ask_shard(home, Relay { from, parcels }).await,
+            Err(error) => Err(error),
+        };
+        match sent {
             Ok(()) => return Finished::Relay(home, last),
             Err(error) => debug!(shard = %from, %home, %error, "publications are not relayed yet"),
         }

@@ -90,12 +90,16 @@ pub(super) fn decide(
 }
 
 /// Notes why the device's type refuses the rule's actions. The alarm is raised all the same.
+/// The relay checks the actions on other devices.
 pub(super) fn checked(
     leader: &ShardLeader,
     (device, mut decide): (DeviceId, Decide),
     room_bytes: &mut usize,
 ) -> Result<(DeviceId, Decide), storage::Error> {
-    if let Verdict::Raise(raise) | Verdict::Act(raise) = &mut decide.verdict {
+    if let Verdict::Raise(raise) | Verdict::Act(raise) | Verdict::ActOnClear(raise) =
+        &mut decide.verdict
+        && raise.plan.as_ref().is_none_or(|plan| plan.targets.is_none())
+    {
         let (desired, command) = (raise.desired.as_ref(), raise.command.as_deref());
         let refusal = leader.check_model(&device, Sent { tags: None, desired, command })?;
         raise.refusal = refusal.map(|refusal| {
@@ -121,7 +125,6 @@ fn plan(
     let shards = rules.shards?;
     Some(ActionPlan {
         targets: targets(rule).map(|devices| Targets { devices, shards }),
-        refused: Vec::new(),
         has_on_clear: rule.on_clear.is_some(),
         ttl_ms: commands.ttl_ms,
         trigger: decision.trigger.as_deref().cloned(),

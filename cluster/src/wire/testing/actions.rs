@@ -42,11 +42,10 @@ fn trigger() -> impl Strategy<Value = Trigger> {
 }
 
 pub(super) fn plan() -> BoxedStrategy<Box<ActionPlan>> {
-    let parts = (device_id(), ".{0,3}", any::<(bool, u64)>(), option::of(trigger()));
-    let plan = parts.prop_map(|(device, reason, (has_on_clear, ttl_ms), trigger)| {
-        let refused = vec![(device.clone(), reason)];
+    let parts = (device_id(), any::<(bool, u64)>(), option::of(trigger()));
+    let plan = parts.prop_map(|(device, (has_on_clear, ttl_ms), trigger)| {
         let targets = Some(targets(device));
-        Box::new(ActionPlan { targets, refused, has_on_clear, ttl_ms, trigger })
+        Box::new(ActionPlan { targets, has_on_clear, ttl_ms, trigger })
     });
     plan.boxed()
 }

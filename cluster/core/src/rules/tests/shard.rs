@@ -278,7 +278,6 @@ fn verdict(what: Transition) -> Verdict {
             plan: rule.on_clear.is_some().then(|| {
                 Box::new(crate::operations::ActionPlan {
                     targets: None,
-                    refused: Vec::new(),
                     has_on_clear: true,
                     ttl_ms: 1,
                     trigger: None,

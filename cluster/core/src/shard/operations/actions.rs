@@ -34,15 +34,12 @@ pub struct ActionPlan {
     /// `None`: the rule acts on the watched device.
     #[n(0)]
     pub targets: Option<Targets>,
-    /// Targets that cannot take this action, each with the reason. They only record that.
     #[n(1)]
-    pub refused: Vec<(DeviceId, String)>,
-    #[n(2)]
     pub has_on_clear: bool,
     /// For how long after the decision a target may get the action.
-    #[n(3)]
+    #[n(2)]
     pub ttl_ms: u64,
-    #[n(4)]
+    #[n(3)]
     pub trigger: Option<Trigger>,
 }
 
@@ -158,7 +155,7 @@ pub struct SentAction {
     /// The offset of the source's [`ActionRecord`].
     #[n(4)]
     pub record: Offset,
-    /// From [`ActionPlan::refused`].
+    /// Why the target's type refuses it. The relay sets this when it sends the parcel.
     #[n(5)]
     pub refusal: Option<String>,
 }
@@ -236,6 +233,14 @@ impl RemoteAction {
     fn action(&self) -> Option<&SentAction> {
         match &self.request {
             ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&**action),
+            ActionRequest::Release | ActionRequest::Missing => None,
+        }
+    }
+
+    /// `None`: it sends nothing to a device.
+    pub fn action_mut(&mut self) -> Option<&mut SentAction> {
+        match &mut self.request {
+            ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&mut **action),
             ActionRequest::Release | ActionRequest::Missing => None,
         }
     }
@@ -371,6 +376,7 @@ struct Cause<'a> {
 }
 
 impl Cause<'_> {
+    /// A parcel for the sender's own shard uses the relay, too, because the relay checks the target's model.
     fn send(
         self,
         to: &DeviceId,
@@ -383,13 +389,9 @@ impl Cause<'_> {
         let account = Account::of(to, false);
         let parcel = Parcel { key: to.clone(), account, posts: Vec::new(), action };
         let home = ShardId::of(to, shards);
-        if home == ShardId::of(from.id, shards) {
-            from.follow(vec![(to.clone(), parcel.into())]);
-        } else {
-            let number = from.stream.relays().issue(home, &parcel, from.at);
-            from.write_broker(BrokerWrite::Parcel(home, number, parcel));
-            from.tell([Effect::Wakeup(Wakeup::Relay)]);
-        }
+        let number = from.stream.relays().issue(home, &parcel, from.at);
+        from.write_broker(BrokerWrite::Parcel(home, number, parcel));
+        from.tell([Effect::Wakeup(Wakeup::Relay)]);
     }
 
     /// Releases the targets that are not in `kept`.
@@ -488,7 +490,7 @@ impl Raise {
                     (true, false) => Holding::Begins,
                     (true, true) => Holding::Continues,
                 };
-                let action = self.sent(plan, target, record, subject.at);
+                let action = self.sent(plan, record, subject.at);
                 cause.send(target, targets.shards, ActionRequest::Raise(action, holding), subject);
             }
         } else {
@@ -524,8 +526,10 @@ impl Raise {
         let discards = subject.stream.restore().is_some_and(|it| it.discards_until.is_some());
         let obstacle = if self.is_halted {
             Some("automatic commands are stopped")
+        } else if pending.is_held && discards {
+            Some("discarded when the hub was resumed")
         } else {
-            (pending.is_held && discards).then_some("discarded when the hub was resumed")
+            self.refusal.as_deref()
         };
         if let Some(reason) = obstacle {
             cause.release(held, None, subject);
@@ -534,7 +538,7 @@ impl Raise {
             cause.release(held, Some(targets), subject);
             let record = self.log_sending(cause, plan, true, subject);
             for target in targets.devices.iter().filter(|target| has(held, target)) {
-                let action = self.sent(plan, target, record, subject.at);
+                let action = self.sent(plan, record, subject.at);
                 cause.send(target, targets.shards, ActionRequest::Clear(action), subject);
             }
         } else {
@@ -557,21 +561,14 @@ impl Raise {
         offset
     }
 
-    fn sent(
-        &self,
-        plan: &ActionPlan,
-        to: &DeviceId,
-        record: Offset,
-        at: LogTime,
-    ) -> Box<SentAction> {
-        let refusal = plan.refused.iter().find(|(target, _)| target == to);
+    fn sent(&self, plan: &ActionPlan, record: Offset, at: LogTime) -> Box<SentAction> {
         Box::new(SentAction {
             command: self.command.clone(),
             desired: self.desired.clone(),
             at_most: self.at_most,
             expires: at.plus_ms(plan.ttl_ms),
             record,
-            refusal: refusal.map(|(_, reason)| reason.clone()),
+            refusal: None,
         })
     }
 }

@@ -27,6 +27,8 @@ struct Plant {
     shards: ShardCount,
     decisions: u32,
     outbox: Vec<(RelayNumber, Parcel)>,
+    /// What the relay finds when it checks the model.
+    refusal: Option<String>,
     /// The actions in the log of the pump, such as `stop` or `start skipped`.
     log: Vec<String>,
 }
@@ -40,6 +42,7 @@ impl Plant {
             shards: ShardCount::new(shards).expect("legal"),
             decisions: 0,
             outbox: Vec::new(),
+            refusal: None,
             log: Vec::new(),
         };
         for device in devices.split(' ') {
@@ -48,13 +51,18 @@ impl Plant {
         plant
     }
 
+    /// In a plant with one shard, parcels arrive at once.
     fn apply(&mut self, device: &str, change: impl Into<DeviceChange>) {
+        let sent_before = self.outbox.len();
         let (device, change) = (id(device), change.into());
         let all = apply_all(&mut self.records, &mut self.stream, &device, &change, self.at);
         for (device, applied) in all {
             applied.outcome.expect("accepted");
             for write in applied.broker {
-                if let BrokerWrite::Parcel(_, number, parcel) = write {
+                if let BrokerWrite::Parcel(_, number, mut parcel) = write {
+                    if let Some(action) = parcel.action.as_mut().and_then(|it| it.action_mut()) {
+                        action.refusal.clone_from(&self.refusal);
+                    }
                     self.outbox.push((number, parcel));
                 }
             }
@@ -70,6 +78,9 @@ impl Plant {
                 let action = if record.is_on_clear { "start" } else { "stop" };
                 self.log.push(format!("{action}{result}"));
             }
+        }
+        if self.shards.get() == 1 && self.outbox.len() > sent_before {
+            self.relay();
         }
     }
 
@@ -95,7 +106,6 @@ impl Plant {
         };
         let plan = ActionPlan {
             targets: Some(Targets { devices: [id("pump")].into(), shards: self.shards }),
-            refused: Vec::new(),
             has_on_clear: true,
             ttl_ms: 9_000,
             trigger: None,
@@ -223,9 +233,9 @@ fn a_missing_target_raises_an_alarm_at_the_source() {
 #[test]
 fn a_refused_raise_is_not_undone_and_the_next_success_clears_its_alarm() {
     let mut plant = Plant::new(1, "tank pump");
-    plant.raise_with("tank", |raise| {
-        raise.plan.as_mut().expect("a plan").refused.push((id("pump"), "too low".to_owned()));
-    });
+    plant.refusal = Some("too low".to_owned());
+    plant.raise("tank");
+    plant.refusal = None;
     plant.clear("tank");
     assert!(plant.failure("pump").is_some_and(|text| text.contains("too low")));
     plant.raise_with("tank", |raise| raise.command.as_mut().expect("one").limits.depth_max = 0);
@@ -267,4 +277,17 @@ fn a_patch_on_clear_waits_until_a_restored_hub_is_resumed() {
         plant.clear_with("tank", |action| action.desired = Some(object("{on:true}")));
         assert_eq!(plant.log, ["stop", "start"][..expected]);
     }
+}
+
+#[test]
+fn the_model_of_the_watched_device_holds_for_on_clear() {
+    let mut plant = Plant::new(1, "pump");
+    let on_itself = |raise: &mut Raise| raise.plan.as_mut().expect("a plan").targets = None;
+    plant.raise_with("pump", on_itself);
+    plant.clear_with("pump", |action| {
+        on_itself(action);
+        action.refusal = Some("too low".to_owned());
+    });
+    assert_eq!(plant.log, ["start refused"]);
+    assert!(plant.failure("pump").is_some_and(|text| text.contains("too low")));
 }
