@@ -464,7 +464,8 @@ impl Alarm {
     }
 
     fn is_remembered(&self, at: LogTime) -> bool {
-        let ended = self.cleared.as_ref().filter(|_| !self.is_active);
+        let ended =
+            self.cleared.as_ref().filter(|_| !self.is_active && self.pending_clear.is_none());
         let noticed = self.late.map(|late| late.noticed).unwrap_or_default();
         ended.is_none_or(|ended| ended.at.max(noticed).plus_ms(REMEMBERED_MS) > at)
     }

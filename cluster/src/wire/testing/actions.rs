@@ -25,6 +25,7 @@ pub(super) fn control(seed: u64) -> Control {
         holders: [seed / 5].into(),
         more_holders: seed / 7,
         has_acted: true,
+        restored: LogTime::new(seed / 11),
     }
 }
 
@@ -72,6 +73,7 @@ pub(super) fn remote() -> BoxedStrategy<Box<RemoteAction>> {
         sent().prop_map(ActionRequest::Clear),
         Just(ActionRequest::Release),
         Just(ActionRequest::Missing),
+        any::<u64>().prop_map(|at| ActionRequest::Hold(LogTime::new(at))),
     ];
     let parts = (".{0,3}", any::<u64>().prop_map(Etag::new), device_id(), request);
     let remote = parts.prop_map(|(rule, origin, sender, request)| {

@@ -96,6 +96,9 @@ pub struct Control {
     /// A raise has acted since the target last had no holder.
     #[n(5)]
     pub has_acted: bool,
+    /// The time of the last restore. The holders from before it are forgotten.
+    #[n(6)]
+    pub restored: LogTime,
 }
 
 /// The content of a parcel between a source and a target.
@@ -127,6 +130,9 @@ pub enum ActionRequest {
     /// The answer to the source if the target does not exist.
     #[n(3)]
     Missing,
+    /// The source still holds the target after the restore at this time.
+    #[n(4)]
+    Hold(#[n(0)] LogTime),
 }
 
 /// Whether a `Clear` or a `Release` will follow a raise.
@@ -203,6 +209,14 @@ impl Control {
         !self.holders.is_empty() || self.more_holders > 0
     }
 
+    /// A restore can lose the parcel that releases a target. So the target forgets its holders, and the sources hold it again.
+    fn follow_restore(&mut self, at: LogTime) {
+        if self.restored < at {
+            self.holders.clear();
+            (self.more_holders, self.restored) = (0, at);
+        }
+    }
+
     fn hold(&mut self, holder: u64, holding: Holding) {
         if holding == Holding::No || self.holders.contains(&holder) {
             return;
@@ -233,7 +247,7 @@ impl RemoteAction {
     fn action(&self) -> Option<&SentAction> {
         match &self.request {
             ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&**action),
-            ActionRequest::Release | ActionRequest::Missing => None,
+            ActionRequest::Release | ActionRequest::Missing | ActionRequest::Hold(_) => None,
         }
     }
 
@@ -241,7 +255,7 @@ impl RemoteAction {
     pub fn action_mut(&mut self) -> Option<&mut SentAction> {
         match &mut self.request {
             ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&mut **action),
-            ActionRequest::Release | ActionRequest::Missing => None,
+            ActionRequest::Release | ActionRequest::Missing | ActionRequest::Hold(_) => None,
         }
     }
 
@@ -296,7 +310,13 @@ impl RemoteAction {
 
     fn decide(&self, control: &mut Control, subject: &mut Subject<'_>) -> Option<ActionResult> {
         let holder = stable_hash(self.sender.as_str().bytes());
+        control.follow_restore(subject.stream.restore().map(|it| it.at).unwrap_or_default());
         match &self.request {
+            ActionRequest::Hold(restored) => {
+                control.follow_restore(*restored);
+                control.hold(holder, Holding::Begins);
+                None
+            }
             ActionRequest::Raise(action, holding) => {
                 control.hold(holder, *holding);
                 if let Some(obstacle) = action.obstacle(subject) {
@@ -512,7 +532,10 @@ impl Raise {
     /// Runs `onClear`, which `self` carries, on the devices that the raise has acted on and that the rule still names.
     pub(super) fn act_on_clear(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
         let Some(mut pending) = alarm.pending_clear.take() else { return };
-        if self.is_held(subject) {
+        // Other sources may not have renewed their holds yet.
+        let is_renewing =
+            pending.targets.is_some() && subject.stream.restore().is_some_and(Restore::is_held);
+        if is_renewing || self.is_held(subject) {
             pending.is_held = true;
             alarm.pending_clear = Some(pending);
             return;
@@ -582,7 +605,22 @@ impl Subject<'_> {
         }
     }
 
-    /// The same for all alarms of a device that is being deleted.
+    /// Tells the targets which of its alarms have survived the restore at this time.
+    pub(super) fn renew_holds(&mut self, restored: LogTime) {
+        let alarms = self.alarms().into_iter().flat_map(Alarms::values);
+        let held = |it: &Alarm| {
+            Some((it.rule.clone(), it.origin, it.pending_clear.as_ref()?.targets.clone()?))
+        };
+        let holds: Vec<_> = alarms.filter_map(held).collect();
+        for (rule, origin, targets) in holds {
+            let cause = Cause { rule: &rule, origin };
+            for target in &targets.devices {
+                cause.send(target, targets.shards, ActionRequest::Hold(restored), self);
+            }
+        }
+    }
+
+    /// Forgoes `onClear` for all alarms of a device that is being deleted.
     pub(super) fn forgo_all_on_clear(&mut self) {
         let alarms = self.alarms().into_iter().flat_map(Alarms::values);
         let pending: Vec<_> = alarms.filter(|it| it.pending_clear.is_some()).cloned().collect();

@@ -29,6 +29,7 @@ impl FollowRestore {
         device.mailbox.last = CommandSequence::new(floor.lift(device.mailbox.last.get()));
         device.mailbox.held = Some(self.restore.at);
         subject.twin_mut().renumber(floor);
+        subject.renew_holds(self.restore.at);
         withdrawal(subject.twin()).map_or(Ok(()), |step| step.apply(subject))
     }
 }
@@ -37,7 +38,8 @@ impl Operation for FollowRestore {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
-        Facts { twin: self.restore.is_held(), mail: Mail::IfAnyWait, ..Facts::NONE }
+        let is_held = self.restore.is_held();
+        Facts { twin: is_held, alarms: is_held, mail: Mail::IfAnyWait, ..Facts::NONE }
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {

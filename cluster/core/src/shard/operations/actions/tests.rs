@@ -3,12 +3,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::*;
+use crate::alarm::Handling;
 use crate::broker::RelayNumber;
 use crate::command::{Ack, Limits};
 use crate::device::Condition;
 use crate::ids::GenerationId;
 use crate::message::Item;
-use crate::operations::{Create, Decide, Delete, DeviceChange, Verdict};
+use crate::operations::{
+    Create, Decide, Delete, DeviceChange, FollowRestore, HandleAlarm, Verdict,
+};
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
 use crate::shard::{Records, Stream};
@@ -290,4 +293,44 @@ fn the_model_of_the_watched_device_holds_for_on_clear() {
     });
     assert_eq!(plant.log, ["start refused"]);
     assert!(plant.failure("pump").is_some_and(|text| text.contains("too low")));
+}
+
+#[test]
+fn a_target_forgets_a_source_whose_release_a_restore_has_lost() {
+    let mut plant = Plant::new(1, "lost a b pump");
+    for tank in ["lost", "a", "b"] {
+        plant.raise(tank);
+    }
+    // The copy of its shard is newer than that of the pump's.
+    plant.records.remove(&id("lost"));
+    plant.log.clear();
+    for stage in [Stage::Held, Stage::Resumed] {
+        let restore = Restore { at: EARLIEST, stage, discards_until: None };
+        let step = AdvanceRestore { restore, shards: plant.shards, devices: Vec::new() }.into();
+        apply_stream(&mut plant.stream, &step);
+        for device in ["a", "pump", "b"] {
+            plant.apply(device, FollowRestore { restore });
+        }
+        plant.clear("a");
+    }
+    plant.clear("b");
+    assert_eq!(plant.log, ["start skipped", "start"]);
+}
+
+#[test]
+fn a_person_who_clears_an_alarm_starts_no_pump() {
+    let mut plant = Plant::new(1, "tank pump");
+    let clear = |rule: &str| HandleAlarm {
+        rule: rule.to_owned(),
+        by: "ann".to_owned(),
+        handling: Handling::Clear,
+    };
+    plant.raise("tank");
+    plant.apply("tank", clear("full"));
+    assert_eq!(plant.log, ["stop"]);
+    plant.refusal = Some("too fast".to_owned());
+    plant.clear("tank");
+    assert_eq!(plant.log, ["stop", "start refused"]);
+    plant.apply("pump", clear("full:@action"));
+    assert_eq!((plant.failure("pump"), plant.log.len()), (None, 2));
 }
