@@ -23,7 +23,7 @@ pub struct Decision {
     /// The item that led to it, or the next one, if time did.
     pub cause: Offset,
     pub what: Transition,
-    /// Only for rules with targets. `None`: time has caused it, or the sample was lost with a former leader.
+    /// Only for rules with targets. `None`: silence has caused it, or the sample was lost with a former leader.
     pub trigger: Option<Box<Trigger>>,
 }
 

@@ -63,7 +63,7 @@ struct Rare {
     since: Option<LogTime>,
     /// The actions of a late raise, or of a late clear.
     wait: Option<Wait>,
-    /// The sample that has caused them.
+    /// The sample that has caused them. Without them: the last sample while `for` counts.
     trigger: Option<Box<Trigger>>,
     /// The device's own time zone, if the rule's schedule asks for it.
     zone: Option<Box<str>>,
@@ -384,8 +384,34 @@ impl Instance {
         self.change(&version.rule, |condition, states| {
             steps.is_over_budget |= condition.update(states, message, moment).is_err();
         });
+        if self.remembers() && version.rule.has_targets() {
+            self.keep_sample(version, message, moment, steps.offset);
+        }
         if !is_replay {
             self.decide(version, message, moment, was_silent, steps);
+        }
+    }
+
+    /// Keeps the last readings while `for` counts, because its timer decides without a sample.
+    fn keep_sample(
+        &mut self,
+        version: &Version,
+        message: Given<'_>,
+        moment: Moment<'_>,
+        offset: Offset,
+    ) {
+        let Some(sample) = message else { return };
+        if self.rare.as_ref().is_some_and(|rare| rare.wait.is_some()) {
+            return;
+        }
+        if self.states.iter().any(|state| matches!(state, State::Held(Some(_)))) {
+            let readings = version.values(sample);
+            if !readings.is_empty() {
+                self.rare().trigger =
+                    Some(Box::new(Trigger { time: moment.measured, offset, readings }));
+            }
+        } else if let Some(rare) = &mut self.rare {
+            rare.trigger = None;
         }
     }
 
@@ -428,6 +454,7 @@ impl Instance {
     ) {
         let (rule, now) = (&version.rule, moment.received);
         let (when, has_ended) = self.evaluate(rule, message, moment, steps);
+        let had_wait = self.rare.as_ref().is_some_and(|rare| rare.wait.is_some());
         // The hub notices silence and its end by its own clock.
         let late = |is_by_silence: bool| {
             (is_late(moment.measured, now) && !(is_by_silence && was_silent))
@@ -457,9 +484,11 @@ impl Instance {
             (Phase::Escalated | Phase::Deescalated, _) => return,
         };
         let was_raised = self.is_raised();
+        let kept = self.rare.as_ref().and_then(|rare| rare.trigger.clone());
         self.enter(rule, phase, now);
         steps.push(what);
         if rule.needs_plan() && was_raised != self.is_raised() {
+            steps.trigger = kept.filter(|_| !had_wait);
             self.plan(version, message, moment, late(true).is_some(), steps);
         }
     }
@@ -481,10 +510,12 @@ impl Instance {
                 steps.push(Transition::ActOnClear(Arc::clone(rule)));
             }
         }
-        steps.trigger = message.filter(|_| rule.has_targets()).map(|sample| {
-            let readings = version.values(sample);
-            Box::new(Trigger { time: moment.measured, offset: steps.offset, readings })
-        });
+        if let Some(sample) = message.filter(|_| rule.has_targets()) {
+            let (time, readings) = (moment.measured, version.values(sample));
+            if !readings.is_empty() || steps.trigger.is_none() {
+                steps.trigger = Some(Box::new(Trigger { time, offset: steps.offset, readings }));
+            }
+        }
         if let Some(rare) = self.rare.as_mut().filter(|rare| rare.wait.is_some()) {
             rare.trigger.clone_from(&steps.trigger);
         }
