@@ -48,8 +48,8 @@ async fn a_tank_stops_and_starts_a_pump_once_each_across_a_failover() {
     let mut pumps = (0..99).map(|number| id(&format!("pump-{number}")));
     let pump = pumps.find(|pump| shard(&cluster, pump) != home).expect("another shard");
     let document = rule(&pump);
-    let refused = cluster.check_targets("full", &document).await.expect_err("no such device");
-    assert!(refused.to_string().contains("there is no device"), "{refused}");
+    let missing = cluster.target_warnings("full", &document).await.expect("checked");
+    assert!(missing[0].contains("there is no device"), "{missing:?}");
     create(&cluster, &tank).await;
     create(&cluster, &pump).await;
     let defined = cluster.define(Kind::Rule, "full", Condition::Any, document.clone()).await;
@@ -59,6 +59,11 @@ async fn a_tank_stops_and_starts_a_pump_once_each_across_a_failover() {
     assert!(cluster.target_warnings("full", &document).await.expect("checked").is_empty());
     let warnings = cluster.target_warnings("rival", &document).await.expect("checked");
     assert!(warnings[0].starts_with("the rule full also acts on pump-"), "{warnings:?}");
+    for (watched, count) in [(&pump, 1), (&tank, 0)] {
+        let own = format!(r#"{{"devices":"deviceId = '{watched}'","when":"hot","command":"go"}}"#);
+        let own = parse_object(own.as_bytes()).expect("JSON");
+        assert_eq!(cluster.target_warnings("own", &own).await.expect("checked").len(), count);
+    }
 
     let full = send(&cluster, &tank, 93).await;
     let target = cluster.shared.router.target(home);

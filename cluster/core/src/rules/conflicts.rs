@@ -3,11 +3,22 @@
 use crate::definitions::Rule;
 use crate::document::Object;
 use crate::ids::DeviceId;
+use crate::query::Expression;
+use crate::query::fleet::{Attribute, Row};
 
-/// A target of `one` to which both rules send commands, or of which both write the same desired property.
-pub fn contested<'a>(one: &'a Rule, other: &Rule) -> Option<&'a DeviceId> {
+/// Whether both rules send commands, or both write the same desired property.
+pub fn overlap(one: &Rule, other: &Rule) -> bool {
     let is_written = |key: &String| other.patches().any(|patch| patch.contains_key(key));
-    let overlaps = one.commands().next().is_some() && other.commands().next().is_some()
-        || one.patches().flat_map(Object::keys).any(is_written);
-    one.to.iter().find(|target| overlaps && other.to.contains(*target))
+    one.commands().next().is_some() && other.commands().next().is_some()
+        || one.patches().flat_map(Object::keys).any(is_written)
+}
+
+/// Whether the actions of a rule go to a device, as a target or as the watched one. `row` is `None` if it does not exist.
+pub fn acts_on(rule: &Rule, device: &DeviceId, row: Option<Row<'_>>) -> bool {
+    if rule.has_targets() {
+        return rule.to.contains(device);
+    }
+    let devices = Expression::condition(rule.devices.as_deref().unwrap_or_default());
+    let devices: Expression<Attribute> = devices.unwrap_or(Expression::Undefined);
+    row.is_some_and(|row| devices.holds(&row) == Ok(true))
 }

@@ -1,15 +1,19 @@
 //! The targets of rules, as people see them: checks of a new rule, and the causes in a target's log.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use drover_core::change::Refusal;
 use drover_core::definitions::{Kind, Rule};
+use drover_core::device::Device;
 use drover_core::document::Object;
 use drover_core::event::Event;
 use drover_core::ids::DeviceId;
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::operations::ActionRecord;
-use drover_core::rules::conflicts::contested;
+use drover_core::query::fleet::Row;
+use drover_core::rules::conflicts::{acts_on, overlap};
+use drover_core::twin::Twin;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
@@ -18,31 +22,13 @@ use crate::hub::cluster::Cluster;
 use crate::hub::streams::ReadLimits;
 use crate::wire::record;
 
+/// The targets that one search for rivals reads.
+const COMPARED_MAX: usize = 256;
 const CAUSES_AT_ONCE: usize = 16;
 /// A page of a log waits this long for the shards of its sources.
 const CAUSES_WAIT: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Refuses to enable a rule for a new target that does not exist. A rule whose target was deleted can still be edited.
-    pub async fn check_targets(&self, name: &str, document: &Object) -> Result<(), Error> {
-        let Ok(rule) = Rule::parse(document) else { return Ok(()) };
-        let former = self.definition(Kind::Rule, name).ok();
-        let former = former.as_ref().and_then(|it| it.rule());
-        let is_new = |target: &DeviceId| {
-            former.is_none_or(|it| it.versions().all(|(it, _)| !it.to.contains(target)))
-        };
-        let mut new = Vec::new();
-        for (version, _) in rule.versions() {
-            new.extend(version.to.iter().filter(|target| is_new(target)).cloned());
-        }
-        for target in new {
-            if let Some(problem) = self.target_problem(&target).await? {
-                return Err(Error::Invalid { field: "to".to_owned(), problem });
-            }
-        }
-        Ok(())
-    }
-
     /// Names the targets that do not exist, and the enabled rules that can undo the actions of this one.
     pub async fn target_warnings(
         &self,
@@ -50,28 +36,46 @@ impl Cluster {
         document: &Object,
     ) -> Result<Vec<String>, Error> {
         let Ok(rule) = Rule::parse(document) else { return Ok(Vec::new()) };
-        let mut warnings = Vec::new();
-        for target in &rule.to {
-            warnings.extend(self.target_problem(target).await?);
+        let all = self.all_definitions(Kind::Rule);
+        let mut rivals = Vec::new();
+        for other in all.iter().filter(|it| it.name != name) {
+            for (version, _) in other.rule().into_iter().flat_map(Rule::versions) {
+                if overlap(&rule, version) {
+                    rivals.push((other.name.as_str(), version));
+                }
+            }
         }
-        for other in self.all_definitions(Kind::Rule).iter().filter(|it| it.name != name) {
-            let mut versions = other.rule().into_iter().flat_map(Rule::versions);
-            if let Some(target) = versions.find_map(|(version, _)| contested(&rule, version)) {
-                warnings.push(format!(
-                    "the rule {} also acts on {target}, and the later action wins: join the conditions in one rule",
-                    other.name
-                ));
+        // Rules without targets can only meet this one at a device that one of them names.
+        let named: BTreeSet<&DeviceId> = if rule.has_targets() {
+            rule.to.iter().collect()
+        } else {
+            rivals.iter().flat_map(|&(_, rival)| &rival.to).collect()
+        };
+        let (mut warnings, mut warned) = (Vec::new(), BTreeSet::new());
+        for target in named.into_iter().take(COMPARED_MAX) {
+            let found = self.device_with_twin(target).await?;
+            let row = found.as_ref().map(|(device, twin)| Row { device, twin });
+            if row.is_none() && rule.has_targets() {
+                warnings.push(Refusal::not_found(target).to_string());
+            }
+            if !acts_on(&rule, target, row) {
+                continue;
+            }
+            for &(other, rival) in &rivals {
+                if acts_on(rival, target, row) && warned.insert(other) {
+                    warnings.push(format!(
+                        "the rule {other} also acts on {target}, and the later action wins: join the conditions in one rule"
+                    ));
+                }
             }
         }
         Ok(warnings)
     }
 
-    async fn target_problem(&self, target: &DeviceId) -> Result<Option<String>, Error> {
-        match self.device(target).await {
-            Ok(_) => Ok(None),
-            Err(Error::Refused(refusal)) if refusal == Refusal::not_found(target) => {
-                Ok(Some(refusal.to_string()))
-            }
+    async fn device_with_twin(&self, id: &DeviceId) -> Result<Option<(Device, Twin)>, Error> {
+        match self.device(id).await {
+            Ok(device) => Ok(Some((device, self.twin(id).await?))),
+            Err(Error::Refused(refusal)) if refusal == Refusal::not_found(id) => Ok(None),
             Err(error) => Err(error),
         }
     }

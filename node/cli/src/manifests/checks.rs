@@ -9,7 +9,7 @@ use drover_core::document::{Object, Value};
 use drover_core::documents::text;
 use drover_core::ids::{Etag, LogTime};
 use drover_core::json::render_object;
-use drover_proto::admin::{CheckDefinitionsRequest, CodecDraft, TryTypeRequest};
+use drover_proto::admin::{CheckDefinitionsRequest, CheckRuleRequest, CodecDraft, TryTypeRequest};
 use tonic::Code;
 
 use super::plan::{Plan, Step};
@@ -111,6 +111,19 @@ pub(super) async fn ask_hub(client: &Client, steps: &[Step]) -> Result<Vec<Strin
     let answers = steps.iter().zip(checked.into_inner().problems);
     let refused = answers.filter(|(_, problem)| !problem.is_empty());
     Ok(refused.map(|(step, problem)| step.blame(&problem)).collect())
+}
+
+/// Warns of the missing targets and the rivals of changed rules. It follows the changes, so it also finds rivals in the same folder.
+pub(super) async fn targets(client: &Client, steps: &[Step]) -> Vec<String> {
+    let acts = |rule: &&Object| rule.contains_key("command") || rule.contains_key("desired");
+    let mut warnings = Vec::new();
+    for step in steps.iter().filter(|step| step.id.0 == Kind::Rule) {
+        let Some(document) = step.after.as_ref().filter(acts).map(render_object) else { continue };
+        let request = CheckRuleRequest { name: step.id.1.clone(), document };
+        let checked = client.call(request).await.unwrap_or_default();
+        warnings.extend(checked.warnings.iter().map(|warning| step.blame(warning)));
+    }
+    warnings
 }
 
 /// Lets the hub compile the changed codecs and types, and run their examples. Returns the problems.

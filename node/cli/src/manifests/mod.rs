@@ -108,6 +108,7 @@ pub(crate) async fn apply(arguments: Compare) -> Result<(), Failure> {
         // A closed output must not end the work halfway.
         out.either(&step.json(), &text).ok();
     }
+    warn(&checks::targets(&client, &steps).await);
     match out.form() {
         Form::People => out.line(&format!("{} changed, {unchanged} unchanged", steps.len())),
         Form::Json => Ok(()),

@@ -42,11 +42,7 @@ impl Writer {
             Kind::Job => self.cluster.prepare_job(document)?,
             Kind::Campaign => self.cluster.prepare_campaign(self.with_url(document)?)?,
             Kind::Route => self.cluster.check_contact(&document).map(|()| document)?,
-            Kind::Rule => {
-                check_rule(&document)?;
-                self.cluster.check_targets(name, &document).await?;
-                document
-            }
+            Kind::Rule => check_rule(&document).map(|()| document)?,
             Kind::DeviceType => check_type(caller, &document).map(|()| document)?,
             Kind::Codec
             | Kind::DeletedRoute
