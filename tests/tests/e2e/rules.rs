@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use drover_chaos::http::metric;
 use drover_proto::admin::CommandState;
 use drover_tests::clients::Device;
 use drover_tests::needs;
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::Running;
-use drover_tests::until;
+use drover_tests::{until, until_ok};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -290,5 +290,48 @@ async fn a_clock_that_jumps_raises_no_alarm_and_a_trace_has_the_right_delay() ->
         run(&nodes, 0, &format!("messages trace {shard}/{}", all[0]["causeOffset"])).await?;
     let within_ms = trace[0]["readers"][0]["withinMs"].as_u64();
     assert!(within_ms.is_some_and(|ms| ms < 60_000), "{trace:?}");
+    Ok(())
+}
+
+#[needs("time")]
+#[tokio::test]
+async fn a_tank_stops_and_starts_a_pump_once_each_when_a_leader_is_killed() -> Result<()> {
+    let mut nodes = Nodes::start(3).await?;
+    let admin = nodes.admin(0)?;
+    let (tank_key, pump_key) =
+        (admin.create_device("tank").await?, admin.create_device("pump").await?);
+    let put = r#"rules put full --when level>90 --until level<70 --to pump --command "stop" --on-clear-command "start" --enable"#;
+    nodes.drover(0, &put.split(' ').collect::<Vec<_>>()).await?;
+    let mut tank = Device::connect(nodes.mqtt(0), "tank", &tank_key).await?;
+    // The rule begins within moments.
+    while run(&nodes, 0, "alarms list").await?.is_empty() {
+        tank.send(r#"{"level": 93}"#).await?;
+    }
+    let leader = admin.status().await?.nodes.iter().position(|node| node.leaders > 0);
+    let leader = leader.context("a node leads")?;
+    nodes.kill(leader)?;
+    let other = (leader + 1) % 3;
+    let mut pump = until_ok("the pump is connected", async || {
+        let mut pump = Device::connect(nodes.mqtt(other), "pump", &pump_key).await?;
+        pump.subscribe_commands(1).await?;
+        anyhow::Ok(pump)
+    })
+    .await;
+    let stop = pump.command().await?;
+    assert_eq!(stop.text(), r#""stop""#);
+    pump.complete(&stop).await?;
+    until_ok("the tank has reported", async || {
+        let mut tank = Device::connect(nodes.mqtt(other), "tank", &tank_key).await?;
+        tank.send(r#"{"level": 60}"#).await
+    })
+    .await;
+    assert_eq!(pump.command().await?.text(), r#""start""#);
+
+    let log = nodes.drover(other, &["devices", "log", "pump"]).await?;
+    let actions: Vec<_> = log.lines().filter(|line| line.contains("ruleAction")).collect();
+    assert_eq!(actions.len(), 2, "{log}");
+    for (action, on) in actions.into_iter().zip(["raise", "clear"]) {
+        assert!([on, "done", "tank", "level"].iter().all(|word| action.contains(word)), "{action}");
+    }
     Ok(())
 }
