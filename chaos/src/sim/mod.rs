@@ -8,6 +8,7 @@
 //! A seed always gives the same run, event by event. Static variables of some libraries would carry over from one run to the
 //! next, so [`seeds`] starts a process for each seed.
 
+mod actions;
 mod batches;
 mod broker;
 mod clock;

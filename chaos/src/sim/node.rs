@@ -28,7 +28,6 @@ use futures::future::join4;
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::broker;
 use super::clock::WallClock;
 use super::history::{History, Phase, erased_device};
 use super::network::{Directory, SimulatedNetwork, address, serve_devices};
@@ -37,6 +36,7 @@ use super::plan::{Plan, REPLICATION_FACTOR, stream};
 use super::sockets::{self, DEVICE_KEY, HUB};
 use super::workload::Workload;
 use super::workload::content::{rule, tags};
+use super::{actions, broker};
 use crate::promises::Violation;
 use crate::rollouts;
 
@@ -251,6 +251,17 @@ impl Machine {
         {
             self.history.note(format_args!("the broker has no identities: {error}"));
             sleep(POLL).await;
+        }
+        if self.plan.has_actions() {
+            let target = actions::target(&self.plan, &self.devices[0]);
+            self.create_device(cluster, &target).await;
+            let rule = actions::rule(&self.devices[0], &target);
+            while let Err(error) =
+                cluster.define(Kind::Rule, actions::RULE, Condition::Any, rule.clone()).await
+            {
+                self.history.note(format_args!("the second rule is not defined: {error}"));
+                sleep(POLL).await;
+            }
         }
         for device in self.devices.iter() {
             self.create_device(cluster, device).await;

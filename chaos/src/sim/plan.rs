@@ -174,6 +174,11 @@ impl Plan {
         self.seed % 4 == 3
     }
 
+    /// Whether a rule acts on another device. Seeds that are known for another finding keep their workload.
+    pub fn has_actions(&self) -> bool {
+        self.seed % 4 == 1 && ![1, 5, 21, 49].contains(&self.seed)
+    }
+
     /// Whether a device is erased, and all copies of some files are damaged. An erasure suspends the check of spills, so only every second seed has one.
     pub fn loses_history(&self) -> bool {
         self.seed.is_multiple_of(2)

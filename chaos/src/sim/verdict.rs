@@ -27,7 +27,7 @@ use super::observe::{self, Observer};
 use super::plan::Plan;
 use super::sockets::speaks_mqtt;
 use super::workload::content::is_high;
-use super::{batches, panics, samples};
+use super::{actions, batches, panics, samples};
 use crate::history::{DeviceHistory, GUEST, StoredCopy, Transmission};
 use crate::promises::Violation;
 use crate::promises::linearizable::{Judgement, Timed, check};
@@ -89,6 +89,9 @@ pub(super) fn judge(mut evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
     problems.extend(check_epochs(&streams));
     problems.extend(check_times(history, &streams, simulated_ms));
     problems.extend(check_rules(plan, history, machines, &streams));
+    if plan.has_actions() {
+        problems.extend(actions::check(plan, &devices[0], &streams));
+    }
     problems.extend(check_rollouts(history, &streams));
     if plan.wrong_clock.is_some() {
         history.counts.faults.clocks_set += simulated_ms / SET_EVERY.as_millis() as u64;
@@ -309,7 +312,7 @@ fn rule_item(stored: &StoredMessage) -> Option<p9_rules::Item> {
         return None;
     };
     let is_raised = step == Step::Raised;
-    let is_step = is_raised || step == Step::Cleared;
+    let is_step = (is_raised || step == Step::Cleared) && !alarm.rule.starts_with(actions::RULE);
     let cause = alarm.cause.get();
     is_step.then_some(p9_rules::Item::Alarm { device, cause, is_raised })
 }

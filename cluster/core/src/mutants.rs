@@ -51,6 +51,8 @@ named! {
         ResumeAtEnd = "resume-at-end",
         /// The home of a topic appends a parcel again that it has already received.
         RelayedTwice = "relayed-twice",
+        /// The shard of a target carries out a rule's action again that it has already received (P9).
+        ActionTwice = "action-twice",
         /// A retained message is not replaced by a newer one.
         RetainedStays = "retained-stays",
         /// The will of a session of the broker is published twice.

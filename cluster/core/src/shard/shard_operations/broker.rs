@@ -33,7 +33,12 @@ impl ShardOperation for Relay {
     ) -> Result<(), Refusal> {
         let relays = stream.relays();
         for (number, parcel) in &self.parcels {
-            if !relays.has_received(self.from, *number) || is_planted(Mutation::RelayedTwice) {
+            let mistake = if parcel.action.is_some() {
+                Mutation::ActionTwice
+            } else {
+                Mutation::RelayedTwice
+            };
+            if !relays.has_received(self.from, *number) || is_planted(mistake) {
                 relays.received.insert(self.from, *number);
                 transaction.follows.push((parcel.key.clone(), parcel.clone().into()));
             }
