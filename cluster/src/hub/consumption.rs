@@ -123,7 +123,7 @@ impl Cluster {
             all.extend(self.stretches(device, name, later, DAY_MS).await?.first().copied());
         }
         let is_doubtful =
-            |it: &Stretch| it.is_doubtful() && it.last_at >= start && it.first_at < end;
+            |it: &Stretch| it.is_estimate() && it.last_at >= start && it.first_at < end;
         for every_ms in [HOUR_MS, QUARTER_MS] {
             let is_wanted =
                 |it: &Stretch| it.is_split(edges) || every_ms == HOUR_MS && is_doubtful(it);
@@ -136,7 +136,7 @@ impl Cluster {
         // The newest are the likeliest to have their messages still.
         let mut doubtful = all.clone();
         doubtful.retain(is_doubtful);
-        doubtful.sort_by_key(|it| Reverse((it.is_estimate(), it.first_at)));
+        doubtful.sort_by_key(|it| Reverse((it.has_reset(), it.first_at)));
         doubtful.truncate(INSPECTED_MAX);
         for stretch in doubtful {
             let times = stretch.first_at..stretch.last_at.plus_ms(1);

@@ -25,15 +25,23 @@ pub struct Stretch {
 pub struct Bar {
     /// `None`: the device has no number in the bar.
     pub increase: Option<f64>,
-    /// How often the counter fell.
+    /// How often the counter was reset.
     pub resets: u32,
-    /// A reading is missing at an edge of the bar, or a part of the increase is an estimate.
+    /// A reading is missing at an edge of the bar, a part of the increase is an estimate, or the counter has run backwards.
     pub is_incomplete: bool,
 }
 
-/// The increase from one reading to the next. A counter that fell has counted up from zero.
+/// A reset is a fall below half. A smaller fall is a correction, such as the noise of a sensor.
+///
+/// If this is false for the greatest and the least of some readings, it is false for each pair of them. Their steps then add up to
+/// the last minus the first, so no reset can hide in a rollup.
+fn is_reset(earlier: f64, later: f64) -> bool {
+    earlier > 0.0 && later < earlier / 2.0
+}
+
+/// The increase from one reading to the next. After a reset, the counter has counted up from zero.
 fn step(earlier: f64, later: f64) -> f64 {
-    if later < earlier { later.max(0.0) } else { later - earlier }
+    if is_reset(earlier, later) { later.max(0.0) } else { later - earlier }
 }
 
 impl Stretch {
@@ -63,19 +71,14 @@ impl Stretch {
         Some(Self { first_at, last_at, count, first, last, least, greatest, is_guessed })
     }
 
-    fn has_reset(&self) -> bool {
-        self.least < self.first || self.last < self.greatest
+    /// Whether its first or last reading shows a reset.
+    pub fn has_reset(&self) -> bool {
+        is_reset(self.first, self.least) || is_reset(self.greatest, self.last)
     }
 
     /// Whether only its single readings can tell its increase.
     pub fn is_estimate(&self) -> bool {
-        self.is_guessed || self.count > 2 && self.has_reset()
-    }
-
-    /// Whether it is an estimate or may hide a reset. A counter that has doubled can have restarted and passed its old value.
-    pub fn is_doubtful(&self) -> bool {
-        let has_doubled = self.last > self.first && self.last >= 2.0 * self.first;
-        self.is_estimate() || self.count > 2 && has_doubled
+        self.is_guessed || self.count > 2 && is_reset(self.greatest, self.least)
     }
 
     /// Whether its readings are in more than one bar.
@@ -134,7 +137,7 @@ pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: u64) -> Vec<Bar>
         bars[first].resets += u32::from(stretch.has_reset());
         if let Some(next) = stretches.get(place + 1) {
             *bars[last].increase.get_or_insert(0.0) += step(stretch.last, next.first);
-            bars[last].resets += u32::from(next.first < stretch.last);
+            bars[last].resets += u32::from(is_reset(stretch.last, next.first));
         }
     }
     for (place, edge) in edges.iter().enumerate() {
@@ -145,9 +148,8 @@ pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: u64) -> Vec<Bar>
         }
     }
     let inner = bars.into_iter().take(edges.len()).skip(1);
-    inner
-        .map(|bar| Bar { is_incomplete: bar.is_incomplete || bar.increase.is_none(), ..bar })
-        .collect()
+    let is_suspect = |bar: &Bar| bar.increase.is_none_or(|increase| increase < 0.0);
+    inner.map(|bar| Bar { is_incomplete: bar.is_incomplete || is_suspect(&bar), ..bar }).collect()
 }
 
 #[cfg(test)]
@@ -194,6 +196,17 @@ mod tests {
         assert_eq!(shown(&split, &[0, 4, 10]), [(Some(4.0), 0, true), (Some(6.0), 0, true)]);
     }
 
+    #[test]
+    fn a_small_fall_is_no_reset_and_a_rollup_that_may_hide_one_says_so() {
+        let noisy = [(0, 100.0), (2, 105.0), (4, 104.0), (6, 108.0), (10, 110.0)];
+        for every_ms in [1, 10] {
+            assert_eq!(shown(&summarized(&noisy, every_ms), &[0, 10]), [(Some(10.0), 0, false)]);
+        }
+        let hidden = [(0, 1.0), (2, 8.0), (4, 2.0), (6, 9.0), (10, 9.0)];
+        assert_eq!(shown(&summarized(&hidden, 1), &[0, 10]), [(Some(16.0), 1, false)]);
+        assert_eq!(shown(&summarized(&hidden, 10), &[0, 10]), [(Some(8.0), 0, true)]);
+    }
+
     proptest! {
         #[test]
         fn hours_add_up_to_days_and_days_to_the_month_as_single_steps_do(
@@ -203,7 +216,7 @@ mod tests {
             let (mut samples, mut at, mut value) = (Vec::new(), 0, 500.0);
             for (pause, increase, dice) in steps {
                 at += if dice == 1 { pause * 20 } else { pause / 8 + 1 };
-                value = if dice == 0 { 0.0 } else { value + f64::from(increase) };
+                value = if dice == 0 { f64::from(increase) } else { value + f64::from(increase) - 1.0 };
                 samples.push((at, value));
             }
             for length in [10, 240, 7_200] {
@@ -212,11 +225,11 @@ mod tests {
                 let mut singles = summarized(&samples, 1);
                 singles.retain(|one| hours.iter().any(|hour| {
                     (hour.first_at..=hour.last_at).contains(&one.first_at)
-                        && (hour.is_doubtful() || hour.is_split(&edges) || hour.least <= 0.0)
+                        && (hour.is_estimate() || hour.is_split(&edges))
                 }));
                 for (bar, edge) in bars(&refined(&hours, &singles), &edges, 10).iter().zip(edges.windows(2)) {
                     let own = samples.windows(2).filter(|pair| (edge[0].get()..edge[1].get()).contains(&pair[0].0));
-                    let naive: f64 = own.map(|pair| if pair[1].1 < pair[0].1 { pair[1].1 } else { pair[1].1 - pair[0].1 }).sum();
+                    let naive: f64 = own.map(|pair| step(pair[0].1, pair[1].1)).sum();
                     prop_assert!((bar.increase.unwrap_or(0.0) - naive).abs() < 1e-9, "{:?} is not {}", bar, naive);
                 }
             }
