@@ -72,7 +72,11 @@ impl From<Error> for DataFusionError {
 
 impl From<tonic::Status> for Error {
     fn from(status: tonic::Status) -> Self {
-        let code = if status.code() == tonic::Code::Unavailable { UNAVAILABLE } else { INTERNAL };
+        let code = match status.code() {
+            tonic::Code::Unavailable => UNAVAILABLE,
+            tonic::Code::InvalidArgument => INVALID_PARAMETER,
+            _ => INTERNAL,
+        };
         Self::new(code, status.message())
     }
 }

@@ -36,6 +36,20 @@ pub enum Per {
     Month,
 }
 
+impl Per {
+    pub fn named(name: &str) -> Result<Self, Error> {
+        match name {
+            "hour" => Ok(Self::Hour),
+            "day" => Ok(Self::Day),
+            "month" => Ok(Self::Month),
+            _ => {
+                let (field, problem) = ("per".to_owned(), "use hour, day or month".to_owned());
+                Err(Error::Invalid { field, problem })
+            }
+        }
+    }
+}
+
 /// The whole hours, days or months of a zone that cover a period.
 #[derive(Debug, Clone)]
 pub struct Calendar {

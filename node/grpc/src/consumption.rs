@@ -30,12 +30,7 @@ pub(super) async fn summarize(
     request: SummarizeConsumptionRequest,
 ) -> Result<SummarizeConsumptionResponse, Status> {
     let times = times(request.from, request.until).map_err(status::of)?;
-    let per = match request.per.as_str() {
-        "hour" => Per::Hour,
-        "day" => Per::Day,
-        "month" => Per::Month,
-        _ => return Err(status::of(Invalid::new("per", "use hour, day or month"))),
-    };
+    let per = Per::named(&request.per).map_err(status::of)?;
     let zone = if request.zone.is_empty() { "UTC" } else { request.zone.as_str() };
     let calendar = &Calendar::new(per, zone, &times).map_err(status::of)?;
     let name = &listed_name("name", &request.name)?;

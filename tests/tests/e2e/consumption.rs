@@ -68,8 +68,18 @@ async fn grpc_the_command_line_and_sql_agree_and_days_add_up_to_the_month() -> R
 
     let guide = std::fs::read_to_string(programs::checkout().join("docs/guides/consumption.md"))?;
     let recipe = guide.split_once("```sql\n").and_then(|(_, rest)| rest.split_once(';'));
-    let rows = nodes.drover(0, &["sql", recipe.context("a recipe")?.0, "--csv"]).await?;
-    let sums = rows.lines().skip(1).filter_map(|row| row.rsplit(',').next()?.parse::<f64>().ok());
-    assert_eq!(sums.take(5).collect::<Vec<_>>(), days.into_iter().flatten().collect::<Vec<_>>());
+    let period = "'2020-03-27 23:00+00', '2020-03-30 22:00+00'";
+    let recipe = recipe.context("a recipe")?.0.replace("now() - interval '30 days', now()", period);
+    let rows = nodes.drover(0, &["sql", &recipe, "--csv"]).await?;
+    let sums = rows.lines().skip(1).map(|row| row.rsplit(',').next()?.parse::<f64>().ok());
+    assert_eq!(sums.collect::<Vec<_>>(), days);
+    let hours = format!(
+        "SELECT sum(increase), sum(resets) FROM consumption('kwh', 'hour', 'Asia/Kolkata', {period}) \
+         WHERE device = 'a'"
+    );
+    assert_eq!(nodes.drover(0, &["sql", &hours, "--csv"]).await?.lines().last(), Some("284,1"));
+    let weeks = "SELECT * FROM consumption('kwh', 'week', 'UTC', now() - interval '7 days', now())";
+    let error = nodes.drover(0, &["sql", weeks]).await.expect_err("no weeks").to_string();
+    assert!(error.contains("use hour, day or month"), "{error}");
     Ok(())
 }

@@ -5,6 +5,7 @@ use datafusion::common::{Column, TableReference};
 use datafusion::datasource::provider_as_source;
 use datafusion::functions::core::expr_fn::coalesce;
 use datafusion::logical_expr::{Expr, JoinType, LogicalPlanBuilder, Operator};
+use drover_proto::engine::{self, ConsumptionRead};
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
 use super::comparison::plain_list;
@@ -16,9 +17,11 @@ use super::size::check_chain;
 use super::typed::{Order, Typed};
 use super::{Binder, SEE_GUIDE, call, names, unsupported};
 use crate::catalog::SCHEMA;
-use crate::error::{self, Error, Result, SYNTAX, TOO_COMPLEX, UNKNOWN_COLUMN};
+use crate::error::{
+    self, Error, INTERNAL, INVALID_PARAMETER, Result, SYNTAX, TOO_COMPLEX, UNKNOWN_COLUMN,
+};
 use crate::functions::{self, Direction, Kind};
-use crate::tables::Source;
+use crate::tables::{Source, consumption};
 use crate::values::{Datum, Type};
 
 /// Tables of one statement. A query of `WITH` counts for each use, with the tables that it reads.
@@ -311,6 +314,10 @@ impl Binder<'_> {
             return Ok(Output::new(joined(listing.relation), listing.columns));
         }
         let arguments = self.expressions(function.arguments.iter().copied())?;
+        if name == consumption::NAME && !function.has_ordinality {
+            let bars = self.consumption(arguments)?;
+            return Ok(Output::new(joined(bars.relation), bars.columns));
+        }
         let (instance, arguments) = self.resolve_known(name, arguments)?;
         if instance.function.kind == Kind::Scalar {
             let mut value = self.apply(instance, arguments)?;
@@ -356,6 +363,43 @@ impl Binder<'_> {
         let input =
             self.attach(input.unwrap_or_else(Relation::unit), lists.iter().map(|(_, list)| list));
         Ok(Output::new(Node::Unnest(input, lists).into(), columns))
+    }
+
+    fn consumption(&mut self, arguments: Vec<Typed>) -> Result<Output> {
+        let wrong = || {
+            let text = "write consumption(name, per, zone, since, until) with constants or parameters, \
+                such as consumption('kwh', 'day', 'Europe/Berlin', now() - interval '7 days', now())";
+            Error::new(INVALID_PARAMETER, text)
+        };
+        let types = [Type::Text, Type::Text, Type::Text, Type::Timestamptz, Type::Timestamptz];
+        if arguments.len() != types.len() {
+            return Err(wrong());
+        }
+        let mut values = Vec::new();
+        for (argument, of) in arguments.into_iter().zip(types) {
+            values.push(self.coerce(argument, of, consumption::NAME)?.constant.unwrap_or_default());
+        }
+        let ms = |microseconds: &i64| u64::try_from(microseconds / 1_000).unwrap_or(0);
+        let read = match &values[..] {
+            [
+                Datum::Text(name),
+                Datum::Text(per),
+                Datum::Text(zone),
+                Datum::Int(since),
+                Datum::Int(until),
+            ] => ConsumptionRead {
+                devices: None,
+                name: name.clone(),
+                per: per.clone(),
+                zone: zone.clone(),
+                times: Some(engine::Range { start: ms(since), end: ms(until) }),
+            },
+            _ if self.has_values => return Err(wrong()),
+            // The statement is only described.
+            _ => ConsumptionRead::default(),
+        };
+        let source = consumption::source(self.tables, read);
+        self.scan(consumption::NAME, source.ok_or_else(|| Error::new(INTERNAL, "no tables"))?)
     }
 
     /// A column for the items of an array, and the list that fills it.

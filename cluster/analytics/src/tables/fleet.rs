@@ -77,7 +77,7 @@ impl Fleet {
     }
 
     /// The statement of the fleet query. It names the columns by their number.
-    fn query(self, columns: &[Column], devices: Option<&BTreeSet<DeviceId>>) -> String {
+    pub(super) fn query(self, columns: &[Column], devices: Option<&BTreeSet<DeviceId>>) -> String {
         let attributes = columns.iter().zip(0..).filter_map(|((_, _, attribute), number)| {
             attribute.name().map(|name| format!(", {name} AS c{number}"))
         });

@@ -4,6 +4,7 @@ mod audit;
 mod batch;
 mod bounds;
 mod columnar;
+pub(crate) mod consumption;
 mod device_numbers;
 mod fleet;
 mod items;

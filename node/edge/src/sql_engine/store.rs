@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drover_base::config;
 use drover_cluster::features::audit::ReadAudit;
+use drover_cluster::hub::consumption::{Calendar, Per};
 use drover_cluster::hub::erasure::Former;
 use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::hub::summaries::ReadSummary;
@@ -12,10 +13,11 @@ use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardCount, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::query::Found;
+use drover_core::query::{Found, Path};
 use drover_proto::engine::{
-    self, Activity, Empty, FleetPage, FleetRead, FleetRow, ItemsRead, Offsets, Page, Period,
-    Projection, SealedPart, Settings, SummaryAnswer, SummaryRead, store_server,
+    self, Activity, ConsumptionPage, ConsumptionRead, ConsumptionRow, Empty, FleetPage, FleetRead,
+    FleetRow, ItemsRead, Offsets, Page, Period, Projection, SealedPart, Settings, SummaryAnswer,
+    SummaryRead, store_server,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
@@ -24,6 +26,7 @@ use tonic::{Request, Response, Status};
 const ITEMS_MAX: u32 = 4_096;
 const HISTORY_ITEMS_MAX: u32 = 1_000;
 const DEVICES_MAX: u32 = 500;
+const METERS_MAX: u32 = 8;
 const BYTES_MAX: u32 = 512 * 1024;
 /// A shard without a leader is retried for about ten seconds, which is enough for several elections.
 const ATTEMPTS: u32 = 50;
@@ -157,6 +160,37 @@ impl store_server::Store for Store {
         let page = retrying(|| self.cluster.audit_log_of(shard, read.clone())).await?;
         let appended = self.cluster.appended_here();
         Ok(Response::new(SummaryAnswer { page: record::encode(&page), appended }))
+    }
+
+    async fn read_consumption(&self, request: Request<ConsumptionRead>) -> Reply<ConsumptionPage> {
+        let ConsumptionRead { devices, name, per, zone, times } = request.into_inner();
+        Path::parse(&name).map_err(|wrong| Status::invalid_argument(format!("name: {wrong}")))?;
+        let times = range(times, LogTime::new);
+        let calendar = Per::named(&per).and_then(|per| Calendar::new(per, &zone, &times));
+        let calendar = calendar.map_err(|wrong| Status::invalid_argument(wrong.to_string()))?;
+        let FleetRead { shard, query, after } = devices.unwrap_or_default();
+        let (shard, after) = (self.shard(shard)?, after.as_deref().map(device_id).transpose()?);
+        let page =
+            retrying(|| self.cluster.query_shard(&query, shard, after.clone(), METERS_MAX)).await?;
+        let mut rows = Vec::new();
+        for Found { device, .. } in page.rows {
+            let bars = retrying(|| self.cluster.consumption(&device, &name, &calendar)).await?;
+            if bars.iter().all(|bar| bar.increase.is_none()) {
+                continue;
+            }
+            for (bar, edges) in bars.iter().zip(calendar.edges().windows(2)) {
+                rows.push(ConsumptionRow {
+                    device: device.as_str().to_owned(),
+                    start: edges[0].get(),
+                    end: edges[1].get(),
+                    increase: bar.increase,
+                    resets: bar.resets,
+                    is_incomplete: bar.is_incomplete,
+                });
+            }
+        }
+        let next = page.next.map(|next| next.as_str().to_owned());
+        Ok(Response::new(ConsumptionPage { rows, next, appended: self.cluster.appended_here() }))
     }
 
     async fn read_fleet(&self, request: Request<FleetRead>) -> Reply<FleetPage> {
