@@ -16,7 +16,8 @@ const WRONG: &str = r#"{"speed":-5000}"#;
 async fn with_a_pump() -> Result<(Nodes, broker::Connect)> {
     let nodes = Nodes::start(1).await?;
     let speed = json!({"type": "integer", "minimum": 10, "maximum": 600});
-    let kind = json!({"desired": {"speed": speed}, "commands": {"run": {"input": speed}}});
+    let readings = json!({"bar": {"unit": "bar", "maximum": 10, "formula": "ma / 2"}, "ma": {}});
+    let kind = json!({"readings": readings, "desired": {"speed": speed}, "commands": {"run": {"input": speed}}});
     nodes.drover(0, &["types", "put", "pump", &kind.to_string()]).await?;
     let login = broker::create_device(&nodes, "p", "pump").await?;
     Ok((nodes, login))
@@ -34,6 +35,11 @@ async fn every_api_refuses_a_value_below_the_minimum() -> Result<()> {
         let error = nodes.drover(0, arguments).await.expect_err(LIMIT).to_string();
         assert!(error.contains(LIMIT), "{error}");
     }
+
+    let described =
+        "SELECT device_type, unit, maximum, formula FROM type_readings WHERE name = 'bar'";
+    let rows = nodes.drover(0, &["sql", described, "--csv"]).await?;
+    assert_eq!(rows.lines().skip(1).collect::<Vec<_>>(), ["pump,bar,10,ma / 2"]);
 
     let mut https = Https::connect(nodes.https(0), &nodes.tls()?).await?;
     https.token = Some(nodes.admin(0)?.token().context("a token")?.to_owned());

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 const TABLES: &str =
-    "alarms commands devices events latest messages modules readings readings_hourly";
+    "alarms commands devices events latest messages modules readings readings_hourly type_readings";
 
 async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
     let listed = nodes.admin(0)?.cluster.clone().list_policies(ListPoliciesRequest {}).await?;

@@ -26,7 +26,7 @@ const FIRST_TABLE: u32 = 16_400;
 const FIRST_VIEW: u32 = 12_000;
 const FIRST_FUNCTION: u32 = 8_000;
 
-const COMMENTS: [(&str, &str); 10] = [
+const COMMENTS: [(&str, &str); 11] = [
     ("alarms", "A row for each time that a rule has raised an alarm"),
     (
         "audit",
@@ -43,6 +43,7 @@ const COMMENTS: [(&str, &str); 10] = [
         "readings_hourly",
         "A row for each device, name and hour, with the statistics of its readings",
     ),
+    ("type_readings", "A row for each reading that a device type describes"),
 ];
 
 #[derive(Debug)]

@@ -11,6 +11,7 @@ mod items;
 mod scan;
 mod summaries;
 mod throttle;
+mod type_readings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,7 +50,7 @@ use crate::values::Type;
 /// A batch ends with the item that brings it to this. A page can have a reading for every two of its bytes, each with a long name.
 const BATCH_ROWS: usize = 16 * 1024;
 
-const TABLES: [(&str, Content); 10] = [
+const TABLES: [(&str, Content); 11] = [
     ("devices", Content::Fleet(Fleet::Devices)),
     ("modules", Content::Fleet(Fleet::Modules)),
     ("messages", Content::Items(Items::Messages)),
@@ -59,6 +60,7 @@ const TABLES: [(&str, Content); 10] = [
     ("readings_hourly", Content::Summary(Summary::Hours)),
     ("latest", Content::Summary(Summary::Latest)),
     ("alarms", Content::Summary(Summary::Alarms)),
+    ("type_readings", Content::TypeReadings),
     ("audit", Content::Audit),
 ];
 
@@ -74,6 +76,7 @@ pub(crate) fn all(store: &Store, quota: &CpuQuota) -> Box<Tables> {
             Content::Fleet(fleet) => describe(&fleet.columns()),
             Content::Items(items) => describe(items.columns()),
             Content::Summary(summary) => describe(summaries::columns(summary)),
+            Content::TypeReadings => describe(&type_readings::COLUMNS),
             Content::Audit => describe(&audit::COLUMNS),
         };
         let (store, quota) = (store.clone(), quota.clone());
@@ -109,6 +112,7 @@ enum Content {
     Fleet(Fleet),
     Items(Items),
     Summary(Summary),
+    TypeReadings,
     Audit,
 }
 
@@ -138,7 +142,9 @@ impl Table {
             }),
         }
         let part = |(shard, devices)| self.part(wanted, bounds, shard, devices);
-        shards_of.into_iter().map(part).collect()
+        // Types belong to no shard, so one part has them all.
+        let count = if matches!(self.content, Content::TypeReadings) { 1 } else { usize::MAX };
+        shards_of.into_iter().take(count).map(part).collect()
     }
 
     fn part(
@@ -189,6 +195,9 @@ impl Table {
                     numbered,
                 })
             }
+            Content::TypeReadings => {
+                Arc::new(type_readings::Part::new(store, picked(&type_readings::COLUMNS, wanted)))
+            }
             Content::Audit => {
                 Arc::new(audit::Part::new(store, shard, picked(&audit::COLUMNS, wanted), bounds))
             }
@@ -221,9 +230,9 @@ impl TableProvider for Table {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
-        // The fleet query selects modules by their owner.
-        let is_fleet = matches!(self.content, Content::Fleet(_));
-        Ok(pushdown(filters, if is_fleet { &[] } else { &["device", "name"] }))
+        // The fleet query selects modules by their owner, and types are read whole.
+        let is_inexact = matches!(self.content, Content::Fleet(_) | Content::TypeReadings);
+        Ok(pushdown(filters, if is_inexact { &[] } else { &["device", "name"] }))
     }
 
     async fn scan(

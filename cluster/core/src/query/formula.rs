@@ -94,6 +94,12 @@ impl Formulas {
         self.written.iter().map(|formula| formula.name.as_str())
     }
 
+    /// The formula of a reading, by its name as [`written`] gives it.
+    pub fn text_of(&self, reading: &str) -> Option<&str> {
+        let found = self.written.iter().find(|it| Segment::written(&it.name) == reading);
+        found.map(|formula| formula.text.as_str())
+    }
+
     /// What an asset reads from its inputs. Each pair of an input and a reading occurs once.
     pub fn needs(&self) -> &[Need] {
         &self.needs

@@ -11,13 +11,15 @@ use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::hub::summaries::ReadSummary;
 use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
+use drover_core::definitions::Kind;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardCount, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::{Found, Path};
+use drover_core::readings::number;
 use drover_proto::engine::{
     self, Activity, ConsumptionPage, ConsumptionRead, ConsumptionRow, Empty, FleetPage, FleetRead,
     FleetRow, ItemsRead, Offsets, Page, Period, Projection, SealedPart, Settings, SummaryAnswer,
-    SummaryRead, store_server,
+    SummaryRead, TypeReading, TypesPage, TypesRead, store_server,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
@@ -26,6 +28,7 @@ use tonic::{Request, Response, Status};
 const ITEMS_MAX: u32 = 4_096;
 const HISTORY_ITEMS_MAX: u32 = 1_000;
 const DEVICES_MAX: u32 = 500;
+const TYPES_MAX: u32 = 4;
 const METERS_MAX: u32 = 8;
 const BYTES_MAX: u32 = 512 * 1024;
 /// A shard without a leader is retried for about ten seconds, which is enough for several elections.
@@ -160,6 +163,27 @@ impl store_server::Store for Store {
         let page = retrying(|| self.cluster.audit_log_of(shard, read.clone())).await?;
         let appended = self.cluster.appended_here();
         Ok(Response::new(SummaryAnswer { page: record::encode(&page), appended }))
+    }
+
+    async fn read_types(&self, request: Request<TypesRead>) -> Reply<TypesPage> {
+        let after = request.into_inner().after;
+        let types = self.cluster.definitions(Kind::DeviceType, after.as_deref(), TYPES_MAX);
+        let (types, mut readings) = (types.map_err(status)?, Vec::new());
+        for definition in &types {
+            let Some(kind) = definition.device_type() else { continue };
+            let formulas = kind.formulas.as_ref().or(kind.asset.as_ref().map(|it| &it.formulas));
+            readings.extend(kind.readings.iter().map(|(name, reading)| TypeReading {
+                device_type: definition.name.clone(),
+                name: name.clone(),
+                label: reading.label.clone(),
+                unit: reading.unit.clone(),
+                minimum: reading.range.minimum.as_ref().and_then(number),
+                maximum: reading.range.maximum.as_ref().and_then(number),
+                is_counter: reading.is_counter,
+                formula: formulas.and_then(|all| all.text_of(name)).map(str::to_owned),
+            }));
+        }
+        Ok(Response::new(TypesPage { readings, next: types.last().map(|it| it.name.clone()) }))
     }
 
     async fn read_consumption(&self, request: Request<ConsumptionRead>) -> Reply<ConsumptionPage> {
