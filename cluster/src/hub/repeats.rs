@@ -46,7 +46,7 @@ impl Cluster {
                 are_new &= mark.advance_with(time, &body_of(message));
             } else {
                 let content = Content::decode(Message::clone(message)).unwrap_or_default();
-                let mut samples = content.samples(now, Source::Telemetry);
+                let mut samples = content.samples_as_sent(now, Source::Telemetry);
                 samples.sort_by_key(|sample| sample.time);
                 for sample in samples.iter().filter(|it| it.source != TimeSource::Received) {
                     are_new &= mark.advance(sample.time);

@@ -106,7 +106,8 @@ mod tests {
         let found = typed(&json!({ "readings": readings })).expect("it is valid");
         let envelope = Envelope { received: LogTime::new(60_000), ..Envelope::default() };
         let mut all = samples::of(body.as_bytes(), &envelope);
-        if let Some(property) = computed::encode(&found.formulas.expect("it has some"), &all) {
+        let (formulas, mut room_bytes) = (found.formulas.expect("it has some"), 1_000);
+        if let (Some(property), _) = computed::encode(&formulas, &all, &mut room_bytes) {
             computed::add(&property, &mut all);
         }
         all.iter().map(|sample| render_value(&sample.values)).collect()
@@ -124,6 +125,18 @@ mod tests {
             r#"{"a":1,"b":0.5,"x":"16"}"#,
         ];
         assert_eq!(computed(&readings, body), expected);
+    }
+
+    #[test]
+    fn the_messages_of_a_batch_share_their_room_and_those_without_are_counted() {
+        let found = typed(&json!({"readings": {"a": {"formula": "x"}, "b": {"formula": "x"}}}));
+        let formulas = found.expect("it is valid").formulas.expect("it has some");
+        let all = samples::of(br#"[{"x":1}, {"x":2,"b":9}]"#, &Envelope::default());
+        let mut room_bytes = 10;
+        for (property, left) in [(r#"[2,["a","b"],[1,1]]"#, 1), (r#"[2,["b"]]"#, 2)] {
+            let expected = (Some(property.to_owned()), left);
+            assert_eq!(computed::encode(&formulas, &all, &mut room_bytes), expected);
+        }
     }
 
     #[test]

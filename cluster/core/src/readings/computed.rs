@@ -8,14 +8,22 @@ use crate::query::formula::Formulas;
 /// The system property: a JSON array of the number of samples, the names, and a row of results for each sample. No device can
 /// set it.
 pub const PROPERTY: &str = "drover-computed";
-/// Samples get no more results once the rows are this long. That also limits the evaluations for one message.
-const ROWS_BYTES_MAX: usize = 128 * 1024;
+/// The room for the results of the messages that a device sends in one batch. With the largest message, they fit into a log entry.
+/// It also limits the evaluations.
+pub const BATCH_BYTES_MAX: usize = 384 * 1024;
 
-/// The value of [`PROPERTY`]. `None`: it would change no sample.
-pub fn encode(formulas: &Formulas, samples: &[Sample]) -> Option<String> {
-    let (mut rows, mut has_results) = (String::new(), false);
+/// The value of [`PROPERTY`], or `None` if it would change no sample. Also returns how many samples had no room for their results.
+pub fn encode(
+    formulas: &Formulas,
+    samples: &[Sample],
+    room_bytes: &mut usize,
+) -> (Option<String>, usize) {
+    // Each name has two quotes and a comma.
+    let names_bytes: usize = formulas.names().map(|name| name.len() + 3).sum();
+    *room_bytes = room_bytes.saturating_sub(names_bytes);
+    let (mut rows, mut has_results, mut left) = (String::new(), false, samples.len());
     for sample in samples {
-        if rows.len() >= ROWS_BYTES_MAX {
+        if rows.len() >= *room_bytes {
             break;
         }
         let results = formulas.of_sample(&sample.values);
@@ -23,15 +31,18 @@ pub fn encode(formulas: &Formulas, samples: &[Sample]) -> Option<String> {
         let row = results.into_iter().map(|result| result.unwrap_or(Value::Null));
         rows.push(',');
         rows.push_str(&render_value(&Value::Array(row.collect())));
+        left -= 1;
     }
-    let has_such_name = |sample: &Sample| {
-        let Value::Object(values) = &sample.values else { return false };
-        formulas.names().any(|name| values.contains_key(name))
+    *room_bytes = room_bytes.saturating_sub(rows.len());
+    let is_sent = |name: &str| {
+        samples.iter().any(|it| matches!(&it.values, Value::Object(all) if all.contains_key(name)))
     };
-    (has_results || samples.iter().any(has_such_name)).then(|| {
-        let names: serde_json::Value = formulas.names().collect();
-        format!("[{},{names}{rows}]", samples.len())
-    })
+    // Without results, it only hides members of the body, and so is about as long as those.
+    let names: Vec<_> = formulas.names().filter(|name| has_results || is_sent(name)).collect();
+    let rows = if has_results { rows.as_str() } else { "" };
+    let property = (!names.is_empty())
+        .then(|| format!("[{},{}{rows}]", samples.len(), serde_json::Value::from(names)));
+    (property, left)
 }
 
 /// Puts the results into the samples of their message. A member of the body with the name of a formula is never a reading.
