@@ -8,6 +8,7 @@ use drover_cluster::wire::notifications::source_name;
 use drover_cluster::wire::publication::is_payload;
 use drover_core::documents::iso_time;
 use drover_core::message::StoredMessage;
+use drover_core::readings::computed;
 
 /// Names the shard and the offset. Receivers drop repeats by it.
 const ID: &str = "drover-id";
@@ -35,6 +36,8 @@ pub fn system(stored: &StoredMessage, content: &Content) -> BTreeMap<String, Opt
 pub fn all(message: &Routed, content: &Content) -> BTreeMap<String, String> {
     let application = content.application.iter().filter(|(name, _)| !is_reserved(name)).cloned();
     let all = application.chain(system(&message.stored, content));
+    // The results of formulas can be longer than a header or an MQTT property.
+    let all = all.filter(|(name, _)| name.strip_prefix("iothub-") != Some(computed::PROPERTY));
     let all = all.map(|(name, value)| (name, value.unwrap_or_default()));
     all.chain([(ID.to_owned(), message.id())]).collect()
 }
