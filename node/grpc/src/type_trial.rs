@@ -143,7 +143,7 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// `None`: the message has no topic, or was denied.
+    /// `None`: the message was denied, or has neither a topic nor samples for formulas.
     async fn again(
         &self,
         stored: StoredMessage,
@@ -151,7 +151,18 @@ impl Trial<'_> {
     ) -> Option<TriedMessage> {
         let StoredMessage { device, at, message, .. } = stored;
         let content = Content::decode(message).ok().filter(|it| !publication::is_denied(it))?;
-        let sent = Publication::read_any(&content, &device)?;
+        let Some(sent) = Publication::read_any(&content, &device) else {
+            let payload = content.body.to_vec();
+            let computed = Some(self.computed(content)).filter(|text| !text.is_empty())?;
+            return Some(TriedMessage {
+                device_id: device.to_string(),
+                enqueued: Some(timestamp(at)),
+                readings: String::from_utf8_lossy(&payload).into_owned(),
+                payload,
+                computed,
+                ..TriedMessage::default()
+            });
+        };
         let (input, context) = (Input::of(&sent), Context { device: &device, now: at, variables });
         let up = self.decoders.interpret(self.kind, context, input).await;
         let now = Content::decode(sent.message(&up.meaning, true)).ok()?;
