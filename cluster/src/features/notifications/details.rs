@@ -73,7 +73,7 @@ impl Subjects {
         id: &DeviceId,
         alarm: &Alarm,
     ) -> Details {
-        let Some(Records(_, twin)) = self.0.last().filter(|_| alarm.notices.is_none()) else {
+        let Some(Records(device, twin)) = self.0.last().filter(|_| alarm.notices.is_none()) else {
             return Details::default();
         };
         let is_shared = |name: &String, value: &Value| {
@@ -90,7 +90,9 @@ impl Subjects {
             let newest = leader
                 .read(|store, shard| stream::newest(store, shard, id, MESSAGES))
                 .unwrap_or_default();
-            let name = twin.tags.get(DeviceType::TAG).and_then(Value::as_text);
+            let models = cluster.shared.groups.definitions().models();
+            let name = Some(DeviceType::named_in(&twin.tags)).filter(|name| !name.is_empty());
+            let name = name.or_else(|| models.type_with_id(device.model_id.as_deref()?));
             let of_type = name.and_then(|name| cluster.definition(Kind::DeviceType, name).ok());
             let of_type = of_type.as_deref().and_then(Definition::device_type);
             details.values = values(rule, alarm, &newest, of_type);

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use drover_core::definitions::{Content, DeviceType, Kind, Range, ReadingType, Spec};
 use drover_core::json::{parse_object, parse_value};
-use drover_proto::admin::{Bucket, GetDefinitionRequest, GetTwinRequest};
+use drover_proto::admin::{
+    Bucket, GetDefinitionRequest, GetTwinRequest, ListDefinitionsRequest, QueryDevicesRequest,
+};
 use serde_json::Value;
 
 use crate::client::Client;
@@ -25,16 +27,50 @@ pub(super) async fn of(client: &Client, device: &str, module: &str) -> BTreeMap<
         let request = GetTwinRequest { device_id: device.to_owned(), module_id: module.to_owned() };
         let tags: Value =
             drover_core::json::from_str(&client.call(request).await.ok()?.tags).ok()?;
-        let (kind, name) =
-            (Kind::DeviceType.name().to_owned(), tags[DeviceType::TAG].as_str()?.to_owned());
-        let client = client.without_secrets();
-        let definition = client.call(GetDefinitionRequest { kind, name }).await.ok()?;
-        let document = parse_object(definition.document.as_bytes()).ok()?;
-        let content = Content::read(Kind::DeviceType, document).ok()?;
-        let Spec::DeviceType(found) = content.spec() else { return None };
+        let found = match tags[DeviceType::TAG].as_str().filter(|name| !name.is_empty()) {
+            Some(name) => {
+                let (kind, name) = (Kind::DeviceType.name().to_owned(), name.to_owned());
+                let client = client.without_secrets();
+                device_type(&client.call(GetDefinitionRequest { kind, name }).await.ok()?.document)?
+            }
+            None => announced(client, device, module).await?,
+        };
         Some(found.readings.iter().map(|(name, it)| (name.clone(), Meaning::of(it))).collect())
     };
     read.await.unwrap_or_default()
+}
+
+/// The type with the model id that a device has announced.
+async fn announced(client: &Client, device: &str, module: &str) -> Option<DeviceType> {
+    let [device, module] = [device, module].map(|id| id.replace('\'', "''"));
+    let query = if module.is_empty() {
+        format!("SELECT modelId FROM devices WHERE deviceId = '{device}'")
+    } else {
+        format!(
+            "SELECT modelId FROM devices.modules WHERE deviceId = '{device}' AND moduleId = '{module}'"
+        )
+    };
+    let request = QueryDevicesRequest { query, ..QueryDevicesRequest::default() };
+    let rows = client.call(request).await.ok()?.rows;
+    let row: Value = drover_core::json::from_str(rows.first()?).ok()?;
+    let id = row["modelId"].as_str().filter(|id| !id.is_empty())?;
+    let (client, mut page_token) = (client.without_secrets(), String::new());
+    loop {
+        let kind = Kind::DeviceType.name().to_owned();
+        let page =
+            client.call(ListDefinitionsRequest { kind, page_size: 0, page_token }).await.ok()?;
+        let mut types = page.definitions.iter().filter_map(|it| device_type(&it.document));
+        let found = types.find(|it| it.model.ids.iter().any(|own| own == id));
+        if found.is_some() || page.next_page_token.is_empty() {
+            return found;
+        }
+        page_token = page.next_page_token;
+    }
+}
+
+fn device_type(document: &str) -> Option<DeviceType> {
+    let content = Content::read(Kind::DeviceType, parse_object(document.as_bytes()).ok()?).ok()?;
+    if let Spec::DeviceType(found) = content.spec() { Some(DeviceType::clone(found)) } else { None }
 }
 
 impl Meaning {
