@@ -100,6 +100,11 @@ async fn a_job_and_a_configuration_skip_the_devices_whose_type_refuses_them() {
     let problems = cluster.problems_of(&pump).await.expect("its problems").problems;
     assert!(problems.iter().any(|(_, it)| it.reason.contains(LIMIT)), "{problems:?}");
     assert_eq!(desired(cluster, "pump").await, Object::new());
+
+    let right = json(r#"{"devices":"*","desired":{"rate":5}}"#);
+    cluster.define(Kind::Configuration, "rate", ABSENT, right).await.expect("a configuration");
+    until("the other one applies", async || desired(cluster, "pump").await == object("rate", 5))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]

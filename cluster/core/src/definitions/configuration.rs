@@ -206,7 +206,14 @@ impl Ranking {
 
     /// The change that a twin needs; `None` if it is up to date. A configuration whose target is over the budget for this twin is
     /// left out, and `skip` gets its name.
-    pub fn plan(&self, row: &Row<'_>, mut skip: impl FnMut(&str)) -> Option<Configure> {
+    ///
+    /// `admits` is asked for the new values of each configuration. One that it refuses stays targeted, and keeps its paths from others.
+    pub fn plan(
+        &self,
+        row: &Row<'_>,
+        mut skip: impl FnMut(&str),
+        mut admits: impl FnMut(&str, &Object) -> bool,
+    ) -> Option<Configure> {
         let (former, mut configured) = (&row.twin.configured, Configured::default());
         let (mut taken, mut patch, mut bytes) = (Object::new(), Object::new(), 0);
         for one in &self.0 {
@@ -224,6 +231,9 @@ impl Ranking {
             bytes += one.bytes;
             let hash = if own == one.desired { one.digest } else { hash_paths(one.digest, &own) };
             if former.applied.get(&one.name) != Some(&hash) {
+                if !admits(&one.name, &own) {
+                    continue;
+                }
                 fill(&mut patch, &own);
             }
             configured.applied.insert(one.name.clone(), hash);
@@ -303,8 +313,11 @@ mod tests {
         }
 
         fn plan(&self) -> Option<Configure> {
-            Ranking::new(self.all.values().cloned().collect(), |it| format!("{it:?}"))
-                .plan(&self.row(), |name| panic!("{name} is over the budget"))
+            Ranking::new(self.all.values().cloned().collect(), |it| format!("{it:?}")).plan(
+                &self.row(),
+                |name| panic!("{name} is over the budget"),
+                |_, _| true,
+            )
         }
 
         #[track_caller]

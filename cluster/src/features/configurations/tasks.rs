@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Kind, Ranking};
+use drover_core::document::Object;
 use drover_core::ids::{DeviceId, Etag, Offset};
 use drover_core::query::fleet::Row;
 use drover_core::shard_operations::{ConfigureTwins, SavePosition};
@@ -193,6 +194,20 @@ impl Runner {
         Ok(())
     }
 
+    /// Whether the device's type allows the values of a configuration. If not, the twin's next change is another attempt.
+    fn admits(
+        &self,
+        id: &DeviceId,
+        name: &str,
+        desired: &Object,
+    ) -> Result<bool, crate::storage::Error> {
+        let sent = Sent { desired: Some(desired), ..Sent::default() };
+        let Some(refusal) = self.worker.leader.check_model(id, sent)? else { return Ok(true) };
+        let reason = format!("the configuration {name} was not applied: {refusal}");
+        self.worker.cluster.note_problem(id, Ipv4Addr::UNSPECIFIED.into(), &reason);
+        Ok(false)
+    }
+
     /// Brings the first of these twins up to date. Returns how many, which is at least one.
     async fn step(&self, ids: &[DeviceId]) -> Result<usize, Error> {
         let (plans, done) = self.worker.leader.read(|store, shard| {
@@ -211,19 +226,15 @@ impl Runner {
                     );
                 };
                 let row = Row { device: &device, twin: &twin };
-                let Some(mut plan) = self.ranking.plan(&row, skip) else { continue };
-                let sent = Sent { desired: plan.desired.as_ref(), ..Sent::default() };
-                if let Some(refusal) = self.worker.leader.check_model(id, sent)? {
-                    let reason = format!("its configurations were not applied: {refusal}");
-                    self.worker.cluster.note_problem(id, Ipv4Addr::UNSPECIFIED.into(), &reason);
-                    // It stays targeted, and its next change is another attempt.
-                    let former = &twin.configured.applied;
-                    plan.configured.applied.retain(|name, hash| former.get(name) == Some(hash));
-                    plan.desired = None;
-                    if plan.configured == twin.configured {
-                        continue;
-                    }
+                let mut failure = None;
+                let plan = self.ranking.plan(&row, skip, |name, desired| {
+                    let admitted = self.admits(id, name, desired);
+                    admitted.map_err(|error| failure = Some(error)).unwrap_or(false)
+                });
+                if let Some(error) = failure {
+                    return Err(error);
                 }
+                let Some(plan) = plan else { continue };
                 room = room.min(twins_per_step(&plan.desired));
                 if plans.len() >= room {
                     return Ok((plans, done));
