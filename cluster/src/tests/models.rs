@@ -4,6 +4,7 @@ use drover_core::alarm::Response;
 use drover_core::definitions::{ABSENT, Kind};
 use drover_core::documents::{iso_time, text};
 use drover_core::json::parse_object;
+use drover_core::operations::PatchShadow;
 
 use super::*;
 use crate::wire::message::Content;
@@ -74,6 +75,17 @@ async fn a_device_without_a_type_gets_the_model_that_it_announces() {
     let refused = cluster.ask(&device, patch()).await.expect_err("it is a pump");
     assert!(refused.to_string().contains(LIMIT), "{refused}");
     assert_eq!(cluster.topic_tags(&device).await.expect("a device").0, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_cannot_exceed_a_limit_through_its_shadow() {
+    let nodes = with_a_pump(1).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let (session, _queue) = open(cluster, &pump).await;
+    let (epoch, desired) = (session.epoch(), Some(object("speed", -5000)));
+    let patch = PatchShadow { epoch, expected_desired: None, desired, reported: None };
+    let refused = cluster.ask(&pump, patch).await.expect_err("it is a pump");
+    assert!(refused.to_string().contains(LIMIT), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]

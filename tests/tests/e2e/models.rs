@@ -49,6 +49,10 @@ async fn every_api_refuses_a_value_below_the_minimum() -> Result<()> {
         ("PATCH /twins/p", json!({ "properties": properties })),
         ("PUT /twins/p", json!({ "properties": properties })),
         ("POST /devices", bulk),
+        (
+            "POST /devices/p/applyConfigurationContent",
+            json!({"deviceContent": {"properties.desired.speed": -5000}}),
+        ),
         ("PATCH /digitaltwins/p", json!([{"op": "add", "path": "/speed", "value": -5000}])),
         ("POST /digitaltwins/p/commands/run", json!(-5000)),
         ("POST /twins/p/methods", json!({"methodName": "run", "payload": -5000})),
