@@ -31,6 +31,8 @@ const BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(super) struct Trial<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) decoders: &'a Decoders,
+    /// The name of the tried type. `kind` is `generic` if that type only has a model.
+    pub(super) name: &'a str,
     pub(super) kind: &'a Type,
     pub(super) model: Option<DeviceType>,
 }
@@ -187,7 +189,7 @@ impl Trial<'_> {
 
     async fn devices(&self, limit: u32) -> Result<Vec<DeviceId>, Error> {
         // The name of a type has no quotes.
-        let (tag, name) = (DeviceType::TAG, &self.kind.name);
+        let (tag, name) = (DeviceType::TAG, self.name);
         let query = format!("SELECT deviceId FROM devices WHERE tags.{tag} = '{name}'");
         let id = |row: &String| {
             json::parse_object(row.as_bytes()).ok()?.get("deviceId")?.as_text()?.parse().ok()

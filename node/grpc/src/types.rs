@@ -4,7 +4,7 @@ use drover_base::device_json::Keys;
 use drover_cluster::hub::audit::current_holder;
 use drover_core::access::Permission;
 use drover_core::change::Condition;
-use drover_core::definitions::{Change, Kind};
+use drover_core::definitions::{self, Change, Kind};
 use drover_core::document::Value;
 use drover_edge::definitions::References;
 use drover_edge::service::authorization::{Caller, denied};
@@ -115,9 +115,13 @@ impl Types for Service {
             failed.extend(own.into_iter().map(|wrong| (request.name.clone(), wrong)));
         }
         let kind = catalog.get(&request.name).ok_or_else(|| not_found(&request.name))?;
+        // The devices of a type that only has a model use the topics of `generic`.
+        let has_rows = !kind.up.is_empty() || catalog.get_with_topics(&request.name).is_some();
+        let generic = catalog.get(definitions::DeviceType::GENERIC);
+        let kind = generic.filter(|_| !has_rows).unwrap_or(kind);
         let model = super::type_trial::model(&self.cluster, &request);
-        let trial =
-            Trial { cluster: &self.cluster, decoders: &self.writer.decoders, kind: &kind, model };
+        let (name, decoders) = (request.name.clone(), &self.writer.decoders);
+        let trial = Trial { cluster: &self.cluster, decoders, name: &name, kind: &kind, model };
         let mut response = trial.run(request).await?;
         let worded = failed.iter().map(|(name, it)| format!("{name}: {}: {}", it.path, it.problem));
         response.failed_examples = worded.collect();
