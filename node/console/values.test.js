@@ -150,3 +150,36 @@ test('a control is confirmed only by an answer to the present desired value', ()
   ]);
   assert.equal(standing({}, ['constructor', 'constructor']).state, 'unset');
 });
+
+test('the main reading is that of the type, and otherwise never a coordinate', async () => {
+  const { mainOf } = await load('readings');
+  const main = (names, declared) =>
+    mainOf(
+      names.map((name) => ({ name, value: '1' })),
+      declared,
+    )?.name;
+  assert.equal(main(['gps.lat', 'gpsLng', 'latitude', 'location.coordinates[0]', 'speed']), 'speed');
+  assert.equal(main(['latency', 'speed']), 'latency');
+  assert.equal(main(['fuel', 'lat'], 'lat'), 'lat');
+  assert.equal(main(['lat', 'lon'], 'fuel'), undefined);
+});
+
+test('the form of a type keeps what it does not show', async () => {
+  const { draftOf, mistakeOf, textOf } = await load('../types/draft');
+  const input = {
+    properties: { at: { enum: [1, '2'] }, plan: { items: { maxLength: 0 } } },
+    required: ['other', 'at'],
+  };
+  const type = {
+    own: ['{device}/#'],
+    children: {},
+    up: [{ decode: 'js:vendor', invalid: { valid: false } }],
+    readings: { flow: { decimals: 0, minimum: 0 }, level: {} },
+    desired: { speed: { type: 'integer', description: 'Of the shaft' } },
+    commands: { stop: {}, flush: { method: true, input } },
+  };
+  const draft = draftOf(JSON.stringify(type));
+  assert.deepEqual(JSON.parse(textOf(draft)), type);
+  draft.readings[1].name = 'flow';
+  assert.equal(mistakeOf(draft), 'Two readings have the name flow.');
+});

@@ -6,7 +6,7 @@
   import type { Subject } from '../lib/device.svelte';
   import { lanes } from '../lib/events';
   import { Limits } from '../lib/limits.svelte';
-  import { numberOf, numeral, written } from '../lib/readings';
+  import { excess, numberOf, numeral, written } from '../lib/readings';
   import { device, route } from '../lib/route.svelte';
   import { quoted } from '../lib/query';
   import { session } from '../lib/session.svelte';
@@ -17,6 +17,7 @@
   import Problem from '../parts/Problem.svelte';
   import Clock from './Clock.svelte';
   import CommandRow from './CommandRow.svelte';
+  import Controls from './Controls.svelte';
   import Firmware from './Firmware.svelte';
   import Twin from './Twin.svelte';
 
@@ -61,10 +62,11 @@
   $effect(() => source && series.follow(source));
 </script>
 
-{#if numbers.length > 1 || reading}
+{#if numbers.length}
   <div class="readings">
     {#each others.slice(0, SHOWN) as each (each.name)}
-      {@const { label, unit, decimals } = subject.newest.meaning(each.name)}
+      {@const { label, unit, decimals, ...span } = subject.newest.meaning(each.name)}
+      {@const beyond = excess(numberOf(each.value), span)}
       <button
         type="button"
         title={each.name}
@@ -72,7 +74,7 @@
         onclick={() => route.set({ reading: each.name })}
         >{label}{#if range.isLive}{' '}<b
             >{written(each.value, { decimals: decimals ?? digits([Number(numeral(each.value))]) })}</b
-          > <span>{unit}</span>{/if}</button
+          > <span>{unit}</span>{#if beyond}{' '}<b>({beyond})</b>{/if}{/if}</button
       >
     {/each}
     {#if others.length > SHOWN}
@@ -93,9 +95,12 @@
           )}">Create rule</a
         >{/if}
     {/if}
-    <button type="button" class="btn bare" aria-expanded={isWatching} onclick={() => (isWatching = !isWatching)}
-      >Watch</button
-    >
+    {#if reading}<button
+        type="button"
+        class="btn bare"
+        aria-expanded={isWatching}
+        onclick={() => (isWatching = !isWatching)}>Watch</button
+      >{/if}
   </div>
   {#if isWatching}<Watch tile={{ device: subject.id, module: subject.module || undefined, reading: name }} />{/if}
 {/if}
@@ -116,6 +121,7 @@
   />
   {#if range.isLive && subject.newest.clock}<Clock clock={subject.newest.clock} measured={ms(reading?.time)} />{/if}
 </div>
+{#if subject.newest.model && !subject.module}<Controls {subject} model={subject.newest.model} />{/if}
 <div class="two">
   {#if subject.twin}<Twin {subject} />{:else}<div></div>{/if}
   <section>

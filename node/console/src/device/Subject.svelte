@@ -11,9 +11,10 @@
   import { hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
   import { loaded } from '../lib/loaded.svelte';
-  import { numberOf, numeral, written } from '../lib/readings';
+  import { excess, mainOf, numberOf, numeral, written } from '../lib/readings';
   import { device, route } from '../lib/route.svelte';
   import { course } from '../lib/series.svelte';
+  import { session } from '../lib/session.svelte';
   import { counted, short } from '../lib/text';
   import { ms, range, step, time } from '../lib/time.svelte';
   import { parse } from '../lib/twin';
@@ -41,9 +42,7 @@
   const name = $derived(nameOf(tags) || (module ? `${module} of ${id}` : id));
   const numbers = $derived(subject.newest.readings.filter(({ value }) => numberOf(value) !== undefined));
   const main = $derived(
-    numbers.find(({ name }) => name === route.get('reading')) ??
-      numbers.find(({ value }) => numeral(value)) ??
-      numbers[0],
+    numbers.find(({ name }) => name === route.get('reading')) ?? mainOf(numbers, subject.newest.model?.main),
   );
   const modules = loaded((signal) =>
     module ? undefined : hub.modules.listModules({ deviceId: id }, { signal, headers: NO_SECRETS }),
@@ -58,6 +57,20 @@
         () => false,
       )),
   );
+  let lastType: string | undefined;
+  $effect(() => {
+    if (!subject.twin || !range.isLive) return;
+    if (lastType !== undefined && lastType !== typeName) untrack(() => subject.newest.retag());
+    lastType = typeName;
+  });
+  /** The address of the form for its type. A `generic` device gets a new type, which keeps its topics. */
+  const describing = $derived.by(() => {
+    const type = typeName || subject.newest.model?.type || 'generic',
+      example = `device=${encodeURIComponent(id)}`;
+    return type === 'generic'
+      ? { text: 'Describe this kind of device', href: `/types?new=1&${example}` }
+      : { text: `Edit the type ${short(type, 30)}`, href: `/types/${encodeURIComponent(type)}?view=form&${example}` };
+  });
   const gateway = $derived(gatewayOf(id));
   const waiting = $derived(
     subject.commands?.filter(({ state }) => state === CommandState.QUEUED || state === CommandState.LOCKED).length ?? 0,
@@ -102,12 +115,15 @@
         : identity.connected
           ? main
             ? ''
-            : 'It is connected, and has sent no reading yet.'
+            : numbers.length
+              ? 'It is connected.'
+              : 'It is connected, and has sent no reading yet.'
           : since === undefined
             ? 'It has never connected.'
             : `It has been offline since ${time(since)}.`;
+    const beyond = main && excess(numberOf(main.value), meaning);
     return main
-      ? `${meaning.label} ${identity.connected ? 'is' : 'was'} ${amount(main.value)} at ${short(name, 80)}. ${state || alarm}`.trim()
+      ? `${meaning.label} ${identity.connected ? 'is' : 'was'} ${amount(main.value)} at ${short(name, 80)}${beyond ? `, ${beyond}` : ''}. ${state || alarm}`.trim()
       : `${short(name, 80)}: ${state.charAt(0).toLowerCase()}${state.slice(1)}`;
   });
   const heard = $derived(subject.lastHeard ?? ms(subject.identity?.lastActivity));
@@ -151,6 +167,10 @@
         was last seen <Age at={heard} ago />{/if}
       {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}
       {#if typeName}<OfType deviceType={typeName} device={id} />{/if}
+      {#if !module && range.isLive && session.may('service-connect') && !session.scope}<a
+          class="btn bare"
+          href={describing.href}>{describing.text}</a
+        >{/if}
     {:else if isMissing(subject.error) && range.isLive}
       It may have been deleted. <a class="btn bare" href="/devices?q={encodeURIComponent(id)}">Search for similar ids</a
       >

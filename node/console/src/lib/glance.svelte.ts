@@ -5,8 +5,8 @@ import { SvelteMap } from 'svelte/reactivity';
 
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
-import { meaningsOf } from './newest.svelte';
-import { meaningOf, numeral, valuesOf } from './readings';
+import { modelOf } from './model';
+import { excess, mainOf, meaningOf, numeral, valuesOf } from './readings';
 import { course, type Bucket } from './series.svelte';
 import { digits, number } from './text';
 import { clock, range, SECOND, step } from './time.svelte';
@@ -92,19 +92,21 @@ async function glance(deviceId: string): Promise<Partial<Glance>> {
     : hub.twins.getTwin({ deviceId });
   const [{ readings }, twin] = await Promise.all([hub.readings.getNewestReadings({ deviceId }), asked]);
   const behind = notTaken(parse(twin?.desired?.properties), parse(twin?.reported?.properties)).length;
-  const first = readings.find(({ value }) => numeral(value));
+  const model = readings.length ? await modelOf(deviceId, twin?.tags) : undefined;
+  const first = mainOf(
+    readings.filter(({ value }) => numeral(value)),
+    model?.main,
+  );
   if (!first) return { notTaken: behind };
-  const [{ buckets }, meanings] = await Promise.all([
-    course({ device: deviceId, name: first.name }, from, until, step(until - from, POINTS)),
-    meaningsOf(twin?.tags),
-  ]);
-  const { label, unit, decimals } = meaningOf(first.name, valuesOf(readings), meanings);
+  const { buckets } = await course({ device: deviceId, name: first.name }, from, until, step(until - from, POINTS));
+  const meaning = meaningOf(first.name, valuesOf(readings), model?.meanings),
+    { label, unit, decimals } = meaning;
   const values = [...buckets.map(({ last }) => last), ...(time ? [] : [Number(numeral(first.value))])],
     last = values.at(-1);
   return {
     label,
     value: last === undefined ? undefined : number(last, decimals ?? digits(values)),
-    unit,
+    unit: excess(last, meaning) ? `${unit} (out of range)`.trim() : unit,
     course: buckets,
     notTaken: behind,
   };

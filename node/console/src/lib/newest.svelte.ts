@@ -2,44 +2,20 @@
 import { Code } from '@connectrpc/connect';
 
 import type { Reading } from '../gen/drover/admin/v1/readings_pb';
-import { listed } from './condition';
 import { nameOf } from './fleet';
-import { codeOf, hub, NO_SECRETS } from './hub.svelte';
+import { codeOf, hub } from './hub.svelte';
 import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
-import { latest, meaningOf, valuesOf, type Latest, type Meaning, type Meanings, type Value } from './readings';
-import { clock, MINUTE } from './time.svelte';
+import { modelOf, type Model } from './model';
+import { latest, meaningOf, valuesOf, type Latest, type Meaning, type Value } from './readings';
 import { parse } from './twin';
 
 const NONE: Latest = { readings: [] };
-const types = new Map<string, { asked: number; meanings: Promise<Meanings | undefined> }>();
-
-/** Of the type that these tags name. Nothing if it cannot be read: readings are useful without it. */
-export async function meaningsOf(tags: string | undefined): Promise<Meanings | undefined> {
-  const name = parse(tags).deviceType;
-  if (typeof name !== 'string') return undefined;
-  // Many devices of a page have the same type.
-  if ((types.get(name)?.asked ?? 0) < clock.read() - MINUTE) {
-    const read = ({ document }: { document: string }): Meanings =>
-      new Map(
-        Object.entries((JSON.parse(document) as { readings?: Record<string, Partial<Meaning>> }).readings ?? {}).map(
-          ([name, meaning]) => [listed(name), meaning],
-        ),
-      );
-    types.set(name, {
-      asked: clock.read(),
-      meanings: hub.definitions
-        .getDefinition({ kind: 'device-type', name }, { headers: NO_SECRETS })
-        .then(read, () => undefined),
-    });
-  }
-  return await types.get(name)?.meanings;
-}
 
 export class Newest {
   #sender: () => Sender | undefined;
   #asked: Loaded<Latest & { of: Sender }>;
-  #tagged: Loaded<{ name?: string; meanings?: Meanings; isUnknown?: boolean }>;
+  #tagged: Loaded<{ name?: string; model?: Model; isUnknown?: boolean }>;
   /** What the stream has brought. An answer may be older. */
   #fresh = $state.raw(NONE);
   #latest = $derived.by(() =>
@@ -67,7 +43,7 @@ export class Newest {
       (signal) =>
         of &&
         hub.twins.getTwin(ids(of), { signal }).then(
-          async ({ tags }) => ({ name: nameOf(parse(tags)), meanings: await meaningsOf(tags) }),
+          async ({ tags }) => ({ name: nameOf(parse(tags)), model: await modelOf(module ? undefined : device, tags) }),
           (error: unknown) => ({ isUnknown: codeOf(error) === Code.NotFound }),
         ),
     );
@@ -84,6 +60,9 @@ export class Newest {
   get name(): string {
     return this.#tagged.value?.name ?? '';
   }
+  get model(): Model | undefined {
+    return this.#tagged.value?.model;
+  }
 
   /** Why there may be no readings, in a few words; empty if the hub has answered. */
   get problem(): string {
@@ -93,11 +72,16 @@ export class Newest {
   }
 
   meaning(name: string): Meaning {
-    return meaningOf(name, this.values, this.#tagged.value?.meanings);
+    return meaningOf(name, this.values, this.model?.meanings);
   }
 
   again(): void {
     this.#asked.again();
+  }
+
+  /** Call it when the device has got another type. */
+  retag(): void {
+    this.#tagged.again();
   }
 
   /** For an `$effect`: adds what the device sends from now on. */

@@ -8,7 +8,8 @@ import { isOffline, type Row } from './fleet';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
-import { numeral } from './readings';
+import { modelOf } from './model';
+import { mainOf, numeral } from './readings';
 import { session } from './session.svelte';
 import { clock, MINUTE, range, SECOND } from './time.svelte';
 import { counts } from './volume.svelte';
@@ -20,16 +21,22 @@ const PAUSE = 0.3 * SECOND,
   PAUSE_FACTOR = 4;
 const RATE_STEP = 10 * SECOND;
 
-/** The first number of some devices, until somebody chooses what to watch. */
+/** The main reading of some devices, until somebody chooses what to watch. */
 async function chooseTrends(rows: Row[], signal: AbortSignal): Promise<Watched[]> {
   const active = rows.filter((row) => row.connectionState === 'Connected' || isOffline(row));
   const apart = active
     .filter((_, i) => i % Math.max(1, Math.floor(active.length / (2 * TRENDS))) === 0)
     .slice(0, 2 * TRENDS);
   const found = await Promise.all(
-    apart.map(async ({ deviceId }) => {
-      const { readings } = await hub.readings.getNewestReadings({ deviceId }, { signal });
-      const first = readings.find(({ value }) => numeral(value));
+    apart.map(async ({ deviceId, tags }) => {
+      const [{ readings }, model] = await Promise.all([
+        hub.readings.getNewestReadings({ deviceId }, { signal }),
+        modelOf(deviceId, JSON.stringify(tags)),
+      ]);
+      const first = mainOf(
+        readings.filter(({ value }) => numeral(value)),
+        model?.main,
+      );
       return first && { device: deviceId, name: first.name };
     }),
   );

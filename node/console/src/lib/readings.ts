@@ -13,6 +13,9 @@ export interface Meaning {
   decimals?: number;
   /** It only grows, until it is reset. */
   counter: boolean;
+  /** The range of plausible values. */
+  minimum?: number;
+  maximum?: number;
 }
 
 /** The member `readings` of a device type. */
@@ -26,6 +29,8 @@ export interface Latest {
 
 const NUMBER = /^"?(-?(?:0|[1-9]\d*)(?:\.\d+)?(?:e[+-]?\d+)?)"?$/i;
 const UNITS: Record<string, string> = { C: '°C', F: '°F', celsius: '°C', fahrenheit: '°F', percent: '%' };
+/** In a label. `Long` counts only at the end, because it is also an adjective. */
+const COORDINATE = /\b(?:lat|latitude|lon|lng|longitude)\b|\blong$/i;
 const UNIT_MAX = 10,
   LABEL_MAX = 80;
 /** The hub lists no more readings of a device, either. */
@@ -65,13 +70,29 @@ export const valuesOf = (readings: Reading[]): Map<string, Value> =>
   new Map(readings.map(({ name, value }) => [name, JSON.parse(numeral(value) ?? value) as Value]));
 
 export function meaningOf(name: string, values: Map<string, Value>, meanings?: Meanings): Meaning {
-  const { label, unit, decimals, counter } = meanings?.get(name) ?? {};
+  const { label, unit, decimals, counter, minimum, maximum } = meanings?.get(name) ?? {};
   return {
     label: label ? short(label, LABEL_MAX) : title(name),
     unit: unit ?? unitOf(name, values),
     decimals: decimals ?? undefined,
     counter: counter ?? false,
+    minimum,
+    maximum,
   };
+}
+
+/** `above the maximum 900`; empty if the value is within the range, or unknown. */
+export function excess(value: number | undefined, { minimum, maximum }: Pick<Meaning, 'minimum' | 'maximum'>): string {
+  if (value === undefined) return '';
+  if (value < (minimum ?? -Infinity)) return `below the minimum ${minimum}`;
+  return value > (maximum ?? Infinity) ? `above the maximum ${maximum}` : '';
+}
+
+/** The reading that stands for a device: the `main` of its type, or else the first number that is no coordinate, or else a boolean. */
+export function mainOf(readings: Reading[], main: string | undefined): Reading | undefined {
+  const drawable = readings.filter(({ value }) => numberOf(value) !== undefined),
+    others = drawable.filter(({ name }) => !COORDINATE.test(title(name)) && !/coordinates\[\d\]$/i.test(name));
+  return drawable.find(({ name }) => name === main) ?? others.find(({ value }) => numeral(value)) ?? others[0];
 }
 
 /**
@@ -94,7 +115,7 @@ function unitOf(name: string, all: Map<string, Value>): string {
 }
 
 /** `weather.wind_speed` as people read it: `Wind speed`. */
-function title(name: string): string {
+export function title(name: string): string {
   const last =
     name
       .match(/\[\[.*?\]\][^.]*|[^.]+/g)

@@ -37,7 +37,7 @@
 {:else if isType}{#key name}<Type {name} types={all} changed={() => types.again()} />{/key}
 {:else}
   <Head {answer}>
-    {#snippet detail()}A type turns the messages of a device into readings, and commands into messages.{/snippet}
+    {#snippet detail()}A type describes a kind of device: its readings, settings, commands and topics.{/snippet}
     {#snippet actions()}{#if session.may('cluster-admin')}<a class="btn" href="/types?codec">New codec</a
         >{/if}{#if session.may('service-connect')}<a class="btn go" href="/types?new=1">New type</a>{/if}{/snippet}
   </Head>

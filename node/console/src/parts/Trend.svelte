@@ -2,6 +2,7 @@
 <script lang="ts">
   import { Limits } from '../lib/limits.svelte';
   import { Newest } from '../lib/newest.svelte';
+  import { excess } from '../lib/readings';
   import { device as address } from '../lib/route.svelte';
   import { Series } from '../lib/series.svelte';
   import { digits, number, short } from '../lib/text';
@@ -34,6 +35,7 @@
   $effect(() => series.follow({ device, module, name }));
 
   const last = $derived(series.buckets.at(-1));
+  const beyond = $derived(excess(last?.last, meaning));
   const until = $derived(edge(range, 0));
   const isOld = $derived(last !== undefined && last.start + series.every + MINUTE < range.end);
   const href = $derived(`${address(device)}?${new URLSearchParams({ reading: name, ...(module && { module }) })}`);
@@ -42,6 +44,7 @@
 <section>
   <div class="row head">
     <h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || device}`)}</a></h2>
+    {#if beyond}<span class="pill" title="The last value is {beyond}">Out of range</span>{/if}
     {#if !figure}<span class="dim">{meaning.unit}</span>{/if}
   </div>
   <Problem error={series.error} />

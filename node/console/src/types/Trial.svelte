@@ -1,5 +1,6 @@
 <!-- An editor, and beside it what its draft makes of stored messages or of one that a person enters. A trial changes nothing. -->
 <script lang="ts">
+  import { ConnectError } from '@connectrpc/connect';
   import type { Snippet } from 'svelte';
 
   import type { TriedMessage } from '../gen/drover/admin/v1/types_pb';
@@ -17,13 +18,15 @@
     codec?: { name: string; document: string };
     /** Another one repeats the trial. */
     version?: string;
-    children: Snippet;
+    /** The device whose messages are tried. */
+    deviceId?: string;
+    /** It gets the hub's refusal of the draft, and the results. */
+    children: Snippet<[string, TriedMessage[]]>;
   }
-  let { name, document, codec, version, children }: Props = $props();
+  let { name, document, codec, version, deviceId = $bindable(route.get('device')), children }: Props = $props();
   const PAUSE = 0.4 * SECOND,
     LIMIT = 100;
   let source = $state<'stored' | 'text' | 'hex'>('stored');
-  let deviceId = $state(route.get('device'));
   let topic = $state('');
   let payload = $state('');
   let port = $state<number | null>(null);
@@ -64,7 +67,9 @@
 </script>
 
 <div class="two">
-  <div>{@render children()}</div>
+  <div>
+    {@render children(tried.error ? ConnectError.from(tried.error).rawMessage : '', tried.value?.messages ?? [])}
+  </div>
   <section aria-label="Trial">
     <div class="row">
       <label class="field grow"
@@ -119,6 +124,8 @@
                 <dd><b>{short(result.error, 400)}</b></dd>{/if}
               {#if result.readings}<dt>Readings</dt>
                 <dd class="mono">{short(result.readings, 400)}</dd>{/if}
+              {#if result.computed}<dt>Formulas</dt>
+                <dd class="mono">{short(result.computed, 400)}</dd>{/if}
               {#if result.reported}<dt>Reported</dt>
                 <dd class="mono">{short(result.reported, 400)}</dd>{/if}
               {#if !result.error && !result.readings && !result.reported}<dt>Result</dt>

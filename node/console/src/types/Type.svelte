@@ -5,20 +5,29 @@
   import type { DeviceType } from '../gen/drover/admin/v1/types_pb';
   import { codeOf, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
+  import { forgetModels } from '../lib/model';
   import { quoted } from '../lib/query';
   import { route } from '../lib/route.svelte';
   import { rowwise, short } from '../lib/text';
+  import { parse } from '../lib/twin';
   import Act from '../parts/Act.svelte';
   import Editor from '../parts/Editor.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Assign from './Assign.svelte';
+  import Form from './Form.svelte';
   import Trial from './Trial.svelte';
 
   let { name, types, changed }: { name: string; types: DeviceType[]; changed: () => void } = $props();
   const FIRST = rowwise(
     '{"own":["{device}/#"],"up":[{"topic":"{device}/data","decode":"json"}],"down":{"*":{"topic":"{device}/set/{name}","encode":"json"}}}',
   );
-  let typed = $state('');
+  /** Without topics, a type has those of `generic`. */
+  const EMPTY = route.query.has('asset') ? '{"every":"10s"}' : '{}';
+  let typed = $state(route.get('name'));
+  let device = $state(route.get('device'));
+  let mistake = $state('');
+  let isAssigning = $state(route.query.has('assign'));
   /** The edited text, with the version that it was made from. A reload of the type does not touch it. */
   let draft = $state.raw<{ text: string; etag: string }>();
   let failure = $state('');
@@ -26,21 +35,27 @@
   /** Repeats a change that moves topics, with consent. */
   let insist = $state.raw<() => Promise<void>>();
   const found = loaded((signal) => (name ? hub.types.getType({ name }, { signal }) : undefined));
-  const stored = $derived(name ? found.value && rowwise(found.value.document) : FIRST);
+  const hasTopics = $derived(Boolean(name) && ['up', 'dialect'].some((key) => key in parse(found.value?.document)));
+  const stored = $derived(name ? found.value && rowwise(found.value.document) : EMPTY);
+  const isForm = $derived(route.get('view') ? route.get('view') === 'form' : !hasTopics);
   const text = $derived(draft?.text ?? stored ?? '');
   const wanted = $derived(name || typed.trim());
   const off = $derived(
-    !text.trim()
-      ? 'Enter a JSON object.'
-      : name
-        ? draft
-          ? ''
-          : 'Nothing has changed.'
-        : !wanted
-          ? 'Enter a name first.'
-          : types.some((type) => type.name === wanted)
-            ? 'A type has this name.'
-            : '',
+    mistake
+      ? mistake
+      : !text.trim()
+        ? 'Enter a JSON object.'
+        : name
+          ? draft
+            ? ''
+            : 'Nothing has changed.'
+          : !wanted
+            ? 'Enter a name first.'
+            : !types.length
+              ? 'The names of the other types are not loaded yet.'
+              : types.some((type) => type.name === wanted)
+                ? 'A type has this name.'
+                : '',
   );
   const answer = $derived.by(() => {
     if (!name) return 'A new device type.';
@@ -59,6 +74,7 @@
     [failure, insist, isAsked] = ['', undefined, false];
     try {
       await run(force);
+      forgetModels();
       changed();
     } catch (error) {
       failure = reason(error);
@@ -73,7 +89,9 @@
     act(async (force) => {
       found.value = await hub.types.putType({ name: wanted, document: text, ifMatch: draft?.etag ?? '0', force });
       draft = undefined;
-      if (!name) route.go(`/types/${encodeURIComponent(wanted)}`);
+      if (name) return;
+      const query = device.trim() && `?assign=1&device=${encodeURIComponent(device.trim())}`;
+      route.go(`/types/${encodeURIComponent(wanted)}${query}`);
     });
   const remove = () =>
     act(async (force) => {
@@ -90,6 +108,12 @@
   {#snippet actions()}
     {#if found.value && name}
       <a class="btn" href="/devices?q={encodeURIComponent(`deviceType = ${quoted(name)}`)}">Its devices</a>
+      {#if !parse(found.value.document).every}<button
+          type="button"
+          class="btn"
+          aria-expanded={isAssigning}
+          onclick={() => (isAssigning = !isAssigning)}>Assign devices</button
+        >{/if}
       {#if found.value.etag}
         <Act needs="service-connect" press={() => (isAsked ? remove() : (isAsked = true))}
           >{!isAsked
@@ -104,17 +128,50 @@
   {/snippet}
 </Head>
 <Problem error={found.error} again={() => found.again()} />
+{#if name && !found.value && codeOf(found.error) === Code.NotFound}<a
+    class="btn"
+    href="/types?{new URLSearchParams({ new: '1', name, device })}">Create this type</a
+  >{/if}
+{#if isAssigning && name && found.value}<Assign type={found.value} {types} />{/if}
 {#if failure}<div class="note row" role="alert">
     <span class="grow">{failure}</span>{#if insist}<Act needs="service-connect" press={() => insist?.()}
         >Move the topics</Act
       >{/if}
   </div>{/if}
 {#if stored !== undefined}
-  <Trial name={wanted || 'draft'} document={draft || !name ? text : ''} version={found.value?.etag}>
-    {#if !name}<label class="field"
-        >Name <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="boiler" /></label
-      >{/if}
-    <Editor bind:text={() => text, edit} language="json" label="The type, as JSON" />
+  <Trial
+    name={wanted || 'draft'}
+    document={draft || !name ? text : ''}
+    version={found.value?.etag}
+    bind:deviceId={device}
+  >
+    {#snippet children(error, tried)}
+      <div class="tabs">
+        {#each [['form', 'Form'], ['json', 'JSON']] as const as [view, label] (view)}
+          <button
+            type="button"
+            aria-current={isForm === (view === 'form') ? 'true' : undefined}
+            onclick={() => route.set({ view })}>{label}</button
+          >
+        {/each}
+      </div>
+      {#if !name}<label class="field"
+          >Name of the type <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="boiler" /></label
+        >{/if}
+      {#if isForm}
+        {#if found.value?.builtIn && !found.value.etag}<p class="note">
+            Saving replaces the built-in type for all of its devices. The form keeps its topics.
+          </p>{/if}
+        {#key draft?.etag ?? (found.value?.etag || '0')}
+          <Form {text} {edit} {error} {tried} bind:mistake bind:device suggest={(given) => (typed ||= given)} />
+        {/key}
+      {:else}
+        {#if text === '{}'}<p>
+            <button type="button" class="btn" onclick={() => edit(FIRST)}>Start with example topics</button>
+          </p>{/if}
+        <Editor bind:text={() => text, edit} language="json" label="The type, as JSON" />
+      {/if}
+    {/snippet}
   </Trial>
 {/if}
 

@@ -6,7 +6,7 @@
   import { hub } from '../../lib/hub.svelte';
   import { loaded } from '../../lib/loaded.svelte';
   import { Newest } from '../../lib/newest.svelte';
-  import { numeral, written } from '../../lib/readings';
+  import { excess, numberOf, numeral, written } from '../../lib/readings';
   import { device as address } from '../../lib/route.svelte';
   import { rules } from '../../lib/rules.svelte';
   import { display, short } from '../../lib/text';
@@ -56,7 +56,7 @@
       return {
         ...point,
         label: point.label || meaning.label,
-        unit: json && meaning.unit,
+        unit: json && (excess(numberOf(json), meaning) ? `${meaning.unit} (out of range)` : meaning.unit),
         age: age > OLD ? length(age) : '',
         alarm: own.find((alarm) => concerns(alarm, name)),
         text: json && short(numeral(json) ? written(json, meaning) : display(JSON.parse(json)), 20),

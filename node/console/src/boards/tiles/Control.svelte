@@ -7,8 +7,10 @@
   import { hub, NO_SECRETS } from '../../lib/hub.svelte';
   import { live } from '../../lib/live.svelte';
   import { loaded } from '../../lib/loaded.svelte';
+  import { modelOf } from '../../lib/model';
   import { meaningOf } from '../../lib/readings';
   import { device } from '../../lib/route.svelte';
+  import { kindOf, schemaAt } from '../../lib/schema';
   import { session } from '../../lib/session.svelte';
   import { digits, display, number, short } from '../../lib/text';
   import { clock, range, SECOND } from '../../lib/time.svelte';
@@ -47,17 +49,26 @@
   );
 
   const twin = $derived(known.value?.twin);
+  const tags = $derived(twin?.tags);
+  const model = loaded(() => (tags === undefined || ids.moduleId ? undefined : modelOf(ids.deviceId, tags)));
+  const schema = $derived(schemaAt(model.value?.desired, tile.property) ?? {});
+  /** The tile can narrow the limits of the type, but not widen them. */
+  const narrower = (pick: (...all: number[]) => number, ...limits: (number | undefined)[]) => {
+    const given = limits.filter((limit) => typeof limit === 'number');
+    return given.length ? pick(...given) : undefined;
+  };
   const now = $derived(twin && standing(twin, [tile.property, tile.reported ?? tile.property]));
   const isOffline = $derived(known.value?.connected === false);
   const heading = $derived(
-    tile.label || `${meaningOf(tile.property, new Map()).label}, ${nameOf(parse(twin?.tags)) || ids.deviceId}`,
+    tile.label ||
+      `${schema.label || meaningOf(tile.property, new Map()).label}, ${nameOf(parse(twin?.tags)) || ids.deviceId}`,
   );
   const locked = $derived(
     session.lacks('service-operate') ||
       (range.isLive ? '' : 'History is read-only. Press L to return to the live view.'),
   );
   const { on = true, off = false } = $derived<Partial<SwitchTile>>(tile.show === 'switch' ? tile : {});
-  const unit = $derived(tile.show === 'setpoint' ? short(tile.unit ?? '', 10) : '');
+  const unit = $derived(tile.show === 'setpoint' ? short(tile.unit || schema.unit || '', 10) : '');
   const wanted = $derived(now?.desired ?? now?.reported);
   const isOn = $derived(same(wanted, on));
 
@@ -117,9 +128,9 @@
             class="input"
             type="number"
             required
-            min={tile.min}
-            max={tile.max}
-            step={tile.step ?? 'any'}
+            min={narrower(Math.max, tile.min, schema.minimum)}
+            max={narrower(Math.min, tile.max, schema.maximum)}
+            step={tile.step ?? (kindOf(schema) === 'integer' ? 1 : 'any')}
             disabled={Boolean(locked)}
             aria-label="Setpoint of {short(heading)}"
             aria-describedby={id}

@@ -5,9 +5,9 @@
   import type { TableTile, TileProps } from '../../lib/boards';
   import { nameOf, type Row } from '../../lib/fleet';
   import { hub } from '../../lib/hub.svelte';
-  import { meaningsOf } from '../../lib/newest.svelte';
+  import { modelOf } from '../../lib/model';
   import { listed } from '../../lib/condition';
-  import { meaningOf, numeral, written } from '../../lib/readings';
+  import { excess, meaningOf, numberOf, numeral, written } from '../../lib/readings';
   import { device } from '../../lib/route.svelte';
   import { counted, digits, display, short } from '../../lib/text';
   import { clock, HOUR, length, ms, range, SECOND, time } from '../../lib/time.svelte';
@@ -27,7 +27,7 @@
         const rows = await Promise.all(
           devices.map(async ({ deviceId: id, row, readings }) => {
             const { tags, connectionState } = JSON.parse(row) as Row,
-              meanings = await meaningsOf(JSON.stringify(tags));
+              meanings = (await modelOf(id, JSON.stringify(tags)))?.meanings;
             const at = Math.max(0, ...readings.map((reading) => ms(reading.time) ?? 0));
             const cells = names.map((name) => {
               const found = readings.find((reading) => reading.name === name);
@@ -119,7 +119,10 @@
                   class:old={!cell || cell.at < at - HOUR}
                   title={cell && `Measured at ${time(cell.at, 'exact')}`}
                 >
-                  {#if cell}<b>{shown(cell.json, cell.decimals)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span
+                  {#if cell}{@const beyond = excess(numberOf(cell.json), cell)}{#if beyond}<span
+                        class="pill"
+                        title={beyond}>out of range</span
+                      >{' '}{/if}<b>{shown(cell.json, cell.decimals)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span
                         class="dim">{short(cell.unit, 10)}</span
                       >{/if}{:else}<span aria-hidden="true">–</span><span class="hide">no value</span>{/if}
                 </td>
