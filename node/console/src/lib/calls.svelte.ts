@@ -1,7 +1,7 @@
 // Commands of the whole hub, from its streams: each was queued once and ended once. Commands that were sent to many devices together are
 // one call, because their ids begin with the same name.
 import { DeviceEventKind } from '../gen/drover/admin/v1/devices_pb';
-import { commandName, entry, type Entry } from './events';
+import { entry, queuedName, type Entry } from './events';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
 import { Streams } from './streams.svelte';
@@ -92,7 +92,7 @@ export class Calls {
           device: message.deviceId,
           module: message.moduleId,
           at,
-          name: commandName(document.body),
+          name: queuedName(document),
           ended: known?.ended,
         });
       else if (known) known.ended = { at, how: String(document.statusCode) };

@@ -8,7 +8,7 @@ import type { Message } from '../gen/drover/admin/v1/messages_pb';
 import type { DeviceThen } from '../gen/drover/admin/v1/past_pb';
 import { alarm, byUrgency, type Alarm } from './alarm';
 import { alarms } from './alarms.svelte';
-import { commandName, entry, type Entry } from './events';
+import { entry, queuedName, type Entry } from './events';
 import { hub, NO_SECRETS } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
@@ -127,7 +127,7 @@ export class Subject {
     return new Map(
       (this.log ?? [])
         .filter(({ kind }) => kind === 'queueCommand')
-        .map(({ document }) => [String(document.commandId), commandName(document.body)]),
+        .map(({ document }) => [String(document.commandId), queuedName(document)]),
     );
   }
   get error(): unknown {

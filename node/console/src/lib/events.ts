@@ -3,7 +3,7 @@ import type { Message } from '../gen/drover/admin/v1/messages_pb';
 import type { Lane, Mark } from './plot';
 import { body, display, short } from './text';
 import { ms } from './time.svelte';
-import { isObject, show, type Document, type Json } from './twin';
+import { get, isObject, show, type Document, type Json } from './twin';
 import { FAILED, OPEN, sayUpdate, versionOf, type UpdateEvent } from './update';
 
 export interface Entry {
@@ -77,7 +77,7 @@ function say(kind: string, document: Document): string {
   if (/^delete/.test(kind)) return 'was deleted';
   if (/^update\w+Identity$/.test(kind))
     return `is ${String(document.status)}${document.statusReason ? `: ${show(document.statusReason)}` : ''}`;
-  if (kind === 'queueCommand') return `the command ${commandName(document.body)} was queued`;
+  if (kind === 'queueCommand') return `the command ${queuedName(document)} was queued`;
   if (/Alarm$/.test(kind))
     return `the alarm ${short(show(document.text ?? document.rule), 160)} was ${ALARMS[kind] ?? 'changed'}`;
   if (kind === 'endCommand')
@@ -114,6 +114,13 @@ function leaves(document: Document, most = 4): string {
   };
   visit(document, '');
   return short(found.slice(0, most).join(', ') + (found.length > most ? ` and ${found.length - most} more` : ''), 160);
+}
+
+/** Of the event of a queued command: its property `name` with its value, or else what its body says. */
+export function queuedName(event: Document): string {
+  const name = get(event, ['properties', 'name']);
+  if (typeof name !== 'string') return commandName(event.body);
+  return short(event.body === '' ? name : `${name} ${commandName(event.body)}`, LABEL_MAX);
 }
 
 /** What people call a command: its text, or the first member of its document. */
@@ -160,7 +167,7 @@ export function lanes(
       const label = wanted(each);
       return label === undefined ? [] : [{ from: each.at, label: short(label, LABEL_MAX) }];
     });
-  const commands = marks(({ kind, document }) => (kind === 'queueCommand' ? commandName(document.body) : undefined));
+  const commands = marks(({ kind, document }) => (kind === 'queueCommand' ? queuedName(document) : undefined));
   const firmware = updates(entries, until);
   const twin = marks(({ source, document }) => {
     const { desired } = source === 'twin-changes' ? sections(document) : {};
