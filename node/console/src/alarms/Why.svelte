@@ -2,7 +2,8 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
-  import { HUB, keyOf, SEVERITIES, stateOf, step, title, type Alarm, type Step } from '../lib/alarm';
+  import { acts, targetsOf, whom } from '../lib/actions';
+  import { HUB, keyOf, ruleOf, SEVERITIES, stateOf, step, title, type Alarm, type Step } from '../lib/alarm';
   import { limits, reasonOf } from '../lib/condition';
   import { nameOf, type Tags } from '../lib/fleet';
   import { hub } from '../lib/hub.svelte';
@@ -29,7 +30,13 @@
       deviceCount ? `Affects ${counted(deviceCount, 'device')}` : 'The backlog has arrived',
     acknowledgeAlarm: ({ acknowledged }) => `Acknowledged by ${acknowledged?.by || 'an unknown user'}`,
     clearAlarm: ({ cleared }) =>
-      cleared?.by ? `Cleared by ${cleared.by}` : cleared?.text ? `Cleared: ${cleared.text}` : 'Returned to normal',
+      cleared?.by
+        ? `Cleared by ${cleared.by}`
+        : cleared?.text
+          ? `Cleared: ${cleared.text}`
+          : isFailure
+            ? 'A later action has succeeded'
+            : 'Returned to normal',
     shelveAlarm: ({ shelvedUntil }) => (shelvedUntil ? `Shelved until ${time(shelvedUntil)}` : 'Unshelved'),
     assignAlarm: ({ assignee }) => (assignee ? `Assigned to ${assignee}` : 'Unassigned'),
     commentAlarm: ({ comments }) => `${comments.at(-1)?.by || 'Unknown user'}: ${comments.at(-1)?.text ?? ''}`,
@@ -108,7 +115,11 @@
   const place = $derived(
     Object.entries(tags ?? {}).find(([tag]) => /^(area|site|building|location|line)$/i.test(tag))?.[1],
   );
+  const isFailure = $derived(ruleOf(alarm) !== alarm.rule);
   const did = $derived.by(() => {
+    if (isFailure) return 'It has failed. This alarm stays until a person or the next successful action clears it.';
+    if (rule && whom(rule) && alarm.response === 'done')
+      return `The rule ${acts(rule)}. The log of each target has the result.`;
     const command = rule?.command
       ? `the command ${short(rule.command, 80)}`
       : rule?.desired
@@ -214,10 +225,14 @@
   <Told {alarm} />
   {#if !hubPage}
     <h3>
-      Action taken by the {#if rule && !session.scope}<a href="/rules/{encodeURIComponent(alarm.rule)}">rule</a
+      Action taken by the {#if (rule || isFailure) && !session.scope}<a
+          href="/rules/{encodeURIComponent(ruleOf(alarm))}">rule</a
         >{:else}rule{/if}
     </h3>
     <p>{did}</p>
+    {#each isFailure ? [alarm.deviceId] : rule && !session.scope ? targetsOf(rule) : [] as id (id)}<p>
+        <a href={device(id.split('/')[0] ?? id, 'log')}>Log of {short(id, 60)}</a>
+      </p>{/each}
   {/if}
   <Handle {alarm} />
 </aside>

@@ -3,11 +3,13 @@
   import type { Snippet } from 'svelte';
 
   import { CommandState, type Command } from '../gen/drover/admin/v1/commands_pb';
-  import { commandText } from '../lib/events';
+  import { commandText, type Entry } from '../lib/events';
   import { count } from '../lib/text';
   import { clock, length, ms, SECOND, time } from '../lib/time.svelte';
+  import Cause from '../parts/Cause.svelte';
 
-  let { command, name, actions }: { command: Command; name?: string; actions?: Snippet } = $props();
+  let { command, name, cause, actions }: { command: Command; name?: string; cause?: Entry; actions?: Snippet } =
+    $props();
   const { QUEUED, LOCKED, COMPLETED, REJECTED, EXPIRED, DEAD, PURGED, CANCELLED, SUPERSEDED } = CommandState;
 
   const queued = $derived(ms(command.queued) ?? 0);
@@ -69,6 +71,7 @@
     </svg>
     {state}
   </span>
+  {#if cause}<p><Cause action={cause} /></p>{/if}
   {#if more || actions}<p><span class="grow">{more}</span>{@render actions?.()}</p>{/if}
 </article>
 

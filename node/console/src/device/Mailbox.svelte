@@ -43,11 +43,15 @@
 </div>
 {#each subject.commands ?? [] as command (command.sequence)}
   {#if isWaiting(command)}
-    <CommandRow {command}
+    <CommandRow {command} cause={subject.causes.get(command.messageId)}
       >{#snippet actions()}<Act needs="service-operate" bare press={() => cancel(command.messageId)}>Cancel</Act
         >{/snippet}</CommandRow
     >
-  {:else}<CommandRow {command} name={subject.names.get(command.messageId)} />{/if}
+  {:else}<CommandRow
+      {command}
+      cause={subject.causes.get(command.messageId)}
+      name={subject.names.get(command.messageId)}
+    />{/if}
 {:else}<p class="empty">No recent commands. Press C to send one.</p>{/each}
 
 <style>

@@ -134,6 +134,7 @@
     </div>
     {#each subject.commands?.slice(0, COMMANDS) ?? [] as command (command.sequence)}<CommandRow
         {command}
+        cause={subject.causes.get(command.messageId)}
         name={subject.names.get(command.messageId)}
       />{:else}{#if subject.commands}<p class="dim">No recent commands.</p>{/if}{/each}
   </section>

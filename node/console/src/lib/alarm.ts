@@ -47,6 +47,9 @@ export const isShelved = ({ shelvedUntil }: Alarm, now: number): boolean => (she
 export const isWaiting = (alarm: Alarm, now: number): boolean =>
   !alarm.cleared && !alarm.acknowledged && !isShelved(alarm, now);
 
+/** The name of its rule. The alarm `RULE:@action` reports a failed action of that rule. */
+export const ruleOf = ({ rule }: Pick<Alarm, 'rule'>): string => rule.replace(/:@action$/, '');
+
 /** What is wrong, in the words of the rule, or else its name. */
 export const title = ({ text, rule }: Pick<Alarm, 'text' | 'rule'>): string =>
   capital(text || rule.replace(/[-_.]+/g, ' '));

@@ -24,6 +24,8 @@ export interface Mistake {
   problem: string;
 }
 
+/** The name of a new rule in a check. */
+export const UNSAVED = 'unsaved-draft';
 const LONGEST = 30 * SECOND,
   PAUSE = 400,
   BRIEF = 5 * MINUTE;
@@ -44,7 +46,9 @@ export class Backtest {
     this.#draft = loaded((signal) =>
       asked ? test(asked, range.span, range.isLive ? 0 : range.end, signal) : undefined,
     );
-    this.#names = loaded((signal) => (asked ? check(asked, signal) : undefined));
+    // Under any other name, a rule would conflict with its own saved version.
+    const name = $derived(present()?.name ?? UNSAVED);
+    this.#names = loaded((signal) => (asked ? check(name, asked, signal) : undefined));
     this.#present = loaded((signal) =>
       compared ? test(compared, range.span, range.isLive ? 0 : range.end, signal) : undefined,
     );
@@ -60,6 +64,10 @@ export class Backtest {
   get warnings(): string[] {
     return this.#names.error ? [] : (this.#names.value?.unknownNames.map(({ warning }) => warning) ?? []);
   }
+  /** About targets that do not exist, and other rules that act on them. */
+  get conflicts(): string[] {
+    return this.#names.error ? [] : (this.#names.value?.warnings ?? []);
+  }
   get error(): unknown {
     return this.#draft.error;
   }
@@ -74,9 +82,9 @@ async function pause(signal: AbortSignal): Promise<void> {
   signal.throwIfAborted();
 }
 
-async function check(document: string, signal: AbortSignal): Promise<CheckRuleResponse> {
+async function check(name: string, document: string, signal: AbortSignal): Promise<CheckRuleResponse> {
   await pause(signal);
-  return await hub.alarms.checkRule({ name: 'draft', document }, { signal });
+  return await hub.alarms.checkRule({ name, document }, { signal });
 }
 
 async function test(document: string, span: number, end: number, signal: AbortSignal): Promise<Result> {

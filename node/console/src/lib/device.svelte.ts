@@ -130,6 +130,15 @@ export class Subject {
         .map(({ document }) => [String(document.commandId), queuedName(document)]),
     );
   }
+  /** The actions of rules, by the ids of their commands. */
+  readonly causes: Map<string, Entry> = $derived.by(
+    () =>
+      new Map(
+        (this.log ?? [])
+          .filter(({ kind, document }) => kind === 'ruleAction' && document.result === 'done' && document.commandId)
+          .map((action) => [String(action.document.commandId), action]),
+      ),
+  );
   get error(): unknown {
     return range.at ? this.#earlier.error : (this.#identity.error ?? this.#twin.error);
   }

@@ -43,6 +43,14 @@ const ALARMS: Record<string, string> = {
   notifiedAlarm: 'sent to a contact',
 };
 
+const ACTIONS: Record<string, string> = {
+  sent: 'was sent to its targets',
+  done: 'was carried out',
+  skipped: 'was skipped',
+  refused: 'was refused',
+  expired: 'expired on its way',
+};
+
 export function entry(message: Message): Entry {
   const kind = message.applicationProperties.find(({ key }) => key === 'opType')?.value ?? '';
   const isEvent = message.source !== 'telemetry' && message.source !== 'publications';
@@ -71,6 +79,8 @@ function parse(message: Message): Document {
 function say(kind: string, document: Document): string {
   const id = String(document.commandId ?? '');
   if (kind === 'updateFirmware') return sayUpdate(document);
+  if (kind === 'ruleAction')
+    return `the action of the rule ${String(document.rule)} ${ACTIONS[String(document.result)] ?? 'has ended'}${document.reason ? `: ${String(document.reason)}` : ''}`;
   if (/Connected$/.test(kind)) return 'connected';
   if (/Disconnected$/.test(kind)) return 'disconnected';
   if (/^create/.test(kind)) return 'was registered';

@@ -16,6 +16,13 @@ export interface Draft {
   advice: string;
   command: string;
   desired: string;
+  /** The devices that get the actions, one on each line. */
+  to: string;
+  /** The input of a watched asset whose members get the actions. */
+  toInput: string;
+  /** Of `onClear`, as JSON. */
+  clearCommand: string;
+  clearDesired: string;
   atMost: string;
   escalateAfter: string;
   escalateTo: string;
@@ -58,6 +65,10 @@ export const NEW: Draft = {
   advice: '',
   command: '',
   desired: '',
+  to: '',
+  toInput: '',
+  clearCommand: '',
+  clearDesired: '',
   atMost: '',
   escalateAfter: '',
   escalateTo: 'critical',
@@ -73,7 +84,7 @@ export const NEW: Draft = {
 };
 
 /** The members of a JSON object as they are written, so that numbers keep their digits. */
-function members(text: string): Map<string, string> {
+export function members(text: string): Map<string, string> {
   const found = new Map<string, string>();
   let depth = 0,
     start = 0,
@@ -108,6 +119,7 @@ export function rule({
     zone?: string;
     zoneTag?: string;
   } | null;
+  const onClear = members(raw.get('onClear') ?? '');
   return {
     name,
     etag,
@@ -124,6 +136,10 @@ export function rule({
     advice: text('advice'),
     command: raw.get('command') ?? '',
     desired: raw.get('desired') ?? '',
+    to: [read('to') ?? []].flat().join('\n'),
+    toInput: text('toInput'),
+    clearCommand: onClear.get('command') ?? '',
+    clearDesired: onClear.get('desired') ?? '',
     atMost: text('atMost'),
     escalateAfter: escalation?.after ?? '',
     escalateTo: escalation?.to ?? 'critical',
@@ -155,8 +171,12 @@ function version(draft: Draft, more: string[][]): string {
     ([key, value]) => value.trim() || key === 'when',
   );
   const written = texts.map(([key, value]) => [key, JSON.stringify(value.trim())]);
-  if (draft.command.trim()) written.push(['command', json(draft.command)]);
-  if (draft.desired.trim()) written.push(['desired', json(draft.desired)]);
+  written.push(...action(draft.command, draft.desired));
+  const targets = draft.to.split('\n'),
+    onClear = action(draft.clearCommand, draft.clearDesired);
+  if (draft.to) written.push(['to', JSON.stringify(targets.length > 1 ? targets : draft.to)]);
+  if (draft.toInput) written.push(['toInput', JSON.stringify(draft.toInput)]);
+  if (onClear.length) written.push(['onClear', object(onClear)]);
   if (escalateAfter.trim())
     written.push(['escalation', JSON.stringify({ after: escalateAfter.trim(), to: escalateTo })]);
   if (draft.groupBy.trim())
@@ -170,8 +190,14 @@ function version(draft: Draft, more: string[][]): string {
     ]);
   if (isScheduled(draft)) written.push(['schedule', schedule(draft)]);
   written.push(...more);
-  return `{${written.map(([key, value]) => `${JSON.stringify(key)}:${value}`).join(',')}}`;
+  return object(written);
 }
+
+const object = (written: string[][]): string =>
+  `{${written.map(([key, value]) => `${JSON.stringify(key)}:${value}`).join(',')}}`;
+
+const action = (command: string, desired: string): string[][] =>
+  Object.entries({ command, desired }).flatMap(([key, text]) => (text.trim() ? [[key, json(text)]] : []));
 
 export const isScheduled = ({ days, hoursFrom, hoursUntil }: Draft): boolean =>
   Boolean(days || hoursFrom.trim() || hoursUntil.trim());

@@ -1,6 +1,7 @@
 <!-- What the hub watches by itself, and the switch that stops all automatic commands. -->
 <script lang="ts">
-  import { SEVERITIES, title } from '../lib/alarm';
+  import { acts, named } from '../lib/actions';
+  import { ruleOf, SEVERITIES, title } from '../lib/alarm';
   import { alarms } from '../lib/alarms.svelte';
   import { reason } from '../lib/hub.svelte';
   import { route } from '../lib/route.svelte';
@@ -23,7 +24,9 @@
       (a, b) => Number(b.isOn) - Number(a.isOn) || a.severity - b.severity || (a.name < b.name ? -1 : 1),
     ),
   );
-  const open = $derived(new Map(all.map(({ name }) => [name, alarms.open.filter(({ rule }) => rule === name).length])));
+  const open = $derived(
+    new Map(all.map(({ name }) => [name, alarms.open.filter((alarm) => ruleOf(alarm) === name).length])),
+  );
   const answer = $derived.by(() => {
     if (!rules.all) return rules.error ? 'The rules could not be loaded.' : '';
     if (rules.halt) return `Automatic commands have been stopped since ${time(rules.halt.since)}.`;
@@ -36,8 +39,6 @@
     return `${begin}${tried ? `, ${count(tried)} of them as canary` : ''}${on.length < all.length ? `, ${count(all.length - on.length)} ${verb(all.length - on.length, 'is', 'are')} disabled` : ''}.`;
   });
   const status = ({ isOn, share }: Rule) => (!isOn ? 'Disabled' : share < 100 ? `Canary, ${share} %` : 'Enabled');
-  const acts = ({ command, desired }: Rule) =>
-    [command && `sends ${short(command, 60)}`, desired && `sets ${short(desired, 60)}`].filter(Boolean).join(', ');
 
   async function run(act: () => Promise<void>) {
     try {
@@ -92,9 +93,13 @@
                 <p class="mono mid cut">{rule.name}</p></td
               >
               <td class="mono cut" title={rule.when}>{short(rule.when, 200)}</td>
-              <td class="mono cut mid" title={rule.devices}>{rule.devices ? short(rule.devices, 200) : 'all'}</td>
-              <td class="cut mid"
-                >{acts(rule)}{#if acts(rule) && rules.halt}, stopped{/if}</td
+              <td class="mono cut mid" title={rule.devices}
+                >{short(named(rule.devices)?.join(', ') ?? rule.devices, 200) || 'all'}</td
+              >
+              <td class="mid" title={acts(rule)}
+                ><p class="acts">
+                  {acts(rule)}{#if acts(rule) && rules.halt}, stopped{/if}
+                </p></td
               >
               <td
                 >{status(rule)}{#if drafts.has(rule.name)}, draft{/if}</td
@@ -135,6 +140,15 @@
   }
   th:nth-child(7) {
     width: 92px;
+  }
+  th:nth-child(5) {
+    width: 24%;
+  }
+  .acts {
+    max-height: 36px;
+    overflow: hidden;
+    white-space: normal;
+    overflow-wrap: anywhere;
   }
   .mark {
     padding-left: 2px;

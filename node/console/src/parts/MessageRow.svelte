@@ -5,6 +5,7 @@
   import { device } from '../lib/route.svelte';
   import { short } from '../lib/text';
   import { time } from '../lib/time.svelte';
+  import Cause from './Cause.svelte';
 
   let { item, named = false }: { item: Entry; named?: boolean } = $props();
   const LABELS: Record<string, string> = {
@@ -26,11 +27,14 @@
   {#if named}<a class="mono cut" href={device(item.message.deviceId)}
       >{item.message.deviceId}{item.message.moduleId && `/${item.message.moduleId}`}</a
     >{/if}
-  <span class="kind">{LABELS[item.source] ?? item.source}</span>
+  <span class="kind"
+    >{item.kind === 'ruleAction' && item.source === 'commands' ? 'rule' : (LABELS[item.source] ?? item.source)}</span
+  >
   <span class="what cut" class:mono={item.source === 'telemetry'}
     >{#if topic !== undefined}<span class="topic">{short(topic, 120)}</span>{' '}{/if}{short(item.text, 400)}</span
   >
   {#if problem}<b>{short(problem, 400)}</b>{/if}
+  {#if item.kind === 'ruleAction' && item.source === 'commands'}<p class="mid"><Cause action={item} /></p>{/if}
 </div>
 
 <style>
@@ -56,6 +60,11 @@
     color: var(--ink3);
     margin-right: 6px;
   }
+  p {
+    grid-column: -2 / -1;
+    margin: -2px 0 4px;
+    font-size: 12px;
+  }
   b {
     grid-column: -2 / -1;
     margin: -2px 0 4px;
@@ -77,7 +86,7 @@
     .item.named {
       padding: 4px 0;
     }
-    .named > :is(.what, b) {
+    .named > :is(.what, b, p) {
       grid-column: 1 / 3;
     }
   }

@@ -3,15 +3,16 @@
   import { Code } from '@connectrpc/connect';
   import { untrack } from 'svelte';
 
+  import { hasAction, hasEnd, whom } from '../lib/actions';
   import { severityOf } from '../lib/alarm';
-  import { Backtest, brief, mistake, type Mistake, type Result } from '../lib/backtest.svelte';
+  import { Backtest, brief, mistake, UNSAVED, type Mistake, type Result } from '../lib/backtest.svelte';
   import { limits, namesIn } from '../lib/condition';
   import { codeOf, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { Newest } from '../lib/newest.svelte';
   import { both, statement } from '../lib/query';
-  import { route } from '../lib/route.svelte';
-  import { draftOf, drafts, isSame, NEW, rules, type Rule } from '../lib/rules.svelte';
+  import { device as deviceLink, route } from '../lib/route.svelte';
+  import { document, draftOf, drafts, isSame, NEW, rules, type Rule } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
   import { capital, count, counted, short, verb } from '../lib/text';
   import { edge, length, range, SPANS, time } from '../lib/time.svelte';
@@ -31,6 +32,9 @@
   let refused = $state.raw<Mistake>();
   let said = $state('');
   let isAsked = $state(false);
+  let isFlawed = $state(false);
+  /** The warnings that the hub gave when somebody tried to enable the draft. */
+  let lastWarnings = $state.raw<string[]>();
 
   // What somebody has changed stays, also on another page. Without changes, the newest version is shown.
   $effect(() => {
@@ -56,8 +60,9 @@
   const wrong = $derived(test.mistake ?? refused);
   $effect(() => {
     void JSON.stringify(draft);
-    untrack(() => (refused = undefined));
+    untrack(() => (refused = lastWarnings = undefined));
   });
+  const conflicts = $derived(lastWarnings ?? (draft.when.trim() ? test.conflicts : []));
 
   const devices = loaded(async (signal) => {
     const where = draft.devices.trim();
@@ -135,9 +140,21 @@
           : 'Enabled.',
   );
 
+  /** A quick person can press the button before the check of the draft has answered. */
+  async function hasNewWarning(): Promise<boolean> {
+    const seen = conflicts;
+    const { warnings } = await hub.alarms.checkRule({ name: name || UNSAVED, document: document(draft, true, 100) });
+    lastWarnings = warnings;
+    return warnings.some((warning) => !seen.includes(warning));
+  }
+
   async function put(isOn: boolean, share: number) {
     [said, refused] = ['', undefined];
     try {
+      if (isOn && hasAction(draft) && (await hasNewWarning().catch(() => false))) {
+        said = 'Nothing was saved. Read the warning, then press the button again.';
+        return;
+      }
       const made = await rules.put(draft, isOn, share, basis);
       [basis, draft] = [made, draftOf(made)];
       drafts.delete(made.name);
@@ -163,6 +180,7 @@
     }
   }
   const off = $derived(!draft.when.trim() ? 'Enter a condition.' : !name && !draft.name.trim() ? 'Enter a name.' : '');
+  const notOn = $derived(off || (isFlawed ? 'Correct the fields of the actions.' : ''));
   const versions = $derived(
     [
       [present && !isChanged ? 'This rule' : 'This draft', test.draft],
@@ -179,20 +197,22 @@
     {#if name}<a class="btn bare" href="/versions/rule/{encodeURIComponent(name)}">Versions</a>{/if}
     {#if present?.isOn}
       <Act needs="service-connect" press={() => put(false, present.share)} {off}>Disable</Act>
-      {#if present.share < 100}<Act needs="service-connect" go press={() => put(true, 100)} {off}>Enable for all</Act>
-      {:else if isChanged}<Act needs="service-connect" press={() => put(true, 10)} {off}>Canary on 10 %</Act>{/if}
+      {#if present.share < 100}<Act needs="service-connect" go press={() => put(true, 100)} off={notOn}
+          >Enable for all</Act
+        >
+      {:else if isChanged}<Act needs="service-connect" press={() => put(true, 10)} off={notOn}>Canary on 10 %</Act>{/if}
       {#if isChanged}<Act
           needs="service-connect"
           go={present.share === 100}
           press={() => put(true, present.share)}
-          {off}>Save and apply</Act
+          off={notOn}>Save and apply</Act
         >{/if}
     {:else if !name || present}
       {@const share = present?.share ?? 100}
       {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, share)} {off}>Save disabled</Act
         >{/if}
-      <Act needs="service-connect" press={() => put(true, 10)} {off}>Canary on 10 %</Act>
-      <Act needs="service-connect" go press={() => put(true, share)} {off}>Enable</Act>
+      <Act needs="service-connect" press={() => put(true, 10)} off={notOn}>Canary on 10 %</Act>
+      <Act needs="service-connect" go press={() => put(true, share)} off={notOn}>Enable</Act>
     {/if}
   {/snippet}
 </Head>
@@ -210,6 +230,10 @@
   </p>
 {/if}
 {#if said}<p class="note" role="status">{said}</p>{/if}
+{#each conflicts as warning, i (i)}<p class="note" role="alert">
+    <b>Warning.</b>
+    {short(capital(warning), 400)}.
+  </p>{/each}
 {#if !test.mistake}<Problem error={test.error} />{/if}
 
 {#if !name || present}
@@ -217,6 +241,7 @@
     <section aria-label="The rule">
       <Sentence
         bind:draft
+        bind:isFlawed
         mistake={wrong}
         isNew={!name}
         readings={numbers}
@@ -318,8 +343,8 @@
           <thead
             ><tr
               ><td></td><th class="num">Alarms</th><th class="num">Shorter than 5 min</th><th class="num">Longest</th
-              >{#if draft.command || draft.desired}<th class="num">Commands</th><th class="num">Rate-limited</th
-                >{/if}</tr
+              >{#if hasAction(draft)}<th class="num">Actions</th>{#if hasEnd(draft)}<th class="num">At the end</th
+                  >{/if}<th class="num">Rate-limited</th>{/if}</tr
             ></thead
           >
           <tbody
@@ -328,13 +353,26 @@
               <tr class:mine={!i}
                 ><th scope="row">{label}</th><td class="num">{count(result.alarmCount)}</td><td class="num"
                   >{count(brief(result))}</td
-                ><td class="num">{longest ? length(longest) : ''}</td>{#if draft.command || draft.desired}<td
-                    class="num">{count(result.actions)}</td
-                  ><td class="num">{count(result.heldBack)}</td>{/if}</tr
+                ><td class="num">{longest ? length(longest) : ''}</td>{#if hasAction(draft)}<td class="num"
+                    >{count(result.actions)}</td
+                  >{#if hasEnd(draft)}<td class="num">{count(result.clearActions)}</td>{/if}<td class="num"
+                    >{count(result.heldBack)}</td
+                  >{/if}</tr
               >
             {/each}</tbody
           >
         </table>
+        {#if test.draft && !wrong && hasAction(draft)}
+          {@const { actions, clearActions, targets } = test.draft}
+          <p class="mid fact">
+            It would have acted {counted(actions, 'time')}{hasEnd(draft)
+              ? `, and ${counted(clearActions, 'time')} at the end,`
+              : ''} on
+            {#each targets as id, i (id)}{i ? ', ' : ''}<a class="mono" href={deviceLink(id.split('/')[0] ?? id)}
+                >{short(id, 60)}</a
+              >{:else}{whom(draft) || 'the watched devices'}{/each}.
+          </p>
+        {/if}
       {/if}
     </section>
   </div>

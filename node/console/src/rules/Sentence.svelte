@@ -1,22 +1,28 @@
 <!-- A rule as a sentence with fields. What the hub does not understand is marked where it is. -->
 <script lang="ts">
+  import { acts, hasAction, hasEnd, named, naming, targetsOf } from '../lib/actions';
   import { SEVERITIES } from '../lib/alarm';
   import type { Mistake } from '../lib/backtest.svelte';
   import { isScheduled, SOURCES, type Draft } from '../lib/rules.svelte';
-  import { capital } from '../lib/text';
+  import { capital, short } from '../lib/text';
   import { clock } from '../lib/time.svelte';
   import Editor from '../parts/Editor.svelte';
+  import Action from './Action.svelte';
+  import Devices from './Devices.svelte';
   import Geofence from './Geofence.svelte';
+  import { targets } from './targets.svelte';
 
   interface Props {
     draft: Draft;
     mistake: Mistake | undefined;
     isNew: boolean;
+    /** Whether a field of an action is incomplete or outside its limits. */
+    isFlawed: boolean;
     /** Names of readings, for completion. */
     readings: string[];
     attributes: string[];
   }
-  let { draft = $bindable(), mistake, isNew, readings, attributes }: Props = $props();
+  let { draft = $bindable(), isFlawed = $bindable(), mistake, isNew, readings, attributes }: Props = $props();
   const FUNCTIONS = ["for '5m'", 'missing(', 'changed(', 'avg(', 'min(', 'max(', 'count(', 'rate('];
   const WATCHED: Record<string, string> = {
     telemetry: 'telemetry',
@@ -29,14 +35,16 @@
   const hasMore = $derived(
     isMore ||
       Boolean(
-        draft.desired ||
-        draft.escalateAfter ||
-        draft.groupBy ||
-        draft.staleAfter ||
-        isScheduled(draft) ||
-        draft.source !== 'telemetry',
+        draft.escalateAfter || draft.groupBy || draft.staleAfter || isScheduled(draft) || draft.source !== 'telemetry',
       ),
   );
+
+  const watched = $derived(named(draft.devices));
+  const known = targets(() => draft);
+  const inputs = $derived(new Set([...known.inputs, draft.toInput].filter(Boolean)));
+  const flawed = $state({ raise: false, end: false });
+  const showsEnd = $derived(hasAction(draft) || hasEnd(draft) || Boolean(draft.to || draft.toInput) || flawed.end);
+  $effect(() => void (isFlawed = flawed.raise || flawed.end));
 
   // `4/h` as two fields.
   const most = $derived(/^\s*(\d*)\s*\/\s*([mhd])/.exec(draft.atMost));
@@ -80,12 +88,21 @@
     <Geofence bind:when={draft.when} />
   </div>
   <span>on</span>
-  <div>
+  <div class="stack">
+    {#if watched}<div>
+        <Devices
+          ids={watched}
+          change={(ids) => (draft.devices = naming(ids))}
+          label="Watch a device"
+          from="the watched devices"
+          hint="Pick a device to watch"
+        />
+      </div>{/if}
     <Editor
       bind:text={draft.devices}
       language="query"
       line
-      label="Target devices"
+      label="Watched devices, as a condition"
       hint="all devices, or: tags.kind = 'truck'"
       names={attributes}
       wrong={at('devices')}
@@ -102,6 +119,9 @@
       names={[...readings, ...FUNCTIONS]}
       wrong={at('until')}
     />{@render wrong('until')}
+    {#if hasEnd(draft) && !draft.until.trim()}<p class="dim help">
+        Leave a gap, such as above 90 until below 70. Otherwise a value near the limit switches back and forth.
+      </p>{/if}
   </div>
   <label for="alarm">raise a</label>
   <div class="row">
@@ -122,18 +142,53 @@
       placeholder="Recommended action for operators"
     ></textarea>
   </div>
-  <span>Send</span>
-  <div>
-    <Editor
-      bind:text={draft.command}
-      language="json"
-      line
-      label="A command for the device, as JSON"
-      hint={'no command, or: {"compressor": "on"}'}
-      wrong={at('command')}
-    />{@render wrong('command')}
+  <span>Control</span>
+  <div class="stack">
+    {#if inputs.size}
+      <select
+        class="input"
+        aria-label="Control an input of the asset"
+        bind:value={draft.toInput}
+        onchange={() => draft.toInput && (draft.to = '')}
+      >
+        <option value="">the devices that I pick</option>
+        {#each inputs as input (input)}<option value={input}>the devices of the input {input}</option>{/each}
+      </select>
+    {/if}
+    {#if !draft.toInput}<div>
+        <Devices
+          ids={targetsOf(draft)}
+          change={(ids) => (draft.to = ids.join('\n'))}
+          label="Control a device"
+          from="the controlled devices"
+          hint="the watched device, or pick another"
+        />
+      </div>{/if}
+    {@render wrong('to')}{@render wrong('toInput')}
   </div>
-  {#if draft.command || draft.desired || draft.atMost}
+  <span>Then</span>
+  <div>
+    <Action
+      bind:command={draft.command}
+      bind:desired={draft.desired}
+      bind:isFlawed={flawed.raise}
+      offers={known.offers}
+    />
+    {@render wrong('command')}{@render wrong('desired')}
+  </div>
+  <!-- It is only hidden, so that it keeps fields that are not complete yet. -->
+  <span hidden={!showsEnd}>At end</span>
+  <div hidden={!showsEnd}>
+    <Action
+      bind:command={draft.clearCommand}
+      bind:desired={draft.clearDesired}
+      bind:isFlawed={flawed.end}
+      offers={known.offers}
+      isEnd
+    />
+    {@render wrong('onClear')}
+  </div>
+  {#if hasAction(draft) || draft.atMost}
     <label for="most">at most</label>
     <div class="row">
       <input
@@ -158,17 +213,6 @@
     </div>
   {/if}
   {#if hasMore}
-    <span>Set</span>
-    <div>
-      <Editor
-        bind:text={draft.desired}
-        language="json"
-        line
-        label="A patch for the desired properties"
-        hint={'desired properties: {"rate": 5}'}
-        wrong={at('desired')}
-      />{@render wrong('desired')}
-    </div>
     <label for="after">After</label>
     <div class="row">
       <input id="after" class="input figure" bind:value={draft.escalateAfter} placeholder="30m" spellcheck="false" />
@@ -246,13 +290,35 @@
     <span></span>
     <div>
       <button type="button" class="btn bare" onclick={() => (isMore = true)}
-        >More: desired properties, escalation, groups, schedule, expiry, events</button
+        >More: escalation, groups, schedule, expiry, events</button
       >
     </div>
   {/if}
 </div>
+{#if hasAction(draft) && draft.when.trim()}
+  <p class="note words">
+    When {short(draft.when.trim(), 160)}{watched?.length ? ` on ${short(watched.join(' or '), 120)}` : ''}, the rule {acts(
+      draft,
+    )}.
+    {#if draft.until.trim()}It ends when {short(draft.until.trim(), 160)}.{/if}
+  </p>
+{/if}
 
 <style>
+  .stack {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 4px;
+  }
+  .help {
+    font-size: 12px;
+    line-height: 17px;
+    margin-top: 4px;
+  }
+  .words {
+    margin-top: 12px;
+    overflow-wrap: anywhere;
+  }
   .say {
     display: grid;
     grid-template-columns: 64px minmax(0, 1fr);
