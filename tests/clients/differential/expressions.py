@@ -235,7 +235,9 @@ def nested():
     compare([expression for expression in expressions if isinstance(postgres.ask(f"SELECT {expression}"), Answer)])
 
 
-offered = [row for row in hub.ask("SELECT * FROM drover_functions()").rows if row[0] not in TIMESCALE]
+# PostgreSQL has no counterpart of these.
+PLACES = {"inside", "distance"}
+offered = [row for row in hub.ask("SELECT * FROM drover_functions()").rows if row[0] not in TIMESCALE | PLACES]
 functions(offered)
 casts()
 mixed_types(offered)

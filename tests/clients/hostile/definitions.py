@@ -23,12 +23,15 @@ MORE = [
     ("device-type", {**TYPE, "up": [{"when": "$body.a > 1", "pick": "a", "omit": ["b"], "map": {"on": 1}, "join": "_", "to": ["reported", "reply"], "report": ["a"], "id": "id", "error": "true"}]}),
     ("device-type", {**TYPE, "down": {"a": {"topic": "acme/{device}/a", "encode": "text", "desired": "rate", "qos": 0}}, "samples": "tags", "tagList": {"name": "id", "value": "v"}}),
     ("enrollment", {"attestation": {"type": "symmetricKey", "symmetricKey": {"primaryKey": KEY, "secondaryKey": KEY}}, "initialTwin": {"properties": {"desired": {"a": 1}}}}),
+    ("geofence", {"type": "Point", "coordinates": [8, 47], "radius": 500}),
+    ("geofence", {"type": "Polygon", "coordinates": [[[8, 47], [9, 47], [9, 48], [8, 47]], [[8.7, 47.1], [8.9, 47.1], [8.9, 47.3], [8.7, 47.1]]]}),
     ("job", {"devices": NORTH, "method": "reboot", "payload": "{}"}),
     ("mqtt-user", {"sharedByDevices": {"types": ["tasmota"], "ids": ["tasmota_*"], "createAtMost": 2}}),
     ("route", {"url": RECEIVER, "condition": "$body.temperature > 1", "headers": {"a": "b"}, "enrich": {"a": "$twin.properties.desired"}}),
     ("route", {"url": "mqtt://127.0.0.1:1/{device}"}),
     ("route", {"source": "alarms", "url": RECEIVER + "/{password}", "password": "p" * 20 * KB, "contact": {"type": "webhook", "template": "{{ 'a' * 2 }}"}}),
     ("rule", {"when": "temperature > 1", "devices": NORTH, "desired": {"a": 1}, "escalation": {"after": "1m", "to": "critical"}, "canary": 50, "stable": {"when": "t"}}),
+    ("rule", {"when": "DISTANCE('depot') > 50", "until": "INSIDE('depot', lat, lon)"}),
     ("rule", {"when": "temperature > 1", "group": {"by": "tags.site", "atLeast": 2, "wait": "1s"}, "schedule": {"days": ["mon"], "from": "08:00", "until": "18:00", "zone": "UTC"}}),
 ]
 FIXTURE = [line.split(" ", 2) for line in (CHECKOUT / "tests/data/fixtures/definitions.txt").read_text().splitlines()]
@@ -49,7 +52,7 @@ def use(kind, document):
     status, text = put(kind, name, document)
     if status != "OK":
         return text
-    https("POST /devices/pump/messages/events", '{"temperature":90}')
+    https("POST /devices/pump/messages/events", '{"temperature":90,"lat":46,"lon":8}')
     if kind == "device-type":
         https("POST /ingest/acme/meter/a/b", '{"a":2}', {"Authorization": "Bearer token-of-a-meter"})
     owner.outcome("Definitions/DeleteDefinition", {"kind": kind, "name": name})
@@ -82,7 +85,7 @@ try_kind("authority")
 # Other documents name these.
 put("authority", "factory", compact({"certificate": CA}))
 for line in FIXTURE:
-    if line[1] in ("plant", "level", "hall", "shift"):
+    if line[1] in ("plant", "level", "hall", "shift", "depot"):
         put(*line)
 for each in put("", "", "")[1].split("use one of: ")[1].split(", "):
     if each != "authority":

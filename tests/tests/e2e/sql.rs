@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 const TABLES: &str =
-    "alarms commands devices events latest messages modules readings readings_hourly type_readings";
+    "alarms commands devices events geofences latest messages modules readings readings_hourly type_readings";
 
 async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
     let listed = nodes.admin(0)?.cluster.clone().list_policies(ListPoliciesRequest {}).await?;
@@ -161,6 +161,13 @@ async fn twins_events_and_commands_are_tables() -> Result<()> {
         "SELECT source, event FROM events WHERE device = 'valve' ORDER BY stream_offset LIMIT 2";
     let events = reader.ask(0, events).await?;
     assert_eq!(events, ["lifecycle|createDeviceIdentity", "commands|queueCommand"]);
+
+    let depot = r#"{"type":"Point","coordinates":[8,47],"radius":500}"#;
+    nodes.drover(0, &["definitions", "put", "geofence", "depot", depot]).await?;
+    let places = "SELECT name, inside(area, 47, 8), distance(area, 47.01, 8)::int, inside(area, 0, 0), \
+                  distance(0, 1, 0, 2)::int FROM geofences";
+    assert_eq!(reader.ask(0, places).await?, ["depot|t|612||111319"]);
+    assert!(reader.ask(0, "SELECT name FROM geofences WHERE name = 'yard'").await?.is_empty());
 
     let joined = "SELECT d.tags->>'site' AS site, avg(r.value) AS mean FROM readings r \
                   JOIN devices d USING (device) WHERE r.name = 't' GROUP BY 1";

@@ -26,7 +26,7 @@ const FIRST_TABLE: u32 = 16_400;
 const FIRST_VIEW: u32 = 12_000;
 const FIRST_FUNCTION: u32 = 8_000;
 
-const COMMENTS: [(&str, &str); 11] = [
+const COMMENTS: [(&str, &str); 12] = [
     ("alarms", "A row for each time that a rule has raised an alarm"),
     (
         "audit",
@@ -35,6 +35,7 @@ const COMMENTS: [(&str, &str); 11] = [
     ("commands", "A row for each command to a device"),
     ("devices", "A row for each device, with its twin"),
     ("events", "A row for each change of a twin, connection, creation, deletion and command"),
+    ("geofences", "A row for each geofence, with its area as GeoJSON"),
     ("latest", "A row for each device and name, with the reading that was measured last"),
     ("messages", "A row for each telemetry message"),
     ("modules", "A row for each module, with its twin"),

@@ -1,6 +1,7 @@
 //! The functions, operators and aggregates that statements can use. Each behaves as in PostgreSQL (chapter 9), or as in `TimescaleDB`.
 //!
-//! A function that is registered here is offered, listed by `drover_functions()`, and compared with PostgreSQL by the differential test.
+//! A function that is registered here is offered, listed by `drover_functions()`, and compared with PostgreSQL by the differential test,
+//! except those of [`places`].
 //!
 //! | file | content |
 //! |---|---|
@@ -20,6 +21,7 @@ mod gaps;
 mod json;
 mod math;
 mod patterns;
+mod places;
 mod registry;
 mod resolve;
 mod session;
@@ -52,6 +54,7 @@ static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     json::register(all);
     arrays::register(all);
     aggregates::register(all);
+    places::register(all);
     session::register(all);
     all.is_catalog = true;
     catalog::register(all);

@@ -7,6 +7,7 @@ mod columnar;
 pub(crate) mod consumption;
 mod device_numbers;
 mod fleet;
+mod geofences;
 mod items;
 mod scan;
 mod summaries;
@@ -50,7 +51,7 @@ use crate::values::Type;
 /// A batch ends with the item that brings it to this. A page can have a reading for every two of its bytes, each with a long name.
 const BATCH_ROWS: usize = 16 * 1024;
 
-const TABLES: [(&str, Content); 11] = [
+const TABLES: [(&str, Content); 12] = [
     ("devices", Content::Fleet(Fleet::Devices)),
     ("modules", Content::Fleet(Fleet::Modules)),
     ("messages", Content::Items(Items::Messages)),
@@ -61,6 +62,7 @@ const TABLES: [(&str, Content); 11] = [
     ("latest", Content::Summary(Summary::Latest)),
     ("alarms", Content::Summary(Summary::Alarms)),
     ("type_readings", Content::TypeReadings),
+    ("geofences", Content::Geofences),
     ("audit", Content::Audit),
 ];
 
@@ -77,6 +79,7 @@ pub(crate) fn all(store: &Store, quota: &CpuQuota) -> Box<Tables> {
             Content::Items(items) => describe(items.columns()),
             Content::Summary(summary) => describe(summaries::columns(summary)),
             Content::TypeReadings => describe(&type_readings::COLUMNS),
+            Content::Geofences => describe(&geofences::COLUMNS),
             Content::Audit => describe(&audit::COLUMNS),
         };
         let (store, quota) = (store.clone(), quota.clone());
@@ -113,6 +116,7 @@ enum Content {
     Items(Items),
     Summary(Summary),
     TypeReadings,
+    Geofences,
     Audit,
 }
 
@@ -142,8 +146,9 @@ impl Table {
             }),
         }
         let part = |(shard, devices)| self.part(wanted, bounds, shard, devices);
-        // Types belong to no shard, so one part has them all.
-        let count = if matches!(self.content, Content::TypeReadings) { 1 } else { usize::MAX };
+        // Definitions belong to no shard, so one part has them all.
+        let is_whole = matches!(self.content, Content::TypeReadings | Content::Geofences);
+        let count = if is_whole { 1 } else { usize::MAX };
         shards_of.into_iter().take(count).map(part).collect()
     }
 
@@ -198,6 +203,7 @@ impl Table {
             Content::TypeReadings => {
                 Arc::new(type_readings::Part::new(store, picked(&type_readings::COLUMNS, wanted)))
             }
+            Content::Geofences => Arc::new(geofences::Part::new(store, wanted)),
             Content::Audit => {
                 Arc::new(audit::Part::new(store, shard, picked(&audit::COLUMNS, wanted), bounds))
             }
@@ -230,8 +236,9 @@ impl TableProvider for Table {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
-        // The fleet query selects modules by their owner, and types are read whole.
-        let is_inexact = matches!(self.content, Content::Fleet(_) | Content::TypeReadings);
+        // The fleet query selects modules by their owner, and definitions are read whole.
+        let is_inexact =
+            matches!(self.content, Content::Fleet(_) | Content::TypeReadings | Content::Geofences);
         Ok(pushdown(filters, if is_inexact { &[] } else { &["device", "name"] }))
     }
 

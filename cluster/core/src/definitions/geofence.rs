@@ -86,6 +86,13 @@ impl Define for Geofence {
     }
 }
 
+impl Geofence {
+    /// The shape of a document that need not be defined. It does not check whether edges cross.
+    pub fn parse_shape(document: &Object) -> Result<Arc<Shape>, Violation> {
+        Ok(Self::read(document)?.shape)
+    }
+}
+
 impl Geofences {
     pub fn new(definitions: &[Arc<Definition>]) -> Self {
         let entry = |it: &Arc<Definition>| Some((it.name.clone(), (it.etag, it.shape()?)));

@@ -13,13 +13,15 @@ use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::Kind;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardCount, ShardId};
+use drover_core::json::render_object;
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::{Found, Path};
 use drover_core::readings::number;
 use drover_proto::engine::{
     self, Activity, ConsumptionPage, ConsumptionRead, ConsumptionRow, Empty, FleetPage, FleetRead,
-    FleetRow, ItemsRead, Offsets, Page, Period, Projection, SealedPart, Settings, SummaryAnswer,
-    SummaryRead, TypeReading, TypesPage, TypesRead, store_server,
+    FleetRow, GeofenceRow, GeofencesPage, GeofencesRead, ItemsRead, Offsets, Page, Period,
+    Projection, SealedPart, Settings, SummaryAnswer, SummaryRead, TypeReading, TypesPage,
+    TypesRead, store_server,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
@@ -30,6 +32,7 @@ const HISTORY_ITEMS_MAX: u32 = 1_000;
 const DEVICES_MAX: u32 = 500;
 const TYPES_MAX: u32 = 4;
 const METERS_MAX: u32 = 8;
+const GEOFENCES_MAX: usize = 8;
 const BYTES_MAX: u32 = 512 * 1024;
 /// A shard without a leader is retried for about ten seconds, which is enough for several elections.
 const ATTEMPTS: u32 = 50;
@@ -215,6 +218,17 @@ impl store_server::Store for Store {
         }
         let next = page.next.map(|next| next.as_str().to_owned());
         Ok(Response::new(ConsumptionPage { rows, next, appended: self.cluster.appended_here() }))
+    }
+
+    async fn read_geofences(&self, request: Request<GeofencesRead>) -> Reply<GeofencesPage> {
+        let after = request.into_inner().after;
+        let all = self.cluster.all_definitions(Kind::Geofence);
+        let page = all.iter().filter(|it| it.name > after).take(GEOFENCES_MAX);
+        let rows = page.map(|it| GeofenceRow {
+            name: it.name.clone(),
+            area: render_object(it.content.document()),
+        });
+        Ok(Response::new(GeofencesPage { rows: rows.collect() }))
     }
 
     async fn read_fleet(&self, request: Request<FleetRead>) -> Reply<FleetPage> {
