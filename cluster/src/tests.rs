@@ -3,6 +3,7 @@
 
 mod actors;
 mod artifacts;
+mod assets;
 mod audit;
 mod broker;
 mod clock;

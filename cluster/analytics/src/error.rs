@@ -107,7 +107,7 @@ pub(crate) fn unknown_table(name: &str) -> Error {
             "only administrators read the table audit: it needs cluster-admin",
         );
     }
-    let known = "use devices, modules, messages, readings, readings_hourly, latest, alarms, events, commands or geofences";
+    let known = "use devices, modules, assets, asset_members, messages, readings, readings_hourly, latest, alarms, events, commands or geofences";
     Error::new(UNKNOWN_TABLE, format!("there is no table {name}: {known}"))
 }
 

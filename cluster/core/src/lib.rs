@@ -3,6 +3,7 @@
 //! They take a change and the records that it touches, and return an outcome and effects, the same on every replica. [`shard`]
 //! has the rules for devices, [`meta`] those for the cluster.
 
+pub mod assets;
 pub mod audit;
 pub mod broker;
 pub mod cluster_time;

@@ -123,6 +123,12 @@ refusals! {
         DeviceAlreadyExists { device: DeviceId }
             => AlreadyExists, "DEVICE_ALREADY_EXISTS",
             "a device with the id {device} is registered already: choose another id or update it";
+        IsAsset { asset: DeviceId }
+            => Precondition, "IS_ASSET",
+            "{asset} is an asset, and only the hub speaks for it: change it with drover assets put or delete";
+        DecidesMembership { scope: String }
+            => Forbidden, "DECIDES_MEMBERSHIP",
+            "your access is limited to the scope {scope}, and this id or tag decides the members of an asset: ask a user or a policy without a scope";
         ModuleNotFound { module: DeviceId }
             => NotFound, "MODULE_NOT_FOUND",
             "there is no module {module}: create it first, after its device";

@@ -32,7 +32,11 @@ impl Origin {
             generation: device.generation.get(),
             epoch: change.facts().epoch.unwrap_or_default(),
             replaced: change.facts().connects.then_some(device.presence.epoch),
-            authentication: authentication_kind(&device.authentication),
+            authentication: if device.asset.is_some() {
+                record::AuthenticationKind::Asset
+            } else {
+                authentication_kind(&device.authentication)
+            },
         }
     }
 }

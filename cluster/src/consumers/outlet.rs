@@ -72,7 +72,7 @@ impl Outlet {
     /// False if the route is a contact, and the event is no news for it.
     pub(super) fn is_concerned(&self, stored: &StoredMessage) -> bool {
         let Some((name, contact)) = self.contact.as_ref().zip(self.route.contact.as_ref()) else {
-            return true;
+            return !self.route.skips(stored);
         };
         let Ok(Event::AlarmChanged { step, alarm }) = record::decode(stored.message.0.clone())
         else {

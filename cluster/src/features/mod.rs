@@ -3,6 +3,7 @@
 //! A feature has, as needed, `api.rs` (its methods of [`Cluster`]), `reads.rs`, `tasks.rs` and `state.rs`. It gets its state by
 //! type, from `Shared::state`. Its rules are in the core, and its records in `storage`. This file lists all tasks and reads.
 
+pub mod assets;
 pub mod audit;
 mod backlogs;
 pub mod broker;
@@ -37,6 +38,7 @@ pub(crate) fn start(cluster: &Cluster) {
     broker::start(cluster);
     campaigns::start(cluster);
     configurations::start(cluster);
+    assets::start(cluster);
     audit::start(cluster);
 }
 
@@ -121,4 +123,7 @@ reads! {
     81 => audit::reads::ListVersions,
     90 => scopes::Covered,
     215 => scopes::GetTopicTags,
+    248 => assets::reads::LookUp,
+    249 => assets::reads::FindAssets,
+    250 => assets::reads::ReadTail,
 }

@@ -84,6 +84,9 @@ impl Cluster {
                 }
                 Err(error) => return Err(error),
             };
+            if self.definition(drover_core::definitions::Kind::Asset, device.as_str()).is_ok() {
+                continue;
+            }
             past.incomplete += u64::from(!is_complete);
             past.insert(shard, device, &row)?;
         }

@@ -252,6 +252,7 @@ impl Cluster {
 /// What the route did when it passed the message.
 fn done_by(route: &Route, message: &StoredMessage) -> Passage {
     match &route.condition {
+        _ if route.skips(message) => Passage::Unwanted,
         None => Passage::Taken,
         Some(condition) if condition.needs_twin => Passage::Passed,
         Some(condition) if is_wanted(condition, message, None) == Ok(true) => Passage::Taken,

@@ -48,7 +48,7 @@ impl LeaderTask for SendHeartbeats {
         let version = cluster.definitions_version();
         self.known.take_if(|(known, _)| *known != version);
         let (_, has_any) = *self.known.get_or_insert_with(|| {
-            let kinds = [Kind::Rule, Kind::Campaign, Kind::Notification].into_iter();
+            let kinds = [Kind::Rule, Kind::Campaign, Kind::Notification, Kind::Asset].into_iter();
             (version, kinds.flat_map(|it| cluster.all_definitions(it)).any(|it| has_timers(&it)))
         });
         let need = if has_any {
@@ -94,6 +94,7 @@ impl LeaderTask for SendHeartbeats {
 
 fn has_timers(definition: &Definition) -> bool {
     definition.rule().into_iter().flat_map(Rule::versions).any(|(rule, _)| rule.has_timers())
+        || definition.asset().is_some_and(|it| it.kind.is_some())
         || definition.campaign().is_some_and(|it| !it.state.status.has_ended())
         || definition.notification().is_some_and(Notification::has_timers)
 }

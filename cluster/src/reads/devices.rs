@@ -61,8 +61,10 @@ impl Read for ListDevices {
         let found = state::devices(view.store, view.shard, self.after.as_ref(), limit + 1)?;
         let has_more = found.len() > limit;
         let items = found.into_iter().take(limit).map(|device| with_activity(view, device));
-        let items = items.collect::<Result<Vec<_>, _>>()?;
-        Ok(Page { next: items.last().filter(|_| has_more).map(|last| last.id.clone()), items })
+        let mut items = items.collect::<Result<Vec<_>, _>>()?;
+        let next = items.last().filter(|_| has_more).map(|last| last.id.clone());
+        items.retain(|device| device.asset.is_none());
+        Ok(Page { items, next })
     }
 }
 

@@ -345,9 +345,37 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             Heartbeat::Holding(vec![family()])
         ])
         .prop_map(StreamChange::from),
+        run_assets().prop_map(StreamChange::from),
         broker::stream_change(),
         (device_id(), firmware::step()).prop_map(|step| MoveActions { moves: vec![step] }.into()),
     ]
+}
+
+fn asset_progress(seed: u64) -> Box<drover_core::assets::AssetProgress> {
+    use drover_core::assets::{AssetGap, AssetProgress, Backlog};
+    let (first, last) = (LogTime::new(seed / 2), LogTime::new(seed));
+    Box::new(AssetProgress {
+        kind: Some("hall".to_owned()),
+        times: first..last,
+        gaps: vec![AssetGap { times: first..last, names: 1 }],
+        backlog: Some(Backlog { times: first..last, first, last }),
+        refill: Some(first..last),
+        problem: Some("too many".to_owned()),
+        ..AssetProgress::default()
+    })
+}
+
+fn run_assets() -> impl Strategy<Value = drover_core::shard_operations::RunAssets> {
+    use drover_core::operations::KeepAsset;
+    use drover_core::shard_operations::RunAssets;
+    (any::<u64>(), device_id(), message()).prop_map(|(runs, id, message)| {
+        let changes = [
+            KeepAsset::Register(GenerationId::new(runs), asset_progress(runs)),
+            KeepAsset::Store(asset_progress(runs), vec![message], Vec::new()),
+            KeepAsset::Remove,
+        ];
+        RunAssets { runs, changes: changes.map(|it| (id.clone(), it)).into(), held: vec![family()] }
+    })
 }
 
 pub(crate) fn dead_letter() -> impl Strategy<Value = DeadLetter> {
@@ -433,6 +461,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             uploads,
             imported: (at % 2 == 0).then(|| Offset::new(at)),
             controls: (at % 3 == 0).then(|| vec![actions::control(at)]),
+            asset: (at % 3 == 0).then(|| asset_progress(at)),
             registration,
         }
     })
@@ -525,6 +554,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 }),
                 trimmed_at: (at % 2 == 0).then(|| LogTime::new(at)),
                 indexed: Some(Offset::new(at)),
+                assets: Some(drover_core::assets::AssetCounts { runs: at, identities: cuts }),
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),

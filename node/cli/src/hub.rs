@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use super::client::{Client, HubArguments};
 use super::output::Output;
 use super::{
-    Failure, alarms, audit, authorities, campaigns, codecs, commands, configurations, console,
-    consumption, contacts, cursors, definitions, devices, drawings, enrollments, firmware, history,
-    import, issuers, jobs, linked_hubs, login, manifests, messages, methods, modules, mqtt,
-    notifications, policies, query, readings, registrations, routes, rules, sql, twins, types,
-    users,
+    Failure, alarms, assets, audit, authorities, campaigns, codecs, commands, configurations,
+    console, consumption, contacts, cursors, definitions, devices, drawings, enrollments, firmware,
+    history, import, issuers, jobs, linked_hubs, login, manifests, messages, methods, modules,
+    mqtt, notifications, policies, query, readings, registrations, routes, rules, sql, twins,
+    types, users,
 };
 
 #[derive(Debug, Subcommand)]
@@ -29,6 +29,8 @@ pub enum Command {
     Devices(With<devices::Command>),
     /// Manage device types: what the topics and bytes of devices mean.
     Types(With<types::Command>),
+    /// Manage sites, lines and machines, and their computed readings.
+    Assets(With<assets::Command>),
     /// Manage the drawings on which boards place live values.
     Drawings(With<drawings::Command>),
     /// Manage the JavaScript codecs and protobuf schemas of device types.
@@ -180,6 +182,7 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Apply(arguments) => manifests::apply(arguments).await,
         Command::Modules(with) => with.call(modules::call).await,
         Command::Types(with) => with.call(types::call).await,
+        Command::Assets(with) => with.call(assets::call).await,
         Command::Drawings(with) => with.call(drawings::call).await,
         Command::Codecs(with) => with.call(codecs::call).await,
         Command::Twins(with) => with.call(twins::call).await,

@@ -3,6 +3,7 @@
 //! [`hub`] lists the commands. Each ends with `Ok` or a [`Failure`], which has an exit code for scripts.
 
 mod alarms;
+mod assets;
 mod audit;
 mod authorities;
 pub mod backup;

@@ -187,6 +187,9 @@ pub(super) async fn find(
     Expression::<Attribute>::condition(condition)
         .map_err(|wrong| status::of(Invalid::new("devices", wrong.to_string())))?;
     let condition = if matches!(condition.trim(), "" | "*") { "true" } else { condition };
+    // A tile for a type also shows its assets. One for all devices would count their members twice.
+    let with_assets = format!("({condition}) AND IS_DEFINED(isAsset)");
+    let condition = if condition == "true" { condition } else { with_assets.as_str() };
     let statement = format!("SELECT {columns} FROM devices WHERE {condition}");
     let (mut rows, mut from) = (Vec::new(), None);
     loop {

@@ -19,6 +19,7 @@
 mod acting;
 mod alarms;
 mod anonymous;
+mod assets;
 mod audit;
 mod auth;
 mod authorities;
@@ -76,6 +77,7 @@ use drover_edge::definitions::Writer;
 use drover_edge::service::grpc_status as status;
 use drover_proto::admin;
 use drover_proto::admin::alarms_server::AlarmsServer;
+use drover_proto::admin::assets_server::AssetsServer;
 use drover_proto::admin::audit_server::AuditServer;
 use drover_proto::admin::authorities_server::AuthoritiesServer;
 use drover_proto::admin::backups_server::BackupsServer;
@@ -286,6 +288,7 @@ fn routes(api: Api, limits: Limits, (readers, fleet_readings): (Readers, FleetRe
         .add_service(CommandsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(AuthoritiesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(DefinitionsServer::from_arc(it()).max_decoding_message_size(max))
+        .add_service(AssetsServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(TypesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(QueriesServer::from_arc(it()).max_decoding_message_size(max))
         .add_service(ReadingsServer::from_arc(it()).max_decoding_message_size(max))

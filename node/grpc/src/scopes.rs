@@ -24,6 +24,7 @@ const FILTERED: &[&str] = &[
     "Alarms/HandleAlarm",
     "Alarms/ListAlarms",
     "Alarms/WatchAlarms",
+    "Assets/ListAssets",
     "Commands/CancelCommand",
     "Commands/GetCommand",
     "Commands/ListCommands",

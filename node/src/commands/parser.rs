@@ -13,7 +13,10 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ("Run a hub", &["dev", "node", "config", "console"]),
     ("Manage devices", &["devices", "modules", "twins", "query", "authorities", "import"]),
     ("Connect any device", &["types", "codecs", "mqtt"]),
-    ("Read data", &["messages", "readings", "consumption", "sql", "routes", "cursors", "drawings"]),
+    (
+        "Read data",
+        &["messages", "readings", "consumption", "sql", "routes", "cursors", "drawings", "assets"],
+    ),
     (
         "Control devices",
         &["commands", "methods", "jobs", "configurations", "firmware", "campaigns"],

@@ -6,7 +6,7 @@ import json
 import os
 from urllib.parse import quote
 
-TABLES = ["alarms", "commands", "devices", "events", "geofences", "latest", "messages", "modules", "readings", "readings_hourly", "type_readings"]
+TABLES = ["alarms", "asset_members", "assets", "commands", "devices", "events", "geofences", "latest", "messages", "modules", "readings", "readings_hourly", "type_readings"]
 READINGS = "SELECT time, device, name, value, text, stream_offset FROM readings ORDER BY stream_offset, name"
 URL = "postgresql://{PGUSER}:{password}@{PGHOST}:{PGPORT}/{PGDATABASE}?sslmode=require".format(
     password=quote(os.environ["PGPASSWORD"], safe=""), **os.environ

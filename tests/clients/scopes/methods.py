@@ -70,7 +70,7 @@ OF_THE_FLEET = {
     "Readings/SummarizeConsumption": [{"name": "temperature", "per": "hour", "by": "deviceId", **HOUR}],
 }
 # `special` below calls the first ones, and moves.py the streams.
-SPECIAL = """Devices/CreateDevice Devices/BulkCreateDevices Devices/DeleteDevice Past/TraceMessage Readings/SummarizeFleetReadings
+SPECIAL = """Assets/ListAssets Devices/CreateDevice Devices/BulkCreateDevices Devices/DeleteDevice Past/TraceMessage Readings/SummarizeFleetReadings
     Deletions/ListDeletedDevices Deletions/UndeleteDevices Alarms/WatchAlarms Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow""".split()
 # They concern no device.
 UNAFFECTED = {

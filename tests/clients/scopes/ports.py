@@ -46,7 +46,7 @@ REFUSED = [
         for request in ("GET @/{id}", "PUT @/{id}", "DELETE @/{id}", "POST @", "POST @/query", "POST @/{id}/attestationmechanism")
     ),
 ]
-TABLES = "alarms audit commands devices events geofences latest messages modules readings readings_hourly type_readings".split()
+TABLES = "alarms asset_members assets audit commands devices events geofences latest messages modules readings readings_hourly type_readings".split()
 FILTERS = """$dps/registrations/res/# $iothub/methods/POST/# $iothub/twin/PATCH/properties/desired/# $iothub/twin/res/#
     devices/+/messages/devicebound/# /messages/devicebound/# /# /inputs/# $drover/#""".split()
 

@@ -61,6 +61,7 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
         | Kind::SigningKey
         | Kind::Drawing
         | Kind::Geofence
+        | Kind::Asset
         | Kind::User
         | Kind::IdentityProvider
         | Kind::Notification => vec![(json!({ "typo": 1 }), "typo")],
@@ -186,7 +187,7 @@ async fn an_engineer_writes_the_kinds_of_daily_work_and_no_others() -> Result<()
     }
     assert_eq!(
         written.join(" "),
-        "authority board rule job configuration halt device-type drawing geofence"
+        "authority board rule job configuration halt device-type drawing geofence asset"
     );
     assert_eq!(read.join(" "), "transfer firmware campaign");
     let service = Caller::new(&nodes, "back-end", &["service-connect"]).await?;

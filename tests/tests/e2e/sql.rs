@@ -11,8 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
-const TABLES: &str =
-    "alarms commands devices events geofences latest messages modules readings readings_hourly type_readings";
+const TABLES: &str = "alarms asset_members assets commands devices events geofences latest messages modules readings readings_hourly type_readings";
 
 async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
     let listed = nodes.admin(0)?.cluster.clone().list_policies(ListPoliciesRequest {}).await?;

@@ -26,8 +26,10 @@ const FIRST_TABLE: u32 = 16_400;
 const FIRST_VIEW: u32 = 12_000;
 const FIRST_FUNCTION: u32 = 8_000;
 
-const COMMENTS: [(&str, &str); 12] = [
+const COMMENTS: [(&str, &str); 14] = [
     ("alarms", "A row for each time that a rule has raised an alarm"),
+    ("asset_members", "A row for each member of each input of an asset"),
+    ("assets", "A row for each asset"),
     (
         "audit",
         "A row for each change by a person or a back end, sign-in, refusal and read of a secret",

@@ -1,5 +1,6 @@
 //! The tables, as DataFusion reads them: one partition for each shard, which reads only the rows that can match.
 
+mod assets;
 mod audit;
 mod batch;
 mod bounds;
@@ -51,7 +52,7 @@ use crate::values::Type;
 /// A batch ends with the item that brings it to this. A page can have a reading for every two of its bytes, each with a long name.
 const BATCH_ROWS: usize = 16 * 1024;
 
-const TABLES: [(&str, Content); 12] = [
+const TABLES: [(&str, Content); 14] = [
     ("devices", Content::Fleet(Fleet::Devices)),
     ("modules", Content::Fleet(Fleet::Modules)),
     ("messages", Content::Items(Items::Messages)),
@@ -63,6 +64,8 @@ const TABLES: [(&str, Content); 12] = [
     ("alarms", Content::Summary(Summary::Alarms)),
     ("type_readings", Content::TypeReadings),
     ("geofences", Content::Geofences),
+    ("assets", Content::Assets { of_members: false }),
+    ("asset_members", Content::Assets { of_members: true }),
     ("audit", Content::Audit),
 ];
 
@@ -80,6 +83,7 @@ pub(crate) fn all(store: &Store, quota: &CpuQuota) -> Box<Tables> {
             Content::Summary(summary) => describe(summaries::columns(summary)),
             Content::TypeReadings => describe(&type_readings::COLUMNS),
             Content::Geofences => describe(&geofences::COLUMNS),
+            Content::Assets { of_members } => describe(assets::columns(of_members)),
             Content::Audit => describe(&audit::COLUMNS),
         };
         let (store, quota) = (store.clone(), quota.clone());
@@ -117,6 +121,7 @@ enum Content {
     Summary(Summary),
     TypeReadings,
     Geofences,
+    Assets { of_members: bool },
     Audit,
 }
 
@@ -140,6 +145,9 @@ impl Table {
     ) -> Vec<Arc<dyn PartitionStream>> {
         let mut shards_of: BTreeMap<ShardId, Vec<DeviceId>> = BTreeMap::new();
         match &bounds.devices {
+            _ if matches!(self.content, Content::Assets { .. }) => {
+                shards_of.extend([(ShardId::FIRST, Vec::new())])
+            }
             None => shards_of.extend(shards.shards().map(|shard| (shard, Vec::new()))),
             Some(devices) => devices.iter().for_each(|device| {
                 shards_of.entry(ShardId::of(device, shards)).or_default().push(device.clone());
@@ -204,6 +212,11 @@ impl Table {
                 Arc::new(type_readings::Part::new(store, picked(&type_readings::COLUMNS, wanted)))
             }
             Content::Geofences => Arc::new(geofences::Part::new(store, wanted)),
+            Content::Assets { of_members } => Arc::new(assets::Part::new(
+                store,
+                of_members,
+                picked(assets::columns(of_members), wanted),
+            )),
             Content::Audit => {
                 Arc::new(audit::Part::new(store, shard, picked(&audit::COLUMNS, wanted), bounds))
             }

@@ -102,6 +102,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         | D::SettleCommand(_)
         | D::RunCommandTimers(_)
         | D::Decide(_)
+        | D::KeepAsset(_)
         | D::Notify(_)
         | D::RecordTold(_)
         | D::Configure(_)

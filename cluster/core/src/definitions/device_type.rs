@@ -163,7 +163,12 @@ impl Define for DeviceType {
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         self.model.admit(name, all)?;
-        check_room(all, Kind::DeviceType, name, DEVICE_TYPES_MAX)
+        check_room(all, Kind::DeviceType, name, DEVICE_TYPES_MAX)?;
+        all.check_assets_of(name, Some(self))
+    }
+
+    fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        all.check_assets_of(name, None)
     }
 }
 

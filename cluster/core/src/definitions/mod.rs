@@ -6,6 +6,7 @@
 mod acme;
 pub mod additions;
 mod allocation;
+mod asset;
 mod attestation;
 mod authority;
 mod board;
@@ -56,6 +57,7 @@ use std::sync::Arc;
 
 pub use acme::Acme;
 pub use allocation::{Allocation, AllocationWebhook, LINKED_HUBS_MAX, LinkedHub};
+pub use asset::{ASSET_MEMBERS_MAX, Asset, AssetInput, Selector};
 pub use attestation::{Attestation, GroupAttestation, Tpm};
 pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possession};
 pub use board::Board;
@@ -233,6 +235,7 @@ kinds! {
     IdentityProvider = "identity-provider",
     Session = "session",
     Notification = "notification",
+    Asset = "asset",
 }
 
 impl Kind {

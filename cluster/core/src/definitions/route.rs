@@ -24,6 +24,7 @@ use crate::query::routing::Condition;
 const CATCH_UP: u32 = 5_000;
 const CATCH_UP_MAX: u32 = 1_000_000;
 
+#[expect(clippy::struct_excessive_bools, reason = "each is a key of the document")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The kind of messages that the route sends.
@@ -55,6 +56,8 @@ pub struct Route {
     pub is_fallback: bool,
     /// It sends the bytes that the device sent, even if its type has decoded them.
     pub is_raw: bool,
+    /// It also sends the readings and events of assets. Their alarms need no such key.
+    pub takes_assets: bool,
     pub is_enabled: bool,
     /// `Some`: it sends messages for people, about the alarms that notifications choose.
     pub contact: Option<Box<Contact>>,
@@ -116,6 +119,13 @@ fn source(name: &str) -> Result<Source, Violation> {
     })
 }
 
+impl Route {
+    /// Whether it leaves out an item because it is of an asset.
+    pub fn skips(&self, stored: &crate::message::StoredMessage) -> bool {
+        !self.takes_assets && stored.is_of_asset() && stored.source != Source::Alarms
+    }
+}
+
 impl Define for Route {
     const PROPERTIES: Properties = Properties {
         read: &[Permission::ClusterAdmin],
@@ -155,6 +165,7 @@ impl Define for Route {
             ca: members.text("ca")?.map(str::to_owned),
             is_fallback: members.flag("fallback", false)?,
             is_raw: members.flag("raw", false)?,
+            takes_assets: members.flag("assets", false)?,
             is_enabled: members.flag("enabled", true)?,
             contact: contact.map_err(|wrong| wrong.under("contact"))?.map(Box::new),
         };

@@ -40,6 +40,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             holes: None,
             trimmed_at: None,
             indexed: None,
+            assets: None,
             device_count,
             disabled_count,
             retired,

@@ -52,6 +52,8 @@ enum Fact {
     Firmware,
     /// Whether there is a last activity. Groups can use it, unlike the time. `SELECT *` leaves it out, too.
     WasActive,
+    /// A query finds assets only if its condition names this. `SELECT *` leaves it out, too.
+    IsAsset,
 }
 
 const FACTS: &[(&str, Fact)] = &[
@@ -77,6 +79,7 @@ const FACTS: &[(&str, Fact)] = &[
     ("configurations", Fact::Configurations),
     (firmware::NAME, Fact::Firmware),
     ("wasActive", Fact::WasActive),
+    ("isAsset", Fact::IsAsset),
 ];
 
 /// Below `properties`.
@@ -194,6 +197,14 @@ impl Attribute {
         self.fact == Fact::Firmware && !firmware::is_reported(&self.rest)
     }
 
+    pub(super) fn is_asset(&self) -> bool {
+        self.fact == Fact::IsAsset
+    }
+
+    pub(crate) fn is_tag_or_id(&self) -> bool {
+        self.fact == Fact::DeviceId || self.tag().is_some_and(|path| !path.is_empty())
+    }
+
     pub(crate) fn is_model(&self) -> bool {
         self.fact == Fact::ModelId
     }
@@ -279,7 +290,8 @@ impl<'a> Row<'a> {
     /// The whole twin with what is known of the identity, as `SELECT *` gives it.
     pub fn document(&self) -> Object {
         let mut document = documents::twin(&self.device.id, self.twin);
-        let is_of_azure = |fact: Fact| !matches!(fact, Fact::Firmware | Fact::WasActive);
+        let is_of_azure =
+            |fact: Fact| !matches!(fact, Fact::Firmware | Fact::WasActive | Fact::IsAsset);
         for (name, fact) in FACTS.iter().filter(|(_, fact)| is_of_azure(*fact)) {
             let is_missing = !document.contains_key(*name);
             if let Some(value) = is_missing.then(|| self.value(&(*fact).into())).flatten() {
@@ -331,6 +343,7 @@ impl<'a> Row<'a> {
                 None => text(NEVER),
             },
             Fact::WasActive => Value::Bool(device.presence.active.is_some()),
+            Fact::IsAsset => Value::Bool(device.asset.is_some()),
             Fact::CommandCount => Value::Integer(device.mailbox.waiting.into()),
             Fact::AuthenticationType => text(device.authentication.name()),
             Fact::Thumbprints => thumbprints(&device.authentication),

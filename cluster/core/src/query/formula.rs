@@ -100,6 +100,10 @@ impl Formulas {
         found.map(|formula| formula.text.as_str())
     }
 
+    pub(crate) fn written(&self) -> &[Written] {
+        &self.written
+    }
+
     /// What an asset reads from its inputs. Each pair of an input and a reading occurs once.
     pub fn needs(&self) -> &[Need] {
         &self.needs

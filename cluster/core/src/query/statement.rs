@@ -14,6 +14,9 @@ use crate::named::named;
 /// A device or module that a query looks at: as it is, or as it was.
 pub trait Selectable: Scope<Attribute> {
     fn is_module(&self) -> bool;
+    fn is_asset(&self) -> bool {
+        false
+    }
     /// `None`: it is undefined.
     fn column(&self, attribute: &Attribute) -> Option<Value>;
     /// Its row of `SELECT *`.
@@ -21,6 +24,10 @@ pub trait Selectable: Scope<Attribute> {
 }
 
 impl Selectable for Row<'_> {
+    fn is_asset(&self) -> bool {
+        self.device.asset.is_some()
+    }
+
     fn is_module(&self) -> bool {
         self.device.id.is_module()
     }
@@ -185,6 +192,7 @@ impl Query {
     /// Whether the result has a row for this device or module.
     pub fn takes(&self, row: &impl Selectable) -> Result<bool, OverBudget> {
         Ok(row.is_module() == (self.collection == Collection::Modules)
+            && (!row.is_asset() || self.condition.names(&Attribute::is_asset))
             && self.condition.holds(row)?)
     }
 

@@ -12,7 +12,7 @@ use crate::device::Device;
 use crate::document::Object;
 use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::Needs;
-use crate::operations::{Activity, DeviceChange, Mail, needs_gateway};
+use crate::operations::{Activity, DeviceChange, Mail, needs_gateway, spare_asset};
 use crate::query::index::Retagged;
 use crate::refusal::Refusal;
 use crate::shard::applied::{Applied, Records};
@@ -82,6 +82,7 @@ fn admit(subject: &Subject<'_>, change: &DeviceChange) -> Result<(), Refusal> {
     if subject.id.is_client() && !change.is_for_clients() {
         return Err(Refusal::not_found(subject.id));
     }
+    spare_asset(subject, change)?;
     match subject.device().ok().and_then(|device| device.presence.gateway) {
         // Other changes name the connection of the gateway themselves.
         Some(epoch) if needs_gateway(subject.id, change) && change.facts().epoch.is_some() => {

@@ -9,6 +9,7 @@ use std::fmt;
 use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 
+use crate::assets::AssetProgress;
 use crate::document::Object;
 use crate::encoding::encoded_as;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, Offset, SessionEpoch};
@@ -173,6 +174,9 @@ pub struct Device {
     /// The rules of other devices that have acted on it lately, or that will act again at the end of an alarm.
     #[n(15)]
     pub controls: Option<Vec<Control>>,
+    /// `Some`: it is the identity of an asset.
+    #[n(16)]
+    pub asset: Option<Box<AssetProgress>>,
 }
 
 /// Whether an update ended the live connection's right to send.
@@ -257,6 +261,7 @@ impl Device {
             uploads: Uploads::default(),
             imported: None,
             controls: None,
+            asset: None,
             registration: None,
         }
     }
@@ -265,6 +270,9 @@ impl Device {
     pub(crate) fn check_credentials(&self, credentials: Etag) -> Result<(), Refusal> {
         match self.status {
             Status::Disabled => Err(Refusal::DeviceDisabled { device: self.id.owner() }),
+            Status::Enabled if self.asset.is_some() => {
+                Err(Refusal::IsAsset { asset: self.id.clone() })
+            }
             Status::Enabled if credentials != self.etag => Err(Refusal::CredentialsChanged),
             Status::Enabled => Ok(()),
         }

@@ -50,6 +50,12 @@ pub struct StoredMessage {
     pub message: Message,
 }
 
+impl StoredMessage {
+    pub fn is_of_asset(&self) -> bool {
+        self.authentication == crate::assets::AUTHENTICATION
+    }
+}
+
 fn decode_message(decoder: &mut Decoder<'_>, input: &mut impl Input) -> Decoded<Message> {
     encoding::view(decoder, input).map(Message)
 }
@@ -60,7 +66,15 @@ type AuthenticationKind = &'static str;
 
 /// Returns the static name of a kind of authentication, and `none` for an unknown name.
 pub fn authentication_kind(name: &str) -> AuthenticationKind {
-    let known = ["sas", "selfSigned", "certificateAuthority", "password", "token", "shared"];
+    let known = [
+        "sas",
+        "selfSigned",
+        "certificateAuthority",
+        "password",
+        "token",
+        "shared",
+        crate::assets::AUTHENTICATION,
+    ];
     known.into_iter().find(|known| *known == name).unwrap_or("none")
 }
 

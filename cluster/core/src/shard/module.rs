@@ -27,6 +27,9 @@ pub(crate) fn admit(owner: Option<&Device>, module: &DeviceId) -> Result<Status,
     let Some(owner) = owner else {
         return Err(Refusal::DeviceNotFound { device: module.owner() });
     };
+    if owner.asset.is_some() {
+        return Err(Refusal::IsAsset { asset: owner.id.clone() });
+    }
     if owner.modules.len() >= MODULES_MAX {
         return Err(Refusal::TooManyModules { device: owner.id.clone(), limit: MODULES_MAX });
     }

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
+use crate::assets::AssetCounts;
 use crate::broker::Relays;
 use crate::device::{Device, Status};
 use crate::feedback::FeedbackLog;
@@ -85,6 +86,9 @@ pub struct Stream {
     /// The offset before which the store lists the items by device.
     #[n(20)]
     pub indexed: Option<Offset>,
+    /// `None`: the shard has never had an asset.
+    #[n(21)]
+    pub assets: Option<AssetCounts>,
 }
 
 /// How far a stream is sealed.
@@ -231,7 +235,9 @@ impl Stream {
 
     /// Removes a deleted device from the counts, and remembers its etags and epoch.
     pub(crate) fn retire(&mut self, device: &Device, twin: &Twin) {
-        self.count_status(&device.id, Some(device.status), None);
+        if device.asset.is_none() {
+            self.count_status(&device.id, Some(device.status), None);
+        }
         let had = [device.etag.get(), device.presence.epoch.get(), twin.etag.get()];
         self.retired = had.into_iter().fold(self.retired, u64::max);
     }

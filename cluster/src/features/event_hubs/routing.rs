@@ -45,14 +45,18 @@ impl Routing {
         let matches = |route: &&Route| {
             let holds = route.condition.as_ref().map(|it| filter::is_wanted(it, &stored, twin));
             // A condition that is over its budget must not keep a message from the endpoint.
-            !route.is_fallback && holds.is_none_or(|holds| holds.unwrap_or(is_built_in(route)))
+            !route.is_fallback
+                && !route.skips(&stored)
+                && holds.is_none_or(|holds| holds.unwrap_or(is_built_in(route)))
         };
         let built_in = self.concerning(&stored).filter(|route| is_built_in(route));
         let mut taken: Vec<&Route> = built_in.filter(matches).collect();
         if taken.is_empty() {
             let mut others = self.concerning(&stored).filter(|route| !is_built_in(route));
             let may_fall_back = stored.source == Source::Telemetry && has_fallback(&self.0);
-            if !may_fall_back || others.any(|route| matches(&route)) {
+            let is_asked = !stored.is_of_asset()
+                || self.concerning(&stored).any(|it| it.is_fallback && it.takes_assets);
+            if !may_fall_back || !is_asked || others.any(|route| matches(&route)) {
                 return None;
             }
             taken.extend(self.concerning(&stored).filter(|route| route.is_fallback));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drover_core::broker::isolation;
 use drover_core::change::{Change, Condition, DeviceChange, Done, Refusal, TwinUpdate};
-use drover_core::definitions::{DeviceType, Kind, Scope};
+use drover_core::definitions::{DeviceType, Kind, Scope, Selector};
 use drover_core::deletion::Deletion;
 use drover_core::device::Authentication;
 use drover_core::document::{Object, merged};
@@ -73,6 +73,7 @@ impl Cluster {
             if scope.is_affected(&twin.tags, &after) {
                 return Err(Refusal::ScopeTagChanged { scope: scope.text().to_owned() }.into());
             }
+            self.check_membership(scope, id, Some(&*twin.tags), &after)?;
             if isolation::is_set(&twin.tags) != isolation::is_set(&after) {
                 let cause = format!("the tag {} decides who shares its topics", isolation::TAG);
                 return Err(reaches_beyond(scope, cause));
@@ -113,7 +114,35 @@ impl Cluster {
         if is_taken {
             return Err(Refusal::DeviceAlreadyExists { device: id.clone() }.into());
         }
+        self.check_membership(scope, id, None, tags)?;
         self.check_type(scope, tags)
+    }
+
+    /// Refuses a change of a tag that an asset's condition names, and a new device that would be a member. The asset may be in
+    /// another scope, and its rules may command other devices.
+    fn check_membership(
+        &self,
+        scope: &Scope,
+        id: &DeviceId,
+        before: Option<&Object>,
+        after: &Object,
+    ) -> Result<(), Error> {
+        let (before, after) =
+            (before.map(|tags| Selector::row(id, tags)), Selector::row(id, after));
+        let decides =
+            self.applied()?.all_of(Kind::Asset).iter().filter_map(|it| it.asset()).any(|asset| {
+                match &before {
+                    Some(before) => asset.selectors().any(|it| it.is_affected(before, &after)),
+                    None => {
+                        asset.ids().any(|it| it == id)
+                            || asset.selectors().any(|it| it.matches(&after))
+                    }
+                }
+            });
+        if decides {
+            return Err(Refusal::DecidesMembership { scope: scope.text().to_owned() }.into());
+        }
+        Ok(())
     }
 
     /// Whether an identity is isolated if this caller creates or undeletes it. Others may use the topics of any free id, now or later.

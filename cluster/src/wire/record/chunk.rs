@@ -89,6 +89,7 @@ fn authentication_name(kind: record::AuthenticationKind) -> &'static str {
         record::AuthenticationKind::Password => "password",
         record::AuthenticationKind::Token => "token",
         record::AuthenticationKind::Shared => "shared",
+        record::AuthenticationKind::Asset => drover_core::assets::AUTHENTICATION,
         record::AuthenticationKind::None | record::AuthenticationKind::Unspecified => "none",
     }
 }

@@ -44,7 +44,8 @@ impl Writer {
             Kind::Route => self.cluster.check_contact(&document).map(|()| document)?,
             Kind::Rule => check_rule(&document).map(|()| document)?,
             Kind::DeviceType => check_type(caller, &document).map(|()| document)?,
-            Kind::Codec
+            Kind::Asset
+            | Kind::Codec
             | Kind::DeletedRoute
             | Kind::SavedQuery
             | Kind::Board
@@ -61,6 +62,7 @@ impl Writer {
             | Kind::Session
             | Kind::Transfer => document,
         };
+        Box::pin(self.cluster.check_assets(kind, name, &document)).await?;
         self.check_catalog((kind, name), Some(&document)).await?;
         Ok(document)
     }

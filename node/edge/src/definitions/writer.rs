@@ -148,7 +148,15 @@ impl Writer {
         if_match: Condition,
     ) -> Result<(), Problem> {
         self.check_deletion(caller, kind, name).await?;
-        Ok(self.cluster.delete_definition(kind, name, if_match).await?)
+        self.cluster.delete_definition(kind, name, if_match).await?;
+        self.settle(kind, name).await;
+        Ok(())
+    }
+
+    async fn settle(&self, kind: Kind, name: &str) {
+        if kind == Kind::Asset {
+            Box::pin(self.cluster.until_asset_follows(name)).await;
+        }
     }
 
     async fn check_deletion(&self, caller: &Caller, kind: Kind, name: &str) -> Result<(), Problem> {
@@ -175,7 +183,9 @@ impl Writer {
         let (if_match, properties) = (condition(kind, if_match)?, kind.properties());
         if properties.secrets.is_empty() && properties.hub_fields.is_empty() {
             let document = self.prepare(caller, (kind, name), document, None).await?;
-            return Ok(self.cluster.define(kind, name, if_match, document).await?);
+            let definition = self.cluster.define(kind, name, if_match, document).await?;
+            self.settle(kind, name).await;
+            return Ok(definition);
         }
         // Secrets and the hub's state are taken from the stored version, so the write succeeds only while that is the newest.
         let prepare = |known| self.prepare(caller, (kind, name), document.clone(), known);

@@ -18,9 +18,9 @@ use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::{Found, Path};
 use drover_core::readings::number;
 use drover_proto::engine::{
-    self, Activity, ConsumptionPage, ConsumptionRead, ConsumptionRow, Empty, FleetPage, FleetRead,
-    FleetRow, GeofenceRow, GeofencesPage, GeofencesRead, ItemsRead, Offsets, Page, Period,
-    Projection, SealedPart, Settings, SummaryAnswer, SummaryRead, TypeReading, TypesPage,
+    self, Activity, AssetsRead, ConsumptionPage, ConsumptionRead, ConsumptionRow, Empty, FleetPage,
+    FleetRead, FleetRow, GeofenceRow, GeofencesPage, GeofencesRead, ItemsRead, Offsets, Page,
+    Period, Projection, SealedPart, Settings, SummaryAnswer, SummaryRead, TypeReading, TypesPage,
     TypesRead, store_server,
 };
 use tokio::time::sleep;
@@ -229,6 +229,47 @@ impl store_server::Store for Store {
             area: render_object(it.content.document()),
         });
         Ok(Response::new(GeofencesPage { rows: rows.collect() }))
+    }
+
+    async fn read_assets(&self, request: Request<AssetsRead>) -> Reply<FleetPage> {
+        let AssetsRead { members, after } = request.into_inner();
+        let (assets, next) =
+            retrying(|| self.cluster.assets(Some(after.as_str()), 200, false)).await?;
+        let (mut page, mut rows) = (FleetPage { rows: Vec::new(), next }, Vec::new());
+        for it in assets {
+            let name = it.name.as_str();
+            if !members {
+                rows.push(serde_json::json!({
+                    "asset": name,
+                    "label": it.label,
+                    "type": it.kind,
+                    "tags": render_object(&it.tags),
+                    "computed_until": it.computed_until.map(|time| time.to_string()),
+                    "missing": it.missing_count.to_string(),
+                    "problem": it.problems.first(),
+                }));
+                continue;
+            }
+            let Ok(definition) = self.cluster.definition(Kind::Asset, name) else {
+                continue;
+            };
+            let Some(asset) = definition.asset() else { continue };
+            for input in asset.inputs.keys() {
+                for id in retrying(|| self.cluster.asset_members(name, input)).await? {
+                    rows.push(
+                        serde_json::json!({ "asset": name, "input": input, "member": id.as_str() }),
+                    );
+                }
+            }
+            if rows.len() >= ITEMS_MAX as usize {
+                page.next = Some(name.to_owned());
+                break;
+            }
+        }
+        page.rows.extend(
+            rows.iter().map(|row| FleetRow { device: String::new(), row: row.to_string() }),
+        );
+        Ok(Response::new(page))
     }
 
     async fn read_fleet(&self, request: Request<FleetRead>) -> Reply<FleetPage> {

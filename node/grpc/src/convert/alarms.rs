@@ -42,7 +42,7 @@ pub(crate) fn alarm(device: &DeviceId, alarm: Alarm) -> admin::Alarm {
     }
 }
 
-fn severity(severity: Severity) -> AlarmSeverity {
+pub(crate) fn severity(severity: Severity) -> AlarmSeverity {
     match severity {
         Severity::Low => AlarmSeverity::Low,
         Severity::Medium => AlarmSeverity::Medium,

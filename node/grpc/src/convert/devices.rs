@@ -345,6 +345,7 @@ mod tests {
             uploads: drover_core::upload::Uploads::default(),
             imported: None,
             controls: None,
+            asset: None,
             registration: None,
         }
     }

@@ -4,6 +4,7 @@
 
 mod actions;
 mod alarms;
+mod assets;
 mod commands;
 mod configure;
 mod connection;
@@ -29,6 +30,8 @@ pub use actions::{
     PendingClear, RemoteAction, SentAction, Targets, Trigger,
 };
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
+pub use assets::KeepAsset;
+pub(crate) use assets::spare_asset;
 pub use commands::{
     CancelCommand, FetchCommand, PurgeCommands, RunCommandTimers, SettleCommand, SettleFetched,
 };
@@ -235,6 +238,7 @@ operations! {
     120 => FollowRestore(FollowRestore),
     150 => Undelete(Undelete),
     151 => ForgetDeletions(ForgetDeletions),
+    246 => KeepAsset(KeepAsset),
 }
 
 /// The answer of an operation, as one variant of [`Done`].

@@ -264,7 +264,9 @@ impl Operation for Delete {
 impl Subject<'_> {
     /// Adds an identity to the registry.
     pub(super) fn add(&mut self, device: Device, twin: Twin) {
-        self.stream.count_status(self.id, None, Some(device.status));
+        if device.asset.is_none() {
+            self.stream.count_status(self.id, None, Some(device.status));
+        }
         let initial = Arc::new(twin.clone());
         self.register(Some((device, twin)));
         if let Some(module) = module::name(self.id) {

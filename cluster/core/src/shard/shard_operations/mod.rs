@@ -2,6 +2,7 @@
 //!
 //! The macro call below lists them. The shell loads what their [`ShardFacts`] name, and carries out their [`Transaction`].
 
+mod assets;
 mod audit;
 mod broker;
 mod cursors;
@@ -14,6 +15,7 @@ mod restore;
 mod retention;
 mod transaction;
 
+pub use assets::RunAssets;
 pub use audit::{AppendAudit, TrimAudit};
 pub use broker::{PutHint, Relay, RunTimers, SaveShare, ShareRecord, TrimOutboxes};
 pub use cursors::{
@@ -157,4 +159,5 @@ shard_operations! {
     120 => AdvanceRestore(AdvanceRestore),
     130 => Heartbeat(Heartbeat),
     131 => RecordGap(Gap),
+    247 => RunAssets(RunAssets),
 }

@@ -55,7 +55,9 @@ impl Cluster {
     ) -> Result<(Vec<DeviceId>, bool), Error> {
         let condition = rule.devices.as_deref().filter(|text| !matches!(text.trim(), "" | "*"));
         let condition = condition.unwrap_or("true");
-        let query = format!("SELECT deviceId, moduleId FROM {collection} WHERE {condition}");
+        let query = format!(
+            "SELECT deviceId, moduleId FROM {collection} WHERE ({condition}) AND IS_DEFINED(isAsset)"
+        );
         let found = self.query(&query, None, DEVICES_MAX).await?;
         let id = |row: &String| {
             let row = parse_object(row.as_bytes()).ok()?;

@@ -101,6 +101,7 @@ fn pump(authentication: Authentication) -> Device {
         uploads: drover_core::upload::Uploads::default(),
         imported: None,
         controls: None,
+        asset: None,
         registration: None,
     }
 }

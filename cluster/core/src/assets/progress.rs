@@ -1,0 +1,161 @@
+//! The stored progress of an asset. A reading is stored only for a time that it has not covered, or that it lists as a gap.
+
+use std::ops::Range;
+
+use minicbor::{Decode, Encode};
+
+use crate::ids::{DeviceId, Etag, LogTime};
+
+/// A time is computed this long after it.
+pub(super) const DELAY_MS: u64 = 2_000;
+/// The record is written with each result. Beyond this, the shortest gap becomes final.
+const GAPS_MAX: usize = 64;
+const GAP_AGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
+/// A backlog has ended after this long without a late sample.
+pub(super) const QUIET_MS: u64 = 10_000;
+/// A backlog that does not end is used after this long.
+const PATIENCE_MS: u64 = 5 * 60_000;
+
+/// The part of a shard's state that concerns assets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+pub struct AssetCounts {
+    /// The number of committed runs.
+    #[n(0)]
+    pub runs: u64,
+    #[n(1)]
+    pub identities: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct AssetProgress {
+    /// The first etag of its definition.
+    #[n(0)]
+    pub origin: Etag,
+    /// The value of its tag `deviceType`.
+    #[n(1)]
+    pub kind: Option<String>,
+    /// A hash of its formulas and members.
+    #[n(2)]
+    pub digest: u64,
+    /// The times that have a result or a gap.
+    #[n(3)]
+    pub times: Range<LogTime>,
+    /// The late samples that were received until then are noted.
+    #[n(4)]
+    pub checked: LogTime,
+    /// The gaps that a backlog can still fill, oldest first.
+    #[n(5)]
+    pub gaps: Vec<AssetGap>,
+    #[n(6)]
+    pub backlog: Option<Backlog>,
+    /// The gaps in this period are being computed again.
+    #[n(7)]
+    pub refill: Option<Range<LogTime>>,
+    /// The first members without a value at the last time.
+    #[n(8)]
+    pub missing: Vec<DeviceId>,
+    #[n(9)]
+    pub missing_count: u32,
+    /// Why it computes nothing.
+    #[n(10)]
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct AssetGap {
+    #[n(0)]
+    pub times: Range<LogTime>,
+    /// One bit for each formula without a result.
+    #[n(1)]
+    pub names: u32,
+}
+
+/// Late samples that are still arriving.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Backlog {
+    #[n(0)]
+    pub times: Range<LogTime>,
+    /// When the first and the last one were noticed.
+    #[n(1)]
+    pub first: LogTime,
+    #[n(2)]
+    pub last: LogTime,
+}
+
+/// The first multiple of `every_ms` that is not before a time.
+pub(super) fn tick(time: LogTime, every_ms: u64) -> LogTime {
+    LogTime::new(time.get().div_ceil(every_ms).saturating_mul(every_ms))
+}
+
+pub(super) fn overlap(one: &Range<LogTime>, other: &Range<LogTime>) -> Option<Range<LogTime>> {
+    Some(one.start.max(other.start)..one.end.min(other.end)).filter(|both| !both.is_empty())
+}
+
+impl AssetProgress {
+    /// How long the next result is overdue.
+    pub fn lag_ms(&self, every_ms: u64, now: LogTime) -> u64 {
+        now.since_ms(tick(self.times.end, every_ms).plus_ms(DELAY_MS))
+    }
+
+    pub(super) fn gap_at(&self, time: LogTime) -> u32 {
+        self.gaps.iter().find(|gap| gap.times.contains(&time)).map_or(0, |gap| gap.names)
+    }
+
+    /// Replaces the gaps of a period.
+    pub(super) fn set_gap(&mut self, times: Range<LogTime>, names: u32) {
+        let mut all = Vec::new();
+        for gap in self.gaps.drain(..) {
+            let Range { start, end } = gap.times;
+            all.push(AssetGap { times: start..end.min(times.start), names: gap.names });
+            all.push(AssetGap { times: start.max(times.end)..end, names: gap.names });
+        }
+        all.push(AssetGap { times, names });
+        all.retain(|gap| gap.names != 0 && !gap.times.is_empty());
+        all.sort_by_key(|gap| gap.times.start);
+        all.dedup_by(|next, kept| {
+            let joins = kept.times.end == next.times.start && kept.names == next.names;
+            if joins {
+                kept.times.end = next.times.end;
+            }
+            joins
+        });
+        while all.len() > GAPS_MAX {
+            let length = |place: &usize| all[*place].times.end.since_ms(all[*place].times.start);
+            let shortest = (0..GAPS_MAX).min_by_key(length).unwrap_or_default();
+            all.remove(shortest);
+        }
+        self.gaps = all;
+    }
+
+    /// Notes that the values of members in a period may have changed.
+    pub(super) fn note_late(&mut self, times: &Range<LogTime>, noticed: LogTime) {
+        for times in self.gaps.iter().filter_map(|gap| overlap(&gap.times, times)) {
+            let new = Backlog { times: times.clone(), first: noticed, last: noticed };
+            let known = self.backlog.get_or_insert(new);
+            known.times = known.times.start.min(times.start)..known.times.end.max(times.end);
+            known.last = known.last.max(noticed);
+        }
+    }
+
+    /// Forgets old gaps, and starts a refill when a backlog has ended.
+    pub(super) fn check(&mut self, known: LogTime) {
+        self.checked = known;
+        let oldest = known.minus_ms(GAP_AGE_MS_MAX);
+        self.gaps.retain(|gap| gap.times.end > oldest);
+        if let Some(first) = self.gaps.first_mut() {
+            first.times.start = first.times.start.max(oldest);
+        }
+        if self.next_refill().is_none() {
+            let is_due = |it: &mut Backlog| {
+                known >= it.last.plus_ms(QUIET_MS).min(it.first.plus_ms(PATIENCE_MS))
+            };
+            self.refill = self.backlog.take_if(is_due).map(|it| it.times);
+        }
+    }
+
+    /// The first gap that the refill has left.
+    pub(super) fn next_refill(&self) -> Option<Range<LogTime>> {
+        let refill = self.refill.as_ref()?;
+        self.gaps.iter().find_map(|gap| overlap(&gap.times, refill))
+    }
+}

@@ -1,0 +1,214 @@
+//! Assets store each result once, across backlogs, levels, failovers, splits and restores.
+
+use drover_core::definitions::{Kind, Scope};
+use drover_core::ids::{GroupId, LogTime};
+use drover_core::json::{parse_object, render_value};
+use drover_core::operations::Delete;
+use futures::{StreamExt as _, TryStreamExt as _};
+
+use super::history::paused_clock;
+use super::*;
+use crate::hub::initial::Restoration;
+use crate::wire::message::{Content, samples};
+
+const SUM: &str = r#"{"every":"2s","staleAfter":"6s","readings":{"p":{"formula":"SUM(m.p)"},"n":{"formula":"COUNT(m.p)"}}}"#;
+
+fn json(text: &str) -> Object {
+    parse_object(text.as_bytes()).expect("it is JSON")
+}
+
+async fn put(cluster: &Cluster, name: &str, document: &str) {
+    cluster.define(Kind::Asset, name, Condition::Any, json(document)).await.expect("an asset");
+    cluster.until_asset_follows(name).await;
+}
+
+async fn tag(cluster: &Cluster, name: &str, tags: &str) -> Result<(), Error> {
+    cluster.ask(&id(name), UpdateTwin::merge(Some(json(tags)), None)).await.map(drop)
+}
+
+/// The site has the hall, and the hall has the meters `a` and `b`.
+async fn site(count: u32) -> Vec<Node> {
+    let clock = paused_clock();
+    let (_, nodes) = start_whole(count, |config| config.clock = Arc::clone(&clock)).await;
+    let cluster = &nodes[0].cluster;
+    for name in ["a", "b"] {
+        create(cluster, &id(name)).await;
+        tag(cluster, name, r#"{"hall":3}"#).await.expect("tagged");
+    }
+    cluster.define(Kind::DeviceType, "sum", Condition::Any, json(SUM)).await.expect("a type");
+    put(cluster, "hall", r#"{"type":"sum","inputs":{"m":{"where":"tags.hall = 3"}}}"#).await;
+    put(cluster, "site", r#"{"type":"sum","inputs":{"m":"hall"}}"#).await;
+    nodes
+}
+
+async fn send(cluster: &Cluster, name: &str, body: String) {
+    let message = Content { body: body.into(), ..Content::default() }.encode();
+    until("a message is stored", async || {
+        let Ok(Some(device)) = cluster.credentials(&id(name)).await else { return false };
+        let requests =
+            cluster.requests_of(ProvenDevice { device: device.id, credentials: device.etag });
+        requests.expect("a cluster").append(vec![message.clone()]).await.is_ok()
+    })
+    .await;
+}
+
+async fn send_each_second(cluster: &Cluster, names: &[&str], count: u32) {
+    for _ in 0..count {
+        for name in names {
+            send(cluster, name, r#"{"p":2}"#.to_owned()).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// The values of a reading by their times. It fails if a time has two.
+async fn series(cluster: &Cluster, asset: &str, name: &str) -> BTreeMap<LogTime, String> {
+    let ever = LogTime::new(0)..LogTime::new(u64::MAX);
+    let items = cluster.history(&id(asset), ever, None, 1_000, Sources::SAMPLES).await;
+    let mut all = BTreeMap::new();
+    for sample in items.expect("a history").iter().flat_map(samples) {
+        if let Value::Object(values) = &sample.values
+            && let Some(value) = values.get(name)
+        {
+            assert_eq!(all.insert(sample.time, render_value(value)), None, "{asset} {name}");
+        }
+    }
+    all
+}
+
+async fn has_sums(cluster: &Cluster, asset: &str, times: std::ops::Range<LogTime>) -> bool {
+    let all = series(cluster, asset, "p").await;
+    let mut ticks = (times.start.get().div_ceil(2_000)..times.end.get() / 2_000)
+        .map(|it| LogTime::new(it * 2_000));
+    ticks.all(|time| all.get(&time).is_some_and(|value| value == "4"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_fills_the_gaps_of_an_asset_and_of_its_parent_and_changes_no_value() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    send_each_second(cluster, &["a", "b"], 6).await;
+    let from = cluster.now();
+    send_each_second(cluster, &["a"], 24).await;
+    let (times, counts) = (from..cluster.now().minus_ms(4_000), series(cluster, "hall", "n").await);
+    assert!(!has_sums(cluster, "site", times.clone()).await);
+    let status = cluster.asset_statuses(vec![id("hall")], true).await.expect("a status").remove(0);
+    assert_eq!((status.missing, status.parents), (vec![id("b")], vec![id("site")]));
+
+    let backlog: Vec<_> =
+        (0..24).map(|it| format!(r#"{{"ts":{},"p":2}}"#, from.plus_ms(it * 1_000))).collect();
+    send(cluster, "b", format!("[{}]", backlog.join(","))).await;
+    send_each_second(cluster, &["a", "b"], 30).await;
+    until("the parent has no gap", async || has_sums(cluster, "site", times.clone()).await).await;
+    assert!(has_sums(cluster, "hall", times.clone()).await);
+    let later = series(cluster, "hall", "n").await;
+    assert!(counts.iter().all(|(time, count)| later[time] == *count));
+
+    put(cluster, "late", r#"{"type":"sum","since":"10m","inputs":{"m":["a","b"]}}"#).await;
+    until("the past is computed", async || has_sums(cluster, "late", times.clone()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_and_a_failover_neither_repeat_nor_lose_a_result() {
+    let mut nodes = site(3).await;
+    let leads = |node: &Node| node.cluster.shared.groups.led(GroupId::Meta).is_some();
+    let former = nodes.remove(nodes.iter().position(leads).expect("a leader"));
+    let cluster = &nodes[0].cluster;
+    send_each_second(cluster, &["a", "b"], 4).await;
+    let (from, at) = (cluster.now(), cluster.shard_count().expect("a cluster").shards().nth(2));
+    cluster.split_group(at.expect("a shard")).await.expect("a split");
+    send_each_second(cluster, &["a", "b"], 6).await;
+    former.cluster.stop(5_000).await;
+    send_each_second(cluster, &["a", "b"], 20).await;
+    let times = from..cluster.now();
+    for asset in ["hall", "site"] {
+        until("each time has its sum", async || has_sums(cluster, asset, times.clone()).await)
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_asset_continues_and_does_not_count_the_outage_as_missing_members() {
+    let node = site(1).await.remove(0);
+    send_each_second(&node.cluster, &["a", "b"], 10).await;
+    let mut copies = Vec::new();
+    for group in [GroupId::Meta, GroupId::Shard(ShardId::FIRST)] {
+        let copy = node.cluster.copy_group(group).await.expect("a copy");
+        copies.push(copy.chunks.try_collect::<Vec<_>>().await.expect("its records"));
+    }
+    let (from, clock) = (node.cluster.now(), Arc::clone(&node.cluster.shared.config.clock));
+    node.cluster.stop(5_000).await;
+    sleep(Duration::from_secs(100)).await;
+    let (nodes, members) =
+        start_apart(switches_in_memory(1).1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, members, meta) =
+        (&nodes[0].cluster, members.into_iter().collect(), copies.remove(0));
+    let restoration = Restoration {
+        backup: "b".to_owned(),
+        members,
+        groups: vec![0],
+        replication_factor: None,
+        meta,
+    };
+    cluster.begin_restore(restoration).await.expect("begun");
+    let records = futures::stream::iter(copies.remove(0)).map(Ok).boxed();
+    cluster.restore_shard(ShardId::FIRST, records).await.expect("restored");
+    cluster.end_restore().await.expect("ended");
+    send_each_second(cluster, &["a", "b"], 30).await;
+    assert!(
+        has_sums(cluster, "site", cluster.now().minus_ms(16_000)..cluster.now().minus_ms(8_000))
+            .await
+    );
+    assert!(series(cluster, "hall", "n").await.range(from..).all(|(_, count)| count == "2"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_asset_is_no_device_and_respects_scopes_and_erasure() {
+    let nodes = site(1).await;
+    let (cluster, hall) = (&nodes[0].cluster, id("hall"));
+    let is_asset = Some(Error::Refused(Refusal::IsAsset { asset: hall.clone() }));
+    assert_eq!(open_with(cluster, &hall, None).await.err(), is_asset);
+    assert_eq!(cluster.ask(&hall, Delete::new(Condition::Any)).await.err(), is_asset);
+    assert_eq!(tag(cluster, "hall", r#"{"deviceType":"other"}"#).await.err(), is_asset);
+    assert!(cluster.check_assets(Kind::Asset, "a", &Object::new()).await.is_err());
+    for (condition, count) in [("true", 2), ("isAsset", 2), ("IS_DEFINED(isAsset)", 4)] {
+        let found = cluster
+            .query(&format!("SELECT deviceId FROM devices WHERE {condition}"), None, 9)
+            .await;
+        assert_eq!(found.expect("rows").rows.len(), count, "{condition}");
+    }
+
+    for name in ["hall", "a"] {
+        tag(cluster, name, r#"{"site":"north"}"#).await.expect("tagged");
+    }
+    let north = cluster.within(Some(&Scope::parse("tags.site = 'north'").expect("a scope")));
+    let (seen, _) = north.assets(None, 10, true).await.expect("a page");
+    assert_eq!(
+        (seen.len(), seen[0].parents.len(), &seen[0].inputs[0].members),
+        (1, 0, &vec![id("a")])
+    );
+    let refused = tag(&north, "a", r#"{"hall":4}"#).await;
+    assert!(matches!(refused, Err(Error::Refused(Refusal::DecidesMembership { .. }))));
+
+    send_each_second(cluster, &["a", "b"], 8).await;
+    cluster.erase(&id("b")).await.expect("erased");
+    let from = cluster.now().plus_ms(1_000);
+    send_each_second(cluster, &["a"], 10).await;
+    let counts = series(cluster, "hall", "n").await;
+    assert_eq!(counts.range(from..).next().map(|(_, count)| count.as_str()), Some("1"));
+
+    for name in ["site", "hall"] {
+        cluster.delete_definition(Kind::Asset, name, Condition::Any).await.expect("deleted");
+    }
+    until("its identity is gone", async || cluster.credentials(&hall).await == Ok(None)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hub_without_assets_commits_no_run() {
+    let nodes = start_in_memory(1).await;
+    let cluster = &nodes[0].cluster;
+    cluster.define(Kind::DeviceType, "sum", Condition::Any, json(SUM)).await.expect("a type");
+    let stream = || crate::storage::state::stream(&*cluster.shared.storage, ShardId::FIRST);
+    let is_idle = || stream().is_ok_and(|it| it.assets.is_none() && it.outages.is_none());
+    throughout(Duration::from_secs(30), "no run and no heartbeat", is_idle).await;
+}

@@ -1,0 +1,123 @@
+//! `drover assets`: sites, lines and machines, whose readings the hub computes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Subcommand;
+use drover_proto::admin::{Asset, ListAssetsRequest};
+use serde_json::Value;
+
+use super::client::Client;
+use super::grammar::{Common, about};
+use super::json::{self, Printed, object_argument};
+use super::output::{Form, Output, Table, json_text};
+use super::{Failure, definitions, times};
+
+const KIND: &str = "asset";
+const COLUMNS: [&str; 5] = ["NAME", "TYPE", "ALARMS", "READINGS", "STATE"];
+
+#[derive(Debug, Subcommand)]
+#[command(mut_subcommands = about(
+    "Show an asset with its members and its state",
+    "List the assets",
+    "Delete an asset. Its members stay",
+))]
+pub(super) enum Command {
+    /// Create or replace an asset.
+    Put {
+        name: String,
+        /// A JSON object with type, label and inputs; @FILE reads it from a file, and - from standard input.
+        document: String,
+        /// Also compute this much of the time before its creation, with the present members.
+        #[arg(long, value_name = "DURATION", value_parser = times::for_document)]
+        since: Option<String>,
+        /// Only if it still has this etag.
+        #[arg(long, value_name = "ETAG", default_value = "", hide_default_value = true)]
+        if_match: String,
+    },
+    /// Show the assets as a tree, with their readings and open alarms.
+    Tree,
+    #[command(flatten)]
+    Common(Common),
+}
+
+pub(super) async fn call(
+    command: Command,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    match command {
+        Command::Put { name, document, since, if_match } => {
+            let mut document = Printed::document(&object_argument(&document)?);
+            if let Some(since) = since {
+                document.set("since", Value::String(since));
+            }
+            definitions::show(
+                &definitions::put(client, KIND, name, json_text(&document), if_match).await?,
+                out,
+            )
+        }
+        Command::Common(Common::Get { name }) => {
+            let request =
+                ListAssetsRequest { name: name.clone(), with_members: true, ..Default::default() };
+            let found = client.call(request).await?.assets.pop();
+            let shown = match (found, definitions::get(client, KIND, &name).await) {
+                // A scoped caller cannot read the document.
+                (Some(found), Err(_)) => json::of(&found),
+                (found, definition) => {
+                    let definition = definition?;
+                    let shown = json::of(&found.unwrap_or_default())
+                        .with("etag", Value::String(definition.etag));
+                    shown.with(KIND, Printed::document(&definition.document))
+                }
+            };
+            if out.form() == Form::Json { out.json(&shown) } else { out.document(&shown) }
+        }
+        Command::Tree if out.form() == Form::People => out.table(&tree(&all(client).await?)),
+        Command::Tree | Command::Common(Common::List) => {
+            out.list(&all(client).await?, json::of, &COLUMNS, |it, table| table.row(cells(it, 0)))
+        }
+        Command::Common(Common::Delete { name, if_match }) => {
+            definitions::delete(client, KIND, name, if_match).await
+        }
+    }
+}
+
+async fn all(client: &Client) -> Result<Vec<Asset>, Failure> {
+    Ok(client.all(ListAssetsRequest::default(), |page| page.assets).await?)
+}
+
+/// An asset with several parents is under each, and its children only under the first.
+fn tree(all: &[Asset]) -> Table {
+    let by_name: BTreeMap<_, _> = all.iter().map(|it| (&it.name, it)).collect();
+    let mut left: Vec<_> =
+        all.iter().rev().filter(|it| it.parents.is_empty()).map(|it| (it, 0)).collect();
+    let (mut table, mut seen) = (Table::new(&COLUMNS), BTreeSet::new());
+    while let Some((asset, depth)) = left.pop() {
+        table.row(cells(asset, depth));
+        if seen.insert(&asset.name) {
+            let children = asset.children.iter().rev().filter_map(|name| by_name.get(name));
+            left.extend(children.map(|child| (*child, depth + 1)));
+        }
+    }
+    table
+}
+
+fn cells(asset: &Asset, depth: usize) -> [String; 5] {
+    let readings: Vec<_> =
+        asset.readings.iter().map(|it| format!("{}={}", it.name, it.value)).collect();
+    let mut state = asset.problems.clone();
+    if asset.lag_seconds > 5 {
+        state.push(format!("{} s behind", asset.lag_seconds));
+    }
+    if asset.missing_count > 0 {
+        state.push(format!("{} missing: {}", asset.missing_count, asset.missing.join(" ")));
+    }
+    let name = format!("{}{}", "  ".repeat(depth), asset.name);
+    [
+        name,
+        asset.device_type.clone(),
+        asset.open_alarms.to_string(),
+        readings.join(" "),
+        state.join("; "),
+    ]
+}
