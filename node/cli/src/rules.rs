@@ -90,6 +90,9 @@ pub(super) struct Put {
     /// Send the command and the patch to this device instead of the watched one. Repeat it for several devices.
     #[arg(long, value_name = "DEVICE")]
     to: Vec<String>,
+    /// Send the command and the patch to the members of this input of the watched asset.
+    #[arg(long, value_name = "INPUT", conflicts_with = "to")]
+    to_input: Option<String>,
     /// The body of a command that is sent when the condition ends, as JSON.
     #[arg(long, value_name = "JSON")]
     on_clear_command: Option<String>,
@@ -176,6 +179,9 @@ impl Put {
             [] => {}
             [only] => document.set("to", json!(only)),
             several => document.set("to", json!(several)),
+        }
+        if let Some(input) = &self.to_input {
+            document.set("toInput", json!(input));
         }
         let (command, patch) = (self.on_clear_command.as_deref(), self.on_clear_desired.as_deref());
         if command.or(patch).is_some() {

@@ -90,7 +90,7 @@ pub use receiver::{BUILT_IN_URL, Receiver};
 pub use revocations::Revocations;
 pub use route::{Format, Password, Route, Start};
 pub(crate) use rule::PART_BYTES;
-pub use rule::{ACTIONS_BYTES_MAX, OnClear, RULES_MAX, Rule, STATES_MAX, Share};
+pub use rule::{ACTIONS_BYTES_MAX, OnClear, RULES_MAX, Rule, STATES_MAX, Share, TARGETS_MAX};
 pub use saved_query::SavedQuery;
 pub use schedule::{Schedule, Zones};
 pub use schema::Range;

@@ -36,8 +36,10 @@ const FOOTPRINT_MAX: usize = 8 * 1024 * 1024;
 const CONDITION_FACTOR: usize = 24;
 /// Limit of the functions over time in all enabled rules. What they remember of one device is saved in one log entry.
 pub const STATES_MAX: usize = 2_000;
-/// How many devices `to` may name.
-const TARGETS_MAX: usize = 32;
+/// How many devices `to` may name, and how many members the input of `toInput` may have.
+pub const TARGETS_MAX: usize = 32;
+/// The id of a module in a list.
+const TARGET_BYTES_MAX: usize = 260;
 /// The most that a decision, a command, a group or a finding adds to a log entry for its ids and fixed texts.
 pub(crate) const PART_BYTES: usize = 400;
 
@@ -60,6 +62,8 @@ pub struct Rule {
     pub desired: Option<Object>,
     /// The devices that get the actions. Empty: the watched one.
     pub to: BTreeSet<DeviceId>,
+    /// The input of the watched asset whose members get the actions.
+    pub to_input: Option<String>,
     pub on_clear: Option<Box<OnClear>>,
     pub at_most: Budget,
     /// An alarm that is not acknowledged for this many milliseconds gets this severity.
@@ -140,6 +144,7 @@ impl Define for Rule {
             command: members.take("command").map(command).transpose()?,
             desired,
             to: members.take("to").map(targets).transpose()?.unwrap_or_default(),
+            to_input: members.text("toInput")?.map(input).transpose()?,
             on_clear: on_clear.map_err(|wrong| wrong.under("onClear"))?.map(Box::new),
             at_most: members.text("atMost")?.map_or(Ok(BUDGET), budget)?,
             escalation: members.take("escalation").map(escalation).transpose()?,
@@ -151,8 +156,12 @@ impl Define for Rule {
             schedule: schedule.map_err(|wrong| wrong.under("schedule"))?.map(Box::new),
         };
         members.end()?;
+        if rule.to_input.is_some() && !rule.to.is_empty() {
+            return Err(violation("toInput", "give either to or toInput"));
+        }
         if rule.needs_plan() && !rule.acts() {
-            let key = if rule.has_targets() { "to" } else { "onClear" };
+            let key = if rule.to_input.is_some() { "toInput" } else { "to" };
+            let key = if rule.has_targets() { key } else { "onClear" };
             return Err(violation(key, "give the rule a command or desired properties, too"));
         }
         Ok(rule.with_latest_values())
@@ -212,7 +221,7 @@ impl Rule {
 
     /// Whether it acts on other devices than the watched one.
     pub fn has_targets(&self) -> bool {
-        !self.to.is_empty()
+        !self.to.is_empty() || self.to_input.is_some()
     }
 
     /// Whether its decisions carry an [`ActionPlan`](crate::operations::ActionPlan).
@@ -234,7 +243,8 @@ impl Rule {
     fn plan_bytes(&self) -> usize {
         let ids: usize = self.to.iter().map(|id| id.as_str().len() + 3).sum();
         let parts = 4 * usize::from(self.has_targets()) + 2 * usize::from(self.on_clear.is_some());
-        ids + parts * PART_BYTES
+        let members = usize::from(self.to_input.is_some()) * TARGETS_MAX * TARGET_BYTES_MAX;
+        ids + members + parts * PART_BYTES
     }
 
     /// The most bytes that an alarm adds to a log entry if it is raised and cleared there, without actions.
@@ -457,6 +467,13 @@ fn targets(given: &Value) -> Result<BTreeSet<DeviceId>, Violation> {
     };
     let problem = || violation("to", "use the id of a device or DEVICE/MODULE, or a list of them");
     ids.iter().map(target).collect::<Option<_>>().ok_or_else(problem)
+}
+
+fn input(name: &str) -> Result<String, Violation> {
+    if name.is_empty() || name.len() > 128 {
+        return Err(violation("toInput", "name an input of the asset, in at most 128 bytes"));
+    }
+    Ok(name.to_owned())
 }
 
 fn on_clear(document: &Object) -> Result<OnClear, Violation> {

@@ -18,6 +18,11 @@ pub fn acts_on(rule: &Rule, device: &DeviceId, row: Option<Row<'_>>) -> bool {
     if rule.has_targets() {
         return rule.to.contains(device);
     }
+    watches(rule, row)
+}
+
+/// Whether the condition `devices` of a rule holds for a device.
+pub fn watches(rule: &Rule, row: Option<Row<'_>>) -> bool {
     let devices = Expression::condition(rule.devices.as_deref().unwrap_or_default());
     let devices: Expression<Attribute> = devices.unwrap_or(Expression::Undefined);
     row.is_some_and(|row| devices.holds(&row) == Ok(true))

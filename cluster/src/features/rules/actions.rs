@@ -111,7 +111,7 @@ pub(super) fn checked(
     Ok((device, decide))
 }
 
-/// The devices that get the actions of a rule. `None`: the watched one.
+/// The devices that get the actions of a rule. `None`: the watched one. The runner adds those of `toInput` later.
 fn targets(rule: &Rule) -> Option<BTreeSet<DeviceId>> {
     rule.has_targets().then(|| rule.to.clone())
 }

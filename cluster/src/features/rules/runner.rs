@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::actions;
+use super::inputs::Inputs;
 use super::reading::{Due, Passed, Reading};
 use super::schedule::{COMMIT_WAIT_MS, NOTE_EVERY, Schedule, next_check, next_commit};
 use super::state::Rules;
@@ -37,6 +38,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 pub(crate) struct Runner {
     pub(crate) leader: ShardLeader,
     pub(crate) rules: Rules,
+    pub(super) inputs: Inputs,
 }
 
 /// Why a reading has ended.
@@ -253,15 +255,15 @@ impl Runner {
         let Due { next, until, decisions } = reading.take_due();
         let commands = &self.leader.shared.config.commands;
         let mut room_bytes = actions::REFUSAL_BYTES_MAX;
-        let decide = |decision| {
+        let mut changes = Vec::new();
+        for decision in &decisions {
             let group = reading.group_of(decision)?;
-            let decided = actions::decide(decision, group, commands, &self.rules);
-            decided
-                .map(|decided| actions::checked(&self.leader, decided, &mut room_bytes))
-                .transpose()
-        };
-        let decisions = decisions.iter().map(decide).collect::<Result<Vec<_>, storage::Error>>()?;
-        let decisions: Vec<_> = decisions.into_iter().flatten().collect();
+            if let Some(change) = actions::decide(decision, group, commands, &self.rules) {
+                changes.push((decision, actions::checked(&self.leader, change, &mut room_bytes)?));
+            }
+        }
+        self.inputs.add_targets(&self.leader, &mut changes).await?;
+        let decisions: Vec<_> = changes.into_iter().map(|(_, change)| change).collect();
         metrics::rules_decided(decisions.len());
         let saved = reading.checked.take();
         let run = Run { next: Some(next), until, decisions, saved, ..run(0) };

@@ -12,7 +12,7 @@ use drover_core::ids::DeviceId;
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::operations::ActionRecord;
 use drover_core::query::fleet::Row;
-use drover_core::rules::conflicts::{acts_on, overlap};
+use drover_core::rules::conflicts::{acts_on, overlap, watches};
 use drover_core::twin::Twin;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
@@ -37,11 +37,18 @@ impl Cluster {
     ) -> Result<Vec<String>, Error> {
         let Ok(rule) = Rule::parse(document) else { return Ok(Vec::new()) };
         let all = self.all_definitions(Kind::Rule);
-        let mut rivals = Vec::new();
+        let (mut warnings, mut rivals, mut reads) = (Vec::new(), Vec::new(), COMPARED_MAX);
+        if let Some(input) = &rule.to_input
+            && self.assets_with(input).is_empty()
+        {
+            warnings.push(format!("no asset has the input {input}"));
+        }
+        let rule = self.with_members(rule, &mut reads).await?;
         for other in all.iter().filter(|it| it.name != name) {
             for (version, _) in other.rule().into_iter().flat_map(Rule::versions) {
                 if overlap(&rule, version) {
-                    rivals.push((other.name.as_str(), version));
+                    let rival = self.with_members(version.clone(), &mut reads).await?;
+                    rivals.push((other.name.as_str(), rival));
                 }
             }
         }
@@ -49,20 +56,23 @@ impl Cluster {
         let named: BTreeSet<&DeviceId> = if rule.has_targets() {
             rule.to.iter().collect()
         } else {
-            rivals.iter().flat_map(|&(_, rival)| &rival.to).collect()
+            rivals.iter().flat_map(|(_, rival)| &rival.to).collect()
         };
-        let (mut warnings, mut warned) = (Vec::new(), BTreeSet::new());
+        let mut warned = BTreeSet::new();
         for target in named.into_iter().take(COMPARED_MAX) {
             let found = self.device_with_twin(target).await?;
             let row = found.as_ref().map(|(device, twin)| Row { device, twin });
             if row.is_none() && rule.has_targets() {
                 warnings.push(Refusal::not_found(target).to_string());
             }
+            if rule.has_targets() && found.as_ref().is_some_and(|(it, _)| it.asset.is_some()) {
+                warnings.push(format!("{target} is an asset and takes no actions: name devices"));
+            }
             if !acts_on(&rule, target, row) {
                 continue;
             }
-            for &(other, rival) in &rivals {
-                if acts_on(rival, target, row) && warned.insert(other) {
+            for (other, rival) in &rivals {
+                if acts_on(rival, target, row) && warned.insert(*other) {
                     warnings.push(format!(
                         "the rule {other} also acts on {target}, and the later action wins: join the conditions in one rule"
                     ));
@@ -70,6 +80,26 @@ impl Cluster {
             }
         }
         Ok(warnings)
+    }
+
+    fn assets_with(&self, input: &str) -> Vec<DeviceId> {
+        let mut all = self.all_definitions(Kind::Asset);
+        all.retain(|it| it.asset().is_some_and(|asset| asset.inputs.contains_key(input)));
+        all.iter().filter_map(|it| it.name.parse().ok()).collect()
+    }
+
+    /// Puts the present members of `toInput` into `to`. `reads`: the assets that it may still look at.
+    async fn with_members(&self, mut rule: Rule, reads: &mut usize) -> Result<Rule, Error> {
+        let Some(input) = rule.to_input.clone() else { return Ok(rule) };
+        for asset in self.assets_with(&input).into_iter().take(*reads) {
+            *reads -= 1;
+            let found = self.device_with_twin(&asset).await?;
+            if watches(&rule, found.as_ref().map(|(device, twin)| Row { device, twin })) {
+                let members = self.asset_members(asset.as_str(), &input).await;
+                rule.to.extend(members.unwrap_or_default());
+            }
+        }
+        Ok(rule)
     }
 
     async fn device_with_twin(&self, id: &DeviceId) -> Result<Option<(Device, Twin)>, Error> {

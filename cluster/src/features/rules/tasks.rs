@@ -4,6 +4,7 @@ use drover_core::ids::Etag;
 use drover_core::restore::Stage;
 use futures::future::BoxFuture;
 
+use super::inputs::Inputs;
 use super::runner::Runner;
 use super::state::Rules;
 use crate::hub::cluster::Cluster;
@@ -30,6 +31,6 @@ impl LeaderTask for RunRules {
 
     fn run(&self, cluster: Cluster, leader: ShardLeader, _: Self::Key) -> BoxFuture<'static, ()> {
         let rules = Rules { shards: cluster.shard_count().ok(), ..self.rules.clone() };
-        Box::pin(Runner { leader, rules }.run())
+        Box::pin(Runner { leader, rules, inputs: Inputs::new(cluster) }.run())
     }
 }

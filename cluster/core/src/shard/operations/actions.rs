@@ -27,6 +27,7 @@ pub const FAILED_ACTION: &str = ":@action";
 const HOLDERS_MAX: usize = 64;
 /// What an action counts in an outbox besides its command and its patch.
 const ACTION_BYTES: u64 = 512;
+const NOT_FOR_ASSETS: &str = "an asset takes no actions: send them to its members with toInput";
 
 /// The part of a decision that only rules with `to` or `onClear` need.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -45,6 +46,7 @@ pub struct ActionPlan {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Targets {
+    /// Empty in the plan of `onClear`: all that got the raise.
     #[n(0)]
     pub devices: BTreeSet<DeviceId>,
     /// Finds their shards.
@@ -347,6 +349,8 @@ impl SentAction {
     fn obstacle(&self, subject: &Subject<'_>) -> Option<ActionResult> {
         if self.expires <= subject.at {
             Some(ActionResult::Expired)
+        } else if is_asset(subject) {
+            Some(refused(NOT_FOR_ASSETS))
         } else if self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_held) {
             Some(refused("the hub is held after a restore"))
         } else {
@@ -382,6 +386,10 @@ fn perform(
         return (desired.is_some(), refused(&refusal.to_string()));
     }
     (true, ActionResult::Done)
+}
+
+fn is_asset(subject: &Subject<'_>) -> bool {
+    subject.device().is_ok_and(|it| it.asset.is_some())
 }
 
 fn refused(reason: &str) -> ActionResult {
@@ -485,6 +493,19 @@ fn has(targets: Option<&Targets>, device: &DeviceId) -> bool {
 }
 
 impl Raise {
+    /// Why it cannot act. If its targets are unknown, nobody else can report that, so the source gets the alarm of a failed action.
+    pub(super) fn refuse(&self, alarm: &Alarm, subject: &mut Subject<'_>) -> Option<String> {
+        let has_targets = self.plan.as_ref().is_some_and(|plan| plan.targets.is_some());
+        if !has_targets && is_asset(subject) {
+            return Some(NOT_FOR_ASSETS.to_owned());
+        }
+        let reason = self.refusal.clone()?;
+        if has_targets {
+            Cause { rule: &alarm.rule, origin: alarm.origin }.fail(&reason, subject);
+        }
+        Some(reason)
+    }
+
     /// Acts for a raise that the budget of the source allows.
     pub(super) fn act_by_plan(
         &self,
@@ -558,6 +579,7 @@ impl Raise {
             cause.release(held, None, subject);
             cause.conclude(cause.record(true, refused(reason), None), subject);
         } else if let Some(targets) = &plan.targets {
+            let targets = held.filter(|_| targets.devices.is_empty()).unwrap_or(targets);
             cause.release(held, Some(targets), subject);
             let record = self.log_sending(cause, plan, true, subject);
             for target in targets.devices.iter().filter(|target| has(held, target)) {

@@ -360,8 +360,8 @@ impl Raise {
             Response::Halted
         } else if self.is_held(subject) {
             Response::Waiting
-        } else if let Some(refusal) = &self.refusal {
-            Response::Refused(refusal.clone())
+        } else if let Some(refusal) = self.refuse(alarm, subject) {
+            Response::Refused(refusal)
         } else if !alarm.spending.spend(self.at_most, subject.at) {
             Response::OverBudget
         } else if let Some(plan) = &self.plan {
