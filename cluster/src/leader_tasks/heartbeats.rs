@@ -12,6 +12,7 @@ use tracing::debug;
 
 use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
+use crate::features::assets::overdue::Overdue;
 use crate::hub::cluster::Cluster;
 use crate::shard::leader::ShardLeader;
 use crate::shard::summary::Lockouts;
@@ -61,12 +62,13 @@ impl LeaderTask for SendHeartbeats {
         Plan { keys: [need].into(), interval: PLAN_INTERVAL }
     }
 
-    fn run(&self, _: Cluster, leader: ShardLeader, need: Need) -> BoxFuture<'static, ()> {
+    fn run(&self, cluster: Cluster, leader: ShardLeader, need: Need) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut failures = leader.shared.liveness.failures();
+            let mut overdue = Overdue::default();
             loop {
                 let seen = leader.shared.liveness.failures();
-                match due(&leader, need) {
+                match due(&cluster, &leader, need, &mut overdue) {
                     Ok(Due::Never) if need == Need::None => return,
                     Ok(Due::Never) => failures = seen,
                     Ok(Due::Within(wait_ms)) if seen == failures => {
@@ -109,13 +111,21 @@ enum Due {
     Never,
 }
 
-fn due(leader: &ShardLeader, need: Need) -> Result<Due, storage::Error> {
+fn due(
+    cluster: &Cluster,
+    leader: &ShardLeader,
+    need: Need,
+    overdue: &mut Overdue,
+) -> Result<Due, storage::Error> {
     let stream = state::stream(leader.storage(), leader.shard)?;
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
     let now = leader.shared.clock.now();
     let mut unheard = leader.shared.state::<Lockouts>().unheard(leader.shard);
     unheard.extend(leader.shared.flow_control.unheard_in(leader.shard));
+    if stream.assets.is_some_and(|it| it.identities > 0) {
+        unheard.extend(overdue.families(cluster, leader.shard, now)?.into_iter().map(Some));
+    }
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if unheard.contains(&None) => Due::LockedOut,
         (true, _) if !unheard.is_empty() => Due::Holding(unheard.into_iter().flatten().collect()),

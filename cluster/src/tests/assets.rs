@@ -1,13 +1,15 @@
 //! Assets store each result once, across backlogs, levels, failovers, splits and restores.
 
+use drover_core::alarm::{Alarm, Response};
 use drover_core::definitions::{Kind, Scope};
-use drover_core::ids::{GroupId, LogTime};
+use drover_core::ids::{FamilyHash, GroupId, LogTime};
 use drover_core::json::{parse_object, render_value};
 use drover_core::operations::Delete;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::history::paused_clock;
 use super::*;
+use crate::features::assets::overdue::Overdue;
 use crate::hub::initial::Restoration;
 use crate::wire::message::{Content, samples};
 
@@ -211,4 +213,127 @@ async fn a_hub_without_assets_commits_no_run() {
     let stream = || crate::storage::state::stream(&*cluster.shared.storage, ShardId::FIRST);
     let is_idle = || stream().is_ok_and(|it| it.assets.is_none() && it.outages.is_none());
     throughout(Duration::from_secs(30), "no run and no heartbeat", is_idle).await;
+}
+
+async fn rule(cluster: &Cluster, name: &str, members: &str) {
+    let document = json(&format!(r#"{{"devices":"deviceId = 'hall'",{members}}}"#));
+    cluster.define(Kind::Rule, name, Condition::Any, document).await.expect("a rule");
+}
+
+async fn alarm(cluster: &Cluster, device: &str, rule: &str) -> Option<Alarm> {
+    let page = cluster.alarms_of(&id(device)).await.expect("alarms");
+    page.alarms.into_iter().map(|(_, alarm)| alarm).find(|alarm| alarm.rule == rule)
+}
+
+async fn fan(cluster: &Cluster, name: &str) -> Option<String> {
+    cluster.twin(&id(name)).await.expect("a twin").desired.properties.get("fan").map(render_value)
+}
+
+async fn problems(cluster: &Cluster, asset: &str) -> String {
+    let all = cluster.asset_statuses(vec![id(asset)], false).await.expect("a status");
+    all[0].problems.join(" ")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_raise_goes_to_the_present_members_and_its_clear_to_those_that_got_it() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    let action = r#""when":"n = 2","desired":{"fan":1}"#;
+    let on_clear = r#""onClear":{"desired":{"fan":0}}"#;
+    rule(cluster, "members", &format!(r#"{action},"toInput":"m",{on_clear}"#)).await;
+    rule(cluster, "typo", &format!(r#"{action},"toInput":"x""#)).await;
+    rule(cluster, "parent", &format!(r#"{action},"to":"site""#)).await;
+    rule(cluster, "itself", action).await;
+    send_each_second(cluster, &["a", "b"], 10).await;
+    for name in ["a", "b"] {
+        assert_eq!(fan(cluster, name).await.as_deref(), Some("1"), "{name}");
+    }
+    for (device, name, text) in
+        [("hall", "typo:@action", "no input x"), ("site", "parent:@action", "takes no actions")]
+    {
+        assert!(alarm(cluster, device, name).await.expect(name).text.contains(text), "{name}");
+    }
+    let own = alarm(cluster, "hall", "itself").await.expect("an alarm");
+    assert!(matches!(own.response, Response::Refused(_)));
+    assert_eq!((fan(cluster, "hall").await, fan(cluster, "site").await), (None, None));
+
+    create(cluster, &id("c")).await;
+    tag(cluster, "b", r#"{"hall":4}"#).await.expect("tagged");
+    tag(cluster, "c", r#"{"hall":3}"#).await.expect("tagged");
+    send_each_second(cluster, &["a"], 10).await;
+    for (name, expected) in [("a", Some("0")), ("b", Some("0")), ("c", None)] {
+        assert_eq!(fan(cluster, name).await.as_deref(), expected, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_holds_an_overdue_asset_but_not_one_with_silent_members() {
+    let nodes = site(1).await;
+    let (cluster, hall) = (&nodes[0].cluster, id("hall"));
+    rule(cluster, "silent", r#""when":"missing(p, '10s')""#).await;
+    send_each_second(cluster, &["a", "b"], 10).await;
+    let (home, mut overdue) = (shard(cluster, &hall), Overdue::default());
+    for (paused_ms, is_held) in [(0, false), (10_000, true)] {
+        let held = overdue.families(cluster, home, cluster.now().plus_ms(paused_ms));
+        assert_eq!(held.expect("readable").contains(&FamilyHash::of(&hall)), is_held);
+    }
+    assert!(alarm(cluster, "hall", "silent").await.is_none());
+    sleep(Duration::from_secs(40)).await;
+    assert!(alarm(cluster, "hall", "silent").await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_member_is_missing_and_a_counter_is_never_summed() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    let pair = r#"{"type":"sum","inputs":{"m":["a","b"]}}"#;
+    put(cluster, "pair", pair).await;
+    send_each_second(cluster, &["a", "b"], 6).await;
+    cluster.ask(&id("b"), Delete::new(Condition::Any)).await.expect("deleted");
+    let from = cluster.now().plus_ms(1_000);
+    send_each_second(cluster, &["a"], 10).await;
+    assert_eq!(series(cluster, "pair", "p").await.range(from..).count(), 0);
+    let sums = series(cluster, "hall", "p").await;
+    assert_eq!(sums.values().next_back().map(String::as_str), Some("2"));
+
+    let meter = json(r#"{"readings":{"p":{"counter":true}}}"#);
+    cluster.define(Kind::DeviceType, "meter", Condition::Any, meter).await.expect("a type");
+    tag(cluster, "a", r#"{"deviceType":"meter"}"#).await.expect("tagged");
+    assert!(cluster.check_assets(Kind::Asset, "new", &json(pair)).await.is_err());
+    assert!(cluster.check_assets(Kind::DeviceType, "sum", &json(SUM)).await.is_err());
+    send_each_second(cluster, &["a"], 6).await;
+    assert!(problems(cluster, "hall").await.contains("is a counter"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_condition_with_too_many_matches_gives_a_problem_and_no_members() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    let ids: Vec<_> = (0..1_000).map(|number| id(&format!("m{number}"))).collect();
+    for part in ids.chunks(50) {
+        futures::future::join_all(part.iter().map(|it| create(cluster, it))).await;
+    }
+    put(cluster, "all", r#"{"type":"sum","inputs":{"m":{"where":"deviceId != 'a'"}}}"#).await;
+    send_each_second(cluster, &["b"], 8).await;
+    assert!(problems(cluster, "all").await.contains("more than 1000 members"));
+    assert!(series(cluster, "all", "n").await.is_empty());
+    assert!(cluster.asset_members("all", "m").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_route_skips_the_readings_of_an_asset_unless_it_asks_for_them() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    send_each_second(cluster, &["a", "b"], 8).await;
+    for takes in [false, true] {
+        let document = format!(r#"{{"url":"https://a.example","enabled":false,"assets":{takes}}}"#);
+        let route = cluster.define(Kind::Route, "erp", Condition::Any, json(&document)).await;
+        let route = route.expect("a route");
+        for (name, is_skipped) in [("a", false), ("hall", !takes)] {
+            let ever = LogTime::new(0)..LogTime::new(u64::MAX);
+            let items = cluster.history(&id(name), ever, None, 1, Sources::TELEMETRY).await;
+            let skips = route.route().expect("a route").skips(&items.expect("a history")[0]);
+            assert_eq!(skips, is_skipped, "{name}");
+        }
+    }
 }

@@ -2,11 +2,13 @@
 //!
 //! A fleet query finds the devices, so a caller's scope applies. Too many devices are refused, because a part of a sum misleads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_cluster::Cluster;
 use drover_cluster::hub::consumption::{Calendar, Per};
+use drover_core::definitions::Kind;
 use drover_core::document::Value;
+use drover_core::ids::DeviceId;
 use drover_core::json::{parse_object, render_value};
 use drover_core::query::{Path, Segment};
 use drover_core::readings::consumption::Bar;
@@ -43,20 +45,28 @@ pub(super) async fn summarize(
     }
     let mut devices = stream::iter(found)
         .map(|(device, row)| async move {
-            cluster.consumption(&device, name, calendar).await.map(|bars| (row, bars))
+            let bars = cluster.consumption(&device, name, calendar).await;
+            bars.map(|bars| (device, row, bars))
         })
         .buffered(DEVICES_AT_ONCE);
     let (mut groups, mut silent_devices) = (BTreeMap::<String, ConsumptionGroup>::new(), 0);
-    while let Some((row, bars)) = devices.try_next().await.map_err(status::of)? {
+    let mut counted = BTreeMap::<String, BTreeSet<DeviceId>>::new();
+    while let Some((device, row, bars)) = devices.try_next().await.map_err(status::of)? {
         if bars.iter().all(|bar| bar.increase.is_none()) {
             silent_devices += 1;
             continue;
         }
-        add_device(groups.entry(group_of(&row, &by)).or_default(), &bars);
+        let group = group_of(&row, &by);
+        counted.entry(group.clone()).or_default().insert(device);
+        add_device(groups.entry(group).or_default(), &bars);
         if groups.len() * bars.len() > BARS_MAX {
             let problem = format!("the groups have more than {BARS_MAX} bars: make them longer");
             return Err(status::of(Invalid::new("by", problem)));
         }
+    }
+    if counted.values().any(|ids| may_count_twice(cluster, ids)) {
+        let problem = "an asset and its members may have the same counter: add AND NOT isAsset, or choose assets of one level";
+        return Err(status::of(Invalid::new("devices", problem.to_owned())));
     }
     Ok(SummarizeConsumptionResponse {
         edges: calendar.edges().iter().copied().map(convert::timestamp).collect(),
@@ -66,6 +76,22 @@ pub(super) async fn summarize(
             .collect(),
         silent_devices,
     })
+}
+
+/// Whether a sum has an asset and a device, or an asset and one below it.
+fn may_count_twice(cluster: &Cluster, ids: &BTreeSet<DeviceId>) -> bool {
+    let asset = |id: &DeviceId| cluster.definition(Kind::Asset, id.as_str()).ok();
+    let mut left: Vec<_> = ids.iter().filter_map(asset).collect();
+    if left.is_empty() || ids.len() == 1 {
+        return false;
+    }
+    let (mut has_both, mut seen) = (left.len() < ids.len(), BTreeSet::new());
+    while !has_both && let Some(definition) = left.pop() {
+        let Some(parent) = definition.asset() else { continue };
+        has_both = parent.ids().any(|id| ids.contains(id));
+        left.extend(parent.ids().filter_map(asset).filter(|it| seen.insert(it.name.clone())));
+    }
+    has_both
 }
 
 /// The path of the group's name in a device's row. Empty: there is one group.

@@ -237,8 +237,21 @@ def undeletes():
         owner.call("Devices/DeleteDevice", id=device)
 
 
+def assets():
+    define("asset", "n-hall", {"inputs": {"pumps": ["n-pump", "south-pump"]}})
+    define("asset", "south-site", {"inputs": {"halls": ["n-hall"]}})
+    owner.call("Twins/PatchTwin", device_id="n-hall", tags=json.dumps(NORTH))
+    same([it.name for it in owner.call("Assets/ListAssets").assets], ["n-hall", "south-site"])
+    for request in ({"with_members": True}, {"with_members": True, "name": "n-hall"}):
+        status, text = north.outcome("Assets/ListAssets", request)
+        assert status == "OK" and "n-pump" in text and "south" not in text, (status, text)
+    same(len(north.call("Assets/ListAssets", name="south-site").assets), 0)
+    for name in ("south-site", "n-hall"):
+        owner.call("Definitions/DeleteDefinition", kind="asset", name=name)
+
+
 before = state_of_others()
-for step in (all_are_known, refused_and_unaffected, of_the_fleet, pages_and_counts, users, common_alarm, of_a_device, special, undeletes):
+for step in (all_are_known, refused_and_unaffected, of_the_fleet, pages_and_counts, users, common_alarm, of_a_device, special, undeletes, assets):
     print("step", step.__name__)
     step()
 same(state_of_others(), before)

@@ -8,7 +8,7 @@ use minicbor::{Decode, Encode};
 
 use super::binding::{Binding, Fill, Filled, Inputs, Step};
 use super::member::{Identity, Load, MARGIN_MS, Member, Wanted};
-use super::progress::{AssetProgress, DELAY_MS, QUIET_MS, overlap, tick};
+use super::progress::{AssetProgress, DELAY_MS, OVERDUE_MS, QUIET_MS, overlap, tick};
 use crate::definitions::{ASSET_MEMBERS_MAX, Asset, AssetType, Definition, DeviceType, Selector};
 use crate::encoding::Input;
 use crate::ids::{
@@ -29,8 +29,6 @@ const FILL_ROWS_MAX: usize = 1_000;
 const AT_ONCE: usize = 64;
 /// An asset with gaps notes its late samples at least this often.
 const CHECK_MS: u64 = 30_000;
-/// A result that is overdue for this long postpones the asset's timers on absence.
-const OVERDUE_MS: u64 = 5_000;
 /// A shard that was not read for this long is loaded again, and not caught up.
 const UNREAD_MS_MAX: u64 = 10 * 60_000;
 
@@ -136,7 +134,7 @@ impl Running {
 
     fn is_overdue(&self, now: LogTime) -> bool {
         let both = self.model.as_ref().zip(self.progress.as_ref());
-        both.is_some_and(|(model, progress)| progress.lag_ms(model.every_ms, now) > OVERDUE_MS)
+        both.is_some_and(|(model, progress)| progress.overdue_after(model.every_ms) < now)
     }
 
     /// Whether it has a step to take when its members are known until this time.
@@ -490,6 +488,11 @@ impl Engine {
             })
         });
         binding.problem.clone().or(counter)
+    }
+
+    /// Whether the next run of a shard may compute something.
+    pub fn has_due(&self, shard: ShardId, now: LogTime) -> bool {
+        self.shard(shard).assets.values().any(|it| it.is_due(now.minus_ms(DELAY_MS), now))
     }
 
     /// The next run of a shard. If it fails, call [`Self::doubt`].

@@ -9,6 +9,7 @@ use super::progress::AssetProgress;
 use crate::definitions::DeviceType;
 use crate::document::{Object, Value};
 use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, Offset};
+use crate::json::value_footprint;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
 use crate::query::Segment;
@@ -24,6 +25,8 @@ const LATE_PERIODS: usize = 12;
 const LATE_PERIOD_MS: u64 = 10_000;
 /// An overload can keep a member's last sample valid for about this much longer than outages do.
 const HOLD_MS: u64 = 10 * 60_000;
+/// A minute of values is in memory, so larger ones are ignored.
+const VALUE_BYTES_MAX: usize = 1024;
 
 /// A device or an asset, as its shard has it.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -164,7 +167,10 @@ impl Member {
             let time = sample.time.plus_ms(shift_ms);
             for ((name, path), points) in wanted.readings.iter().zip(&mut self.series) {
                 let Some(value) = find(&sample.values, path) else { continue };
-                if time >= times.end || !is_in_range(kind, name, value) {
+                if time >= times.end
+                    || value_footprint(value) > VALUE_BYTES_MAX
+                    || !is_in_range(kind, name, value)
+                {
                     continue;
                 }
                 let before =

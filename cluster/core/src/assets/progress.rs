@@ -8,6 +8,8 @@ use crate::ids::{DeviceId, Etag, LogTime};
 
 /// A time is computed this long after it.
 pub(super) const DELAY_MS: u64 = 2_000;
+/// A result that is overdue for this long postpones the asset's timers on absence.
+pub(super) const OVERDUE_MS: u64 = 5_000;
 /// The record is written with each result. Beyond this, the shortest gap becomes final.
 const GAPS_MAX: usize = 64;
 const GAP_AGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
@@ -95,6 +97,11 @@ impl AssetProgress {
     /// How long the next result is overdue.
     pub fn lag_ms(&self, every_ms: u64, now: LogTime) -> u64 {
         now.since_ms(tick(self.times.end, every_ms).plus_ms(DELAY_MS))
+    }
+
+    /// After this time, its silence is the hub's fault.
+    pub fn overdue_after(&self, every_ms: u64) -> LogTime {
+        tick(self.times.end, every_ms).plus_ms(DELAY_MS + OVERDUE_MS)
     }
 
     pub(super) fn gap_at(&self, time: LogTime) -> u32 {

@@ -19,6 +19,8 @@ use crate::storage::at_length;
 
 /// How long a put or a deletion waits for the identity.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(3);
+/// How long the put of a type checks its assets. Further ones compute nothing, and show the problem.
+const SUMS_WAIT: Duration = Duration::from_secs(3);
 /// The devices whose open alarms are counted, and the pages in which they are looked for.
 const ALARMED_MAX: usize = 2_000;
 const ALARM_PAGES_MAX: usize = 20;
@@ -183,13 +185,16 @@ impl Cluster {
         } else if let Some(Spec::DeviceType(DeviceType { asset: Some(model), .. })) = spec {
             let mut users = self.all_definitions(Kind::Asset);
             users.retain(|it| it.asset().is_some_and(|it| it.kind.as_deref() == Some(name)));
-            // Further ones show the problem when they are computed.
-            users.truncate(20);
-            for user in &users {
-                if let Some(asset) = user.asset() {
-                    self.check_sums(asset, model).await?;
+            let check = async {
+                for user in &users {
+                    if let Some(asset) = user.asset() {
+                        self.check_sums(asset, model).await?;
+                    }
+                    tokio::task::yield_now().await;
                 }
-            }
+                Ok::<(), Error>(())
+            };
+            timeout(SUMS_WAIT, Box::pin(check)).await.unwrap_or(Ok(()))?;
         }
         Ok(())
     }

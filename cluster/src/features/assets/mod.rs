@@ -1,6 +1,7 @@
 //! Assets: identities whose readings the hub computes from those of their members (decision 105).
 
 mod api;
+pub(crate) mod overdue;
 pub(super) mod reads;
 mod tasks;
 

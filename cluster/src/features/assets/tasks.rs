@@ -31,6 +31,7 @@ use crate::wire::message::Content;
 use crate::wire::request::HISTORY_BYTES_MAX;
 
 const POLL: Duration = Duration::from_millis(250);
+const REGISTER_PAUSE: Duration = Duration::from_millis(20);
 /// A load begins this long before its times. That is enough to tell a wrong clock from a backlog.
 const LOOK_BACK_MS: u64 = 120_000;
 /// A load looks no further back once it has read this many bytes.
@@ -118,13 +119,17 @@ impl Runner {
     async fn round(&self, shard: ShardId) -> Result<bool, Error> {
         self.define();
         if self.register(shard).await? {
+            // A change that the shard keeps refusing must not fill its log.
+            sleep(REGISTER_PAUSE).await;
             return Ok(true);
         }
         let now = self.cluster.now();
         if self.engine.lock().must_bind(now) {
             at_length(|| self.engine.lock().bind(now));
         }
-        let run = self.engine.lock().run(shard, now);
+        let has_due = self.engine.lock().has_due(shard, now);
+        let compute = || self.engine.lock().run(shard, now);
+        let run = if has_due { at_length(compute) } else { compute() };
         if let Some((runs, steps, held)) = run {
             let run = RunAssets { runs, changes: steps.into_iter().map(stored).collect(), held };
             self.cluster
@@ -148,7 +153,11 @@ impl Runner {
         if std::mem::replace(&mut *self.defined.lock(), version) != version {
             let [assets, types] =
                 [Kind::Asset, Kind::DeviceType].map(|it| self.cluster.all_definitions(it));
-            self.engine.lock().define(assets, types);
+            if assets.is_empty() {
+                self.engine.lock().define(assets, types);
+            } else {
+                at_length(|| self.engine.lock().define(assets, types));
+            }
         }
     }
 
