@@ -44,6 +44,14 @@ export const GROUPS: Page[][] = [
       load: () => import('./pages/Devices.svelte'),
     },
     {
+      name: 'Assets',
+      path: '/assets',
+      letter: 'I',
+      needs: 'service-read',
+      scoped: true,
+      load: () => import('./pages/Assets.svelte'),
+    },
+    {
       name: 'Boards',
       path: '/boards',
       letter: 'B',

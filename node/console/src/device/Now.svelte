@@ -25,8 +25,10 @@
     subject: Subject;
     reading: Reading | undefined;
     numbers: Reading[];
+    /** It has no connection, firmware or commands. */
+    isAsset?: boolean;
   }
-  let { subject, reading, numbers }: Props = $props();
+  let { subject, reading, numbers, isAsset = false }: Props = $props();
   const SHOWN = 12,
     COMMANDS = 5;
 
@@ -112,19 +114,19 @@
     buckets={series.buckets}
     every={series.every}
     keptFrom={series.keptFrom}
-    lanes={[alarmLane, ...happened.lanes]}
+    lanes={isAsset ? [alarmLane] : [alarmLane, ...happened.lanes]}
     limits={limits.all}
-    away={happened.away}
+    away={isAsset ? [] : happened.away}
     summary
     height={312}
     bind:width
   />
   {#if range.isLive && subject.newest.clock}<Clock clock={subject.newest.clock} measured={ms(reading?.time)} />{/if}
 </div>
-{#if subject.newest.model && !subject.module}<Controls {subject} model={subject.newest.model} />{/if}
+{#if subject.newest.model && !subject.module && !isAsset}<Controls {subject} model={subject.newest.model} />{/if}
 <div class="two">
   {#if subject.twin}<Twin {subject} />{:else}<div></div>{/if}
-  <section>
+  <section hidden={isAsset}>
     {#if !subject.module}<Firmware {subject} />{/if}
     <div class="row head">
       <h2 class="grow">Commands</h2>

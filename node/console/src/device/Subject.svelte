@@ -2,6 +2,8 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
+  import { address as assetAddress } from '../assets/assets';
+  import OfDevice from '../assets/OfDevice.svelte';
   import OfType from '../boards/OfType.svelte';
   import { CommandState } from '../gen/drover/admin/v1/commands_pb';
   import { DeviceStatus } from '../gen/drover/admin/v1/devices_pb';
@@ -37,9 +39,13 @@
   const subject = untrack(() => new Subject(id, module));
   let open = $state<'' | 'send' | 'call'>('');
 
-  const part = $derived(route.parts[2] ?? '');
+  const assets = loaded((signal) => (module ? undefined : hub.assets.listAssets({ name: id }, { signal })));
+  /** Nobody connects as an asset, so it has no keys, commands or modules. */
+  const asset = $derived(assets.value?.assets[0]);
+  const hasPart = (path = '') => !asset || ['', 'messages', 'log', 'compare'].includes(path);
+  const part = $derived(hasPart(route.parts[2]) ? (route.parts[2] ?? '') : '');
   const tags = $derived(parse(subject.twin?.tags));
-  const name = $derived(nameOf(tags) || (module ? `${module} of ${id}` : id));
+  const name = $derived(asset?.label || nameOf(tags) || (module ? `${module} of ${id}` : id));
   const numbers = $derived(subject.newest.readings.filter(({ value }) => numberOf(value) !== undefined));
   const main = $derived(
     numbers.find(({ name }) => name === route.get('reading')) ?? mainOf(numbers, subject.newest.model?.main),
@@ -108,6 +114,8 @@
       const place = `at ${short(name, 80)}`;
       return `${then ? `${meaning.label} was ${then} ${place}` : `No reading ${place} in this range`}. ${alarm}`.trim();
     }
+    if (asset)
+      return `${main ? `${meaning.label} was last ${amount(main.value)} at ${short(name, 80)}` : `${short(name, 80)} is an asset without readings`}. ${alarm}`.trim();
     const since = ms(identity.connectionStateUpdated);
     const state =
       identity.status === DeviceStatus.DISABLED
@@ -150,24 +158,26 @@
     }
     subject.changed();
   }
-  $effect(() => keys.add({ key: 'c', does: 'send a command', press: () => (open = 'send') }));
+  $effect(() => keys.add({ key: 'c', does: 'send a command', press: () => (open = asset ? '' : 'send') }));
 </script>
 
 <Head {answer}>
   {#snippet detail()}
     {#if subject.identity}
       <span class="mono">{short(module ? `${id}/${module}` : id, 130)}</span>&nbsp;
-      {#if !range.isLive}{subject.earlier?.connected === undefined
+      {#if asset}is an asset <a class="btn bare" href={assetAddress(id)}>Show in the tree</a>
+      {:else if !range.isLive}{subject.earlier?.connected === undefined
           ? 'as it was'
           : subject.earlier.connected
             ? 'was connected'
             : 'was not connected'} at {time(range.end, 'exact')}
       {:else if subject.identity.connected}has been connected to node {subject.identity.connectedNode.split('.')[0]} since
-        {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive}{' '}and
+        {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive && !asset}{' '}and
         was last seen <Age at={heard} ago />{/if}
       {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}
       {#if typeName}<OfType deviceType={typeName} device={id} />{/if}
-      {#if !module && range.isLive && session.may('service-connect') && !session.scope}<a
+      {#if !module && !session.scope}<OfDevice {id} />{/if}
+      {#if !module && !asset && range.isLive && session.may('service-connect') && !session.scope}<a
           class="btn bare"
           href={describing.href}>{describing.text}</a
         >{/if}
@@ -177,7 +187,7 @@
     {/if}
   {/snippet}
   {#snippet actions()}
-    {#if subject.identity}
+    {#if subject.identity && !asset}
       {#if !module}<Act needs="registry-write" press={toggle}
           >{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act
         >{/if}
@@ -195,13 +205,13 @@
       close={() => (open = '')}
     />{/if}
   <nav class="tabs" aria-label="Device sections">
-    {#each parts as [path, label, note] (path)}
+    {#each parts.filter(([path]) => hasPart(path)) as [path, label, note] (path)}
       <a href={device(id, path) + query} aria-current={path === part ? 'page' : undefined}
         >{label}{#if note}<span>{note}</span>{/if}</a
       >
     {/each}
   </nav>
-  {#if part === ''}<Now {subject} reading={main} {numbers} />
+  {#if part === ''}<Now {subject} reading={main} {numbers} isAsset={Boolean(asset)} />
   {:else if part === 'messages'}<Log {subject} sources={['telemetry']} />
   {:else if part === 'commands'}<Mailbox {subject} />
   {:else if part === 'log'}<Log

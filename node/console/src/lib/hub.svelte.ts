@@ -36,6 +36,7 @@ function later<S extends DescService>(load: () => Promise<S>): Unary<Client<S>> 
 
 export const hub = {
   alarms: createClient(Alarms, transport),
+  assets: later(async () => (await import('../gen/drover/admin/v1/assets_pb')).Assets),
   authorities: later(async () => (await import('../gen/drover/admin/v1/authorities_pb')).Authorities),
   campaigns: later(async () => (await import('../gen/drover/admin/v1/campaigns_pb')).Campaigns),
   cluster: createClient(Cluster, transport),

@@ -5,7 +5,7 @@ import { hub, NO_SECRETS } from './hub.svelte';
 import { quoted, statement } from './query';
 import type { Meaning, Meanings } from './readings';
 import type { Command, Schema } from './schema';
-import { clock, MINUTE } from './time.svelte';
+import { clock, MINUTE, parseDuration } from './time.svelte';
 import { parse } from './twin';
 
 export interface Model {
@@ -20,6 +20,7 @@ export interface Model {
 interface Written extends Partial<Pick<Model, 'main' | 'desired' | 'commands'>> {
   readings?: Record<string, Partial<Meaning>>;
   modelIds?: string[];
+  every?: string;
 }
 
 const KIND = 'device-type',
@@ -41,11 +42,12 @@ export const forgetModels = (): void => kept.clear();
 export const modelOfType = (type: string): Promise<Model | undefined> =>
   recent(`type ${type}`, async () => {
     const { document } = await hub.definitions.getDefinition({ kind: KIND, name: type }, { headers: NO_SECRETS });
-    const { main, readings, desired, commands } = JSON.parse(document) as Written;
+    const { main, readings, desired, commands, every } = JSON.parse(document) as Written;
+    const pace = parseDuration(every ?? '') || undefined;
     return {
       type,
       main: main ? listed(main) : undefined,
-      meanings: new Map(Object.entries(readings ?? {}).map(([name, meaning]) => [listed(name), meaning])),
+      meanings: new Map(Object.entries(readings ?? {}).map(([name, meaning]) => [listed(name), { ...meaning, pace }])),
       desired: desired ?? {},
       commands: commands ?? {},
     };

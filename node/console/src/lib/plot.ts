@@ -42,6 +42,7 @@ export interface Line {
   decimals?: number;
   buckets: Bucket[];
   every: number;
+  pace?: number;
 }
 
 /** The lines of one chart differ in more than their colour. The colours of alarms are not among them. */
@@ -55,6 +56,8 @@ export const STROKES = [
 export interface Picture {
   buckets: Bucket[];
   every: number;
+  /** The distance between readings, if it is known. Otherwise the buckets suggest it. */
+  pace?: number;
   /** Further lines on the same axis: one for each further stroke. */
   others: Line[];
   /** Retention has removed the messages before this time. */
@@ -459,14 +462,16 @@ interface Trace {
 }
 
 /** The buckets that are there, and an empty point in each gap, so that no line crosses it. */
-function trace({ buckets, every }: Pick<Line, 'buckets' | 'every'>, from: number, until: number): Trace {
+function trace({ buckets, every, pace: known }: Omit<Line, 'label'>, from: number, until: number): Trace {
   const shown = buckets.filter(({ start }) => start >= from - every && start <= until);
   const distances = shown.slice(1).map(({ start }, i) => start - (shown[i]?.start ?? start));
   const usual = Math.max(every, distances.toSorted((a, b) => a - b)[Math.floor(distances.length / 2)] ?? every);
   // Imported history has another pace than live readings. Two long distances in a row are a pace, not gaps.
   const pace = (i: number) => Math.min(distances[i] ?? 0, distances[i + 1] ?? 0);
   const longest = (i: number) =>
-    Math.max(usual, pace(i - 2), pace(i + 1), Math.min(distances[i - 1] ?? 0, distances[i + 1] ?? 0)) * GAP;
+    known
+      ? Math.ceil(known / every) * every
+      : Math.max(usual, pace(i - 2), pace(i + 1), Math.min(distances[i - 1] ?? 0, distances[i + 1] ?? 0)) * GAP;
   const rows: (number | null)[][] = [[], [], [], []];
   const add = (...values: (number | null)[]) => values.forEach((value, i) => rows[i]?.push(value));
   const gaps: Trace['gaps'] = [];
@@ -479,7 +484,9 @@ function trace({ buckets, every }: Pick<Line, 'buckets' | 'every'>, from: number
     add(Math.min(start + every / 2, until), ...[mean, least, greatest].map(drawable));
   });
   const last = shown.at(-1);
-  if (last && until - last.start > longest(distances.length)) gaps.push([last.start + every, until]);
+  // The next value of an asset comes a few seconds after its time.
+  if (last && until - last.start > longest(distances.length) + (known ? every + 5 * SECOND : 0))
+    gaps.push([last.start + every, until]);
   return { rows, gaps };
 }
 

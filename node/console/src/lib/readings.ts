@@ -16,6 +16,8 @@ export interface Meaning {
   /** The range of plausible values. */
   minimum?: number;
   maximum?: number;
+  /** The milliseconds between the values that the hub computes for an asset. A longer distance is a gap. */
+  pace?: number;
 }
 
 /** The member `readings` of a device type. */
@@ -70,7 +72,7 @@ export const valuesOf = (readings: Reading[]): Map<string, Value> =>
   new Map(readings.map(({ name, value }) => [name, JSON.parse(numeral(value) ?? value) as Value]));
 
 export function meaningOf(name: string, values: Map<string, Value>, meanings?: Meanings): Meaning {
-  const { label, unit, decimals, counter, minimum, maximum } = meanings?.get(name) ?? {};
+  const { label, unit, decimals, counter, minimum, maximum, pace } = meanings?.get(name) ?? {};
   return {
     label: label ? short(label, LABEL_MAX) : title(name),
     unit: unit ?? unitOf(name, values),
@@ -78,6 +80,7 @@ export function meaningOf(name: string, values: Map<string, Value>, meanings?: M
     counter: counter ?? false,
     minimum,
     maximum,
+    pace,
   };
 }
 

@@ -41,6 +41,7 @@
     unit = '',
     decimals,
     counter = false,
+    pace,
     buckets,
     every,
     keptFrom,
@@ -76,6 +77,7 @@
   const picture = $derived({
     buckets,
     every,
+    pace,
     others: others ?? [],
     keptFrom,
     from,
