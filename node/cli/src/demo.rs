@@ -3,7 +3,8 @@
 //! Each device connects with a token, reads its twin, obeys the desired properties `intervalSeconds`, `running` and `setpoint`, reports what it has
 //! taken, sends readings at QoS 1, and answers commands and methods. If its connection is lost, it connects to the next
 //! node. [`factory`] says which devices there are and what they measure, [`rules`] when there is an alarm, and [`firmware`]
-//! how they are updated. [`history`] gives them their types and two weeks of earlier readings.
+//! how they are updated. [`history`] gives them their types and two weeks of earlier readings. [`mod@station`] has the oil
+//! pumping station.
 
 mod board;
 mod factory;
@@ -13,6 +14,7 @@ mod link;
 mod readings;
 mod rules;
 mod signals;
+mod station;
 mod trips;
 
 use std::net::SocketAddr;
@@ -36,6 +38,8 @@ pub use self::firmware::upload_images;
 pub use self::history::import_history;
 use self::link::{Link, Received};
 pub use self::rules::rules;
+use self::station::Oil;
+pub use self::station::station;
 use drover_base::{clock, credentials};
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
@@ -61,10 +65,10 @@ pub struct Hub {
 
 /// Runs all devices until `stop`.
 pub async fn run(devices: Vec<(&'static Part, Key)>, hub: Hub, stop: CancellationToken) {
-    let mut running = JoinSet::new();
+    let (mut running, oil) = (JoinSet::new(), Oil::new());
     for (number, (part, key)) in devices.into_iter().enumerate() {
         let device = Device { part, key, hub: hub.clone() };
-        running.spawn(device.live(number, stop.clone()));
+        running.spawn(device.live(number, oil.clone(), stop.clone()));
     }
     while running.join_next().await.is_some() {}
 }
@@ -77,8 +81,9 @@ struct Device {
 
 impl Device {
     /// Connects to one node after the other, beginning with another one for each device.
-    async fn live(self, number: usize, stop: CancellationToken) {
+    async fn live(self, number: usize, oil: Oil, stop: CancellationToken) {
         let mut machine = Machine::new(self.part, number);
+        machine.oil = oil;
         for address in self.hub.addresses.iter().cycle().skip(number) {
             let session = self.session(*address, &mut machine);
             match stop.run_until_cancelled(session).await {

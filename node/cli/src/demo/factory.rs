@@ -9,11 +9,13 @@ use tokio::time::{Instant, sleep_until};
 use super::firmware::{Flash, INITIAL, OLD};
 use super::readings;
 use super::signals::{
-    BOILER, CAPPER, COLD_ROOM, CURTAIN, GAS, LABELLER, MAST, METER, PUMP, SCALE, Signal, TANK,
-    TRUCK, rounded,
+    BOILER, CAPPER, COLD_ROOM, CURTAIN, FLOW_METER, GAS, LABELLER, MAST, METER, OIL_PUMP, OIL_TANK,
+    PUMP, SCALE, Signal, TANK, TANKER, TRANSMITTER, TRUCK, rounded,
 };
-use super::trips::{self, EAST, NORTH, Place, SOUTH};
+use super::station::{Oil, Role, USUAL_SETPOINT};
+use super::trips::{self, EAST, HARBOUR, NORTH, Place, SOUTH};
 
+const STATION: &str = "Pumping station";
 const INTERVAL_S: u64 = 5;
 /// A cold room warms up by this part of the distance to the outside in a second, and cools down as fast.
 const WARMING: f64 = 0.004;
@@ -28,6 +30,8 @@ pub struct Part {
     pub name: &'static str,
     pub area: &'static str,
     model: &'static str,
+    /// The main reading of its type.
+    main: Option<&'static str>,
     /// The version that it begins with.
     firmware: &'static str,
     signals: &'static [Signal],
@@ -56,6 +60,8 @@ enum Habit {
     Drifts,
     /// Writes the time into each sample, because it keeps measuring while it is away.
     Travels,
+    /// Measures or moves the oil of the pumping station.
+    Station(Role),
 }
 
 impl Part {
@@ -69,16 +75,27 @@ impl Part {
         self.controls(true, self.setpoint)
     }
 
+    fn has_motor(&self) -> bool {
+        matches!(self.habit, Habit::Pumps | Habit::Station(Role::Pump))
+    }
+
     /// The properties that boards set, as far as it has them.
     fn controls(&self, is_running: bool, setpoint: Option<f64>) -> Value {
-        let running = (self.habit == Habit::Pumps).then(|| ("running", json!(is_running)));
+        let running = self.has_motor().then(|| ("running", json!(is_running)));
         running.into_iter().chain(setpoint.map(|setpoint| ("setpoint", json!(setpoint)))).collect()
     }
 
     /// The document of its device type.
     pub(super) fn type_document(&self) -> Value {
         let readings = self.signals.iter().map(|signal| (signal.name, signal.meaning()));
-        json!({ "readings": readings.collect::<Value>() })
+        let mut document = json!({ "readings": readings.collect::<Value>() });
+        if let Some(main) = self.main {
+            document["main"] = json!(main);
+        }
+        if let Habit::Station(role) = self.habit {
+            role.describe(&mut document);
+        }
+        document
     }
 }
 
@@ -90,7 +107,19 @@ const fn part(
     signals: &'static [Signal],
 ) -> Part {
     let (firmware, habit) = (INITIAL, Habit::Plain);
-    Part { id, name, area, model, firmware, signals, habit, setpoint: None, trip: None, away: None }
+    Part {
+        id,
+        name,
+        area,
+        model,
+        main: None,
+        firmware,
+        signals,
+        habit,
+        setpoint: None,
+        trip: None,
+        away: None,
+    }
 }
 
 const fn pump(id: &'static str, name: &'static str, area: &'static str) -> Part {
@@ -116,6 +145,10 @@ const fn truck(id: &'static str, name: &'static str, trip: &'static [Place]) -> 
         trip: Some(trip),
         ..part(id, name, "Dock", "truck unit", TRUCK)
     }
+}
+
+const fn oil(role: Role, [id, name, model]: [&'static str; 3], signals: &'static [Signal]) -> Part {
+    Part { habit: Habit::Station(role), ..part(id, name, STATION, model, signals) }
 }
 
 /// Its first device is the thermometer. The ids say what a device is, so that they can be found by a part of them.
@@ -162,6 +195,22 @@ pub const DEVICES: &[Part] = &[
     part("scale-1", "Truck scale", "Dock", "scale", SCALE),
     part("air-curtain-1", "Air curtain, dock 1", "Dock", "air curtain", CURTAIN),
     part("air-curtain-2", "Air curtain, dock 2", "Dock", "air curtain", CURTAIN),
+    oil(Role::Tank, ["oil-tank", "Oil tank", "oil tank gauge"], OIL_TANK),
+    Part {
+        setpoint: Some(USUAL_SETPOINT),
+        ..oil(Role::Pump, ["oil-pump", "Oil pump", "oil pump"], OIL_PUMP)
+    },
+    oil(Role::Transmitter, ["oil-pressure", "Oil pressure", "pressure transmitter"], TRANSMITTER),
+    oil(Role::Inflow, ["oil-inflow", "Oil inflow", "flow meter"], FLOW_METER),
+    oil(Role::Outflow, ["oil-outflow", "Oil outflow", "flow meter"], FLOW_METER),
+    part("oil-power-1", "Power, oil pump", STATION, "power meter", METER),
+    part("oil-power-2", "Power, oil heating", STATION, "power meter", METER),
+    Part {
+        habit: Habit::Travels,
+        main: Some("volume"),
+        trip: Some(HARBOUR),
+        ..part("oil-tanker", "Oil tanker", STATION, "tanker", TANKER)
+    },
     Part {
         away: Some((Duration::from_mins(4), Duration::from_secs(90))),
         ..truck("truck-7", "Refrigerated truck 7", SOUTH)
@@ -177,6 +226,7 @@ pub(super) struct Machine {
     pub(super) flash: Flash,
     /// The samples that it has measured while it was away.
     pub(super) backlog: Vec<Value>,
+    pub(super) oil: Oil,
     /// Moves the swings of equal devices apart.
     phase: f64,
     begun: Instant,
@@ -203,6 +253,7 @@ impl Machine {
             interval_s,
             flash: Flash::new(part.firmware),
             backlog: Vec::new(),
+            oil: Oil::new(),
             phase,
             begun: now,
             measured: now,
@@ -221,6 +272,7 @@ impl Machine {
         match self.part.habit {
             Habit::Recorded => return self.replay(),
             Habit::Cooled | Habit::Trips => return self.cool(),
+            Habit::Station(role) => return self.oil.measure(role),
             Habit::Plain | Habit::Pumps | Habit::Drifts | Habit::Travels => {}
         }
         let age = self.begun.elapsed().as_secs_f64();
@@ -290,16 +342,21 @@ impl Machine {
         json!({ "temperature": rounded(self.temperature), "compressor": compressor })
     }
 
-    /// Takes a desired interval between a second and an hour, and a setpoint from 0 to 60. It ignores other values.
+    /// Takes a desired interval between a second and an hour, and a setpoint within its limits. It ignores other values.
     pub(super) fn set(&mut self, desired: &Value) {
         let wanted =
             desired["intervalSeconds"].as_u64().filter(|wanted| (1..=3_600).contains(wanted));
         self.interval_s = wanted.unwrap_or(self.interval_s);
-        if self.part.habit == Habit::Pumps {
+        if self.part.has_motor() {
             self.is_running = desired["running"].as_bool().unwrap_or(self.is_running);
         }
-        let wanted = desired["setpoint"].as_f64().filter(|wanted| (0.0..=60.0).contains(wanted));
+        let pumps_oil = self.part.habit == Habit::Station(Role::Pump);
+        let limits = if pumps_oil { 10.0..=600.0 } else { 0.0..=60.0 };
+        let wanted = desired["setpoint"].as_f64().filter(|wanted| limits.contains(wanted));
         self.setpoint = self.setpoint.map(|present| wanted.unwrap_or(present));
+        if pumps_oil {
+            self.oil.pump(self.setpoint.filter(|_| self.is_running).unwrap_or_default());
+        }
     }
 
     /// Its reported properties, except for the firmware.

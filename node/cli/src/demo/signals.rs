@@ -61,6 +61,14 @@ pub(super) const CURTAIN: &[Signal] =
     &[signal(["speed", "Air speed", "m/s"], 1, [9.0, 0.7, 290.0])];
 pub(super) const TRUCK: &[Signal] =
     &[signal(["temperature", "Cargo temperature", "°C"], 2, [3.6, 0.8, 210.0])];
+pub(super) const OIL_TANK: &[Signal] = &[signal(["level", "Level", "%"], 1, [80.0, 11.0, 2_400.0])];
+pub(super) const OIL_PUMP: &[Signal] = &[signal(["flow", "Flow", "m³/h"], 0, [150.0, 40.0, 310.0])];
+pub(super) const FLOW_METER: &[Signal] =
+    &[signal(["rate", "Flow", "m³/h"], 0, [150.0, 40.0, 310.0])];
+pub(super) const TRANSMITTER: &[Signal] =
+    &[signal(["ma", "Loop current", "mA"], 2, [9.0, 1.0, 170.0])];
+pub(super) const TANKER: &[Signal] =
+    &[signal(["volume", "Oil on board", "m³"], 1, [18.0, 12.0, 760.0])];
 
 impl Signal {
     /// Its entry in a device type.

@@ -41,6 +41,7 @@ pub(super) const EAST: &[Place] = &[
     [47.86, -121.81],
     [47.76, -122.20],
 ];
+pub(super) const HARBOUR: &[Place] = &[[47.59, -122.34], [47.63, -122.36], [47.61, -122.32]];
 /// About 60 km/h.
 const DEGREES_PER_HOUR: f64 = 0.54;
 

@@ -36,7 +36,7 @@ pub(super) struct Arguments {
     /// Number of nodes. Each runs in its own process.
     #[arg(long, value_name = "1|3|5", default_value_t = 1, value_parser = count)]
     nodes: u16,
-    /// Connect a simulated factory of about forty devices.
+    /// Connect a simulated factory of about fifty devices.
     #[arg(long, overrides_with_all = ["demo", "no_demo"])]
     demo: bool,
     /// Start without the simulated factory. Overrides an earlier --demo.

@@ -1,0 +1,210 @@
+//! The factory's oil pumping station: a pump fills a tank, from which oil flows steadily. A rule stops and starts the pump.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::signals::rounded;
+
+/// In m³/h.
+pub(super) const USUAL_SETPOINT: f64 = 300.0;
+const OUTFLOW: f64 = 150.0;
+/// The level rises by this many per cent in a second for each m³/h. So the pump stops about every five minutes.
+const RISE: f64 = 0.001;
+
+/// What a device measures at the station.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Tank,
+    Pump,
+    Transmitter,
+    Inflow,
+    Outflow,
+}
+
+/// The oil that the station's devices share.
+#[derive(Debug, Clone)]
+pub(super) struct Oil(Arc<watch::Sender<Filling>>);
+
+/// The level at a time, and the inflow since then.
+#[derive(Debug, Clone, Copy)]
+struct Filling {
+    since: Instant,
+    level: f64,
+    inflow: f64,
+}
+
+impl Filling {
+    fn level_now(self) -> f64 {
+        let change = (self.inflow - OUTFLOW) * RISE * self.since.elapsed().as_secs_f64();
+        (self.level + change).clamp(0.0, 100.0)
+    }
+}
+
+impl Oil {
+    pub(super) fn new() -> Self {
+        let filling = Filling { since: Instant::now(), level: 80.0, inflow: USUAL_SETPOINT };
+        Self(Arc::new(watch::Sender::new(filling)))
+    }
+
+    pub(super) fn pump(&self, inflow: f64) {
+        self.0.send_modify(|filling| {
+            *filling = Filling { since: Instant::now(), level: filling.level_now(), inflow };
+        });
+    }
+
+    pub(super) fn measure(&self, role: Role) -> Value {
+        let filling = *self.0.borrow();
+        let (level, inflow) = (filling.level_now(), filling.inflow);
+        let (name, value) = match role {
+            Role::Tank => ("level", level),
+            Role::Pump => ("flow", inflow),
+            Role::Transmitter => ("ma", 4.0 + level / 50.0 + inflow / 45.0),
+            Role::Inflow => ("rate", inflow),
+            Role::Outflow => ("rate", if level > 0.0 { OUTFLOW } else { inflow }),
+        };
+        json!({ name: rounded(value) })
+    }
+}
+
+impl Role {
+    /// Adds its formula or its model to the document of its device type.
+    pub(super) fn describe(self, document: &mut Value) {
+        match self {
+            Self::Pump => {
+                document["desired"] = json!({
+                    "running": { "type": "boolean" },
+                    "setpoint": { "type": "number", "minimum": 10, "maximum": 600, "unit": "m³/h" },
+                });
+                document["commands"] =
+                    json!({ "self-test": { "label": "Self-test", "method": true } });
+            }
+            Self::Transmitter => {
+                let formula = "IF(ma >= 3.8, (ma - 4) / 16 * 10, undefined)";
+                document["readings"]["pressure"] = computed(formula, "bar");
+                document["main"] = json!("pressure");
+            }
+            Self::Tank | Self::Inflow | Self::Outflow => {}
+        }
+    }
+}
+
+fn computed(formula: &str, unit: &str) -> Value {
+    json!({ "formula": formula, "unit": unit, "decimals": 1 })
+}
+
+/// Each with its kind, its name and its document. Each comes after those that it names.
+pub fn station() -> Vec<(&'static str, &'static str, Value)> {
+    let depot = json!({ "type": "Point", "coordinates": [-122.335, 47.575], "radius": 4_000 });
+    let away = json!({
+        "devices": "tags.deviceType = 'tanker'",
+        "when": "NOT INSIDE('oil-depot', trip.latitude, trip.longitude)",
+        "alarm": "low",
+        "text": "the tanker has left the depot",
+        "enabled": true,
+    });
+    let full = json!({
+        "devices": "deviceId = 'oil-tank'",
+        "when": "level > 90",
+        "until": "level < 70",
+        "alarm": "low",
+        "text": "the oil tank is full",
+        "advice": "The pump was stopped. It starts again below 70 %.",
+        "to": "oil-pump",
+        "desired": { "running": false },
+        "onClear": { "desired": { "running": true } },
+        "atMost": "60/h",
+        "enabled": true,
+    });
+    let others = [
+        ("geofence", "oil-depot", depot),
+        ("rule", "tanker-away", away),
+        ("rule", "oil-tank-full", full),
+        ("board", "pumping-station", board()),
+    ];
+    tree().into_iter().chain(others).collect()
+}
+
+/// Each asset has a type of the same name.
+fn tree() -> Vec<(&'static str, &'static str, Value)> {
+    let meters = "tags.area = 'Pumping station' AND tags.deviceType = 'power-meter'";
+    let machines = ["oil-pump-set", "oil-storage"];
+    let assets = [
+        (
+            ["oil-pump-set", "Pump set"],
+            ["pressure", "transmitter.pressure", "bar"],
+            json!({ "pump": "oil-pump", "transmitter": "oil-pressure" }),
+        ),
+        (["oil-storage", "Storage"], ["level", "tank.level", "%"], json!({ "tank": "oil-tank" })),
+        (
+            ["oil-line", "Oil line"],
+            ["balance", "inflow.rate - outflow.rate", "m³/h"],
+            json!({ "inflow": "oil-inflow", "outflow": "oil-outflow", "machines": machines }),
+        ),
+        (
+            ["oil-station", "Pumping station"],
+            ["power", "SUM(meters.power)", "kW"],
+            json!({ "meters": { "where": meters }, "lines": ["oil-line"] }),
+        ),
+    ];
+    let mut definitions = Vec::new();
+    for ([name, label], [reading, formula, unit], inputs) in assets {
+        let readings = json!({ reading: computed(formula, unit) });
+        let kind = json!({ "every": "10s", "staleAfter": "1m", "readings": readings });
+        let asset = json!({ "type": name, "label": label, "inputs": inputs });
+        definitions.extend([("device-type", name, kind), ("asset", name, asset)]);
+    }
+    definitions
+}
+
+fn board() -> Value {
+    let meters = "tags.deviceType = 'power-meter'";
+    let tiles = [
+        json!({ "show": "switch", "device": "oil-pump", "property": "running", "label": "Pump" }),
+        json!({ "show": "setpoint", "device": "oil-pump", "property": "setpoint", "unit": "m³/h", "min": 10, "max": 600, "label": "Flow" }),
+        json!({ "show": "figure", "device": "oil-pump-set", "reading": "pressure", "label": "Pressure" }),
+        json!({ "show": "figure", "device": "oil-station", "reading": "power", "label": "Power" }),
+        json!({ "device": "oil-tank", "reading": "level", "label": "Level" }),
+        json!({ "device": "oil-line", "reading": "balance", "label": "Inflow minus outflow" }),
+        json!({ "show": "consumption", "devices": meters, "reading": "total", "per": "day", "by": "tags.area", "height": 3 }),
+        json!({ "show": "map", "devices": "tags.deviceType = 'tanker'", "latitude": "trip.latitude", "longitude": "trip.longitude", "label": "Tanker" }),
+    ];
+    json!({ "title": "The tank stops and starts the pump.", "tiles": tiles })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use drover_core::definitions::{Content, Kind};
+    use drover_core::json::parse_object;
+
+    use super::super::factory::{DEVICES, Machine};
+    use super::*;
+
+    #[test]
+    fn each_definition_and_each_type_can_be_read() {
+        let types = DEVICES.iter().map(|part| ("device-type", part.id, part.type_document()));
+        for (kind, name, document) in station().into_iter().chain(types) {
+            let document = parse_object(document.to_string().as_bytes()).expect(name);
+            Content::read(Kind::from_name(kind).expect(kind), document).expect(name);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_level_follows_the_switch_and_the_setpoint_of_the_pump() {
+        let part = DEVICES.iter().find(|part| part.id == "oil-pump").expect("it is there");
+        let mut pump = Machine::new(part, 0);
+        for (desired, level) in [
+            (json!({ "setpoint": 250 }), 90.0),
+            (json!({ "running": false }), 75.0),
+            (json!({ "running": true, "setpoint": -5_000 }), 85.0),
+        ] {
+            pump.set(&desired);
+            tokio::time::advance(Duration::from_secs(100)).await;
+            assert_eq!(pump.oil.measure(Role::Tank), json!({ "level": level }), "{desired}");
+        }
+    }
+}
