@@ -25,6 +25,7 @@ const scenarios = {
   ...require('./console/past'),
   ...require('./console/notifications'),
   ...require('./console/scopes'),
+  ...require('./console/station'),
   ...require('./console/times'),
   ...require('./console/users'),
 

@@ -30,6 +30,7 @@ mod console;
 mod console_boards;
 mod console_firmware;
 mod console_maps;
+mod console_station;
 mod consumption;
 mod credentials;
 mod dead_letters;
