@@ -2,7 +2,8 @@
 //!
 //! [`plan`] draws a run from a seed. [`device`] is a device that only sends. [`talk`] runs commands and methods ([`recipient`],
 //! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs. A [`gateway`] sends over AMQP, and [`consumers`] read at the
-//! Event Hubs endpoint. [`brokered`] has the clients of the broker, which only [`crate::run`] turns on.
+//! Event Hubs endpoint. [`brokered`] has the clients of the broker, and [`pumped`] a rule across devices. Only
+//! [`crate::run`] turns those on.
 //! [`faults`] kills and restarts, [`readback`] reads what the cluster has kept, and [`report`] gives
 //! the verdict. The same seed gives the same timetable and the same devices, but real processes interleave differently each time.
 //!
@@ -19,6 +20,7 @@ pub mod failover;
 mod faults;
 mod gateway;
 pub mod plan;
+pub(crate) mod pumped;
 pub(crate) mod readback;
 mod recipient;
 pub mod report;
@@ -43,6 +45,7 @@ use crate::nodes::{NodeSetup, Nodes, status};
 use crate::promises::amqp::Amqp;
 use crate::promises::p1_telemetry::Streams;
 use crate::promises::p3_commands::{self, Terms};
+use crate::promises::p9_actions::Actions;
 use crate::promises::{Checked, Violation, p1_telemetry, p2_twin, p4_methods};
 use crate::rollouts::Record;
 use brokered::Brokered;
@@ -51,6 +54,7 @@ use consumers::Consumers;
 use failover::Failover;
 use gateway::{GATEWAYS, Gateway};
 use plan::Plan;
+use pumped::Pumped;
 use recipient::LOCK_MAX;
 use report::{Findings, Report};
 use rollouts::Rolling;
@@ -111,6 +115,9 @@ pub async fn drive<F>(
     let consumers = Consumers::start(plan, nodes).await?;
     let readers = Readers { consumers, routed: Routed::start(nodes).await? };
     ruled::start(nodes).await?;
+    if let Some(pumped) = Pumped::of(plan) {
+        Box::pin(pumped.start(nodes)).await?;
+    }
     let devices = Devices::start(plan, nodes, clock).await?;
     let before = status::terms(&nodes.admin().status().await?);
     let faults = faults(nodes, clock.begin()).await;
@@ -145,6 +152,10 @@ async fn check(
     clock: Clock,
 ) -> anyhow::Result<(Checked, Streams)> {
     ruled::wait(nodes).await?;
+    let actions = match Pumped::of(plan) {
+        Some(pumped) => Box::pin(pumped.check(nodes)).await?,
+        None => Actions::default(),
+    };
     let kept = readback::read(nodes, plan.shards, histories).await?;
     let mut telemetry = p1_telemetry::check(histories, &kept.streams);
     telemetry.violations.extend(kept.violations);
@@ -163,6 +174,7 @@ async fn check(
         methods: p4_methods::check(&talked.calls),
         routes: readers.routed.check(&kept.items).await,
         rules: ruled::check(nodes, &kept.told, histories).await?,
+        actions,
         rollouts: crate::promises::rollouts::check(rolled, &kept.rollouts),
         amqp: Amqp { confirmed: talked.confirmed(), ..readers.consumers.check(&kept.events).await },
         ..Checked::default()

@@ -9,6 +9,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 /// Sizes and times of a run.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each turns on a part of the workload")]
 pub struct Plan {
     pub seed: u64,
     pub duration: Duration,
@@ -26,6 +27,8 @@ pub struct Plan {
     pub has_amqp: bool,
     /// Whether clients of the broker publish and subscribe.
     pub has_broker: bool,
+    /// Whether a rule lets a tank command a pump in another shard.
+    pub has_actions: bool,
     /// Messages a second from each device. All together are half of what two busy cores can do; more would only produce
     /// time-outs.
     pub rate: u32,
@@ -51,6 +54,7 @@ impl Plan {
             has_rollouts: true,
             has_amqp: true,
             has_broker: false,
+            has_actions: false,
             rate,
             // Nodes share our clock. The margin covers adjustments by `adjtime` during a run.
             skew_ms: 50,

@@ -302,13 +302,14 @@ mod tests {
     #[test]
     fn a_violation_of_any_promise_makes_a_run_invalid() {
         let broken = || vec![Violation::new("I-0", "a", "b")];
-        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 9] = [
+        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 10] = [
             |checked| &mut checked.telemetry.violations,
             |checked| &mut checked.twins.violations,
             |checked| &mut checked.commands.violations,
             |checked| &mut checked.methods.violations,
             |checked| &mut checked.routes.violations,
             |checked| &mut checked.rules.violations,
+            |checked| &mut checked.actions.violations,
             |checked| &mut checked.rollouts.violations,
             |checked| &mut checked.amqp.violations,
             |checked| &mut checked.broker.violations,

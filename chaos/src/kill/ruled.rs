@@ -70,6 +70,9 @@ impl Told {
             items.push(Item::Message { device: device.clone(), offset: message.offset, holds });
             return Ok(());
         }
+        if body["rule"] != NAME {
+            return Ok(());
+        }
         let step = message.application_properties.iter().find(|property| property.key == "opType");
         let is_raised = match step.and_then(|step| step.value.as_deref()) {
             Some("raiseAlarm") => true,

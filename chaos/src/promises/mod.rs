@@ -4,6 +4,7 @@
 //! found.
 
 pub mod amqp;
+pub mod assets;
 pub mod broker;
 pub mod linearizable;
 pub mod p1_telemetry;
@@ -25,6 +26,7 @@ use p1_telemetry::Telemetry;
 use p2_twin::Twins;
 use p3_commands::Commands;
 use p4_methods::Methods;
+use p9_actions::Actions;
 use p9_routes::Routes;
 use p9_rules::Rules;
 use rollouts::Rollouts;
@@ -38,6 +40,7 @@ pub struct Checked {
     pub methods: Methods,
     pub routes: Routes,
     pub rules: Rules,
+    pub actions: Actions,
     pub rollouts: Rollouts,
     pub amqp: Amqp,
     pub broker: Broker,
@@ -45,11 +48,21 @@ pub struct Checked {
 
 impl Checked {
     pub fn violations(&self) -> impl Iterator<Item = &Violation> {
-        let Self { telemetry, twins, commands, methods, routes, rules, rollouts, amqp, broker } =
-            self;
+        let Self {
+            telemetry,
+            twins,
+            commands,
+            methods,
+            routes,
+            rules,
+            actions,
+            rollouts,
+            amqp,
+            broker,
+        } = self;
         let of_state = telemetry.violations.iter().chain(&twins.violations);
         let of_talk = commands.violations.iter().chain(&methods.violations);
-        let of_tasks = routes.violations.iter().chain(&rules.violations);
+        let of_tasks = routes.violations.iter().chain(&rules.violations).chain(&actions.violations);
         let of_protocols = amqp.violations.iter().chain(&broker.violations);
         of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations).chain(of_protocols)
     }

@@ -1,6 +1,38 @@
 //! Checks a rule that acts on another device (P9): the target has each action once and in order, and the actions follow the alarms.
 
+use std::fmt;
+
+use serde::Serialize;
+
 use super::Violation;
+
+const ONCE: &str = "P9 each action once";
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Actions {
+    /// Records of actions in the target's log.
+    pub arrived: u64,
+    pub violations: Vec<Violation>,
+}
+
+impl fmt::Display for Actions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "actions    {} commands of a rule reached a device in another shard",
+            self.arrived
+        )
+    }
+}
+
+/// A record in the log of the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Arrival {
+    /// The offset of the source's record.
+    pub cause: u64,
+    pub is_on_clear: bool,
+    pub is_done: bool,
+}
 
 /// An item in the log of the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,13 +48,8 @@ pub enum Item {
     Cleared,
 }
 
-/// `arrived`: the cause and the kind of each record at the target. The first `settled` items must have had all their effects.
-pub fn check(
-    source: &str,
-    items: &[Item],
-    settled: usize,
-    arrived: &[(u64, bool)],
-) -> Vec<Violation> {
+/// The first `settled` items must have had all their effects. The source must send one sample a message, and none late.
+pub fn check(source: &str, items: &[Item], settled: usize, arrived: &[Arrival]) -> Actions {
     let mut violations = Vec::new();
     let (mut sent, mut due) = (Vec::new(), 0);
     let (mut is_raised, mut is_pending) = (false, false);
@@ -30,7 +57,7 @@ pub fn check(
         let (before, after) = (items[..place].last(), items.get(place + 1));
         let fits = match *item {
             Item::Sent { offset, is_on_clear } => {
-                sent.push((offset, is_on_clear));
+                sent.push(Arrival { cause: offset, is_on_clear, is_done: true });
                 due += usize::from(place < settled);
                 let was_pending = std::mem::replace(&mut is_pending, !is_on_clear);
                 let raises = after == Some(&Item::Raised { has_acted: true });
@@ -41,7 +68,9 @@ pub fn check(
                 !std::mem::replace(&mut is_raised, true) && has_acted == follows
             }
             Item::Cleared => {
-                let is_forgotten = is_pending && place < settled && after.is_none();
+                let is_followed = matches!(after, Some(Item::Sent { is_on_clear: true, .. }));
+                let is_forgotten =
+                    is_pending && !is_followed && (place < settled || after.is_some());
                 std::mem::take(&mut is_raised) && !is_forgotten
             }
         };
@@ -55,9 +84,9 @@ pub fn check(
         let (sent, arrived) = (sent.get(equal), arrived.get(equal));
         let seen =
             format!("action {equal} is {sent:?} at the source and {arrived:?} at the target");
-        violations.push(Violation::new("P9 each action once", source, seen));
+        violations.push(Violation::new(ONCE, source, seen));
     }
-    violations
+    Actions { arrived: arrived.len() as u64, violations }
 }
 
 #[cfg(test)]
@@ -68,17 +97,31 @@ mod tests {
     const START: Item = Item::Sent { offset: 5, is_on_clear: true };
     const RAISED: Item = Item::Raised { has_acted: true };
 
+    fn found(items: &[Item], settled: usize, arrived: &[Arrival]) -> usize {
+        check("tank", items, settled, arrived).violations.len()
+    }
+
     #[test]
     fn a_lost_repeated_or_misplaced_action_is_found() {
-        let (items, stop, start) = ([STOP, RAISED, Item::Cleared, START], (1, false), (5, true));
-        assert!(check("tank", &items, 4, &[stop, start]).is_empty());
-        assert!(check("tank", &items, 3, &[stop]).is_empty());
-        for arrived in [&[stop][..], &[stop, stop, start], &[start, stop], &[stop, start, start]] {
-            assert_eq!(check("tank", &items, 4, arrived).len(), 1, "{arrived:?}");
+        let items = [STOP, RAISED, Item::Cleared, START];
+        let stop = Arrival { cause: 1, is_on_clear: false, is_done: true };
+        let start = Arrival { cause: 5, is_on_clear: true, is_done: true };
+        let refused = Arrival { is_done: false, ..start };
+        assert_eq!(found(&items, 4, &[stop, start]), 0);
+        assert_eq!(found(&items, 3, &[stop]), 0);
+        for arrived in [
+            &[stop][..],
+            &[stop, stop, start],
+            &[start, stop],
+            &[stop, start, start],
+            &[stop, refused],
+        ] {
+            assert_eq!(found(&items, 4, arrived), 1, "{arrived:?}");
         }
         for items in [&[STOP, RAISED, START][..], &[START], &[RAISED], &[STOP, STOP, RAISED]] {
-            assert_eq!(check("tank", items, 0, &[]).len(), 1, "{items:?}");
+            assert_eq!(found(items, 0, &[]), 1, "{items:?}");
         }
-        assert_eq!(check("tank", &items[..3], 3, &[stop]).len(), 1);
+        assert_eq!(found(&items[..3], 3, &[stop]), 1);
+        assert_eq!(found(&[STOP, RAISED, Item::Cleared, STOP, RAISED], 0, &[]), 1);
     }
 }

@@ -74,6 +74,8 @@ async fn run_all(
     let (mut site, left_out) = Site::prepare(plan, lab).await?;
     let mut plan = plan.clone();
     plan.nemeses.retain(|nemesis| !left_out.iter().any(|left| left.nemesis == *nemesis));
+    // A run with lying disks only counts what is lost, and would wait for lost actions.
+    plan.workload.has_actions &= !plan.has_lying_disks;
     let (shards, groups) = (plan.workload.shards, Some(plan.workload.groups));
     let mut nodes = Nodes::start_in(site.setups(), shards, groups).await?;
     let past = Past::install(&mut nodes, shards).await.context("making an aged hub")?;
@@ -166,12 +168,20 @@ async fn apply(
         if begin.elapsed() + period.length > plan.workload.duration {
             break;
         }
+        let period = period.killing(report::never_killed(plan, faults));
         endure(&period, site, nodes, begin, &mut doomed, faults).await?;
     }
     for turn in 0..MORE_TURNS_MAX {
         for period in plan.more_turns(&report::never_hit(plan, faults), turn) {
             tracing::info!(faults = ?period.faults, "another turn: it has hit nothing yet");
+            let period = period.killing(report::never_killed(plan, faults));
             endure(&period, site, nodes, begin, &mut doomed, faults).await?;
+        }
+    }
+    for turn in 0..MORE_TURNS_MAX {
+        let Some(shard) = report::never_killed(plan, faults) else { break };
+        for period in plan.more_turns(&[Nemesis::Kill], turn) {
+            endure(&period.killing(Some(shard)), site, nodes, begin, &mut doomed, faults).await?;
         }
     }
     sleep_until(begin + plan.workload.duration).await;

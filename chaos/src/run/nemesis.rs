@@ -150,6 +150,11 @@ impl Nemesis {
         self.family() == Family::Process || self == Self::FlippedBits
     }
 
+    /// Whether the fault kills one node, while the others go on.
+    pub(super) fn kills_one(self) -> bool {
+        matches!(self, Self::Kill | Self::Power)
+    }
+
     /// Whether a leader with this fault must be replaced, so that its shards are served again during the fault.
     pub(super) fn deposes(self) -> bool {
         match self {

@@ -76,6 +76,7 @@ impl Plan {
         workload.rate /= 2;
         workload.acknowledged_min /= 10;
         workload.has_broker = true;
+        workload.has_actions = true;
         if nemeses.contains(&Nemesis::Split) {
             workload.groups = 1;
         }
@@ -189,6 +190,14 @@ fn non_empty_subset(random: &mut StdRng, size: usize) -> Vec<bool> {
 }
 
 impl Period {
+    /// Aims its kill, if it has one, at the leader of this shard.
+    pub(super) fn killing(mut self, shard: Option<u32>) -> Self {
+        for fault in self.faults.iter_mut().filter(|fault| fault.nemesis.kills_one()) {
+            fault.aim = shard.map_or(fault.aim, Aim::LeaderOf);
+        }
+        self
+    }
+
     /// Chooses the node for each fault. Two faults of nodes (not of links) never hit the same node, because one could undo the
     /// other.
     pub(super) fn resolve(&self, status: &ClusterStatus, nodes: usize) -> Vec<Draw> {

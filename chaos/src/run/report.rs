@@ -14,6 +14,7 @@ use super::plan::Plan;
 use super::site::LeftOut;
 use super::timeline::{Second, timeline};
 use crate::kill::Driven;
+use crate::kill::pumped::Pumped;
 use crate::kill::report::{Verdict, complaints, connections};
 use crate::promises::Checked;
 use crate::promises::restored::Restored;
@@ -159,8 +160,18 @@ fn violations(faults: &[Fault], driven: &Driven) -> Vec<String> {
 
 /// Events that the run needs to prove anything and that did not happen.
 fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
-    let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp, broker } =
-        &driven.checked;
+    let Checked {
+        telemetry,
+        twins,
+        commands,
+        methods,
+        routes,
+        rules,
+        actions,
+        rollouts,
+        amqp,
+        broker,
+    } = &driven.checked;
     let least = plan.workload.acknowledged_min;
     let deposed = faults.iter().filter(|fault| fault.nemesis.deposes() && !fault.shards.is_empty());
     let needed = [
@@ -171,6 +182,7 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
         ("method was answered", methods.answered, 1),
         ("event has arrived by a route", routes.arrived, 1),
         ("alarm was raised by a rule", rules.raised, 1),
+        ("command of a rule reached its target", actions.arrived, plan.workload.has_actions.into()),
         ("campaign was completed", rollouts.completed, 1),
         ("twin was patched by a job", rollouts.patches, 1),
         ("leader changed", driven.terms, u64::from(deposed.count() > 0)),
@@ -181,6 +193,7 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
     let all = needed.into_iter().chain(of_amqp).chain(of_broker);
     all.filter(|(_, count, least)| count < least)
         .map(|(what, count, least)| format!("{count} times a {what}, of {least} at least"))
+        .chain(never_killed(plan, faults).map(|it| format!("no leader of shard {it} was killed")))
         .collect()
 }
 
@@ -192,10 +205,16 @@ pub(super) fn never_hit(plan: &Plan, faults: &[Fault]) -> Vec<Nemesis> {
     plan.nemeses.iter().copied().filter(|nemesis| !hit(*nemesis)).collect()
 }
 
+/// The shard of the tank, or else that of the pump, if the plan has kills and none has hit its leader.
+pub(super) fn never_killed(plan: &Plan, faults: &[Fault]) -> Option<u32> {
+    let pumped = Pumped::of(&plan.workload).filter(|_| plan.nemeses.contains(&Nemesis::Kill))?;
+    let kills = || faults.iter().filter(|fault| fault.nemesis.kills_one());
+    pumped.shards.into_iter().find(|shard| kills().all(|fault| !fault.shards.contains(shard)))
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Checked { telemetry, twins, commands, methods, routes, rules, rollouts, amqp, broker } =
-            &self.checked;
+        let Checked { telemetry, twins, commands, methods, .. } = &self.checked;
         writeln!(
             f,
             "operations {} begun, {} acknowledged, {} unknown",
@@ -230,7 +249,8 @@ impl fmt::Display for Report {
             "methods    {} called, {} answered, {} unknown; {} commands and calls under way at a fault",
             methods.called, methods.answered, methods.unknown, self.under_way_at_faults
         )?;
-        writeln!(f, "{routes}\n{rules}\n{rollouts}\n{amqp}\n{broker}")?;
+        let Checked { routes, rules, actions, rollouts, amqp, broker, .. } = &self.checked;
+        writeln!(f, "{routes}\n{rules}\n{actions}\n{rollouts}\n{amqp}\n{broker}")?;
         let Files { named, sealed, .. } = self.files;
         writeln!(f, "history    {named} files on each node, {sealed} of them from this run")?;
         if self.restored.owed > 0 {
@@ -312,6 +332,17 @@ mod tests {
         let lost = report(Restored { owed: 1, violations: vec![lost], messages: 0 });
         assert_eq!(lost.verdict, Verdict::Invalid);
         assert!(lost.violations[0].contains("message 3"), "{:?}", lost.violations);
+    }
+
+    #[test]
+    fn the_leaders_of_the_tank_and_of_the_pump_must_be_killed() {
+        let plan = Plan::new(1, Duration::from_mins(1), vec![Nemesis::Kill]);
+        let [tank, pump] = Pumped::of(&plan.workload).expect("a run has the rule").shards;
+        let hit = |nemesis, shard| Fault::sample(nemesis, vec![shard], 0);
+        let faults =
+            [hit(Nemesis::Kill, tank), hit(Nemesis::Pause, pump), hit(Nemesis::Power, pump)];
+        let left = [0, 2, 3].map(|count| never_killed(&plan, &faults[..count]));
+        assert_eq!(left, [Some(tank), Some(pump), None]);
     }
 
     #[test]

@@ -8,12 +8,12 @@ use drover_cluster::core::event::Event;
 use drover_cluster::core::ids::{DeviceId, ShardId};
 use drover_cluster::core::json::parse_object;
 use drover_cluster::core::message::{Source, StoredMessage};
+use drover_cluster::core::operations::ActionResult;
 use drover_cluster::wire::record;
 use serde_json::json;
 
 use super::plan::Plan;
-use crate::promises::Violation;
-use crate::promises::p9_actions::{self, Item};
+use crate::promises::p9_actions::{self, Actions, Arrival, Item};
 
 pub(super) const RULE: &str = "valve";
 /// The actions of the last moments of a run may still be on their way. Healing takes longer, so all faults are older.
@@ -56,16 +56,17 @@ fn item(stored: &StoredMessage) -> Option<Item> {
     }
 }
 
-fn arrival(stored: &StoredMessage) -> Option<(u64, bool)> {
+fn arrival(stored: &StoredMessage) -> Option<Arrival> {
     let Event::RuleActed(action) = event(stored)? else { return None };
-    Some((action.cause?.1.get(), action.is_on_clear))
+    let is_done = action.result == ActionResult::Done;
+    Some(Arrival { cause: action.cause?.1.get(), is_on_clear: action.is_on_clear, is_done })
 }
 
 pub(super) fn check(
     plan: &Plan,
     source: &DeviceId,
     streams: &BTreeMap<u32, Vec<StoredMessage>>,
-) -> Vec<Violation> {
+) -> Actions {
     let (target, all) = (target(plan, source), || streams.values().flatten());
     let end = all().map(|it| it.at).max().unwrap_or_default();
     let (mut items, mut settled) = (Vec::new(), 0);
@@ -75,13 +76,5 @@ pub(super) fn check(
         settled += usize::from(stored.at.plus_ms(ON_THE_WAY_MS) < end);
     }
     let arrived: Vec<_> = all().filter(|it| it.device == target).filter_map(arrival).collect();
-    let mut violations = p9_actions::check(source.as_str(), &items, settled, &arrived);
-    if arrived.is_empty() && settled > 0 {
-        violations.push(Violation::new(
-            "P9 each action once",
-            source.as_str(),
-            "no action has arrived",
-        ));
-    }
-    violations
+    p9_actions::check(source.as_str(), &items, settled, &arrived)
 }

@@ -190,6 +190,8 @@ counters! {
         leader_changes,
         /// Faults that were aimed at a split.
         splits_disturbed,
+        /// Power losses of a leader just after an action of a rule had arrived.
+        leaders_struck,
     }
 }
 
@@ -215,6 +217,12 @@ counters! {
         deliveries,
         /// Alarms that a rule has raised, compared with the messages that caused them (P9).
         alarms,
+        /// Actions of a rule at their target, compared with the records of their source (P9).
+        actions,
+        /// Results of an asset, compared with the samples of its members.
+        asset_results,
+        /// Those of them that have filled a gap.
+        gaps_filled,
         /// Offers of firmware, compared with the device's other actions and with the earlier phases.
         offers,
         /// Twins that a job has patched, checked for a second patch.

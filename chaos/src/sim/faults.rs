@@ -1,6 +1,7 @@
 //! Injects the faults of a run. Time is divided into periods of a few seconds, each with its own random faults or none.
 
 mod files;
+mod leaders;
 mod splits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use rand::rngs::StdRng;
 use turmoil::Sim;
 
 use self::files::{FileFault, STARVATION_MS};
+use self::leaders::Strikes;
 use super::history::History;
 use super::network::host;
 use super::node::Machine;
@@ -63,6 +65,7 @@ pub(super) struct Faults {
     due: BTreeMap<(u64, u64), Act>,
     planned: u64,
     down: BTreeSet<u32>,
+    strikes: Option<Strikes>,
     is_over: bool,
 }
 
@@ -79,6 +82,7 @@ impl Faults {
             machine.disk.set_behaviour(plan.disk);
         }
         let draw = stream(plan.seed, "faults", 0);
+        let begin_ms = now_ms + if plan.starves_moves() { STARVATION_MS } else { 0 };
         let mut faults = Self {
             draw,
             other_draw: stream(plan.seed, "other faults", 0),
@@ -90,9 +94,10 @@ impl Faults {
             due: BTreeMap::new(),
             planned: 0,
             down: BTreeSet::new(),
+            strikes: Strikes::new(plan, begin_ms),
             is_over: false,
         };
-        faults.plan_at(now_ms + if plan.starves_moves() { STARVATION_MS } else { 0 }, Act::Period);
+        faults.plan_at(begin_ms, Act::Period);
         for after_ms in &plan.splits_ms {
             faults.plan_at(now_ms + after_ms, Act::Split);
         }
@@ -121,6 +126,7 @@ impl Faults {
         for birth in observer.take_births() {
             self.disturb(birth, now_ms, sim, observer);
         }
+        self.strike_leader(now_ms, machines, observer);
         while let Some(entry) = self.due.first_entry()
             && entry.key().0 <= now_ms
         {

@@ -143,6 +143,8 @@ pub(super) struct Inner {
     pub(super) has_rolled_out: bool,
     /// Whether the clients of the broker have received everything, and have ended.
     pub(super) has_brokered: bool,
+    /// For each meter of the asset, the first second whose sample is not acknowledged.
+    pub(super) measured_s: BTreeMap<usize, u64>,
     pub(super) counts: Counts,
     pub(super) violations: Vec<Violation>,
     /// Nodes that have finished the final phase.
@@ -183,6 +185,7 @@ impl History {
             rollouts: Record::default(),
             has_rolled_out: false,
             has_brokered: false,
+            measured_s: BTreeMap::new(),
             counts: Counts::default(),
             violations: Vec::new(),
             finished: BTreeMap::new(),

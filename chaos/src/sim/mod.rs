@@ -9,6 +9,7 @@
 //! next, so [`seeds`] starts a process for each seed.
 
 mod actions;
+mod assets;
 mod batches;
 mod broker;
 mod clock;
@@ -34,6 +35,7 @@ mod workload;
 
 pub use counts::Counts;
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -69,6 +71,10 @@ const HEAL_MS_MAX: u64 = 30_000;
 const ROLLOUTS_MS_MAX: u64 = 180_000;
 /// Time for the clients of the broker to receive everything. It does not count either.
 const BROKER_MS_MAX: u64 = 60_000;
+/// Time for the asset to fill its gaps. It does not count either.
+const GAPS_MS_MAX: u64 = 60_000;
+/// Looking for gaps reads all streams.
+const GAPS_EVERY_MS: u64 = 2_000;
 /// Time for repairing, fetching and removing files of history. It does not count either.
 const FILES_MS_MAX: u64 = 30_000;
 /// After this time under load, every shard has files.
@@ -179,6 +185,12 @@ impl Run {
         if self.broker.is_some() && !self.step_until(BROKER_MS_MAX, Some(faults), has_brokered) {
             return self.give_up("I-38 heal", "the clients of the broker do not finish");
         }
+        if self.plan.has_plant() {
+            // The verdict names a gap that stays.
+            self.step_until(GAPS_MS_MAX, Some(faults), |run| {
+                run.now_ms().is_multiple_of(GAPS_EVERY_MS) && run.has_no_gaps()
+            });
+        }
         let unsettled = |run: &mut Self| run.observer.unsettled_file(&run.machines);
         let has_files =
             |run: &mut Self| run.now_ms().is_multiple_of(LOOK_EVERY_MS) && unsettled(run).is_none();
@@ -201,6 +213,15 @@ impl Run {
         if !self.step_until(left_ms(self), Some(faults), Self::replicas_agree) {
             self.give_up("I-38 heal", "the replicas have not come together");
         }
+    }
+
+    fn has_no_gaps(&self) -> bool {
+        let streams =
+            self.plan.shard_count().shards().map(|shard| {
+                Some((shard.number(), self.observer.stream(&self.machines, shard).ok()?))
+            });
+        let streams: Option<BTreeMap<_, _>> = streams.collect();
+        streams.is_some_and(|it| assets::sums(&it).iter().all(|sum| sum.gap().is_none()))
     }
 
     fn enter(&self, phase: Phase) {

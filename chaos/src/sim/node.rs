@@ -36,7 +36,7 @@ use super::plan::{Plan, REPLICATION_FACTOR, stream};
 use super::sockets::{self, DEVICE_KEY, HUB};
 use super::workload::Workload;
 use super::workload::content::{rule, tags};
-use super::{actions, broker};
+use super::{actions, assets, broker};
 use crate::promises::Violation;
 use crate::rollouts;
 
@@ -252,16 +252,8 @@ impl Machine {
             self.history.note(format_args!("the broker has no identities: {error}"));
             sleep(POLL).await;
         }
-        if self.plan.has_actions() {
-            let target = actions::target(&self.plan, &self.devices[0]);
-            self.create_device(cluster, &target).await;
-            let rule = actions::rule(&self.devices[0], &target);
-            while let Err(error) =
-                cluster.define(Kind::Rule, actions::RULE, Condition::Any, rule.clone()).await
-            {
-                self.history.note(format_args!("the second rule is not defined: {error}"));
-                sleep(POLL).await;
-            }
+        if self.plan.has_plant() {
+            Box::pin(self.create_plant(cluster)).await;
         }
         for device in self.devices.iter() {
             self.create_device(cluster, device).await;
@@ -276,6 +268,26 @@ impl Machine {
         }
         self.history.note("every device is created");
         self.history.lock().finished.insert(0, true);
+    }
+
+    /// Creates the rule that commands another device, and the asset with its meters.
+    async fn create_plant(&self, cluster: &Cluster) {
+        let target = actions::target(&self.plan, &self.devices[0]);
+        self.create_device(cluster, &target).await;
+        let rule = actions::rule(&self.devices[0], &target);
+        while let Err(error) =
+            cluster.define(Kind::Rule, actions::RULE, Condition::Any, rule.clone()).await
+        {
+            self.history.note(format_args!("the second rule is not defined: {error}"));
+            sleep(POLL).await;
+        }
+        for place in 0..assets::METERS.len() {
+            self.create_device(cluster, &assets::meter(place)).await;
+        }
+        while let Err(error) = assets::define(cluster).await {
+            self.history.note(format_args!("the asset is not defined: {error}"));
+            sleep(POLL).await;
+        }
     }
 
     async fn create_device(&self, cluster: &Cluster, device: &DeviceId) {

@@ -174,8 +174,9 @@ impl Plan {
         self.seed % 4 == 3
     }
 
-    /// Whether a rule acts on another device. Seeds that are known for another finding keep their workload.
-    pub fn has_actions(&self) -> bool {
+    /// Whether a rule acts on another device, and an asset adds up meters.
+    /// Seeds that are known for another finding keep their workload.
+    pub fn has_plant(&self) -> bool {
         self.seed % 4 == 1 && ![1, 5, 21, 49].contains(&self.seed)
     }
 

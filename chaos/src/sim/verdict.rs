@@ -27,7 +27,7 @@ use super::observe::{self, Observer};
 use super::plan::Plan;
 use super::sockets::speaks_mqtt;
 use super::workload::content::is_high;
-use super::{actions, batches, panics, samples};
+use super::{actions, assets, batches, panics, samples};
 use crate::history::{DeviceHistory, GUEST, StoredCopy, Transmission};
 use crate::promises::Violation;
 use crate::promises::linearizable::{Judgement, Timed, check};
@@ -89,8 +89,8 @@ pub(super) fn judge(mut evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
     problems.extend(check_epochs(&streams));
     problems.extend(check_times(history, &streams, simulated_ms));
     problems.extend(check_rules(plan, history, machines, &streams));
-    if plan.has_actions() {
-        problems.extend(actions::check(plan, &devices[0], &streams));
+    if plan.has_plant() {
+        problems.extend(check_plant(plan, history, &devices[0], &streams));
     }
     problems.extend(check_rollouts(history, &streams));
     if plan.wrong_clock.is_some() {
@@ -315,6 +315,23 @@ fn rule_item(stored: &StoredMessage) -> Option<p9_rules::Item> {
     let is_step = (is_raised || step == Step::Cleared) && !alarm.rule.starts_with(actions::RULE);
     let cause = alarm.cause.get();
     is_step.then_some(p9_rules::Item::Alarm { device, cause, is_raised })
+}
+
+/// Checks the rule that commands another device, and the asset.
+fn check_plant(
+    plan: &Plan,
+    history: &mut Inner,
+    source: &DeviceId,
+    streams: &BTreeMap<u32, Vec<StoredMessage>>,
+) -> Vec<Violation> {
+    let (mut found, checks) = (actions::check(plan, source, streams), &mut history.counts.checks);
+    checks.actions = found.arrived;
+    for sum in assets::sums(streams) {
+        checks.asset_results += sum.results.len() as u64;
+        checks.gaps_filled += sum.filled();
+        found.violations.extend(sum.check());
+    }
+    found.violations
 }
 
 /// Campaigns skip no phase and offer nothing twice, and jobs patch each twin once.

@@ -53,6 +53,8 @@ named! {
         RelayedTwice = "relayed-twice",
         /// The shard of a target carries out a rule's action again that it has already received (P9).
         ActionTwice = "action-twice",
+        /// The progress of an asset is not saved together with its results.
+        AssetsApart = "assets-apart",
         /// A retained message is not replaced by a newer one.
         RetainedStays = "retained-stays",
         /// The will of a session of the broker is published twice.

@@ -10,6 +10,7 @@ mod commands;
 pub(super) mod content;
 mod devices;
 mod files;
+mod meters;
 mod outcast;
 mod pages;
 mod presence;
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::core::ids::DeviceId;
-use futures::future::{join, join_all, join4};
+use futures::future::{join_all, join3, join4};
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
@@ -58,8 +59,8 @@ impl Workload {
         let devices = (0..).zip(&self.devices[..at_nodes]);
         let connections = devices.map(|(client, device)| self.connect_often(device, draw(client)));
         let back_ends = (0..BACK_ENDS).map(|client| self.serve_often(draw(1000 + client)));
-        let files = Box::pin(join(self.back_up_often(draw(3000)), self.erase()));
-        let clients = join4(join_all(connections), join_all(back_ends), self.read_slowly(), files);
+        let others = Box::pin(join3(self.back_up_often(draw(3000)), self.erase(), self.measure()));
+        let clients = join4(join_all(connections), join_all(back_ends), self.read_slowly(), others);
         join4(clients, self.administer(), self.split_often(), self.roll_out(draw(2000))).await;
         while self.history.phase() < Phase::Final {
             sleep(POLL).await;

@@ -10,6 +10,7 @@ use crate::device::{Authentication, Device, DeviceSpec, Status};
 use crate::document::{Object, Value};
 use crate::ids::{Etag, GenerationId};
 use crate::message::Item;
+use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
 use crate::shard::payload::Message;
 use crate::subject::Subject;
@@ -52,7 +53,9 @@ impl Operation for KeepAsset {
                 subject.device()?;
                 subject.append(telemetry);
                 subject.append_as(Item::Import, imports);
-                subject.device_mut().asset = Some(progress.clone());
+                if !is_planted(Mutation::AssetsApart) {
+                    subject.device_mut().asset = Some(progress.clone());
+                }
             }
             Self::Remove => {
                 DELETE.apply(subject)?;

@@ -1,0 +1,116 @@
+//! A rule by which a tank stops and starts a pump in another shard. [`p9_actions`] checks the logs of both.
+//!
+//! The tank is the first of the devices that only send. The pump never connects.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use drover_proto::admin::Message;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::plan::Plan;
+use crate::nodes::Nodes;
+use crate::promises::p9_actions::{self, Actions, Arrival, Item};
+
+const NAME: &str = "tank-full";
+const TANK: &str = "kill-0";
+const PUMPS: &str = "guest-pump-";
+/// Much longer than a new leader needs to send what its outbox has.
+const PATIENCE: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Pumped {
+    /// The number of the pump.
+    pump: usize,
+    /// Those of the tank and of the pump.
+    pub(crate) shards: [u32; 2],
+}
+
+impl Pumped {
+    /// `None`: the plan has no such rule.
+    pub(crate) fn of(plan: &Plan) -> Option<Self> {
+        let source = plan.shard_of(TANK).ok().filter(|_| plan.has_actions)?;
+        // Neighbouring shards share a group, and so a leader.
+        let target = (source + plan.shards / 2) % plan.shards;
+        let is_there = |pump: &usize| plan.shard_of(&format!("{PUMPS}{pump}")).ok() == Some(target);
+        Some(Self { pump: (0..100_000).find(is_there)?, shards: [source, target] })
+    }
+
+    fn pump_id(&self) -> String {
+        format!("{PUMPS}{}", self.pump)
+    }
+
+    /// Creates the pump and the rule.
+    pub(super) async fn start(&self, nodes: &Nodes) -> anyhow::Result<()> {
+        let pumps = nodes.fleet(&format!("{PUMPS}{{n}}"));
+        nodes.admin().create_devices(&pumps, self.pump..self.pump + 1).await?;
+        // It acts more than three times a second, so a kill mostly meets a parcel that is not deleted yet.
+        let rule = json!({
+            "devices": format!("deviceId = '{TANK}'"),
+            "when": "sequence % 6 >= 3",
+            "to": self.pump_id(),
+            "command": "stop",
+            "onClear": { "command": "start" },
+            "atMost": "1000/m",
+        });
+        nodes.admin().define("rule", NAME, &rule.to_string()).await
+    }
+
+    /// Call this when the rules have looked at all messages. It waits for the actions that are still on their way.
+    pub(super) async fn check(&self, nodes: &Nodes) -> anyhow::Result<Actions> {
+        let (until, [source, target]) = (Instant::now() + PATIENCE, self.shards);
+        loop {
+            let arrived = log(nodes, target, &self.pump_id(), arrival).await?;
+            let items = log(nodes, source, TANK, item).await?;
+            let sent = items.iter().filter(|it| matches!(it, Item::Sent { .. })).count();
+            if arrived.len() >= sent || Instant::now() > until {
+                return Ok(p9_actions::check(TANK, &items, items.len(), &arrived));
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// An event about the rule.
+struct Event<'a> {
+    offset: u64,
+    operation: &'a str,
+    body: Value,
+}
+
+/// Reads the events of a device that concern the rule.
+async fn log<T>(
+    nodes: &Nodes,
+    shard: u32,
+    device: &str,
+    read: fn(&Event<'_>) -> Option<T>,
+) -> anyhow::Result<Vec<T>> {
+    let status = nodes.admin().status().await?;
+    let found = status.shards.iter().find(|it| it.shard == Some(shard));
+    let until = found.with_context(|| format!("shard {shard} is not in the status"))?.next_offset;
+    let stream = nodes.admin().stream(0, shard, until).await?;
+    let events = stream.iter().filter(|it| it.device_id == device).filter_map(event);
+    Ok(events.filter_map(|it| read(&it)).collect())
+}
+
+fn event(message: &Message) -> Option<Event<'_>> {
+    let operation = message.application_properties.iter().find(|it| it.key == "opType")?;
+    let (offset, operation) = (message.offset, operation.value.as_deref()?);
+    let body: Value = serde_json::from_slice(&message.body).ok()?;
+    (body["rule"] == NAME).then_some(Event { offset, operation, body })
+}
+
+fn item(Event { offset, operation, body }: &Event<'_>) -> Option<Item> {
+    match *operation {
+        "ruleAction" => Some(Item::Sent { offset: *offset, is_on_clear: body["on"] == "clear" }),
+        "raiseAlarm" => Some(Item::Raised { has_acted: body["response"] == "done" }),
+        "clearAlarm" => Some(Item::Cleared),
+        _ => None,
+    }
+}
+
+fn arrival(Event { operation, body, .. }: &Event<'_>) -> Option<Arrival> {
+    let cause = body["causeOffset"].as_u64().filter(|_| *operation == "ruleAction")?;
+    Some(Arrival { cause, is_on_clear: body["on"] == "clear", is_done: body["result"] == "done" })
+}
