@@ -26,6 +26,7 @@ mod input;
 mod jobs;
 mod members;
 mod noise;
+mod plants;
 mod queries;
 mod registrations;
 mod rules;
@@ -143,6 +144,14 @@ pub enum Row {
     Rules,
     /// Single rules: command latency, failover, tests on stored messages, memory.
     RuleEngine,
+    /// CPU of 1,000 assets with ten members each, beside that of storing the members' messages.
+    Assets,
+    /// Rules across devices: time from a tank's acknowledgement to its pump's command.
+    Targets,
+    /// Telemetry with three formulas, and with none.
+    Formulas,
+    /// Log entries and CPU of an idle hub: without assets, with one, and after its deletion.
+    NoAssets,
     /// Time until the console shows a fleet of 100,000 devices, and its download size.
     Overview,
     /// The console in Chromium: 20 live charts, 50 consoles at rest.
@@ -320,6 +329,7 @@ impl Sitting {
         Box::pin(analysis::device_time::all(&mut sitting)).await;
         Box::pin(analysis::small::all(&mut sitting)).await;
         rules::all(&mut sitting).await;
+        plants::all(&mut sitting).await;
         console::all(&mut sitting).await;
         control_room::all(&mut sitting).await;
         definitions::all(&mut sitting).await;

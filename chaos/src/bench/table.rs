@@ -6,7 +6,7 @@ use super::broker::{publishing, retained, subscribing};
 use super::figures::{Figure, Figures, System};
 use super::{
     Row, actors, aged, amqp, analysis, compare, console, control_room, day, expansion, firmware,
-    https, hub, jobs, registrations, rules, sealing, soak, surge,
+    https, hub, jobs, plants, registrations, rules, sealing, soak, surge,
 };
 
 /// A claim about a measured value, with its bound.
@@ -63,6 +63,7 @@ pub fn markdown(figures: &Figures) -> String {
         .chain(analysis_claims(figures))
         .chain(device_time_claims(figures))
         .chain(rules_claims(figures))
+        .chain(plant_claims(figures))
         .chain(console_claims(figures))
         .chain(control_room_claims(figures))
         .chain(firmware_claims(figures))
@@ -591,6 +592,25 @@ fn rules_claims(figures: &Figures) -> [Claim; 7] {
             alone(rules::MEMORY),
         ),
         claim("rules up to date after a kill", Bar::AtMost(3.0), " s", get(rules::CAUGHT_UP)),
+    ]
+}
+
+/// Claims about assets, rules across devices, and formulas.
+fn plant_claims(figures: &Figures) -> [Claim; 5] {
+    use Bar::{AtLeast, AtMost};
+    use System::{Drover1, Drover3};
+    let claim = |what, row, system, bar, unit| Claim {
+        what,
+        bar,
+        value: figures.get(row, system, what),
+        unit,
+    };
+    [
+        claim(plants::COMPUTED, Row::Assets, Drover1, AtMost(0.5), " ×"),
+        claim(plants::CONTROLLED[1], Row::Targets, Drover3, AtMost(1000.0), " ms"),
+        claim(plants::FORMULAS, Row::Formulas, Drover3, AtLeast(0.85), " ×"),
+        claim(plants::ENTRIES[0], Row::NoAssets, Drover1, AtMost(0.0), ""),
+        claim(plants::ENTRIES[1], Row::NoAssets, Drover1, AtMost(0.0), ""),
     ]
 }
 

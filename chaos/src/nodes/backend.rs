@@ -1,6 +1,7 @@
 //! A back end that sends commands and calls methods through one node, without waiting between calls.
 
 use drover_proto::admin::alarms_client::AlarmsClient;
+use drover_proto::admin::assets_client::AssetsClient;
 use drover_proto::admin::campaigns_client::CampaignsClient;
 use drover_proto::admin::commands_client::CommandsClient;
 use drover_proto::admin::definitions_client::DefinitionsClient;
@@ -24,6 +25,7 @@ type Service = InterceptedService<Channel, Credential>;
 #[derive(Clone)]
 pub struct Backend {
     pub alarms: AlarmsClient<Service>,
+    pub assets: AssetsClient<Service>,
     pub campaigns: CampaignsClient<Service>,
     pub commands: CommandsClient<Service>,
     pub jobs: JobsClient<Service>,
@@ -46,6 +48,7 @@ impl Backend {
         let service = InterceptedService::new(node, Credential(credential));
         Self {
             alarms: AlarmsClient::new(service.clone()),
+            assets: AssetsClient::new(service.clone()),
             campaigns: CampaignsClient::new(service.clone()),
             commands: CommandsClient::new(service.clone()),
             jobs: JobsClient::new(service.clone()),
