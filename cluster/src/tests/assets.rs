@@ -111,6 +111,49 @@ async fn a_backlog_fills_the_gaps_of_an_asset_and_of_its_parent_and_changes_no_v
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deleted_member_leaves_a_condition_and_is_a_gap_in_a_list() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    put(cluster, "list", r#"{"type":"sum","inputs":{"m":["a","b"]}}"#).await;
+    send_each_second(cluster, &["a", "b"], 8).await;
+    cluster.ask(&id("b"), Delete::new(Condition::Any)).await.expect("deleted");
+    let from = cluster.now().plus_ms(1_000);
+    send_each_second(cluster, &["a"], 10).await;
+    for (asset, name, expected) in
+        [("hall", "p", Some("2")), ("list", "p", None), ("list", "n", Some("1"))]
+    {
+        let all = series(cluster, asset, name).await;
+        let first = all.range(from..).next().map(|(_, value)| value.as_str());
+        assert_eq!(first, expected, "{name} of {asset}");
+    }
+    let status = cluster.asset_statuses(vec![id("list")], true).await.expect("a status").remove(0);
+    assert_eq!(status.missing, [id("b")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_condition_that_matches_the_fleet_stops_its_asset_until_it_matches_fewer() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    for number in 1..drover_core::definitions::ASSET_MEMBERS_MAX {
+        let name = format!("other-{number}");
+        create(cluster, &id(&name)).await;
+        tag(cluster, &name, r#"{"hall":3}"#).await.expect("tagged");
+    }
+    until("the asset shows its problem", async || {
+        let found = cluster.asset_statuses(vec![id("hall")], false).await.expect("a status");
+        found[0].problems.iter().any(|it| it.contains("more than 1000 members"))
+    })
+    .await;
+    let from = cluster.now();
+    send_each_second(cluster, &["a", "b"], 8).await;
+    let count = async || series(cluster, "hall", "n").await.split_off(&from).into_values().next();
+    assert_eq!(count().await, None);
+    tag(cluster, "other-1", r#"{"hall":4}"#).await.expect("tagged");
+    send_each_second(cluster, &["a", "b"], 8).await;
+    assert_eq!(count().await.as_deref(), Some("2"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_split_and_a_failover_neither_repeat_nor_lose_a_result() {
     let mut nodes = site(3).await;
     let leads = |node: &Node| node.cluster.shared.groups.led(GroupId::Meta).is_some();

@@ -6,6 +6,7 @@ mod amqp;
 mod api;
 mod archive;
 mod artifacts;
+mod assets;
 mod audit;
 mod back_ends;
 mod backtest;

@@ -10,7 +10,7 @@ use crate::device::Condition;
 use crate::ids::GenerationId;
 use crate::message::Item;
 use crate::operations::{
-    Create, Decide, Delete, DeviceChange, FollowRestore, HandleAlarm, Verdict,
+    Create, Decide, Delete, DeviceChange, FollowRestore, HandleAlarm, RunCommandTimers, Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
@@ -179,6 +179,26 @@ fn the_budget_limits_raises_and_an_offline_target_keeps_only_the_last_command() 
     assert_eq!(plant.log, ["stop", "start", "stop", "start"]);
     let pump = plant.records[&id("pump")].device.as_ref().expect("a device");
     assert_eq!(pump.mailbox.waiting, 1);
+}
+
+#[test]
+fn a_target_that_is_offline_for_a_week_keeps_the_last_patch_and_no_old_command() {
+    const DAY_MS: u64 = 86_400_000;
+    let mut plant = Plant::new(1, "tank pump");
+    let waiting = |plant: &Plant| {
+        plant.records[&id("pump")].device.as_ref().expect("a device").mailbox.waiting
+    };
+    for _ in 0..7 {
+        plant.raise_with("tank", |raise| raise.desired = Some(object("{speed:0}")));
+        plant.clear_with("tank", |clear| clear.desired = Some(object("{speed:60}")));
+        assert_eq!(waiting(&plant), 1);
+        plant.at = plant.at.plus_ms(DAY_MS);
+        plant.apply("pump", RunCommandTimers);
+        assert_eq!(waiting(&plant), 0);
+    }
+    assert_eq!(plant.log, ["stop", "start"].repeat(7));
+    let twin = plant.records[&id("pump")].twin.as_ref().expect("a twin");
+    assert_eq!(twin.desired.properties, object("{speed:60}"));
 }
 
 #[test]

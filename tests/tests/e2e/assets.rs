@@ -1,0 +1,78 @@
+//! Formulas, assets and consumption equal those of pandas (`tests/clients/assets.py`), and the command line explains mistakes.
+
+use anyhow::{Context as _, Result};
+use drover_tests::clients::HOST;
+use drover_tests::needs;
+use drover_tests::nodes::{Nodes, program};
+use drover_tests::programs::{self, Running};
+use serde_json::json;
+use tokio::process::Command;
+
+/// The index of the node that computes assets.
+async fn meta_leader(nodes: &Nodes) -> Result<usize> {
+    let status = nodes.admin(0)?.status().await?;
+    let leader = status.shards.iter().find(|row| row.shard.is_none()).and_then(|row| row.leader);
+    Ok(usize::try_from(leader.context("the meta group has a leader")?)? - 1)
+}
+
+// Azure's SDK brings Paho.
+#[needs("python:azure-iot-device", "python:pandas", "python:psycopg")]
+#[tokio::test]
+async fn computed_values_equal_those_of_pandas_when_a_leader_is_killed() -> Result<()> {
+    let mut nodes = Nodes::start(3).await?;
+    let first = meta_leader(&nodes).await?;
+    let (node, key) = ((first + 1) % 3, nodes.admin_key()?);
+    let (user, password) = key.trim().split_once(' ').context("a policy and its key")?;
+    let hub = json!({
+        "drover": program()?,
+        "options": nodes.cli_arguments(node)?,
+        "mqtt": nodes.mqtt(node).port(),
+        "folder": nodes.folder(),
+        "sql": {
+            "host": HOST,
+            "port": nodes.sql(node).port(),
+            "user": user,
+            "password": password,
+            "dbname": "hub",
+            "sslmode": "verify-full",
+            "sslrootcert": nodes.ca(),
+        },
+    });
+    let mut script = Running::start(programs::python("assets.py").arg(hub.to_string()))?;
+    script.says("kill").await?;
+    // The script needs its own node, even if that has become the leader.
+    let leader = meta_leader(&nodes).await.ok().filter(|leader| *leader != node);
+    nodes.kill(leader.unwrap_or(first))?;
+    script.says("done").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_command_line_names_a_mistyped_type_a_cycle_and_a_deleted_member() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    nodes.drover(0, &["types", "put", "pump", r#"{"readings":{"bar":{"unit":"bar"}}}"#]).await?;
+    for (id, kind, warning) in [
+        ("a", "pmup", Some("there is no device type pmup: did you mean pump?")),
+        ("b", "xylophone", Some("there is no device type xylophone: drover types list")),
+        ("c", "pump", None),
+    ] {
+        let mut create = Command::new(program()?);
+        create.args(["devices", "create", id, "--type", kind]).args(nodes.cli_arguments(0)?);
+        let output = programs::output(&mut create).await?;
+        let said = String::from_utf8(output.stderr)?;
+        let is_right =
+            warning.map_or_else(|| !said.contains("device type"), |it| said.contains(it));
+        assert!(output.status.success() && is_right, "{kind}: {said}");
+    }
+
+    nodes.drover(0, &["assets", "put", "line", r#"{"inputs":{"pump":"c"}}"#]).await?;
+    nodes.drover(0, &["assets", "put", "site", r#"{"inputs":{"lines":["line"]}}"#]).await?;
+    let cycle = nodes.drover(0, &["assets", "put", "line", r#"{"inputs":{"up":"site"}}"#]).await;
+    let error = cycle.expect_err("it is a cycle").to_string();
+    assert!(error.contains("line would contain itself: remove it from site"), "{error}");
+
+    nodes.drover(0, &["devices", "delete", "c"]).await?;
+    let line = nodes.drover(0, &["assets", "get", "line"]).await?;
+    assert!(line.contains("its member c does not exist"), "{line}");
+    Ok(())
+}
