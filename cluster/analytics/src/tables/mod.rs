@@ -146,7 +146,7 @@ impl Table {
         let mut shards_of: BTreeMap<ShardId, Vec<DeviceId>> = BTreeMap::new();
         match &bounds.devices {
             _ if matches!(self.content, Content::Assets { .. }) => {
-                shards_of.extend([(ShardId::FIRST, Vec::new())])
+                shards_of.extend([(ShardId::FIRST, Vec::new())]);
             }
             None => shards_of.extend(shards.shards().map(|shard| (shard, Vec::new()))),
             Some(devices) => devices.iter().for_each(|device| {

@@ -29,9 +29,9 @@ pub(super) fn control(seed: u64) -> Control {
     }
 }
 
-pub(super) fn pending_clear(is_held: bool) -> Box<PendingClear> {
+pub(super) fn pending_clear(is_held: bool) -> PendingClear {
     let targets = Some(targets("pump".parse().expect("a legal id")));
-    Box::new(PendingClear { targets, is_held })
+    PendingClear { targets, is_held }
 }
 
 fn trigger() -> impl Strategy<Value = Trigger> {

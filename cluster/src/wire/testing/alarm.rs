@@ -119,7 +119,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             recorded: recorded.map(Offset::new),
             all_clears: shelved_until.map(|at| vec![("shift".to_owned(), at)]),
             notices: notices.map(Box::new),
-            pending_clear: shelved_until.map(|_| actions::pending_clear(is_active)),
+            pending_clear: shelved_until.map(|_| Box::new(actions::pending_clear(is_active))),
         }
     })
 }

@@ -16,7 +16,6 @@ use crate::command::{Expiry, NewCommand};
 use crate::document::{self, Object};
 use crate::event::Event;
 use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
-use crate::refusal::Refusal;
 use crate::restore::Restore;
 use crate::shard::effect::Effect;
 use crate::subject::Subject;
@@ -531,7 +530,7 @@ impl Raise {
                     (true, false) => Holding::Begins,
                     (true, true) => Holding::Continues,
                 };
-                let action = self.sent(plan, record, subject.at);
+                let action = Box::new(self.sent(plan, record, subject.at));
                 cause.send(target, targets.shards, ActionRequest::Raise(action, holding), subject);
             }
         } else {
@@ -583,7 +582,7 @@ impl Raise {
             cause.release(held, Some(targets), subject);
             let record = self.log_sending(cause, plan, true, subject);
             for target in targets.devices.iter().filter(|target| has(held, target)) {
-                let action = self.sent(plan, record, subject.at);
+                let action = Box::new(self.sent(plan, record, subject.at));
                 cause.send(target, targets.shards, ActionRequest::Clear(action), subject);
             }
         } else {
@@ -606,15 +605,15 @@ impl Raise {
         offset
     }
 
-    fn sent(&self, plan: &ActionPlan, record: Offset, at: LogTime) -> Box<SentAction> {
-        Box::new(SentAction {
+    fn sent(&self, plan: &ActionPlan, record: Offset, at: LogTime) -> SentAction {
+        SentAction {
             command: self.command.clone(),
             desired: self.desired.clone(),
             at_most: self.at_most,
             expires: at.plus_ms(plan.ttl_ms),
             record,
             refusal: None,
-        })
+        }
     }
 }
 
