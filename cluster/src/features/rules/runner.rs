@@ -157,7 +157,7 @@ impl Runner {
     }
 
     async fn begin(&self, progress: RulesProgress) -> Result<Reading<'_>, storage::Error> {
-        let Self { leader, rules } = self;
+        let Self { leader, rules, .. } = self;
         let (store, tail, now) =
             (leader.storage(), leader.stream_tail(), leader.shared.clock.now());
         let begin =
