@@ -58,13 +58,21 @@ impl Read for ListDevices {
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let limit = self.limit as usize;
         // One more than requested shows whether there are more.
-        let found = state::devices(view.store, view.shard, self.after.as_ref(), limit + 1)?;
+        let (mut found, mut after, mut wanted) = (Vec::new(), self.after.clone(), limit + 1);
+        // Assets must not shorten the page, because the list of the REST API has only one.
+        while found.len() <= limit {
+            let part = state::devices(view.store, view.shard, after.as_ref(), wanted)?;
+            let is_last = part.len() < wanted;
+            (after, wanted) = (part.last().map(|last| last.id.clone()), wanted.max(256));
+            found.extend(part.into_iter().filter(|device| device.asset.is_none()));
+            if is_last {
+                break;
+            }
+        }
         let has_more = found.len() > limit;
         let items = found.into_iter().take(limit).map(|device| with_activity(view, device));
-        let mut items = items.collect::<Result<Vec<_>, _>>()?;
-        let next = items.last().filter(|_| has_more).map(|last| last.id.clone());
-        items.retain(|device| device.asset.is_none());
-        Ok(Page { items, next })
+        let items = items.collect::<Result<Vec<_>, _>>()?;
+        Ok(Page { next: items.last().filter(|_| has_more).map(|last| last.id.clone()), items })
     }
 }
 

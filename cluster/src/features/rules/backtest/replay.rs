@@ -282,6 +282,13 @@ impl<'a> Replay<'a> {
     }
 
     async fn meet_all(&mut self, at: LogTime) -> Result<(), Error> {
+        // The list of devices leaves out assets.
+        for asset in self.cluster.all_definitions(drover_core::definitions::Kind::Asset) {
+            let Ok(id) = asset.name.parse::<DeviceId>() else { continue };
+            if self.cluster.shard_of(&id)? == self.shard {
+                self.meet(&id, at.max(asset.created)).await?;
+            }
+        }
         let mut after = None;
         loop {
             let page = self
