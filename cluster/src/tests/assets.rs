@@ -10,7 +10,9 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use super::history::paused_clock;
 use super::*;
 use crate::features::assets::overdue::Overdue;
+use crate::features::assets::tasks::ComputeAssets;
 use crate::hub::initial::Restoration;
+use crate::leader_tasks::supervisor::{Leader as _, LeaderTask as _, MetaLeader};
 use crate::wire::message::{Content, samples};
 
 const SUM: &str = r#"{"every":"2s","staleAfter":"6s","readings":{"p":{"formula":"SUM(m.p)"},"n":{"formula":"COUNT(m.p)"}}}"#;
@@ -249,13 +251,31 @@ async fn an_asset_is_no_device_and_respects_scopes_and_erasure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hub_without_assets_commits_no_run() {
+async fn a_hub_without_assets_keeps_no_task_and_commits_no_run() {
     let nodes = start_in_memory(1).await;
     let cluster = &nodes[0].cluster;
     cluster.define(Kind::DeviceType, "sum", Condition::Any, json(SUM)).await.expect("a type");
+    let (mut task, (_, leader)) = (ComputeAssets, MetaLeader::current(cluster).remove(0));
+    for key in task.plan(cluster).keys {
+        let instance = task.run(cluster.clone(), leader.clone(), key);
+        timeout(Duration::from_secs(10), instance).await.expect("it ends");
+    }
     let stream = || crate::storage::state::stream(&*cluster.shared.storage, ShardId::FIRST);
     let is_idle = || stream().is_ok_and(|it| it.assets.is_none() && it.outages.is_none());
     throughout(Duration::from_secs(30), "no run and no heartbeat", is_idle).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn assets_do_not_shorten_a_page_of_devices() {
+    let nodes = start_in_memory(1).await;
+    let (cluster, last) = (&nodes[0].cluster, id("z"));
+    create(cluster, &last).await;
+    let names = (0..100_000).map(|number| format!("a{number}"));
+    for name in names.filter(|it| shard(cluster, &id(it)) == shard(cluster, &last)).take(101) {
+        put(cluster, &name, "{}").await;
+    }
+    let page = cluster.devices(None, 1).await.expect("a page");
+    assert_eq!(page.devices.into_iter().map(|it| it.id).collect::<Vec<_>>(), [last]);
 }
 
 async fn rule(cluster: &Cluster, name: &str, members: &str) {

@@ -20,8 +20,10 @@ use crate::outages::Outages;
 use crate::readings::clock::LATE_MS;
 use crate::readings::samples::Sample;
 
-/// The readings of members that all assets together may read. Each is in memory.
+/// The readings of members that all assets together may read. Each has a value in memory for each tick of the last minute.
 const SLOTS_MAX: usize = 500_000;
+/// With a shorter `every`, a reading takes several slots.
+const SLOT_EVERY_MS: u64 = 10_000;
 /// The values that one fill has in memory, and its times.
 const FILL_VALUES_MAX: usize = 200_000;
 const FILL_ROWS_MAX: usize = 1_000;
@@ -272,10 +274,14 @@ impl Engine {
             let members = self.members(asset, model, SLOTS_MAX - slots);
             let binding = members.map(|it| Arc::new(Binding::new(model.clone(), it)));
             for (need, members) in needs.iter().zip(binding.iter().flat_map(|it| &it.members)) {
-                slots += members.len();
+                slots += members.len() * slots_per_reading(model);
                 for (shard, id) in members {
                     let entry = wanted[shard.number() as usize].entry(id.clone());
-                    entry.or_insert_with(|| Wanted::new(stale_ms)).add(need, stale_ms);
+                    entry.or_insert_with(|| Wanted::new(stale_ms)).add(
+                        need,
+                        model.every_ms,
+                        stale_ms,
+                    );
                 }
             }
             self.grids.insert(model.every_ms);
@@ -321,8 +327,10 @@ impl Engine {
         }
         Some(if all.iter().flatten().collect::<BTreeSet<_>>().len() > ASSET_MEMBERS_MAX {
             Err(format!("it has more than {ASSET_MEMBERS_MAX} members: narrow its conditions"))
-        } else if all.iter().map(Vec::len).sum::<usize>() > room {
-            Err(format!("all assets together may read {SLOTS_MAX} readings of members"))
+        } else if all.iter().map(Vec::len).sum::<usize>() * slots_per_reading(model) > room {
+            Err(format!(
+                "all assets together may read {SLOTS_MAX} readings of members, and fewer if every is below 10s"
+            ))
         } else {
             Ok(all)
         })
@@ -360,9 +368,7 @@ impl Engine {
         let open =
             wanted.iter().filter(|(id, _)| !followed.members.contains_key(*id)).take(AT_ONCE);
         let loads: Vec<_> = open
-            .map(|(id, it)| {
-                Load::new((id.clone(), it.clone()), times.clone(), 1_000, &followed.outages)
-            })
+            .map(|(id, it)| Load::new((id.clone(), it.clone()), times.clone(), &followed.outages))
             .collect();
         followed.is_loaded = loads.is_empty();
         loads
@@ -585,10 +591,10 @@ impl Engine {
                     .filter(|it| it.generation.is_some() || refill.is_some())?;
                 let load = loads.entry(id).or_insert_with(|| {
                     let member = (id.clone(), Wanted::new(*stale_after_ms));
-                    Load::new(member, times.clone(), *every_ms, &followed.outages)
+                    Load::new(member, times.clone(), &followed.outages)
                 });
                 load.is_by_arrival = live.has_wrong_clock();
-                load.wanted.add(need, *stale_after_ms);
+                load.wanted.add(need, *every_ms, *stale_after_ms);
             }
         }
         let loads = loads.into_values().collect();
@@ -606,6 +612,10 @@ impl Engine {
             running.filled = filled;
         }
     }
+}
+
+fn slots_per_reading(model: &AssetType) -> usize {
+    SLOT_EVERY_MS.div_ceil(model.every_ms) as usize
 }
 
 /// The number of a run, its steps, and the assets that are silent because of the hub.

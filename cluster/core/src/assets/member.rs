@@ -1,11 +1,10 @@
-//! The values of one member in a period: of each reading the last one in each cell of a grid, and the last one before the period.
+//! The values of one member in a period: of each reading only the last one before each time that an asset computes.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use super::progress::AssetProgress;
+use super::progress::{AssetProgress, tick};
 use crate::definitions::DeviceType;
 use crate::document::{Object, Value};
 use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, Offset};
@@ -43,20 +42,42 @@ pub struct Identity {
 /// What assets need of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Wanted {
-    readings: BTreeMap<String, Vec<Segment>>,
+    /// Sorted. A map would take 500 bytes for each member.
+    readings: Vec<(String, Vec<Segment>)>,
+    /// The values of `every`, ascending.
+    grids: Vec<u64>,
     stale_ms_min: u64,
     stale_ms_max: u64,
 }
 
 impl Wanted {
     pub(super) fn new(stale_ms: u64) -> Self {
-        Self { readings: BTreeMap::new(), stale_ms_min: stale_ms, stale_ms_max: stale_ms }
+        Self {
+            readings: Vec::new(),
+            grids: Vec::new(),
+            stale_ms_min: stale_ms,
+            stale_ms_max: stale_ms,
+        }
     }
 
-    pub(super) fn add(&mut self, need: &Need, stale_ms: u64) {
-        self.readings.insert(need.reading.clone(), need.path.clone());
+    pub(super) fn add(&mut self, need: &Need, every_ms: u64, stale_ms: u64) {
+        if let Err(place) = self.place_of(&need.reading) {
+            self.readings.insert(place, (need.reading.clone(), need.path.clone()));
+        }
+        if let Err(place) = self.grids.binary_search(&every_ms) {
+            self.grids.insert(place, every_ms);
+        }
         self.stale_ms_min = self.stale_ms_min.min(stale_ms);
         self.stale_ms_max = self.stale_ms_max.max(stale_ms);
+    }
+
+    fn place_of(&self, reading: &str) -> Result<usize, usize> {
+        self.readings.binary_search_by(|(name, _)| name.as_str().cmp(reading))
+    }
+
+    /// The first time from this one on that an asset computes.
+    fn next_tick(&self, time: LogTime) -> LogTime {
+        self.grids.iter().map(|every_ms| tick(time, *every_ms)).min().unwrap_or(time)
     }
 }
 
@@ -71,18 +92,16 @@ pub struct Load {
     /// Messages are found by the time of their arrival, and not by that of their samples.
     pub is_by_arrival: bool,
     pub(super) wanted: Wanted,
-    cell_ms: u64,
 }
 
 impl Load {
     pub(super) fn new(
         (id, wanted): (DeviceId, Wanted),
         times: Range<LogTime>,
-        cell_ms: u64,
         outages: &Outages,
     ) -> Self {
         let reach = outages.reach_back(times.start, wanted.stale_ms_max).minus_ms(HOLD_MS);
-        Self { id, times, reach, is_by_arrival: true, wanted, cell_ms }
+        Self { id, times, reach, is_by_arrival: true, wanted }
     }
 }
 
@@ -130,7 +149,7 @@ impl Member {
             generation: identity.map(|it| it.generation),
             kind: identity.map(|it| DeviceType::named_in(&it.tags)).unwrap_or_default().to_owned(),
             is_asset: identity.is_some_and(|it| it.progress.is_some()),
-            series: load.wanted.readings.keys().map(|_| Vec::new()).collect(),
+            series: load.wanted.readings.iter().map(|_| Vec::new()).collect(),
             lag: None,
             next: Offset::default(),
             followed_from: start,
@@ -140,8 +159,13 @@ impl Member {
 
     /// Whether messages from before its start cannot matter.
     pub fn is_complete(&self) -> bool {
-        let before = self.followed_from..=self.load.times.start;
+        let before = self.followed_from..=self.load.wanted.next_tick(self.load.times.start);
         self.series.iter().all(|points| points.first().is_some_and(|it| before.contains(&it.time)))
+    }
+
+    #[cfg(test)]
+    pub(super) fn points(&self) -> usize {
+        self.series.iter().map(Vec::len).sum()
     }
 
     pub(super) fn has_wrong_clock(&self) -> bool {
@@ -151,7 +175,7 @@ impl Member {
     /// Takes a message with its samples, including repeats. `kind`: the member's type.
     pub fn take(&mut self, stored: &StoredMessage, samples: &[Sample], kind: Option<&DeviceType>) {
         self.next = stored.offset.next();
-        let paths = || self.load.wanted.readings.values();
+        let paths = || self.load.wanted.readings.iter().map(|(_, path)| path);
         let wanted =
             samples.iter().filter(|it| paths().any(|path| find(&it.values, path).is_some()));
         let newest = wanted.map(|sample| sample.time).max();
@@ -160,7 +184,7 @@ impl Member {
         };
         let has_clock = stored.source == Source::Telemetry && !self.is_asset;
         let shift_ms = if has_clock { self.shift_ms(newest, stored.at) } else { 0 };
-        let (Load { wanted, times, cell_ms, .. }, received) = (&self.load, stored.at);
+        let (Load { wanted, times, .. }, received) = (&self.load, stored.at);
         let mut late: Option<(LogTime, LogTime)> = None;
         // A clock that stands still makes an unchanged value look like a repeat.
         for sample in samples.iter().filter(|it| shift_ms > 0 || !it.is_repeat) {
@@ -173,8 +197,7 @@ impl Member {
                 {
                     continue;
                 }
-                let before =
-                    insert(points, Point { time, received, value: value.clone() }, *cell_ms);
+                let before = insert(points, Point { time, received, value: value.clone() }, wanted);
                 let old = points.partition_point(|point| point.time <= times.start);
                 points.drain(..old.saturating_sub(1));
                 let held_until = before.map(|it| it.plus_ms(wanted.stale_ms_min));
@@ -231,8 +254,7 @@ impl Member {
         (at, stale_ms): (LogTime, u64),
         outages: &Outages,
     ) -> Result<&Value, bool> {
-        let mut all = self.load.wanted.readings.keys().zip(&self.series);
-        let (_, points) = all.find(|(name, _)| *name == reading).ok_or(false)?;
+        let points = &self.series[self.load.wanted.place_of(reading).ok().ok_or(false)?];
         let last =
             points[..points.partition_point(|point| point.time <= at)].last().ok_or(false)?;
         if last.time.plus_ms(stale_ms) > at {
@@ -247,10 +269,10 @@ fn is_in_range(kind: Option<&DeviceType>, reading: &str, value: &Value) -> bool 
     kind.and_then(|it| it.readings.get(reading)).is_none_or(|it| it.range.excess(value).is_none())
 }
 
-/// Keeps the last point of each cell. Returns the time of the point before the new one.
-fn insert(points: &mut Vec<Point>, point: Point, cell_ms: u64) -> Option<LogTime> {
-    let cell = point.time.get().div_ceil(cell_ms);
-    let is_in_cell = |time: LogTime| time.get().div_ceil(cell_ms) == cell;
+/// Keeps only the last point before each tick. Returns the time of the point before the new one.
+fn insert(points: &mut Vec<Point>, point: Point, wanted: &Wanted) -> Option<LogTime> {
+    let cell = wanted.next_tick(point.time);
+    let is_in_cell = |time: LogTime| wanted.next_tick(time) == cell;
     let place = points.partition_point(|other| other.time <= point.time);
     let before = points[..place].last().map(|other| other.time);
     if before.is_some_and(is_in_cell) {

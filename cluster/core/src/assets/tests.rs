@@ -19,13 +19,16 @@ use crate::testing::define;
 const START: LogTime = LogTime::new(1_800_000_000_000);
 const STALE_MS: u64 = 30_000;
 
+/// Two assets read it, every 10 and every 25 seconds.
 fn member() -> Member {
     let (input, reading, path) =
         ("m".to_owned(), "p".to_owned(), vec![Segment::Member("p".to_owned())]);
     let mut wanted = Wanted::new(STALE_MS);
-    wanted.add(&Need { input, path, reading, is_single: true, aggregates: Vec::new() }, STALE_MS);
+    let need = Need { input, path, reading, is_single: true, aggregates: Vec::new() };
+    wanted.add(&need, 25_000, STALE_MS);
+    wanted.add(&need, 10_000, STALE_MS);
     let id = "meter".parse().expect("a legal id");
-    let load = Load::new((id, wanted), START..LogTime::new(u64::MAX), 10_000, Outages::none());
+    let load = Load::new((id, wanted), START..LogTime::new(u64::MAX), Outages::none());
     let identity =
         Identity { generation: GenerationId::new(1), tags: Object::new(), progress: None };
     Member::new(&load, Some(&identity), START)
@@ -57,12 +60,24 @@ proptest! {
         for (step, value) in &sent {
             send(&mut member, time(*step), time(120), *value);
         }
-        for at in (0..30).map(|tick| START.plus_ms(tick * 10_000)) {
+        for at in (0..30).flat_map(|tick| [10_000, 25_000].map(|every_ms| START.plus_ms(tick * every_ms))) {
             let fresh = sent.iter().filter(|it| time(it.0) <= at && time(it.0) > at.minus_ms(STALE_MS));
             let expected = fresh.max_by_key(|it| it.0).map(|it| Value::Integer(it.1));
             prop_assert_eq!(member.value("p", (at, STALE_MS), Outages::none()).ok().cloned(), expected);
         }
     }
+}
+
+#[test]
+fn a_member_keeps_one_value_for_each_time_that_is_computed() {
+    let mut member = member();
+    for time in (1..=500).map(|step| START.plus_ms(step * 100)) {
+        send(&mut member, time, time, 1);
+    }
+    // For the seconds 10, 20, 25, 30, 40 and 50.
+    assert_eq!(member.points(), 6);
+    member.load.times.start = START.plus_ms(1_000);
+    assert!(member.is_complete(), "no earlier message matters");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 mod api;
 pub(crate) mod overdue;
 pub(super) mod reads;
-mod tasks;
+pub(crate) mod tasks;
 
 pub use api::{AssetStatus, InputStatus, OpenAlarms};
 

@@ -41,7 +41,7 @@ const HISTORY: PageLimit =
 
 /// Without assets, it only removes the identities of deleted ones, and ends.
 #[derive(Debug)]
-pub(super) struct ComputeAssets;
+pub(crate) struct ComputeAssets;
 
 fn has_assets(cluster: &Cluster) -> bool {
     !cluster.shared.groups.definitions().list(Kind::Asset, None, 1).is_empty()
