@@ -106,7 +106,10 @@ impl WorkingSet {
                 loaded.twin_bytes = records.twin.as_ref().map_or(0, record::size);
             }
         }
-        if facts.alarms {
+        let needs = needs_commands(records.device.as_ref(), change, at);
+        let is_awaited = needs != Needs::None
+            && records.device.as_ref().is_some_and(Device::has_awaited_command);
+        if facts.alarms || is_awaited {
             records.alarms.load(|| rules::alarms(storage, shard, id).map(Some))?;
         }
         if facts.registers {
@@ -122,7 +125,7 @@ impl WorkingSet {
             let missing = || Error::Corrupt { what: format!("the will of {id} is missing") };
             records.will = Some(Message(will.ok_or_else(missing)?));
         }
-        match needs_commands(records.device.as_ref(), change, at) {
+        match needs {
             Needs::None => {}
             Needs::One(wanted) => load_one(storage, shard, id, records, wanted)?,
             Needs::All => load_all(storage, shard, id, records)?,

@@ -48,6 +48,7 @@ pub fn apply_device(
 ) -> Applied {
     let at = stream.advance(at);
     let moves_mail = needs_commands(records.device.as_ref(), change, at) != Needs::None;
+    let is_awaited = moves_mail && records.device.as_ref().is_some_and(Device::has_awaited_command);
     let tags_before = records.twin.as_ref().map(|twin| Arc::clone(&twin.tags));
     let mut subject = Subject::new(device, records, stream, at);
     let before = subject.device().ok().map(|device| device.presence.session_due());
@@ -58,6 +59,9 @@ pub fn apply_device(
     if moves_mail && subject.applied.mailbox.is_none() {
         // A device that was deleted has no mailbox any more.
         subject.mail(|_| Ok(())).ok();
+    }
+    if is_awaited {
+        subject.report_lost_commands();
     }
     if is_activity(change.facts().activity, &subject.applied.effects) && subject.device().is_ok() {
         subject.device_mut().presence.active = Some(at);

@@ -26,6 +26,7 @@ pub(super) fn control(seed: u64) -> Control {
         more_holders: seed / 7,
         has_acted: true,
         restored: LogTime::new(seed / 11),
+        awaited: None,
     }
 }
 

@@ -13,9 +13,12 @@ use super::{Activity, Facts, Mail, Operation, Raise, UpdateTwin};
 use crate::alarm::{Alarm, Alarms, Budget, Response, Severity, Spending, Step};
 use crate::broker::{Account, BrokerWrite, Parcel, Wakeup};
 use crate::command::{Expiry, NewCommand};
+use crate::device::Device;
 use crate::document::{self, Object};
 use crate::event::Event;
 use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
+use crate::mailbox::Ending;
+use crate::message::Item;
 use crate::restore::Restore;
 use crate::shard::effect::Effect;
 use crate::subject::Subject;
@@ -100,6 +103,9 @@ pub struct Control {
     /// The time of the last restore. The holders from before it are forgotten.
     #[n(6)]
     pub restored: LogTime,
+    /// The name of the rule and its last command, until that has ended.
+    #[n(7)]
+    pub awaited: Option<(String, CommandId)>,
 }
 
 /// The content of a parcel between a source and a target.
@@ -214,7 +220,7 @@ impl Control {
     fn follow_restore(&mut self, at: LogTime) {
         if self.restored < at {
             self.holders.clear();
-            (self.more_holders, self.restored) = (0, at);
+            (self.more_holders, self.restored, self.awaited) = (0, at, None);
         }
     }
 
@@ -241,6 +247,23 @@ impl Control {
         } else {
             Err("the raise has not acted on this device")
         }
+    }
+}
+
+impl Device {
+    /// Whether a rule on another device awaits the end of a command. Then each change of the mailbox needs the alarms, too.
+    pub fn has_awaited_command(&self) -> bool {
+        self.controls.iter().flatten().any(|it| it.awaited.is_some())
+    }
+}
+
+/// Why the target may lack a command that has ended in this way. `None`: it has the command, or somebody has withdrawn it.
+fn loss(ending: Ending) -> Option<&'static str> {
+    match ending {
+        Ending::Expired => Some("its command has expired in the mailbox"),
+        Ending::DeliveryCountExceeded => Some("the device has not confirmed its command"),
+        Ending::Rejected => Some("the device has rejected its command"),
+        Ending::Completed | Ending::Purged | Ending::Cancelled | Ending::Superseded => None,
     }
 }
 
@@ -296,8 +319,13 @@ impl RemoteAction {
         let mut control = known.map(|place| controls.remove(place)).unwrap_or_default();
         control.origin = self.origin;
         let result = self.decide(&mut control, subject);
+        if result == Some(ActionResult::Done)
+            && let Some(command) = self.action().and_then(|it| it.command.as_ref())
+        {
+            control.awaited = Some((self.rule.clone(), command.id.clone()));
+        }
         controls.push(control);
-        controls.retain(|it| it.is_held() || it.spent_until > subject.at);
+        controls.retain(|it| it.is_held() || it.spent_until > subject.at || it.awaited.is_some());
         subject.device_mut().controls = (!controls.is_empty()).then_some(controls);
         if let Some((action, result)) = self.action().zip(result) {
             let is_on_clear = matches!(self.request, ActionRequest::Clear(_));
@@ -618,6 +646,35 @@ impl Raise {
 }
 
 impl Subject<'_> {
+    /// Raises the alarm of a failed action for each awaited command that this change has ended without success.
+    pub(crate) fn report_lost_commands(&mut self) {
+        let ended = |item: &Item| {
+            let Item::Event(Event::CommandEnded { command, ending, .. }) = item else {
+                return None;
+            };
+            Some((command.clone(), *ending))
+        };
+        let ended: Vec<_> = self.applied.appended.iter().filter_map(ended).collect();
+        if ended.is_empty() || self.device().is_err() {
+            return;
+        }
+        let restored = self.stream.restore().map(|it| it.at).unwrap_or_default();
+        let mut lost = Vec::new();
+        for control in self.device_mut().controls.iter_mut().flatten() {
+            for (command, ending) in &ended {
+                // A restore may have lost the record of its delivery (P12).
+                if let Some((rule, _)) = control.awaited.take_if(|it| it.1 == *command)
+                    && let Some(reason) = loss(*ending).filter(|_| control.restored >= restored)
+                {
+                    lost.push((rule, control.origin, reason));
+                }
+            }
+        }
+        for (rule, origin, reason) in lost {
+            Cause { rule: &rule, origin }.fail(reason, self);
+        }
+    }
+
     /// The rule does not watch the device any more. The condition may still hold, so `onClear` does not run.
     pub(super) fn forgo_on_clear(&mut self, alarm: &mut Alarm) {
         if let Some(pending) = alarm.pending_clear.take() {

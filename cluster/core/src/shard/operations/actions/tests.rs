@@ -10,7 +10,8 @@ use crate::device::Condition;
 use crate::ids::GenerationId;
 use crate::message::Item;
 use crate::operations::{
-    Create, Decide, Delete, DeviceChange, FollowRestore, HandleAlarm, RunCommandTimers, Verdict,
+    CancelCommand, Create, Decide, Delete, DeviceChange, FollowRestore, HandleAlarm,
+    RunCommandTimers, Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
@@ -199,6 +200,27 @@ fn a_target_that_is_offline_for_a_week_keeps_the_last_patch_and_no_old_command()
     assert_eq!(plant.log, ["stop", "start"].repeat(7));
     let twin = plant.records[&id("pump")].twin.as_ref().expect("a twin");
     assert_eq!(twin.desired.properties, object("{speed:60}"));
+}
+
+#[test]
+fn a_command_that_expires_in_the_mailbox_raises_an_alarm_unless_it_was_withdrawn() {
+    let mut plant = Plant::new(1, "tank pump");
+    let expire = |plant: &mut Plant| {
+        plant.at = plant.at.plus_ms(60_000);
+        plant.apply("pump", RunCommandTimers);
+        plant.failure("pump").is_some_and(|text| text.contains("expired in the mailbox"))
+    };
+    plant.raise("tank");
+    assert!(expire(&mut plant), "the stop is lost");
+    plant.clear("tank");
+    assert_eq!(plant.failure("pump"), None);
+    assert!(expire(&mut plant), "the start is lost");
+    plant.raise("tank");
+    plant.clear("tank");
+    let command = format!("c{}", plant.decisions).parse().expect("a legal id");
+    plant.apply("pump", CancelCommand { command });
+    assert!(!expire(&mut plant), "one is superseded, and one is cancelled");
+    assert!(!plant.records[&id("pump")].device.as_ref().expect("a device").has_awaited_command());
 }
 
 #[test]
