@@ -325,6 +325,14 @@ impl Instance {
         self.schedule(version, at, is_replay);
     }
 
+    /// Lets the actions of an active alarm wait, unless they do already.
+    pub(super) fn postpone(&mut self, due: LogTime, trigger: Option<Box<Trigger>>) {
+        if self.is_raised() && self.rare().wait.is_none() {
+            let rare = self.rare();
+            (rare.wait, rare.trigger) = (Some(Wait::until(due)), trigger);
+        }
+    }
+
     /// Its timer is due.
     pub(super) fn wake(
         &mut self,

@@ -506,6 +506,21 @@ impl Engine {
         })
     }
 
+    /// The actions of a decision could not be proposed. If its alarm is still active at `due`, [`Transition::Act`] follows then.
+    pub fn postpone(&mut self, decision: &Decision, due: LogTime) {
+        let Some(watched) = self.devices.get_mut(&decision.device) else { return };
+        let due_before = watched.first_due();
+        for instance in &mut watched.instances {
+            let active = &self.rules[instance.place()];
+            if active.key() == (decision.rule.as_str(), decision.origin) {
+                instance.postpone(due, decision.trigger.clone());
+                instance.schedule(&active.version, self.now, self.is_replay);
+            }
+        }
+        let due = watched.first_due();
+        self.set_timer(&decision.device, due_before, due);
+    }
+
     /// Advances the time and fires timers. All items up to this time must have been taken. See [`Transition::Backlog`].
     pub fn advance(&mut self, until: LogTime, cause: Offset) -> Vec<Decision> {
         if until < self.now {

@@ -244,6 +244,11 @@ impl Wait {
         Self { lag_ms, due: now.plus_ms(QUIET_MS), latest_due: now.plus_ms(PATIENCE_MS) }
     }
 
+    /// No sample moves its end.
+    pub(super) fn until(due: LogTime) -> Self {
+        Self { lag_ms: 0, due, latest_due: due }
+    }
+
     /// A new leader knows only that the alarm waits.
     pub(super) fn resumed(now: LogTime) -> Self {
         Self::new(u64::MAX, now)

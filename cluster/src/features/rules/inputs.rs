@@ -1,30 +1,46 @@
 //! Finds the targets of `toInput`: the present members of an input of the watched asset.
+//!
+//! A condition needs all shards. While one of them does not answer, the actions wait like those of a late alarm (P12).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::time::Duration;
 
 use drover_core::definitions::{Kind, TARGETS_MAX};
 use drover_core::ids::DeviceId;
-use drover_core::operations::{Decide, Verdict};
+use drover_core::operations::{Decide, Raise, Verdict};
 use drover_core::rules::{Decision, Timing, Transition};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::hub::cluster::Cluster;
 use crate::shard::leader::ShardLeader;
 use crate::storage::{self, state};
 
-/// A condition needs all shards. One run waits this long for them, which is enough for a failover.
-const WAIT: Duration = Duration::from_secs(5);
-/// The other rules of the shard wait, too. So for a while after a wait in vain, runs wait only briefly.
-const SHORT_WAIT: Duration = Duration::from_millis(250);
-const SHORT_WAITS_FOR: Duration = Duration::from_secs(30);
+/// One run waits this long for its searches. The other rules of the shard wait, too.
+const WAIT: Duration = Duration::from_millis(500);
+/// When an action without targets looks for the result of its search again.
+pub(super) const POSTPONE_MS: u64 = 1_000;
+/// An older search begins again, because the members may have changed.
+const SEARCH_AGE_MAX: Duration = Duration::from_secs(30);
+const SEARCHES_MAX: usize = 32;
 const RETRY: Duration = Duration::from_millis(100);
+
+/// The targets, or why there are none. A reason names neither a member nor a condition, because callers with a scope read it.
+type Found = Result<BTreeSet<DeviceId>, String>;
+
+#[derive(Debug)]
+struct Search {
+    began: Instant,
+    task: AbortOnDropHandle<Found>,
+}
 
 #[derive(Debug)]
 pub(super) struct Inputs {
     cluster: Cluster,
-    failed_at: Mutex<Option<Instant>>,
+    /// Those that have outlasted their run, by asset and rule.
+    searches: Mutex<BTreeMap<(DeviceId, String), Search>>,
 }
 
 /// The input whose members a decision needs. `onClear` needs none, because it goes to those that got the raise.
@@ -40,69 +56,103 @@ fn input_of(decision: &Decision) -> Option<&str> {
 
 impl Inputs {
     pub(super) fn new(cluster: Cluster) -> Self {
-        Self { cluster, failed_at: Mutex::new(None) }
+        Self { cluster, searches: Mutex::default() }
     }
 
-    /// Gives the changes of one run their targets, or the reason why they have none.
-    pub(super) async fn add_targets(
+    /// Gives the changes of one run their targets, or the reason why they have none. Returns the decisions whose actions must wait.
+    pub(super) async fn add_targets<'d>(
         &self,
         leader: &ShardLeader,
-        decided: &mut [(&Decision, (DeviceId, Decide))],
-    ) -> Result<(), storage::Error> {
-        let has_failed = self.failed_at.lock().is_some_and(|at| at.elapsed() < SHORT_WAITS_FOR);
-        let deadline = Instant::now() + if has_failed { SHORT_WAIT } else { WAIT };
-        for (decision, (device, decide)) in decided {
-            let Some(input) = input_of(decision) else { continue };
-            let (Verdict::Raise(raise) | Verdict::Act(raise)) = &mut decide.verdict else {
-                continue;
-            };
-            // A device can have the name of an asset.
-            let identity = state::device(leader.storage(), leader.shard, device)?;
-            let found = if identity.is_some_and(|it| it.asset.is_some()) {
-                self.members(device, input, deadline).await
-            } else {
-                Err("toInput needs an asset, and the rule watches a device".to_owned())
-            };
-            match found {
-                Ok(devices) => {
-                    if let Some(targets) = raise.plan.as_mut().and_then(|it| it.targets.as_mut()) {
-                        targets.devices = devices;
+        decided: &mut Vec<(&'d Decision, (DeviceId, Decide))>,
+    ) -> Result<Vec<&'d Decision>, storage::Error> {
+        self.searches.lock().retain(|_, it| it.began.elapsed() < SEARCH_AGE_MAX);
+        let is_stalled = self.searches.lock().values().any(|it| !it.task.is_finished());
+        let deadline = Instant::now() + if is_stalled { Duration::ZERO } else { WAIT };
+        let mut postponed = Vec::new();
+        for (decision, (device, mut decide)) in mem::take(decided) {
+            if let Some(input) = input_of(decision)
+                && let Verdict::Raise(raise) | Verdict::Act(raise) = &mut decide.verdict
+                && !raise.is_halted
+            {
+                // A device can have the name of an asset.
+                let identity = state::device(leader.storage(), leader.shard, &device)?;
+                let found = if identity.is_some_and(|it| it.asset.is_some()) {
+                    self.members(decision, input, deadline).await
+                } else {
+                    Some(Err("toInput needs an asset, and the rule watches a device".to_owned()))
+                };
+                match found {
+                    Some(Ok(devices)) => {
+                        if let Some(to) = raise.plan.as_mut().and_then(|it| it.targets.as_mut()) {
+                            to.devices = devices;
+                        }
+                    }
+                    Some(Err(reason)) => raise.refusal = Some(reason),
+                    None => {
+                        postponed.push(decision);
+                        if matches!(decision.what, Transition::Act(_)) {
+                            continue;
+                        }
+                        let alarm =
+                            Raise { command: None, desired: None, plan: None, ..(**raise).clone() };
+                        decide.verdict = Verdict::RaiseLate(Box::new(alarm), decision.at, true);
                     }
                 }
-                Err(reason) => raise.refusal = Some(reason),
             }
+            decided.push((decision, (device, decide)));
         }
-        Ok(())
+        Ok(postponed)
     }
 
-    /// A reason names neither a member nor a condition, because callers with a scope read it.
-    async fn members(
-        &self,
-        asset: &DeviceId,
-        input: &str,
-        deadline: Instant,
-    ) -> Result<BTreeSet<DeviceId>, String> {
+    /// `None`: they are not known yet.
+    async fn members(&self, decision: &Decision, input: &str, deadline: Instant) -> Option<Found> {
+        let asset = &decision.device;
         let definition = self.cluster.definition(Kind::Asset, asset.as_str()).ok();
-        if !definition.is_some_and(|it| it.asset().is_some_and(|it| it.inputs.contains_key(input)))
-        {
-            return Err(format!("the asset has no input {input}"));
-        }
-        let find = async {
-            loop {
-                match self.cluster.asset_members(asset.as_str(), input).await {
-                    Err(error) if error.is_retryable() => sleep(RETRY).await,
-                    found => return found,
-                }
-            }
+        let Some(given) = definition.as_ref().and_then(|it| it.asset()?.inputs.get(input)) else {
+            return Some(Err(format!("the asset has no input {input}")));
         };
-        match timeout_at(deadline, Box::pin(find)).await {
-            Ok(Ok(ids)) if ids.is_empty() => Err(format!("the input {input} has no members")),
-            Ok(Ok(ids)) if ids.len() <= TARGETS_MAX => Ok(ids.into_iter().collect()),
-            Ok(_) => Err(format!("the input {input} must have at most {TARGETS_MAX} members")),
-            Err(_) => {
-                *self.failed_at.lock() = Some(Instant::now());
-                Err(format!("the members of {input} are unknown: a shard has not answered in time"))
-            }
+        if given.selector().is_none() {
+            return Some(counted(input, given.ids().cloned().collect()));
         }
+        let key = (asset.clone(), decision.rule.clone());
+        let former = self.searches.lock().remove(&key);
+        let former = former.filter(|_| matches!(decision.what, Transition::Act(_)));
+        if former.is_none() && self.searches.lock().len() >= SEARCHES_MAX {
+            return None;
+        }
+        let mut search = former.unwrap_or_else(|| {
+            let task = tokio::spawn(find(self.cluster.clone(), asset.clone(), input.to_owned()));
+            Search { began: Instant::now(), task: AbortOnDropHandle::new(task) }
+        });
+        if let Ok(found) = timeout_at(deadline, &mut search.task).await {
+            return found.ok();
+        }
+        self.searches.lock().insert(key, search);
+        None
     }
+}
+
+async fn find(cluster: Cluster, asset: DeviceId, input: String) -> Found {
+    loop {
+        match Box::pin(cluster.asset_members(asset.as_str(), &input)).await {
+            Ok(ids) => return counted(&input, ids.into_iter().collect()),
+            Err(error) if error.is_retryable() => {}
+            Err(_) => return Err(too_many(&input)),
+        }
+        sleep(RETRY).await;
+    }
+}
+
+fn counted(input: &str, ids: BTreeSet<DeviceId>) -> Found {
+    if ids.is_empty() {
+        Err(format!("the input {input} has no members"))
+    } else if ids.len() > TARGETS_MAX {
+        Err(too_many(input))
+    } else {
+        Ok(ids)
+    }
+}
+
+fn too_many(input: &str) -> String {
+    format!("the input {input} must have at most {TARGETS_MAX} members")
 }

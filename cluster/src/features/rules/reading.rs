@@ -566,6 +566,11 @@ impl<'s> Reading<'s> {
         Ok(row.as_ref().and_then(|records| group.of(records.row())))
     }
 
+    /// See [`Engine::postpone`].
+    pub(super) fn postpone(&mut self, decision: &Decision, due: LogTime) {
+        self.engine.postpone(decision, due);
+    }
+
     /// Whether any of the last items concerned a rule.
     pub(super) fn is_concerned(&self) -> bool {
         self.in_vain < ITEMS_AT_ONCE

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::actions;
-use super::inputs::Inputs;
+use super::inputs::{Inputs, POSTPONE_MS};
 use super::reading::{Due, Passed, Reading};
 use super::schedule::{COMMIT_WAIT_MS, NOTE_EVERY, Schedule, next_check, next_commit};
 use super::state::Rules;
@@ -262,7 +262,9 @@ impl Runner {
                 changes.push((decision, actions::checked(&self.leader, change, &mut room_bytes)?));
             }
         }
-        self.inputs.add_targets(&self.leader, &mut changes).await?;
+        for decision in self.inputs.add_targets(&self.leader, &mut changes).await? {
+            reading.postpone(decision, self.leader.shared.clock.now().plus_ms(POSTPONE_MS));
+        }
         let decisions: Vec<_> = changes.into_iter().map(|(_, change)| change).collect();
         metrics::rules_decided(decisions.len());
         let saved = reading.checked.take();

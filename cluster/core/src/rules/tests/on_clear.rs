@@ -1,6 +1,8 @@
 //! Tests of the action at the end of an alarm. Times are seconds.
 
 use super::shard::{Shard, array, sample};
+use crate::ids::{Etag, Offset};
+use crate::rules::{Decision, Transition};
 
 const RULE: &str = r#"{"when":"t > 8","atMost":"2/h","onClear":{"desired":{"cooling":false}}}"#;
 
@@ -38,4 +40,26 @@ fn a_late_clear_acts_when_the_backlog_has_ended_and_survives_a_failover() {
     assert_eq!(shard.actions(), 1);
     shard.pass(3_700);
     assert_eq!(shard.actions(), 2);
+}
+
+#[test]
+fn a_postponed_action_is_decided_again_unless_its_alarm_has_ended() {
+    for (t, is_due) in [(9, true), (4, false)] {
+        let mut shard = Shard::new(RULE, "{}");
+        shard.send(1, &sample(1, 9));
+        let (at, cause) = (shard.engine.now(), Offset::new(2));
+        let decision = Decision {
+            device: "truck".parse().expect("a legal id"),
+            rule: "warm".to_owned(),
+            origin: Etag::new(1),
+            at,
+            cause,
+            what: Transition::Deescalate,
+            trigger: None,
+        };
+        shard.engine.postpone(&decision, at.plus_ms(2_000));
+        shard.send(2, &sample(2, t));
+        let decided = shard.engine.advance(at.plus_ms(2_000), cause);
+        assert_eq!(decided.iter().any(|it| matches!(it.what, Transition::Act(_))), is_due);
+    }
 }
