@@ -186,6 +186,10 @@ fn rule_action(record: &ActionRecord) -> Object {
             ("readingTime", text(iso_time(trigger.time))),
             ("readingOffset", number(trigger.offset.get())),
         ]));
+    } else if record.source.is_some() || record.result == ActionResult::Sent {
+        let turn = if record.is_on_clear { "ended" } else { "begun" };
+        let why = "by silence, or by a sample from before a restart of the rules";
+        body.extend(members([("because", text(format!("the rule's condition has {turn} {why}")))]));
     }
     body
 }

@@ -24,6 +24,7 @@
     >{/if}{#if typeof readingOffset === 'number'}{' with '}<a
       href="/messages/{causeShard ?? action.message.shard}:{readingOffset}">{short(values, 160) || 'a message'}</a
     >{' at '}{time(Date.parse(String(readingTime)), 'exact')}{/if}.
+  {#if action.document.because}It has no reading: silence caused it, or the rules have restarted since the sample.{/if}
 </span>
 
 <style>
