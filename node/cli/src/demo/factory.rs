@@ -1,5 +1,6 @@
 //! A small factory: which devices it has, what they measure, and what they do when they are told to.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use drover_base::clock;
@@ -15,7 +16,7 @@ use super::signals::{
 use super::station::{Oil, Role, USUAL_SETPOINT};
 use super::trips::{self, EAST, HARBOUR, NORTH, Place, SOUTH};
 
-const STATION: &str = "Pumping station";
+pub(super) const STATION: &str = "Pumping station";
 const INTERVAL_S: u64 = 5;
 /// A cold room warms up by this part of the distance to the outside in a second, and cools down as fast.
 const WARMING: f64 = 0.004;
@@ -79,6 +80,16 @@ impl Part {
         matches!(self.habit, Habit::Pumps | Habit::Station(Role::Pump))
     }
 
+    /// The limits and the unit of its setpoint. Its type declares them, so the hub refuses other values.
+    fn limits(&self) -> (RangeInclusive<f64>, &'static str) {
+        match self.habit {
+            Habit::Station(_) => (10.0..=600.0, "m³/h"),
+            Habit::Pumps => (10.0..=60.0, "m³/h"),
+            Habit::Cooled | Habit::Trips | Habit::Travels => (0.0..=10.0, "°C"),
+            Habit::Plain | Habit::Recorded | Habit::Drifts => (0.0..=0.0, ""),
+        }
+    }
+
     /// The properties that boards set, as far as it has them.
     fn controls(&self, is_running: bool, setpoint: Option<f64>) -> Value {
         let running = self.has_motor().then(|| ("running", json!(is_running)));
@@ -91,6 +102,15 @@ impl Part {
         let mut document = json!({ "readings": readings.collect::<Value>() });
         if let Some(main) = self.main {
             document["main"] = json!(main);
+        }
+        if self.has_motor() {
+            document["desired"]["running"] = json!({ "type": "boolean" });
+        }
+        if self.setpoint.is_some() {
+            let (limits, unit) = self.limits();
+            document["desired"]["setpoint"] = json!({
+                "type": "number", "minimum": limits.start(), "maximum": limits.end(), "unit": unit,
+            });
         }
         if let Habit::Station(role) = self.habit {
             role.describe(&mut document);
@@ -141,6 +161,7 @@ const fn cold_room(id: &'static str, name: &'static str) -> Part {
 const fn truck(id: &'static str, name: &'static str, trip: &'static [Place]) -> Part {
     Part {
         habit: Habit::Travels,
+        main: Some("temperature"),
         setpoint: Some(3.5),
         trip: Some(trip),
         ..part(id, name, "Dock", "truck unit", TRUCK)
@@ -305,7 +326,12 @@ impl Machine {
             signal.total(at_ms).unwrap_or_else(|| signal.past(at_ms, self.phase) + warming)
         };
         let readings = self.part.signals.iter().map(|it| (it.name, rounded(value(it))));
-        readings.chain(self.position(at_ms)).collect()
+        let mut values: Value = readings.chain(self.position(at_ms)).collect();
+        // An import runs no formulas.
+        if let Some(ma) = values["ma"].as_f64() {
+            values["pressure"] = rounded((ma - 4.0) / 16.0 * 10.0);
+        }
+        values
     }
 
     /// Keeps measuring for this long without a connection.
@@ -351,7 +377,7 @@ impl Machine {
             self.is_running = desired["running"].as_bool().unwrap_or(self.is_running);
         }
         let pumps_oil = self.part.habit == Habit::Station(Role::Pump);
-        let limits = if pumps_oil { 10.0..=600.0 } else { 0.0..=60.0 };
+        let (limits, _) = self.part.limits();
         let wanted = desired["setpoint"].as_f64().filter(|wanted| limits.contains(wanted));
         self.setpoint = self.setpoint.map(|present| wanted.unwrap_or(present));
         if pumps_oil {

@@ -10,25 +10,42 @@ use drover_proto::admin::{
 };
 use tonic::Code;
 
-use super::factory::{DEVICES, Machine, Part};
+use super::factory::{DEVICES, Machine, Part, STATION};
 use crate::Failure;
 use crate::client::{Client, HubArguments};
 
 const EVERY_MS: u64 = 15 * 60_000;
 const SAMPLES: u64 = 14 * 24 * 3_600_000 / EVERY_MS;
+/// The station's assets begin with six hours of values. For these, a member needs a sample in each minute.
+const RECENT_EVERY_MS: u64 = 30_000;
+const RECENT_SAMPLES: u64 = 6 * 3_600_000 / RECENT_EVERY_MS;
 
 /// Creates the device types and imports the history, at the hub whose folder this is.
 pub async fn import_history(folder: &Path) -> Result<(), Failure> {
+    import(folder, DEVICES.iter().enumerate().collect(), EVERY_MS, SAMPLES).await
+}
+
+/// The same for the last hours of the pumping station. It must precede the assets, which compute their past only once.
+pub async fn import_station(folder: &Path) -> Result<(), Failure> {
+    let parts = DEVICES.iter().enumerate().filter(|(_, part)| part.area == STATION).collect();
+    import(folder, parts, RECENT_EVERY_MS, RECENT_SAMPLES).await
+}
+
+async fn import(
+    folder: &Path,
+    parts: Vec<(usize, &'static Part)>,
+    every_ms: u64,
+    count: u64,
+) -> Result<(), Failure> {
     let client = HubArguments::of_profile(folder).client()?;
     // All types come first, because the console needs their units at once.
     let mut ends_ms = Vec::new();
-    for part in DEVICES {
+    for (_, part) in &parts {
         ends_ms.push(define_type(&client, part).await?);
     }
-    for (number, (part, end_ms)) in DEVICES.iter().zip(ends_ms).enumerate() {
+    for ((number, part), end_ms) in parts.into_iter().zip(ends_ms) {
         let machine = Machine::new(part, number);
-        let times =
-            (0..SAMPLES).rev().map(|age| (end_ms / EVERY_MS).saturating_sub(age) * EVERY_MS);
+        let times = (0..count).rev().map(|age| (end_ms / every_ms).saturating_sub(age) * every_ms);
         let sample = |time_ms| Sample { time_ms, values: machine.remember(time_ms).to_string() };
         let (device_id, samples) = (part.id.to_owned(), times.map(sample).collect());
         let devices = vec![DeviceSamples { device_id, module_id: String::new(), samples }];

@@ -74,10 +74,6 @@ impl Role {
     pub(super) fn describe(self, document: &mut Value) {
         match self {
             Self::Pump => {
-                document["desired"] = json!({
-                    "running": { "type": "boolean" },
-                    "setpoint": { "type": "number", "minimum": 10, "maximum": 600, "unit": "m³/h" },
-                });
                 document["commands"] =
                     json!({ "self-test": { "label": "Self-test", "method": true } });
             }
@@ -153,7 +149,7 @@ fn tree() -> Vec<(&'static str, &'static str, Value)> {
     for ([name, label], [reading, formula, unit], inputs) in assets {
         let readings = json!({ reading: computed(formula, unit) });
         let kind = json!({ "every": "10s", "staleAfter": "1m", "readings": readings });
-        let asset = json!({ "type": name, "label": label, "inputs": inputs });
+        let asset = json!({ "type": name, "label": label, "inputs": inputs, "since": "6h" });
         definitions.extend([("device-type", name, kind), ("asset", name, asset)]);
     }
     definitions

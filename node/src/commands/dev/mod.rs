@@ -203,8 +203,12 @@ async fn greet(
         let device = hub.device(&layout, DEVICE).await?;
         // The first device stays free: the lines that a user pastes connect as it.
         let devices = if arguments.demo {
+            let devices = hub.factory().await?;
+            if let Err(failure) = Box::pin(demo::import_station(&layout.folder)).await {
+                tracing::warn!("the assets of the demo have no past: {failure}");
+            }
             hub.definitions(&layout).await?;
-            hub.factory().await?
+            devices
         } else {
             Vec::new()
         };
