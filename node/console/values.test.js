@@ -183,3 +183,25 @@ test('the form of a type keeps what it does not show', async () => {
   draft.readings[1].name = 'flow';
   assert.equal(mistakeOf(draft), 'Two readings have the name flow.');
 });
+
+test('the form of tags sends only what has changed, and keeps the types of values', async () => {
+  const { tagPatch, tagRows } = await load('tags');
+  const before = tagRows({ site: 'North', hall: 3, code: '3', place: { row: 1 } });
+  assert.deepEqual(
+    before.map(({ text }) => text),
+    ['North', '3', '"3"', '1'],
+  );
+  assert.equal(tagPatch(before, [...before, { name: '', text: '' }]), '{}');
+  const after = [{ name: 'site', text: 'South' }, before[2], { name: 'line', text: '2' }];
+  assert.deepEqual(JSON.parse(tagPatch(before, after)), { site: 'South', line: 2, hall: null, place: null });
+  assert.equal(tagPatch([before[1]], [{ name: 'hall.west', text: '4' }]), '{"hall":{"west":4}}');
+  assert.equal(tagPatch([before[3]], [{ name: 'place', text: 'Dock' }]), '{"place":"Dock"}');
+  assert.throws(() => tagPatch(before, [...before, { name: 'place', text: 'Dock' }]), /used twice/);
+});
+
+test('a setting of a component is sent with its marker', async () => {
+  const { setting } = await load('../boards/control');
+  const schemas = { top: { properties: { __t: { enum: ['c'] }, mode: {} } }, fan: { properties: { speed: {} } } };
+  assert.equal(setting('top.mode', 'eco', schemas), '{"top":{"mode":"eco","__t":"c"}}');
+  assert.equal(setting('fan.speed', 5, schemas), '{"fan":{"speed":5}}');
+});

@@ -263,6 +263,7 @@ const scenarios = {
     for (const [button, name, text] of [['JSON', 'Desired properties', '{"mode": "eco"}'], ['Edit tags', 'Tags', '{"area": "Dock"}']]) {
       const editor = one.getByRole('textbox', { name });
       await one.button(button).click();
+      if (name === 'Tags') await one.button('Edit as JSON').click();
       await editor.fill('[]');
       await one.getByRole('status').filter({ hasText: 'Enter a JSON object' }).waitFor();
       await editor.fill(text);

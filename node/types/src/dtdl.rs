@@ -258,6 +258,8 @@ impl Parts {
             return;
         };
         let parent = self.desired.entry(component).or_insert_with(|| json!({ "type": "object" }));
+        // Devices recognise a component by this marker. The console sends it if the type has it.
+        parent["properties"]["__t"] = json!({ "type": "string", "enum": ["c"] });
         parent["properties"][name] = schema;
     }
 
@@ -387,7 +389,8 @@ mod tests {
         let expected = json!({"modelIds": ["dtmi:acme:Oven;1"],
             "readings": {"tilt.x": {}, "top.t": {"label": "Temperature", "unit": "°C"}},
             "desired": {"top": {"type": "object",
-                "properties": {"mode": {"type": "string", "enum": ["eco"]}}}},
+                "properties": {"__t": {"type": "string", "enum": ["c"]},
+                    "mode": {"type": "string", "enum": ["eco"]}}}},
             "commands": {"top*boost": {"method": true, "input": {"type": "integer"}}}});
         assert_eq!(from_str::<Json>(&oven.document).expect("JSON"), expected);
         assert_eq!((oven.name.as_str(), oven.left_out.len()), ("oven", 2));

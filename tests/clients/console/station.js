@@ -293,10 +293,10 @@ const STEPS = {
     await named(page, 'textbox', 'Alarm condition').fill('level > 90');
     await named(page, 'textbox', 'Clear condition').fill('level < 70');
     await pick(page, 'Control a device', 'pump');
-    for (const [when, value] of [['holds', 'false'], ['ends', 'true']]) {
+    for (const [when, value] of [['holds', false], ['ends', true]]) {
       const action = named(page, 'group', `When the condition ${when}`);
       await named(action, 'button', 'Set running').click();
-      await field(action, 'running').selectOption(value);
+      await named(action, 'switch', 'running').setChecked(value);
     }
     await page.answer('this would have raised 1 alarm');
     await page.getByText('It would have acted 1 time, and 1 time at the end, on pump').waitFor();
@@ -321,17 +321,29 @@ const STEPS = {
   },
 
   async 'see the consumption'({ page }) {
+    await page.at('/assets');
+    await page.button('Consumption').click();
+    await page.locator('.key li').filter({ hasText: /Station\s+720/ }).waitFor();
+
+    for (const [id, site] of [['meter-1', 'North'], ['meter-2', 'South']]) {
+      await page.at(`/devices/${id}?span=10m`);
+      await page.button('Edit tags').click();
+      await page.button('Add a tag').click();
+      await fill(page, { 'Name of tag 2': 'site', 'Value of tag site': site });
+      await page.button('Save tags').click();
+      await page.getByText(`site: ${site}`).waitFor();
+    }
     await page.at('/boards');
     await field(page, 'New board name').fill('Station');
     await page.button('Create board').click();
     await addTile(page, 'consumption', 'meter', async (form) => {
       await field(form, 'Counter').fill('kwh');
       await form.getByLabel('One bar for each').selectOption('day');
-      await form.getByLabel('Split by').selectOption('deviceId');
+      await form.getByLabel('Split by').selectOption({ label: 'a tag' });
     });
     const bars = named(page, 'img', 'Energy by day: 720 kWh in all');
     await bars.waitFor();
-    for (const total of [/meter-1\s+480/, /meter-2\s+240/]) await page.locator('.key li').filter({ hasText: total }).waitFor();
+    for (const total of [/North\s+480/, /South\s+240/]) await page.locator('.key li').filter({ hasText: total }).waitFor();
     assert.ok((await bars.locator('.stack:has(div)').count()) >= 2, '48 hours have at least two bars');
   },
 

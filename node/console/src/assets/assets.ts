@@ -17,6 +17,7 @@ export interface AssetDocument {
 export interface Computed {
   formula?: string;
   unit?: string;
+  counter?: boolean;
 }
 export interface TypeDocument {
   every?: string;
@@ -42,12 +43,12 @@ export const slug = (text: string): string =>
     .replace(/[^a-z0-9]+/g, '-')
     .replace(/^-|-$/g, '');
 
-export async function listAssets(signal: AbortSignal) {
+export async function listAssets(signal: AbortSignal, withMembers = false) {
   const all = new Map<string, Asset>();
   let pageToken = '',
     isIncomplete = false;
   do {
-    const page = await hub.assets.listAssets({ pageSize: 200, pageToken }, { signal });
+    const page = await hub.assets.listAssets({ pageSize: 200, pageToken, withMembers }, { signal });
     for (const asset of page.assets) all.set(asset.name, asset);
     isIncomplete ||= page.alarmsIncomplete;
     pageToken = page.nextPageToken;

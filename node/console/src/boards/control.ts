@@ -1,4 +1,5 @@
 // A desired property against the reported one that answers it.
+import { marked, schemaAt, type Schema } from '../lib/schema';
 import { get, isObject, parse, same, type Document, type Json } from '../lib/twin';
 
 interface Section {
@@ -49,6 +50,9 @@ export function standing(twin: { desired?: Section; reported?: Section }, paths:
   };
 }
 
-/** A merge patch that sets one property. */
-export const setting = (path: string, value: Json): string =>
-  JSON.stringify(path.split('.').reduceRight<Json>((inner, key) => ({ [key]: inner }), value));
+/** A merge patch that sets one property. `schemas`: the settings of the device's type. */
+export function setting(path: string, value: Json, schemas?: Record<string, Schema>): string {
+  const [name = '', ...below] = path.split('.');
+  const whole = below.reduceRight<Json>((inner, key) => ({ [key]: inner }), value);
+  return JSON.stringify({ [name]: marked(schemaAt(schemas, name), whole) });
+}

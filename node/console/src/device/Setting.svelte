@@ -5,7 +5,7 @@
   import type { Subject } from '../lib/device.svelte';
   import { hub, reason } from '../lib/hub.svelte';
   import { title } from '../lib/readings';
-  import { blank, kindOf, type Schema } from '../lib/schema';
+  import { blank, kindOf, marked, MARKER, type Schema } from '../lib/schema';
   import { display, short } from '../lib/text';
   import { difference, get, isObject, parse, type Json } from '../lib/twin';
   import SchemaField from '../parts/SchemaField.svelte';
@@ -28,7 +28,9 @@
   function worst(path: string): Standing {
     const whole = standing(twin, [path, path]);
     if (!isObject(whole.desired) || get(parse(twin.reported?.properties), [...path.split('.'), 'ac'])) return whole;
-    const members = Object.keys(whole.desired).map((key) => worst(`${path}.${key}`));
+    const members = Object.keys(whole.desired)
+      .filter((key) => key !== MARKER)
+      .map((key) => worst(`${path}.${key}`));
     const { state, why } = ORDER.flatMap((state) => members.filter((each) => each.state === state))[0] ?? whole;
     return { ...whole, state, why };
   }
@@ -48,7 +50,7 @@
     const [sent, old] = [draft, now.desired];
     // Of a group, this also removes the members whose fields were emptied.
     const changed = isObject(old) && isObject(value) ? difference(old, value) : {};
-    const desired = JSON.stringify({ [name]: Object.keys(changed).length ? changed : value });
+    const desired = JSON.stringify({ [name]: marked(schema, Object.keys(changed).length ? changed : value) });
     [failure, isBusy] = ['', true];
     try {
       await hub.twins.patchTwin({ deviceId: subject.id, desired });

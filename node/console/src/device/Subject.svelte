@@ -42,6 +42,7 @@
   const assets = loaded((signal) => (module ? undefined : hub.assets.listAssets({ name: id }, { signal })));
   /** Nobody connects as an asset, so it has no keys, commands or modules. */
   const asset = $derived(assets.value?.assets[0]);
+  const isKindKnown = $derived(Boolean(module || assets.value || assets.error));
   const hasPart = (path = '') => !asset || ['', 'messages', 'log', 'compare'].includes(path);
   const part = $derived(hasPart(route.parts[2]) ? (route.parts[2] ?? '') : '');
   const tags = $derived(parse(subject.twin?.tags));
@@ -105,7 +106,7 @@
       return range.at
         ? `There was no device ${short(id, 60)} at ${time(range.at)}.`
         : `There is no device ${short(id, 60)}.`;
-    if (!identity) return subject.error ? `${short(id, 60)} could not be loaded.` : '';
+    if (!identity || !isKindKnown) return subject.error ? `${short(id, 60)} could not be loaded.` : '';
     const [worst, another] = subject.alarms;
     const alarm = worst
       ? `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}${another ? `, and ${counted(subject.alarms.length - 1, 'other alarm')}` : ''}.`
@@ -163,7 +164,7 @@
 
 <Head {answer}>
   {#snippet detail()}
-    {#if subject.identity}
+    {#if subject.identity && isKindKnown}
       <span class="mono">{short(module ? `${id}/${module}` : id, 130)}</span>&nbsp;
       {#if asset}is an asset <a class="btn bare" href={assetAddress(id)}>Show in the tree</a>
       {:else if !range.isLive}{subject.earlier?.connected === undefined
@@ -187,7 +188,7 @@
     {/if}
   {/snippet}
   {#snippet actions()}
-    {#if subject.identity && !asset}
+    {#if subject.identity && isKindKnown && !asset}
       {#if !module}<Act needs="registry-write" press={toggle}
           >{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act
         >{/if}
@@ -198,7 +199,7 @@
 </Head>
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if isImported}<Now {subject} reading={main} {numbers} />
-{:else if !isMissing(subject.error)}
+{:else if isKindKnown && !isMissing(subject.error)}
   <Problem error={subject.error} />
   {#if open === 'send'}<Send {subject} close={() => (open = '')} />{:else if open === 'call'}<Call
       {subject}

@@ -26,6 +26,7 @@
   import Act from '../parts/Act.svelte';
   import Whole from './Document.svelte';
   import Restore from './Restore.svelte';
+  import Tags from './Tags.svelte';
 
   let { subject }: { subject: Subject } = $props();
   const LINES_MAX = 200,
@@ -45,7 +46,7 @@
   let sent = $state('');
   let isAdding = $state(false);
   let isRestoring = $state(false);
-  let editing = $state<'' | 'desired' | 'tags'>('');
+  let editing = $state<'' | 'desired' | 'tags' | 'tag fields'>('');
   let table = $state<HTMLElement>();
 
   const theirs = $derived(
@@ -158,10 +159,12 @@
           ><span class="cut">{short(tag, 40)}: {short(display(value), 60)}</span></span
         >{/each}
     </span>
-    <Act needs="service-connect" bare press={() => (editing = 'tags')}>Edit tags</Act>
+    <Act needs="service-connect" bare press={() => (editing = 'tag fields')}>Edit tags</Act>
     <button type="button" class="btn bare" onclick={() => (editing = 'desired')}>JSON</button>
   </div>
-  {#if editing && twin}
+  {#if editing === 'tag fields'}
+    <Tags {subject} asJson={() => (editing = 'tags')} close={() => (editing = '')} />
+  {:else if editing && twin}
     {#key editing}<Whole {subject} section={editing} {twin} close={() => (editing = '')} />{/key}
   {:else}
     <div class="twin" bind:this={table}>

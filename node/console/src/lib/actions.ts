@@ -1,6 +1,7 @@
 // What a rule sends, and to whom: as fields for a form, and in words.
 import { matching, quoted } from './query';
 import { members, type Draft } from './rules.svelte';
+import { isComponent, kindOf, MARKER, membersOf, type Command, type Schema } from './schema';
 import { short } from './text';
 
 /** An action has a command, settings, or both. */
@@ -13,22 +14,10 @@ export interface Field {
   json: string;
 }
 
-/** What a form needs of a schema in a device type. */
-export interface Schema {
-  type?: string;
-  label?: string;
-  unit?: string;
-  minimum?: number;
-  maximum?: number;
-  maxLength?: number;
-  enum?: (string | number | boolean)[];
-  properties?: Record<string, Schema>;
-}
-
 export interface Model {
   modelIds?: string[];
   desired?: Record<string, Schema>;
-  commands?: Record<string, { label?: string; method?: boolean; input?: Schema }>;
+  commands?: Record<string, Command>;
 }
 
 /** A value that the type of a target declares. */
@@ -36,6 +25,8 @@ export interface Offer {
   part: Part;
   path: string[];
   schema: Schema;
+  /** It is a setting of a Plug and Play component. */
+  inComponent?: boolean;
 }
 
 export function parsed(json: string): unknown {
@@ -52,10 +43,12 @@ export const keyOf = ({ part, path }: Offer | Field): string => JSON.stringify([
 export function offersOf({ desired = {}, commands = {} }: Model): Offer[] {
   const leaves = (part: Part, path: string[], schema: Schema): Offer[] =>
     schema.properties
-      ? Object.entries(schema.properties).flatMap(([name, inner]) => leaves(part, [...path, name], inner))
+      ? membersOf(schema).flatMap(([name, inner]) => leaves(part, [...path, name], inner))
       : [{ part, path, schema }];
   return [
-    ...Object.entries(desired).flatMap(([name, schema]) => leaves('desired', [name], schema)),
+    ...Object.entries(desired).flatMap(([name, schema]) =>
+      leaves('desired', [name], schema).map((offer) => ({ ...offer, inComponent: isComponent(schema) })),
+    ),
     ...Object.entries(commands).flatMap(([name, { label, method, input }]) =>
       method ? [] : leaves('command', [name], { label, ...input }),
     ),
@@ -71,11 +64,12 @@ export function fieldsOf(part: Part, text: string): Field[] | undefined {
   };
   const json = text.trim();
   if (!json) return [];
-  return inside(json).length ? leaves([], json) : undefined;
+  const isMarker = ({ path, json }: Field) => part === 'desired' && path[1] === MARKER && json === '"c"';
+  return inside(json).length ? leaves([], json).filter((field) => !isMarker(field)) : undefined;
 }
 
-/** The JSON of the complete fields of one part. Empty without any. */
-export function jsonOf(part: Part, fields: Field[]): string {
+/** The JSON of the complete fields of one part. Empty without any. The settings in `components` get their marker. */
+export function jsonOf(part: Part, fields: Field[], components: string[]): string {
   const write = (below: Field[], depth: number): string => {
     const names = [...new Set(below.map(({ path }) => path[depth]))];
     const written = names.map((name) => {
@@ -86,11 +80,13 @@ export function jsonOf(part: Part, fields: Field[]): string {
     return `{${written.join(',')}}`;
   };
   const complete = fields.filter((field) => field.part === part && field.json && field.path.every(Boolean));
-  return complete.length ? write(complete, 0) : '';
+  const markers = components
+    .filter((name) => part === 'desired' && complete.some(({ path }) => path[0] === name))
+    .map((name) => ({ part, path: [name, MARKER], json: '"c"' }));
+  return complete.length ? write([...complete, ...markers], 0) : '';
 }
 
-export const isNumeric = ({ type, minimum, maximum }: Schema): boolean =>
-  type === 'number' || type === 'integer' || minimum !== undefined || maximum !== undefined;
+export const isNumeric = (schema: Schema): boolean => ['number', 'integer'].includes(kindOf(schema));
 
 /** Why a device of this schema would refuse a value. Empty: it would not. */
 export function flawOf(json: string, schema: Schema): string {

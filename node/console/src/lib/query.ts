@@ -22,6 +22,8 @@ const KNOWN = new Set(
     'configurations',
     'firmware',
     'x509Thumbprint',
+    'modelId',
+    'isAsset',
   ].map((name) => name.toLowerCase()),
 );
 const WORDS = new Set(['and', 'or', 'not', 'in', 'nin', 'true', 'false', 'null', 'undefined']);

@@ -25,6 +25,17 @@ export interface Command {
   input?: Schema;
 }
 
+/** Plug and Play marks a component with `"__t": "c"`. Its devices look for that in each patch. */
+export const MARKER = '__t';
+export const isComponent = (schema: Schema | undefined): boolean => Boolean(schema?.properties?.[MARKER]);
+/** The value of a setting as it is sent. */
+export const marked = (schema: Schema | undefined, value: Json): Json =>
+  isComponent(schema) && isObject(value) ? { ...value, [MARKER]: 'c' } : value;
+
+/** The members of a group that a person fills in. */
+export const membersOf = ({ properties = {} }: Schema): [string, Schema][] =>
+  Object.entries(properties).filter(([name]) => name !== MARKER);
+
 /** The kind of field for a schema. A constraint implies its type. Empty: any value. */
 export function kindOf(schema: Schema): Shape | 'choice' | '' {
   if (schema.enum) return 'choice';

@@ -1,6 +1,7 @@
 <!-- For whoever runs a plant: the tree of sites, lines and machines, and the chosen one. Its parts are in assets/. -->
 <script lang="ts">
   import { address, labelOf, listAssets } from '../assets/assets';
+  import Consumption from '../assets/Consumption.svelte';
   import One from '../assets/One.svelte';
   import Place from '../assets/Place.svelte';
   import Tree from '../assets/Tree.svelte';
@@ -19,6 +20,7 @@
   const size = $derived(all?.size ?? 0);
   /** The asset that was just created. The list may not have it yet. */
   let created = $state('');
+  let showsConsumption = $state(false);
 
   $effect(() => {
     if (!size) return;
@@ -46,6 +48,12 @@
 
 <Head {answer}>
   {#snippet actions()}
+    {#if size}<button
+        type="button"
+        class="btn"
+        aria-expanded={showsConsumption}
+        onclick={() => (showsConsumption = !showsConsumption)}>Consumption</button
+      >{/if}
     <Act needs="service-connect" fleet go press={() => route.set({ new: '1' })}>New asset</Act>
   {/snippet}
 </Head>
@@ -53,6 +61,7 @@
 {#if all}
   {#if route.get('new')}{#key name}<Place {all} under={chosen?.name} {done} />{/key}{/if}
   {#if size}
+    {#if showsConsumption && (chosen || !name)}{#key name}<Consumption asset={name} />{/key}{/if}
     <div class="split" class:both={chosen}>
       <div>
         <Tree {all} chosen={name} at={list.at} />

@@ -1,7 +1,7 @@
 <!-- The field for a value of a schema: a number, a switch, a choice, a text, a group or a list. An empty field gives `undefined`. -->
 <script lang="ts">
   import { excess, title } from '../lib/readings';
-  import { blank, kindOf, limitsOf, withMember, type Schema } from '../lib/schema';
+  import { blank, kindOf, limitsOf, membersOf, withMember, type Schema } from '../lib/schema';
   import { display } from '../lib/text';
   import { get, typed, type Json } from '../lib/twin';
   import SchemaField from './SchemaField.svelte';
@@ -18,7 +18,7 @@
   const id = $props.id();
   const kind = $derived(kindOf(schema));
   const label = $derived(schema.label || title(name));
-  const members = $derived(Object.entries(schema.properties ?? {}));
+  const members = $derived(membersOf(schema));
   const items = $derived(Array.isArray(value) ? value : []);
   const wrong = $derived(
     typeof value !== 'number'

@@ -12,9 +12,11 @@
     type Field,
     type Offer,
     type Part,
-    type Schema,
   } from '../lib/actions';
+  import { blank, MARKER, type Schema } from '../lib/schema';
+  import { get, isObject, show, type Json } from '../lib/twin';
   import Editor from '../parts/Editor.svelte';
+  import SchemaField from '../parts/SchemaField.svelte';
 
   interface Props {
     command: string;
@@ -30,7 +32,6 @@
     ['desired', 'Setting'],
     ['command', 'Command'],
   ];
-  const id = $props.id();
   /** `isFree`: the person types its name. */
   let fields = $state<(Field & { isFree?: boolean })[]>([]);
   let isRaw = $state(false);
@@ -50,7 +51,12 @@
     });
   });
   function write(part: Part) {
-    known[part] = jsonOf(part, fields);
+    const stored = parsed(known.desired) as Json | undefined;
+    const components = [
+      ...offers.flatMap(({ inComponent, path }) => (inComponent ? path.slice(0, 1) : [])),
+      ...Object.keys(isObject(stored) ? stored : {}).filter((name) => get(stored, [name, MARKER]) === 'c'),
+    ];
+    known[part] = jsonOf(part, fields, components);
     if (part === 'command') command = known.command;
     else desired = known.desired;
   }
@@ -75,8 +81,9 @@
 
   async function add(field: Field & { isFree?: boolean }) {
     fields.push(field);
+    if (field.json) write(field.part);
     await tick();
-    box?.querySelector<HTMLElement>('.field:last-of-type :is(input, select)')?.focus();
+    box?.querySelector<HTMLElement>('section:last-of-type :is(input, select)')?.focus();
   }
   function remove(field: Field) {
     fields = fields.filter((other) => other !== field);
@@ -88,83 +95,49 @@
     write(field.part);
   }
 
-  const isText = ({ type, maxLength }: Schema) => type === 'string' || maxLength !== undefined;
-  /** Without a schema, `5` is a number, `true` is a boolean, and what is no JSON is a text. */
-  function toJson(typed: string, schema: Schema): string {
-    if (!typed) return '';
-    if (!isText(schema) && parsed(typed) !== undefined) return typed;
-    return isNumeric(schema) ? String(Number(typed)) : JSON.stringify(typed);
-  }
-  function toTyped(json: string, schema: Schema): string {
-    const value = parsed(json);
-    return typeof value === 'string' && (isText(schema) || parsed(value) === undefined) ? value : json;
-  }
-  const limits = ({ minimum, maximum }: Schema) =>
-    [minimum !== undefined && `from ${minimum}`, maximum !== undefined && `up to ${maximum}`].filter(Boolean).join(' ');
+  /** A switch would show any other value as off, such as the null that removes a setting. */
+  const fits = ({ json }: Field, { type }: Schema) =>
+    json !== 'null' && (type !== 'boolean' || typeof parsed(json) === 'boolean');
 </script>
 
 <div role="group" aria-label={isEnd ? 'When the condition ends' : 'When the condition holds'} bind:this={box}>
   {#each fields as field, i (field)}
     {@const offer = field.isFree ? undefined : offered.get(keyOf(field))}
-    {@const schema = offer?.schema ?? {}}
     {@const kind = field.part === 'command' ? 'Command' : 'Setting'}
-    {@const choices = schema.enum ?? (schema.type === 'boolean' ? [true, false] : undefined)}
-    {@const label = offer ? undefined : `${kind} value`}
-    <section class="field">
+    {@const schema = {
+      ...(offer && fits(field, offer.schema) ? offer.schema : {}),
+      label: offer ? title(offer) : `${kind} value`,
+    }}
+    {@const value = parsed(field.json) as Json | undefined}
+    {@const isSaid = typeof value === 'number' && isNumeric(schema) && flawOf(field.json, schema)}
+    <section>
       <span class="dim">{field.part === 'command' ? 'send' : 'set'}</span>
-      {#if offer}<label class="cut" for="{id}-{i}">{title(offer)}</label>
-      {:else}<input
-          class="input"
-          aria-label="{kind} name"
-          placeholder={field.part === 'command' ? 'valve' : 'running'}
-          spellcheck="false"
-          value={field.path.join('.')}
-          oninput={({ currentTarget }) => set(field, { path: currentTarget.value.trim().split('.'), isFree: true })}
-        />{/if}
-      {#if choices}
-        {@const options = choices.map((choice) => JSON.stringify(choice))}
-        <select
-          class="input"
-          id="{id}-{i}"
-          aria-label={label}
-          aria-invalid={Boolean(flaws[i])}
-          aria-describedby="{id}-{i}-flaw"
-          value={field.json}
-          onchange={({ currentTarget }) => set(field, { json: currentTarget.value })}
-        >
-          {#if !options.includes(field.json)}<option value={field.json}>{field.json || 'Choose…'}</option>{/if}
-          {#each options as option, n (n)}<option value={option}>{String(choices[n])}</option>{/each}
-        </select>
-      {:else}<input
-          class="input"
-          id="{id}-{i}"
-          aria-label={label}
-          aria-invalid={Boolean(flaws[i])}
-          aria-describedby="{id}-{i}-flaw"
-          type={isNumeric(schema) ? 'number' : 'text'}
-          min={schema.minimum}
-          max={schema.maximum}
-          step={schema.type === 'integer' ? 1 : 'any'}
-          placeholder={limits(schema) || 'value'}
-          spellcheck="false"
-          value={toTyped(field.json, schema)}
-          oninput={({ currentTarget }) => set(field, { json: toJson(currentTarget.value, schema) })}
-        />{/if}
-      <span class="dim">{schema.unit ?? ''}</span>
+      <div class="values">
+        {#if !offer}<label class="field"
+            >{kind} name
+            <input
+              placeholder={field.part === 'command' ? 'valve' : 'running'}
+              spellcheck="false"
+              value={field.path.join('.')}
+              oninput={({ currentTarget }) => set(field, { path: currentTarget.value.trim().split('.'), isFree: true })}
+            /></label
+          >{/if}
+        <SchemaField {schema} name="value" bind:value={() => value, (next) => set(field, { json: show(next) })} />
+      </div>
       <button
         type="button"
         class="btn bare"
         aria-label="Remove {kind.toLowerCase()} {i + 1}"
         onclick={() => remove(field)}>×</button
       >
-      {#if flaws[i]}<p id="{id}-{i}-flaw" role={field.json ? 'alert' : undefined}>{flaws[i]}</p>{/if}
+      {#if flaws[i] && !isSaid}<p role={field.json ? 'alert' : undefined}>{flaws[i]}</p>{/if}
     </section>
   {/each}
   <div class="add">
     {#each unused as [key, offer] (key)}<button
         type="button"
         class="btn"
-        onclick={() => add({ part: offer.part, path: offer.path, json: '' })}
+        onclick={() => add({ part: offer.part, path: offer.path, json: show(blank(offer.schema)) })}
         >{offer.part === 'command' ? 'Send' : 'Set'} {title(offer)}</button
       >{/each}
     {#each PARTS as [part, kind] (part)}<button
@@ -199,18 +172,19 @@
 </div>
 
 <style>
-  .field {
+  section {
     display: grid;
-    grid-template-columns: 30px minmax(0, 1fr) minmax(0, 1fr) auto auto;
+    grid-template-columns: 30px minmax(0, 1fr) auto;
     gap: 0 6px;
-    align-items: center;
+    align-items: baseline;
     margin-bottom: 4px;
   }
-  .input {
-    min-height: 32px;
-  }
-  label {
-    font-weight: 600;
+  .values {
+    display: grid;
+    grid-auto-flow: column;
+    grid-auto-columns: minmax(0, 1fr);
+    gap: 6px;
+    align-items: start;
   }
   p {
     grid-column: 2 / -1;

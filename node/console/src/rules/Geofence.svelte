@@ -19,6 +19,7 @@
     {#each geofences.value as { name } (name)}
       <option value="NOT INSIDE('{name}')">leaves {name}</option>
       <option value="INSIDE('{name}')">enters {name}</option>
+      <option value="DISTANCE('{name}') > 500">is more than 500 m from {name}</option>
     {/each}
   </select>
 {/if}

@@ -12,7 +12,8 @@
   import { polled } from '../rota.svelte';
   import { sampleOf } from '../sample';
 
-  let { tile, where, height }: TileProps<ConsumptionTile> = $props();
+  /** `owners`: for a tile by device, the group that a device counts for. Other devices are left out. */
+  let { tile, where, height, owners }: TileProps<ConsumptionTile> & { owners?: Map<string, string> } = $props();
   /** The shortest and the longest period for each length of a bar. Between them, the tile follows the range of the page. */
   const PERIODS = { hour: [23 * HOUR, 7 * DAY], day: [6 * DAY, 365 * DAY], month: [335 * DAY, 1_826 * DAY] } as const;
   /** The colours of alarms are not among them. With more groups, the last one stands for the smallest together. */
@@ -42,13 +43,27 @@
   const known = (values: (number | undefined)[]) =>
     values.some((value) => value !== undefined) ? sum(values) : undefined;
   const per = $derived(summary.value?.per ?? tile.per);
-  const groups = $derived(
-    (summary.value?.groups ?? []).map(({ name, bars }) => ({
+  const groups = $derived.by(() => {
+    const merged = new Map<string, { increase?: number; resets: number; incompleteDevices: number }[]>();
+    for (const group of summary.value?.groups ?? []) {
+      if (owners && !owners.has(group.name)) continue;
+      const name = owners?.get(group.name) ?? group.name,
+        others = merged.get(name) ?? [];
+      merged.set(
+        name,
+        group.bars.map((bar, i) => ({
+          increase: known([bar.increase, others[i]?.increase]),
+          resets: sum([bar.resets, others[i]?.resets]),
+          incompleteDevices: sum([bar.incompleteDevices, others[i]?.incompleteDevices]),
+        })),
+      );
+    }
+    return [...merged].map(([name, bars]) => ({
       name: name || (tile.by ? 'Without the tag' : label),
       bars,
       total: sum(bars.map(({ increase }) => increase)),
-    })),
-  );
+    }));
+  });
   const layers = $derived.by(() => {
     if (groups.length <= FILLS.length)
       return groups.map(({ name, total }, i) => ({ name, total, of: groups.slice(i, i + 1) }));

@@ -85,7 +85,7 @@
   async function write(value: Json) {
     if (locked || !now) return;
     try {
-      await hub.twins.patchTwin({ ...ids, desired: setting(tile.property, value) });
+      await hub.twins.patchTwin({ ...ids, desired: setting(tile.property, value, model.value?.desired) });
       [typed, failure] = [undefined, undefined];
     } catch (error) {
       failure = error;
