@@ -218,6 +218,8 @@ def import_counters():
 
 
 def check_consumption(counters):
+    before, after = (counters.groupby("device").kwh.shift(by) for by in (1, -1))
+    counters = counters.assign(kwh=counters.kwh.astype(float).mask((counters.kwh < before / 2) & (after >= before), before))
     following = counters.groupby("device").kwh.shift(-1)
     is_reset = following < counters.kwh / 2
     steps = counters.assign(increase=following.where(is_reset, following - counters.kwh), resets=is_reset)

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime};
-use drover_core::readings::consumption::{Bar, Stretch, bars, refined};
+use drover_core::readings::consumption::{Bar, Stretch, bars, may_begin_with_dip, refined};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Grid, number};
 use jiff::Timestamp;
@@ -135,6 +135,19 @@ impl Cluster {
             let later = from..from.plus_ms(ahead_ms);
             (from, ahead_ms) = (later.end, (ahead_ms * 32).min(BUCKETS_AT_ONCE * DAY_MS));
             all.extend(self.stretches(device, name, later, DAY_MS).await?.first().copied());
+        }
+        // A meter that starts after a long silence can begin with a false zero.
+        let mut until = days.start;
+        for back_ms in [DAY_MS, 32 * DAY_MS, DAYS_MAX * DAY_MS] {
+            if until.get() == 0 || !may_begin_with_dip(&all) {
+                break;
+            }
+            let earlier = until.minus_ms(back_ms)..until;
+            until = earlier.start;
+            if let Some(before) = self.stretches(device, name, earlier, DAY_MS).await?.pop() {
+                all.insert(0, before);
+                break;
+            }
         }
         let is_doubtful =
             |it: &Stretch| it.is_estimate() && it.last_at >= start && it.first_at < end;

@@ -39,6 +39,36 @@ fn is_reset(earlier: f64, later: f64) -> bool {
     earlier > 0.0 && later < earlier / 2.0
 }
 
+/// Whether a reading is false: it would be a reset, but the very next one undoes the fall. Meters send a zero when they start.
+fn is_dip(before: Option<f64>, value: f64, after: Option<f64>) -> bool {
+    before.zip(after).is_some_and(|(before, after)| is_reset(before, value) && after >= before)
+}
+
+/// Gives each false reading the value before it. A longer stretch with such a reading is an estimate.
+fn without_dips(stretches: &[Stretch]) -> Vec<Stretch> {
+    let mut all = stretches.to_vec();
+    for (place, it) in all.iter_mut().enumerate().filter(|(_, it)| it.count <= 2 && !it.is_guessed)
+    {
+        let before = stretches[..place].last().map(|it| it.last);
+        let after = stretches.get(place + 1).map(|it| it.first);
+        if is_dip(before, it.first, if it.count == 2 { Some(it.last) } else { after }) {
+            it.first = before.unwrap_or(it.first);
+            it.last = it.last.max(it.first);
+        } else if is_dip(Some(it.first), it.last, after) {
+            it.last = it.first;
+        }
+        (it.least, it.greatest) = (it.first.min(it.last), it.first.max(it.last));
+    }
+    all
+}
+
+/// Whether the first reading may be false. Only the reading before it can tell.
+pub fn may_begin_with_dip(stretches: &[Stretch]) -> bool {
+    let [first, rest @ ..] = stretches else { return false };
+    let next = rest.first().filter(|_| first.count == 1).map_or(first.greatest, |it| it.first);
+    is_reset(next, first.first)
+}
+
 /// The increase from one reading to the next. After a reset, the counter has counted up from zero.
 fn step(earlier: f64, later: f64) -> f64 {
     if is_reset(earlier, later) { later.max(0.0) } else { later - earlier }
@@ -86,9 +116,14 @@ impl Stretch {
         edges_until(edges, self.first_at) != edges_until(edges, self.last_at)
     }
 
+    /// A stretch that ends with its greatest reading has undone its fall.
+    fn counts_reset(&self) -> bool {
+        self.has_reset() && self.last < self.greatest
+    }
+
     /// Assumes at most one reset.
     fn increase(&self) -> f64 {
-        if !self.has_reset() {
+        if !self.counts_reset() {
             return self.last - self.first;
         }
         let before = if self.greatest > self.last { self.greatest - self.first } else { 0.0 };
@@ -119,8 +154,11 @@ pub fn refined(coarse: &[Stretch], fine: &[Stretch]) -> Vec<Stretch> {
 /// The bars between ascending `edges`. `stretches` ascend, and include the first reading after the last bar if there is one.
 /// A bar is complete if a reading follows each of its edges within `slack_ms`.
 pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: u64) -> Vec<Bar> {
+    let stretches = without_dips(stretches);
     // With a place for all that is before the first edge, and one for all that is after the last.
     let mut bars = vec![Bar::default(); edges.len() + 1];
+    // The value before the last reset, while the counter is below half of it. A jump back to it makes the reset doubtful.
+    let mut fallen: Option<f64> = None;
     for (place, stretch) in stretches.iter().enumerate() {
         let (first, last) =
             (edges_until(edges, stretch.first_at), edges_until(edges, stretch.last_at));
@@ -134,10 +172,22 @@ pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: u64) -> Vec<Bar>
             *bar.increase.get_or_insert(0.0) += stretch.increase() * share;
             bar.is_incomplete |= first != last || stretch.is_estimate();
         }
-        bars[first].resets += u32::from(stretch.has_reset());
+        bars[first].resets += u32::from(stretch.counts_reset());
+        bars[first].is_incomplete |=
+            stretch.count == 2 && is_dip(fallen, stretch.first, Some(stretch.last));
+        if stretch.counts_reset() {
+            fallen = Some(stretch.greatest);
+        }
+        fallen = fallen.filter(|before| is_reset(*before, stretch.last));
         if let Some(next) = stretches.get(place + 1) {
+            bars[last].is_incomplete |= is_dip(fallen, stretch.last, Some(next.first));
+            if is_reset(stretch.last, next.first) {
+                fallen = Some(stretch.last);
+            }
             *bars[last].increase.get_or_insert(0.0) += step(stretch.last, next.first);
             bars[last].resets += u32::from(is_reset(stretch.last, next.first));
+            bars[last].is_incomplete |=
+                next.is_estimate() && is_dip(Some(stretch.last), next.first, Some(next.greatest));
         }
     }
     for (place, edge) in edges.iter().enumerate() {
@@ -202,9 +252,22 @@ mod tests {
         for every_ms in [1, 10] {
             assert_eq!(shown(&summarized(&noisy, every_ms), &[0, 10]), [(Some(10.0), 0, false)]);
         }
-        let hidden = [(0, 1.0), (2, 8.0), (4, 2.0), (6, 9.0), (10, 9.0)];
+        let hidden = [(0, 1.0), (2, 8.0), (4, 2.0), (6, 7.0), (10, 9.0)];
         assert_eq!(shown(&summarized(&hidden, 1), &[0, 10]), [(Some(16.0), 1, false)]);
         assert_eq!(shown(&summarized(&hidden, 10), &[0, 10]), [(Some(8.0), 0, true)]);
+    }
+
+    #[test]
+    fn a_fall_that_the_next_reading_undoes_is_no_reset() {
+        let samples = [(0, 999.0), (2, 1_000.0), (4, 0.0), (6, 1_001.0), (10, 1_002.0)];
+        for (every_ms, is_estimate) in [(1, false), (3, false), (4, false), (10, true)] {
+            let bars = shown(&summarized(&samples, every_ms), &[0, 10]);
+            assert_eq!(bars, [(Some(3.0), 0, is_estimate)], "{every_ms}");
+        }
+        let twice = summarized(&[(0, 1_000.0), (2, 0.0), (4, 0.0), (10, 1_001.0)], 1);
+        assert_eq!(shown(&twice, &[0, 10]), [(Some(1_001.0), 1, true)]);
+        assert!(may_begin_with_dip(&summarized(&samples[2..], 1)));
+        assert!(!may_begin_with_dip(&summarized(&samples, 10)));
     }
 
     proptest! {
@@ -219,6 +282,12 @@ mod tests {
                 value = if dice == 0 { f64::from(increase) } else { value + f64::from(increase) - 1.0 };
                 samples.push((at, value));
             }
+            let mut mended = samples.clone();
+            for (place, three) in samples.windows(3).enumerate() {
+                if is_dip(Some(three[0].1), three[1].1, Some(three[2].1)) {
+                    mended[place + 1].1 = three[0].1;
+                }
+            }
             for length in [10, 240, 7_200] {
                 let edges: Vec<_> = (offset..=offset + 7_200).step_by(length).map(LogTime::new).collect();
                 let hours = summarized(&samples, 10);
@@ -228,7 +297,7 @@ mod tests {
                         && (hour.is_estimate() || hour.is_split(&edges))
                 }));
                 for (bar, edge) in bars(&refined(&hours, &singles), &edges, 10).iter().zip(edges.windows(2)) {
-                    let own = samples.windows(2).filter(|pair| (edge[0].get()..edge[1].get()).contains(&pair[0].0));
+                    let own = mended.windows(2).filter(|pair| (edge[0].get()..edge[1].get()).contains(&pair[0].0));
                     let naive: f64 = own.map(|pair| step(pair[0].1, pair[1].1)).sum();
                     prop_assert!((bar.increase.unwrap_or(0.0) - naive).abs() < 1e-9, "{:?} is not {}", bar, naive);
                 }
