@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use drover_core::alarm::{Alarm, hub};
+use drover_core::assets::AUTHENTICATION;
 use drover_core::change::Refusal;
+use drover_core::definitions::Kind;
 use drover_core::document::Object;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -84,13 +86,21 @@ impl Cluster {
                 }
                 Err(error) => return Err(error),
             };
-            if self.definition(drover_core::definitions::Kind::Asset, device.as_str()).is_ok() {
+            if Box::pin(self.was_asset(&device, at)).await? {
                 continue;
             }
             past.incomplete += u64::from(!is_complete);
             past.insert(shard, device, &row)?;
         }
         Ok(past)
+    }
+
+    /// Whether the identity that had this id then was an asset. Its deletion tells, if it is gone.
+    async fn was_asset(&self, device: &DeviceId, at: LogTime) -> Result<bool, Error> {
+        let (since, sources) = (at.next()..LogTime::new(u64::MAX), Sources::of(Source::Lifecycle));
+        let next = self.unscoped().history(device, since, None, 1, sources).await?;
+        let is_defined = || self.definition(Kind::Asset, device.as_str()).is_ok();
+        Ok(next.first().map_or_else(is_defined, |it| it.authentication == AUTHENTICATION))
     }
 
     /// The alarms that were open, if this is the name of a group or of the hub.

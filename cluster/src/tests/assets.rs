@@ -248,6 +248,9 @@ async fn an_asset_is_no_device_and_respects_scopes_and_erasure() {
         cluster.delete_definition(Kind::Asset, name, Condition::Any).await.expect("deleted");
     }
     until("its identity is gone", async || cluster.credentials(&hall).await == Ok(None)).await;
+    let past = Box::pin(cluster.fleet_at(from)).await.expect("the fleet");
+    let found = past.query("SELECT deviceId FROM devices", None, 9).await.expect("rows");
+    assert!(found.rows.iter().all(|row| !row.contains("hall")), "{:?}", found.rows);
 }
 
 #[tokio::test(start_paused = true)]

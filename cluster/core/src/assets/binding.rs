@@ -10,10 +10,11 @@ use super::member::{Load, Member};
 use super::progress::{AssetProgress, tick};
 use crate::definitions::AssetType;
 use crate::document::{Object, Value};
+use crate::documents::iso_time;
 use crate::ids::{DeviceId, LogTime, ShardId, stable_hash};
 use crate::json::render_object;
 use crate::outages::Outages;
-use crate::readings::clock::{AHEAD_MS_MAX, LATE_MS};
+use crate::readings::clock::LATE_MS;
 
 const MISSING_MAX: usize = 20;
 /// The results of one step, and those of one fill, end after this many bytes.
@@ -67,6 +68,14 @@ pub struct Fill {
 pub(super) struct Filled {
     fill: Fill,
     rows: Vec<Row>,
+}
+
+/// No time is stored twice, so the asset waits for the clock.
+fn ahead(progress: &AssetProgress) -> String {
+    format!(
+        "the clock was set back, and it is computed until {}: wait, or delete the asset and create it again",
+        iso_time(progress.times.end)
+    )
 }
 
 fn mask(bits: impl Iterator<Item = bool>) -> u32 {
@@ -154,10 +163,9 @@ impl Binding {
         (known, now): (LogTime, LogTime),
     ) -> Step {
         let (every_ms, floor) = (self.model.every_ms, now.minus_ms(LATE_MS));
-        // The clock of the cluster was wrong, and has been set back.
-        let is_ahead = progress.times.end > now.plus_ms(AHEAD_MS_MAX);
-        if progress.digest != self.digest || is_ahead || problem.is_some() {
-            let end = if is_ahead { floor } else { progress.times.end.max(floor) };
+        let problem = if progress.is_ahead(now) { Some(ahead(&progress)) } else { problem };
+        if progress.digest != self.digest || problem.is_some() {
+            let end = progress.times.end.max(floor);
             let (times, digest) = (progress.times.start.min(end)..end, self.digest);
             let (origin, kind) = (progress.origin, progress.kind.take());
             progress = AssetProgress { origin, kind, digest, times, ..AssetProgress::default() };

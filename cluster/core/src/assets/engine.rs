@@ -7,7 +7,7 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use super::binding::{Binding, Fill, Filled, Inputs, Step};
-use super::member::{Identity, Load, MARGIN_MS, Member, Wanted};
+use super::member::{Identity, Load, MARGIN_MS, Member, SLOT_EVERY_MS, Wanted};
 use super::progress::{AssetProgress, DELAY_MS, OVERDUE_MS, QUIET_MS, overlap, tick};
 use crate::definitions::{ASSET_MEMBERS_MAX, Asset, AssetType, Definition, DeviceType, Selector};
 use crate::encoding::Input;
@@ -22,8 +22,14 @@ use crate::readings::samples::Sample;
 
 /// The readings of members that all assets together may read. Each has a value in memory for each tick of the last minute.
 const SLOTS_MAX: usize = 500_000;
-/// With a shorter `every`, a reading takes several slots.
-const SLOT_EVERY_MS: u64 = 10_000;
+/// The values of all members. Each slot has an equal share, so long texts and clocks that are ahead harm no other member.
+const VALUES_BYTES_MAX: usize = 512 << 20;
+/// The devices that all conditions together may match.
+const MATCHES_MAX: usize = 2 * SLOTS_MAX;
+/// A condition with a problem is asked again this often.
+const RETRY_MS: u64 = 60_000;
+/// The results of one run end after this many bytes.
+const RUN_BYTES_MAX: usize = 256 * 1024;
 /// The values that one fill has in memory, and its times.
 const FILL_VALUES_MAX: usize = 200_000;
 const FILL_ROWS_MAX: usize = 1_000;
@@ -71,6 +77,10 @@ pub struct Engine {
     grids: BTreeSet<u64>,
     is_bound: bool,
     bound_at: LogTime,
+    /// The share of each slot in the memory for values.
+    slot_bytes: usize,
+    /// At least the number of ids in all `matches`.
+    matched: usize,
 }
 
 #[derive(Debug, Default)]
@@ -96,6 +106,23 @@ struct Followed {
     matches: BTreeMap<String, Result<BTreeSet<DeviceId>, String>>,
     members: BTreeMap<DeviceId, Member>,
     is_loaded: bool,
+    retried_at: LogTime,
+}
+
+impl Followed {
+    /// Forgets the conditions with a problem and the members without values, so that they are read again.
+    /// Returns whether a condition is among them.
+    fn retry(&mut self, now: LogTime) -> bool {
+        if now.since_ms(self.retried_at) < RETRY_MS {
+            return false;
+        }
+        let (matches, members) = (self.matches.len(), self.members.len());
+        self.matches.retain(|_, found| found.is_ok());
+        self.members.retain(|_, it| it.dropped.is_none_or(|at| now.since_ms(at) < UNREAD_MS_MAX));
+        self.is_loaded &= self.members.len() == members;
+        self.retried_at = now;
+        self.matches.len() < matches
+    }
 }
 
 #[derive(Debug)]
@@ -139,6 +166,12 @@ impl Running {
         both.is_some_and(|(model, progress)| progress.overdue_after(model.every_ms) < now)
     }
 
+    /// Whether it is silent because of the hub.
+    fn is_excused(&self, now: LogTime) -> bool {
+        let is_ahead = self.progress.as_ref().is_some_and(|it| it.is_ahead(now));
+        self.is_overdue(now) || self.excused_until > now || is_ahead && self.model.is_some()
+    }
+
     /// Whether it has a step to take when its members are known until this time.
     fn is_due(&self, known: LogTime, now: LogTime) -> bool {
         let Some((binding, progress)) = self.binding.as_ref().zip(self.progress.as_ref()) else {
@@ -147,7 +180,7 @@ impl Running {
         let check_ms = if progress.backlog.is_some() { QUIET_MS } else { CHECK_MS };
         self.filled.is_some()
             || progress.digest != binding.digest
-            || progress.times.end > now.plus_ms(UNREAD_MS_MAX)
+            || progress.is_ahead(now) && progress.problem.is_none()
             || tick(progress.times.end, binding.model.every_ms) <= known
             || !progress.gaps.is_empty() && progress.checked.plus_ms(check_ms) <= known
     }
@@ -157,7 +190,18 @@ impl Engine {
     pub fn new(count: ShardCount) -> Self {
         let shards = count.shards().map(|_| Shard::default()).collect();
         let (types, selectors, grids, bound_at) = Default::default();
-        Self { count, shards, types, selectors, grids, is_bound: false, bound_at }
+        let (slot_bytes, matched) = (VALUES_BYTES_MAX, 0);
+        Self {
+            count,
+            shards,
+            types,
+            selectors,
+            grids,
+            is_bound: false,
+            bound_at,
+            slot_bytes,
+            matched,
+        }
     }
 
     fn shard(&self, shard: ShardId) -> &Shard {
@@ -292,10 +336,16 @@ impl Engine {
         for (running, bound) in all.filter(|it| it.model.is_some()).zip(bindings) {
             (running.binding, running.has_selector) = bound;
         }
+        let weight: usize = wanted.iter().flat_map(BTreeMap::values).map(Wanted::slots).sum();
+        (self.slot_bytes, self.matched) = (VALUES_BYTES_MAX / weight.max(1), 0);
         for (shard, wanted) in self.shards.iter_mut().zip(wanted) {
             let Followed { matches, members, is_loaded, .. } = &mut shard.followed;
             matches.retain(|text, _| selectors.contains_key(text));
             members.retain(|id, it| wanted.get(id).map_or(!is_whole, |new| *new == it.load.wanted));
+            self.matched += matches.values().flatten().map(BTreeSet::len).sum::<usize>();
+            for member in members.values_mut() {
+                member.limit(self.slot_bytes, now);
+            }
             (*is_loaded, shard.wanted) = (false, wanted);
         }
         self.selectors = selectors;
@@ -326,7 +376,7 @@ impl Engine {
             all.push(ids.into_iter().map(|id| (ShardId::of(id, self.count), id.clone())).collect());
         }
         Some(if all.iter().flatten().collect::<BTreeSet<_>>().len() > ASSET_MEMBERS_MAX {
-            Err(format!("it has more than {ASSET_MEMBERS_MAX} members: narrow its conditions"))
+            Err(too_many_members())
         } else if all.iter().map(Vec::len).sum::<usize>() * slots_per_reading(model) > room {
             Err(format!(
                 "all assets together may read {SLOTS_MAX} readings of members, and fewer if every is below 10s"
@@ -350,12 +400,27 @@ impl Engine {
         &mut self,
         shard: ShardId,
         text: &str,
-        found: Result<BTreeSet<DeviceId>, String>,
+        mut found: Result<BTreeSet<DeviceId>, String>,
     ) {
-        if self.selectors.contains_key(text) {
-            self.shard_mut(shard).followed.matches.insert(text.to_owned(), found);
-            self.is_bound = false;
+        if !self.selectors.contains_key(text) {
+            return;
         }
+        let new = found.as_ref().map_or(0, BTreeSet::len);
+        let others = self.shards.iter().filter_map(|it| it.followed.matches.get(text));
+        let known: usize = others.flatten().map(BTreeSet::len).sum();
+        if known + new > ASSET_MEMBERS_MAX {
+            found = Err(too_many_members());
+            for other in self.shards.iter_mut().filter_map(|it| it.followed.matches.get_mut(text)) {
+                other.clone_from(&found);
+            }
+            self.matched = self.matched.saturating_sub(known);
+        } else if new > 0 && self.matched + new > MATCHES_MAX {
+            found = Err(format!("all conditions together may match {MATCHES_MAX} devices"));
+        } else {
+            self.matched += new;
+        }
+        self.shard_mut(shard).followed.matches.insert(text.to_owned(), found);
+        self.is_bound = false;
     }
 
     /// Members of a shard whose recent history must be read.
@@ -374,8 +439,9 @@ impl Engine {
         loads
     }
 
-    pub fn add(&mut self, shard: ShardId, member: Member) {
-        let Shard { wanted, followed, .. } = self.shard_mut(shard);
+    pub fn add(&mut self, shard: ShardId, mut member: Member) {
+        let Shard { wanted, followed, .. } = &mut self.shards[shard.number() as usize];
+        member.limit(self.slot_bytes, followed.read_at);
         if wanted.get(&member.load.id) == Some(&member.load.wanted) {
             followed.members.insert(member.load.id.clone(), member);
         }
@@ -415,6 +481,7 @@ impl Engine {
         if tail.has_hole || tail.erased != followed.erased {
             (*followed, self.is_bound) = (Followed::default(), false);
         }
+        self.is_bound &= !followed.retry(now);
         for (id, identity) in &tail.touched {
             let kind = identity.as_ref().map_or("", |it| DeviceType::named_in(&it.tags));
             let new = (identity.as_ref().map(|it| it.generation), kind);
@@ -433,12 +500,14 @@ impl Engine {
             self.is_bound &= followed.matches.len() == count;
         }
         for stored in &tail.messages {
+            let member = followed.members.get_mut(&stored.device);
             if let Some(member) =
-                followed.members.get_mut(&stored.device).filter(|it| it.next <= stored.offset)
+                member.filter(|it| it.next <= stored.offset && it.dropped.is_none())
             {
                 member.load.times.start = now.minus_ms(LATE_MS);
                 let kind = self.types.get(&member.kind).and_then(|it| it.device_type());
                 member.take(stored, &parse(stored), kind);
+                member.limit(self.slot_bytes, now);
             }
         }
         followed.known = tail.at.minus_ms(MARGIN_MS).min(now.minus_ms(DELAY_MS));
@@ -493,7 +562,11 @@ impl Engine {
                 need.summed_counter(&it.load.id, self.types.get(&it.kind)?.device_type()?)
             })
         });
-        binding.problem.clone().or(counter)
+        let has_dropped = inputs.iter().flatten().any(|(it, _)| it.dropped.is_some());
+        let memory = has_dropped.then(|| {
+            "the values of a member exceed its share of the memory: shorten them, or set its clock".to_owned()
+        });
+        binding.problem.clone().or(counter).or(memory)
     }
 
     /// Whether the next run of a shard may compute something.
@@ -508,22 +581,24 @@ impl Engine {
             .assets
             .iter()
             .filter(|(_, it)| it.is_due(now.minus_ms(DELAY_MS), now));
-        let due: Vec<_> = due.map(|(id, _)| id.clone()).collect();
+        // A run may not have room for all, so the most overdue come first.
+        let mut due: Vec<_> =
+            due.map(|(id, it)| (it.outlook().map(|it| it.0), id.clone())).collect();
+        due.sort_unstable();
         let (mut steps, mut bytes) = (Vec::new(), 0);
-        for id in due {
+        for (_, id) in due {
             let Some(step) = self.step(place, &id, now) else { continue };
             let bodies: usize = step.telemetry.iter().chain(&step.import).map(String::len).sum();
             bytes +=
                 bodies + 300 + 32 * step.progress.gaps.len() + 130 * step.progress.missing.len();
             steps.push((id, step));
-            if bytes >= 256 * 1024 {
+            if bytes >= RUN_BYTES_MAX {
                 break;
             }
         }
         let (shard, mut held) = (&mut self.shards[place], Vec::new());
         if now.get().abs_diff(shard.held_at.get()) >= DELAY_MS {
-            let silent =
-                shard.assets.iter().filter(|(_, it)| it.is_overdue(now) || it.excused_until > now);
+            let silent = shard.assets.iter().filter(|(_, it)| it.is_excused(now));
             held.extend(silent.map(|(id, _)| FamilyHash::of(id)));
             shard.held_at = now;
         }
@@ -612,6 +687,10 @@ impl Engine {
             running.filled = filled;
         }
     }
+}
+
+fn too_many_members() -> String {
+    format!("it has more than {ASSET_MEMBERS_MAX} members: narrow its conditions")
 }
 
 fn slots_per_reading(model: &AssetType) -> usize {

@@ -26,6 +26,8 @@ const LATE_PERIOD_MS: u64 = 10_000;
 const HOLD_MS: u64 = 10 * 60_000;
 /// A minute of values is in memory, so larger ones are ignored.
 const VALUE_BYTES_MAX: usize = 1024;
+/// With a shorter `every`, a reading takes several slots.
+pub(super) const SLOT_EVERY_MS: u64 = 10_000;
 
 /// A device or an asset, as its shard has it.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -69,6 +71,12 @@ impl Wanted {
         }
         self.stale_ms_min = self.stale_ms_min.min(stale_ms);
         self.stale_ms_max = self.stale_ms_max.max(stale_ms);
+    }
+
+    /// Its weight when members share the memory.
+    pub(super) fn slots(&self) -> usize {
+        let each: u64 = self.grids.iter().map(|every_ms| SLOT_EVERY_MS.div_ceil(*every_ms)).sum();
+        self.readings.len() * each as usize
     }
 
     fn place_of(&self, reading: &str) -> Result<usize, usize> {
@@ -122,6 +130,8 @@ pub struct Member {
     pub(super) followed_from: LogTime,
     /// When late samples were last received in a period, and the oldest and the newest of their times.
     pub(super) late: Vec<(LogTime, LogTime, LogTime)>,
+    /// When it exceeded its share of the memory. It has no values since then.
+    pub(super) dropped: Option<LogTime>,
 }
 
 #[derive(Debug)]
@@ -154,6 +164,7 @@ impl Member {
             next: Offset::default(),
             followed_from: start,
             late: Vec::new(),
+            dropped: None,
         }
     }
 
@@ -166,6 +177,16 @@ impl Member {
     #[cfg(test)]
     pub(super) fn points(&self) -> usize {
         self.series.iter().map(Vec::len).sum()
+    }
+
+    /// Drops all values if they take more than this for each slot. A part of them could give a wrong result.
+    pub(super) fn limit(&mut self, slot_bytes: usize, now: LogTime) {
+        let points = self.series.iter().flatten();
+        let bytes: usize = points.map(|it| size_of::<Point>() + value_footprint(&it.value)).sum();
+        if bytes > slot_bytes.saturating_mul(self.load.wanted.slots()) {
+            self.series.fill_with(Vec::new);
+            self.dropped = Some(now);
+        }
     }
 
     pub(super) fn has_wrong_clock(&self) -> bool {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use minicbor::{Decode, Encode};
 
 use crate::ids::{DeviceId, Etag, LogTime};
+use crate::readings::clock::LATE_MS;
 
 /// A time is computed this long after it.
 pub(super) const DELAY_MS: u64 = 2_000;
@@ -102,6 +103,11 @@ impl AssetProgress {
     /// After this time, its silence is the hub's fault.
     pub fn overdue_after(&self, every_ms: u64) -> LogTime {
         tick(self.times.end, every_ms).plus_ms(DELAY_MS + OVERDUE_MS)
+    }
+
+    /// Whether the clock of the cluster has been set back behind its results.
+    pub(super) fn is_ahead(&self, now: LogTime) -> bool {
+        self.times.end > now.plus_ms(LATE_MS)
     }
 
     pub(super) fn gap_at(&self, time: LogTime) -> u32 {

@@ -1,5 +1,7 @@
 //! Compares members with a naive search, and checks what a put refuses.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use proptest::prelude::*;
 
 use super::member::Wanted;
@@ -7,7 +9,7 @@ use super::*;
 use crate::change::Message;
 use crate::definitions::{All, Kind};
 use crate::document::{Object, Value};
-use crate::ids::{GenerationId, LogTime, Offset, ShardId};
+use crate::ids::{DeviceId, GenerationId, LogTime, Offset, ShardCount, ShardId};
 use crate::json::parse_object;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
@@ -135,4 +137,105 @@ fn a_wrong_tree_or_type_is_refused_with_advice() {
         assert!(refusal.contains(advice), "{json}: {refusal}");
     }
     assert!(put(Kind::DeviceType, "hall", &hall("roof.t")).contains("the asset a1 has this type"));
+}
+
+#[test]
+fn a_member_beyond_its_share_of_the_memory_keeps_no_value() {
+    let mut member = member();
+    for (seconds, is_dropped) in [(60, false), (360, true)] {
+        for second in 0..seconds {
+            send(&mut member, START.plus_ms(second * 1_000), START, 1);
+        }
+        member.limit(500, START);
+        assert_eq!((member.dropped.is_some(), member.points() == 0), (is_dropped, is_dropped));
+    }
+}
+
+/// Assets that count the members of an input each second, and are computed until `START`.
+fn engine(count: usize, input: &str) -> Engine {
+    let mut all = All::new();
+    let mut put = |kind, name: &str, json: &str| {
+        let document = parse_object(json.as_bytes()).expect("it is JSON");
+        define(&mut all, kind, name, document).expect("it is legal");
+    };
+    put(Kind::DeviceType, "t", r#"{"every":"1s","readings":{"n":{"formula":"COUNT(m.p)"}}}"#);
+    for number in 0..count {
+        put(
+            Kind::Asset,
+            &format!("a{number}"),
+            &format!(r#"{{"type":"t","inputs":{{"m":{input}}}}}"#),
+        );
+    }
+    let mut engine = Engine::new(ShardCount::new(1).expect("legal"));
+    let [assets, types] = [Kind::Asset, Kind::DeviceType]
+        .map(|it| all.values().filter(|one| one.kind == it).cloned().collect::<Vec<_>>());
+    let (generation, mut found) = (GenerationId::new(1), BTreeMap::new());
+    for asset in &assets {
+        let (origin, kind) = (asset.origin, Some("t".to_owned()));
+        let progress =
+            AssetProgress { origin, kind, times: START..START, ..AssetProgress::default() };
+        let identity =
+            Identity { generation, tags: Object::new(), progress: Some(Box::new(progress)) };
+        found.insert(asset.name.parse().expect("a legal id"), Some(identity));
+    }
+    engine.define(assets, types);
+    assert!(engine.register(ShardId::FIRST, 0, found, (START, generation)).is_empty());
+    engine.bind(START);
+    engine
+}
+
+/// A run at a time, after the shard has answered each condition with this many devices.
+fn run(engine: &mut Engine, now: LogTime, matches: usize) -> Vec<(DeviceId, Step)> {
+    let tail = Tail {
+        messages: Vec::new(),
+        touched: BTreeMap::new(),
+        next: Offset::default(),
+        at: now,
+        has_more: false,
+        has_hole: false,
+        erased: None,
+        outages: Outages::default(),
+    };
+    engine.take(ShardId::FIRST, tail, now, |_| Vec::new());
+    for selector in engine.unresolved(ShardId::FIRST) {
+        let ids = (0..matches).map(|it| format!("m{it}").parse().expect("a legal id"));
+        engine.resolve(ShardId::FIRST, selector.text(), Ok(ids.collect()));
+    }
+    engine.bind(now);
+    for load in engine.unloaded(ShardId::FIRST, now) {
+        engine.add(ShardId::FIRST, Member::new(&load, None, now));
+    }
+    engine.run(ShardId::FIRST, now).map(|it| it.1).unwrap_or_default()
+}
+
+#[test]
+fn assets_take_turns_if_a_run_has_no_room_for_all() {
+    let (mut engine, mut served) = (engine(700, r#""meter""#), BTreeSet::new());
+    for second in 3..6 {
+        let steps = run(&mut engine, START.plus_ms(second * 1_000), 0);
+        assert!(steps.len() < 700);
+        served.extend(steps.into_iter().map(|(id, _)| id));
+    }
+    assert_eq!(served.len(), 700);
+}
+
+#[test]
+fn an_asset_waits_for_a_clock_that_was_set_back_and_says_so() {
+    let mut engine = engine(1, r#""meter""#);
+    let end = run(&mut engine, START.plus_ms(5_000), 0)[0].1.progress.times.end;
+    let (_, step) = run(&mut engine, START.minus_ms(3_600_000), 0).remove(0);
+    assert_eq!((step.progress.times.end, step.telemetry.len()), (end, 0));
+    assert!(step.progress.problem.is_some_and(|it| it.contains("set back")));
+    assert!(run(&mut engine, START.minus_ms(1_800_000), 0).is_empty());
+    let (_, step) = run(&mut engine, START.plus_ms(6_000), 0).remove(0);
+    assert_eq!((step.progress.problem, step.progress.times.end), (None, end.plus_ms(1_000)));
+}
+
+#[test]
+fn a_condition_with_too_many_matches_is_asked_again() {
+    let mut engine = engine(1, r#"{"where":"tags.hall = 3"}"#);
+    for (ms, matches, has_problem) in [(5_000, 1_001, true), (70_000, 1, false)] {
+        let (_, step) = run(&mut engine, START.plus_ms(ms), matches).remove(0);
+        assert_eq!(step.progress.problem.is_some(), has_problem);
+    }
 }
