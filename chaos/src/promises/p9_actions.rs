@@ -52,12 +52,14 @@ pub enum Item {
 pub fn check(source: &str, items: &[Item], settled: usize, arrived: &[Arrival]) -> Actions {
     let mut violations = Vec::new();
     let (mut sent, mut due) = (Vec::new(), 0);
-    let (mut is_raised, mut is_pending) = (false, false);
+    // A raise that does not act holds the target, too. The target then skips `onClear`.
+    let (mut is_raised, mut is_pending, mut has_sent_raise) = (false, false, false);
     for (place, item) in items.iter().enumerate() {
         let (before, after) = (items[..place].last(), items.get(place + 1));
         let fits = match *item {
             Item::Sent { offset, is_on_clear } => {
-                sent.push(Arrival { cause: offset, is_on_clear, is_done: true });
+                let is_done = std::mem::replace(&mut has_sent_raise, !is_on_clear) || !is_on_clear;
+                sent.push(Arrival { cause: offset, is_on_clear, is_done });
                 due += usize::from(place < settled);
                 let was_pending = std::mem::replace(&mut is_pending, !is_on_clear);
                 let raises = after == Some(&Item::Raised { has_acted: true });
@@ -65,12 +67,13 @@ pub fn check(source: &str, items: &[Item], settled: usize, arrived: &[Arrival]) 
             }
             Item::Raised { has_acted } => {
                 let follows = matches!(before, Some(Item::Sent { is_on_clear: false, .. }));
+                is_pending = true;
                 !std::mem::replace(&mut is_raised, true) && has_acted == follows
             }
             Item::Cleared => {
                 let is_followed = matches!(after, Some(Item::Sent { is_on_clear: true, .. }));
                 let is_forgotten =
-                    is_pending && !is_followed && (place < settled || after.is_some());
+                    has_sent_raise && !is_followed && (place < settled || after.is_some());
                 std::mem::take(&mut is_raised) && !is_forgotten
             }
         };
@@ -122,6 +125,8 @@ mod tests {
             assert_eq!(found(items, 0, &[]), 1, "{items:?}");
         }
         assert_eq!(found(&items[..3], 3, &[stop]), 1);
+        let held = [Item::Raised { has_acted: false }, Item::Cleared, START];
+        assert_eq!((found(&held, 3, &[refused]), found(&held, 3, &[start])), (0, 1));
         assert_eq!(found(&[STOP, RAISED, Item::Cleared, STOP, RAISED], 0, &[]), 1);
     }
 }

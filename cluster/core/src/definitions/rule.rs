@@ -224,6 +224,11 @@ impl Rule {
         !self.to.is_empty() || self.to_input.is_some()
     }
 
+    /// Whether an alarm keeps `onClear` from its targets, also if its raise does not act.
+    pub fn holds_targets(&self) -> bool {
+        self.has_targets() && self.on_clear.is_some() && self.acts()
+    }
+
     /// Whether its decisions carry an [`ActionPlan`](crate::operations::ActionPlan).
     pub fn needs_plan(&self) -> bool {
         self.has_targets() || self.on_clear.is_some()

@@ -92,7 +92,7 @@ impl Decision {
 pub fn withdrawal(rules: &[Arc<Definition>], origin: Etag) -> &'static str {
     match rules.iter().find(|it| it.origin == origin).and_then(|it| it.rule()) {
         None => "rule deleted",
-        Some(rule) if rule.is_enabled => "rule no longer applies",
+        Some(rule) if rule.is_enabled => crate::alarm::NO_LONGER_APPLIES,
         Some(_) => "rule disabled",
     }
 }

@@ -17,6 +17,8 @@ use crate::named::named;
 use crate::operations::PendingClear;
 use crate::refusal::Refusal;
 
+/// Why an alarm is withdrawn although its rule is still enabled.
+pub(crate) const NO_LONGER_APPLIES: &str = "rule no longer applies";
 /// The longest comment, and the longest name of a person, in characters.
 pub const COMMENT_CHARACTERS_MAX: usize = 1_000;
 /// Comments of one alarm.

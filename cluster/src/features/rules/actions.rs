@@ -61,6 +61,10 @@ pub(super) fn decide(
         Transition::Raise { rule, text, timing } => match timing {
             Timing::Now => Verdict::Raise(with_actions(rule, text)?),
             Timing::Over => Verdict::Raise(Box::new(alarm(rule, text))),
+            // Its plan holds the targets while its actions wait.
+            Timing::Late(at) if rule.holds_targets() => {
+                Verdict::RaiseLate(acting(rule, text, None, None)?, *at, rule.acts())
+            }
             Timing::Late(at) => Verdict::RaiseLate(Box::new(alarm(rule, text)), *at, rule.acts()),
         },
         Transition::Act(rule) => Verdict::Act(with_actions(rule, "")?),

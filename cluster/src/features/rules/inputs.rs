@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::shard::leader::ShardLeader;
 use crate::storage::{self, state};
@@ -49,6 +50,8 @@ fn input_of(decision: &Decision) -> Option<&str> {
         &decision.what
     {
         rule.to_input.as_deref()
+    } else if let Transition::Raise { rule, timing: Timing::Late(_), .. } = &decision.what {
+        rule.to_input.as_deref().filter(|_| rule.holds_targets())
     } else {
         None
     }
@@ -70,9 +73,11 @@ impl Inputs {
         let deadline = Instant::now() + if is_stalled { Duration::ZERO } else { WAIT };
         let mut postponed = Vec::new();
         for (decision, (device, mut decide)) in mem::take(decided) {
+            let is_late = matches!(decide.verdict, Verdict::RaiseLate(..));
             if let Some(input) = input_of(decision)
-                && let Verdict::Raise(raise) | Verdict::Act(raise) = &mut decide.verdict
-                && !raise.is_halted
+                && let Verdict::Raise(raise) | Verdict::Act(raise) | Verdict::RaiseLate(raise, ..) =
+                    &mut decide.verdict
+                && (!raise.is_halted || raise.plan.as_ref().is_some_and(|it| it.has_on_clear))
             {
                 // A device can have the name of an asset.
                 let identity = state::device(leader.storage(), leader.shard, &device)?;
@@ -88,6 +93,8 @@ impl Inputs {
                         }
                     }
                     Some(Err(reason)) => raise.refusal = Some(reason),
+                    // It waits already. A halted raise waits, too, because it must hold its targets.
+                    None if is_late => {}
                     None => {
                         postponed.push(decision);
                         if matches!(decision.what, Transition::Act(_)) {
@@ -137,7 +144,7 @@ async fn find(cluster: Cluster, asset: DeviceId, input: String) -> Found {
         match Box::pin(cluster.asset_members(asset.as_str(), &input)).await {
             Ok(ids) => return counted(&input, ids.into_iter().collect()),
             Err(error) if error.is_retryable() => {}
-            Err(_) => return Err(too_many(&input)),
+            Err(error) => return Err(failure(&input, &error)),
         }
         sleep(RETRY).await;
     }
@@ -155,4 +162,26 @@ fn counted(input: &str, ids: BTreeSet<DeviceId>) -> Found {
 
 fn too_many(input: &str) -> String {
     format!("the input {input} must have at most {TARGETS_MAX} members")
+}
+
+/// The error's own text can name a condition.
+fn failure(input: &str, error: &Error) -> String {
+    if matches!(error, Error::Invalid { field, .. } if field == "where") {
+        too_many(input)
+    } else {
+        format!("the search for the members of the input {input} has failed: check the asset")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_search_with_too_many_matches_says_so() {
+        for (field, is_too_many) in [("where", true), ("input", false)] {
+            let error = Error::Invalid { field: field.to_owned(), problem: String::new() };
+            assert_eq!(failure("fans", &error) == too_many("fans"), is_too_many);
+        }
+    }
 }

@@ -30,6 +30,8 @@ const HOLDERS_MAX: usize = 64;
 /// What an action counts in an outbox besides its command and its patch.
 const ACTION_BYTES: u64 = 512;
 const NOT_FOR_ASSETS: &str = "an asset takes no actions: send them to its members with toInput";
+const NO_ROOM: &str = "too much waits for the shard of a target";
+const LEFT_AS_IT_IS: &str = "the last source has released this device without onClear, so it stays as the raise has left it";
 
 /// The part of a decision that only rules with `to` or `onClear` need.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -69,7 +71,7 @@ pub struct Trigger {
     pub readings: Object,
 }
 
-/// A raise has acted, and `onClear` has not followed yet.
+/// A raise has acted or holds its targets, and `onClear` has not followed yet.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PendingClear {
     /// `None`: it has acted on the watched device.
@@ -128,7 +130,7 @@ pub struct RemoteAction {
 pub enum ActionRequest {
     #[n(0)]
     Raise(#[n(0)] Box<SentAction>, #[n(1)] Holding),
-    /// The action of `onClear`.
+    /// The action of `onClear`. An empty one is a `Release` that nobody has asked for, so the target reports it.
     #[n(1)]
     Clear(#[n(0)] Box<SentAction>),
     /// The source stops holding the target, without an action.
@@ -137,7 +139,7 @@ pub enum ActionRequest {
     /// The answer to the source if the target does not exist.
     #[n(3)]
     Missing,
-    /// The source still holds the target after the restore at this time.
+    /// The source holds the target without an action. It has seen the restore at this time.
     #[n(4)]
     Hold(#[n(0)] LogTime),
 }
@@ -327,11 +329,12 @@ impl RemoteAction {
         controls.push(control);
         controls.retain(|it| it.is_held() || it.spent_until > subject.at || it.awaited.is_some());
         subject.device_mut().controls = (!controls.is_empty()).then_some(controls);
-        if let Some((action, result)) = self.action().zip(result) {
-            let is_on_clear = matches!(self.request, ActionRequest::Clear(_));
+        if let Some(result) = result {
+            let is_on_clear = !matches!(self.request, ActionRequest::Raise(..));
+            let action = self.action().filter(|it| !it.is_empty());
             let record = ActionRecord {
-                cause: Some((ShardId::of(&self.sender, self.shards), action.record)),
-                ..cause.record(is_on_clear, result, action.command.as_deref())
+                cause: action.map(|it| (ShardId::of(&self.sender, self.shards), it.record)),
+                ..cause.record(is_on_clear, result, action.and_then(|it| it.command.as_deref()))
             };
             cause.conclude(record, subject);
         }
@@ -360,19 +363,26 @@ impl RemoteAction {
                 control.has_acted |= has_acted && control.is_held();
                 Some(result)
             }
+            ActionRequest::Clear(action) if action.is_empty() => {
+                control.release(holder).is_ok().then(|| refused(LEFT_AS_IT_IS))
+            }
             ActionRequest::Clear(action) => Some(match control.release(holder) {
                 Ok(()) => action.obstacle(subject).unwrap_or_else(|| action.perform(subject).1),
                 Err(reason) => ActionResult::Skipped(reason.to_owned()),
             }),
             ActionRequest::Release | ActionRequest::Missing => {
-                control.release(holder).ok();
-                None
+                let is_due = control.release(holder).is_ok();
+                is_due.then(|| ActionResult::Skipped(LEFT_AS_IT_IS.to_owned()))
             }
         }
     }
 }
 
 impl SentAction {
+    fn is_empty(&self) -> bool {
+        self.command.is_none() && self.desired.is_none()
+    }
+
     fn obstacle(&self, subject: &Subject<'_>) -> Option<ActionResult> {
         if self.expires <= subject.at {
             Some(ActionResult::Expired)
@@ -457,6 +467,23 @@ impl Cause<'_> {
         }
     }
 
+    /// Like `release`, but a target that now misses its `onClear` raises an alarm.
+    fn abandon(self, held: Option<&Targets>, kept: Option<&Targets>, subject: &mut Subject<'_>) {
+        let Some(held) = held else { return };
+        let nothing = SentAction {
+            command: None,
+            desired: None,
+            at_most: Budget { count: 1, per_ms: 1 },
+            expires: subject.at,
+            record: Offset::default(),
+            refusal: None,
+        };
+        for target in held.devices.iter().filter(|target| !has(kept, target)) {
+            let request = ActionRequest::Clear(Box::new(nothing.clone()));
+            self.send(target, held.shards, request, subject);
+        }
+    }
+
     fn record(
         self,
         is_on_clear: bool,
@@ -482,13 +509,15 @@ impl Cause<'_> {
         match result {
             ActionResult::Refused(reason) => self.fail(&reason, subject),
             ActionResult::Expired => self.fail("it has expired on its way", subject),
-            ActionResult::Done => {
-                if let Some(mut alarm) = self.open_failure(subject) {
-                    let step = alarm.end(subject.stream.next, subject.at);
-                    subject.store(step, alarm);
-                }
-            }
+            ActionResult::Done => self.end_failure(subject),
             ActionResult::Sent | ActionResult::Skipped(_) => {}
+        }
+    }
+
+    fn end_failure(self, subject: &mut Subject<'_>) {
+        if let Some(mut alarm) = self.open_failure(subject) {
+            let step = alarm.end(subject.stream.next, subject.at);
+            subject.store(step, alarm);
         }
     }
 
@@ -519,7 +548,32 @@ fn has(targets: Option<&Targets>, device: &DeviceId) -> bool {
     targets.is_some_and(|it| it.devices.contains(device))
 }
 
+fn has_room(targets: &Targets, subject: &Subject<'_>) -> bool {
+    let mut homes = targets.devices.iter().map(|it| ShardId::of(it, targets.shards));
+    let relays = subject.stream.broker.as_ref();
+    relays.is_none_or(|relays| homes.all(|home| relays.check_room(home).is_ok()))
+}
+
 impl Raise {
+    /// Holds the targets for a raise that does not act. Otherwise the end of another source's alarm would run `onClear`.
+    pub(super) fn hold_targets(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
+        let plan = self.plan.as_deref().filter(|it| it.has_on_clear);
+        let targets = plan.and_then(|it| it.targets.as_ref());
+        let Some(targets) = targets.filter(|it| !it.devices.is_empty()) else { return };
+        let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
+        if !has_room(targets, subject) {
+            return cause.fail(NO_ROOM, subject);
+        }
+        let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
+        let restored = subject.stream.restore().map(|it| it.at).unwrap_or_default();
+        for target in targets.devices.iter().filter(|target| !has(held, target)) {
+            cause.send(target, targets.shards, ActionRequest::Hold(restored), subject);
+        }
+        cause.abandon(held, Some(targets), subject);
+        let pending = PendingClear { targets: Some(targets.clone()), is_held: false };
+        alarm.pending_clear = Some(Box::new(pending));
+    }
+
     /// Why it cannot act. If its targets are unknown, nobody else can report that, so the source gets the alarm of a failed action.
     pub(super) fn refuse(&self, alarm: &Alarm, subject: &mut Subject<'_>) -> Option<String> {
         let has_targets = self.plan.as_ref().is_some_and(|plan| plan.targets.is_some());
@@ -544,12 +598,13 @@ impl Raise {
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let mut response = Response::Done;
         if let Some(targets) = &plan.targets {
-            let relays = subject.stream.broker.as_ref();
-            let mut homes = targets.devices.iter().map(|it| ShardId::of(it, targets.shards));
-            if relays.is_some_and(|relays| homes.any(|home| relays.check_room(home).is_err())) {
-                let reason = "too much waits for the shard of a target";
-                cause.fail(reason, subject);
-                return Response::Refused(reason.to_owned());
+            if !has_room(targets, subject) {
+                cause.fail(NO_ROOM, subject);
+                return Response::Refused(NO_ROOM.to_owned());
+            }
+            // A target that is still missing raises it again. A source that is a target, too, waits for the result.
+            if !targets.devices.contains(subject.id) {
+                cause.end_failure(subject);
             }
             let record = self.log_sending(cause, plan, false, subject);
             for target in &targets.devices {
@@ -571,13 +626,17 @@ impl Raise {
                 return response;
             }
         }
-        cause.release(held, plan.targets.as_ref().filter(|_| plan.has_on_clear), subject);
+        if plan.has_on_clear {
+            cause.abandon(held, plan.targets.as_ref(), subject);
+        } else {
+            cause.release(held, None, subject);
+        }
         let pending = || Box::new(PendingClear { targets: plan.targets.clone(), is_held: false });
         alarm.pending_clear = plan.has_on_clear.then(pending);
         response
     }
 
-    /// Runs `onClear`, which `self` carries, on the devices that the raise has acted on and that the rule still names.
+    /// Runs `onClear`, which `self` carries, on the devices that the raise holds and that the rule still names.
     pub(super) fn act_on_clear(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
         let Some(mut pending) = alarm.pending_clear.take() else { return };
         // Other sources may not have renewed their holds yet.
@@ -602,7 +661,10 @@ impl Raise {
         } else {
             self.refusal.as_deref()
         };
-        if let Some(reason) = obstacle {
+        if obstacle.is_some() && held.is_some() && alarm.response != Response::Done {
+            // Only a target knows whether another raise has acted.
+            cause.abandon(held, None, subject);
+        } else if let Some(reason) = obstacle {
             cause.release(held, None, subject);
             cause.conclude(cause.record(true, refused(reason), None), subject);
         } else if let Some(targets) = &plan.targets {
@@ -676,10 +738,15 @@ impl Subject<'_> {
     }
 
     /// The rule does not watch the device any more. The condition may still hold, so `onClear` does not run.
-    pub(super) fn forgo_on_clear(&mut self, alarm: &mut Alarm) {
+    /// `is_intended`: a person has deleted or disabled the rule, so the targets raise no alarm.
+    pub(super) fn forgo_on_clear(&mut self, alarm: &mut Alarm, is_intended: bool) {
         if let Some(pending) = alarm.pending_clear.take() {
             let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
-            cause.release(pending.targets.as_ref(), None, self);
+            if is_intended {
+                cause.release(pending.targets.as_ref(), None, self);
+            } else {
+                cause.abandon(pending.targets.as_ref(), None, self);
+            }
         }
     }
 
@@ -703,7 +770,7 @@ impl Subject<'_> {
         let alarms = self.alarms().into_iter().flat_map(Alarms::values);
         let pending: Vec<_> = alarms.filter(|it| it.pending_clear.is_some()).cloned().collect();
         for mut alarm in pending {
-            self.forgo_on_clear(&mut alarm);
+            self.forgo_on_clear(&mut alarm, false);
             self.store(None, alarm);
         }
     }

@@ -6,7 +6,8 @@ use minicbor::{Decode, Encode};
 
 use super::{ActionPlan, Activity, Facts, Mail, Operation, UpdateTwin};
 use crate::alarm::{
-    Alarm, Budget, Common, Grouping, Handling, Late, Response, Severity, Step, forget_old,
+    Alarm, Budget, Common, Grouping, Handling, Late, NO_LONGER_APPLIES, Response, Severity, Step,
+    forget_old,
 };
 use crate::command::NewCommand;
 use crate::document::Object;
@@ -210,7 +211,7 @@ impl Decide {
             Verdict::Deescalate => Some(alarm.deescalate(subject.at)?).filter(|_| !is_held),
             Verdict::Clear => alarm.end(self.cause, subject.at),
             Verdict::Withdraw(reason) => {
-                subject.forgo_on_clear(&mut alarm);
+                subject.forgo_on_clear(&mut alarm, reason != NO_LONGER_APPLIES);
                 alarm.withdraw(reason, self.cause, subject.at)
             }
             // A timer may have raised the alarm after the time of the sample.
@@ -251,9 +252,9 @@ impl Decide {
             let mut alarm = pending(known)?;
             raise.act_on_clear(&mut alarm, subject);
             Some((None, alarm))
-        } else if let Verdict::Withdraw(_) = &self.verdict {
+        } else if let Verdict::Withdraw(reason) = &self.verdict {
             let mut alarm = pending(known)?;
-            subject.forgo_on_clear(&mut alarm);
+            subject.forgo_on_clear(&mut alarm, reason != NO_LONGER_APPLIES);
             Some((None, alarm))
         } else {
             self.raise(known.as_ref(), subject)
@@ -302,6 +303,7 @@ impl Decide {
             alarm.late = Some(Late { noticed: subject.at, is_recorded: false, acted: None });
             alarm.raised = at;
             alarm.response = if waits { Response::Waiting } else { Response::None };
+            raise.hold_targets(&mut alarm, subject);
         } else {
             alarm.response = raise.respond(&mut alarm, subject);
         }
@@ -357,12 +359,15 @@ impl Raise {
         if self.command.is_none() && self.desired.is_none() {
             Response::None
         } else if self.is_halted {
+            self.hold_targets(alarm, subject);
             Response::Halted
         } else if self.is_held(subject) {
+            self.hold_targets(alarm, subject);
             Response::Waiting
         } else if let Some(refusal) = self.refuse(alarm, subject) {
             Response::Refused(refusal)
         } else if !alarm.spending.spend(self.at_most, subject.at) {
+            self.hold_targets(alarm, subject);
             Response::OverBudget
         } else if let Some(plan) = &self.plan {
             self.act_by_plan(plan, alarm, subject)

@@ -177,7 +177,7 @@ fn the_budget_limits_raises_and_an_offline_target_keeps_only_the_last_command() 
         plant.clear("tank");
         plant.clear("tank");
     }
-    assert_eq!(plant.log, ["stop", "start", "stop", "start"]);
+    assert_eq!(plant.log, ["stop", "start", "stop", "start", "start skipped"]);
     let pump = plant.records[&id("pump")].device.as_ref().expect("a device");
     assert_eq!(pump.mailbox.waiting, 1);
 }
@@ -273,6 +273,51 @@ fn a_missing_target_raises_an_alarm_at_the_source() {
     plant.raise("tank");
     assert!(plant.failure("tank").is_some_and(|text| text.contains("does not exist")));
     assert!(plant.log.is_empty());
+    plant.clear("tank");
+    plant.apply("pump", Create { generation: GenerationId::new(1), spec: spec() });
+    plant.raise("tank");
+    assert_eq!(plant.failure("tank"), None);
+}
+
+#[test]
+fn a_raise_that_does_not_act_holds_the_target_and_its_end_starts_it() {
+    let raises: [fn(&mut Plant); 3] = [
+        |plant| plant.raise_with("b", |raise| raise.is_halted = true),
+        |plant| plant.raise_with("b", |raise| raise.at_most.count = 1),
+        |plant| {
+            let late = Verdict::RaiseLate(Box::new(plant.action()), EARLIEST, true);
+            plant.decide("b", late);
+        },
+    ];
+    for raise in raises {
+        let mut plant = Plant::new(1, "a b pump");
+        plant.raise("b");
+        plant.clear("b");
+        plant.log.clear();
+        plant.raise("a");
+        raise(&mut plant);
+        plant.clear("a");
+        assert_eq!(plant.log, ["stop", "start skipped"]);
+        plant.clear("b");
+        assert_eq!(plant.log[2..], ["start"]);
+    }
+}
+
+#[test]
+fn a_target_that_its_last_source_leaves_logs_it_and_reports_what_nobody_has_asked_for() {
+    for (reason, is_reported) in
+        [(None, true), (Some(crate::alarm::NO_LONGER_APPLIES), true), (Some("rule deleted"), false)]
+    {
+        let mut plant = Plant::new(1, "tank pump");
+        plant.raise("tank");
+        match reason {
+            Some(reason) => plant.decide("tank", Verdict::Withdraw(reason.to_owned())),
+            None => plant.apply("tank", Delete::new(Condition::Any)),
+        }
+        let end = if is_reported { "start refused" } else { "start skipped" };
+        assert_eq!(plant.log, ["stop", end]);
+        assert_eq!(plant.failure("pump").is_some(), is_reported);
+    }
 }
 
 #[test]
@@ -306,7 +351,7 @@ fn stopped_rules_and_changed_targets_send_nothing_at_the_end() {
         let targets = action.plan.as_mut().and_then(|plan| plan.targets.as_mut());
         targets.expect("targets").devices = [id("valve")].into();
     });
-    assert_eq!(plant.log, ["stop", "stop"]);
+    assert_eq!(plant.log, ["stop", "start skipped"].repeat(2));
     let valve = plant.records[&id("valve")].device.as_ref().expect("a device");
     assert_eq!(valve.mailbox.waiting, 0);
 }
