@@ -21,7 +21,7 @@ pub(super) const BESIDE: &str = "messages a second, during the job";
 
 pub(super) async fn all(sitting: &mut Sitting) {
     if sitting.options.wants(Row::Jobs) {
-        let result = twins(sitting).await;
+        let result = Box::pin(twins(sitting)).await;
         sitting.note("jobs", result);
     }
 }
