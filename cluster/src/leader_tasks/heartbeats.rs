@@ -10,9 +10,9 @@ use futures::future::BoxFuture;
 use tokio::time::sleep;
 use tracing::debug;
 
+use super::overdue_assets::Overdue;
 use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
-use crate::features::assets::overdue::Overdue;
 use crate::hub::cluster::Cluster;
 use crate::shard::leader::ShardLeader;
 use crate::shard::summary::Lockouts;

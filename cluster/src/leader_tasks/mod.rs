@@ -7,6 +7,7 @@ mod device_shares;
 pub(crate) mod growth_cap;
 mod heartbeats;
 pub(crate) mod history_job;
+pub(crate) mod overdue_assets;
 pub(crate) mod retention;
 mod roll_up;
 mod source_limits;

@@ -9,9 +9,9 @@ use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::history::paused_clock;
 use super::*;
-use crate::features::assets::overdue::Overdue;
 use crate::features::assets::tasks::ComputeAssets;
 use crate::hub::initial::Restoration;
+use crate::leader_tasks::overdue_assets::Overdue;
 use crate::leader_tasks::supervisor::{Leader as _, LeaderTask as _, MetaLeader};
 use crate::wire::message::{Content, samples};
 
@@ -151,7 +151,8 @@ async fn a_condition_that_matches_the_fleet_stops_its_asset_until_it_matches_few
     let count = async || series(cluster, "hall", "n").await.split_off(&from).into_values().next();
     assert_eq!(count().await, None);
     tag(cluster, "other-1", r#"{"hall":4}"#).await.expect("tagged");
-    send_each_second(cluster, &["a", "b"], 8).await;
+    // The other shards answer the condition again within a minute.
+    send_each_second(cluster, &["a", "b"], 60 + 8).await;
     assert_eq!(count().await.as_deref(), Some("2"));
 }
 

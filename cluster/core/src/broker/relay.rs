@@ -10,8 +10,8 @@ use minicbor::{Decode, Encode};
 use super::post::Post;
 use super::retained::Account;
 use crate::ids::{DeviceId, LogTime, ShardId};
-use crate::operations::RemoteAction;
 use crate::refusal::Refusal;
+use crate::shard::action::RemoteAction;
 
 /// Publishing is refused while this much waits for one home. Wills are always accepted.
 const OUTBOX_BYTES_MAX: u64 = 64 << 20;

@@ -16,6 +16,7 @@ pub mod index;
 mod jobs;
 pub mod latest;
 mod parser;
+mod partial;
 mod path;
 pub mod plan;
 pub mod records;
@@ -34,8 +35,9 @@ pub(crate) use datum::number_of;
 pub use expression::{Expression, Scope};
 pub use jobs::JobQuery;
 pub use parser::{NESTING_MAX, TEXT_CHARACTERS_MAX};
+pub use partial::Partial;
 pub use path::{Path, Segment};
-pub use rows::{Found, Group, Groups, Page, Partial};
+pub use rows::{Found, Group, Groups, Page};
 pub use statement::{Collection, Column, Item, Query, Select, Selectable};
 pub use target::Target;
 

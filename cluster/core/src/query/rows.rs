@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::Datum;
+use super::partial::Partial;
 use super::statement::{Aggregate, Column, Item, Query, Select, Selectable};
 use crate::decimal::Decimal;
 use crate::document::{Object, Value, json_size_of};
@@ -49,20 +50,6 @@ pub struct Group {
     /// One for each column of the query.
     #[n(1)]
     pub partials: Vec<Partial>,
-}
-
-/// Enough to compute any aggregate of a column, also over several shards.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Encode, Decode)]
-pub struct Partial {
-    /// Devices if the column is `COUNT`, otherwise numbers.
-    #[n(0)]
-    pub count: u64,
-    #[n(1)]
-    pub sum: f64,
-    #[n(2)]
-    pub least: Option<f64>,
-    #[n(3)]
-    pub greatest: Option<f64>,
 }
 
 /// Groups while they are collected.
@@ -164,24 +151,6 @@ fn number(number: f64) -> Option<Value> {
 }
 
 impl Partial {
-    fn of(number: f64) -> Self {
-        Self { count: 1, sum: number, least: Some(number), greatest: Some(number) }
-    }
-
-    pub fn add(&mut self, number: f64) {
-        self.merge(&Self::of(number));
-    }
-
-    pub fn merge(&mut self, other: &Self) {
-        let either = |one: Option<f64>, other: Option<f64>, choose: fn(f64, f64) -> f64| {
-            one.zip(other).map(|(one, other)| choose(one, other)).or(one).or(other)
-        };
-        self.count += other.count;
-        self.sum += other.sum;
-        self.least = either(self.least, other.least, f64::min);
-        self.greatest = either(self.greatest, other.greatest, f64::max);
-    }
-
     /// `None` if there are no numbers.
     fn value(&self, aggregate: Aggregate) -> Option<Value> {
         #[expect(clippy::cast_precision_loss, reason = "there are not 2^52 devices")]

@@ -7,14 +7,13 @@
 pub mod hub;
 pub mod notices;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 
 use self::notices::Notices;
-use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::ids::{DeviceId, Etag, LogTime, Offset, ShardCount};
 use crate::named::named;
-use crate::operations::PendingClear;
 use crate::refusal::Refusal;
 
 /// Why an alarm is withdrawn although its rule is still enabled.
@@ -87,6 +86,28 @@ pub struct Alarm {
     /// The rule's next alarm inherits it. Events leave it out.
     #[n(21)]
     pub pending_clear: Option<Box<PendingClear>>,
+}
+
+/// A raise has acted or holds its targets, and `onClear` has not followed yet.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct PendingClear {
+    /// `None`: it has acted on the watched device.
+    #[n(0)]
+    pub targets: Option<Targets>,
+    /// It waits for the end of the hold after a restore.
+    #[n(1)]
+    pub is_held: bool,
+}
+
+/// The devices that a rule acts on.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Targets {
+    /// Empty in the plan of `onClear`: all that got the raise.
+    #[n(0)]
+    pub devices: BTreeSet<DeviceId>,
+    /// Finds their shards.
+    #[n(1)]
+    pub shards: ShardCount,
 }
 
 /// How the hub has learnt of a late alarm.

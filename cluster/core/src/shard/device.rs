@@ -15,11 +15,11 @@ use crate::encoding::encoded_as;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, Offset, SessionEpoch};
 use crate::mailbox;
 use crate::named::named;
-use crate::operations::Control;
 pub use crate::presence::{Channel, Presence, Qos, Subscriptions};
 use crate::provisioning::Registration;
 use crate::refusal::Refusal;
 use crate::secret::Secrets;
+use crate::shard::action::Control;
 use crate::upload::Uploads;
 
 named! {

@@ -11,7 +11,7 @@ use crate::firmware::action::ActionState;
 use crate::ids::{CommandId, DeviceId, LogTime, NodeId, SessionEpoch, Version};
 use crate::json::object_footprint;
 use crate::message::Source;
-use crate::operations::ActionRecord;
+use crate::shard::action::ActionRecord;
 use crate::shard::ending::Ending;
 use crate::shard::payload::Message;
 use crate::twin::{Twin, TwinUpdate};

@@ -1,5 +1,6 @@
 //! The rules for devices: operations on them, their records, and the stream of a shard.
 
+pub(crate) mod action;
 pub mod alarm;
 mod applied;
 pub(crate) mod apply;

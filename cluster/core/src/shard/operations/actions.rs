@@ -5,21 +5,21 @@
 //!
 //! A target stores neither the id nor the readings of a source. Its log points to a record in the source's log instead.
 
-use std::collections::BTreeSet;
-
-use minicbor::{Decode, Encode};
-
 use super::{Activity, Facts, Mail, Operation, Raise, UpdateTwin};
-use crate::alarm::{Alarm, Alarms, Budget, Response, Severity, Spending, Step};
+use crate::alarm::{Alarm, Alarms, Budget, PendingClear, Response, Severity, Step, Targets};
 use crate::broker::{Account, BrokerWrite, Parcel, Wakeup};
 use crate::command::{Expiry, NewCommand};
 use crate::device::Device;
 use crate::document::{self, Object};
 use crate::event::Event;
-use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
+use crate::ids::{DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
 use crate::mailbox::Ending;
 use crate::message::Item;
 use crate::restore::Restore;
+use crate::shard::action::{
+    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, RemoteAction,
+    SentAction,
+};
 use crate::shard::effect::Effect;
 use crate::subject::Subject;
 
@@ -32,186 +32,6 @@ const ACTION_BYTES: u64 = 512;
 const NOT_FOR_ASSETS: &str = "an asset takes no actions: send them to its members with toInput";
 const NO_ROOM: &str = "too much waits for the shard of a target";
 const LEFT_AS_IT_IS: &str = "the last source has released this device without onClear, so it stays as the raise has left it";
-
-/// The part of a decision that only rules with `to` or `onClear` need.
-#[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct ActionPlan {
-    /// `None`: the rule acts on the watched device.
-    #[n(0)]
-    pub targets: Option<Targets>,
-    #[n(1)]
-    pub has_on_clear: bool,
-    /// For how long after the decision a target may get the action.
-    #[n(2)]
-    pub ttl_ms: u64,
-    #[n(3)]
-    pub trigger: Option<Trigger>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Targets {
-    /// Empty in the plan of `onClear`: all that got the raise.
-    #[n(0)]
-    pub devices: BTreeSet<DeviceId>,
-    /// Finds their shards.
-    #[n(1)]
-    pub shards: ShardCount,
-}
-
-/// The sample that has raised or cleared an alarm.
-#[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct Trigger {
-    #[n(0)]
-    pub time: LogTime,
-    /// Of its message.
-    #[n(1)]
-    pub offset: Offset,
-    /// Its first values that the rule reads, by name.
-    #[n(2)]
-    pub readings: Object,
-}
-
-/// A raise has acted or holds its targets, and `onClear` has not followed yet.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct PendingClear {
-    /// `None`: it has acted on the watched device.
-    #[n(0)]
-    pub targets: Option<Targets>,
-    /// It waits for the end of the hold after a restore.
-    #[n(1)]
-    pub is_held: bool,
-}
-
-/// What a target remembers of one rule.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct Control {
-    /// The first etag of the rule.
-    #[n(0)]
-    pub origin: Etag,
-    #[n(1)]
-    pub spending: Spending,
-    /// When `spending` stops counting.
-    #[n(2)]
-    pub spent_until: LogTime,
-    /// Hashes of the sources whose alarms last. Unlike a count, they correct themselves after a restore.
-    #[n(3)]
-    pub holders: BTreeSet<u64>,
-    /// Further such sources.
-    #[n(4)]
-    pub more_holders: u64,
-    /// A raise has acted since the target last had no holder.
-    #[n(5)]
-    pub has_acted: bool,
-    /// The time of the last restore. The holders from before it are forgotten.
-    #[n(6)]
-    pub restored: LogTime,
-    /// The name of the rule and its last command, until that has ended.
-    #[n(7)]
-    pub awaited: Option<(String, CommandId)>,
-}
-
-/// The content of a parcel between a source and a target.
-#[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct RemoteAction {
-    #[n(0)]
-    pub rule: String,
-    #[n(1)]
-    pub origin: Etag,
-    #[n(2)]
-    pub sender: DeviceId,
-    #[n(3)]
-    pub shards: ShardCount,
-    #[n(4)]
-    pub request: ActionRequest,
-}
-
-#[derive(Debug, Clone, PartialEq, Encode, Decode)]
-#[cbor(flat)]
-pub enum ActionRequest {
-    #[n(0)]
-    Raise(#[n(0)] Box<SentAction>, #[n(1)] Holding),
-    /// The action of `onClear`. An empty one is a `Release` that nobody has asked for, so the target reports it.
-    #[n(1)]
-    Clear(#[n(0)] Box<SentAction>),
-    /// The source stops holding the target, without an action.
-    #[n(2)]
-    Release,
-    /// The answer to the source if the target does not exist.
-    #[n(3)]
-    Missing,
-    /// The source holds the target without an action. It has seen the restore at this time.
-    #[n(4)]
-    Hold(#[n(0)] LogTime),
-}
-
-/// Whether a `Clear` or a `Release` will follow a raise.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-#[cbor(index_only)]
-pub enum Holding {
-    #[n(0)]
-    No,
-    #[n(1)]
-    Begins,
-    /// The source has raised its alarm again before `onClear` ran.
-    #[n(2)]
-    Continues,
-}
-
-#[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct SentAction {
-    #[n(0)]
-    pub command: Option<Box<NewCommand>>,
-    #[n(1)]
-    pub desired: Option<Object>,
-    #[n(2)]
-    pub at_most: Budget,
-    #[n(3)]
-    pub expires: LogTime,
-    /// The offset of the source's [`ActionRecord`].
-    #[n(4)]
-    pub record: Offset,
-    /// Why the target's type refuses it. The relay sets this when it sends the parcel.
-    #[n(5)]
-    pub refusal: Option<String>,
-}
-
-/// An action in the log of its source or of its target.
-#[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct ActionRecord {
-    #[n(0)]
-    pub rule: String,
-    #[n(1)]
-    pub is_on_clear: bool,
-    #[n(2)]
-    pub result: ActionResult,
-    #[n(3)]
-    pub command: Option<CommandId>,
-    /// At a target: where the source's record is.
-    #[n(4)]
-    pub cause: Option<(ShardId, Offset)>,
-    /// Never stored. A reader who may see the source gets it, and `trigger`, from the record at `cause`.
-    #[n(5)]
-    pub source: Option<DeviceId>,
-    #[n(6)]
-    pub trigger: Option<Trigger>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[cbor(flat)]
-pub enum ActionResult {
-    /// It is on its way to the targets.
-    #[n(0)]
-    Sent,
-    #[n(1)]
-    Done,
-    /// `onClear` was not due, for this reason.
-    #[n(2)]
-    Skipped(#[n(0)] String),
-    #[n(3)]
-    Refused(#[n(0)] String),
-    #[n(4)]
-    Expired,
-}
 
 impl Control {
     fn is_held(&self) -> bool {

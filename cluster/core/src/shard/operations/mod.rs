@@ -25,10 +25,7 @@ mod telemetry;
 mod undelete;
 mod uploads;
 
-pub use actions::{
-    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, FAILED_ACTION, Holding,
-    PendingClear, RemoteAction, SentAction, Targets, Trigger,
-};
+pub use actions::FAILED_ACTION;
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
 pub use assets::KeepAsset;
 pub(crate) use assets::spare_asset;
@@ -57,6 +54,12 @@ pub use uploads::{BeginUpload, EndUpload};
 
 pub use crate::mailbox::{Lock, Purged, Queued};
 pub use crate::upload::UploadedFile;
+
+pub use super::action::{
+    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, RemoteAction,
+    SentAction, Trigger,
+};
+pub use super::alarm::{PendingClear, Targets};
 
 use minicbor::{Decode, Encode};
 

@@ -1,3 +1,5 @@
+//! Rules act on other devices once, within their budgets, and `onClear` follows the last alarm.
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -24,7 +26,7 @@ fn id(name: &str) -> DeviceId {
 }
 
 /// Tanks whose rule `full` acts on the device `pump`, twice a minute at most.
-struct Plant {
+struct Station {
     records: BTreeMap<DeviceId, Records>,
     stream: Stream,
     at: LogTime,
@@ -37,9 +39,9 @@ struct Plant {
     log: Vec<String>,
 }
 
-impl Plant {
+impl Station {
     fn new(shards: u32, devices: &str) -> Self {
-        let mut plant = Self {
+        let mut station = Self {
             records: BTreeMap::new(),
             stream: Stream::default(),
             at: EARLIEST,
@@ -50,12 +52,12 @@ impl Plant {
             log: Vec::new(),
         };
         for device in devices.split(' ') {
-            plant.apply(device, Create { generation: GenerationId::new(1), spec: spec() });
+            station.apply(device, Create { generation: GenerationId::new(1), spec: spec() });
         }
-        plant
+        station
     }
 
-    /// In a plant with one shard, parcels arrive at once.
+    /// In a station with one shard, parcels arrive at once.
     fn apply(&mut self, device: &str, change: impl Into<DeviceChange>) {
         let sent_before = self.outbox.len();
         let (device, change) = (id(device), change.into());
@@ -171,135 +173,135 @@ impl Plant {
 
 #[test]
 fn the_budget_limits_raises_and_an_offline_target_keeps_only_the_last_command() {
-    let mut plant = Plant::new(1, "tank pump");
+    let mut station = Station::new(1, "tank pump");
     for _ in 0..3 {
-        plant.raise("tank");
-        plant.clear("tank");
-        plant.clear("tank");
+        station.raise("tank");
+        station.clear("tank");
+        station.clear("tank");
     }
-    assert_eq!(plant.log, ["stop", "start", "stop", "start", "start skipped"]);
-    let pump = plant.records[&id("pump")].device.as_ref().expect("a device");
+    assert_eq!(station.log, ["stop", "start", "stop", "start", "start skipped"]);
+    let pump = station.records[&id("pump")].device.as_ref().expect("a device");
     assert_eq!(pump.mailbox.waiting, 1);
 }
 
 #[test]
 fn a_target_that_is_offline_for_a_week_keeps_the_last_patch_and_no_old_command() {
     const DAY_MS: u64 = 86_400_000;
-    let mut plant = Plant::new(1, "tank pump");
-    let waiting = |plant: &Plant| {
-        plant.records[&id("pump")].device.as_ref().expect("a device").mailbox.waiting
+    let mut station = Station::new(1, "tank pump");
+    let waiting = |station: &Station| {
+        station.records[&id("pump")].device.as_ref().expect("a device").mailbox.waiting
     };
     for _ in 0..7 {
-        plant.raise_with("tank", |raise| raise.desired = Some(object("{speed:0}")));
-        plant.clear_with("tank", |clear| clear.desired = Some(object("{speed:60}")));
-        assert_eq!(waiting(&plant), 1);
-        plant.at = plant.at.plus_ms(DAY_MS);
-        plant.apply("pump", RunCommandTimers);
-        assert_eq!(waiting(&plant), 0);
+        station.raise_with("tank", |raise| raise.desired = Some(object("{speed:0}")));
+        station.clear_with("tank", |clear| clear.desired = Some(object("{speed:60}")));
+        assert_eq!(waiting(&station), 1);
+        station.at = station.at.plus_ms(DAY_MS);
+        station.apply("pump", RunCommandTimers);
+        assert_eq!(waiting(&station), 0);
     }
-    assert_eq!(plant.log, ["stop", "start"].repeat(7));
-    let twin = plant.records[&id("pump")].twin.as_ref().expect("a twin");
+    assert_eq!(station.log, ["stop", "start"].repeat(7));
+    let twin = station.records[&id("pump")].twin.as_ref().expect("a twin");
     assert_eq!(twin.desired.properties, object("{speed:60}"));
 }
 
 #[test]
 fn a_command_that_expires_in_the_mailbox_raises_an_alarm_unless_it_was_withdrawn() {
-    let mut plant = Plant::new(1, "tank pump");
-    let expire = |plant: &mut Plant| {
-        plant.at = plant.at.plus_ms(60_000);
-        plant.apply("pump", RunCommandTimers);
-        plant.failure("pump").is_some_and(|text| text.contains("expired in the mailbox"))
+    let mut station = Station::new(1, "tank pump");
+    let expire = |station: &mut Station| {
+        station.at = station.at.plus_ms(60_000);
+        station.apply("pump", RunCommandTimers);
+        station.failure("pump").is_some_and(|text| text.contains("expired in the mailbox"))
     };
-    plant.raise("tank");
-    assert!(expire(&mut plant), "the stop is lost");
-    plant.clear("tank");
-    assert_eq!(plant.failure("pump"), None);
-    assert!(expire(&mut plant), "the start is lost");
-    plant.raise("tank");
-    plant.clear("tank");
-    let command = format!("c{}", plant.decisions).parse().expect("a legal id");
-    plant.apply("pump", CancelCommand { command });
-    assert!(!expire(&mut plant), "one is superseded, and one is cancelled");
-    assert!(!plant.records[&id("pump")].device.as_ref().expect("a device").has_awaited_command());
+    station.raise("tank");
+    assert!(expire(&mut station), "the stop is lost");
+    station.clear("tank");
+    assert_eq!(station.failure("pump"), None);
+    assert!(expire(&mut station), "the start is lost");
+    station.raise("tank");
+    station.clear("tank");
+    let command = format!("c{}", station.decisions).parse().expect("a legal id");
+    station.apply("pump", CancelCommand { command });
+    assert!(!expire(&mut station), "one is superseded, and one is cancelled");
+    assert!(!station.records[&id("pump")].device.as_ref().expect("a device").has_awaited_command());
 }
 
 #[test]
 fn a_fleet_shares_the_budget_of_a_target_and_only_its_last_alarm_releases_it() {
     let tanks: Vec<_> = (0..HOLDERS_MAX + 9).map(|number| format!("tank-{number}")).collect();
-    let mut plant = Plant::new(1, &format!("pump {}", tanks.join(" ")));
+    let mut station = Station::new(1, &format!("pump {}", tanks.join(" ")));
     for tank in &tanks {
-        plant.raise(tank);
+        station.raise(tank);
     }
-    assert!(plant.failure("pump").is_some_and(|text| text.contains("budget")));
+    assert!(station.failure("pump").is_some_and(|text| text.contains("budget")));
     for tank in &tanks {
-        plant.clear(tank);
+        station.clear(tank);
     }
-    assert_eq!(plant.log.last().map(String::as_str), Some("start"));
-    plant.log.retain(|it| !it.contains(' '));
-    assert_eq!(plant.log, ["stop", "stop", "start"]);
+    assert_eq!(station.log.last().map(String::as_str), Some("start"));
+    station.log.retain(|it| !it.contains(' '));
+    assert_eq!(station.log, ["stop", "stop", "start"]);
 }
 
 #[test]
 fn a_source_that_is_deleted_or_not_watched_any_more_releases_without_an_action() {
-    let mut plant = Plant::new(1, "a b c pump");
+    let mut station = Station::new(1, "a b c pump");
     for tank in ["a", "b", "c"] {
-        plant.raise(tank);
+        station.raise(tank);
     }
-    plant.apply("a", Delete::new(Condition::Any));
-    plant.decide("b", Verdict::Withdraw("rule no longer applies".to_owned()));
-    plant.clear("b");
-    assert_eq!(plant.log, ["stop", "stop", "stop refused"]);
-    plant.clear("c");
-    assert_eq!(plant.log[3..], ["start"]);
+    station.apply("a", Delete::new(Condition::Any));
+    station.decide("b", Verdict::Withdraw("rule no longer applies".to_owned()));
+    station.clear("b");
+    assert_eq!(station.log, ["stop", "stop", "stop refused"]);
+    station.clear("c");
+    assert_eq!(station.log[3..], ["start"]);
 }
 
 #[test]
 fn a_repeated_parcel_acts_once_and_an_old_one_expires() {
-    let mut plant = Plant::new(4096, "tank pump");
-    plant.raise("tank");
-    assert!(plant.log.is_empty(), "they are in different shards");
-    plant.relay();
-    plant.relay();
-    plant.clear("tank");
-    plant.at = plant.at.plus_ms(9_000);
-    plant.relay();
-    assert_eq!(plant.log, ["stop", "start expired"]);
-    assert!(plant.failure("pump").is_some_and(|text| text.contains("expired")));
+    let mut station = Station::new(4096, "tank pump");
+    station.raise("tank");
+    assert!(station.log.is_empty(), "they are in different shards");
+    station.relay();
+    station.relay();
+    station.clear("tank");
+    station.at = station.at.plus_ms(9_000);
+    station.relay();
+    assert_eq!(station.log, ["stop", "start expired"]);
+    assert!(station.failure("pump").is_some_and(|text| text.contains("expired")));
 }
 
 #[test]
 fn a_missing_target_raises_an_alarm_at_the_source() {
-    let mut plant = Plant::new(1, "tank");
-    plant.raise("tank");
-    assert!(plant.failure("tank").is_some_and(|text| text.contains("does not exist")));
-    assert!(plant.log.is_empty());
-    plant.clear("tank");
-    plant.apply("pump", Create { generation: GenerationId::new(1), spec: spec() });
-    plant.raise("tank");
-    assert_eq!(plant.failure("tank"), None);
+    let mut station = Station::new(1, "tank");
+    station.raise("tank");
+    assert!(station.failure("tank").is_some_and(|text| text.contains("does not exist")));
+    assert!(station.log.is_empty());
+    station.clear("tank");
+    station.apply("pump", Create { generation: GenerationId::new(1), spec: spec() });
+    station.raise("tank");
+    assert_eq!(station.failure("tank"), None);
 }
 
 #[test]
 fn a_raise_that_does_not_act_holds_the_target_and_its_end_starts_it() {
-    let raises: [fn(&mut Plant); 3] = [
-        |plant| plant.raise_with("b", |raise| raise.is_halted = true),
-        |plant| plant.raise_with("b", |raise| raise.at_most.count = 1),
-        |plant| {
-            let late = Verdict::RaiseLate(Box::new(plant.action()), EARLIEST, true);
-            plant.decide("b", late);
+    let raises: [fn(&mut Station); 3] = [
+        |station| station.raise_with("b", |raise| raise.is_halted = true),
+        |station| station.raise_with("b", |raise| raise.at_most.count = 1),
+        |station| {
+            let late = Verdict::RaiseLate(Box::new(station.action()), EARLIEST, true);
+            station.decide("b", late);
         },
     ];
     for raise in raises {
-        let mut plant = Plant::new(1, "a b pump");
-        plant.raise("b");
-        plant.clear("b");
-        plant.log.clear();
-        plant.raise("a");
-        raise(&mut plant);
-        plant.clear("a");
-        assert_eq!(plant.log, ["stop", "start skipped"]);
-        plant.clear("b");
-        assert_eq!(plant.log[2..], ["start"]);
+        let mut station = Station::new(1, "a b pump");
+        station.raise("b");
+        station.clear("b");
+        station.log.clear();
+        station.raise("a");
+        raise(&mut station);
+        station.clear("a");
+        assert_eq!(station.log, ["stop", "start skipped"]);
+        station.clear("b");
+        assert_eq!(station.log[2..], ["start"]);
     }
 }
 
@@ -308,116 +310,116 @@ fn a_target_that_its_last_source_leaves_logs_it_and_reports_what_nobody_has_aske
     for (reason, is_reported) in
         [(None, true), (Some(crate::alarm::NO_LONGER_APPLIES), true), (Some("rule deleted"), false)]
     {
-        let mut plant = Plant::new(1, "tank pump");
-        plant.raise("tank");
+        let mut station = Station::new(1, "tank pump");
+        station.raise("tank");
         match reason {
-            Some(reason) => plant.decide("tank", Verdict::Withdraw(reason.to_owned())),
-            None => plant.apply("tank", Delete::new(Condition::Any)),
+            Some(reason) => station.decide("tank", Verdict::Withdraw(reason.to_owned())),
+            None => station.apply("tank", Delete::new(Condition::Any)),
         }
         let end = if is_reported { "start refused" } else { "start skipped" };
-        assert_eq!(plant.log, ["stop", end]);
-        assert_eq!(plant.failure("pump").is_some(), is_reported);
+        assert_eq!(station.log, ["stop", end]);
+        assert_eq!(station.failure("pump").is_some(), is_reported);
     }
 }
 
 #[test]
 fn a_refused_raise_is_not_undone_and_the_next_success_clears_its_alarm() {
-    let mut plant = Plant::new(1, "tank pump");
-    plant.refusal = Some("too low".to_owned());
-    plant.raise("tank");
-    plant.refusal = None;
-    plant.clear("tank");
-    assert!(plant.failure("pump").is_some_and(|text| text.contains("too low")));
-    plant.raise_with("tank", |raise| raise.command.as_mut().expect("one").limits.depth_max = 0);
-    plant.clear("tank");
-    assert!(plant.failure("pump").is_some_and(|text| text.contains("mailbox")));
-    plant.at = plant.at.plus_ms(60_000);
-    plant.raise("tank");
+    let mut station = Station::new(1, "tank pump");
+    station.refusal = Some("too low".to_owned());
+    station.raise("tank");
+    station.refusal = None;
+    station.clear("tank");
+    assert!(station.failure("pump").is_some_and(|text| text.contains("too low")));
+    station.raise_with("tank", |raise| raise.command.as_mut().expect("one").limits.depth_max = 0);
+    station.clear("tank");
+    assert!(station.failure("pump").is_some_and(|text| text.contains("mailbox")));
+    station.at = station.at.plus_ms(60_000);
+    station.raise("tank");
     assert_eq!(
-        plant.log,
+        station.log,
         ["stop refused", "start skipped", "stop refused", "start skipped", "stop"]
     );
-    assert_eq!(plant.failure("pump"), None);
+    assert_eq!(station.failure("pump"), None);
 }
 
 #[test]
 fn stopped_rules_and_changed_targets_send_nothing_at_the_end() {
-    let mut plant = Plant::new(1, "tank pump valve");
-    plant.raise("tank");
-    plant.clear_with("tank", |action| action.is_halted = true);
-    assert!(plant.failure("tank").is_some_and(|text| text.contains("stopped")));
-    plant.raise("tank");
-    plant.clear_with("tank", |action| {
+    let mut station = Station::new(1, "tank pump valve");
+    station.raise("tank");
+    station.clear_with("tank", |action| action.is_halted = true);
+    assert!(station.failure("tank").is_some_and(|text| text.contains("stopped")));
+    station.raise("tank");
+    station.clear_with("tank", |action| {
         let targets = action.plan.as_mut().and_then(|plan| plan.targets.as_mut());
         targets.expect("targets").devices = [id("valve")].into();
     });
-    assert_eq!(plant.log, ["stop", "start skipped"].repeat(2));
-    let valve = plant.records[&id("valve")].device.as_ref().expect("a device");
+    assert_eq!(station.log, ["stop", "start skipped"].repeat(2));
+    let valve = station.records[&id("valve")].device.as_ref().expect("a device");
     assert_eq!(valve.mailbox.waiting, 0);
 }
 
 #[test]
 fn a_patch_on_clear_waits_until_a_restored_hub_is_resumed() {
-    let mut plant = Plant::new(1, "tank pump");
-    plant.raise("tank");
+    let mut station = Station::new(1, "tank pump");
+    station.raise("tank");
     for (stage, expected) in [(Stage::Held, 1), (Stage::Resumed, 2)] {
         let restore = Restore { at: EARLIEST, stage, discards_until: None };
-        let step = AdvanceRestore { restore, shards: plant.shards, devices: Vec::new() }.into();
-        apply_stream(&mut plant.stream, &step);
-        plant.clear_with("tank", |action| action.desired = Some(object("{on:true}")));
-        assert_eq!(plant.log, ["stop", "start"][..expected]);
+        let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() }.into();
+        apply_stream(&mut station.stream, &step);
+        station.clear_with("tank", |action| action.desired = Some(object("{on:true}")));
+        assert_eq!(station.log, ["stop", "start"][..expected]);
     }
 }
 
 #[test]
 fn the_model_of_the_watched_device_holds_for_on_clear() {
-    let mut plant = Plant::new(1, "pump");
+    let mut station = Station::new(1, "pump");
     let on_itself = |raise: &mut Raise| raise.plan.as_mut().expect("a plan").targets = None;
-    plant.raise_with("pump", on_itself);
-    plant.clear_with("pump", |action| {
+    station.raise_with("pump", on_itself);
+    station.clear_with("pump", |action| {
         on_itself(action);
         action.refusal = Some("too low".to_owned());
     });
-    assert_eq!(plant.log, ["start refused"]);
-    assert!(plant.failure("pump").is_some_and(|text| text.contains("too low")));
+    assert_eq!(station.log, ["start refused"]);
+    assert!(station.failure("pump").is_some_and(|text| text.contains("too low")));
 }
 
 #[test]
 fn a_target_forgets_a_source_whose_release_a_restore_has_lost() {
-    let mut plant = Plant::new(1, "lost a b pump");
+    let mut station = Station::new(1, "lost a b pump");
     for tank in ["lost", "a", "b"] {
-        plant.raise(tank);
+        station.raise(tank);
     }
     // The copy of its shard is newer than that of the pump's.
-    plant.records.remove(&id("lost"));
-    plant.log.clear();
+    station.records.remove(&id("lost"));
+    station.log.clear();
     for stage in [Stage::Held, Stage::Resumed] {
         let restore = Restore { at: EARLIEST, stage, discards_until: None };
-        let step = AdvanceRestore { restore, shards: plant.shards, devices: Vec::new() }.into();
-        apply_stream(&mut plant.stream, &step);
+        let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() }.into();
+        apply_stream(&mut station.stream, &step);
         for device in ["a", "pump", "b"] {
-            plant.apply(device, FollowRestore { restore });
+            station.apply(device, FollowRestore { restore });
         }
-        plant.clear("a");
+        station.clear("a");
     }
-    plant.clear("b");
-    assert_eq!(plant.log, ["start skipped", "start"]);
+    station.clear("b");
+    assert_eq!(station.log, ["start skipped", "start"]);
 }
 
 #[test]
 fn a_person_who_clears_an_alarm_starts_no_pump() {
-    let mut plant = Plant::new(1, "tank pump");
+    let mut station = Station::new(1, "tank pump");
     let clear = |rule: &str| HandleAlarm {
         rule: rule.to_owned(),
         by: "ann".to_owned(),
         handling: Handling::Clear,
     };
-    plant.raise("tank");
-    plant.apply("tank", clear("full"));
-    assert_eq!(plant.log, ["stop"]);
-    plant.refusal = Some("too fast".to_owned());
-    plant.clear("tank");
-    assert_eq!(plant.log, ["stop", "start refused"]);
-    plant.apply("pump", clear("full:@action"));
-    assert_eq!((plant.failure("pump"), plant.log.len()), (None, 2));
+    station.raise("tank");
+    station.apply("tank", clear("full"));
+    assert_eq!(station.log, ["stop"]);
+    station.refusal = Some("too fast".to_owned());
+    station.clear("tank");
+    assert_eq!(station.log, ["stop", "start refused"]);
+    station.apply("pump", clear("full:@action"));
+    assert_eq!((station.failure("pump"), station.log.len()), (None, 2));
 }

@@ -1,0 +1,169 @@
+//! The records of a rule's actions on other devices (decision 102). `operations/actions.rs` applies them.
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+
+use crate::alarm::{Budget, Spending, Targets};
+use crate::command::NewCommand;
+use crate::document::Object;
+use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId};
+
+/// The part of a decision that only rules with `to` or `onClear` need.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct ActionPlan {
+    /// `None`: the rule acts on the watched device.
+    #[n(0)]
+    pub targets: Option<Targets>,
+    #[n(1)]
+    pub has_on_clear: bool,
+    /// For how long after the decision a target may get the action.
+    #[n(2)]
+    pub ttl_ms: u64,
+    #[n(3)]
+    pub trigger: Option<Trigger>,
+}
+
+/// The sample that has raised or cleared an alarm.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Trigger {
+    #[n(0)]
+    pub time: LogTime,
+    /// Of its message.
+    #[n(1)]
+    pub offset: Offset,
+    /// Its first values that the rule reads, by name.
+    #[n(2)]
+    pub readings: Object,
+}
+
+/// What a target remembers of one rule.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Control {
+    /// The first etag of the rule.
+    #[n(0)]
+    pub origin: Etag,
+    #[n(1)]
+    pub spending: Spending,
+    /// When `spending` stops counting.
+    #[n(2)]
+    pub spent_until: LogTime,
+    /// Hashes of the sources whose alarms last. Unlike a count, they correct themselves after a restore.
+    #[n(3)]
+    pub holders: BTreeSet<u64>,
+    /// Further such sources.
+    #[n(4)]
+    pub more_holders: u64,
+    /// A raise has acted since the target last had no holder.
+    #[n(5)]
+    pub has_acted: bool,
+    /// The time of the last restore. The holders from before it are forgotten.
+    #[n(6)]
+    pub restored: LogTime,
+    /// The name of the rule and its last command, until that has ended.
+    #[n(7)]
+    pub awaited: Option<(String, CommandId)>,
+}
+
+/// The content of a parcel between a source and a target.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct RemoteAction {
+    #[n(0)]
+    pub rule: String,
+    #[n(1)]
+    pub origin: Etag,
+    #[n(2)]
+    pub sender: DeviceId,
+    #[n(3)]
+    pub shards: ShardCount,
+    #[n(4)]
+    pub request: ActionRequest,
+}
+
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+#[cbor(flat)]
+pub enum ActionRequest {
+    #[n(0)]
+    Raise(#[n(0)] Box<SentAction>, #[n(1)] Holding),
+    /// The action of `onClear`. An empty one is a `Release` that nobody has asked for, so the target reports it.
+    #[n(1)]
+    Clear(#[n(0)] Box<SentAction>),
+    /// The source stops holding the target, without an action.
+    #[n(2)]
+    Release,
+    /// The answer to the source if the target does not exist.
+    #[n(3)]
+    Missing,
+    /// The source holds the target without an action. It has seen the restore at this time.
+    #[n(4)]
+    Hold(#[n(0)] LogTime),
+}
+
+/// Whether a `Clear` or a `Release` will follow a raise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Holding {
+    #[n(0)]
+    No,
+    #[n(1)]
+    Begins,
+    /// The source has raised its alarm again before `onClear` ran.
+    #[n(2)]
+    Continues,
+}
+
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct SentAction {
+    #[n(0)]
+    pub command: Option<Box<NewCommand>>,
+    #[n(1)]
+    pub desired: Option<Object>,
+    #[n(2)]
+    pub at_most: Budget,
+    #[n(3)]
+    pub expires: LogTime,
+    /// The offset of the source's [`ActionRecord`].
+    #[n(4)]
+    pub record: Offset,
+    /// Why the target's type refuses it. The relay sets this when it sends the parcel.
+    #[n(5)]
+    pub refusal: Option<String>,
+}
+
+/// An action in the log of its source or of its target.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct ActionRecord {
+    #[n(0)]
+    pub rule: String,
+    #[n(1)]
+    pub is_on_clear: bool,
+    #[n(2)]
+    pub result: ActionResult,
+    #[n(3)]
+    pub command: Option<CommandId>,
+    /// At a target: where the source's record is.
+    #[n(4)]
+    pub cause: Option<(ShardId, Offset)>,
+    /// Never stored. A reader who may see the source gets it, and `trigger`, from the record at `cause`.
+    #[n(5)]
+    pub source: Option<DeviceId>,
+    #[n(6)]
+    pub trigger: Option<Trigger>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(flat)]
+pub enum ActionResult {
+    /// It is on its way to the targets.
+    #[n(0)]
+    Sent,
+    #[n(1)]
+    Done,
+    /// `onClear` was not due, for this reason.
+    #[n(2)]
+    Skipped(#[n(0)] String),
+    #[n(3)]
+    Refused(#[n(0)] String),
+    #[n(4)]
+    Expired,
+}
