@@ -216,5 +216,6 @@
   }
   .choice {
     min-height: 26px;
+    accent-color: var(--accent);
   }
 </style>

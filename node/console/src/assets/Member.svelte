@@ -30,7 +30,7 @@
     {shown.map((it) => `${newest.meaning(it.name).label} ${short(amount(it, newest.model), 30)}`).join(' · ') ||
       newest.problem ||
       (asset ? '' : 'No readings')}
-    {#if main}<span class="dim"><Age at={ms(main.time) ?? 0} ago /></span>{/if}
+    {#if main}<span class="dim">· <Age at={ms(main.time) ?? 0} ago /></span>{/if}
   </span>
   {@render children()}
 </li>

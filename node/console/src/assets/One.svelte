@@ -71,9 +71,18 @@
   const others = $derived([...all.values()].filter((it) => typeName && it.deviceType === typeName && it.name !== name));
   const names = $derived([...(model?.meanings.keys() ?? asset.readings.map((it) => it.name))]);
   const main = $derived(mainOf(asset.readings, model?.main));
-  const below = $derived(
-    new Set([...assets.reach(all, name, 'children'), ...asset.inputs.flatMap(({ members }) => members)]),
+  const parts = $derived([...assets.reach(all, name, 'children')]);
+  // The tree has no devices, so the parts with alarms are read again. As text, so that an equal tree asks nothing.
+  const alarmed = $derived(
+    JSON.stringify(parts.filter((part) => part !== name && all.get(part)?.openAlarms).slice(0, ALARMS)),
   );
+  const inParts = loaded((signal) =>
+    Promise.all(
+      (JSON.parse(alarmed) as string[]).map((name) => hub.assets.listAssets({ name, withMembers: true }, { signal })),
+    ),
+  );
+  const inputs = $derived([asset, ...(inParts.value ?? []).flatMap((it) => it.assets)].flatMap((it) => it.inputs));
+  const below = $derived(new Set([...parts, ...inputs.flatMap(({ members }) => members)]));
   const raised = $derived(alarms.open.filter(({ deviceId }) => below.has(deviceId)).slice(0, ALARMS));
   const rule = $derived(
     new URLSearchParams({
@@ -191,7 +200,8 @@
         {/each}
       </ul>
       {#if asset.openAlarms > raised.length}<p class="dim">
-          {count(asset.openAlarms - raised.length)} more. Follow the marks in the tree, or open Alarms.
+          {raised.length ? `${count(asset.openAlarms - raised.length)} more.` : ''} Follow the marks in the tree, or open
+          Alarms.
         </p>{/if}
     </section>
   {/if}

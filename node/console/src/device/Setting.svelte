@@ -56,7 +56,7 @@
       await hub.twins.patchTwin({ deviceId: subject.id, desired });
       if (draft === sent) draft = undefined;
     } catch (error) {
-      failure = `Not set. ${reason(error)}`;
+      failure = `Not set. ${reason(error).replace(`Desired.${name}: `, 'The hub refuses it: ')}`;
     }
     isBusy = false;
     subject.changed();

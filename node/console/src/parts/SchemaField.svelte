@@ -147,8 +147,34 @@
     font-weight: 600;
   }
   [type='checkbox'] {
-    width: 24px;
-    height: 24px;
-    accent-color: var(--accent);
+    appearance: none;
+    display: flex;
+    align-items: center;
+    width: 54px;
+    height: 30px;
+    margin: 0;
+    padding: 0 4px;
+    border: 1.5px solid var(--edge);
+    border-radius: 15px;
+    background: var(--sunk);
+    color: var(--edge);
+    cursor: pointer;
+  }
+  [type='checkbox']::before {
+    content: '';
+    border: 10px solid;
+    border-radius: 50%;
+  }
+  [type='checkbox']:checked {
+    justify-content: end;
+    border-color: var(--accent);
+    background: var(--accent);
+    color: var(--on-accent);
+  }
+  [type='checkbox']:disabled {
+    border-color: var(--edge);
+    background: var(--quiet);
+    color: var(--ink3);
+    cursor: not-allowed;
   }
 </style>

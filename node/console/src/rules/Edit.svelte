@@ -3,7 +3,7 @@
   import { Code } from '@connectrpc/connect';
   import { untrack } from 'svelte';
 
-  import { hasAction, hasEnd, whom } from '../lib/actions';
+  import { hasAction, hasEnd, named, whom } from '../lib/actions';
   import { severityOf } from '../lib/alarm';
   import { Backtest, brief, mistake, UNSAVED, type Mistake, type Result } from '../lib/backtest.svelte';
   import { limits, namesIn } from '../lib/condition';
@@ -248,8 +248,8 @@
         attributes={(devices.value?.tags ?? []).map((tag) => `tags.${tag}`).concat('deviceId', 'moduleId')}
       />
       {#if devices.value && wrong?.member !== 'devices'}<div class="note fact">
-          <b>{capital(counted(devices.value.count, 'device'))} {verb(devices.value.count, 'matches', 'match')} now.</b> New
-          devices are included automatically.
+          <b>{capital(counted(devices.value.count, 'device'))} {verb(devices.value.count, 'matches', 'match')} now.</b>
+          {named(draft.devices)?.length ? '' : 'New devices are included automatically.'}
         </div>{/if}
       {#if draft.when.trim() && !wrong}
         {#each test.warnings as warning, i (i)}<div class="note fact">

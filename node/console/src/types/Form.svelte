@@ -91,7 +91,7 @@
         `${typeof value === 'number' ? Number(value.toPrecision(10)) : short(display(value), 40)} ${keys.unit ?? ''}`.trim(),
       );
     return values.length
-      ? `Gives ${shown.join(', ')}. ${stored.length ? `It has a value for ${values.length} of ${counted(samples.length, 'sample')}` : 'This uses the latest readings'}.`
+      ? `Gives ${[...new Set(shown)].join(', ')}. ${stored.length ? `It has a value for ${values.length} of ${counted(samples.length, 'sample')}` : 'This uses the latest readings'}.`
       : 'Gives no value for the tried messages. Check the names in it.';
   }
   const general = $derived(

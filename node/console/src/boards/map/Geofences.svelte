@@ -144,4 +144,7 @@
   .input {
     width: 150px;
   }
+  .row > select {
+    width: 170px;
+  }
 </style>

@@ -175,7 +175,9 @@
           ? 'Adding up…'
           : silent
             ? 'No device has sent this reading in this range.'
-            : 'No device matches.'}
+            : owners
+              ? 'No device here has this counter.'
+              : 'No device matches.'}
       </p>
     {/if}
   </div>
