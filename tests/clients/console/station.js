@@ -3,12 +3,14 @@
 'use strict';
 
 const assert = require('node:assert/strict');
+const { execFile } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const path = require('node:path');
 const { setTimeout: pause } = require('node:timers/promises');
+const { promisify } = require('node:util');
 const mqtt = require('mqtt');
-const { drover, PATIENCE, say, signedIn } = require('./person');
+const { PATIENCE, say, signedIn } = require('./person');
 
 const SECOND = 1_000, HOUR = 3_600 * SECOND;
 const STALE_S = 5;
@@ -30,12 +32,17 @@ class Device {
   heard = {};
   /** Its samples while it cannot send. */
   backlog;
+  /** The time of its newest sample. No two samples have the same. */
+  ts = 0;
+  /** How often it has subscribed: once on each connection. */
+  subscribed = 0;
 
   constructor(url, id, password) {
     this.id = id;
     this.values = { ...FIRST_VALUES[id] };
     this.client = mqtt.connect(url, { clientId: id, username: id, password });
     this.client.on('error', (error) => console.error(`${id}: ${error}`));
+    this.client.on('packetreceive', ({ cmd }) => cmd === 'suback' && this.subscribed++);
     this.client.on('message', (topic, payload) => (this.heard[topic.split('/').at(-1)] ??= []).push(String(payload)));
   }
 
@@ -49,7 +56,8 @@ class Device {
   }
 
   async measure(changes) {
-    const sample = { ts: Date.now(), ...Object.assign(this.values, changes) };
+    this.ts = Math.max(Date.now(), this.ts + 1);
+    const sample = { ts: this.ts, ...Object.assign(this.values, changes) };
     if (this.backlog) this.backlog.push(sample);
     else await this.publish('telemetry', sample);
   }
@@ -69,7 +77,7 @@ class Device {
 async function eventually(check) {
   for (const deadline = Date.now() + PATIENCE; ; await pause(250)) {
     try {
-      return check();
+      return await check();
     } catch (error) {
       if (Date.now() > deadline) throw error;
     }
@@ -89,17 +97,26 @@ async function pick(within, label, id) {
   await field(within, label).press('Enter');
 }
 
-async function picture(page, name) {
+/** `shown`: what the picture waits for. */
+async function picture(page, name, shown) {
   const folder = process.env.DROVER_GUIDE_PICTURES;
   if (!folder) return;
   fs.mkdirSync(folder, { recursive: true });
+  await shown?.waitFor();
+  await page.mouse.move(0, 0);
   await page.settled();
   await page.screenshot({ path: path.join(folder, `${name}.png`) });
 }
 
+/** Runs the command line, and returns its lines of JSON. The devices must go on measuring meanwhile, or they would count as missing. */
+async function drover({ program, hub }, ...words) {
+  const { stdout } = await promisify(execFile)(program, [...words, '--json', ...hub]);
+  return stdout.split('\n').filter(Boolean).map((line) => JSON.parse(line));
+}
+
 /** The different values that a reading has had. `range` has the options of the command line. */
-function valuesOf(given, id, reading, ...range) {
-  const buckets = drover(given, 'readings', id, reading, '--every', '1s', ...range);
+async function valuesOf(given, id, reading, ...range) {
+  const buckets = await drover(given, 'readings', id, reading, '--every', '1s', ...range);
   return [...new Set(buckets.filter(({ count }) => Number(count)).map(({ mean }) => mean))];
 }
 
@@ -197,8 +214,8 @@ const STEPS = {
       await device.start();
       await page.button('Add another').click();
     }
-    // The back-test will find this.
-    for (const level of [95, 60]) await devices.tank.measure({ level });
+    // The back-test will find this. The level falls two steps later.
+    await devices.tank.measure({ level: 95 });
   },
 
   async 'compute bar from mA'({ page }) {
@@ -213,7 +230,7 @@ const STEPS = {
     await page.answer('^Pressure is 5\\.0 bar at pt-1');
   },
 
-  async 'describe the other devices'({ page }) {
+  async 'describe the other devices'({ page, devices: { tank } }) {
     await describe(page, 'meter-1', 'meter');
     const energy = named(page, 'group', 'Reading kwh');
     await fill(energy, { Label: 'Energy', Unit: 'kWh' });
@@ -231,10 +248,12 @@ const STEPS = {
     await field(await addRow(page, 'Add a setting', 'Setting', 'running'), 'Kind').selectOption({ label: 'Switch' });
     await field(await addRow(page, 'Add a command', 'Command', 'flush'), 'Takes a value').check();
     await saveAndAssign(page, 'pump', ['pump']);
+    await tank.measure({ level: 60 });
   },
 
   async 'set the pump within its limits'({ page, devices: { pump } }) {
     await page.at('/devices/pump?span=10m');
+    await eventually(() => assert.ok(pump.subscribed > 1, 'the pump connects again with its new type'));
     const form = named(page, 'form', 'Setting Setpoint');
     const set = (value) => field(form, 'Setpoint').fill(value).then(() => page.button('Set Setpoint').click());
     await set('-5000');
@@ -272,7 +291,7 @@ const STEPS = {
     await field(page, 'New device').fill('pt-2');
     await page.button('Replace device').click();
     await named(page, 'region', 'Values').locator('dd').getByText('7.5 bar').waitFor();
-    assert.deepEqual(valuesOf(given, 'pump-set', 'pressure', '--since', '5m'), [5, 7.5]);
+    assert.deepEqual(await valuesOf(given, 'pump-set', 'pressure', '--since', '10m'), [5, 7.5]);
   },
 
   async 'see a gap'({ page, given, devices: { outflow }, kept }) {
@@ -280,9 +299,9 @@ const STEPS = {
     await page.getByText('1 member is missing: outflow').waitFor();
     await named(page, 'region', 'Values').locator('dd').getByText('No value').waitFor();
     const from = (Math.ceil(kept.silentAt / SECOND) + STALE_S + 1) * SECOND, until = from + 2 * SECOND;
-    await eventually(() => assert.ok(Date.parse(drover(given, 'assets', 'get', 'line-1')[0].computedUntil) >= until));
+    await eventually(async () => assert.ok(Date.parse((await drover(given, 'assets', 'get', 'line-1'))[0].computedUntil) >= until));
     kept.gap = ['line-1', 'balance', '--since', iso(from), '--until', iso(until)];
-    assert.deepEqual(valuesOf(given, ...kept.gap), [], 'a gap has no value, not even zero');
+    assert.deepEqual(await valuesOf(given, ...kept.gap), [], 'a gap has no value, not even zero');
     const { backlog } = outflow;
     outflow.backlog = undefined;
     await outflow.publish('telemetry', backlog);
@@ -311,7 +330,8 @@ const STEPS = {
     await page.at('/assets/line-1?span=10m');
     for (const label of ['Storage', 'Line 1', 'Station']) await named(lineOf(page, label), 'img', '1 open alarm').waitFor();
     assert.equal(await lineOf(page, 'Pump set').getByRole('img', { name: 'open alarm' }).count(), 0);
-    await picture(page, 'tree');
+    await named(page, 'region', 'Open alarms').getByRole('link', { name: 'The tank is full' }).waitFor();
+    await picture(page, 'tree', lineOf(page, 'Storage').getByText('Level 95 %'));
     for (const level of [96, 80, 92, 65]) await tank.measure({ level });
     await eventually(() => assert.deepEqual(pump.heard.running, ['off', 'on']));
     await page.at('/devices/pump/log?span=10m');
@@ -366,14 +386,14 @@ const STEPS = {
     await field(page, 'Add a condition on a geofence').selectOption({ label: 'leaves depot' });
     await page.answer('this would have raised no alarm');
     await enable(page, 'tanker-away');
-    assert.deepEqual(drover(given, 'alarms', 'list').filter(({ deviceId }) => deviceId === 'tanker'), []);
+    assert.deepEqual((await drover(given, 'alarms', 'list')).filter(({ deviceId }) => deviceId === 'tanker'), []);
     await tanker.measure({ lat: 48.37 });
     await page.at('/devices/tanker');
     await page.answer('The tanker has left the depot');
   },
 
   async 'find the gap filled, and no action repeated'({ page, given, devices: { pump }, kept }) {
-    await eventually(() => assert.deepEqual(valuesOf(given, ...kept.gap), [100]));
+    await eventually(async () => assert.deepEqual(await valuesOf(given, ...kept.gap), [100]));
     assert.deepEqual(pump.heard, { setpoint: ['250'], flush: ['30'], running: ['off', 'on'] });
     assert.deepEqual(page.errors, []);
   },
@@ -381,7 +401,7 @@ const STEPS = {
 
 module.exports = {
   async station(browser, given) {
-    const page = await signedIn(browser, given, { viewport: { width: 1280, height: 860 }, colorScheme: 'light' });
+    const page = await signedIn(browser, given, { viewport: { width: 1280, height: 960 }, colorScheme: 'light' });
     const shared = { page, given, devices: {}, kept: {} };
     try {
       for (const [name, step] of Object.entries(STEPS)) {
