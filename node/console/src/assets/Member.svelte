@@ -41,7 +41,10 @@
     gap: 0 8px;
   }
   .grow {
-    flex-basis: 160px;
+    flex-basis: 100px;
     overflow-wrap: anywhere;
+  }
+  .dim {
+    white-space: nowrap;
   }
 </style>

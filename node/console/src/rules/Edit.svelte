@@ -339,29 +339,35 @@
         />
       {/if}
       {#if versions.length}
-        <table>
-          <thead
-            ><tr
-              ><td></td><th class="num">Alarms</th><th class="num">Shorter than 5 min</th><th class="num">Longest</th
-              >{#if hasAction(draft)}<th class="num">Actions</th>{#if hasEnd(draft)}<th class="num">At the end</th
-                  >{/if}<th class="num">Rate-limited</th>{/if}</tr
-            ></thead
-          >
-          <tbody
-            >{#each versions as [label, result], i (label)}
-              {@const longest = Math.max(0, ...result.alarms.map(({ raised, cleared }) => (cleared ?? until) - raised))}
-              <tr class:mine={!i}
-                ><th scope="row">{label}</th><td class="num">{count(result.alarmCount)}</td><td class="num"
-                  >{count(brief(result))}</td
-                ><td class="num">{longest ? length(longest) : ''}</td>{#if hasAction(draft)}<td class="num"
-                    >{count(result.actions)}</td
-                  >{#if hasEnd(draft)}<td class="num">{count(result.clearActions)}</td>{/if}<td class="num"
-                    >{count(result.heldBack)}</td
-                  >{/if}</tr
-              >
-            {/each}</tbody
-          >
-        </table>
+        <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
+        <div class="scroll" tabindex="0">
+          <table>
+            <thead
+              ><tr
+                ><td></td><th class="num">Alarms</th><th class="num">Shorter than 5 min</th><th class="num">Longest</th
+                >{#if hasAction(draft)}<th class="num">Actions</th>{#if hasEnd(draft)}<th class="num">At the end</th
+                    >{/if}<th class="num">Rate-limited</th>{/if}</tr
+              ></thead
+            >
+            <tbody
+              >{#each versions as [label, result], i (label)}
+                {@const longest = Math.max(
+                  0,
+                  ...result.alarms.map(({ raised, cleared }) => (cleared ?? until) - raised),
+                )}
+                <tr class:mine={!i}
+                  ><th scope="row">{label}</th><td class="num">{count(result.alarmCount)}</td><td class="num"
+                    >{count(brief(result))}</td
+                  ><td class="num">{longest ? length(longest) : ''}</td>{#if hasAction(draft)}<td class="num"
+                      >{count(result.actions)}</td
+                    >{#if hasEnd(draft)}<td class="num">{count(result.clearActions)}</td>{/if}<td class="num"
+                      >{count(result.heldBack)}</td
+                    >{/if}</tr
+                >
+              {/each}</tbody
+            >
+          </table>
+        </div>
         {#if test.draft && !wrong && hasAction(draft)}
           {@const { actions, clearActions, targets } = test.draft}
           <p class="mid fact">
