@@ -79,6 +79,7 @@ OWN = {
     "Mqtt": {"filter": "a/#", "topic": "a/b"},
     "Mqtt/PutMqttUser": {"user": {"name": "ada", "publish": ["a/#"]}},
     "Past/CompareDevice": {"from": None, "until": None},
+    "Readings/SummarizeConsumption": {"per": "hour", "zone": "Europe/Berlin", "by": "tags.site"},
     "Registrations": {"group": "line"},
     "Sessions": {"id": None, "digest": SHA256},
     "Sql": {"statement": "SELECT 1"},
