@@ -1,6 +1,6 @@
 //! Updates the firmware of real agents: Debian's SWUpdate and RAUC, the program in the guide, and a simulated agent of Device Update.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -25,6 +25,9 @@ const POLLING: [(&str, &str); 2] = [("ddi.poll", "1s"), ("ddi.poll_updating", "1
 /// The size of an image, and where its download is held.
 const IMAGE_BYTES: usize = 2 << 20;
 const HELD_BYTES: u64 = 512 << 10;
+/// Levels of SWUpdate's log. Without its warnings and errors, it still logs the start and the result of an installation.
+const LOG_RESULTS: u8 = 0;
+const LOG_WARNINGS: u8 = 2;
 
 /// The file system of a device.
 fn device_folder(nodes: &Nodes) -> Result<PathBuf> {
@@ -57,40 +60,50 @@ async fn upload_swu(nodes: &Nodes, version: &str, damage: fn(&mut [u8])) -> Resu
     Ok(payload)
 }
 
-/// SWUpdate of the device `pump`, with its child processes. Dropping it is a power cut.
-struct Swupdate(Child);
+/// SWUpdate of the device `pump`, with its child processes. Dropping it is a power cut, and prints its log.
+struct Swupdate {
+    child: Child,
+    log: PathBuf,
+}
 
 impl Swupdate {
     /// `login`: the hub's URL and the credential, as settings. After an installation it writes the file `reboot`, and waits.
-    fn boot(nodes: &Nodes, login: &str, version: &str, options: &str) -> Result<Self> {
+    fn boot(nodes: &Nodes, login: &str, version: &str, options: &str, level: u8) -> Result<Self> {
         let folder = device_folder(nodes)?;
         fs::remove_file(folder.join("reboot")).ok();
         let settings = format!(
-            r#"globals: {{ public-key-file = "signer.pem"; }};
+            r#"globals: {{ public-key-file = "signer.pem"; loglevel = {level}; }};
                suricatta: {{ tenant = "default"; id = "pump"; cafile = "../ca.pem"; polldelay = 1; {login} }};
                identify: ({{ name = "firmwareVersion"; value = "{version}"; }});"#
         );
         fs::write(folder.join("swupdate.cfg"), settings)?;
-        let log = OpenOptions::new().create(true).append(true).open(folder.join("log"))?;
-        let child = std::process::Command::new("swupdate")
+        let log = folder.join("log");
+        let output = File::create(&log)?;
+        // SWUpdate's client closes its control socket after 100 ms without an answer. On a busy machine, the late answer then kills
+        // the daemon with SIGPIPE. So the signal is ignored, as under systemd.
+        let child = std::process::Command::new("sh")
+            .args(["-c", r#"trap "" PIPE; exec swupdate "$@""#, "sh"])
             .args("-f swupdate.cfg -H pump:1.0 -o stream.swu".split(' '))
             .args(["-p", "touch reboot; sleep 600", "-u", format!("-m 1 -w 1 {options}").trim()])
             .env("TMPDIR", folder.join("tmp"))
             .env("no_proxy", "*")
             .current_dir(folder)
             .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
+            .stdout(output.try_clone()?)
+            .stderr(output)
             .process_group(0)
             .spawn()?;
-        Ok(Self(child))
+        Ok(Self { child, log })
     }
 }
 
 impl Drop for Swupdate {
     fn drop(&mut self) {
-        kill_process_group(Pid::from_child(&self.0), Signal::KILL).ok();
-        self.0.wait().ok();
+        kill_process_group(Pid::from_child(&self.child), Signal::KILL).ok();
+        // The runner shows this only for a failed test. Any status but SIGKILL means that SWUpdate had ended before the power cut.
+        let status = self.child.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
+        let log = fs::read(&self.log).unwrap_or_default();
+        eprintln!("SWUpdate ended with {status}. Its log:\n{}", String::from_utf8_lossy(&log));
     }
 }
 
@@ -109,7 +122,7 @@ async fn swupdate_resumes_at_another_node_after_a_power_cut_and_is_rolled_back()
     nodes.admin(0)?.create_device("pump").await?;
     let token = run(&nodes, "devices target-token pump").await?;
     let login = format!(r#"url = "{}"; targettoken = "{}";"#, link.url(), token.trim());
-    let agent = Swupdate::boot(&nodes, &login, "1", "")?;
+    let agent = Swupdate::boot(&nodes, &login, "1", "", LOG_WARNINGS)?;
     until_twin(&nodes, 0, "pump", runs("1")).await;
 
     roll_out(&nodes, "2", "*", &link.url()).await?;
@@ -120,20 +133,20 @@ async fn swupdate_resumes_at_another_node_after_a_power_cut_and_is_rolled_back()
     until_twin(&nodes, 1, "pump", |twin| twin["reported"]["firmware"]["state"] == "downloading")
         .await;
     let kept = fs::copy(folder.join("stream.swu"), folder.join("kept.swu"))?;
-    let agent = Swupdate::boot(&nodes, &login, "1", "--cache kept.swu")?;
+    let agent = Swupdate::boot(&nodes, &login, "1", "--cache kept.swu", LOG_WARNINGS)?;
     until_file(&folder.join("reboot"), 0).await;
     assert!(fs::read(folder.join("installed"))? == new);
     let size = fs::metadata(folder.join("2.swu"))?.len();
     assert_eq!(metric(&nodes, 1, "downloads_bytes_total").await, size - kept);
 
     drop(agent);
-    let agent = Swupdate::boot(&nodes, &login, "2", "-c 2")?;
+    let agent = Swupdate::boot(&nodes, &login, "2", "-c 2", LOG_WARNINGS)?;
     until_status(&nodes, 1, "2", "completed").await;
     nodes.drover(1, &["campaigns", "rollback", "2"]).await?;
     until_file(&folder.join("reboot"), 0).await;
     assert!(fs::read(folder.join("installed"))? == old);
     drop(agent);
-    let _agent = Swupdate::boot(&nodes, &login, "1", "-c 2")?;
+    let _agent = Swupdate::boot(&nodes, &login, "1", "-c 2", LOG_WARNINGS)?;
     let state = until_status(&nodes, 1, "2", "rolled-back").await;
     assert_eq!(state["counts"]["rollbacks"]["succeeded"], 1, "{state}");
     Ok(())
@@ -156,7 +169,8 @@ async fn swupdate_with_a_certificate_cancels_a_download_and_reports_a_bad_image(
         json!(certificate),
         json!(key)
     );
-    let _agent = Swupdate::boot(&nodes, &login, "1", "")?;
+    // At a higher level, SWUpdate may send the errors of the cancelled download as feedback on the next action.
+    let _agent = Swupdate::boot(&nodes, &login, "1", "", LOG_RESULTS)?;
     until_twin(&nodes, 0, "pump", runs("1")).await;
 
     roll_out(&nodes, "2", "*", &link.url()).await?;
