@@ -24,6 +24,9 @@ const REFUSED_CANCEL: &str = "refusedCancel";
 const ATTRIBUTES_MAX: usize = 100;
 const ATTRIBUTE_BYTES_MAX: usize = 128;
 const ERROR_CHARACTERS_MAX: usize = 256;
+/// SWUpdate logs these errors and continues: on a busy device, and without a state in the bootloader.
+const HARMLESS_ERRORS: [&str; 2] =
+    ["Error write on socket ctrl", "Cannot read stored update state"];
 /// Room for a body that is full of log lines.
 const FOOTPRINT_MAX: usize = 4 << 20;
 
@@ -110,7 +113,8 @@ impl Feedback {
 
     /// Log lines have no level. The first error names the cause, and the later ones are its consequences.
     fn first_error(&self) -> Option<&str> {
-        self.lines().find(|line| {
+        let is_harmless = |line: &str| HARMLESS_ERRORS.iter().any(|error| line.contains(error));
+        self.lines().filter(|line| !is_harmless(line)).find(|line| {
             let line = line.to_ascii_lowercase();
             ["error", "fail", "invalid"].iter().any(|word| line.contains(word))
         })
@@ -283,5 +287,22 @@ impl<'a> Progress<'a> {
         let mut patch = report.unwrap_or_default();
         patch.insert(ATTRIBUTES.to_owned(), Value::Object(difference(&former, &attributes)));
         Ok(Some(patch))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_harmless_error_of_swupdate_is_not_the_cause_of_a_failure() {
+        let body = br#"{"status": {"execution": "proceeding", "details": [
+            "ERROR : Cannot read stored update state.",
+            "ERROR : Error write on socket ctrl",
+            "ERROR : HASH mismatch",
+            "Image invalid or corrupted. Not installing ..."
+        ]}}"#;
+        let feedback = Feedback::parse(body).expect("it is valid");
+        assert_eq!(feedback.first_error(), Some("ERROR : HASH mismatch"));
     }
 }
