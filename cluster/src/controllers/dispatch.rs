@@ -17,6 +17,7 @@ use crate::controllers::announce;
 use crate::features;
 use crate::features::broker::reads::AwaitParcel;
 use crate::features::event_hubs::reads::HoldLease;
+use crate::hub::pending_logins;
 use crate::metrics;
 use crate::peers::{Incoming, IncomingQueue, Reply};
 use crate::reads::Listed as _;
@@ -169,6 +170,7 @@ async fn serve(shared: &Shared, group: GroupId, request: Request) -> Bytes {
         (_, Request::NodeSummary) => answered(summary(shared)),
         (_, Request::DeviceProblems(device)) => answered(shared.device_problems.of(&device)),
         (_, Request::LatestProblems) => answered(shared.device_problems.latest()),
+        (_, Request::AwaitLogins) => answered(pending_logins::await_own(shared).await),
         (GroupId::Meta, Request::Change(entry)) => {
             record::encode(&shared.change_meta_here(entry).await)
         }

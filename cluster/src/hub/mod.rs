@@ -25,6 +25,7 @@ pub mod methods;
 pub(crate) mod models;
 mod parsed_json;
 mod past;
+pub mod pending_logins;
 pub mod positions;
 pub mod queries;
 pub mod readings;

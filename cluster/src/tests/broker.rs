@@ -241,6 +241,52 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
     assert_eq!(publications(other, &key).await, [message("gone")]);
 }
 
+/// Loses a connection whose will and expiry are due after three seconds.
+async fn lose_with_short_timers(cluster: &Cluster, client: &DeviceId, key: &DeviceId) {
+    let will = vec![post(Some(key), "gone")];
+    let terms = Terms { will, will_delay_s: 3, expiry_s: 3, ..Terms::default() };
+    let (session, _queue) = join(cluster, client, terms).await;
+    session.end(true, None).await.expect("it has ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_that_waits_at_any_node_cancels_a_will_with_a_short_delay() {
+    let nodes = hub(3).await;
+    let (cluster, client) = (&nodes[0].cluster, DeviceId::client("dash", "one"));
+    let key = key_apart(cluster, &client);
+    for node in &nodes {
+        lose_with_short_timers(cluster, &client, &key).await;
+        let _login = node.cluster.begin_login();
+        sleep(Duration::from_secs(8)).await;
+        let (session, _queue) = join(&node.cluster, &client, Terms::default()).await;
+        assert!(session.session_present());
+    }
+    assert_eq!(publications(cluster, &key).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_timer_is_punctual_on_a_calm_hub_and_otherwise_ten_seconds_late() {
+    let nodes = hub(3).await;
+    let [cluster, other] = [&nodes[0].cluster, &nodes[1].cluster];
+    let client = DeviceId::client("dash", "one");
+    let key = key_apart(cluster, &client);
+    let count = async || cluster.clients(None, None, 10).await.expect("a page").0.len();
+    for (has_stranger, is_overloaded, due_ms) in
+        [(true, false, 13_000), (false, false, 3_000), (false, true, 13_000)]
+    {
+        let _login = has_stranger.then(|| other.begin_login());
+        lose_with_short_timers(cluster, &client, &key).await;
+        let lost = cluster.now();
+        if is_overloaded {
+            other.shared.flow_control.note_overload();
+        }
+        until("it expires", async || count().await == 0).await;
+        let took_ms = cluster.now().since_ms(lost);
+        assert!(took_ms.abs_diff(due_ms) < 1_000, "{took_ms} ms instead of {due_ms}");
+    }
+    until("the wills come", async || publications(cluster, &key).await.len() == 3).await;
+}
+
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Step {
     Create,

@@ -62,6 +62,9 @@ pub enum Request {
         #[cbor(n(1), with = "drover_core::encoding::bytes")]
         change: Bytes,
     },
+    /// Whether the broker's logins that are in progress at the node end soon. Goes to any node.
+    #[n(10)]
+    AwaitLogins,
 }
 
 impl Request {

@@ -69,28 +69,72 @@ pub struct SessionState {
 }
 
 impl SessionState {
-    /// When it expires, if its connection has ended at this time.
+    /// When it expires on a calm hub, if its connection has ended at this time.
     pub fn expires(self, ended: LogTime, outages: DeviceOutages<'_>) -> LogTime {
-        deadline(ended, self.expiry_s, outages)
+        earliest(ended, self.expiry_s, outages)
     }
 
-    /// When its will is published: after the delay, or at the end of the session (MQTT 5.0, section 3.1.2.5).
-    pub(crate) fn will_due(self, ended: LogTime, outages: DeviceOutages<'_>) -> Option<LogTime> {
-        Some(deadline(ended, self.will_delay_s?.min(self.expiry_s), outages))
+    /// Whether its timer would end sooner if the leader knew that no login is waiting.
+    pub fn awaits_logins(self, ended: LogTime, now: LogTime) -> bool {
+        let deadline = latest(ended, self.timer_s(), DeviceOutages::none());
+        self.due(ended) < deadline && now < deadline
     }
 
-    /// When it publishes its will, or else expires.
-    pub(crate) fn due(self, ended: LogTime, outages: DeviceOutages<'_>) -> LogTime {
-        self.will_due(ended, outages).unwrap_or(self.expires(ended, outages))
+    /// When its timer first runs, unless an outage has moved it.
+    pub(crate) fn due(self, ended: LogTime) -> LogTime {
+        earliest(ended, self.timer_s(), DeviceOutages::none())
+    }
+
+    /// Its will is published after the delay, or at the end of the session (MQTT 5.0, section 3.1.2.5). Without a will, this is its expiry.
+    pub(crate) fn timer_s(self) -> u32 {
+        self.will_delay_s.unwrap_or(u32::MAX).min(self.expiry_s)
     }
 }
 
-/// When a session's timer expires. The client's new login may be waiting in an overload that is not reported yet, so the timer
-/// allows for that report (P12). A timer that is shorter than the allowance is punctual: its client has asked for a prompt will.
-fn deadline(ended: LogTime, seconds: u32, outages: DeviceOutages<'_>) -> LogTime {
+/// The time for which a session has had no connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Absence<'a> {
+    pub(crate) since: LogTime,
+    pub(crate) now: LogTime,
+    pub(crate) outages: DeviceOutages<'a>,
+    /// No login that had arrived by this time is still waiting.
+    pub(crate) logins_done: Option<LogTime>,
+}
+
+impl Absence<'_> {
+    pub(crate) fn has_lasted(self, seconds: u32) -> bool {
+        let Self { since, now, outages, logins_done } = self;
+        latest(since, seconds, outages) <= now
+            || logins_done.is_some_and(|done| earliest(since, seconds, outages) <= done.min(now))
+    }
+
+    /// When a timer that has not expired runs again. If it was due and a login may be waiting, it takes the whole allowance.
+    pub(crate) fn next_run(self, seconds: u32) -> LogTime {
+        let due = earliest(self.since, seconds, self.outages);
+        if self.now < due || self.logins_done.is_some() {
+            due
+        } else {
+            latest(self.since, seconds, self.outages)
+        }
+    }
+}
+
+/// When a session's timer expires at the latest. The client's new login may be waiting in an overload that is not reported yet, so the
+/// timer allows for that report (P12).
+fn latest(ended: LogTime, seconds: u32, outages: DeviceOutages<'_>) -> LogTime {
+    if seconds == 0 {
+        outages.deadline(ended, 0)
+    } else {
+        outages.silence_deadline(ended, u64::from(seconds) * 1_000)
+    }
+}
+
+/// When it expires if no login is waiting. A timer that is shorter than the allowance is then punctual: its client has asked for a
+/// prompt will.
+fn earliest(ended: LogTime, seconds: u32, outages: DeviceOutages<'_>) -> LogTime {
     let length_ms = u64::from(seconds) * 1_000;
     if length_ms > REPORT_MS_MAX {
-        outages.silence_deadline(ended, length_ms)
+        latest(ended, seconds, outages)
     } else {
         outages.deadline(ended, length_ms)
     }

@@ -89,6 +89,11 @@ impl Shard {
         session_present
     }
 
+    /// Runs the timer while no login is waiting.
+    fn run_timer(&mut self, second: u64) -> Outcome {
+        self.apply(second, RunSessionTimer { logins_done: Some(LogTime::new(second * 1_000)) })
+    }
+
     fn lose(&mut self, second: u64) {
         let lost = Disconnect { epoch: self.epoch, will: None, is_lost: true };
         self.apply(second, lost).expect("it is live");
@@ -129,7 +134,7 @@ fn a_will_is_published_once_after_its_delay_or_at_the_end_of_its_session() {
             assert!(!shard.join(0, false, terms));
             story(&mut shard);
             for second in 1..80 {
-                shard.apply(second, RunSessionTimer).ok();
+                shard.run_timer(second).ok();
             }
             let expected = Vec::from_iter(expected.map(|second| ("gone".to_owned(), second)));
             assert_eq!(shard.appended, expected, "story {number} of {id}");
@@ -146,12 +151,12 @@ fn an_outage_postpones_the_will_and_the_expiry_of_a_session() {
         shard.join(0, false, Terms { will, will_delay_s: 3, expiry_s: 60, ..Terms::default() });
         shard.lose(1);
         shard.stream.expect_heartbeats();
-        shard.apply(100, RunSessionTimer).expect("it exists");
+        shard.run_timer(100).expect("it exists");
         let device = shard.records[&shard.id].device.as_ref().expect("it exists");
         assert_eq!(device.presence.session_due(), Some(LogTime::new(103_000)));
         shard.stream.outages.as_mut().expect("there was one").hear(LogTime::new(100_000));
         assert!(!returns || shard.join(102, false, Terms::default()));
-        shard.apply(103, RunSessionTimer).expect("it exists");
+        shard.run_timer(103).expect("it exists");
         assert_eq!(shard.appended, Vec::from_iter((!returns).then(|| ("gone".to_owned(), 103))));
     }
 }
@@ -164,11 +169,31 @@ fn a_login_that_waits_at_the_start_of_an_overload_cancels_a_will() {
         let will = vec![post("gone")];
         shard.join(0, false, Terms { will, will_delay_s, expiry_s: 60, ..Terms::default() });
         shard.lose(lost);
-        shard.apply(held, RunSessionTimer).expect("it exists");
+        shard.run_timer(held).expect("it exists");
         let outages = shard.stream.outages.get_or_insert_default();
         outages.hold(FamilyHash::of(&shard.id), LogTime::new(held * 1_000));
         assert!(shard.join(joined, false, Terms::default()));
         assert_eq!(shard.appended, [], "a delay of {will_delay_s} s");
+    }
+}
+
+#[test]
+fn a_short_timer_takes_the_allowance_while_a_login_may_be_waiting() {
+    // The will is due in second 6, and the session expires in second 8.
+    for (done_s, next_s) in [(None, 16), (Some(5), 6)] {
+        for returns in [true, false] {
+            let mut shard = Shard::of(topic::key_of("pump"));
+            let will = vec![post("gone")];
+            shard.join(0, false, Terms { will, will_delay_s: 5, expiry_s: 7, ..Terms::default() });
+            shard.lose(1);
+            let logins_done = done_s.map(|second: u64| LogTime::new(second * 1_000));
+            shard.apply(9, RunSessionTimer { logins_done }).expect("it exists");
+            let device = shard.records[&shard.id].device.as_ref().expect("it exists");
+            assert_eq!(device.presence.session_due(), Some(LogTime::new(next_s * 1_000)));
+            assert!(!returns || shard.join(15, false, Terms::default()));
+            shard.apply(16, RunSessionTimer { logins_done: None }).expect("it exists");
+            assert_eq!(shard.appended, Vec::from_iter((!returns).then(|| ("gone".to_owned(), 16))));
+        }
     }
 }
 
@@ -194,7 +219,7 @@ fn login(origin: u64, digest: u64) -> Login {
     Login { origin: Etag::new(origin), etag: Etag::new(origin + digest), digest }
 }
 
-/// A session of `login(1, 1)` whose will is due in second 6.
+/// A session of `login(1, 1)` whose will is due in second 6, and for a login in second 16.
 fn with_waiting_will(id: DeviceId) -> Shard {
     let (mut shard, login) = (Shard::of(id), Some(login(1, 1)));
     let will = vec![post("gone")];
@@ -218,7 +243,7 @@ fn a_changed_user_loses_its_wills_and_a_deleted_one_also_its_sessions() {
             if let Some((login, is_deleted)) = revoked {
                 shard.apply(2, RevokeLogin { login, is_deleted }).expect("accepted");
             }
-            let was_present = shard.join(9, false, Terms { login: Some(new), ..Terms::default() });
+            let was_present = shard.join(16, false, Terms { login: Some(new), ..Terms::default() });
             let found = (!shard.appended.is_empty(), was_present);
             assert_eq!(found, (has_will, is_present), "{id}: {revoked:?}, then {new:?}");
         }
@@ -228,23 +253,23 @@ fn a_changed_user_loses_its_wills_and_a_deleted_one_also_its_sessions() {
 #[test]
 fn a_new_type_ends_the_will_and_the_connection_and_a_login_that_saw_the_former_one() {
     let tag = |shard: &mut Shard, tags| {
-        shard.apply(9, UpdateTwin::merge(Some(object(tags)), None)).expect("accepted");
+        shard.apply(16, UpdateTwin::merge(Some(object(tags)), None)).expect("accepted");
         shard.records[&shard.id].device.as_ref().expect("it exists").presence.live()
     };
     let of_type = |name: &str| Terms { device_type: Some(name.to_owned()), ..Terms::default() };
     let mut shard = with_waiting_will(topic::key_of("pump"));
     tag(&mut shard, "{deviceType:aws}");
     let late = Join { connect: connect(false), terms: of_type(""), shards: one_shard() };
-    assert_eq!(shard.apply(9, Box::new(late)), Err(Refusal::CredentialsChanged));
-    assert!(shard.join(9, false, of_type("aws")));
+    assert_eq!(shard.apply(16, Box::new(late)), Err(Refusal::CredentialsChanged));
+    assert!(shard.join(16, false, of_type("aws")));
     assert_eq!(shard.appended, []);
     assert_eq!(tag(&mut shard, "{deviceType:aws,site:north}"), Some(shard.epoch));
     assert_eq!(tag(&mut shard, "{deviceType:null}"), None);
-    shard.join(9, false, of_type(""));
+    shard.join(16, false, of_type(""));
     assert_eq!(tag(&mut shard, "{mqttIsolated:true}"), None);
     let late = Join { connect: connect(false), terms: of_type(""), shards: one_shard() };
-    assert_eq!(shard.apply(9, Box::new(late)), Err(Refusal::CredentialsChanged));
-    shard.apply(9, connect(false)).expect("accepted");
+    assert_eq!(shard.apply(16, Box::new(late)), Err(Refusal::CredentialsChanged));
+    shard.apply(16, connect(false)).expect("accepted");
     assert!(tag(&mut shard, "{deviceType:aws}").is_some(), "Azure's dialect has no such rights");
 }
 

@@ -10,7 +10,6 @@ use minicbor::{Decode, Encode};
 use crate::broker::SessionState;
 use crate::ids::{LogTime, NodeId, SessionEpoch};
 use crate::mutants::{Mutation, is_planted};
-use crate::outages::DeviceOutages;
 use crate::refusal::Refusal;
 
 /// Which connection is live, and what it has subscribed to.
@@ -117,7 +116,7 @@ impl Presence {
     /// The time under which the timer of the broker's session is stored.
     pub(crate) fn session_due(&self) -> Option<LogTime> {
         let (session, ended) = (self.session?, self.ended()?);
-        session.postponed.max(Some(session.due(ended, DeviceOutages::none())))
+        session.postponed.max(Some(session.due(ended)))
     }
 
     /// Drops the will of the broker's session. Its record goes with the session, or with the next will.

@@ -7,13 +7,12 @@ use minicbor::{Decode, Encode};
 use super::{
     Connect, Connected, Create, DeviceChange, Disconnect, EndConnection, Facts, Mail, Operation,
 };
-use crate::broker::{BrokerWrite, Login, SessionState, Terms, isolation};
+use crate::broker::{Absence, BrokerWrite, Login, SessionState, Terms, isolation};
 use crate::definitions::DeviceType;
 use crate::device::{Authentication, Device, DeviceSpec, Sender, Status};
 use crate::document::Object;
 use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, NodeId, SessionEpoch, ShardCount};
 use crate::mutants::{Mutation, is_planted};
-use crate::outages::DeviceOutages;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 
@@ -57,9 +56,10 @@ impl Operation for Box<Join> {
         }
         let had_will = subject.session().is_some_and(|former| former.will_delay_s.is_some());
         connect.end_interrupted(subject);
-        let session_present = !connect.clean_session && !is_foreign && !subject.has_expired();
+        // This login may have waited, so the timers have their whole allowance.
+        let session_present = !connect.clean_session && !is_foreign && !subject.has_expired(None);
         if session_present {
-            subject.publish_will_if_due();
+            subject.publish_will_if_due(None);
         } else {
             subject.end_broker_session();
         }
@@ -129,7 +129,7 @@ impl Operation for RevokeLogin {
         if let Some(session) = presence.session.as_mut().filter(|_| self.is_deleted) {
             session.expiry_s = 0;
         }
-        subject.run_session_timer();
+        subject.run_session_timer(None);
         Ok(())
     }
 }
@@ -229,7 +229,11 @@ impl Operation for Leave {
 
 /// Publishes the will and ends the session, as far as the log's time says that they are due.
 #[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
-pub struct RunSessionTimer;
+pub struct RunSessionTimer {
+    /// No login that had arrived by this time is still waiting.
+    #[n(0)]
+    pub logins_done: Option<LogTime>,
+}
 
 impl Operation for RunSessionTimer {
     type Answer = ();
@@ -240,7 +244,7 @@ impl Operation for RunSessionTimer {
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         if subject.device()?.presence.live().is_none() {
-            subject.run_session_timer();
+            subject.run_session_timer(self.logins_done);
         }
         Ok(())
     }
@@ -284,10 +288,10 @@ impl Subject<'_> {
     }
 
     /// Does what is due for a session without a connection.
-    pub(super) fn run_session_timer(&mut self) {
-        if !self.has_expired() {
-            self.publish_will_if_due();
-            return self.postpone_session_timer();
+    pub(super) fn run_session_timer(&mut self, logins_done: Option<LogTime>) {
+        if !self.has_expired(logins_done) {
+            self.publish_will_if_due(logins_done);
+            return self.postpone_session_timer(logins_done);
         }
         self.end_broker_session();
         if self.id.is_client() {
@@ -297,9 +301,9 @@ impl Subject<'_> {
         }
     }
 
-    fn postpone_session_timer(&mut self) {
+    fn postpone_session_timer(&mut self, logins_done: Option<LogTime>) {
         let Some(session) = self.session() else { return };
-        let postponed = Some(session.due(self.ended(), self.outages()));
+        let postponed = Some(self.absence(logins_done).next_run(session.timer_s()));
         if self.device().is_ok_and(|device| device.presence.session_due() < postponed) {
             self.device_mut().presence.session = Some(SessionState { postponed, ..session });
         }
@@ -318,23 +322,20 @@ impl Subject<'_> {
         self.device().ok()?.presence.session
     }
 
-    /// When the connection has ended. A live one is about to end.
-    fn ended(&self) -> LogTime {
-        self.device().ok().and_then(|device| device.presence.ended()).unwrap_or(self.at)
+    /// A live connection is about to end.
+    fn absence(&self, logins_done: Option<LogTime>) -> Absence<'_> {
+        let ended = self.device().ok().and_then(|device| device.presence.ended());
+        let outages = self.stream.outages().of(FamilyHash::of(self.id));
+        Absence { since: ended.unwrap_or(self.at), now: self.at, outages, logins_done }
     }
 
-    fn outages(&self) -> DeviceOutages<'_> {
-        self.stream.outages().of(FamilyHash::of(self.id))
+    fn has_expired(&self, logins_done: Option<LogTime>) -> bool {
+        self.session().is_none_or(|session| self.absence(logins_done).has_lasted(session.expiry_s))
     }
 
-    fn has_expired(&self) -> bool {
-        self.session()
-            .is_none_or(|session| session.expires(self.ended(), self.outages()) <= self.at)
-    }
-
-    fn publish_will_if_due(&mut self) {
-        let due = self.session().and_then(|session| session.will_due(self.ended(), self.outages()));
-        if due.is_some_and(|due| due <= self.at) {
+    fn publish_will_if_due(&mut self, logins_done: Option<LogTime>) {
+        let with_will = self.session().filter(|session| session.will_delay_s.is_some());
+        if with_will.is_some_and(|it| self.absence(logins_done).has_lasted(it.timer_s())) {
             self.publish_posts_of_will();
             self.write_broker(BrokerWrite::Will(Vec::new()));
         }

@@ -67,6 +67,7 @@ impl Authenticator {
     pub async fn admit(&self, peer: &Peer, hello: Hello<'_>) -> Result<Admitted, OpenError> {
         let Hello { user, password, client_id, .. } = hello;
         let login = Login { user: user.unwrap_or_default(), password, client_id };
+        let pending = self.cluster.begin_login();
         let mut attempts = 1;
         loop {
             match self.try_to_admit(peer, login, &hello).await {
@@ -83,6 +84,8 @@ impl Authenticator {
                     attempts += 1;
                 }
                 Err((name, failure)) => {
+                    // No will has to wait for a delayed refusal.
+                    drop(pending);
                     return Err(self.refuse_login(peer, login, name, failure).await);
                 }
             }
