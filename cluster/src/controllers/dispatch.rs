@@ -21,6 +21,7 @@ use crate::hub::pending_logins;
 use crate::metrics;
 use crate::peers::{Incoming, IncomingQueue, Reply};
 use crate::reads::Listed as _;
+use crate::reads::claims::LookUpClaims;
 use crate::reads::mailboxes::ReadFeedback;
 use crate::reads::streams::ReadStream;
 use crate::shard::methods;
@@ -33,28 +34,30 @@ use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, Urgency, decode_request};
 use crate::wire::selection::MemberPoll;
 
-/// Reads that wait as long as clients want. Each kind has its own limit, so that other reads go on (P6).
-const LONG_POLLS: [u32; 5] = [
+/// Kinds of reads with a limit of their own. Long polls wait as long as clients want, and must leave room for other reads (P6).
+/// A refused lookup of logins counts as an outage, so other reads must not crowd it out (decision 99).
+const OWN_LIMITS: [u32; 6] = [
+    LookUpClaims::NUMBER,
     ReadStream::NUMBER,
     ReadFeedback::NUMBER,
     HoldLease::NUMBER,
     MemberPoll::NUMBER,
     AwaitParcel::NUMBER,
 ];
-/// A reader of the whole hub keeps a long poll waiting in each shard, and one node may lead all shards. So their limit is this many
+/// A reader of the whole hub keeps a long poll waiting in each shard, and one node may lead all shards. So an own limit is this many
 /// times that of other reads.
-const LONG_POLLS_FACTOR: usize = 16;
+const OWN_LIMIT_FACTOR: usize = 16;
 
 /// Handles messages of peers until their connections are closed.
 pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
     let limit = |times| Arc::new(Semaphore::new(times * shared.config.limits.waiting_reads_max));
-    let (tasks, polls) = (limit(1), LONG_POLLS.map(|number| (number, limit(LONG_POLLS_FACTOR))));
+    let (tasks, kinds) = (limit(1), OWN_LIMITS.map(|number| (number, limit(OWN_LIMIT_FACTOR))));
     while let Some(incoming) = incoming.recv().await {
         shared.liveness.note_contact(incoming.from());
         match incoming {
             Incoming::Request { from, group, request, reply } => match decode_request(request) {
                 Ok(request @ Request::Read { number, .. }) => {
-                    let own = polls.iter().find(|(kind, _)| *kind == number);
+                    let own = kinds.iter().find(|(kind, _)| *kind == number);
                     take(&shared, own.map_or(&tasks, |(_, own)| own), from, group, request, reply);
                 }
                 Ok(request) => take(&shared, &tasks, from, group, request, reply),

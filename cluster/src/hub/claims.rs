@@ -1,109 +1,113 @@
-//! Decides whether a login that waits for its lookup excuses the silence of a device (P12, decision 99).
+//! Looks up whom unauthenticated clients claim to be, and decides whether a wait for that excuses a device's silence (P12, decision 99).
 //!
-//! A stranger's login must not. A node with a replica checks the claim there. Any other node asks the shard's leader about many
-//! waiting logins in one read, which passes the queue of flow control. Neither check admits or refuses a client.
+//! A node sends one round of lookups at a time to a shard's leader, and the next round takes all logins that wait. So a login waits
+//! for two rounds at most, however many strangers came first. A round takes no permit that a flood of logins could use up.
 
 use std::collections::BTreeMap;
-use std::future::pending;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_core::device::Device;
-use drover_core::ids::{DeviceId, FamilyHash, ShardId};
-use futures::FutureExt as _;
-use futures::future::{self, BoxFuture, WeakShared};
+use drover_core::ids::{FamilyHash, ShardId};
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
-use crate::error::Error;
+use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
+use crate::opaque::Opaque;
+use crate::reads;
 use crate::reads::claims::{Claimed, LoginClaim, LookUpClaims};
-use crate::reads::{self, Listed};
+use crate::sessions::flow_control::UNHEARD_WAIT;
+use crate::shard::shared::Shared;
 
-/// A login joins a round after this wait. With [`GATHER`], that leaves the leader over a second until the login counts as held back.
-const ASK_AFTER: Duration = Duration::from_millis(500);
-/// How long a round takes further claims.
-const GATHER: Duration = Duration::from_millis(250);
-/// The claims of one round. Their lookups take the leader about a millisecond.
+/// The claims of one read. Their lookups take the leader about a millisecond.
 const CLAIMS_MAX: usize = 256;
 
-/// `None`: the leader has not answered.
-type Answers = BoxFuture<'static, Option<Arc<Vec<Claimed>>>>;
+/// The logins that have made the same claim.
+type Logins = Vec<oneshot::Sender<Result<Claimed, Error>>>;
 
-/// One read for many logins. Those that still wait drive it, so no client can cancel it for the others.
-struct Round {
-    /// `None` once they are sent.
-    claims: Arc<Mutex<Option<Vec<LoginClaim>>>>,
-    answers: WeakShared<Answers>,
-}
-
-impl Round {
-    /// Returns the answers and the claim's place in them, if the round still has room.
-    fn join(&self, claim: &LoginClaim) -> Option<(future::Shared<Answers>, usize)> {
-        let answers = self.answers.upgrade()?;
-        let mut claims = self.claims.lock();
-        let claims = claims.as_mut().filter(|all| all.len() < CLAIMS_MAX)?;
-        claims.push(claim.clone());
-        Some((answers, claims.len() - 1))
-    }
-}
-
-/// The newest round of each shard.
+/// The lookups of this node in one shard. The slots for half-open connections limit their number.
 #[derive(Default)]
-struct Rounds(Mutex<BTreeMap<ShardId, Round>>);
+pub(crate) struct Rounds {
+    next: Mutex<BTreeMap<LoginClaim, Logins>>,
+    pub(crate) in_flight: tokio::sync::Mutex<()>,
+    /// How many rounds the leader has answered.
+    pub(crate) answered: AtomicU64,
+}
+
+#[derive(Default)]
+struct RoundsByShard(Mutex<BTreeMap<ShardId, Arc<Rounds>>>);
 
 impl Cluster {
-    /// The identity of a waiting login, ahead of its turn. It may be old, so it must neither admit nor refuse a client.
-    pub async fn early_identity(&self, device: &DeviceId) -> Option<Device> {
-        let (shard, claim) = (self.shard_of(device).ok()?, LoginClaim::Name(device.clone()));
-        let claimed = match self.look_up_here(shard, &claim) {
-            Some(claimed) => claimed,
-            None => self.look_up_at_leader(shard, &claim).await?,
-        };
-        if let Claimed::Identity(identity) = claimed { Some(*identity) } else { None }
-    }
-
-    /// Runs the lookup of a login in its turn. A long wait holds back the claimed device if its identity `fits` the credential.
-    /// A claim that could not be checked counts unless its client `is_suspect`.
-    pub(crate) async fn read_claimed<R: Listed>(
+    /// Looks up a claim at the shard's leader, without a barrier. The wait excuses no silence.
+    pub(crate) async fn look_up_claim(
         &self,
         shard: ShardId,
         claim: LoginClaim,
-        fits: &(dyn Fn(&Device) -> bool + Sync),
-        is_suspect: &(dyn Fn() -> bool + Sync),
-        read: R,
-    ) -> Result<R::Answer, Error> {
-        let from_leader = OnceLock::<Claimed>::new();
-        let note = || {
-            let here = self.look_up_here(shard, &claim);
-            match here.as_ref().or(from_leader.get()) {
-                Some(Claimed::Identity(identity)) if fits(identity) => {
-                    self.note_unheard(&identity.id);
-                }
-                Some(Claimed::Hinted(device)) => self.note_unheard(device),
-                None if !is_suspect() => self.note_unchecked(shard, &claim),
-                Some(Claimed::Identity(_) | Claimed::Nobody) | None => {}
-            }
-        };
-        let asking = Box::pin(async {
-            while self.local_store(shard).is_none() && from_leader.get().is_none() {
-                sleep(ASK_AFTER).await;
-                if let Some(claimed) = self.look_up_at_leader(shard, &claim).await {
-                    from_leader.get_or_init(|| claimed);
-                }
-            }
-            pending::<Result<R::Answer, Error>>().await
-        });
-        let reading = self.read_unproven(shard, &note, move || self.read(shard, read));
-        tokio::select! {
-            biased;
-            answer = reading => answer,
-            never = asking => never,
+    ) -> Result<Claimed, Error> {
+        self.check_unscoped()?;
+        self.check_open()?;
+        let (rounds, (login, answer)) = (self.rounds(shard), oneshot::channel());
+        if rounds.join(claim, login) {
+            // In a task, so that a client that leaves cannot start the next round early.
+            tokio::spawn(run_round(self.shared.clone(), shard, rounds));
         }
+        answer.await.map_err(|_| unexpected(shard))?
+    }
+
+    /// The same for a login. A long wait holds back the claimed device if its identity `fits` the credential.
+    /// A claim that cannot be checked counts only while the leader answers no round.
+    pub(crate) fn look_up_login<'a>(
+        &'a self,
+        shard: ShardId,
+        claim: LoginClaim,
+        fits: &'a (dyn Fn(&Device) -> bool + Sync),
+    ) -> BoxFuture<'a, Result<Claimed, Error>> {
+        Box::pin(async move {
+            let note = |claimed: &Claimed| match claimed {
+                Claimed::Identity(identity) if fits(identity) => self.note_unheard(&identity.id),
+                Claimed::Hinted(device) => self.note_unheard(device),
+                Claimed::Identity(_) | Claimed::Nobody => {}
+            };
+            let note_unanswered = |is_outage: bool| match self.look_up_here(shard, &claim) {
+                Some(claimed) => note(&claimed),
+                None if is_outage => self.note_unchecked(shard, &claim),
+                None => {}
+            };
+            let (rounds, arrived) = (self.rounds(shard), Instant::now());
+            let mut asking = pin!(self.look_up_claim(shard, claim.clone()));
+            let answer = loop {
+                let before = rounds.answered.load(Ordering::Relaxed);
+                if let Ok(answer) = timeout(UNHEARD_WAIT, &mut asking).await {
+                    break answer;
+                }
+                note_unanswered(rounds.answered.load(Ordering::Relaxed) == before);
+            };
+            match &answer {
+                Ok(claimed) if arrived.elapsed() >= UNHEARD_WAIT => note(claimed),
+                Err(Error::Busy { .. }) => note_unanswered(true),
+                // An overloaded node may lose contact for a moment, while the shard continues.
+                Err(Error::NoLeader { .. }) if self.shared.flow_control.is_overloaded() => {
+                    note_unanswered(true);
+                }
+                Ok(_) | Err(_) => {}
+            }
+            answer
+        })
+    }
+
+    pub(crate) fn rounds(&self, shard: ShardId) -> Arc<Rounds> {
+        let state = self.shared.state::<RoundsByShard>();
+        let mut by_shard = state.0.lock();
+        Arc::clone(by_shard.entry(shard).or_default())
     }
 
     fn note_unchecked(&self, shard: ShardId, claim: &LoginClaim) {
         let flow = &self.shared.flow_control;
+        flow.note_overload();
         match claim {
             LoginClaim::Name(device) => flow.note_unchecked(shard, FamilyHash::of(device)),
             LoginClaim::Token(_) => {
@@ -114,37 +118,58 @@ impl Cluster {
         }
     }
 
+    /// This node's replica may be behind, so it must neither admit nor refuse a client.
     fn look_up_here(&self, shard: ShardId, claim: &LoginClaim) -> Option<Claimed> {
         self.local_store(shard)?;
         claim.look_up(&self.shared.storage, shard).ok()
     }
+}
 
-    async fn look_up_at_leader(&self, shard: ShardId, claim: &LoginClaim) -> Option<Claimed> {
-        if self.scope.is_some() {
-            return None;
-        }
-        let (answers, place) = self.join_round(shard, claim);
-        answers.await?.get(place).cloned()
+impl Rounds {
+    /// Adds a login to the next round. Returns whether it is the first one.
+    fn join(&self, claim: LoginClaim, login: oneshot::Sender<Result<Claimed, Error>>) -> bool {
+        let mut next = self.next.lock();
+        let is_first = next.is_empty();
+        next.entry(claim).or_default().push(login);
+        is_first
     }
 
-    fn join_round(&self, shard: ShardId, claim: &LoginClaim) -> (future::Shared<Answers>, usize) {
-        let state = self.shared.state::<Rounds>();
-        let mut rounds = state.0.lock();
-        if let Some(joined) = rounds.get(&shard).and_then(|round| round.join(claim)) {
-            return joined;
-        }
-        let claims = Arc::new(Mutex::new(Some(vec![claim.clone()])));
-        let (cluster, gathered) = (self.clone(), Arc::clone(&claims));
-        let answers: Answers = Box::pin(async move {
-            sleep(GATHER).await;
-            let read = LookUpClaims(gathered.lock().take()?);
-            let deadline = Instant::now() + cluster.shared.config.limits.deadline;
-            // It takes no permit of the node, because the flood that it checks may have them all.
-            reads::route(&cluster.shared, shard, &read, deadline).await.ok().map(Arc::new)
-        });
-        let answers = answers.shared();
-        let weak = answers.downgrade().expect("it has not been polled");
-        rounds.insert(shard, Round { claims, answers: weak });
-        (answers, 0)
+    /// Takes the next round, without the claims whose clients have left.
+    fn take(&self) -> Vec<(LoginClaim, Logins)> {
+        let all = std::mem::take(&mut *self.next.lock());
+        all.into_iter().filter(|(_, logins)| logins.iter().any(|it| !it.is_closed())).collect()
     }
+}
+
+async fn run_round(shared: Opaque<Shared>, shard: ShardId, rounds: Arc<Rounds>) {
+    let _in_flight = rounds.in_flight.lock().await;
+    let (mut waiting, mut parts) = (rounds.take(), Vec::new());
+    while !waiting.is_empty() {
+        let part = waiting.split_off(waiting.len().saturating_sub(CLAIMS_MAX));
+        parts.push(ask_leader(shared.clone(), shard, part));
+    }
+    if join_all(parts).await.contains(&true) {
+        rounds.answered.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Sends one read of a round, and passes its result on. Returns whether the leader has answered.
+async fn ask_leader(
+    shared: Opaque<Shared>,
+    shard: ShardId,
+    part: Vec<(LoginClaim, Logins)>,
+) -> bool {
+    let (claims, waiting): (Vec<LoginClaim>, Vec<Logins>) = part.into_iter().unzip();
+    let (read, deadline) = (LookUpClaims(claims), Instant::now() + shared.config.limits.deadline);
+    let answers = reads::route(&shared, shard, &read, deadline).await;
+    for (place, logins) in waiting.into_iter().enumerate() {
+        for login in logins {
+            let answer = match &answers {
+                Ok(all) => all.get(place).cloned().ok_or_else(|| unexpected(shard)),
+                Err(error) => Err(error.clone()),
+            };
+            login.send(answer).ok();
+        }
+    }
+    answers.is_ok()
 }

@@ -489,11 +489,16 @@ impl Cluster {
         Ok((items, next))
     }
 
-    pub(crate) fn enter(&self, bytes: usize) -> Result<Permit, Error> {
+    /// Fails while this node takes no requests.
+    pub(super) fn check_open(&self) -> Result<(), Error> {
         if self.is_stopping() {
             return Err(Error::Stopping);
         }
-        self.check_restored()?;
+        self.check_restored()
+    }
+
+    pub(crate) fn enter(&self, bytes: usize) -> Result<Permit, Error> {
+        self.check_open()?;
         self.shared.limiter.enter(bytes).ok_or_else(|| {
             metrics::refused("busy");
             Error::Busy { what: format!("node {}", self.shared.config.node) }

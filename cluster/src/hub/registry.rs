@@ -30,15 +30,14 @@ impl Cluster {
     }
 
     /// The same for a client that only claims to be the device. A long wait excuses the device's silence (P12), if its identity
-    /// `fits` the client's credential. If that cannot be checked, it does so unless the client `is_suspect`.
+    /// `fits` the client's credential.
     pub async fn claimed_credentials(
         &self,
         device: &DeviceId,
         fits: &(dyn Fn(&Device) -> bool + Sync),
-        is_suspect: &(dyn Fn() -> bool + Sync),
     ) -> Result<Option<Device>, Error> {
         let (shard, claim) = (self.shard_of(device)?, LoginClaim::Name(device.clone()));
-        self.read_claimed(shard, claim, fits, is_suspect, GetCredentials(device.clone())).await
+        Ok(self.look_up_login(shard, claim, fits).await?.into_identity())
     }
 
     /// The same for a client whose request is no sign of the device's life. Its wait excuses no silence.
@@ -46,8 +45,8 @@ impl Cluster {
         &self,
         device: &DeviceId,
     ) -> Result<Option<Device>, Error> {
-        let (shard, claim) = (self.shard_of(device)?, || {});
-        self.read_unproven(shard, &claim, || self.read(shard, GetCredentials(device.clone()))).await
+        let (shard, claim) = (self.shard_of(device)?, LoginClaim::Name(device.clone()));
+        Ok(self.look_up_claim(shard, claim).await?.into_identity())
     }
 
     /// Makes a connection the live one of its device and ends the former one. Success: the epoch is durable on a majority.
@@ -132,8 +131,12 @@ impl Cluster {
             return Err(invalid("a module cannot have a password or a token"));
         }
         for token in authentication.tokens() {
-            // No device waits for this lookup, so it must not count as an unchecked login.
-            match self.unscoped().device_with_token(token, &|| true).await? {
+            let hub = self.unscoped();
+            let hinted = match hub.hint(token).await? {
+                Some(hinted) => hub.credentials(&hinted).await?,
+                None => None,
+            };
+            match hinted.filter(|it| it.authentication.tokens().contains(&token)) {
                 None => self.put_hint(token, Some(device.clone())).await?,
                 Some(owner) if owner.id == *device => {}
                 Some(_) => return Err(invalid("another device has this token")),
@@ -142,15 +145,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// The device that has the token with this digest, as [`Self::credentials`] returns it. For `is_suspect`, see [`Self::hint`].
-    pub async fn device_with_token(
-        &self,
-        token: [u8; 32],
-        is_suspect: &(dyn Fn() -> bool + Sync),
-    ) -> Result<Option<Device>, Error> {
-        let Some(hinted) = self.hint(token, is_suspect).await? else { return Ok(None) };
-        let found = self.credentials(&hinted).await?;
-        Ok(found.filter(|device| device.authentication.tokens().contains(&token)))
+    /// The device that has the token with this digest, as [`Self::claimed_credentials`] returns it.
+    pub async fn device_with_token(&self, token: [u8; 32]) -> Result<Option<Device>, Error> {
+        let Some(hinted) = self.claimed_hint(token).await? else { return Ok(None) };
+        let fits = |device: &Device| device.authentication.tokens().contains(&token);
+        Ok(self.claimed_credentials(&hinted, &fits).await?.filter(fits))
     }
 
     // ------------------------------------------------------------ twins

@@ -56,14 +56,6 @@ const INTERRUPT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The longest id of a model (Digital Twins Definition Language). A longer one is not stored.
 const MODEL_ID_BYTES_MAX: usize = 128;
 
-/// The sender of a request that may be held back.
-#[derive(Clone, Copy)]
-enum Waiter<'a> {
-    Device(&'a DeviceId),
-    /// An unauthenticated client. The function notes the device that it may be.
-    Unproven(&'a (dyn Fn() + Sync)),
-}
-
 /// Input for a new live connection of a device.
 #[derive(Debug)]
 pub struct OpenSession {
@@ -250,7 +242,7 @@ impl Session {
 
     /// Waits for the turn of a batch. The caller can then include the messages that have arrived meanwhile.
     pub async fn turn(&self) -> Result<Turn, Error> {
-        self.cluster.wait_for_turn(self.shard, Lane::Batch, Waiter::Device(&self.device)).await
+        self.cluster.wait_for_turn(self.shard, Lane::Batch, &self.device).await
     }
 
     /// Like [`Self::append`], after [`Self::turn`].
@@ -264,8 +256,7 @@ impl Session {
         cluster.annotate(*shard, device, Some(mark), messages.iter_mut().collect()).await?;
         let sender = Sender::Session(self.epoch);
         let send = || cluster.ask(device, Telemetry { sender, messages });
-        let appended =
-            cluster.in_turn(Waiter::Device(device), Box::pin(ready(Ok(turn))), send).await;
+        let appended = cluster.in_turn(device, Box::pin(ready(Ok(turn))), send).await;
         self.recency.touch();
         Ok(appended?.first)
     }
@@ -441,7 +432,7 @@ async fn record_end(
     let shard = cluster.shard_of(closed.device())?;
     loop {
         let change = Change::Device(closed.device().clone(), change.clone());
-        let waiter = Waiter::Device(closed.device());
+        let waiter = closed.device();
         let turn = cluster.wait_for_turn(shard, lane, waiter);
         let done = cluster.in_turn(waiter, turn, || cluster.change(shard, change)).await.map(drop);
         if matches!(done, Ok(()) | Err(Error::Refused(_))) {
@@ -516,8 +507,7 @@ impl Cluster {
             (Lane::Batch, Urgency::Immediate)
         };
         let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
-        let waiter = Waiter::Device(device);
-        let done = self.in_turn(waiter, self.wait_for_turn(shard, lane, waiter), send).await;
+        let done = self.in_turn(device, self.wait_for_turn(shard, lane, device), send).await;
         // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
         recency.touch();
         done
@@ -530,20 +520,7 @@ impl Cluster {
         device: &'a DeviceId,
         request: impl FnOnce() -> F,
     ) -> impl Future<Output = Result<T, Error>> {
-        let waiter = Waiter::Device(device);
-        self.in_turn(waiter, self.wait_for_turn(shard, Lane::Control, waiter), request)
-    }
-
-    /// Runs a read for a client that has not proved its identity yet. `note_claim` runs only if it is held back.
-    pub(crate) fn read_unproven<'a, T: Send + 'a>(
-        &'a self,
-        shard: ShardId,
-        note_claim: &'a (dyn Fn() + Sync),
-        read: impl FnOnce() -> BoxFuture<'a, Result<T, Error>> + Send + 'a,
-    ) -> BoxFuture<'a, Result<T, Error>> {
-        let waiter = Waiter::Unproven(note_claim);
-        let turn = self.wait_for_turn(shard, Lane::Unproven, waiter);
-        Box::pin(self.in_turn(waiter, turn, read))
+        self.in_turn(device, self.wait_for_turn(shard, Lane::Control, device), request)
     }
 
     /// The request begins in its turn, so that its deadline counts from then on.
@@ -551,7 +528,7 @@ impl Cluster {
     /// The future is made here, because an async function has room for a future that it is given twice.
     async fn in_turn<T, F: Future<Output = Result<T, Error>>>(
         &self,
-        waiter: Waiter<'_>,
+        device: &DeviceId,
         turn: BoxFuture<'_, Result<Turn, Error>>,
         request: impl FnOnce() -> F,
     ) -> Result<T, Error> {
@@ -562,7 +539,7 @@ impl Cluster {
         turn.finish(answer.as_ref().err(), took);
         let is_held = took >= UNHEARD_WAIT || matches!(answer, Err(Error::Busy { .. }));
         if is_held && self.shared.flow_control.is_overloaded() {
-            self.note_waiter(waiter);
+            self.note_unheard(device);
         }
         answer
     }
@@ -583,19 +560,12 @@ impl Cluster {
         }
     }
 
-    fn note_waiter(&self, waiter: Waiter<'_>) {
-        match waiter {
-            Waiter::Device(device) => self.note_unheard(device),
-            Waiter::Unproven(note_claim) => note_claim(),
-        }
-    }
-
     /// Fails if the group has answered no request for the length of a deadline.
     fn wait_for_turn<'a>(
         &'a self,
         shard: ShardId,
         lane: Lane,
-        waiter: Waiter<'a>,
+        device: &'a DeviceId,
     ) -> BoxFuture<'a, Result<Turn, Error>> {
         let (shared, group) = (&self.shared, self.shared.groups.group_of(shard));
         let (window, patience) =
@@ -609,7 +579,7 @@ impl Cluster {
                 let entered = timeout(UNHEARD_WAIT, &mut entering).await;
                 if arrived.elapsed() >= UNHEARD_WAIT {
                     shared.flow_control.note_overload();
-                    self.note_waiter(waiter);
+                    self.note_unheard(device);
                 }
                 if let Ok(turn) = entered {
                     return turn.ok_or(Error::NoLeader { group });

@@ -1,4 +1,4 @@
-//! Looks up whom waiting logins claim to be, many in one read. The answer admits and refuses no client (decision 99).
+//! Looks up whom unauthenticated clients claim to be, many in one read (decision 99).
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::storage::{self, Storage, state};
 use crate::wire::request::Response;
 
 /// How a client that has not proved its identity names its device.
-#[derive(Debug, Clone, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) enum LoginClaim {
     #[n(0)]
     Name(#[n(0)] DeviceId),
@@ -31,6 +31,12 @@ pub(crate) enum Claimed {
     Identity(#[n(0)] Box<Device>),
     #[n(2)]
     Hinted(#[n(0)] DeviceId),
+}
+
+impl Claimed {
+    pub(crate) fn into_identity(self) -> Option<Device> {
+        if let Self::Identity(identity) = self { Some(*identity) } else { None }
+    }
 }
 
 impl LoginClaim {
@@ -62,7 +68,7 @@ impl Read for LookUpClaims {
         Ok(all.collect::<Result<Vec<_>, _>>()?)
     }
 
-    /// Needs no barrier, because any replica would do.
+    /// Needs no barrier, because apply checks the identity's etag again.
     async fn serve(&self, view: &ShardView<'_>) -> Response<Self::Answer> {
         view.run(self)
     }

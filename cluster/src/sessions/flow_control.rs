@@ -75,8 +75,6 @@ impl Waiting {
 /// Each kind of request has a window of its own, so that it does not wait behind a flood of another kind (decision 99).
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Lane {
-    /// Reads for a client that has not proved its identity yet.
-    Unproven,
     /// Connects, twins, settlements and all other requests without messages.
     Control,
     Message,
@@ -90,7 +88,7 @@ pub(crate) enum Lane {
 /// the turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 5]>>,
+    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 4]>>,
     overloads: Mutex<Option<Overloads>>,
     waiting: Mutex<BTreeMap<ShardId, Waiting>>,
 }
@@ -149,7 +147,7 @@ impl FlowControl {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {
             let answered = Arc::new(Mutex::new(Instant::now()));
-            [(); 5].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+            [(); 4].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
         });
         Arc::clone(&lanes[lane as usize])
     }
@@ -350,7 +348,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_one_kind_leaves_room_for_the_others() {
         let control = FlowControl::default();
-        let lanes = [Lane::Batch, Lane::Unproven, Lane::Control, Lane::Message];
+        let lanes = [Lane::Batch, Lane::End, Lane::Control, Lane::Message];
         let turns = lanes.map(|lane| fill(&control.window(GroupId::Meta, lane)));
         assert!(turns.iter().all(|turns| turns.len() == START));
     }

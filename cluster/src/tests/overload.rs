@@ -1,19 +1,21 @@
 //! An overload is the hub's own trouble, so it must not count as the silence of devices (P12).
 
+use std::sync::atomic::Ordering;
+
 use drover_core::alarm::hub;
 use drover_core::change::Done;
 use drover_core::definitions::Kind;
 use drover_core::device::Device;
 use drover_core::documents::{members, text};
 use drover_core::ids::FamilyHash;
-use futures::future::{join_all, join3};
+use futures::future::{join, join_all, join3};
 use tokio::time::Instant;
 
 use super::history::paused_clock;
 use super::partition::held_elsewhere;
 use super::*;
 use crate::reads::streams::GetOutages;
-use crate::sessions::flow_control::{Lane, Turn};
+use crate::sessions::flow_control::Lane;
 use crate::shard::router::address;
 use crate::storage::rules::alarms;
 use crate::wire::request::{Failure, Request};
@@ -105,24 +107,55 @@ async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
     let (cluster, pump) = (&nodes[0].cluster, id("pump-7"));
     create(cluster, &pump).await;
     let (home, flow) = (shard(cluster, &pump), &cluster.shared.flow_control);
-    let window = flow.window(cluster.shared.groups.group_of(home), Lane::Unproven);
-    let (mut turns, wait) = (Vec::new(), Duration::from_secs(3));
-    while !window.is_full() {
-        turns.push(Arc::clone(&window).enter(PATIENCE, || false).await);
-    }
-    assert!(timeout(wait, cluster.hint([7; 32], &|| false)).await.is_err());
+    let (rounds, wait) = (cluster.rounds(home), Duration::from_secs(3));
+    let _stalled = rounds.in_flight.lock().await;
+    assert!(timeout(wait, cluster.device_with_token(token_in(home, 7))).await.is_err());
     assert!(timeout(wait, cluster.credentials_for_stranger(&pump)).await.is_err());
-    assert!(cluster.early_identity(&pump).await.is_some());
-    for (name, is_right, shards) in [("nobody", true, 0), ("pump-7", false, 0), ("pump-7", true, 1)]
-    {
-        let (device, fits) = (id(name), |_: &Device| is_right);
-        assert!(
-            timeout(wait, cluster.claimed_credentials(&device, &fits, &|| true)).await.is_err()
-        );
-        assert_eq!(flow.unheard().len(), shards, "{name}");
+    let nobody = invented_in(cluster, home).next().expect("a name");
+    for (device, is_right, shards) in [(&nobody, true, 0), (&pump, false, 0), (&pump, true, 1)] {
+        let fits = |_: &Device| is_right;
+        assert!(timeout(wait, cluster.claimed_credentials(device, &fits)).await.is_err());
+        assert_eq!(flow.unheard().len(), shards, "{device}");
     }
     assert!(flow.unheard()[&home].iter().eq([&Some(FamilyHash::of(&pump))]));
-    drop(turns);
+}
+
+/// The hash of a token whose hint belongs to this shard.
+fn token_in(home: ShardId, byte: u8) -> [u8; 32] {
+    let mut token = [byte; 32];
+    token[..4].copy_from_slice(&home.number().to_be_bytes());
+    token
+}
+
+fn invented_in(cluster: &Cluster, home: ShardId) -> impl Iterator<Item = DeviceId> {
+    let names = (0..u32::MAX).map(|number| id(&format!("invented-{number}")));
+    names.filter(move |name| shard(cluster, name) == home)
+}
+
+/// Logs in with invented names and tokens of the device's shard, and with a wrong credential for the device. Each gets an answer.
+async fn flood(cluster: &Cluster, device: &DeviceId, count: usize) {
+    let home = shard(cluster, device);
+    let (right, wrong) = (|_: &Device| true, |_: &Device| false);
+    let names: Vec<_> = invented_in(cluster, home).take(count).collect();
+    let invented = names.iter().map(|name| cluster.claimed_credentials(name, &right));
+    let tokens = (0..u8::MAX).map(|byte| cluster.device_with_token(token_in(home, byte)));
+    let guessed = cluster.claimed_credentials(device, &wrong);
+    let (invented, tokens, guessed) = join3(join_all(invented), join_all(tokens), guessed).await;
+    assert!(invented.iter().chain(&tokens).all(|found| *found == Ok(None)));
+    assert_eq!(guessed.expect("an answer").expect("the device").id, *device);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_strangers_is_answered_without_room_for_requests_and_excuses_no_silence() {
+    let nodes = start_in_memory_with(5, |config| config.limits.waiting_reads_max = 16).await;
+    let (cluster, (device, _)) = (&nodes[0].cluster, held_elsewhere(&nodes[0]).await);
+    let (shared, home) = (&cluster.shared, shard(cluster, &device));
+    let _permits: Vec<_> = std::iter::from_fn(|| shared.limiter.enter(0)).collect();
+    shared.flow_control.note_overload();
+    Box::pin(flood(cluster, &device, 8_000)).await;
+    assert!(shared.flow_control.unheard().is_empty(), "{:?}", shared.flow_control.unheard());
+    let rounds = cluster.rounds(home).answered.load(Ordering::Relaxed);
+    assert!(rounds < 100, "logins share their rounds: {rounds}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,64 +163,52 @@ async fn a_node_without_a_replica_tells_waiting_strangers_from_devices() {
     let nodes = start_in_memory(5).await;
     let (cluster, (device, _)) = (&nodes[0].cluster, held_elsewhere(&nodes[0]).await);
     let (home, flow) = (shard(cluster, &device), &cluster.shared.flow_control);
-    // The hint of this token is in the device's shard.
-    let mut token = [1; 32];
-    token[..4].copy_from_slice(&home.number().to_be_bytes());
+    let (rounds, token) = (cluster.rounds(home), token_in(home, u8::MAX));
     cluster.put_hint(token, Some(device.clone())).await.expect("stored");
-    let (turns, wait) = (fill_unproven_lanes(cluster).await, Duration::from_secs(3));
-    let (right, wrong, is_suspect) = (|_: &Device| true, |_: &Device| false, || false);
-    let names: Vec<_> = (0..1_000).map(|number| id(&format!("invented-{number}"))).collect();
-    for has_token in [false, true] {
-        let invented = names.iter().map(|it| cluster.claimed_credentials(it, &right, &is_suspect));
-        let guessed = cluster.claimed_credentials(&device, &wrong, &is_suspect);
-        let tokens = (0..=u8::MAX).map(|byte| cluster.hint([byte; 32], &is_suspect));
-        let strangers = join3(join_all(invented), guessed, join_all(tokens));
-        assert!(timeout(wait, strangers).await.is_err());
-        assert!(flow.unheard().is_empty(), "{:?}", flow.unheard());
-        if has_token {
-            assert!(timeout(wait, cluster.hint(token, &is_suspect)).await.is_err());
-        } else {
-            let login = cluster.claimed_credentials(&device, &right, &is_suspect);
-            assert!(timeout(wait, login).await.is_err());
-        }
-        assert!(flow.unheard_in(home).iter().eq([&Some(FamilyHash::of(&device))]));
-        sleep(Duration::from_secs(10)).await;
-    }
-    assert!(cluster.early_identity(&device).await.is_some());
-    drop(turns);
-}
+    // A slow leader takes one and a half seconds for the round in flight, and as long for the next one.
+    let slow_leader = async || {
+        let _in_flight = rounds.in_flight.try_lock().expect("no round is in flight");
+        sleep(Duration::from_millis(1_500)).await;
+        rounds.answered.fetch_add(1, Ordering::Relaxed);
+        sleep(Duration::from_millis(1_500)).await;
+    };
+    join(slow_leader(), Box::pin(flood(cluster, &device, 100))).await;
+    assert!(flow.unheard().is_empty(), "{:?}", flow.unheard());
 
-async fn fill_unproven_lanes(cluster: &Cluster) -> Vec<Option<Turn>> {
-    let (shared, mut turns) = (&cluster.shared, Vec::new());
-    for any in cluster.every_shard() {
-        let window = shared.flow_control.window(shared.groups.group_of(any), Lane::Unproven);
-        while !window.is_full() {
-            turns.push(Arc::clone(&window).enter(PATIENCE, || false).await);
-        }
-    }
-    turns
+    let fits = |_: &Device| true;
+    join(slow_leader(), cluster.claimed_credentials(&device, &fits)).await.1.expect("an answer");
+    assert!(flow.unheard_in(home).iter().eq([&Some(FamilyHash::of(&device))]));
+    sleep(Duration::from_secs(10)).await;
+    assert!(flow.unheard().is_empty());
+    assert_eq!(join(slow_leader(), cluster.claimed_hint(token)).await.1, Ok(Some(device.clone())));
+    assert!(flow.unheard_in(home).iter().eq([&Some(FamilyHash::of(&device))]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_login_that_cannot_be_checked_counts_unless_its_client_is_a_suspect() {
+async fn an_unchecked_login_counts_while_the_leader_answers_no_round() {
     let nodes = start_in_memory(5).await;
     let (cluster, (device, _)) = (&nodes[0].cluster, held_elsewhere(&nodes[0]).await);
     let (home, flow) = (shard(cluster, &device), &cluster.shared.flow_control);
-    let (turns, wait) = (fill_unproven_lanes(cluster).await, Duration::from_secs(3));
-    for node in &nodes {
-        node.switch.set_silent(true);
-    }
-    for has_failed in [true, false] {
-        let (fits, is_suspect) = (|_: &Device| true, || has_failed);
-        let login = cluster.claimed_credentials(&device, &fits, &is_suspect);
-        let tokens = (0..=u8::MAX).map(|byte| cluster.hint([byte; 32], &is_suspect));
-        let all = futures::future::join(login, join_all(tokens));
-        assert!(timeout(wait, all).await.is_err());
-        let named = flow.unheard_in(home);
-        assert_eq!(named.contains(&Some(FamilyHash::of(&device))), !has_failed);
-        assert_eq!(named.contains(&None), !has_failed);
-    }
-    drop(turns);
+    let (rounds, wait, fits) = (cluster.rounds(home), Duration::from_secs(3), |_: &Device| true);
+    let _stalled = rounds.in_flight.lock().await;
+    assert!(timeout(wait, cluster.claimed_credentials(&device, &fits)).await.is_err());
+    assert!(flow.unheard_in(home).iter().eq([&Some(FamilyHash::of(&device))]));
+    assert!(timeout(wait, cluster.device_with_token(token_in(home, 7))).await.is_err());
+    assert!(flow.unheard_in(home).contains(&None));
+    assert!(flow.is_overloaded());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_that_an_overloaded_node_turns_away_without_contact_counts() {
+    let nodes = start_in_memory(5).await;
+    let (cluster, (device, _)) = (&nodes[0].cluster, held_elsewhere(&nodes[0]).await);
+    let (home, flow) = (shard(cluster, &device), &cluster.shared.flow_control);
+    nodes[0].switch.set_silent(true);
+    until("the node is cut off", async || cluster.shared.router.is_cut_off(home)).await;
+    flow.note_overload();
+    let fits = |_: &Device| true;
+    assert!(cluster.claimed_credentials(&device, &fits).await.is_err());
+    assert!(flow.unheard_in(home).iter().eq([&Some(FamilyHash::of(&device))]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -28,7 +28,7 @@ use super::reads::{
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::Session;
-use crate::reads::claims::LoginClaim;
+use crate::reads::claims::{Claimed, LoginClaim};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::shard::serve::serving;
 use crate::wire::publication::isolate;
@@ -391,16 +391,16 @@ impl Cluster {
     }
 
     /// The device that may have the token of this hash. Its record decides.
-    ///
-    /// A long wait excuses that device's silence (P12). If it cannot be found meanwhile, that of all devices, unless the client `is_suspect`.
-    pub async fn hint(
-        &self,
-        hash: [u8; 32],
-        is_suspect: &(dyn Fn() -> bool + Sync),
-    ) -> Result<Option<DeviceId>, Error> {
+    pub(crate) async fn hint(&self, hash: [u8; 32]) -> Result<Option<DeviceId>, Error> {
+        self.read(self.shard_of_hint(hash)?, GetHint { hash }).await
+    }
+
+    /// The same for a login. A long wait excuses that device's silence (P12), or that of all devices if no replica names it.
+    pub(crate) async fn claimed_hint(&self, hash: [u8; 32]) -> Result<Option<DeviceId>, Error> {
         let (shard, claim) = (self.shard_of_hint(hash)?, LoginClaim::Token(hash.into()));
         let fits = |_: &Device| true;
-        self.read_claimed(shard, claim, &fits, is_suspect, GetHint { hash }).await
+        let claimed = self.look_up_login(shard, claim, &fits).await?;
+        Ok(if let Claimed::Hinted(device) = claimed { Some(device) } else { None })
     }
 
     fn shard_of_hint(&self, [a, b, c, d, ..]: [u8; 32]) -> Result<ShardId, Error> {

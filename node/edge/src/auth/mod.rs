@@ -245,11 +245,8 @@ impl Authenticator {
             verify(device, registry, Presented { token, certificates }, cluster.now_s())
         };
         let fits = |identity: &Device| check(Some(identity)).is_ok();
-        let is_suspect = || self.attempts.is_suspect(peer.address, device, Instant::now());
-        let identity = cluster
-            .claimed_credentials(device, &fits, &is_suspect)
-            .await
-            .map_err(Failure::Unchecked)?;
+        let identity =
+            cluster.claimed_credentials(device, &fits).await.map_err(Failure::Unchecked)?;
         let proof = check(identity.as_ref()).map_err(Failure::Denied)?;
         // From here on, an unauthenticated connection cannot evict this one.
         peer.permit.prove(&admission::Holder::device(device)).map_err(Failure::NoPermit)?;

@@ -91,8 +91,7 @@ async fn admit(server: &Server, uri: &Uri, headers: &HeaderMap) -> Result<Blob, 
             && let Some(ticket) = Ticket::of(&secret, name.to_owned())
             && let upload = ticket.upload()
             && let fits = is_open(upload)
-            && let Some(found) =
-                server.cluster.claimed_credentials(&device, &fits, &|| false).await?
+            && let Some(found) = server.cluster.claimed_credentials(&device, &fits).await?
             && fits(&found)
             && ticket.is_granted(&server.cluster.trust())
         {

@@ -1,10 +1,9 @@
 //! Finds out who a client claims to be, and checks its proof. The first kind of credential that it has decides:
 //! the password of a user, the password of a device, a certificate, a token, or nothing.
 
-use std::future::pending;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_base::client_log;
@@ -16,15 +15,13 @@ use drover_core::definitions::Definition;
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::DeviceId;
 use drover_core::secret::Secrets;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::passwords::Passwords;
 use crate::auth::attempts::Attempts;
 use crate::auth::{Authenticator, Failure, OpenError, Refused};
 use crate::peer::Peer;
 
-/// A login whose lookup takes this long has its chosen password checked meanwhile, before the wait counts as a hold.
-const EARLY_CHECK_AFTER: Duration = Duration::from_secs(1);
 /// A device is held back each time that the check of its password has waited this long, as in flow control.
 const HOLD_AFTER: Duration = Duration::from_secs(2);
 
@@ -109,29 +106,16 @@ impl Authenticator {
         peer: &Peer,
         login: Login<'_>,
     ) -> Result<Claimant, Error> {
-        let guess = Guess::new(&self.attempts, peer.address, login);
-        let is_suspect = || guess.is_suspect();
         if login.password.is_empty() {
             let token = secret::token_hash(login.user.as_bytes()).digest;
-            let device = self.cluster.device_with_token(token, &is_suspect).await?.map(Box::new);
+            let device = self.cluster.device_with_token(token).await?.map(Box::new);
             return Ok(device.map_or(Claimant::Unknown(Denied::UnknownToken), Claimant::Token));
         }
         let Ok(id) = login.user.parse::<DeviceId>() else { return Ok(Claimant::Password(None)) };
+        let guess = Guess::new(&self.attempts, peer.address, login);
         let fits = |device: &Device| passwords(device).is_some_and(|known| guess.may_fit(known));
-        let check = Box::pin(async {
-            sleep(EARLY_CHECK_AFTER).await;
-            let identity = self.cluster.early_identity(&id).await;
-            if let Some(known) = identity.as_ref().and_then(passwords) {
-                guess.check(&self.passwords, known).await;
-            }
-            pending::<Result<Option<Device>, Error>>().await
-        });
-        let found = tokio::select! {
-            biased;
-            found = self.cluster.claimed_credentials(&id, &fits, &is_suspect) => found,
-            never = check => never,
-        };
-        Ok(Claimant::Password(found?.map(Box::new)))
+        let found = self.cluster.claimed_credentials(&id, &fits).await?;
+        Ok(Claimant::Password(found.map(Box::new)))
     }
 
     pub(super) async fn prove_claim(
@@ -218,47 +202,27 @@ pub(super) fn proof_of(device: &Device) -> Result<DeviceProof, Failure> {
     Ok(DeviceProof { proven, expires_s: u64::MAX, grant: None })
 }
 
-/// The password of a login that waits for its lookup. It decides whether the wait excuses the device's silence (P12), and admits no client.
+/// The password of a login that waits. It decides whether the wait excuses the device's silence (P12), and admits no client.
 struct Guess<'a> {
     attempts: &'a Attempts,
     address: IpAddr,
     login: Login<'a>,
-    is_right: OnceLock<bool>,
 }
 
 impl<'a> Guess<'a> {
     fn new(attempts: &'a Attempts, address: IpAddr, login: Login<'a>) -> Self {
-        Self { attempts, address, login, is_right: OnceLock::new() }
+        Self { attempts, address, login }
     }
 
     /// Until a chosen password is checked, it fits unless its client has failed too often.
     fn may_fit(&self, known: &Secrets) -> bool {
         known.all().any(|hash| {
             if hash.stretching.is_some() {
-                self.is_right.get().copied().unwrap_or_else(|| !self.is_suspect())
+                !self.attempts.is_suspect(self.address, &self.login.name(), Instant::now())
             } else {
                 secret::is_hash_of(hash, self.login.password)
             }
         })
-    }
-
-    /// Checks a chosen password. A right one is cached, so only a wrong one costs a second check.
-    async fn check(&self, passwords: &Passwords, known: &Secrets) {
-        if known.all().all(|hash| hash.stretching.is_none()) {
-            return;
-        }
-        let is_suspect = || self.is_suspect();
-        let checked = passwords.check(Some(known), self.login.password, self.address, is_suspect);
-        let Some(is_right) = checked.await else { return };
-        self.is_right.get_or_init(|| is_right);
-        // The client may leave before its lookup ends, and learn the result from the cache.
-        if !is_right {
-            self.attempts.failed(self.address, &self.login.name(), Instant::now());
-        }
-    }
-
-    fn is_suspect(&self) -> bool {
-        self.attempts.is_suspect(self.address, &self.login.name(), Instant::now())
     }
 }
 
@@ -304,6 +268,8 @@ impl Drop for Unanswered<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::OnceLock;
+
     use futures::FutureExt as _;
 
     use super::*;
@@ -321,21 +287,17 @@ mod tests {
         assert!(!guess(&attempts, 1, "wrong").may_fit(&known));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_wrong_guess_of_a_chosen_password_excuses_no_silence() {
-        let (attempts, passwords) = (Attempts::new(2, Instant::now()), Passwords::default());
+    #[test]
+    fn a_guess_of_a_chosen_password_excuses_no_silence_after_too_many_failures() {
+        let attempts = Attempts::new(2, Instant::now());
         let known = Secrets { current: secret::hash("winter"), former: None };
+        let wrong = guess(&attempts, 1, "summer");
         for _ in 0..2 {
-            let wrong = guess(&attempts, 1, "summer");
             assert!(wrong.may_fit(&known), "it may be the device");
-            wrong.check(&passwords, &known).await;
-            assert!(!wrong.may_fit(&known));
+            attempts.failed(wrong.address, &wrong.login.name(), Instant::now());
         }
-        assert!(!guess(&attempts, 1, "spring").may_fit(&known), "its client has failed too often");
+        assert!(!wrong.may_fit(&known));
         assert!(guess(&attempts, 2, "winter").may_fit(&known));
-        let right = guess(&attempts, 1, "winter");
-        right.check(&passwords, &known).await;
-        assert!(right.may_fit(&known));
     }
 
     #[tokio::test(start_paused = true)]
