@@ -40,6 +40,8 @@ pub struct Moment<'a> {
     /// How far the time of the device is behind that of the log.
     pub lag_s: i32,
     pub outages: DeviceOutages<'a>,
+    /// In the pause before a sample: when that sample was received. Later outages postpone no duration in the pause.
+    pub known_at: Option<LogTime>,
     /// The end of the last period whose items could not be read.
     pub unread_until: Option<LogTime>,
 }
@@ -53,6 +55,7 @@ impl From<LogTime> for Moment<'_> {
             latest: at,
             lag_s: 0,
             outages: DeviceOutages::none(),
+            known_at: None,
             unread_until: None,
         }
     }
@@ -67,7 +70,8 @@ impl Moment<'_> {
             return due;
         }
         let in_log = LogTime::new(since.get().saturating_add_signed(i64::from(self.lag_s) * 1_000));
-        since.plus_ms(self.outages.silence_deadline(in_log, length_ms).since_ms(in_log))
+        let deadline = self.outages.silence_deadline_as_of(in_log, length_ms, self.known_at);
+        since.plus_ms(deadline.since_ms(in_log))
     }
 
     /// How far the latest sample shows that a value has lasted. One without a time of its own may be as old as its hold.

@@ -4,6 +4,7 @@
 //! the order of arrival, which for most devices is that of time. The others are tested again from [`Sorted`] samples.
 //! As with a new rule, samples before the test are read, too.
 //! The time at which a sample was received only decides which outages and holds postpone `for` and `changed`, as in the live rule.
+//! Those that began later postpone nothing in the pause before that sample.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -57,6 +58,8 @@ pub struct TestedDevice {
     /// The test has not begun yet: the rule only remembers.
     is_replay: bool,
     order: Order,
+    /// Its last sample came after a newer one.
+    is_behind: bool,
     spending: Spending,
     /// The raise of its active alarm has acted.
     has_acted: bool,
@@ -156,6 +159,7 @@ impl TestedDevice {
             now: at,
             is_replay,
             order: Order::Empty,
+            is_behind: false,
             spending: Spending::default(),
             has_acted: false,
             active: None,
@@ -225,6 +229,16 @@ impl Backtester {
         at: LogTime,
         received: LogTime,
     ) {
+        self.take_sample(device, sample, (at, received), false);
+    }
+
+    fn take_sample(
+        &mut self,
+        device: &mut TestedDevice,
+        sample: &dyn Scope<Signal>,
+        (at, received): (LogTime, LogTime),
+        is_behind: bool,
+    ) {
         if at >= self.since {
             device.report.items += 1;
             device.report.cover((at, at));
@@ -241,7 +255,9 @@ impl Backtester {
             device.report = self.restart(device, at);
         }
         device.order = Order::Ascending;
-        self.advance(device, at);
+        // The live rule reviews a backlog that came after the present, and a review knows no outages.
+        let is_reviewed = mem::replace(&mut device.is_behind, is_behind) && is_behind;
+        self.advance(device, at, Some(if is_reviewed { LogTime::default() } else { received }));
         device.instance.note_sample(at, received);
         let is_defined = self.look(device, Some(sample), at);
         self.count_defined(device, at);
@@ -252,13 +268,22 @@ impl Backtester {
     pub fn retake(&mut self, device: &mut TestedDevice, mut all: Sorted, twin: Option<Row<'_>>) {
         self.named -= self.restart(device, device.met).alarms.len();
         all.samples.sort_by_key(|(at, ..)| *at);
+        // Newest first, so that `pop` follows the order of time.
+        let (mut are_behind, mut first_received) = (Vec::new(), LogTime::new(u64::MAX));
+        for (at, received, values) in all.samples.iter().rev() {
+            are_behind.push(at < received && first_received < *received);
+            if self.version.is_touched(&values.with(twin)) {
+                first_received = first_received.min(*received);
+            }
+        }
         for same_time in all.samples.chunk_by(|(one, ..), (next, ..)| one == next) {
             for (place, (at, received, values)) in same_time.iter().enumerate() {
+                let is_behind = are_behind.pop() == Some(true);
                 let mut earlier = same_time[..place.min(SAME_TIME_MAX)].iter();
                 // A sample without its own time is never a repeat.
                 if at == received || !earlier.any(|(_, came, other)| came != at && other == values)
                 {
-                    self.take(device, &values.with(twin), *at, *received);
+                    self.take_sample(device, &values.with(twin), (*at, *received), is_behind);
                 }
             }
         }
@@ -276,7 +301,7 @@ impl Backtester {
     /// The device has sent nothing more until this time, which is the end of the test.
     pub fn leave(&mut self, mut device: TestedDevice, at: LogTime) {
         let at = at.max(device.now);
-        self.advance(&mut device, at);
+        self.advance(&mut device, at, None);
         end_alarm(&mut device, at);
         if let Some((first, last)) = device.report.data {
             self.count_defined(&mut device, last.next());
@@ -315,12 +340,19 @@ impl Backtester {
     }
 
     /// Timers on absence restart after each period in which the device could not send, or whose messages are lost.
-    fn advance(&mut self, device: &mut TestedDevice, until: LogTime) {
-        let from = device.now;
+    /// Only the outages and holds that had begun before `known_at` postpone a duration.
+    fn advance(&mut self, device: &mut TestedDevice, until: LogTime, known_at: Option<LogTime>) {
+        let (from, outages) = (device.now, &self.version.outages);
+        let has_outages = !outages.periods.is_empty() || outages.holds.is_some();
+        let unread_until = outages.lost().iter().rfind(|it| it.start <= from).map(|it| it.end);
+        (self.version.known_at, self.version.unread_until) = (known_at, unread_until);
+        // Its timer was set with the outages that were known at the previous sample.
+        if has_outages && device.instance.due().is_some() {
+            device.instance.schedule(&self.version, from, device.is_replay);
+        }
         if let Some(enabled) = device.enabled.filter(|at| from < *at && *at <= until) {
             device.instance.restart_timers(&self.version, enabled, device.is_replay);
         }
-        self.version.unread_until = None;
         for place in 0..self.version.outages.lost().partition_point(|it| it.start <= until) {
             let lost = self.version.outages.lost()[place].clone();
             if from < lost.start {

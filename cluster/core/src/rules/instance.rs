@@ -299,8 +299,8 @@ impl Instance {
         let time = self.time_at(now);
         let lag_s = self.lag_s + self.rare.as_ref().map_or(0, |rare| rare.tested_lag_s);
         let (latest, outages) = (self.latest, version.outages.of(self.family));
-        let unread_until = version.unread_until;
-        Moment { time, measured: time, received: now, latest, lag_s, outages, unread_until }
+        let (measured, known_at, unread_until) = (time, version.known_at, version.unread_until);
+        Moment { time, measured, received: now, latest, lag_s, outages, known_at, unread_until }
     }
 
     /// Notes the times of the sample that a back-test shows next.

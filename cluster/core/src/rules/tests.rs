@@ -1,5 +1,6 @@
 //! Tests of whole engines, with messages and times written as short text.
 
+mod backtests;
 mod device_time;
 mod latest_values;
 mod on_clear;

@@ -31,6 +31,8 @@ pub(super) struct Version {
     pub(super) acts_from: LogTime,
     /// Those of the shard.
     pub(super) outages: Arc<Outages>,
+    /// In a back-test: up to when the live rule knew them.
+    pub(super) known_at: Option<LogTime>,
     /// The end of the last period whose items it could not read.
     pub(super) unread_until: Option<LogTime>,
     /// The indexes of an instance's states that may depend on the twin.
@@ -66,6 +68,7 @@ impl Version {
             zones,
             acts_from: LogTime::default(),
             outages: Arc::default(),
+            known_at: None,
             unread_until: None,
             twin_states: (0..rule.when.twin_states()).chain(of_until).collect(),
             checked: Range::default(),

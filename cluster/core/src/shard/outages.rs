@@ -57,6 +57,13 @@ impl Outage {
     fn unheard_ms(&self) -> u64 {
         self.end.since_ms(self.start).saturating_sub(self.heard_ms)
     }
+
+    /// What was known of it at a time of the log. If it was in progress, it ends `ahead_ms` later.
+    fn as_of(self, known_at: Option<LogTime>, ahead_ms: u64) -> Option<Self> {
+        let Some(at) = known_at else { return Some(self) };
+        let end = if at < self.end { at.plus_ms(ahead_ms) } else { self.end };
+        (self.start < at).then_some(Self { end, ..self })
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -131,27 +138,46 @@ impl DeviceOutages<'_> {
         let Some(families) = &self.shard.holds else { return due };
         let is_held = |hold: &Outage| hold.start < due && due <= hold.end;
         let awaits_report = length_ms > 0 && families.of(FamilyHash::ANY).iter().any(is_held);
-        self.postpone(since, length_ms, due, if awaits_report { REPORT_MS_MAX } else { 0 })
+        self.postpone(since, length_ms, due, if awaits_report { REPORT_MS_MAX } else { 0 }, None)
     }
 
     /// When a device counts as silent. Nothing announces an overload, so this always allows for the report of a hold.
     pub fn silence_deadline(self, since: LogTime, length_ms: u64) -> LogTime {
+        self.silence_deadline_as_of(since, length_ms, None)
+    }
+
+    /// The same with only the outages and holds that had begun before `known_at`. `None`: with all.
+    pub(crate) fn silence_deadline_as_of(
+        self,
+        since: LogTime,
+        length_ms: u64,
+        known_at: Option<LogTime>,
+    ) -> LogTime {
         let length_ms = length_ms + REPORT_MS_MAX;
-        self.postpone(since, length_ms, self.shard.deadline(since, length_ms), 0)
+        let due = self.shard.deadline_as_of(since, length_ms, known_at);
+        self.postpone(since, length_ms, due, 0, known_at)
     }
 
     /// A hold postpones only a timer that would expire in it or in its grace period. So forgetting an old hold moves no running timer.
-    fn postpone(self, since: LogTime, length_ms: u64, due: LogTime, report_ms: u64) -> LogTime {
+    fn postpone(
+        self,
+        since: LogTime,
+        length_ms: u64,
+        due: LogTime,
+        report_ms: u64,
+        known_at: Option<LogTime>,
+    ) -> LogTime {
         if report_ms == 0 && self.holds.is_empty() {
             return due;
         }
         let later = self.shard.after(due);
         let (mut due, mut graces) = (due.plus_ms(report_ms), 0);
         loop {
-            let all = self.holds.iter().chain(later);
-            let end = all
+            let holds = self.holds.iter().filter_map(|it| it.as_of(known_at, PAUSE_MS_MAX));
+            let end = holds
+                .chain(later.iter().filter_map(|it| it.as_of(known_at, 0)))
                 .filter(|it| since < it.end && it.start.max(since) < due)
-                .map(|it| if graces < GRACES_MAX { grace_end(it, length_ms) } else { it.end })
+                .map(|it| if graces < GRACES_MAX { grace_end(&it, length_ms) } else { it.end })
                 .max();
             let Some(end) = end.filter(|end| due < *end) else { return due };
             (due, graces) = (end, graces + 1);
@@ -206,15 +232,20 @@ impl Outages {
 
     /// When a timer on absence expires. It stands still during an outage, and then has at least the grace period left.
     pub fn deadline(&self, since: LogTime, length_ms: u64) -> LogTime {
+        self.deadline_as_of(since, length_ms, None)
+    }
+
+    fn deadline_as_of(&self, since: LogTime, length_ms: u64, known_at: Option<LogTime>) -> LogTime {
         let (mut due, mut graces) = (since.plus_ms(length_ms), 0);
-        for outage in self.after(since) {
+        let known = self.after(since).iter().filter_map(|it| it.as_of(known_at, 0));
+        for outage in known.filter(|it| since < it.end) {
             let start = outage.start.max(since);
             if due <= start {
                 break;
             }
             due = due.plus_ms(outage.end.since_ms(start).min(outage.unheard_ms())).max(outage.end);
-            if graces < GRACES_MAX && due < grace_end(outage, length_ms) {
-                (due, graces) = (grace_end(outage, length_ms), graces + 1);
+            if graces < GRACES_MAX && due < grace_end(&outage, length_ms) {
+                (due, graces) = (grace_end(&outage, length_ms), graces + 1);
             }
         }
         due

@@ -210,7 +210,8 @@ impl Instance {
         steps: &mut Steps,
     ) {
         let Arrival { received, is_replay, .. } = *arrival;
-        let mut moment = self.moment(version, received);
+        // These timers are due in the future of the log. A replay knows its outages, and must decide the same.
+        let mut moment = Moment { known_at: Some(received), ..self.moment(version, received) };
         while moment.time < until
             && let Some(due) = self.due_by_device(&version.rule, moment, is_replay)
             && due <= until

@@ -235,7 +235,7 @@ proptest! {
         ),
     ) {
         let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
-        // Both know all holds from the start, because a live rule cannot allow for one that begins later (decision 99).
+        // Both know all holds from the start, as after a replay.
         let (mut holds, mut end) = (Vec::new(), 0);
         for (pause, length) in pauses_and_lengths {
             let start = end + pause;
