@@ -51,6 +51,8 @@ impl Pumped {
             "when": "sequence % 6 >= 3",
             "to": self.pump_id(),
             "command": "stop",
+            // The pump never connects. After a command alone, it would skip `onClear`.
+            "desired": { "acted": true },
             "onClear": { "command": "start" },
             "atMost": "1000/m",
         });
@@ -113,4 +115,38 @@ fn item(Event { offset, operation, body }: &Event<'_>) -> Option<Item> {
 fn arrival(Event { operation, body, .. }: &Event<'_>) -> Option<Arrival> {
     let cause = body["causeOffset"].as_u64().filter(|_| *operation == "ruleAction")?;
     Some(Arrival { cause, is_on_clear: body["on"] == "clear", is_done: body["result"] == "done" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn logged(offset: u64, operation: &'static str, body: Value) -> Event<'static> {
+        Event { offset, operation, body }
+    }
+
+    #[test]
+    fn a_doctored_log_of_the_pump_is_rejected() {
+        let tank = [
+            logged(1, "ruleAction", json!({ "on": "raise" })),
+            logged(2, "raiseAlarm", json!({ "response": "done" })),
+            logged(4, "clearAlarm", json!({})),
+            logged(5, "ruleAction", json!({ "on": "clear" })),
+        ];
+        let items: Vec<_> = tank.iter().filter_map(item).collect();
+        let violations = |pump: &[(&str, u64, &str)]| {
+            let events = pump.iter().map(|(on, cause, result)| {
+                logged(0, "ruleAction", json!({ "on": on, "causeOffset": cause, "result": result }))
+            });
+            let arrived: Vec<_> = events.filter_map(|it| arrival(&it)).collect();
+            p9_actions::check(TANK, &items, items.len(), &arrived).violations.len()
+        };
+        let (stop, start) = (("raise", 1, "done"), ("clear", 5, "done"));
+        assert_eq!(violations(&[stop, start]), 0);
+        for pump in
+            [&[stop][..], &[stop, stop, start], &[start, stop], &[stop, ("clear", 5, "skipped")]]
+        {
+            assert_eq!(violations(pump), 1, "{pump:?}");
+        }
+    }
 }

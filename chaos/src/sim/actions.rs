@@ -31,6 +31,8 @@ pub(super) fn rule(source: &DeviceId, target: &DeviceId) -> Object {
         "when": "$properties.level = 'high'",
         "to": target.as_str(),
         "command": "close",
+        // The valve never connects. After a command alone, it would skip `onClear`.
+        "desired": { "acted": true },
         "onClear": { "command": "open" },
         "atMost": "1000/m",
     });

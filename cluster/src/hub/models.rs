@@ -1,8 +1,8 @@
 //! Checks everything that goes to a device against the model of its type, before the proposal.
 //!
-//! Requests of all protocols pass [`Cluster::change_with`] or [`Cluster::invoke_method`]. Rules, jobs and configurations propose at
+//! Requests of all protocols pass [`Cluster::change_with`] or [`Cluster::invoke_method`]. Jobs and configurations propose at
 //! the shard's leader, and use [`ShardLeader::check_model`]. A type that changes meanwhile counts as changed after the request.
-//! The relay checks the actions of rules on other devices, with [`Cluster::check_parcels`].
+//! The actions of rules pass [`ActionCheck`]: in the runner for the watched device, and in the relay for other devices.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,7 +14,7 @@ use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::json::parse_value;
 use drover_core::mailbox::NewCommand;
-use drover_core::operations::{HubRequest, Reprovisioning, UpdateTwin};
+use drover_core::operations::{HubRequest, Reprovisioning, UpdateTwin, Verdict};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -27,8 +27,8 @@ use crate::wire::message::Content;
 
 /// The application property that names a command.
 const NAME: &str = "name";
-/// The refusals of all parcels in one relay must fit into its log entry.
-const PARCEL_REFUSAL_BYTES_MAX: usize = 200;
+/// The texts of the refused actions in one log entry. Further ones are only a few words, so that the entry still fits.
+const REFUSAL_BYTES_MAX: usize = 16 * 1024;
 
 /// What a change sends to a device.
 #[derive(Debug, Clone, Copy, Default)]
@@ -82,6 +82,30 @@ impl<'a> Sent<'a> {
     }
 }
 
+/// Checks the actions of rules that share one log entry.
+#[derive(Debug, Default)]
+pub(crate) struct ActionCheck {
+    refusal_bytes: usize,
+}
+
+impl ActionCheck {
+    /// Why the type `present` refuses an action.
+    fn refusal(
+        &mut self,
+        sent: Sent<'_>,
+        models: &Models,
+        present: Option<&str>,
+    ) -> Option<String> {
+        let text = sent.check(models, present).err()?.to_string();
+        self.refusal_bytes += text.len();
+        Some(if self.refusal_bytes < REFUSAL_BYTES_MAX {
+            text
+        } else {
+            "outside the model".to_owned()
+        })
+    }
+}
+
 impl Cluster {
     /// Whether a change needs [`Self::check_model`]. Every message asks this, so it takes no lock.
     pub(super) fn needs_model(&self, change: &Change) -> bool {
@@ -120,6 +144,7 @@ impl Cluster {
         if !self.shared.groups.has_schemas() {
             return Ok(());
         }
+        let mut check = ActionCheck::default();
         let mut types = BTreeMap::<DeviceId, Option<String>>::new();
         for (_, Parcel { key, action, .. }) in parcels {
             let Some(action) = action.as_mut().and_then(|it| it.action_mut()) else { continue };
@@ -129,13 +154,8 @@ impl Cluster {
             };
             let (desired, command) = (action.desired.as_ref(), action.command.as_deref());
             let models = self.shared.groups.definitions().models();
-            let checked = Sent { tags: None, desired, command }.check(&models, present.as_deref());
-            action.refusal = checked.err().map(|refusal| {
-                let mut text = refusal.to_string();
-                let end = (0..=PARCEL_REFUSAL_BYTES_MAX).rfind(|end| text.is_char_boundary(*end));
-                text.truncate(end.unwrap_or_default());
-                text
-            });
+            let sent = Sent { tags: None, desired, command };
+            action.refusal = check.refusal(sent, &models, present.as_deref());
             types.insert(key.clone(), present);
         }
         Ok(())
@@ -173,6 +193,29 @@ impl Cluster {
 }
 
 impl ShardLeader {
+    /// Notes why the type of the watched device refuses the actions of a verdict. The alarm is raised all the same.
+    pub(crate) fn check_verdict(
+        &self,
+        device: &DeviceId,
+        verdict: &mut Verdict,
+        check: &mut ActionCheck,
+    ) -> Result<(), storage::Error> {
+        let (Verdict::Raise(raise) | Verdict::Act(raise) | Verdict::ActOnClear(raise)) = verdict
+        else {
+            return Ok(());
+        };
+        let has_targets = raise.plan.as_ref().is_some_and(|plan| plan.targets.is_some());
+        let sent =
+            Sent { tags: None, desired: raise.desired.as_ref(), command: raise.command.as_deref() };
+        if has_targets || sent.is_empty() || !self.shared.groups.has_schemas() {
+            return Ok(());
+        }
+        let models = self.shared.groups.definitions().models();
+        let present = type_of(self.storage(), self.shard, device, &models)?;
+        raise.refusal = check.refusal(sent, &models, present.as_deref());
+        Ok(())
+    }
+
     /// Why the type of a device in this shard refuses what is sent. Without schemas in the cluster, it reads nothing.
     pub(crate) fn check_model(
         &self,

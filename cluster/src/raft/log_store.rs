@@ -412,7 +412,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if result.is_ok() {
                 inner.note_flushed(last, cuts);
             }
-            // Whoever is woken may drop the store, and expects that to close it.
+            // The task that the callback wakes may drop the store, and expects that to close it.
             drop(inner);
             callback.io_completed(result.map_err(io::Error::other));
         }));

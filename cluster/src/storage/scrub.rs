@@ -18,7 +18,7 @@ pub(super) fn start(database: Arc<Database>, range: Range<Vec<u8>>, done: OnDura
     // Without a thread `done` is dropped, which the caller takes for a failure.
     drop(thread.spawn(move || {
         let result = run(&database, |_| range.clone());
-        // Whoever is woken may drop the store, and expects that to close it.
+        // The task that `done` wakes may drop the store, and expects that to close it.
         drop(database);
         done(result);
     }));

@@ -15,7 +15,7 @@ use crate::wire::record;
 
 fn rule(pump: &DeviceId) -> Object {
     let rule = format!(
-        r#"{{"when":"level > 90","until":"level < 70","to":"{pump}","command":"stop","onClear":{{"command":"start"}}}}"#
+        r#"{{"when":"level > 90","until":"level < 70","to":"{pump}","command":"stop","desired":{{"on":false}},"onClear":{{"command":"start"}}}}"#
     );
     parse_object(rule.as_bytes()).expect("JSON")
 }

@@ -117,7 +117,7 @@ impl Instance {
                 Escalation::Ended(at) => (Phase::Deescalated, at),
             };
             instance.enter(rule, phase, since);
-            if alarm.response == Response::Waiting {
+            if alarm.response == Response::Waiting || lacks_holds(rule, alarm) {
                 instance.rare().wait = Some(Wait::resumed(at));
             }
         } else if known.is_some_and(|alarm| alarm.pending_clear.is_some()) {
@@ -325,9 +325,9 @@ impl Instance {
         self.schedule(version, at, is_replay);
     }
 
-    /// Lets the actions of an active alarm wait, unless they do already.
+    /// Lets the actions of an active alarm, or the `onClear` of an ended one, wait, unless they do already.
     pub(super) fn postpone(&mut self, due: LogTime, trigger: Option<Box<Trigger>>) {
-        if self.is_raised() && self.rare().wait.is_none() {
+        if self.rare().wait.is_none() {
             let rare = self.rare();
             (rare.wait, rare.trigger) = (Some(Wait::until(due)), trigger);
         }
@@ -593,6 +593,12 @@ impl Instance {
         let of_alarm = earlier(escalation, rare.wait.map(|wait| wait.due)).filter(|_| !is_replay);
         earlier(earlier(due, of_alarm), rare.disorder.backlog.map(|stretch| stretch.due()))
     }
+}
+
+/// Whether an edit has given the rule `onClear` or further targets since the raise. [`Transition::Act`] then holds them.
+fn lacks_holds(rule: &Rule, alarm: &Alarm) -> bool {
+    let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
+    rule.holds_targets() && held.is_none_or(|held| !rule.to.is_subset(&held.devices))
 }
 
 fn shifted(time: LogTime, seconds: i64) -> LogTime {

@@ -507,12 +507,16 @@ impl Engine {
     }
 
     /// The actions of a decision could not be proposed. If its alarm is still active at `due`, [`Transition::Act`] follows then.
+    /// A [`Transition::ActOnClear`] is repeated then, unless the alarm has returned.
     pub fn postpone(&mut self, decision: &Decision, due: LogTime) {
         let Some(watched) = self.devices.get_mut(&decision.device) else { return };
         let due_before = watched.first_due();
+        let is_on_clear = matches!(decision.what, Transition::ActOnClear(_));
         for instance in &mut watched.instances {
             let active = &self.rules[instance.place()];
-            if active.key() == (decision.rule.as_str(), decision.origin) {
+            if active.key() == (decision.rule.as_str(), decision.origin)
+                && instance.is_raised() != is_on_clear
+            {
                 instance.postpone(due, decision.trigger.clone());
                 instance.schedule(&active.version, self.now, self.is_replay);
             }

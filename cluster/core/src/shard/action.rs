@@ -63,6 +63,9 @@ pub struct Control {
     /// The name of the rule and its last command, until that has ended.
     #[n(7)]
     pub awaited: Option<(String, CommandId)>,
+    /// The awaited command is the only effect of the raises. If the device never gets it, `onClear` is not due.
+    #[n(8)]
+    pub needs_delivery: bool,
 }
 
 /// The content of a parcel between a source and a target.
@@ -85,7 +88,7 @@ pub struct RemoteAction {
 pub enum ActionRequest {
     #[n(0)]
     Raise(#[n(0)] Box<SentAction>, #[n(1)] Holding),
-    /// The action of `onClear`. An empty one is a `Release` that nobody has asked for, so the target reports it.
+    /// The action of `onClear`. An empty one is a `Release` that no person has caused, so the target reports it.
     #[n(1)]
     Clear(#[n(0)] Box<SentAction>),
     /// The source stops holding the target, without an action.

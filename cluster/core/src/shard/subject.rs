@@ -7,7 +7,7 @@ use crate::device::Device;
 use crate::event::{Event, Happened};
 use crate::feedback::FeedbackLog;
 use crate::ids::{DeviceId, LogTime};
-use crate::mailbox::{Commands, Mailbox};
+use crate::mailbox::{Command, Commands, Mailbox};
 use crate::message::Item;
 use crate::operations::{DeviceChange, Done};
 use crate::provisioning::Registration;
@@ -68,6 +68,12 @@ impl<'a> Subject<'a> {
 
     pub(crate) fn alarms_mut(&mut self) -> &mut Alarms {
         self.records.alarms.as_mut().expect(LOADED)
+    }
+
+    /// The loaded commands that have not ended.
+    pub(crate) fn waiting_commands(&self) -> impl Iterator<Item = &Command> {
+        let loaded = self.records.commands.iter().flat_map(|it| it.loaded.values());
+        loaded.filter(|it| it.is_waiting())
     }
 
     /// The device that the module belongs to, or the gateway of a child.

@@ -109,7 +109,7 @@ impl Cluster {
     }
 
     /// Adds the devices of a shard that match, until there are too many for an asset.
-    pub(super) async fn add_matches(
+    pub(crate) async fn add_matches(
         &self,
         shard: ShardId,
         selector: &Selector,

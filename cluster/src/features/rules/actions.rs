@@ -12,16 +12,11 @@ use drover_core::rules::{Decision, Timing, Transition, withdrawal};
 
 use super::state::Rules;
 use crate::config::CommandSettings;
-use crate::hub::models::Sent;
-use crate::shard::leader::ShardLeader;
-use crate::storage;
 use crate::wire::json;
 use crate::wire::message::Content;
 
 /// The application property that names the rule of an automatic command.
 const RULE: &str = "rule";
-/// The texts of the refusals in one run, which must fit into a log entry. Further ones are only a few words.
-pub(super) const REFUSAL_BYTES_MAX: usize = 16 * 1024;
 
 /// `group`: that of the device, if it holds a new alarm.
 pub(super) fn decide(
@@ -91,28 +86,6 @@ pub(super) fn decide(
         Transition::Backlog { .. } => return None,
     };
     Some((device.clone(), Decide { rule: rule.clone(), origin: *origin, cause, verdict }))
-}
-
-/// Notes why the device's type refuses the rule's actions. The alarm is raised all the same.
-/// The relay checks the actions on other devices.
-pub(super) fn checked(
-    leader: &ShardLeader,
-    (device, mut decide): (DeviceId, Decide),
-    room_bytes: &mut usize,
-) -> Result<(DeviceId, Decide), storage::Error> {
-    if let Verdict::Raise(raise) | Verdict::Act(raise) | Verdict::ActOnClear(raise) =
-        &mut decide.verdict
-        && raise.plan.as_ref().is_none_or(|plan| plan.targets.is_none())
-    {
-        let (desired, command) = (raise.desired.as_ref(), raise.command.as_deref());
-        let refusal = leader.check_model(&device, Sent { tags: None, desired, command })?;
-        raise.refusal = refusal.map(|refusal| {
-            let text = refusal.to_string();
-            *room_bytes = room_bytes.saturating_sub(text.len());
-            if *room_bytes > 0 { text } else { "outside the model".to_owned() }
-        });
-    }
-    Ok((device, decide))
 }
 
 /// The devices that get the actions of a rule. `None`: the watched one. The runner adds those of `toInput` later.

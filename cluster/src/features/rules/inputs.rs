@@ -1,20 +1,22 @@
 //! Finds the targets of `toInput`: the present members of an input of the watched asset.
 //!
 //! A condition needs all shards. While one of them does not answer, the actions wait like those of a late alarm (P12).
+//! Meanwhile the alarm holds the members in the other shards, so that the `onClear` of another asset does not reach them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::definitions::{Kind, TARGETS_MAX};
-use drover_core::ids::DeviceId;
+use drover_core::definitions::{Kind, Selector, TARGETS_MAX};
+use drover_core::ids::{DeviceId, ShardId};
 use drover_core::operations::{Decide, Raise, Verdict};
 use drover_core::rules::{Decision, Timing, Transition};
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::shard::leader::ShardLeader;
 use crate::storage::{self, state};
@@ -31,9 +33,19 @@ const RETRY: Duration = Duration::from_millis(100);
 /// The targets, or why there are none. A reason names neither a member nor a condition, because callers with a scope read it.
 type Found = Result<BTreeSet<DeviceId>, String>;
 
+/// The members in the shards that have answered.
+type Matches = Arc<Mutex<BTreeSet<DeviceId>>>;
+
+enum Members {
+    Known(Found),
+    /// Those that are known so far.
+    Pending(BTreeSet<DeviceId>),
+}
+
 #[derive(Debug)]
 struct Search {
     began: Instant,
+    matches: Matches,
     task: AbortOnDropHandle<Found>,
 }
 
@@ -84,25 +96,25 @@ impl Inputs {
                 let found = if identity.is_some_and(|it| it.asset.is_some()) {
                     self.members(decision, input, deadline).await
                 } else {
-                    Some(Err("toInput needs an asset, and the rule watches a device".to_owned()))
+                    Members::Known(Err(
+                        "toInput needs an asset, and the rule watches a device".to_owned()
+                    ))
                 };
                 match found {
-                    Some(Ok(devices)) => {
-                        if let Some(to) = raise.plan.as_mut().and_then(|it| it.targets.as_mut()) {
-                            to.devices = devices;
-                        }
-                    }
-                    Some(Err(reason)) => raise.refusal = Some(reason),
-                    // It waits already. A halted raise waits, too, because it must hold its targets.
-                    None if is_late => {}
-                    None => {
+                    Members::Known(Ok(devices)) => aim(raise, devices),
+                    Members::Known(Err(reason)) => raise.refusal = Some(reason),
+                    // It waits already.
+                    Members::Pending(devices) if is_late => aim(raise, devices),
+                    // A halted raise waits, too, because it must hold its targets.
+                    Members::Pending(devices) => {
                         postponed.push(decision);
-                        if matches!(decision.what, Transition::Act(_)) {
+                        aim(raise, devices);
+                        (raise.command, raise.desired) = (None, None);
+                        if !matches!(decision.what, Transition::Act(_)) {
+                            decide.verdict = Verdict::RaiseLate(raise.clone(), decision.at, true);
+                        } else if raise.plan.as_ref().is_none_or(|it| !it.has_on_clear) {
                             continue;
                         }
-                        let alarm =
-                            Raise { command: None, desired: None, plan: None, ..(**raise).clone() };
-                        decide.verdict = Verdict::RaiseLate(Box::new(alarm), decision.at, true);
                     }
                 }
             }
@@ -111,43 +123,70 @@ impl Inputs {
         Ok(postponed)
     }
 
-    /// `None`: they are not known yet.
-    async fn members(&self, decision: &Decision, input: &str, deadline: Instant) -> Option<Found> {
+    async fn members(&self, decision: &Decision, input: &str, deadline: Instant) -> Members {
         let asset = &decision.device;
         let definition = self.cluster.definition(Kind::Asset, asset.as_str()).ok();
         let Some(given) = definition.as_ref().and_then(|it| it.asset()?.inputs.get(input)) else {
-            return Some(Err(format!("the asset has no input {input}")));
+            return Members::Known(Err(format!("the asset has no input {input}")));
         };
-        if given.selector().is_none() {
-            return Some(counted(input, given.ids().cloned().collect()));
-        }
+        let Some(selector) = given.selector() else {
+            return Members::Known(counted(input, given.ids().cloned().collect()));
+        };
         let key = (asset.clone(), decision.rule.clone());
         let former = self.searches.lock().remove(&key);
         let former = former.filter(|_| matches!(decision.what, Transition::Act(_)));
         if former.is_none() && self.searches.lock().len() >= SEARCHES_MAX {
-            return None;
+            return Members::Pending(BTreeSet::new());
         }
         let mut search = former.unwrap_or_else(|| {
-            let task = tokio::spawn(find(self.cluster.clone(), asset.clone(), input.to_owned()));
-            Search { began: Instant::now(), task: AbortOnDropHandle::new(task) }
+            let (cluster, matches) = (self.cluster.clone(), Matches::default());
+            let found = find(cluster, selector.clone(), input.to_owned(), Arc::clone(&matches));
+            let task = AbortOnDropHandle::new(tokio::spawn(found));
+            Search { began: Instant::now(), matches, task }
         });
         if let Ok(found) = timeout_at(deadline, &mut search.task).await {
-            return found.ok();
+            return found.map_or_else(|_| Members::Pending(BTreeSet::new()), Members::Known);
         }
+        let known = search.matches.lock().iter().take(TARGETS_MAX).cloned().collect();
         self.searches.lock().insert(key, search);
-        None
+        Members::Pending(known)
     }
 }
 
-async fn find(cluster: Cluster, asset: DeviceId, input: String) -> Found {
-    loop {
-        match Box::pin(cluster.asset_members(asset.as_str(), &input)).await {
-            Ok(ids) => return counted(&input, ids.into_iter().collect()),
-            Err(error) if error.is_retryable() => {}
-            Err(error) => return Err(failure(&input, &error)),
+fn aim(raise: &mut Raise, devices: BTreeSet<DeviceId>) {
+    if let Some(targets) = raise.plan.as_mut().and_then(|it| it.targets.as_mut()) {
+        targets.devices = devices;
+    }
+}
+
+/// Asks all shards at once, so that one without a leader does not hide the members in the others.
+async fn find(cluster: Cluster, selector: Selector, input: String, matches: Matches) -> Found {
+    let mut searches = Vec::new();
+    for shard in cluster.shard_count().map_err(|_| failure(&input))?.shards() {
+        searches.push(Box::pin(find_in(&cluster, shard, &selector, &input, &matches)));
+    }
+    try_join_all(searches).await?;
+    let ids = matches.lock().clone();
+    counted(&input, ids)
+}
+
+async fn find_in(
+    cluster: &Cluster,
+    shard: ShardId,
+    selector: &Selector,
+    input: &str,
+    matches: &Matches,
+) -> Result<(), String> {
+    let mut ids = BTreeSet::new();
+    while let Err(error) = cluster.add_matches(shard, selector, &mut ids).await {
+        if !error.is_retryable() {
+            return Err(failure(input));
         }
         sleep(RETRY).await;
     }
+    let mut all = matches.lock();
+    all.extend(ids);
+    if all.len() > TARGETS_MAX { Err(too_many(input)) } else { Ok(()) }
 }
 
 fn counted(input: &str, ids: BTreeSet<DeviceId>) -> Found {
@@ -164,24 +203,7 @@ fn too_many(input: &str) -> String {
     format!("the input {input} must have at most {TARGETS_MAX} members")
 }
 
-/// The error's own text can name a condition.
-fn failure(input: &str, error: &Error) -> String {
-    if matches!(error, Error::Invalid { field, .. } if field == "where") {
-        too_many(input)
-    } else {
-        format!("the search for the members of the input {input} has failed: check the asset")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_search_with_too_many_matches_says_so() {
-        for (field, is_too_many) in [("where", true), ("input", false)] {
-            let error = Error::Invalid { field: field.to_owned(), problem: String::new() };
-            assert_eq!(failure("fans", &error) == too_many("fans"), is_too_many);
-        }
-    }
+/// It leaves out the error's own text, which can name a condition.
+fn failure(input: &str) -> String {
+    format!("the search for the members of the input {input} has failed: check the asset")
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use drover_core::change::{Change, StreamChange};
 use drover_core::definitions::Kind;
 use drover_core::ids::{LogTime, Offset};
+use drover_core::rules::{Decision, Transition};
 use drover_core::run::Run;
 use drover_core::stream::{RulesProgress, Stream};
 use tokio::sync::watch;
@@ -20,6 +21,7 @@ use crate::backoff::Backoff;
 use crate::clock::Clock as _;
 use crate::consumers::metrics;
 use crate::error::Error;
+use crate::hub::models::ActionCheck;
 use crate::raft::timer_coalescing::sleep_aligned;
 use crate::reads::gaps::Readers;
 use crate::shard::consumer_states::RULES;
@@ -31,6 +33,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// This many items at once mean that the shard is busy. Then the rules read larger batches, after this pause.
 const BUSY_ITEMS: u64 = 16;
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
+/// When an `onClear` that has found a full outbox is decided again.
+const OUTBOX_WAIT_MS: u64 = 5_000;
 /// The delays before a read or a change that has failed is repeated.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
@@ -252,14 +256,17 @@ impl Runner {
 
     /// Commits decisions, or only the position. False: another run was committed before.
     async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
-        let Due { next, until, decisions } = reading.take_due();
+        let Due { next, until, decisions: decided } = reading.take_due();
         let commands = &self.leader.shared.config.commands;
-        let mut room_bytes = actions::REFUSAL_BYTES_MAX;
+        let mut check = ActionCheck::default();
         let mut changes = Vec::new();
-        for decision in &decisions {
+        for decision in &decided {
             let group = reading.group_of(decision)?;
-            if let Some(change) = actions::decide(decision, group, commands, &self.rules) {
-                changes.push((decision, actions::checked(&self.leader, change, &mut room_bytes)?));
+            if let Some((device, mut decide)) =
+                actions::decide(decision, group, commands, &self.rules)
+            {
+                self.leader.check_verdict(&device, &mut decide.verdict, &mut check)?;
+                changes.push((decision, (device, decide)));
             }
         }
         for decision in self.inputs.add_targets(&self.leader, &mut changes).await? {
@@ -269,7 +276,27 @@ impl Runner {
         metrics::rules_decided(decisions.len());
         let saved = reading.checked.take();
         let run = Run { next: Some(next), until, decisions, saved, ..run(0) };
-        Ok(self.propose_next(reading, run).await)
+        if !self.propose_next(reading, run).await {
+            return Ok(false);
+        }
+        for decision in &decided {
+            if self.waits_for_room(decision)? {
+                reading.postpone(decision, self.leader.shared.clock.now().plus_ms(OUTBOX_WAIT_MS));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether apply has left a committed `onClear` pending, because an outbox is full.
+    fn waits_for_room(&self, decision: &Decision) -> Result<bool, storage::Error> {
+        if !matches!(decision.what, Transition::ActOnClear(_)) {
+            return Ok(false);
+        }
+        let alarms =
+            storage::rules::alarms(self.leader.storage(), self.leader.shard, &decision.device)?;
+        let ended =
+            alarms.get(&decision.rule).filter(|it| it.origin == decision.origin && !it.is_active);
+        Ok(ended.and_then(|it| it.pending_clear.as_ref()).is_some_and(|it| !it.is_held))
     }
 
     /// Commits the position lazily. All decisions must be committed. False: another run was committed before.

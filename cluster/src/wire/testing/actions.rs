@@ -27,6 +27,7 @@ pub(super) fn control(seed: u64) -> Control {
         has_acted: true,
         restored: LogTime::new(seed / 11),
         awaited: None,
+        needs_delivery: false,
     }
 }
 

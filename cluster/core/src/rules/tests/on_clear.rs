@@ -1,7 +1,11 @@
 //! Tests of the action at the end of an alarm. Times are seconds.
 
-use super::shard::{Shard, array, sample};
+use std::sync::Arc;
+
+use super::shard::{Shard, array, sample, time};
+use crate::definitions::Rule;
 use crate::ids::{Etag, Offset};
+use crate::json::parse_object;
 use crate::rules::{Decision, Transition};
 
 const RULE: &str = r#"{"when":"t > 8","atMost":"2/h","onClear":{"desired":{"cooling":false}}}"#;
@@ -40,6 +44,43 @@ fn a_late_clear_acts_when_the_backlog_has_ended_and_survives_a_failover() {
     assert_eq!(shard.actions(), 1);
     shard.pass(3_700);
     assert_eq!(shard.actions(), 2);
+}
+
+#[test]
+fn a_postponed_on_clear_is_decided_again_unless_its_alarm_has_returned() {
+    let document = parse_object(br#"{"when":"t > 8"}"#).expect("JSON");
+    let rule = Arc::new(Rule::parse(&document).expect("a rule"));
+    for (t, is_due) in [(4, true), (9, false)] {
+        let mut shard = Shard::new(RULE, "{}");
+        shard.send(1, &sample(1, 4));
+        let (at, cause) = (shard.engine.now(), Offset::new(2));
+        let decision = Decision {
+            device: "truck".parse().expect("a legal id"),
+            rule: "warm".to_owned(),
+            origin: Etag::new(1),
+            at,
+            cause,
+            what: Transition::ActOnClear(Arc::clone(&rule)),
+            trigger: None,
+        };
+        shard.engine.postpone(&decision, at.plus_ms(2_000));
+        shard.send(2, &sample(2, t));
+        let decided = shard.engine.advance(at.plus_ms(2_000), cause);
+        assert_eq!(decided.iter().any(|it| matches!(it.what, Transition::ActOnClear(_))), is_due);
+    }
+}
+
+#[test]
+fn an_alarm_that_does_not_hold_the_targets_of_its_rule_is_decided_again() {
+    // This shard commits raises without targets, as the rule did before an edit.
+    let with_target = r#"{"when":"t > 8","to":"pump","onClear":{"command":"start"}}"#;
+    for (rule, is_due) in [(with_target, true), (RULE, false)] {
+        let mut shard = Shard::new(rule, "{}");
+        shard.send(1, &sample(1, 9));
+        shard.fail_over();
+        let decided = shard.engine.advance(time(3_600), Offset::new(1));
+        assert_eq!(decided.iter().any(|it| matches!(it.what, Transition::Act(_))), is_due);
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::command::{Expiry, NewCommand};
 use crate::device::Device;
 use crate::document::{self, Object};
 use crate::event::Event;
-use crate::ids::{DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
+use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
 use crate::mailbox::Ending;
 use crate::message::Item;
 use crate::restore::Restore;
@@ -31,6 +31,7 @@ const HOLDERS_MAX: usize = 64;
 const ACTION_BYTES: u64 = 512;
 const NOT_FOR_ASSETS: &str = "an asset takes no actions: send them to its members with toInput";
 const NO_ROOM: &str = "too much waits for the shard of a target";
+const NOT_DELIVERED: &str = "the command of the raise has not reached this device";
 const LEFT_AS_IT_IS: &str = "the last source has released this device without onClear, so it stays as the raise has left it";
 
 impl Control {
@@ -70,16 +71,72 @@ impl Control {
             Err("the raise has not acted on this device")
         }
     }
+
+    /// The command that `onClear` depends on, if it has never left the mailbox.
+    fn unsent(&self, subject: &Subject<'_>) -> Option<CommandId> {
+        let (_, id) = self.awaited.as_ref().filter(|_| self.needs_delivery)?;
+        subject.waiting_commands().any(|it| it.id == *id && it.deliveries == 0).then(|| id.clone())
+    }
+
+    /// Cancels that command. True: there was one, so `onClear` has nothing to undo.
+    fn cancel_unsent(&self, subject: &mut Subject<'_>) -> bool {
+        let Some(id) = self.unsent(subject) else { return false };
+        // This fails if the command has expired. The mailbox's timers then end it in the same change.
+        subject.mail(|mailbox| mailbox.cancel(&id)).ok();
+        true
+    }
+
+    /// Like [`Self::perform`], for a raise. `follows_raise`: an earlier raise has acted, and `onClear` has not run since.
+    fn raise(
+        &mut self,
+        deed: Deed<'_>,
+        follows_raise: bool,
+        subject: &mut Subject<'_>,
+    ) -> (bool, ActionResult) {
+        // It can replace the command of the last `onClear`. The device then stays as an earlier raise has left it.
+        let replaces =
+            deed.command.is_some_and(|new| subject.waiting_commands().any(|it| it.key == new.key));
+        let is_first = self.unsent(subject).is_some() || !(follows_raise || replaces);
+        let (has_acted, result) = self.perform(deed, subject);
+        self.needs_delivery |= has_acted && is_first && deed.desired.is_none();
+        (has_acted, result)
+    }
+
+    /// Also returns whether the device has changed: it can take the patch and refuse the command.
+    fn perform(&mut self, deed: Deed<'_>, subject: &mut Subject<'_>) -> (bool, ActionResult) {
+        if let Some(patch) = deed.desired {
+            if let Err(refusal) = UpdateTwin::merge(None, Some(patch.clone())).apply(subject) {
+                return (false, refused(&refusal.to_string()));
+            }
+            self.needs_delivery = false;
+        }
+        if let Some(command) = deed.command {
+            if let Err(refusal) = subject.mail(|mailbox| mailbox.send(command)) {
+                return (deed.desired.is_some(), refused(&refusal.to_string()));
+            }
+            self.awaited = Some((deed.rule.to_owned(), command.id.clone()));
+            self.needs_delivery = false;
+        }
+        (true, ActionResult::Done)
+    }
+}
+
+/// What a rule sends to one device.
+#[derive(Clone, Copy)]
+struct Deed<'a> {
+    rule: &'a str,
+    command: Option<&'a NewCommand>,
+    desired: Option<&'a Object>,
 }
 
 impl Device {
-    /// Whether a rule on another device awaits the end of a command. Then each change of the mailbox needs the alarms, too.
+    /// Whether a rule awaits the end of a command. Then each change of the mailbox needs the alarms, too.
     pub fn has_awaited_command(&self) -> bool {
         self.controls.iter().flatten().any(|it| it.awaited.is_some())
     }
 }
 
-/// Why the target may lack a command that has ended in this way. `None`: it has the command, or somebody has withdrawn it.
+/// Why the target may lack a command that has ended in this way. `None`: it has the command, or the command was withdrawn.
 fn loss(ending: Ending) -> Option<&'static str> {
     match ending {
         Ending::Expired => Some("its command has expired in the mailbox"),
@@ -87,6 +144,11 @@ fn loss(ending: Ending) -> Option<&'static str> {
         Ending::Rejected => Some("the device has rejected its command"),
         Ending::Completed | Ending::Purged | Ending::Cancelled | Ending::Superseded => None,
     }
+}
+
+/// Whether the device has certainly not run a command. It may reject the repeat of a command that it has run.
+fn was_not_run(ending: Ending, deliveries: u32) -> bool {
+    deliveries == 0 || (ending == Ending::Rejected && deliveries == 1)
 }
 
 impl RemoteAction {
@@ -115,16 +177,19 @@ impl RemoteAction {
 
     pub(super) fn facts(&self) -> Facts<'_> {
         let command = self.action().and_then(|it| it.command.as_deref());
+        // `onClear` looks for the command of its raise.
+        let is_on_clear = matches!(self.request, ActionRequest::Clear(_));
+        let otherwise = if is_on_clear { Mail::IfAnyWait } else { Mail::Untouched };
         Facts {
             alarms: true,
             twin: self.action().is_some_and(|it| it.desired.is_some()),
-            mail: command.map_or(Mail::Untouched, Mail::MetBy),
+            mail: command.map_or(otherwise, Mail::MetBy),
             activity: Activity::IfSent,
             ..Facts::NONE
         }
     }
 
-    /// It is never refused, because nobody would get the refusal.
+    /// It is never refused, because the relay returns no answer to the sender.
     pub(super) fn arrive(&self, subject: &mut Subject<'_>) {
         let cause = Cause { rule: &self.rule, origin: self.origin };
         if subject.device().is_err() {
@@ -136,19 +201,7 @@ impl RemoteAction {
         if self.request == ActionRequest::Missing {
             return cause.fail("a target of the rule does not exist", subject);
         }
-        let mut controls = subject.device_mut().controls.take().unwrap_or_default();
-        let known = controls.iter().position(|it| it.origin == self.origin);
-        let mut control = known.map(|place| controls.remove(place)).unwrap_or_default();
-        control.origin = self.origin;
-        let result = self.decide(&mut control, subject);
-        if result == Some(ActionResult::Done)
-            && let Some(command) = self.action().and_then(|it| it.command.as_ref())
-        {
-            control.awaited = Some((self.rule.clone(), command.id.clone()));
-        }
-        controls.push(control);
-        controls.retain(|it| it.is_held() || it.spent_until > subject.at || it.awaited.is_some());
-        subject.device_mut().controls = (!controls.is_empty()).then_some(controls);
+        let result = cause.control(subject, |control, subject| self.decide(control, subject));
         if let Some(result) = result {
             let is_on_clear = !matches!(self.request, ActionRequest::Raise(..));
             let action = self.action().filter(|it| !it.is_empty());
@@ -162,7 +215,6 @@ impl RemoteAction {
 
     fn decide(&self, control: &mut Control, subject: &mut Subject<'_>) -> Option<ActionResult> {
         let holder = stable_hash(self.sender.as_str().bytes());
-        control.follow_restore(subject.stream.restore().map(|it| it.at).unwrap_or_default());
         match &self.request {
             ActionRequest::Hold(restored) => {
                 control.follow_restore(*restored);
@@ -179,7 +231,9 @@ impl RemoteAction {
                 if !is_allowed {
                     return Some(refused("the rule has used up its budget for this device"));
                 }
-                let (has_acted, result) = action.perform(subject);
+                let (command, follows_raise) = (action.command_at(subject.at), control.has_acted);
+                let deed = self.deed(action, command.as_deref());
+                let (has_acted, result) = control.raise(deed, follows_raise, subject);
                 control.has_acted |= has_acted && control.is_held();
                 Some(result)
             }
@@ -187,7 +241,7 @@ impl RemoteAction {
                 control.release(holder).is_ok().then(|| refused(LEFT_AS_IT_IS))
             }
             ActionRequest::Clear(action) => Some(match control.release(holder) {
-                Ok(()) => action.obstacle(subject).unwrap_or_else(|| action.perform(subject).1),
+                Ok(()) => self.clear(action, control, subject),
                 Err(reason) => ActionResult::Skipped(reason.to_owned()),
             }),
             ActionRequest::Release | ActionRequest::Missing => {
@@ -195,6 +249,26 @@ impl RemoteAction {
                 is_due.then(|| ActionResult::Skipped(LEFT_AS_IT_IS.to_owned()))
             }
         }
+    }
+
+    fn clear(
+        &self,
+        action: &SentAction,
+        control: &mut Control,
+        subject: &mut Subject<'_>,
+    ) -> ActionResult {
+        if control.cancel_unsent(subject) {
+            return ActionResult::Skipped(NOT_DELIVERED.to_owned());
+        }
+        if let Some(obstacle) = action.obstacle(subject) {
+            return obstacle;
+        }
+        let command = action.command_at(subject.at);
+        control.perform(self.deed(action, command.as_deref()), subject).1
+    }
+
+    fn deed<'a>(&'a self, action: &'a SentAction, command: Option<&'a NewCommand>) -> Deed<'a> {
+        Deed { rule: &self.rule, command, desired: action.desired.as_ref() }
     }
 }
 
@@ -215,34 +289,14 @@ impl SentAction {
         }
     }
 
-    fn perform(&self, subject: &mut Subject<'_>) -> (bool, ActionResult) {
-        let mut command = self.command.clone();
-        if let Some(command) = &mut command {
-            // The time of this shard may be behind that of the source.
-            let ms = self.expires.since_ms(subject.at).min(command.limits.ttl_ms_max);
-            command.expiry = Expiry::After { ms };
-        }
-        perform(command.as_deref(), self.desired.as_ref(), subject)
+    /// Its command, which expires with it.
+    fn command_at(&self, at: LogTime) -> Option<Box<NewCommand>> {
+        let mut command = self.command.clone()?;
+        // The time of this shard may be behind that of the source.
+        let ms = self.expires.since_ms(at).min(command.limits.ttl_ms_max);
+        command.expiry = Expiry::After { ms };
+        Some(command)
     }
-}
-
-/// Also returns whether the device has changed: it can take the patch and refuse the command.
-fn perform(
-    command: Option<&NewCommand>,
-    desired: Option<&Object>,
-    subject: &mut Subject<'_>,
-) -> (bool, ActionResult) {
-    if let Some(patch) = desired
-        && let Err(refusal) = UpdateTwin::merge(None, Some(patch.clone())).apply(subject)
-    {
-        return (false, refused(&refusal.to_string()));
-    }
-    if let Some(command) = command
-        && let Err(refusal) = subject.mail(|mailbox| mailbox.send(command))
-    {
-        return (desired.is_some(), refused(&refusal.to_string()));
-    }
-    (true, ActionResult::Done)
 }
 
 fn is_asset(subject: &Subject<'_>) -> bool {
@@ -261,6 +315,27 @@ struct Cause<'a> {
 }
 
 impl Cause<'_> {
+    /// Changes what the device remembers of the rule.
+    fn control<T>(
+        self,
+        subject: &mut Subject<'_>,
+        change: impl FnOnce(&mut Control, &mut Subject<'_>) -> T,
+    ) -> T {
+        let mut all = subject.device().ok().and_then(|it| it.controls.clone()).unwrap_or_default();
+        let known = all.iter().position(|it| it.origin == self.origin);
+        let mut control = known.map(|place| all.remove(place)).unwrap_or_default();
+        control.origin = self.origin;
+        control.follow_restore(subject.stream.restore().map(|it| it.at).unwrap_or_default());
+        let answer = change(&mut control, subject);
+        all.push(control);
+        all.retain(|it| it.is_held() || it.spent_until > subject.at || it.awaited.is_some());
+        let controls = (!all.is_empty()).then_some(all);
+        if subject.device().is_ok_and(|it| it.controls != controls) {
+            subject.device_mut().controls = controls;
+        }
+        answer
+    }
+
     /// A parcel for the sender's own shard uses the relay, too, because the relay checks the target's model.
     fn send(
         self,
@@ -375,26 +450,36 @@ fn has_room(targets: &Targets, subject: &Subject<'_>) -> bool {
 }
 
 impl Raise {
+    /// Whether it has only the targets that are known so far, and its actions still wait.
+    pub(super) fn only_holds(&self) -> bool {
+        let has_on_clear = self.plan.as_ref().is_some_and(|it| it.has_on_clear);
+        has_on_clear && self.command.is_none() && self.desired.is_none()
+    }
+
+    fn deed<'a>(&'a self, cause: Cause<'a>) -> Deed<'a> {
+        Deed { rule: cause.rule, command: self.command.as_deref(), desired: self.desired.as_ref() }
+    }
+
     /// Holds the targets for a raise that does not act. Otherwise the end of another source's alarm would run `onClear`.
+    ///
+    /// A full outbox takes these parcels, too. A source holds each target only once, because its `onClear` waits for room.
     pub(super) fn hold_targets(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
         let plan = self.plan.as_deref().filter(|it| it.has_on_clear);
         let targets = plan.and_then(|it| it.targets.as_ref());
         let Some(targets) = targets.filter(|it| !it.devices.is_empty()) else { return };
         let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
-        if !has_room(targets, subject) {
-            return cause.fail(NO_ROOM, subject);
-        }
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let restored = subject.stream.restore().map(|it| it.at).unwrap_or_default();
         for target in targets.devices.iter().filter(|target| !has(held, target)) {
             cause.send(target, targets.shards, ActionRequest::Hold(restored), subject);
         }
-        cause.abandon(held, Some(targets), subject);
-        let pending = PendingClear { targets: Some(targets.clone()), is_held: false };
+        let mut all = targets.clone();
+        all.devices.extend(held.into_iter().flat_map(|it| &it.devices).cloned());
+        let pending = PendingClear { targets: Some(all), is_held: false };
         alarm.pending_clear = Some(Box::new(pending));
     }
 
-    /// Why it cannot act. If its targets are unknown, nobody else can report that, so the source gets the alarm of a failed action.
+    /// Why it cannot act. If its targets are unknown, no target can report that, so the source gets the alarm of a failed action.
     pub(super) fn refuse(&self, alarm: &Alarm, subject: &mut Subject<'_>) -> Option<String> {
         let has_targets = self.plan.as_ref().is_some_and(|plan| plan.targets.is_some());
         if !has_targets && is_asset(subject) {
@@ -418,8 +503,11 @@ impl Raise {
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let mut response = Response::Done;
         if let Some(targets) = &plan.targets {
-            if !has_room(targets, subject) {
+            // The first parcel of a hold needs no room: see `hold_targets`.
+            let begins_hold = plan.has_on_clear && held.is_none();
+            if !begins_hold && !has_room(targets, subject) {
                 cause.fail(NO_ROOM, subject);
+                self.hold_targets(alarm, subject);
                 return Response::Refused(NO_ROOM.to_owned());
             }
             // A target that is still missing raises it again. A source that is a target, too, waits for the result.
@@ -437,10 +525,13 @@ impl Raise {
                 cause.send(target, targets.shards, ActionRequest::Raise(action, holding), subject);
             }
         } else {
-            let (has_acted, result) =
-                perform(self.command.as_deref(), self.desired.as_ref(), subject);
+            let (deed, follows_raise) = (self.deed(cause), alarm.pending_clear.is_some());
+            let (has_acted, result) = cause
+                .control(subject, |control, subject| control.raise(deed, follows_raise, subject));
             if let ActionResult::Refused(reason) = result {
                 response = Response::Refused(reason);
+            } else {
+                cause.end_failure(subject);
             }
             if !has_acted {
                 return response;
@@ -464,6 +555,11 @@ impl Raise {
             pending.targets.is_some() && subject.stream.restore().is_some_and(Restore::is_held);
         if is_renewing || self.is_held(subject) {
             pending.is_held = true;
+            alarm.pending_clear = Some(pending);
+            return;
+        }
+        if !pending.is_held && pending.targets.as_ref().is_some_and(|it| !has_room(it, subject)) {
+            // The targets stay held, and the runner decides again later.
             alarm.pending_clear = Some(pending);
             return;
         }
@@ -496,7 +592,13 @@ impl Raise {
                 cause.send(target, targets.shards, ActionRequest::Clear(action), subject);
             }
         } else {
-            let (_, result) = perform(self.command.as_deref(), self.desired.as_ref(), subject);
+            let result = cause.control(subject, |control, subject| {
+                if control.cancel_unsent(subject) {
+                    ActionResult::Skipped(NOT_DELIVERED.to_owned())
+                } else {
+                    control.perform(self.deed(cause), subject).1
+                }
+            });
             cause.conclude(cause.record(true, result, self.command.as_deref()), subject);
         }
     }
@@ -529,12 +631,13 @@ impl Raise {
 
 impl Subject<'_> {
     /// Raises the alarm of a failed action for each awaited command that this change has ended without success.
+    /// A raise whose only command was certainly not run counts as not acted.
     pub(crate) fn report_lost_commands(&mut self) {
         let ended = |item: &Item| {
-            let Item::Event(Event::CommandEnded { command, ending, .. }) = item else {
+            let Item::Event(Event::CommandEnded { command, ending, deliveries }) = item else {
                 return None;
             };
-            Some((command.clone(), *ending))
+            Some((command.clone(), *ending, *deliveries))
         };
         let ended: Vec<_> = self.applied.appended.iter().filter_map(ended).collect();
         if ended.is_empty() || self.device().is_err() {
@@ -543,17 +646,29 @@ impl Subject<'_> {
         let restored = self.stream.restore().map(|it| it.at).unwrap_or_default();
         let mut lost = Vec::new();
         for control in self.device_mut().controls.iter_mut().flatten() {
-            for (command, ending) in &ended {
+            for (command, ending, deliveries) in &ended {
+                let awaited = control.awaited.take_if(|it| it.1 == *command);
+                let Some((rule, _)) = awaited else { continue };
+                let needs_delivery = std::mem::take(&mut control.needs_delivery);
                 // A restore may have lost the record of its delivery (P12).
-                if let Some((rule, _)) = control.awaited.take_if(|it| it.1 == *command)
-                    && let Some(reason) = loss(*ending).filter(|_| control.restored >= restored)
-                {
-                    lost.push((rule, control.origin, reason));
+                if control.restored >= restored {
+                    let is_void = needs_delivery && was_not_run(*ending, *deliveries);
+                    control.has_acted &= !is_void;
+                    lost.push((rule, control.origin, is_void, loss(*ending)));
                 }
             }
         }
-        for (rule, origin, reason) in lost {
-            Cause { rule: &rule, origin }.fail(reason, self);
+        for (rule, origin, is_void, reason) in lost {
+            // Without targets, the alarm remembers that its raise has acted.
+            if is_void
+                && let Some(alarm) = self.alarms_mut().get_mut(&rule)
+                && alarm.origin == origin
+            {
+                alarm.pending_clear.take_if(|it| it.targets.is_none());
+            }
+            if let Some(reason) = reason {
+                Cause { rule: &rule, origin }.fail(reason, self);
+            }
         }
     }
 

@@ -60,7 +60,7 @@ pub enum Verdict {
     /// Like `Clear`, at the time of a late sample.
     #[n(7)]
     ClearLate(#[n(0)] LogTime),
-    /// Carries out the actions of an alarm, if they still wait.
+    /// Carries out the actions of an alarm, if they still wait. Otherwise, or if it has no actions, it only holds its targets.
     #[n(8)]
     Act(#[n(0)] Box<Raise>),
     /// Records the alarms of a backlog that came after the present. The cause is the first offset of the backlog.
@@ -170,7 +170,10 @@ impl Operation for Decide {
         else {
             return alarms;
         };
-        let mail = raise.command.as_deref().map_or(Mail::Untouched, Mail::MetBy);
+        // `onClear` looks for the command of its raise.
+        let is_on_clear = matches!(self.verdict, Verdict::ActOnClear(_));
+        let otherwise = if is_on_clear { Mail::IfAnyWait } else { Mail::Untouched };
+        let mail = raise.command.as_deref().map_or(otherwise, Mail::MetBy);
         Facts { twin: raise.desired.is_some(), mail, activity: Activity::IfSent, ..alarms }
     }
 
@@ -218,7 +221,9 @@ impl Decide {
             Verdict::ClearLate(at) if *at < alarm.raised => alarm.end(self.cause, subject.at),
             Verdict::ClearLate(at) => alarm.end(self.cause, *at),
             Verdict::Act(raise)
-                if alarm.response == Response::Waiting && !raise.is_held(subject) =>
+                if alarm.response == Response::Waiting
+                    && !raise.is_held(subject)
+                    && !raise.only_holds() =>
             {
                 let discarded = subject.stream.restore().and_then(|it| it.discards_until);
                 alarm.response = if discarded.is_some_and(|until| alarm.noticed() <= until) {
@@ -229,6 +234,10 @@ impl Decide {
                 alarm.late = alarm.late.map(|late| Late { acted: Some(subject.at), ..late });
                 Some(Step::Updated)
             }
+            Verdict::Act(raise) => {
+                raise.hold_targets(&mut alarm, subject);
+                None
+            }
             Verdict::Release if is_held && alarm.is_open() && alarm.cause == self.cause => {
                 alarm.grouping = Grouping::Alone;
                 Some(Step::Raised)
@@ -238,7 +247,6 @@ impl Decide {
             | Verdict::Gather(_)
             | Verdict::Report(_)
             | Verdict::RaiseLate(..)
-            | Verdict::Act(_)
             | Verdict::ActOnClear(_)
             | Verdict::Record(_) => return None,
         };

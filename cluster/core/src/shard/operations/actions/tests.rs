@@ -7,13 +7,14 @@ use bytes::Bytes;
 use super::*;
 use crate::alarm::Handling;
 use crate::broker::RelayNumber;
-use crate::command::{Ack, Limits};
+use crate::command::{Ack, Limits, Settlement};
 use crate::device::Condition;
-use crate::ids::GenerationId;
+use crate::ids::{GenerationId, NodeId};
+use crate::mailbox::Lock;
 use crate::message::Item;
 use crate::operations::{
-    CancelCommand, Create, Decide, Delete, DeviceChange, FollowRestore, HandleAlarm,
-    RunCommandTimers, Verdict,
+    CancelCommand, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore, HandleAlarm,
+    RunCommandTimers, SettleFetched, Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
@@ -37,6 +38,8 @@ struct Station {
     refusal: Option<String>,
     /// The actions in the log of the pump, such as `stop` or `start skipped`.
     log: Vec<String>,
+    /// The pump completes each command at once.
+    is_online: bool,
 }
 
 impl Station {
@@ -50,6 +53,7 @@ impl Station {
             outbox: Vec::new(),
             refusal: None,
             log: Vec::new(),
+            is_online: true,
         };
         for device in devices.split(' ') {
             station.apply(device, Create { generation: GenerationId::new(1), spec: spec() });
@@ -88,6 +92,37 @@ impl Station {
         if self.shards.get() == 1 && self.outbox.len() > sent_before {
             self.relay();
         }
+        if self.is_online {
+            self.deliver(Some(Settlement::Complete));
+        }
+    }
+
+    /// The pump fetches its next command, if there is one. `None`: it does not answer.
+    fn deliver(&mut self, settlement: Option<Settlement>) -> Option<()> {
+        let pump = id("pump");
+        let records = self.records.get(&pump)?;
+        let device = records.device.as_ref()?;
+        let next = records.commands.as_ref()?.loaded.values().find(|it| it.is_waiting())?;
+        let (credentials, generation) = (device.etag, device.generation);
+        let lock = Lock { generation, sequence: next.sequence, deliveries: next.deliveries + 1 };
+        let fetch = FetchCommand { credentials, lock_ms: None, node: NodeId::new(1, 1) };
+        apply_all(&mut self.records, &mut self.stream, &pump, &fetch.into(), self.at);
+        let settle = SettleFetched { credentials, lock, settlement: settlement? };
+        apply_all(&mut self.records, &mut self.stream, &pump, &settle.into(), self.at);
+        Some(())
+    }
+
+    fn expire(&mut self) {
+        self.at = self.at.plus_ms(60_000);
+        self.apply("pump", RunCommandTimers);
+    }
+
+    fn waiting(&self) -> u32 {
+        self.records[&id("pump")].device.as_ref().expect("a device").mailbox.waiting
+    }
+
+    fn fill_outbox(&mut self, bytes: u64) {
+        self.stream.relays().outboxes.entry(ShardId::FIRST).or_default().bytes = bytes;
     }
 
     fn action(&mut self) -> Raise {
@@ -176,28 +211,26 @@ fn the_budget_limits_raises_and_an_offline_target_keeps_only_the_last_command() 
     let mut station = Station::new(1, "tank pump");
     for _ in 0..3 {
         station.raise("tank");
+        station.is_online = false;
         station.clear("tank");
         station.clear("tank");
     }
     assert_eq!(station.log, ["stop", "start", "stop", "start", "start skipped"]);
-    let pump = station.records[&id("pump")].device.as_ref().expect("a device");
-    assert_eq!(pump.mailbox.waiting, 1);
+    assert_eq!(station.waiting(), 1);
 }
 
 #[test]
 fn a_target_that_is_offline_for_a_week_keeps_the_last_patch_and_no_old_command() {
     const DAY_MS: u64 = 86_400_000;
     let mut station = Station::new(1, "tank pump");
-    let waiting = |station: &Station| {
-        station.records[&id("pump")].device.as_ref().expect("a device").mailbox.waiting
-    };
+    station.is_online = false;
     for _ in 0..7 {
         station.raise_with("tank", |raise| raise.desired = Some(object("{speed:0}")));
         station.clear_with("tank", |clear| clear.desired = Some(object("{speed:60}")));
-        assert_eq!(waiting(&station), 1);
+        assert_eq!(station.waiting(), 1);
         station.at = station.at.plus_ms(DAY_MS);
         station.apply("pump", RunCommandTimers);
-        assert_eq!(waiting(&station), 0);
+        assert_eq!(station.waiting(), 0);
     }
     assert_eq!(station.log, ["stop", "start"].repeat(7));
     let twin = station.records[&id("pump")].twin.as_ref().expect("a twin");
@@ -207,22 +240,119 @@ fn a_target_that_is_offline_for_a_week_keeps_the_last_patch_and_no_old_command()
 #[test]
 fn a_command_that_expires_in_the_mailbox_raises_an_alarm_unless_it_was_withdrawn() {
     let mut station = Station::new(1, "tank pump");
+    station.is_online = false;
     let expire = |station: &mut Station| {
-        station.at = station.at.plus_ms(60_000);
-        station.apply("pump", RunCommandTimers);
+        station.expire();
         station.failure("pump").is_some_and(|text| text.contains("expired in the mailbox"))
     };
     station.raise("tank");
-    assert!(expire(&mut station), "the stop is lost");
+    station.deliver(None);
+    assert!(expire(&mut station), "the stop is not confirmed");
     station.clear("tank");
+    assert_eq!(station.log, ["stop", "start"], "the pump may have run the stop");
     assert_eq!(station.failure("pump"), None);
     assert!(expire(&mut station), "the start is lost");
     station.raise("tank");
-    station.clear("tank");
     let command = format!("c{}", station.decisions).parse().expect("a legal id");
     station.apply("pump", CancelCommand { command });
-    assert!(!expire(&mut station), "one is superseded, and one is cancelled");
+    assert!(!expire(&mut station), "the stop is cancelled");
     assert!(!station.records[&id("pump")].device.as_ref().expect("a device").has_awaited_command());
+}
+
+#[test]
+fn a_stop_that_the_pump_has_not_run_is_not_followed_by_a_start() {
+    type End = fn(&mut Station);
+    let ends: [(End, bool); 4] = [
+        (|_| {}, false),
+        (Station::expire, true),
+        // It has expired, but no timer has run yet.
+        (|station| station.at = station.at.plus_ms(60_000), true),
+        (|station| station.deliver(Some(Settlement::Reject)).expect("a command"), true),
+    ];
+    for (end, is_reported) in ends {
+        for source in ["tank", "pump"] {
+            let mut station = Station::new(1, "tank pump");
+            station.is_online = false;
+            let aim = |raise: &mut Raise| {
+                raise.plan.as_mut().expect("a plan").targets.take_if(|_| source == "pump");
+            };
+            station.raise_with(source, aim);
+            end(&mut station);
+            station.clear_with(source, aim);
+            assert_eq!(station.waiting(), 0, "{source}: {:?}", station.log);
+            assert_eq!(station.failure("pump").is_some(), is_reported, "{source}");
+        }
+    }
+}
+
+#[test]
+fn a_start_follows_if_any_stop_has_reached_the_pump() {
+    for (is_online, end) in [(true, "start"), (false, "start skipped")] {
+        let mut station = Station::new(1, "a b pump");
+        station.is_online = is_online;
+        station.raise("a");
+        station.is_online = false;
+        station.raise("b");
+        station.expire();
+        station.clear("a");
+        station.clear("b");
+        assert_eq!(station.log, ["stop", "stop", "start skipped", end]);
+    }
+}
+
+#[test]
+fn a_source_with_a_full_outbox_holds_its_target_and_adds_one_parcel() {
+    for (is_halted, before) in [(false, 2), (true, 1)] {
+        let mut station = Station::new(1, "a b pump");
+        station.raise("a");
+        station.fill_outbox(1 << 40);
+        for _ in 0..3 {
+            station.clear("b");
+            station.raise_with("b", |raise| raise.is_halted = is_halted);
+        }
+        assert_eq!(station.outbox.len(), 2);
+        station.fill_outbox(0);
+        station.clear("a");
+        assert_eq!(station.log[before..], ["start skipped"]);
+        station.clear("b");
+        assert_eq!(station.log[before..], ["start skipped", "start"]);
+    }
+}
+
+#[test]
+fn a_source_holds_the_targets_that_its_search_has_found_so_far() {
+    let mut station = Station::new(1, "a b pump valve");
+    let found = |station: &mut Station, name: &str| {
+        let mut raise = Raise { command: None, ..station.action() };
+        let targets = raise.plan.as_mut().and_then(|plan| plan.targets.as_mut());
+        targets.expect("targets").devices = [id(name)].into();
+        Box::new(raise)
+    };
+    station.raise("a");
+    let late = Verdict::RaiseLate(found(&mut station, "valve"), EARLIEST, true);
+    station.decide("b", late);
+    // A search that begins again may find fewer.
+    for name in ["pump", "valve"] {
+        let act = Verdict::Act(found(&mut station, name));
+        station.decide("b", act);
+    }
+    station.clear("a");
+    let act = Verdict::Act(Box::new(station.action()));
+    station.decide("b", act);
+    station.clear("b");
+    assert_eq!(station.log, ["stop", "start skipped", "stop", "start"]);
+}
+
+#[test]
+fn an_alarm_from_before_the_rule_had_on_clear_holds_its_target() {
+    let mut station = Station::new(1, "a b pump");
+    station.raise_with("b", |raise| raise.plan.as_mut().expect("a plan").has_on_clear = false);
+    let act = Verdict::Act(Box::new(station.action()));
+    station.decide("b", act);
+    station.raise("a");
+    station.clear("a");
+    station.clear("b");
+    assert_eq!(station.log, ["stop", "stop", "start skipped", "start"]);
 }
 
 #[test]
@@ -306,7 +436,8 @@ fn a_raise_that_does_not_act_holds_the_target_and_its_end_starts_it() {
 }
 
 #[test]
-fn a_target_that_its_last_source_leaves_logs_it_and_reports_what_nobody_has_asked_for() {
+fn a_target_that_its_last_source_leaves_logs_it_and_reports_it_unless_a_person_has_ended_the_rule()
+{
     for (reason, is_reported) in
         [(None, true), (Some(crate::alarm::NO_LONGER_APPLIES), true), (Some("rule deleted"), false)]
     {
