@@ -22,22 +22,18 @@ pub struct Sum {
     pub from_ms: u64,
     /// The stored samples of each member.
     pub members: Vec<Vec<Point>>,
-    /// Those of the asset's other members. If an outage has silenced one, all readings have a gap (decision 105).
-    pub others: Vec<Vec<Point>>,
     /// In the order of the stream.
     pub results: Vec<Point>,
 }
 
 impl Sum {
-    fn is_fresh(&self, sample_ms: u64, time_ms: u64) -> bool {
-        sample_ms <= time_ms && time_ms < sample_ms + self.stale_ms
-    }
-
     /// The sums that a time may have. A sample that was received after the time may have come too late to count.
     fn allowed(&self, time_ms: u64) -> BTreeSet<u64> {
         let mut sums = BTreeSet::from([0_u64]);
         for samples in &self.members {
-            let fresh = samples.iter().filter(|it| self.is_fresh(it.time_ms, time_ms));
+            let is_fresh =
+                |it: &&Point| it.time_ms <= time_ms && time_ms < it.time_ms + self.stale_ms;
+            let fresh = samples.iter().filter(is_fresh);
             let known = fresh.clone().filter(|it| it.received_ms <= time_ms);
             let newest_ms = known.map(|it| it.time_ms).max().unwrap_or_default();
             let possible = fresh.filter(|it| it.time_ms >= newest_ms);
@@ -46,14 +42,13 @@ impl Sum {
         sums
     }
 
-    /// The first time without a result for which all members of the asset have samples.
+    /// The first time without a result for which all members have samples.
     pub fn gap(&self) -> Option<u64> {
         let end_ms = self.members.iter().flatten().map(|it| it.time_ms).max()? + self.stale_ms;
         let ticks = self.from_ms.div_ceil(self.every_ms)..end_ms.div_ceil(self.every_ms);
         ticks.map(|tick| tick * self.every_ms).find(|time_ms| {
-            let mut all = self.members.iter().chain(&self.others);
             self.results.iter().all(|it| it.time_ms != *time_ms)
-                && all.all(|samples| samples.iter().any(|it| self.is_fresh(it.time_ms, *time_ms)))
+                && !self.allowed(*time_ms).is_empty()
         })
     }
 
@@ -100,15 +95,8 @@ mod tests {
         let first = [(9, 1), (18, 2), (19, 3), (29, 4)].map(point).to_vec();
         let members = vec![first, vec![point((9, 100)), point((12, 300)), late]];
         let results = results.iter().copied().map(point).collect();
-        let sum = Sum {
-            name: "p".to_owned(),
-            every_ms: 10,
-            stale_ms: 10,
-            from_ms: 0,
-            members,
-            others: Vec::new(),
-            results,
-        };
+        let sum =
+            Sum { name: "p".to_owned(), every_ms: 10, stale_ms: 10, from_ms: 0, members, results };
         sum.check().into_iter().map(|it| it.invariant).collect()
     }
 

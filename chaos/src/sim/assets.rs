@@ -81,13 +81,12 @@ pub(super) fn sums(streams: &BTreeMap<u32, Vec<StoredMessage>>) -> [Sum; 2] {
     };
     let created = all().find(|it| it.device.as_str() == ASSET);
     let from_ms = created.map_or(EPOCH_MS, |it| it.at.get() + BEGIN_MS);
-    [("total", 0_usize), ("single", 2)].map(|(name, first)| Sum {
+    [("total", &METERS[..]), ("single", &METERS[2..])].map(|(name, members)| Sum {
         name: format!("{name} of {ASSET}"),
         every_ms: EVERY_MS,
         stale_ms: STALE_MS,
         from_ms,
-        members: METERS[first..].iter().map(|member| series(member, "/p")).collect(),
-        others: METERS[..first].iter().map(|member| series(member, "/p")).collect(),
+        members: members.iter().map(|member| series(member, "/p")).collect(),
         results: series(ASSET, &format!("/values/{name}")),
     })
 }

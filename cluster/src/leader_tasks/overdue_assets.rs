@@ -70,7 +70,7 @@ impl Overdue {
             for asset in self.assets.iter_mut().filter(|it| it.must_read(now)) {
                 let device = state::device(&*cluster.shared.storage, shard, &asset.id)?;
                 let Some(progress) = device.and_then(|it| it.asset) else { continue };
-                let after = progress.overdue_after(asset.every_ms);
+                let after = progress.overdue_after(asset.every_ms, now);
                 asset.read_after = after.min(now.plus_ms(UNREAD_MS_MAX));
                 if after < now {
                     families.push(FamilyHash::of(&asset.id));

@@ -7,10 +7,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::member::{Load, Member};
-use super::progress::{AssetProgress, tick};
+use super::progress::AssetProgress;
 use crate::definitions::AssetType;
 use crate::document::{Object, Value};
-use crate::documents::iso_time;
 use crate::ids::{DeviceId, LogTime, ShardId, stable_hash};
 use crate::json::render_object;
 use crate::outages::Outages;
@@ -61,6 +60,8 @@ pub struct Fill {
     pub(super) times: Range<LogTime>,
     /// The refill that it is part of. `None`: it extends the past.
     pub(super) refill: Option<Range<LogTime>>,
+    /// See [`AssetProgress::doubtful`].
+    pub(super) doubtful: Range<LogTime>,
 }
 
 /// The results of a [`Fill`].
@@ -68,14 +69,6 @@ pub struct Fill {
 pub(super) struct Filled {
     fill: Fill,
     rows: Vec<Row>,
-}
-
-/// No time is stored twice, so the asset waits for the clock.
-fn ahead(progress: &AssetProgress) -> String {
-    format!(
-        "the clock was set back, and it is computed until {}: wait, or delete the asset and create it again",
-        iso_time(progress.times.end)
-    )
 }
 
 fn mask(bits: impl Iterator<Item = bool>) -> u32 {
@@ -119,25 +112,29 @@ impl Binding {
             .collect()
     }
 
-    /// A member that the hub may have failed to hear makes all results gaps. Otherwise `COUNT` or a partial sum could mislead a rule.
-    fn row(&self, inputs: &Inputs<'_>, time: LogTime) -> Row {
+    /// A member that the hub may have failed to hear causes a gap in each formula that reads it.
+    /// Otherwise `COUNT` or a partial sum could mislead a rule.
+    fn row(&self, inputs: &Inputs<'_>, time: LogTime, doubtful: &Range<LogTime>) -> Row {
         let AssetType { stale_after_ms, formulas, .. } = &self.model;
-        let (mut missing, mut is_unknown, mut all) = (BTreeSet::new(), false, Vec::new());
+        let (mut missing, mut unknown, mut all) = (BTreeSet::new(), Vec::new(), Vec::new());
         for (need, members) in formulas.needs().iter().zip(inputs) {
-            let mut values = Vec::with_capacity(members.len());
+            let (mut values, mut is_unknown) = (Vec::with_capacity(members.len()), false);
             for (member, outages) in members {
                 let value = member.value(&need.reading, (time, *stale_after_ms), outages);
                 if let Err(is_excused) = value {
-                    is_unknown |= is_excused;
+                    is_unknown |= is_excused || doubtful.contains(&time);
                     missing.insert(member.load.id.clone());
                 }
                 values.push(value.ok().cloned());
             }
             all.push(values);
+            unknown.push(is_unknown);
         }
-        let mut values = formulas.of_members(&all);
+        let (mut values, is_unknown) = (formulas.of_members(&all), unknown.contains(&true));
         if is_unknown {
-            values.fill(None);
+            for (value, depends) in values.iter_mut().zip(formulas.dependents(&unknown)) {
+                value.take_if(|_| depends);
+            }
         }
         let gap = if missing.is_empty() { 0 } else { mask(values.iter().map(Option::is_none)) };
         Row { time, values, gap, missing, is_unknown }
@@ -163,12 +160,21 @@ impl Binding {
         (known, now): (LogTime, LogTime),
     ) -> Step {
         let (every_ms, floor) = (self.model.every_ms, now.minus_ms(LATE_MS));
-        let problem = if progress.is_ahead(now) { Some(ahead(&progress)) } else { problem };
-        if progress.digest != self.digest || problem.is_some() {
+        let is_ahead = progress.is_ahead(now);
+        if is_ahead {
+            progress.set_back = Some(now..progress.times.end);
+            progress.times.end = progress.times.end.min(now);
+        }
+        if is_ahead || progress.digest != self.digest || problem.is_some() {
             let end = progress.times.end.max(floor);
-            let (times, digest) = (progress.times.start.min(end)..end, self.digest);
-            let (origin, kind) = (progress.origin, progress.kind.take());
-            progress = AssetProgress { origin, kind, digest, times, ..AssetProgress::default() };
+            progress = AssetProgress {
+                origin: progress.origin,
+                kind: progress.kind.take(),
+                digest: self.digest,
+                times: progress.times.start.min(end)..end,
+                set_back: progress.set_back.take(),
+                ..AssetProgress::default()
+            };
         }
         let has_problem = problem.is_some();
         let mut step = Step { progress: AssetProgress { problem, ..progress }, ..Step::default() };
@@ -177,13 +183,8 @@ impl Binding {
                 self.store(filled, &mut step);
             }
             self.note_late(inputs, &mut step.progress, known);
-            let skipped = tick(step.progress.times.end, every_ms)..tick(floor, every_ms);
-            if !skipped.is_empty() {
-                let all = mask(self.model.formulas.names().map(|_| true));
-                step.progress.set_gap(skipped.clone(), all);
-                step.progress.note_late(&skipped, known);
-                step.progress.times.end = floor;
-            }
+            let all = mask(self.model.formulas.names().map(|_| true));
+            step.progress.skip(floor, (every_ms, all), (known, now));
             self.advance(inputs, &mut step, known);
         } else if let Some(last) =
             ticks(&(step.progress.times.end..known.next()), every_ms).next_back()
@@ -212,8 +213,9 @@ impl Binding {
 
     fn advance(&self, inputs: &Inputs<'_>, step: &mut Step, known: LogTime) {
         let (Step { progress, telemetry, excused, .. }, mut bytes) = (step, 0);
+        let doubtful = progress.doubtful(self.model.stale_after_ms);
         for time in ticks(&(progress.times.end..known.next()), self.model.every_ms) {
-            let row = self.row(inputs, time);
+            let row = self.row(inputs, time, &doubtful);
             if let Some(sample) = self.sample(&row, u32::MAX) {
                 bytes += sample.len();
                 telemetry.push(sample);
@@ -270,7 +272,8 @@ impl Fill {
         while bytes < ROWS_BYTES_MAX
             && let Some(time) = if self.refill.is_some() { times.next() } else { times.next_back() }
         {
-            let row = Row { missing: BTreeSet::new(), ..self.binding.row(&inputs, time) };
+            let row =
+                Row { missing: BTreeSet::new(), ..self.binding.row(&inputs, time, &self.doubtful) };
             bytes += self.binding.sample(&row, u32::MAX).map_or(0, |sample| sample.len());
             rows.push(row);
         }

@@ -163,13 +163,12 @@ impl Running {
 
     fn is_overdue(&self, now: LogTime) -> bool {
         let both = self.model.as_ref().zip(self.progress.as_ref());
-        both.is_some_and(|(model, progress)| progress.overdue_after(model.every_ms) < now)
+        both.is_some_and(|(model, progress)| progress.overdue_after(model.every_ms, now) < now)
     }
 
     /// Whether it is silent because of the hub.
     fn is_excused(&self, now: LogTime) -> bool {
-        let is_ahead = self.progress.as_ref().is_some_and(|it| it.is_ahead(now));
-        self.is_overdue(now) || self.excused_until > now || is_ahead && self.model.is_some()
+        self.is_overdue(now) || self.excused_until > now
     }
 
     /// Whether it has a step to take when its members are known until this time.
@@ -180,7 +179,7 @@ impl Running {
         let check_ms = if progress.backlog.is_some() { QUIET_MS } else { CHECK_MS };
         self.filled.is_some()
             || progress.digest != binding.digest
-            || progress.is_ahead(now) && progress.problem.is_none()
+            || progress.is_ahead(now)
             || tick(progress.times.end, binding.model.every_ms) <= known
             || !progress.gaps.is_empty() && progress.checked.plus_ms(check_ms) <= known
     }
@@ -432,9 +431,12 @@ impl Engine {
         let times = now.minus_ms(LATE_MS)..LogTime::new(u64::MAX);
         let open =
             wanted.iter().filter(|(id, _)| !followed.members.contains_key(*id)).take(AT_ONCE);
-        let loads: Vec<_> = open
+        let mut loads: Vec<_> = open
             .map(|(id, it)| Load::new((id.clone(), it.clone()), times.clone(), &followed.outages))
             .collect();
+        for load in &mut loads {
+            load.follow(now);
+        }
         followed.is_loaded = loads.is_empty();
         loads
     }
@@ -504,7 +506,7 @@ impl Engine {
             if let Some(member) =
                 member.filter(|it| it.next <= stored.offset && it.dropped.is_none())
             {
-                member.load.times.start = now.minus_ms(LATE_MS);
+                member.load.follow(now);
                 let kind = self.types.get(&member.kind).and_then(|it| it.device_type());
                 member.take(stored, &parse(stored), kind);
                 member.limit(self.slot_bytes, now);
@@ -543,6 +545,9 @@ impl Engine {
         let mut known =
             any.chain(own).map(|it| it.followed.known).fold(now.minus_ms(DELAY_MS), LogTime::min);
         for child in self.children(binding) {
+            if child.progress.as_ref().is_some_and(|it| it.is_ahead(now)) {
+                return None;
+            }
             known = known.min(child.published.as_ref()?.0.minus_ms(1));
         }
         if known < now.minus_ms(LATE_MS) || !running.is_due(known, now) {
@@ -617,10 +622,10 @@ impl Engine {
         let step =
             binding.step(progress, (&inputs, problem), running.filled.as_ref(), (known, now));
         let running = self.shards[place].assets.get_mut(id)?;
-        if let Some(time) = step.excused {
-            running.excused_until =
-                time.plus_ms(binding.model.every_ms.min(5 * LATE_MS) + OVERDUE_MS);
-        }
+        let hold_ms = binding.model.every_ms.min(5 * LATE_MS) + OVERDUE_MS;
+        // The clock may have been set back since the last excuse.
+        let former = running.excused_until.min(now.plus_ms(hold_ms));
+        running.excused_until = step.excused.map_or(former, |time| time.plus_ms(hold_ms));
         (running.progress, running.filled) = (Some(step.progress.clone()), None);
         Some(step)
     }
@@ -673,7 +678,8 @@ impl Engine {
             }
         }
         let loads = loads.into_values().collect();
-        Some(Fill { asset: id.clone(), loads, binding: Arc::clone(binding), times, refill })
+        let (binding, doubtful) = (Arc::clone(binding), progress.doubtful(*stale_after_ms));
+        Some(Fill { asset: id.clone(), loads, binding, times, refill, doubtful })
     }
 
     /// Computes a fill. The next run of the asset's shard stores its results.

@@ -97,6 +97,8 @@ pub struct Load {
     pub times: Range<LogTime>,
     /// No earlier sample matters.
     pub reach: LogTime,
+    /// A message with this stamp or a later one is from before the clock was set back, and is ignored.
+    pub horizon: LogTime,
     /// Messages are found by the time of their arrival, and not by that of their samples.
     pub is_by_arrival: bool,
     pub(super) wanted: Wanted,
@@ -109,7 +111,13 @@ impl Load {
         outages: &Outages,
     ) -> Self {
         let reach = outages.reach_back(times.start, wanted.stale_ms_max).minus_ms(HOLD_MS);
-        Self { id, times, reach, is_by_arrival: true, wanted }
+        Self { id, times, reach, horizon: LogTime::new(u64::MAX), is_by_arrival: true, wanted }
+    }
+
+    /// Moves a load of the last minute to a time.
+    pub(super) fn follow(&mut self, now: LogTime) {
+        self.times.start = now.minus_ms(LATE_MS);
+        self.horizon = now.plus_ms(2 * LogTime::AHEAD_MS_MAX);
     }
 }
 
@@ -195,6 +203,9 @@ impl Member {
 
     /// Takes a message with its samples, including repeats. `kind`: the member's type.
     pub fn take(&mut self, stored: &StoredMessage, samples: &[Sample], kind: Option<&DeviceType>) {
+        if stored.at >= self.load.horizon {
+            return;
+        }
         self.next = stored.offset.next();
         let paths = || self.load.wanted.readings.iter().map(|(_, path)| path);
         let wanted =

@@ -1,11 +1,12 @@
 //! The stored progress of an asset. A reading is stored only for a time that it has not covered, or that it lists as a gap.
+//!
+//! If the clock is set back, the asset begins again at the new time, like the log (decision 12).
 
 use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
 use crate::ids::{DeviceId, Etag, LogTime};
-use crate::readings::clock::LATE_MS;
 
 /// A time is computed this long after it.
 pub(super) const DELAY_MS: u64 = 2_000;
@@ -62,6 +63,9 @@ pub struct AssetProgress {
     /// Why it computes nothing.
     #[n(10)]
     pub problem: Option<String>,
+    /// When the clock was last set back: from the new time to the former end of `times`.
+    #[n(11)]
+    pub set_back: Option<Range<LogTime>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -101,13 +105,40 @@ impl AssetProgress {
     }
 
     /// After this time, its silence is the hub's fault.
-    pub fn overdue_after(&self, every_ms: u64) -> LogTime {
+    pub fn overdue_after(&self, every_ms: u64, now: LogTime) -> LogTime {
+        if self.is_ahead(now) {
+            return LogTime::default();
+        }
         tick(self.times.end, every_ms).plus_ms(DELAY_MS + OVERDUE_MS)
     }
 
-    /// Whether the clock of the cluster has been set back behind its results.
+    /// Whether the clock of the cluster has been set back behind its last step.
     pub(super) fn is_ahead(&self, now: LogTime) -> bool {
-        self.times.end > now.plus_ms(LATE_MS)
+        self.times.end.max(self.checked) > now.plus_ms(LogTime::AHEAD_MS_MAX)
+    }
+
+    /// The times at which a member may seem silent only because its last sample has a stamp of the former clock.
+    pub(super) fn doubtful(&self, stale_ms: u64) -> Range<LogTime> {
+        self.set_back.as_ref().map(|it| it.start..it.start.plus_ms(stale_ms)).unwrap_or_default()
+    }
+
+    /// Leaves the times before `floor` to a refill of these formulas.
+    pub(super) fn skip(
+        &mut self,
+        floor: LogTime,
+        (every_ms, names): (u64, u32),
+        (known, now): (LogTime, LogTime),
+    ) {
+        let (start, end) = (tick(self.times.end, every_ms), tick(floor, every_ms));
+        if start < end {
+            // A clock that was behind has been corrected. The times that it leaps over have their results already.
+            let passed = self.set_back.as_ref().map(|it| it.end).filter(|it| *it <= now);
+            let passed = passed.unwrap_or_default();
+            let skipped = tick(passed, every_ms).clamp(start, end)..end;
+            self.set_gap(skipped.clone(), names);
+            self.note_late(&skipped, known);
+            self.times.end = floor.max(passed);
+        }
     }
 
     pub(super) fn gap_at(&self, time: LogTime) -> u32 {

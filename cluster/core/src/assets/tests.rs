@@ -9,17 +9,18 @@ use super::*;
 use crate::change::Message;
 use crate::definitions::{All, Kind};
 use crate::document::{Object, Value};
-use crate::ids::{DeviceId, GenerationId, LogTime, Offset, ShardCount, ShardId};
+use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, Offset, ShardCount, ShardId};
 use crate::json::parse_object;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
 use crate::query::Segment;
 use crate::query::formula::Need;
-use crate::readings::samples::{Sample, TimeSource};
+use crate::readings::samples::{self, Envelope, Sample, TimeSource};
 use crate::testing::define;
 
 const START: LogTime = LogTime::new(1_800_000_000_000);
 const STALE_MS: u64 = 30_000;
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// Two assets read it, every 10 and every 25 seconds.
 fn member() -> Member {
@@ -36,21 +37,28 @@ fn member() -> Member {
     Member::new(&load, Some(&identity), START)
 }
 
-fn send(member: &mut Member, time: LogTime, at: LogTime, value: i64) {
-    let stored = StoredMessage {
+fn message(device: &str, at: LogTime, body: &str) -> StoredMessage {
+    StoredMessage {
         shard: ShardId::FIRST,
-        offset: Offset::default(),
+        offset: Offset::new(at.get()),
         at,
-        device: member.load.id.clone(),
+        device: device.parse().expect("a legal id"),
         generation: GenerationId::new(1),
         epoch: None,
         authentication: "sas",
         source: Source::Telemetry,
-        message: Message(bytes::Bytes::new()),
-    };
+        message: Message(bytes::Bytes::copy_from_slice(body.as_bytes())),
+    }
+}
+
+fn parse(stored: &StoredMessage) -> Vec<Sample> {
+    samples::of(&stored.message.0, &Envelope { received: stored.at, ..Envelope::default() })
+}
+
+fn send(member: &mut Member, time: LogTime, at: LogTime, value: i64) {
     let values = Value::Object([("p".to_owned(), Value::Integer(value))].into());
     let sample = Sample { time, source: TimeSource::Body, claimed: None, values, is_repeat: false };
-    member.take(&stored, &[sample], None);
+    member.take(&message("meter", at, ""), &[sample], None);
 }
 
 proptest! {
@@ -91,6 +99,20 @@ fn a_wrong_clock_counts_at_arrival_and_a_backlog_does_not() {
         }
         let found = member.value("p", (START.plus_ms(90_000), STALE_MS), Outages::none());
         assert_eq!(found.is_ok(), counts, "{speed}");
+    }
+}
+
+#[test]
+fn a_sample_from_the_future_hides_no_later_one() {
+    for ahead_ms in [200_000, YEAR_MS] {
+        let mut member = member();
+        let early = format!(r#"{{"ts":{},"p":1}}"#, START.plus_ms(ahead_ms));
+        for (at, body) in [(START, early.as_str()), (START.plus_ms(5_000), r#"{"p":2}"#)] {
+            let stored = message("meter", at, body);
+            member.take(&stored, &parse(&stored), None);
+        }
+        let value = |ms| member.value("p", (START.plus_ms(ms), STALE_MS), Outages::none());
+        assert_eq!((value(10_000), value(YEAR_MS)), (Ok(&Value::Integer(2)), Err(false)));
     }
 }
 
@@ -153,18 +175,22 @@ fn a_member_beyond_its_share_of_the_memory_keeps_no_value() {
 
 /// Assets that count the members of an input each second, and are computed until `START`.
 fn engine(count: usize, input: &str) -> Engine {
+    engine_of(count, r#"{"n":{"formula":"COUNT(m.p)"}}"#, &format!(r#"{{"m":{input}}}"#))
+}
+
+fn engine_of(count: usize, readings: &str, inputs: &str) -> Engine {
     let mut all = All::new();
     let mut put = |kind, name: &str, json: &str| {
         let document = parse_object(json.as_bytes()).expect("it is JSON");
         define(&mut all, kind, name, document).expect("it is legal");
     };
-    put(Kind::DeviceType, "t", r#"{"every":"1s","readings":{"n":{"formula":"COUNT(m.p)"}}}"#);
+    put(
+        Kind::DeviceType,
+        "t",
+        &format!(r#"{{"every":"1s","staleAfter":"10s","readings":{readings}}}"#),
+    );
     for number in 0..count {
-        put(
-            Kind::Asset,
-            &format!("a{number}"),
-            &format!(r#"{{"type":"t","inputs":{{"m":{input}}}}}"#),
-        );
+        put(Kind::Asset, &format!("a{number}"), &format!(r#"{{"type":"t","inputs":{inputs}}}"#));
     }
     let mut engine = Engine::new(ShardCount::new(1).expect("legal"));
     let [assets, types] = [Kind::Asset, Kind::DeviceType]
@@ -184,28 +210,54 @@ fn engine(count: usize, input: &str) -> Engine {
     engine
 }
 
-/// A run at a time, after the shard has answered each condition with this many devices.
-fn run(engine: &mut Engine, now: LogTime, matches: usize) -> Vec<(DeviceId, Step)> {
+/// What the only shard answers.
+#[derive(Default)]
+struct Answers {
+    /// The number of devices that each condition matches.
+    matches: usize,
+    history: Vec<StoredMessage>,
+    news: Vec<StoredMessage>,
+    outages: Outages,
+}
+
+/// A run at a time, after the shard has given these answers.
+fn round(engine: &mut Engine, now: LogTime, answers: Answers) -> Run {
+    let Answers { matches, history, news, outages } = answers;
     let tail = Tail {
-        messages: Vec::new(),
+        messages: news,
         touched: BTreeMap::new(),
         next: Offset::default(),
         at: now,
         has_more: false,
         has_hole: false,
         erased: None,
-        outages: Outages::default(),
+        outages,
     };
-    engine.take(ShardId::FIRST, tail, now, |_| Vec::new());
+    engine.unread(ShardId::FIRST, now);
+    engine.take(ShardId::FIRST, tail, now, parse);
     for selector in engine.unresolved(ShardId::FIRST) {
         let ids = (0..matches).map(|it| format!("m{it}").parse().expect("a legal id"));
         engine.resolve(ShardId::FIRST, selector.text(), Ok(ids.collect()));
     }
     engine.bind(now);
+    let identity =
+        Identity { generation: GenerationId::new(1), tags: Object::new(), progress: None };
     for load in engine.unloaded(ShardId::FIRST, now) {
-        engine.add(ShardId::FIRST, Member::new(&load, None, now));
+        let mut member = Member::new(&load, Some(&identity), now);
+        for stored in history.iter().filter(|it| it.device == load.id) {
+            member.take(stored, &parse(stored), None);
+        }
+        engine.add(ShardId::FIRST, member);
     }
-    engine.run(ShardId::FIRST, now).map(|it| it.1).unwrap_or_default()
+    engine.run(ShardId::FIRST, now).unwrap_or_default()
+}
+
+fn run(engine: &mut Engine, now: LogTime, matches: usize) -> Vec<(DeviceId, Step)> {
+    round(engine, now, Answers { matches, ..Answers::default() }).1
+}
+
+fn result(time: LogTime, values: &str) -> String {
+    format!(r#"{{"ts":{time},"values":{values}}}"#)
 }
 
 #[test]
@@ -220,15 +272,65 @@ fn assets_take_turns_if_a_run_has_no_room_for_all() {
 }
 
 #[test]
-fn an_asset_waits_for_a_clock_that_was_set_back_and_says_so() {
+fn an_asset_continues_after_a_clock_that_was_ahead_and_counts_no_member_as_missing() {
+    let (mut engine, ahead) = (engine(1, r#""meter""#), START.plus_ms(YEAR_MS));
+    run(&mut engine, START.plus_ms(5_000), 0);
+    assert!(run(&mut engine, ahead, 0)[0].1.progress.times.end > ahead.minus_ms(5_000));
+
+    let back = START.plus_ms(100_000);
+    let history = vec![message("meter", ahead, r#"{"p":1}"#)];
+    round(&mut engine, back, Answers { history, ..Answers::default() });
+    let (_, steps, held) = round(&mut engine, back.plus_ms(3_000), Answers::default());
+    let Step { progress, telemetry, .. } = &steps[0].1;
+    assert_eq!((&progress.problem, telemetry.len(), held.len()), (&None, 0, 1));
+
+    let news = vec![message("meter", back.plus_ms(3_000), r#"{"p":2}"#)];
+    let (_, steps, _) =
+        round(&mut engine, back.plus_ms(5_000), Answers { news, ..Answers::default() });
+    assert_eq!(steps[0].1.telemetry, [result(back.plus_ms(3_000), r#"{"n":1}"#)]);
+
+    // After `staleAfter`, silence is the member's own.
+    let (_, steps, held) = round(&mut engine, back.plus_ms(20_000), Answers::default());
+    assert_eq!(steps[0].1.telemetry.last(), Some(&result(back.plus_ms(18_000), r#"{"n":0}"#)));
+    assert!(held.is_empty());
+}
+
+#[test]
+fn a_member_ignores_the_messages_of_a_clock_that_was_ahead() {
+    let (mut member, ahead) = (member(), START.plus_ms(YEAR_MS));
+    member.load.follow(START);
+    send(&mut member, ahead.minus_ms(5_000), ahead, 1);
+    assert_eq!((member.points(), member.late.len()), (0, 0));
+}
+
+#[test]
+fn an_asset_does_not_refill_the_times_that_it_had_before_its_clock_was_behind() {
     let mut engine = engine(1, r#""meter""#);
-    let end = run(&mut engine, START.plus_ms(5_000), 0)[0].1.progress.times.end;
-    let (_, step) = run(&mut engine, START.minus_ms(3_600_000), 0).remove(0);
-    assert_eq!((step.progress.times.end, step.telemetry.len()), (end, 0));
-    assert!(step.progress.problem.is_some_and(|it| it.contains("set back")));
-    assert!(run(&mut engine, START.minus_ms(1_800_000), 0).is_empty());
-    let (_, step) = run(&mut engine, START.plus_ms(6_000), 0).remove(0);
-    assert_eq!((step.progress.problem, step.progress.times.end), (None, end.plus_ms(1_000)));
+    run(&mut engine, START.plus_ms(5_000), 0);
+    let behind = START.minus_ms(3_600_000);
+    assert_eq!(run(&mut engine, behind, 0)[0].1.progress.times.end, behind);
+    let (_, step) = run(&mut engine, START.plus_ms(100_000), 0).remove(0);
+    let gaps: Vec<_> = step.progress.gaps.into_iter().map(|gap| gap.times).collect();
+    assert_eq!((gaps.len(), &gaps[0]), (1, &(START.plus_ms(4_000)..START.plus_ms(40_000))));
+}
+
+#[test]
+fn a_silenced_member_causes_gaps_only_in_the_readings_that_depend_on_it() {
+    let readings =
+        r#"{"a":{"formula":"n + 1"},"n":{"formula":"COUNT(m.p)"},"t":{"formula":"air.p"}}"#;
+    let mut engine = engine_of(1, readings, r#"{"m":"meter","air":"air"}"#);
+    let history = ["meter", "air"].map(|it| message(it, START, r#"{"p":7}"#)).to_vec();
+    round(&mut engine, START.plus_ms(5_000), Answers { history, ..Answers::default() });
+
+    let (mut outages, time) = (Outages::default(), START.plus_ms(10_000));
+    outages.hold(FamilyHash::of(&"meter".parse().expect("a legal id")), START.plus_ms(8_000));
+    let news = vec![message("air", START.plus_ms(9_000), r#"{"p":8}"#)];
+    let answers = Answers { news, outages, ..Answers::default() };
+    let (_, steps, held) = round(&mut engine, time.plus_ms(2_000), answers);
+    let Step { progress, telemetry, .. } = &steps[0].1;
+    assert_eq!(telemetry.last(), Some(&result(time, r#"{"t":8}"#)));
+    assert_eq!(progress.gaps, [AssetGap { times: time..time.plus_ms(1_000), names: 0b011 }]);
+    assert_eq!(held, [FamilyHash::of(&steps[0].0)]);
 }
 
 #[test]

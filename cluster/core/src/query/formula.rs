@@ -120,6 +120,20 @@ impl Formulas {
         self.evaluate(&Value::Null, members)
     }
 
+    /// For each formula, whether it reads one of the marked [`Self::needs`], directly or through other formulas.
+    pub(crate) fn dependents(&self, needs: &[bool]) -> Vec<bool> {
+        let mut found = vec![false; self.written.len()];
+        for (place, expression) in &self.steps {
+            let depends = expression.names(&|name: &Operand| match name {
+                Operand::Own(other) => found[*other],
+                Operand::Members(need, _) => needs.get(*need) == Some(&true),
+                Operand::Measured(_) => false,
+            });
+            found[*place] = depends;
+        }
+        found
+    }
+
     fn evaluate(&self, sample: &Value, members: &[Vec<Option<Value>>]) -> Vec<Option<Value>> {
         let mut results = vec![None; self.written.len()];
         for (place, expression) in &self.steps {

@@ -261,7 +261,7 @@ impl Runner {
         start: LogTime,
         after: Option<Offset>,
     ) -> Result<(Vec<StoredMessage>, Option<Offset>), Error> {
-        let times = start..load.times.end.plus_ms(LOOK_BACK_MS);
+        let times = start..load.times.end.plus_ms(LOOK_BACK_MS).min(load.horizon);
         yield_now().await;
         if !load.is_by_arrival {
             let page = self.cluster.measured_history(&load.id, source, times, after).await?;
