@@ -5,12 +5,14 @@
 //! | `progress` | what an asset's identity stores: how far it is computed, and its gaps |
 //! | `member` | the recent values of one member |
 //! | `binding` | an asset with its members: its values at a time, and its next step |
+//! | `running` | one asset in memory, and when it has work to do |
 //! | `engine` | all assets of the cluster, and what they need from each shard |
 
 mod binding;
 mod engine;
 mod member;
 mod progress;
+mod running;
 #[cfg(test)]
 mod tests;
 
