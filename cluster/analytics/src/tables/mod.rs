@@ -1,19 +1,17 @@
 //! The tables, as DataFusion reads them: one partition for each shard, which reads only the rows that can match.
 
-mod assets;
 mod audit;
 mod batch;
 mod bounds;
 mod columnar;
 pub(crate) mod consumption;
+mod definitions;
 mod device_numbers;
 mod fleet;
-mod geofences;
 mod items;
 mod scan;
 mod summaries;
 mod throttle;
-mod type_readings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +33,7 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use drover_cluster::hub::summaries::{ReadSummary, Summary};
 use drover_core::ids::{DeviceId, ShardCount, ShardId};
 use drover_core::message::StoredMessage;
+use drover_proto::engine::DefinitionTable;
 use futures::{StreamExt as _, stream};
 
 pub(crate) use self::device_numbers::group_by_numbers;
@@ -62,10 +61,10 @@ const TABLES: [(&str, Content); 14] = [
     ("readings_hourly", Content::Summary(Summary::Hours)),
     ("latest", Content::Summary(Summary::Latest)),
     ("alarms", Content::Summary(Summary::Alarms)),
-    ("type_readings", Content::TypeReadings),
-    ("geofences", Content::Geofences),
-    ("assets", Content::Assets { of_members: false }),
-    ("asset_members", Content::Assets { of_members: true }),
+    ("type_readings", Content::Definitions(DefinitionTable::TypeReadings)),
+    ("geofences", Content::Definitions(DefinitionTable::Geofences)),
+    ("assets", Content::Definitions(DefinitionTable::Assets)),
+    ("asset_members", Content::Definitions(DefinitionTable::AssetMembers)),
     ("audit", Content::Audit),
 ];
 
@@ -81,9 +80,7 @@ pub(crate) fn all(store: &Store, quota: &CpuQuota) -> Box<Tables> {
             Content::Fleet(fleet) => describe(&fleet.columns()),
             Content::Items(items) => describe(items.columns()),
             Content::Summary(summary) => describe(summaries::columns(summary)),
-            Content::TypeReadings => describe(&type_readings::COLUMNS),
-            Content::Geofences => describe(&geofences::COLUMNS),
-            Content::Assets { of_members } => describe(assets::columns(of_members)),
+            Content::Definitions(table) => describe(definitions::columns(table)),
             Content::Audit => describe(&audit::COLUMNS),
         };
         let (store, quota) = (store.clone(), quota.clone());
@@ -119,9 +116,7 @@ enum Content {
     Fleet(Fleet),
     Items(Items),
     Summary(Summary),
-    TypeReadings,
-    Geofences,
-    Assets { of_members: bool },
+    Definitions(DefinitionTable),
     Audit,
 }
 
@@ -145,7 +140,8 @@ impl Table {
     ) -> Vec<Arc<dyn PartitionStream>> {
         let mut shards_of: BTreeMap<ShardId, Vec<DeviceId>> = BTreeMap::new();
         match &bounds.devices {
-            _ if matches!(self.content, Content::Assets { .. }) => {
+            // Definitions belong to no shard, so one part has them all.
+            _ if matches!(self.content, Content::Definitions(_)) => {
                 shards_of.extend([(ShardId::FIRST, Vec::new())]);
             }
             None => shards_of.extend(shards.shards().map(|shard| (shard, Vec::new()))),
@@ -154,10 +150,7 @@ impl Table {
             }),
         }
         let part = |(shard, devices)| self.part(wanted, bounds, shard, devices);
-        // Definitions belong to no shard, so one part has them all.
-        let is_whole = matches!(self.content, Content::TypeReadings | Content::Geofences);
-        let count = if is_whole { 1 } else { usize::MAX };
-        shards_of.into_iter().take(count).map(part).collect()
+        shards_of.into_iter().map(part).collect()
     }
 
     fn part(
@@ -208,15 +201,10 @@ impl Table {
                     numbered,
                 })
             }
-            Content::TypeReadings => {
-                Arc::new(type_readings::Part::new(store, picked(&type_readings::COLUMNS, wanted)))
+            Content::Definitions(table) => {
+                let columns = picked(definitions::columns(table), wanted);
+                Arc::new(definitions::Part::new(store, table, columns))
             }
-            Content::Geofences => Arc::new(geofences::Part::new(store, wanted)),
-            Content::Assets { of_members } => Arc::new(assets::Part::new(
-                store,
-                of_members,
-                picked(assets::columns(of_members), wanted),
-            )),
             Content::Audit => {
                 Arc::new(audit::Part::new(store, shard, picked(&audit::COLUMNS, wanted), bounds))
             }
@@ -250,8 +238,7 @@ impl TableProvider for Table {
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
         // The fleet query selects modules by their owner, and definitions are read whole.
-        let is_inexact =
-            matches!(self.content, Content::Fleet(_) | Content::TypeReadings | Content::Geofences);
+        let is_inexact = matches!(self.content, Content::Fleet(_) | Content::Definitions(_));
         Ok(pushdown(filters, if is_inexact { &[] } else { &["device", "name"] }))
     }
 

@@ -11,17 +11,17 @@ use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::hub::summaries::ReadSummary;
 use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
-use drover_core::definitions::Kind;
+use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardCount, ShardId};
 use drover_core::json::render_object;
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::{Found, Path};
 use drover_core::readings::number;
 use drover_proto::engine::{
-    self, Activity, AssetsRead, ConsumptionPage, ConsumptionRead, ConsumptionRow, Empty, FleetPage,
-    FleetRead, FleetRow, GeofenceRow, GeofencesPage, GeofencesRead, ItemsRead, Offsets, Page,
-    Period, Projection, SealedPart, Settings, SummaryAnswer, SummaryRead, TypeReading, TypesPage,
-    TypesRead, store_server,
+    self, Activity, ConsumptionPage, ConsumptionRead, ConsumptionRow, DefinitionRow,
+    DefinitionTable, DefinitionsPage, DefinitionsRead, Empty, FleetPage, FleetRead, FleetRow,
+    ItemsRead, Offsets, Page, Period, Projection, SealedPart, Settings, SummaryAnswer, SummaryRead,
+    store_server,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
@@ -32,7 +32,8 @@ const HISTORY_ITEMS_MAX: u32 = 1_000;
 const DEVICES_MAX: u32 = 500;
 const TYPES_MAX: u32 = 4;
 const METERS_MAX: u32 = 8;
-const GEOFENCES_MAX: usize = 8;
+const GEOFENCES_MAX: u32 = 8;
+const ASSETS_MAX: u32 = 200;
 const BYTES_MAX: u32 = 512 * 1024;
 /// A shard without a leader is retried for about ten seconds, which is enough for several elections.
 const ATTEMPTS: u32 = 50;
@@ -168,25 +169,20 @@ impl store_server::Store for Store {
         Ok(Response::new(SummaryAnswer { page: record::encode(&page), appended }))
     }
 
-    async fn read_types(&self, request: Request<TypesRead>) -> Reply<TypesPage> {
-        let after = request.into_inner().after;
-        let types = self.cluster.definitions(Kind::DeviceType, after.as_deref(), TYPES_MAX);
-        let (types, mut readings) = (types.map_err(status)?, Vec::new());
-        for definition in &types {
-            let Some(kind) = definition.device_type() else { continue };
-            let formulas = kind.formulas.as_ref().or(kind.asset.as_ref().map(|it| &it.formulas));
-            readings.extend(kind.readings.iter().map(|(name, reading)| TypeReading {
-                device_type: definition.name.clone(),
-                name: name.clone(),
-                label: reading.label.clone(),
-                unit: reading.unit.clone(),
-                minimum: reading.range.minimum.as_ref().and_then(number),
-                maximum: reading.range.maximum.as_ref().and_then(number),
-                is_counter: reading.is_counter,
-                formula: formulas.and_then(|all| all.text_of(name)).map(str::to_owned),
-            }));
-        }
-        Ok(Response::new(TypesPage { readings, next: types.last().map(|it| it.name.clone()) }))
+    async fn read_definitions(&self, request: Request<DefinitionsRead>) -> Reply<DefinitionsPage> {
+        let read = request.into_inner();
+        let after = read.after.as_deref();
+        let page = match read.table() {
+            DefinitionTable::TypeReadings => {
+                self.definitions((Kind::DeviceType, TYPES_MAX), after, type_readings)
+            }
+            DefinitionTable::Geofences => {
+                self.definitions((Kind::Geofence, GEOFENCES_MAX), after, geofence)
+            }
+            DefinitionTable::Assets => self.assets(after).await,
+            DefinitionTable::AssetMembers => self.asset_members(after).await,
+        };
+        page.map(Response::new)
     }
 
     async fn read_consumption(&self, request: Request<ConsumptionRead>) -> Reply<ConsumptionPage> {
@@ -220,58 +216,6 @@ impl store_server::Store for Store {
         Ok(Response::new(ConsumptionPage { rows, next, appended: self.cluster.appended_here() }))
     }
 
-    async fn read_geofences(&self, request: Request<GeofencesRead>) -> Reply<GeofencesPage> {
-        let after = request.into_inner().after;
-        let all = self.cluster.all_definitions(Kind::Geofence);
-        let page = all.iter().filter(|it| it.name > after).take(GEOFENCES_MAX);
-        let rows = page.map(|it| GeofenceRow {
-            name: it.name.clone(),
-            area: render_object(it.content.document()),
-        });
-        Ok(Response::new(GeofencesPage { rows: rows.collect() }))
-    }
-
-    async fn read_assets(&self, request: Request<AssetsRead>) -> Reply<FleetPage> {
-        let AssetsRead { members, after } = request.into_inner();
-        let (assets, next) =
-            retrying(|| self.cluster.assets(Some(after.as_str()), 200, false)).await?;
-        let (mut page, mut rows) = (FleetPage { rows: Vec::new(), next }, Vec::new());
-        for it in assets {
-            let name = it.name.as_str();
-            if !members {
-                rows.push(serde_json::json!({
-                    "asset": name,
-                    "label": it.label,
-                    "type": it.kind,
-                    "tags": render_object(&it.tags),
-                    "computed_until": it.computed_until.map(|time| time.to_string()),
-                    "missing": it.missing_count.to_string(),
-                    "problem": it.problems.first(),
-                }));
-                continue;
-            }
-            let Ok(definition) = self.cluster.definition(Kind::Asset, name) else {
-                continue;
-            };
-            let Some(asset) = definition.asset() else { continue };
-            for input in asset.inputs.keys() {
-                for id in retrying(|| self.cluster.asset_members(name, input)).await? {
-                    rows.push(
-                        serde_json::json!({ "asset": name, "input": input, "member": id.as_str() }),
-                    );
-                }
-            }
-            if rows.len() >= ITEMS_MAX as usize {
-                page.next = Some(name.to_owned());
-                break;
-            }
-        }
-        page.rows.extend(
-            rows.iter().map(|row| FleetRow { device: String::new(), row: row.to_string() }),
-        );
-        Ok(Response::new(page))
-    }
-
     async fn read_fleet(&self, request: Request<FleetRead>) -> Reply<FleetPage> {
         let FleetRead { shard, query, after } = request.into_inner();
         let (shard, after) = (self.shard(shard)?, after.as_deref().map(device_id).transpose()?);
@@ -297,6 +241,57 @@ impl Store {
     fn times(&self, Period { shard, received, measured }: Period) -> Result<Times, Status> {
         let measured = measured.map(|times| range(Some(times), LogTime::new));
         Ok(Times { shard: self.shard(shard)?, received: range(received, LogTime::new), measured })
+    }
+
+    fn definitions(
+        &self,
+        (kind, limit): (Kind, u32),
+        after: Option<&str>,
+        rows: fn(&Definition) -> Vec<DefinitionRow>,
+    ) -> Result<DefinitionsPage, Status> {
+        let all = self.cluster.definitions(kind, after, limit).map_err(status)?;
+        let next = all.last().map(|it| it.name.clone());
+        Ok(DefinitionsPage { rows: all.iter().flat_map(|it| rows(it)).collect(), next })
+    }
+
+    async fn assets(&self, after: Option<&str>) -> Result<DefinitionsPage, Status> {
+        let (assets, next) = retrying(|| self.cluster.assets(after, ASSETS_MAX, false)).await?;
+        let rows = assets.into_iter().map(|it| {
+            cells([
+                ("asset", Some(it.name.as_str().to_owned())),
+                ("label", it.label),
+                ("type", it.kind),
+                ("tags", Some(render_object(&it.tags))),
+                ("computed_until", it.computed_until.map(|time| time.to_string())),
+                ("missing", Some(it.missing_count.to_string())),
+                ("problem", it.problems.into_iter().next()),
+            ])
+        });
+        Ok(DefinitionsPage { rows: rows.collect(), next })
+    }
+
+    async fn asset_members(&self, after: Option<&str>) -> Result<DefinitionsPage, Status> {
+        let mut page = DefinitionsPage::default();
+        for definition in
+            self.cluster.definitions(Kind::Asset, after, ASSETS_MAX).map_err(status)?
+        {
+            let name = definition.name.as_str();
+            page.next = Some(name.to_owned());
+            // It may have been deleted while the members of others were read.
+            let Ok(current) = self.cluster.definition(Kind::Asset, name) else { continue };
+            let Some(asset) = current.asset() else { continue };
+            for input in asset.inputs.keys() {
+                for id in retrying(|| self.cluster.asset_members(name, input)).await? {
+                    let texts =
+                        [("asset", name), ("input", input.as_str()), ("member", id.as_str())];
+                    page.rows.push(cells(texts.map(|(key, text)| (key, Some(text.to_owned())))));
+                }
+            }
+            if page.rows.len() >= ITEMS_MAX as usize {
+                break;
+            }
+        }
+        Ok(page)
     }
 
     async fn received_offsets(
@@ -369,6 +364,34 @@ impl Store {
         }
         parts
     }
+}
+
+fn cells<const COUNT: usize>(all: [(&str, Option<String>); COUNT]) -> DefinitionRow {
+    let given = all.into_iter().filter_map(|(column, text)| Some((column.to_owned(), text?)));
+    DefinitionRow { cells: given.collect() }
+}
+
+fn type_readings(definition: &Definition) -> Vec<DefinitionRow> {
+    let Some(kind) = definition.device_type() else { return Vec::new() };
+    let formulas = kind.formulas.as_ref().or(kind.asset.as_ref().map(|it| &it.formulas));
+    let rows = kind.readings.iter().map(|(name, reading)| {
+        cells([
+            ("device_type", Some(definition.name.clone())),
+            ("name", Some(name.clone())),
+            ("label", reading.label.clone()),
+            ("unit", reading.unit.clone()),
+            ("minimum", reading.range.minimum.as_ref().and_then(number).map(|it| it.to_string())),
+            ("maximum", reading.range.maximum.as_ref().and_then(number).map(|it| it.to_string())),
+            ("counter", Some(reading.is_counter.to_string())),
+            ("formula", formulas.and_then(|all| all.text_of(name)).map(str::to_owned)),
+        ])
+    });
+    rows.collect()
+}
+
+fn geofence(definition: &Definition) -> Vec<DefinitionRow> {
+    let area = render_object(definition.content.document());
+    vec![cells([("name", Some(definition.name.clone())), ("area", Some(area))])]
 }
 
 /// The source of a read of one device's samples or messages.

@@ -1,6 +1,5 @@
-//! The tables `assets` and `asset_members`. The node sends each row as a JSON object with a text for each column.
+//! The tables whose rows come from definitions. The node sends a text for each cell.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -9,18 +8,28 @@ use datafusion::error::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
-use drover_cluster::wire::json;
 use drover_core::ids::LogTime;
-use drover_proto::engine::AssetsRead;
+use drover_proto::engine::{DefinitionTable, DefinitionsRead};
 use futures::stream;
 
 use super::batch::{Batch, integer, jsonb, schema};
-use crate::error::{Error, INTERNAL};
+use crate::error::Error;
 use crate::store::Store;
 use crate::values::{Datum, Type};
 
 pub(super) type Column = (&'static str, Type, fn(&str) -> Datum);
 
+const TYPE_READINGS: [Column; 8] = [
+    ("device_type", Type::Text, text),
+    ("name", Type::Text, text),
+    ("label", Type::Text, text),
+    ("unit", Type::Text, text),
+    ("minimum", Type::Float8, float),
+    ("maximum", Type::Float8, float),
+    ("counter", Type::Bool, |it| Datum::Bool(it == "true")),
+    ("formula", Type::Text, text),
+];
+const GEOFENCES: [Column; 2] = [("name", Type::Text, text), ("area", Type::Jsonb, jsonb)];
 const ASSETS: [Column; 7] = [
     ("asset", Type::Text, text),
     ("label", Type::Text, text),
@@ -37,36 +46,43 @@ fn text(text: &str) -> Datum {
     text.into()
 }
 
-pub(super) fn columns(of_members: bool) -> &'static [Column] {
-    if of_members { &MEMBERS } else { &ASSETS }
+fn float(text: &str) -> Datum {
+    text.parse().map_or(Datum::Null, Datum::Float)
+}
+
+pub(super) fn columns(table: DefinitionTable) -> &'static [Column] {
+    match table {
+        DefinitionTable::TypeReadings => &TYPE_READINGS,
+        DefinitionTable::Geofences => &GEOFENCES,
+        DefinitionTable::Assets => &ASSETS,
+        DefinitionTable::AssetMembers => &MEMBERS,
+    }
 }
 
 /// The whole table.
 #[derive(Debug, Clone)]
 pub(super) struct Part {
     store: Store,
-    members: bool,
+    table: DefinitionTable,
     columns: Vec<Column>,
     schema: SchemaRef,
 }
 
 impl Part {
-    pub(super) fn new(store: Store, members: bool, columns: Vec<Column>) -> Self {
-        Self { store, members, schema: schema(&columns), columns }
+    pub(super) fn new(store: Store, table: DefinitionTable, columns: Vec<Column>) -> Self {
+        Self { store, table, schema: schema(&columns), columns }
     }
 
-    async fn page(&self, after: String) -> Result<(RecordBatch, Option<String>)> {
-        let read = AssetsRead { members: self.members, after };
-        let page =
-            self.store.node.clone().read_assets(read).await.map_err(Error::from)?.into_inner();
+    async fn page(&self, after: Option<String>) -> Result<(RecordBatch, Option<String>)> {
+        let read = DefinitionsRead { table: self.table.into(), after };
+        let answer = self.store.node.clone().read_definitions(read).await;
+        let page = answer.map_err(Error::from)?.into_inner();
         let types: Vec<_> = (0_usize..).zip(self.columns.iter().map(|(_, of, _)| *of)).collect();
         let mut batch = Batch::new(SchemaRef::clone(&self.schema), &types);
         for row in &page.rows {
-            let cells: BTreeMap<String, Option<String>> = json::from_str(&row.row)
-                .map_err(|wrong| Error::new(INTERNAL, wrong.to_string()))?;
             batch.push(|place| {
                 let (name, _, cell) = self.columns[place];
-                cells.get(name).and_then(Option::as_deref).map_or(Datum::Null, cell)
+                row.cells.get(name).map(String::as_str).map_or(Datum::Null, cell)
             });
         }
         Ok((batch.take()?, page.next))
@@ -79,12 +95,11 @@ impl PartitionStream for Part {
     }
 
     fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let batches =
-            stream::try_unfold((self.clone(), Some(String::new())), |(part, after)| async move {
-                let Some(after) = after else { return Ok(None) };
-                let page = part.page(after).await;
-                page.map(|(rows, next)| Some((rows, (part, next))))
-            });
+        let batches = stream::try_unfold(Some((self.clone(), None)), |state| async move {
+            let Some((part, after)) = state else { return Ok(None) };
+            let page = part.page(after).await;
+            page.map(|(rows, next)| Some((rows, next.map(|next| (part, Some(next))))))
+        });
         Box::pin(RecordBatchStreamAdapter::new(SchemaRef::clone(&self.schema), batches))
     }
 }
