@@ -36,7 +36,7 @@ pub(super) enum Command {
         #[command(flatten)]
         terms: Terms,
     },
-    /// Create types from DTDL v2, and list what they leave out.
+    /// Create types from DTDL v2 or v3, and list what they leave out.
     Import(Import),
     /// Decode stored messages, or a given one, and change nothing.
     Test(Box<Test>),

@@ -1,4 +1,4 @@
-//! Converts DTDL v2, the models of Azure IoT Plug and Play, into device types.
+//! Converts DTDL v2 and v3, the models of Azure IoT Plug and Play, into device types.
 //!
 //! It reads the JSON as it is usually written, without JSON-LD. It stores nothing, and lists what a type cannot express.
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drover_core::definitions::DeviceType;
 use drover_core::json::from_str;
 use drover_core::query::Path;
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Map, Number, Value as Json, json};
 
 /// The elements that one conversion visits. References can multiply a small input.
 const ELEMENTS_MAX: usize = 20_000;
@@ -20,7 +20,10 @@ const LEVEL_MAX: usize = 9;
 const TEXT_CHARACTERS_MAX: usize = 64;
 const ID_BYTES_MAX: usize = 128;
 const ENUM_VALUES_MAX: usize = 256;
-const CLASSES: [&str; 5] = ["Telemetry", "Property", "Command", "Component", "Relationship"];
+/// The classes, and the types of extensions that do not say what is measured.
+const NOT_LABELS: &str = "Telemetry Property Command Field CommandPayload CommandRequest \
+    NumberValue StringValue BooleanValue DateValue Initialized Visualized Cloud State Event \
+    Historized ValueAnnotation Override";
 /// `UNIT=SYMBOL`. Other units keep their names.
 const SYMBOLS: &str = "degreeCelsius=°C degreeFahrenheit=°F kelvin=K percent=% volt=V millivolt=mV \
     kilovolt=kV ampere=A milliampere=mA watt=W milliwatt=mW kilowatt=kW megawatt=MW joule=J \
@@ -29,7 +32,10 @@ const SYMBOLS: &str = "degreeCelsius=°C degreeFahrenheit=°F kelvin=K percent=%
     kilometre=km metrePerSecond=m/s kilometrePerHour=km/h metrePerSecondSquared=m/s² gForce=g \
     second=s millisecond=ms minute=min hour=h gram=g kilogram=kg tonne=t litre=l cubicMetre=m³ \
     litrePerSecond=l/s litrePerHour=l/h lux=lx decibel=dB revolutionPerMinute=rpm degreeOfArc=° \
-    newton=N newtonMetre=Nm byte=B kibibyte=KiB mebibyte=MiB gibibyte=GiB";
+    newton=N newtonMetre=Nm byte=B kibibyte=KiB mebibyte=MiB gibibyte=GiB \
+    degreePerSecond=°/s radianPerSecond=rad/s radian=rad tesla=T lumen=lm inch=in foot=ft \
+    milePerHour=mph kilogramPerCubicMetre=kg/m³ inchesOfWater=inH₂O inchesOfMercury=inHg \
+    gallon=gal cubicFoot=ft³ cubicInch=in³ millilitrePerMinute=ml/min kibibit=Kibit";
 
 type Members = Map<String, Json>;
 /// Interfaces and schemas, by their ids.
@@ -139,7 +145,7 @@ impl<'a> Draft<'a> {
         let within = |joint| component.map_or(name.to_owned(), |it| format!("{it}{joint}{name}"));
         let path = within('.');
         if is(content, "Telemetry") {
-            self.reading(content, &path, 0)?;
+            self.reading(content, &path, None, 0)?;
         } else if is(content, "Property") && content["writable"] == true {
             let schema = self.field(content, &path, if component.is_some() { 4 } else { 2 })?;
             self.parts.desire(component, name, schema);
@@ -164,18 +170,31 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// The fields of an object become readings of their own.
-    fn reading(&mut self, element: &'a Json, path: &str, depth: usize) -> Result<(), String> {
+    /// The fields of an object become readings of their own. `outer_unit` is the object's, for fields that have none.
+    fn reading(
+        &mut self,
+        element: &'a Json,
+        path: &str,
+        outer_unit: Option<&Json>,
+        depth: usize,
+    ) -> Result<(), String> {
         let schema = self.resolve(&element["schema"])?;
+        let mut shown = labelled(element);
+        if let Some(unit) = outer_unit {
+            shown.entry("unit").or_insert_with(|| unit.clone());
+        }
         if is(schema, "Object") && depth < FIELD_DEPTH_MAX {
             for field in listed(&schema["fields"]) {
-                self.reading(field, &format!("{path}.{}", name_of(field)?), depth + 1)?;
+                let inner = format!("{path}.{}", name_of(field)?);
+                self.reading(field, &inner, shown.get("unit"), depth + 1)?;
+            }
+        } else if *schema == "vector" || *schema == "geopoint" {
+            shown.remove("label");
+            for field in if *schema == "vector" { ["x", "y", "z"] } else { ["lat", "lon", "alt"] } {
+                self.parts.show(&format!("{path}.{field}"), shown.clone());
             }
         } else if is(schema, "Enum") || primitive(schema).is_some_and(|it| it != "object") {
-            // A keyword of the query language needs brackets.
-            let bracketed = |_| format!("[[{}]]", path.replace('.', "]].[["));
-            let name = Path::parse(path).map_or_else(bracketed, |_| path.to_owned());
-            self.parts.readings.insert(name, labelled(element).into());
+            self.parts.show(path, shown);
         } else {
             self.omit(path, "only simple values and objects of them get labels and units");
         }
@@ -185,6 +204,8 @@ impl<'a> Draft<'a> {
     /// The schema of a property, a field or a request, with its label and unit. `level`: its depth in the type.
     fn field(&mut self, element: &'a Json, path: &str, level: usize) -> Result<Json, String> {
         let mut schema = self.schema(&element["schema"], path, level)?;
+        let limits = limits(element, schema.get("type").and_then(Json::as_str));
+        schema.extend(limits);
         schema.extend(labelled(element));
         Ok(schema.into())
     }
@@ -252,6 +273,13 @@ impl<'a> Draft<'a> {
 }
 
 impl Parts {
+    fn show(&mut self, path: &str, reading: Members) {
+        // A keyword of the query language needs brackets.
+        let bracketed = |_| format!("[[{}]]", path.replace('.', "]].[["));
+        let name = Path::parse(path).map_or_else(bracketed, |_| path.to_owned());
+        self.readings.insert(name, reading.into());
+    }
+
     fn desire(&mut self, component: Option<&str>, name: &str, schema: Json) {
         let Some(component) = component else {
             self.desired.insert(name.to_owned(), schema);
@@ -268,13 +296,28 @@ impl Parts {
         if let Some(description) = localized(&interface["displayName"]) {
             document["description"] = description.into();
         }
-        let Self { readings, desired, commands, left_out } = self;
+        let Self { mut readings, desired, commands, left_out } = self;
+        remove_shared_labels(&mut readings);
         for (key, part) in [("readings", readings), ("desired", desired), ("commands", commands)] {
             if !part.is_empty() {
                 document[key] = part.into();
             }
         }
         Converted { name, document: document.to_string(), left_out: left_out.into_iter().collect() }
+    }
+}
+
+/// Two components of one interface have the same labels. Only their names tell such readings apart.
+fn remove_shared_labels(readings: &mut Members) {
+    let mut uses = BTreeMap::<String, usize>::new();
+    for label in readings.values().filter_map(|it| it["label"].as_str()) {
+        *uses.entry(label.to_owned()).or_default() += 1;
+    }
+    for reading in readings.values_mut().filter_map(Json::as_object_mut) {
+        let label = reading.get("label").and_then(Json::as_str);
+        if label.is_some_and(|label| uses[label] > 1) {
+            reading.remove("label");
+        }
     }
 }
 
@@ -323,31 +366,51 @@ fn name_of(element: &Json) -> Result<&str, String> {
 fn primitive(schema: &Json) -> Option<&'static str> {
     match schema.as_str()? {
         "boolean" => Some("boolean"),
-        "integer" | "long" => Some("integer"),
+        "integer" | "long" | "short" | "byte" | "unsignedInteger" | "unsignedLong"
+        | "unsignedShort" | "unsignedByte" => Some("integer"),
         "double" | "float" => Some("number"),
-        "string" | "date" | "dateTime" | "time" | "duration" => Some("string"),
+        "string" | "date" | "dateTime" | "time" | "duration" | "uuid" | "bytes" => Some("string"),
         "point" | "multiPoint" | "lineString" | "multiLineString" | "polygon" | "multiPolygon"
         | "geopoint" | "vector" => Some("object"),
         _ => None,
     }
 }
 
+/// The limits that IoT Central adds to DTDL, if they suit the type. It writes a number with or without quotes.
+fn limits(element: &Json, type_name: Option<&str>) -> Members {
+    let number = |key: &str| {
+        let quoted = element[key].as_str().and_then(|text| text.parse::<Number>().ok());
+        quoted.or_else(|| element[key].as_number().cloned())
+    };
+    let all = match type_name {
+        Some("integer" | "number") => {
+            vec![("minimum", number("minValue")), ("maximum", number("maxValue"))]
+        }
+        Some("string") => vec![("maxLength", number("maxLength"))],
+        _ => Vec::new(),
+    };
+    let given = all.into_iter();
+    given.filter_map(|(key, limit)| Some((key.to_owned(), Json::Number(limit?)))).collect()
+}
+
 /// The label and the unit of an element. A semantic type, such as `Temperature`, stands in for a missing label.
 fn labelled(element: &Json) -> Members {
-    let semantic = || types_of(element).find(|it| !CLASSES.contains(it) && *it != "Field");
+    let is_label = |name: &&str| !NOT_LABELS.split_whitespace().any(|it| it == *name);
+    let semantic = || types_of(element).find(is_label);
     let label = localized(&element["displayName"]).or_else(|| semantic().map(short));
     let unit = element["unit"].as_str().map(|unit| {
         let mut symbols = SYMBOLS.split_whitespace().filter_map(|pair| pair.split_once('='));
         short(symbols.find(|(name, _)| *name == unit).map_or(unit, |(_, symbol)| symbol))
     });
+    let unit = unit.or_else(|| localized(&element["displayUnit"]));
     let all = [("label", label), ("unit", unit)].into_iter();
     all.filter_map(|(key, text)| Some((key.to_owned(), Json::String(text?)))).collect()
 }
 
 /// A text, its English form, or its first one.
 fn localized(text: &Json) -> Option<String> {
-    let first = || text.as_object()?.values().next()?.as_str();
-    text.as_str().or(text["en"].as_str()).or_else(first).map(short)
+    let best = || text.as_object()?.iter().min_by_key(|it| !it.0.starts_with("en"))?.1.as_str();
+    text.as_str().or_else(best).map(short)
 }
 
 fn short(text: &str) -> String {
@@ -396,6 +459,46 @@ mod tests {
         assert_eq!((oven.name.as_str(), oven.left_out.len()), ("oven", 2));
         let document = parse_object(oven.document.as_bytes()).expect("JSON");
         assert!(Content::read(Kind::DeviceType, document).is_ok());
+    }
+
+    /// The valid type of the last file.
+    fn type_of(files: &[String]) -> Json {
+        let converted = convert(files).expect("it is valid").pop().expect("a type");
+        let document = parse_object(converted.document.as_bytes()).expect("JSON");
+        assert!(Content::read(Kind::DeviceType, document).is_ok());
+        from_str(&converted.document).expect("JSON")
+    }
+
+    #[test]
+    fn the_limits_units_and_vectors_of_iot_central_are_kept() {
+        let contents = json!([
+            {"@type": ["Property", "NumberValue"], "name": "speed", "writable": true,
+             "schema": "integer", "minValue": 10, "maxValue": "600", "displayUnit": {"en": "rpm"}},
+            {"@type": "Command", "name": "greet", "request":
+                {"@type": "CommandPayload", "name": "text", "schema": "string", "maxLength": 8}},
+            {"@type": ["Telemetry", "AccelerationVector"], "name": "a", "schema": "vector",
+             "unit": "gForce"},
+            {"@type": "Telemetry", "name": "spin", "unit": "degreePerSecond",
+             "schema": {"@type": "Object", "fields": [{"name": "x", "schema": "short"}]}}]);
+        let expected = json!({"modelIds": ["dtmi:acme:Pump;1"],
+            "readings": {"a.x": {"unit": "g"}, "a.y": {"unit": "g"}, "a.z": {"unit": "g"},
+                "spin.x": {"unit": "°/s"}},
+            "desired": {"speed": {"type": "integer", "minimum": 10, "maximum": 600, "unit": "rpm"}},
+            "commands": {"greet": {"method": true, "input": {"type": "string", "maxLength": 8}}}});
+        assert_eq!(type_of(&[interface("Pump", Json::Null, contents)]), expected);
+    }
+
+    #[test]
+    fn labels_are_english_and_tell_readings_apart() {
+        let probe = json!({"@type": ["Telemetry", "Temperature"], "name": "t", "schema": "double"});
+        let oven = json!([
+            {"@type": "Component", "name": "front", "schema": "dtmi:acme:Probe;1"},
+            {"@type": "Component", "name": "rear", "schema": "dtmi:acme:Probe;1"},
+            {"@type": "Telemetry", "name": "door", "schema": "boolean",
+             "displayName": {"de": "Tür", "en-US": "Door"}}]);
+        let files = [interface("Probe", Json::Null, probe), interface("Oven", Json::Null, oven)];
+        let expected = json!({"front.t": {}, "rear.t": {}, "door": {"label": "Door"}});
+        assert_eq!(type_of(&files)["readings"], expected);
     }
 
     #[test]
