@@ -200,36 +200,52 @@ def send_live(site, rounds, buffers=None, silent=None):
 
 
 def import_counters():
-    """Both changes of summer time, each with the end of a month. Counters pause, are corrected, and fall to about half or to zero."""
+    """Both changes of summer time, each with the end of a month. Counters pause, are corrected, fall, and send false readings."""
     rows = []
     for device in ("gas", "water"):
         drover("devices", "create", device)
-        value = 5_000
+        value, false = 5_000, []
         for first, last in (("2020-03-27", "2020-04-03"), ("2020-10-23", "2020-11-03")):
             at, end = (int(pandas.Timestamp(day, tz=ZONE).timestamp()) for day in (first, last))
             while (at := at + 900 * draw.choices([1, 2, 4, 130], [100, 100, 100, 1])[0]) < end:
-                half = (value + 1) // 2
-                value = draw.choices([value + draw.randint(0, 90), max(value - 3, 0), half, max(half - 1, 0), 0], [200, 2, 1, 1, 1])[0]
-                rows.append((at, device, value))
+                half, most = (value + 1) // 2, (9 * value + 9) // 10
+                falls = [max(it, 0) for it in (most, most - 1, half, half - 1, 0)]
+                value = draw.choices([value + draw.randint(0, 90), max(value - 3, 0), *falls], [200, 2, 1, 1, 1, 1, 1])[0]
+                false = false[1:] or draw.choices([[], [value // 4], [0, 0, 0], [value * 9]], [200, 1, 1, 1])[0]
+                rows.append((at, device, false[0] if false else value))
     counters = pandas.DataFrame(rows, columns=["time", "device", "kwh"])
     counters.to_csv(FOLDER / "counters.csv", index=False)
     drover("import", "readings", str(FOLDER / "counters.csv"))
     return counters
 
 
+def believed(counter):
+    """The values of one counter, by the table in the guide. A false one is replaced with the value before it."""
+    values = list(counter)
+    for place in range(1, len(values) - 1):
+        before, value, rest = values[place - 1], values[place], values[place + 1 :]
+        after = rest[0] if value else next((it for it in rest if it), 0)
+        is_dip, is_spike = 10 * value < 9 * before, 10 * after < 9 * value and 9 * after <= 10 * before
+        if 0 < before <= after and (is_dip or is_spike):
+            values[place] = before
+    return pandas.Series(values, index=counter.index)
+
+
 def check_consumption(counters):
-    before, after = (counters.groupby("device").kwh.shift(by) for by in (1, -1))
-    counters = counters.assign(kwh=counters.kwh.astype(float).mask((counters.kwh < before / 2) & (after >= before), before))
-    following = counters.groupby("device").kwh.shift(-1)
-    is_reset = following < counters.kwh / 2
-    steps = counters.assign(increase=following.where(is_reset, following - counters.kwh), resets=is_reset)
-    assert is_reset.any() and (steps.increase < 0).any(), "the seed gives no reset, or no correction"
+    kwh = counters.groupby("device").kwh.transform(believed)
+    following = kwh.groupby(counters.device).shift(-1)
+    is_reset, is_false = 10 * following < 9 * kwh, kwh != counters.kwh
+    is_shallow = is_reset & (2 * following >= kwh)
+    increase = (following - kwh).mask(is_reset, following).mask(is_shallow, 0)
+    steps = counters.assign(increase=increase, resets=is_reset, incomplete=is_false | is_shallow)
+    assert all(it.any() for it in (is_reset & ~is_shallow, is_shallow, is_false, increase < 0)), "the seed lacks a kind of fall"
     local = pandas.to_datetime(steps.time, unit="s", utc=True).dt.tz_convert(ZONE).dt.tz_localize(None)
     for per, period in (("day", "D"), ("month", "M")):
         bars = local.dt.to_period(period).dt.start_time.dt.tz_localize(ZONE).astype("int64") // 1_000_000
-        expected = steps.assign(time=bars).groupby(["device", "time"])[["increase", "resets"]].sum()
-        found = sql(f"SELECT device, time, increase, resets FROM consumption('kwh', '{per}', '{ZONE}', '2020-03-01 12:00+00', '2020-11-30 12:00+00')")
+        expected = steps.assign(time=bars).groupby(["device", "time"])[["increase", "resets", "incomplete"]].sum()
+        found = sql(f"SELECT device, time, increase, resets, incomplete FROM consumption('kwh', '{per}', '{ZONE}', '2020-03-01 12:00+00', '2020-11-30 12:00+00')")
         found, expected = found.set_index(["device", "time"]).astype(float).align(expected.astype(float))
+        assert found.pop("incomplete")[expected.pop("incomplete") > 0].eq(1).all(), f"an ambiguous {per} is not marked"
         same(f"consumption by {per}", found.fillna(0), expected.fillna(0))
 
 

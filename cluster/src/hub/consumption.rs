@@ -3,11 +3,10 @@
 //! It reads the rollups of whole days first. Only where the edge of a bar or a reset falls into one does it read hours, then
 //! quarters of an hour, then single readings. The arithmetic is the core's.
 
-use std::cmp::Reverse;
 use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime};
-use drover_core::readings::consumption::{Bar, Stretch, bars, may_begin_with_dip, refined};
+use drover_core::readings::consumption::{Bar, Stretch, bars, inspections, refined};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Grid, number};
 use jiff::Timestamp;
@@ -24,7 +23,7 @@ const BARS_MAX: usize = 1_000;
 const DAYS_MAX: u64 = 1_900;
 /// Fewer than [`Cluster::buckets`] allows.
 const BUCKETS_AT_ONCE: u64 = 9_600;
-/// Stretches of one device whose single readings are read, and the pages for each. Further ones stay estimates.
+/// Periods of one device whose single readings are read, and the pages for each. Further ones stay estimates.
 const INSPECTED_MAX: usize = 64;
 const PAGES_MAX: usize = 8;
 
@@ -126,51 +125,55 @@ impl Cluster {
         calendar: &Calendar,
     ) -> Result<Vec<Bar>, Error> {
         let edges = calendar.edges();
-        let (start, end) = (edges[0], edges[edges.len() - 1]);
-        let days = covering(start, end, DAY_MS);
-        let mut all = self.stretches(device, name, days.clone(), DAY_MS).await?;
-        // The last step can end long after the last bar.
-        let (mut from, mut ahead_ms) = (days.end, DAY_MS);
-        while from <= self.now() && all.last().is_some_and(|last| last.last_at < end) {
-            let later = from..from.plus_ms(ahead_ms);
-            (from, ahead_ms) = (later.end, (ahead_ms * 32).min(BUCKETS_AT_ONCE * DAY_MS));
-            all.extend(self.stretches(device, name, later, DAY_MS).await?.first().copied());
-        }
-        // A meter that starts after a long silence can begin with a false zero.
-        let mut until = days.start;
-        for back_ms in [DAY_MS, 32 * DAY_MS, DAYS_MAX * DAY_MS] {
-            if until.get() == 0 || !may_begin_with_dip(&all) {
-                break;
-            }
-            let earlier = until.minus_ms(back_ms)..until;
-            until = earlier.start;
-            if let Some(before) = self.stretches(device, name, earlier, DAY_MS).await?.pop() {
-                all.insert(0, before);
-                break;
-            }
-        }
-        let is_doubtful =
-            |it: &Stretch| it.is_estimate() && it.last_at >= start && it.first_at < end;
+        let mut all = self.days_around(device, name, edges[0]..edges[edges.len() - 1]).await?;
         for every_ms in [HOUR_MS, QUARTER_MS] {
             let is_wanted =
-                |it: &Stretch| it.is_split(edges) || every_ms == HOUR_MS && is_doubtful(it);
+                |it: &Stretch| it.is_split(edges) || every_ms == HOUR_MS && it.is_estimate();
             let (wanted, mut fine) = (periods(&all, is_wanted, every_ms), Vec::new());
             for times in wanted {
                 fine.extend(self.stretches(device, name, times, every_ms).await?);
             }
             all = refined(&all, &fine);
         }
-        // The newest are the likeliest to have their messages still.
-        let mut doubtful = all.clone();
-        doubtful.retain(is_doubtful);
-        doubtful.sort_by_key(|it| Reverse((it.has_reset(), it.first_at)));
-        doubtful.truncate(INSPECTED_MAX);
-        for stretch in doubtful {
-            let times = stretch.first_at..stretch.last_at.plus_ms(1);
+        for times in inspections(&all).into_iter().take(INSPECTED_MAX) {
             let singles = self.singles(device, name, times).await?;
             all = refined(&all, &singles);
         }
         Ok(bars(&all, edges, calendar.slack_ms()))
+    }
+
+    /// The days of a period, and enough days around it to judge its first and last steps as a longer period would.
+    async fn days_around(
+        &self,
+        device: &DeviceId,
+        name: &str,
+        times: Range<LogTime>,
+    ) -> Result<Vec<Stretch>, Error> {
+        let days = covering(times.start.minus_ms(DAY_MS), times.end.plus_ms(DAY_MS), DAY_MS);
+        let mut all = self.stretches(device, name, days.clone(), DAY_MS).await?;
+        if all.is_empty() {
+            return Ok(all);
+        }
+        // The last step can end long after the last bar, and the reading after it can prove it false.
+        let (mut from, mut ahead_ms) = (days.end, 32 * DAY_MS);
+        while from <= self.now() && all.iter().filter(|it| it.last_at >= times.end).count() < 2 {
+            let later = from..from.plus_ms(ahead_ms);
+            (from, ahead_ms) = (later.end, (ahead_ms * 32).min(BUCKETS_AT_ONCE * DAY_MS));
+            all.extend(self.stretches(device, name, later, DAY_MS).await?.into_iter().take(2));
+        }
+        // A meter can send false zeros for days, or after a long silence.
+        let mut until = days.start;
+        for back_ms in [32 * DAY_MS, DAYS_MAX * DAY_MS] {
+            if until.get() == 0 || all.iter().any(|it| it.first_at < times.start && !it.is_zero()) {
+                break;
+            }
+            let period = until.minus_ms(back_ms)..until;
+            until = period.start;
+            let earlier = self.stretches(device, name, period, DAY_MS).await?;
+            let needed = earlier.iter().rposition(|it| !it.is_zero()).unwrap_or(0);
+            all = [&earlier[needed..], &all[..]].concat();
+        }
+        Ok(all)
     }
 
     async fn stretches(

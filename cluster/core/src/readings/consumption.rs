@@ -3,8 +3,15 @@
 //! A *step* is the change from one reading to the next. It counts in the bar where it begins, so each step counts once and short
 //! bars add up to long ones. The caller supplies the edges of the bars, and reads finer [`Stretch`]es where coarse ones do not suffice.
 
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use super::rollup::HOUR_MS;
 use super::{Bucket, number};
 use crate::ids::LogTime;
+
+/// Neighbouring stretches share a read of their single readings, up to this many.
+const INSPECTION_READINGS_MAX: u64 = 4_000;
 
 /// Consecutive numbers of a counter, as a bucket or a rollup summarizes them.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -16,7 +23,7 @@ pub struct Stretch {
     last: f64,
     least: f64,
     greatest: f64,
-    /// The bucket begins or ends with a text, so its first or last number is a guess.
+    /// Its first or last number is a guess: the bucket has a text there, or the reading was false.
     is_guessed: bool,
 }
 
@@ -27,51 +34,73 @@ pub struct Bar {
     pub increase: Option<f64>,
     /// How often the counter was reset.
     pub resets: u32,
-    /// A reading is missing at an edge of the bar, a part of the increase is an estimate, or the counter has run backwards.
+    /// A reading is missing at an edge of the bar, a part of the increase is an estimate, or the readings are ambiguous.
     pub is_incomplete: bool,
 }
 
-/// A reset is a fall below half. A smaller fall is a correction, such as the noise of a sensor.
+/// A reset is a fall by more than a tenth. A smaller fall is a correction, such as the noise of a sensor.
 ///
 /// If this is false for the greatest and the least of some readings, it is false for each pair of them. Their steps then add up to
 /// the last minus the first, so no reset can hide in a rollup.
 fn is_reset(earlier: f64, later: f64) -> bool {
-    earlier > 0.0 && later < earlier / 2.0
+    earlier > 0.0 && later * 10.0 < earlier * 9.0
 }
 
-/// Whether a reading is false: it would be a reset, but the very next one undoes the fall. Meters send a zero when they start.
-fn is_dip(before: Option<f64>, value: f64, after: Option<f64>) -> bool {
-    before.zip(after).is_some_and(|(before, after)| is_reset(before, value) && after >= before)
+/// Whether a reset ends too high for a start from zero. The meter was probably replaced, or has loaded an older value.
+fn is_shallow(earlier: f64, later: f64) -> bool {
+    later >= earlier / 2.0
 }
 
-/// Gives each false reading the value before it. A longer stretch with such a reading is an estimate.
-fn without_dips(stretches: &[Stretch]) -> Vec<Stretch> {
-    let mut all = stretches.to_vec();
-    for (place, it) in all.iter_mut().enumerate().filter(|(_, it)| it.count <= 2 && !it.is_guessed)
-    {
-        let before = stretches[..place].last().map(|it| it.last);
-        let after = stretches.get(place + 1).map(|it| it.first);
-        if is_dip(before, it.first, if it.count == 2 { Some(it.last) } else { after }) {
-            it.first = before.unwrap_or(it.first);
-            it.last = it.last.max(it.first);
-        } else if is_dip(Some(it.first), it.last, after) {
-            it.last = it.first;
+/// Whether a reading is probably false: it would cause a reset, but the counter continues from the value before it.
+fn is_false(before: f64, value: f64, after: f64) -> bool {
+    let is_spike = is_reset(value, after) && before > 0.0 && !is_reset(after, before);
+    after >= before && (is_reset(before, value) || is_spike)
+}
+
+/// Gives each false reading the value before it. Zeros in a row count as one reading: meters send them while they start.
+fn mended(stretches: &[Stretch]) -> Vec<Stretch> {
+    let mut all = Vec::with_capacity(stretches.len());
+    for it in stretches {
+        if it.count == 2 && !it.is_guessed {
+            all.push(Stretch::single(it.first_at, it.first));
+            all.push(Stretch::single(it.last_at, it.last));
+        } else {
+            all.push(*it);
         }
-        (it.least, it.greatest) = (it.first.min(it.last), it.first.max(it.last));
+    }
+    let mut place = 1;
+    while place < all.len() {
+        let zeros = all[place..].iter().take_while(|it| it.is_zero()).count();
+        let (before, value, end) = (all[place - 1].last, all[place].first, place + zeros.max(1));
+        if (zeros > 0 || all[place].count == 1)
+            && all.get(end).is_some_and(|after| is_false(before, value, after.first))
+        {
+            for it in &mut all[place..end] {
+                (it.first, it.last, it.least, it.greatest) = (before, before, before, before);
+                it.is_guessed = true;
+            }
+        }
+        place = end;
     }
     all
 }
 
-/// Whether the first reading may be false. Only the reading before it can tell.
-pub fn may_begin_with_dip(stretches: &[Stretch]) -> bool {
-    let [first, rest @ ..] = stretches else { return false };
-    let next = rest.first().filter(|_| first.count == 1).map_or(first.greatest, |it| it.first);
-    is_reset(next, first.first)
+/// The increase from one reading to the next. After a reset, the counter has counted up from zero, or from an unknown value.
+fn step(earlier: f64, later: f64) -> f64 {
+    if !is_reset(earlier, later) {
+        later - earlier
+    } else if is_shallow(earlier, later) {
+        0.0
+    } else {
+        later.max(0.0)
+    }
 }
 
-/// The increase from one reading to the next. After a reset, the counter has counted up from zero.
-fn step(earlier: f64, later: f64) -> f64 {
-    if is_reset(earlier, later) { later.max(0.0) } else { later - earlier }
+/// The greatest increase of a stretch or a step without a reset.
+fn greatest_rise(stretches: &[Stretch]) -> f64 {
+    let within = stretches.iter().map(|it| it.last - it.first);
+    let between = stretches.windows(2).map(|pair| pair[1].first - pair[0].last);
+    within.chain(between).fold(0.0, f64::max)
 }
 
 impl Stretch {
@@ -101,8 +130,13 @@ impl Stretch {
         Some(Self { first_at, last_at, count, first, last, least, greatest, is_guessed })
     }
 
+    /// Whether all its readings are zero.
+    pub fn is_zero(&self) -> bool {
+        self.least == 0.0 && self.greatest == 0.0
+    }
+
     /// Whether its first or last reading shows a reset.
-    pub fn has_reset(&self) -> bool {
+    fn has_reset(&self) -> bool {
         is_reset(self.first, self.least) || is_reset(self.greatest, self.last)
     }
 
@@ -116,18 +150,19 @@ impl Stretch {
         edges_until(edges, self.first_at) != edges_until(edges, self.last_at)
     }
 
-    /// A stretch that ends with its greatest reading has undone its fall.
+    /// A stretch that ends with its greatest reading has undone its fall. One that ends near its first has had a spike.
     fn counts_reset(&self) -> bool {
-        self.has_reset() && self.last < self.greatest
+        self.has_reset()
+            && self.last < self.greatest
+            && !is_false(self.first, self.greatest, self.last)
     }
 
-    /// Assumes at most one reset.
+    /// Assumes at most one reset, from the greatest reading to the least.
     fn increase(&self) -> f64 {
         if !self.counts_reset() {
             return self.last - self.first;
         }
-        let before = if self.greatest > self.last { self.greatest - self.first } else { 0.0 };
-        before + self.last.max(0.0)
+        (self.greatest - self.first) + step(self.greatest, self.least) + (self.last - self.least)
     }
 }
 
@@ -151,14 +186,38 @@ pub fn refined(coarse: &[Stretch], fine: &[Stretch]) -> Vec<Stretch> {
     all
 }
 
-/// The bars between ascending `edges`. `stretches` ascend, and include the first reading after the last bar if there is one.
+/// The periods whose single readings would replace estimates. Those with a visible reset come first, and then the newest, which
+/// are the likeliest to have their messages still.
+pub fn inspections(stretches: &[Stretch]) -> Vec<Range<LogTime>> {
+    let (mut all, mut count) = (Vec::<(bool, Range<LogTime>)>::new(), 0);
+    for it in stretches.iter().filter(|it| it.is_estimate()) {
+        count += it.count;
+        if let Some((has_reset, times)) = all.last_mut()
+            && count <= INSPECTION_READINGS_MAX
+            && it.first_at < times.end.plus_ms(HOUR_MS)
+        {
+            *has_reset |= it.has_reset();
+            times.end = it.last_at.plus_ms(1);
+        } else {
+            all.push((it.has_reset(), it.first_at..it.last_at.plus_ms(1)));
+            count = it.count;
+        }
+    }
+    all.sort_by_key(|(has_reset, times)| Reverse((*has_reset, times.start)));
+    all.into_iter().map(|(_, times)| times).collect()
+}
+
+/// The bars between ascending `edges`. `stretches` ascend, and include the readings around the bars, which can prove others false.
 /// A bar is complete if a reading follows each of its edges within `slack_ms`.
 pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: u64) -> Vec<Bar> {
-    let stretches = without_dips(stretches);
+    let stretches = mended(stretches);
+    let rise = greatest_rise(&stretches);
     // With a place for all that is before the first edge, and one for all that is after the last.
     let mut bars = vec![Bar::default(); edges.len() + 1];
-    // The value before the last reset, while the counter is below half of it. A jump back to it makes the reset doubtful.
-    let mut fallen: Option<f64> = None;
+    // The greatest visible correction in each bar.
+    let mut corrections = vec![0.0_f64; bars.len()];
+    // The values before and after the last reset, until the counter is halfway back. A jump back makes the reset doubtful.
+    let mut fallen: Option<(f64, f64)> = None;
     for (place, stretch) in stretches.iter().enumerate() {
         let (first, last) =
             (edges_until(edges, stretch.first_at), edges_until(edges, stretch.last_at));
@@ -172,22 +231,24 @@ pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: u64) -> Vec<Bar>
             *bar.increase.get_or_insert(0.0) += stretch.increase() * share;
             bar.is_incomplete |= first != last || stretch.is_estimate();
         }
-        bars[first].resets += u32::from(stretch.counts_reset());
-        bars[first].is_incomplete |=
-            stretch.count == 2 && is_dip(fallen, stretch.first, Some(stretch.last));
         if stretch.counts_reset() {
-            fallen = Some(stretch.greatest);
+            bars[first].resets += 1;
+            fallen = Some((stretch.greatest, stretch.least));
         }
-        fallen = fallen.filter(|before| is_reset(*before, stretch.last));
-        if let Some(next) = stretches.get(place + 1) {
-            bars[last].is_incomplete |= is_dip(fallen, stretch.last, Some(next.first));
-            if is_reset(stretch.last, next.first) {
-                fallen = Some(stretch.last);
-            }
-            *bars[last].increase.get_or_insert(0.0) += step(stretch.last, next.first);
-            bars[last].resets += u32::from(is_reset(stretch.last, next.first));
-            bars[last].is_incomplete |=
-                next.is_estimate() && is_dip(Some(stretch.last), next.first, Some(next.greatest));
+        let within = (stretch.first - stretch.least).max(stretch.greatest - stretch.last);
+        corrections[first] = corrections[first].max(within);
+        fallen = fallen.filter(|(from, to)| stretch.last < f64::midpoint(*from, *to));
+        let Some(next) = stretches.get(place + 1) else { break };
+        let (bar, earlier, later) = (&mut bars[last], stretch.last, next.first);
+        *bar.increase.get_or_insert(0.0) += step(earlier, later);
+        bar.is_incomplete |= next.is_guessed || fallen.is_some_and(|(from, _)| later >= from);
+        if is_reset(earlier, later) {
+            bar.resets += 1;
+            // A counter that never rises this much has probably not started from zero.
+            bar.is_incomplete |= is_shallow(earlier, later) || later > rise || next.is_estimate();
+            fallen = Some((earlier, later));
+        } else {
+            corrections[last] = corrections[last].max(earlier - later);
         }
     }
     for (place, edge) in edges.iter().enumerate() {
@@ -197,9 +258,10 @@ pub fn bars(stretches: &[Stretch], edges: &[LogTime], slack_ms: u64) -> Vec<Bar>
             bars[place + 1].is_incomplete = true;
         }
     }
-    let inner = bars.into_iter().take(edges.len()).skip(1);
-    let is_suspect = |bar: &Bar| bar.increase.is_none_or(|increase| increase < 0.0);
-    inner.map(|bar| Bar { is_incomplete: bar.is_incomplete || is_suspect(&bar), ..bar }).collect()
+    for (bar, correction) in bars.iter_mut().zip(corrections) {
+        bar.is_incomplete |= bar.increase.is_none_or(|increase| correction * 10.0 > increase);
+    }
+    bars.into_iter().take(edges.len()).skip(1).collect()
 }
 
 #[cfg(test)]
@@ -242,7 +304,7 @@ mod tests {
         let reset = summarized(&[(0, 50.0), (2, 54.0), (4, 1.0), (6, 3.0), (10, 4.0)], 10);
         let kept = refined(&reset, &summarized(&[(6, 3.0)], 1));
         assert_eq!(shown(&kept, &[0, 10]), [(Some(8.0), 1, true)]);
-        let split = summarized(&[(0, 10.0), (8, 18.0), (10, 20.0)], 10);
+        let split = summarized(&[(0, 100.0), (2, 101.0), (8, 108.0), (10, 110.0)], 10);
         assert_eq!(shown(&split, &[0, 4, 10]), [(Some(4.0), 0, true), (Some(6.0), 0, true)]);
     }
 
@@ -254,20 +316,52 @@ mod tests {
         }
         let hidden = [(0, 1.0), (2, 8.0), (4, 2.0), (6, 7.0), (10, 9.0)];
         assert_eq!(shown(&summarized(&hidden, 1), &[0, 10]), [(Some(16.0), 1, false)]);
-        assert_eq!(shown(&summarized(&hidden, 10), &[0, 10]), [(Some(8.0), 0, true)]);
+        assert_eq!(shown(&summarized(&hidden, 10), &[0, 10]), [(Some(16.0), 1, true)]);
+    }
+
+    /// The one bar of readings that are 1 ms apart. The last value is repeated at the bar's end.
+    fn bar_of(values: &[f64], every_ms: u64) -> (Option<f64>, u32, bool) {
+        let mut samples: Vec<(u64, f64)> = (0..).zip(values.iter().copied()).collect();
+        samples.push((10, values[values.len() - 1]));
+        shown(&summarized(&samples, every_ms), &[0, 10])[0]
     }
 
     #[test]
-    fn a_fall_that_the_next_reading_undoes_is_no_reset() {
-        let samples = [(0, 999.0), (2, 1_000.0), (4, 0.0), (6, 1_001.0), (10, 1_002.0)];
-        for (every_ms, is_estimate) in [(1, false), (3, false), (4, false), (10, true)] {
-            let bars = shown(&summarized(&samples, every_ms), &[0, 10]);
-            assert_eq!(bars, [(Some(3.0), 0, is_estimate)], "{every_ms}");
+    fn ambiguous_readings_count_the_likelier_way_and_mark_their_bar_also_in_rollups() {
+        for (values, increase, resets) in [
+            (vec![8.0, 2.0, 9.0], 1.0, 0),
+            (vec![999.0, 1_000.0, 0.0, 1_001.0], 2.0, 0),
+            (vec![1_000.0, 0.0, 0.0, 0.0, 1_001.0], 1.0, 0),
+            (vec![100.0, 9_999.0, 101.0], 1.0, 0),
+            (vec![100.0, 60.0, 70.0], 10.0, 1),
+            (vec![50.0, 100.0, 60.0, 110.0], 60.0, 0),
+            // A new meter that has not started from zero.
+            (vec![9_000.0, 9_001.0, 500.0, 501.0], 502.0, 1),
+            // A correction that is large for its bar.
+            (vec![1_000.0, 1_060.0, 1_010.0], 10.0, 0),
+        ] {
+            for every_ms in [1, 2, 10] {
+                let expected = (Some(increase), resets, true);
+                assert_eq!(bar_of(&values, every_ms), expected, "{values:?} by {every_ms}");
+            }
         }
-        let twice = summarized(&[(0, 1_000.0), (2, 0.0), (4, 0.0), (10, 1_001.0)], 1);
-        assert_eq!(shown(&twice, &[0, 10]), [(Some(1_001.0), 1, true)]);
-        assert!(may_begin_with_dip(&summarized(&samples[2..], 1)));
-        assert!(!may_begin_with_dip(&summarized(&samples, 10)));
+    }
+
+    #[test]
+    fn a_plain_reset_marks_no_bar_but_a_jump_back_does() {
+        assert_eq!(bar_of(&[95.0, 100.0, 3.0, 8.0], 1), (Some(13.0), 1, false));
+        let back = summarized(&[(0, 100.0), (2, 60.0), (10, 61.0), (20, 102.0)], 1);
+        assert_eq!(shown(&back, &[0, 10, 20]), [(Some(1.0), 1, true), (Some(41.0), 0, true)]);
+    }
+
+    #[test]
+    fn neighbours_share_an_inspection_and_resets_come_first() {
+        let late = 3 * HOUR_MS;
+        let early = [(0, 9.0), (1, 1.0), (2, 2.0), (10, 3.0), (11, 4.0), (12, 5.0)];
+        let samples = [&early[..], &[(late, 6.0), (late + 1, 7.0), (late + 2, 8.0)][..]].concat();
+        let periods = inspections(&summarized(&samples, 10));
+        let periods: Vec<_> = periods.iter().map(|it| (it.start.get(), it.end.get())).collect();
+        assert_eq!(periods, [(0, 13), (late, late + 3)]);
     }
 
     proptest! {
@@ -279,15 +373,14 @@ mod tests {
             let (mut samples, mut at, mut value) = (Vec::new(), 0, 500.0);
             for (pause, increase, dice) in steps {
                 at += if dice == 1 { pause * 20 } else { pause / 8 + 1 };
-                value = if dice == 0 { f64::from(increase) } else { value + f64::from(increase) - 1.0 };
+                value = match dice {
+                    0 => f64::from(increase),
+                    2 => f64::floor(value * f64::from(increase) / 5.0),
+                    _ => value + f64::from(increase) - 1.0,
+                };
                 samples.push((at, value));
             }
-            let mut mended = samples.clone();
-            for (place, three) in samples.windows(3).enumerate() {
-                if is_dip(Some(three[0].1), three[1].1, Some(three[2].1)) {
-                    mended[place + 1].1 = three[0].1;
-                }
-            }
+            let each = mended(&summarized(&samples, 1));
             for length in [10, 240, 7_200] {
                 let edges: Vec<_> = (offset..=offset + 7_200).step_by(length).map(LogTime::new).collect();
                 let hours = summarized(&samples, 10);
@@ -297,8 +390,8 @@ mod tests {
                         && (hour.is_estimate() || hour.is_split(&edges))
                 }));
                 for (bar, edge) in bars(&refined(&hours, &singles), &edges, 10).iter().zip(edges.windows(2)) {
-                    let own = mended.windows(2).filter(|pair| (edge[0].get()..edge[1].get()).contains(&pair[0].0));
-                    let naive: f64 = own.map(|pair| step(pair[0].1, pair[1].1)).sum();
+                    let own = each.windows(2).filter(|pair| (edge[0]..edge[1]).contains(&pair[0].last_at));
+                    let naive: f64 = own.map(|pair| step(pair[0].last, pair[1].first)).sum();
                     prop_assert!((bar.increase.unwrap_or(0.0) - naive).abs() < 1e-9, "{:?} is not {}", bar, naive);
                 }
             }
