@@ -36,6 +36,9 @@ const SLOT_BYTES: usize = 68;
 /// The smallest allocation.
 const STRING_BYTES: usize = 8;
 
+/// The members of a flat object are searched one by one.
+const FLAT_MEMBERS_MAX: usize = 64;
+
 /// `serde_json::Value` parses the string under this key as JSON again, which would evade the limits of memory and depth.
 const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
@@ -79,6 +82,19 @@ pub fn parse_value(text: &[u8]) -> Result<Value, Invalid> {
     value.and_then(|value| deserializer.end().map(|()| value)).map_err(|error| Invalid {
         problem: format!("it is not JSON that a twin can hold: {error}"),
     })
+}
+
+/// The keys of a small object with the texts of their values, in the order of the text. It allocates once.
+///
+/// `None`: the text is something else, or may have nested values or escapes.
+pub(crate) fn flat_members(text: &[u8]) -> Option<Vec<(&str, &str)>> {
+    let inner = text.trim_ascii_start().strip_prefix(b"{")?;
+    if b"{[\\".iter().any(|byte| inner.contains(byte)) {
+        return None;
+    }
+    let mut deserializer = serde_json::Deserializer::from_str(str::from_utf8(text).ok()?);
+    let members = deserializer.deserialize_map(FlatMembers).ok()?;
+    deserializer.end().is_ok().then_some(members)
 }
 
 /// Like `serde_json::from_slice`, within the budget.
@@ -347,6 +363,27 @@ impl<'de> Visitor<'de> for AnyValue<'_, '_> {
             members.insert(key, map.next_value_seed(AnyValue { numbers: self.numbers })?);
         }
         Ok(Value::Object(members))
+    }
+}
+
+struct FlatMembers;
+
+impl<'de> Visitor<'de> for FlatMembers {
+    type Value = Vec<(&'de str, &'de str)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut members = Vec::with_capacity(FLAT_MEMBERS_MAX / 4);
+        while let Some((key, value)) = map.next_entry::<&'de str, &'de RawValue>()? {
+            if members.len() == FLAT_MEMBERS_MAX {
+                return Err(de::Error::custom("it has too many members"));
+            }
+            members.push((key, value.get()));
+        }
+        Ok(members)
     }
 }
 

@@ -8,10 +8,9 @@ use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::message::Source;
 use drover_core::query::formula::Formulas;
-use drover_core::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX, Zone};
+use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::rollup::DAY_MS;
-use drover_core::readings::samples::Sample;
 use drover_core::readings::{computed, repeats};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
@@ -24,11 +23,8 @@ use crate::reads::history::GetDeviceType;
 use crate::reads::scopes::GetTopicTags;
 use crate::wire::message::Content;
 
-/// How much later than at this node a message can get its time in the log.
-const PROPOSAL_MS_MAX: u64 = 30_000;
 const NO_ROOM: &str =
     "some samples have no results of formulas, because those had no room: send smaller batches";
-const AT_EDGE: &str = "a message may have no results of formulas, because a time in it is barely plausible: check the device's clock";
 
 impl Cluster {
     /// The name in the device's tag `deviceType`, and whether it is isolated, as the shard's leader has applied them.
@@ -61,44 +57,17 @@ impl Cluster {
         if layout.is_none() && formulas.is_none() {
             return Ok(());
         }
-        let mut room_bytes = computed::BATCH_BYTES_MAX;
+        let (layout, formulas) = (layout.as_deref(), formulas.as_deref());
+        let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
         for message in messages {
             if let Ok(mut content) = Content::decode(Message::clone(message)) {
-                let (layout, formulas) = (layout.as_deref(), formulas.as_deref());
-                if let Some(problem) =
-                    self.add_type(&mut content, layout, formulas, &mut room_bytes)
-                {
-                    self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), problem);
+                if add_type(&mut content, layout, formulas, now, &mut room_bytes) > 0 {
+                    self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), NO_ROOM);
                 }
                 **message = content.encode();
             }
         }
         Ok(())
-    }
-
-    /// Returns why samples lack their results, if some may.
-    fn add_type(
-        &self,
-        content: &mut Content,
-        layout: Option<&str>,
-        formulas: Option<&Formulas>,
-        room_bytes: &mut usize,
-    ) -> Option<&'static str> {
-        if let Some(layout) = layout {
-            content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_owned())));
-        }
-        let (formulas, now) = (formulas?, self.now());
-        let samples = content.samples_as_sent(now, Source::Telemetry);
-        let (results, without_room) = computed::encode(formulas, &samples, room_bytes);
-        if let Some(results) = results {
-            content.system.push((computed::PROPERTY.to_owned(), Some(results)));
-        }
-        if without_room > 0 {
-            return Some(NO_ROOM);
-        }
-        let later = || content.samples_as_sent(now.plus_ms(PROPOSAL_MS_MAX), Source::Telemetry);
-        let is_near = samples.iter().any(|sample| is_at_edge(sample, now));
-        (is_near && later().len() != samples.len()).then_some(AT_EDGE)
     }
 
     /// What the formulas of a type would give for a message that arrives now: an object for each sample.
@@ -107,10 +76,10 @@ impl Cluster {
         // A stored message has the properties of its former type.
         let added = [Layout::PROPERTY, computed::PROPERTY, repeats::PROPERTY];
         content.system.retain(|(name, _)| !added.contains(&name.as_str()));
-        let mut room_bytes = computed::BATCH_BYTES_MAX;
-        self.add_type(&mut content, self.layout(kind).as_deref(), Some(formulas), &mut room_bytes);
+        let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
+        add_type(&mut content, self.layout(kind).as_deref(), Some(formulas), now, &mut room_bytes);
         let mut all = Vec::new();
-        for sample in content.samples(self.now(), Source::Telemetry) {
+        for sample in content.samples(now, Source::Telemetry) {
             let Value::Object(mut values) = sample.values else { continue };
             values.retain(|key, _| formulas.names().any(|name| name == key));
             all.push(Value::Object(values));
@@ -128,11 +97,18 @@ impl Cluster {
     }
 }
 
-/// Whether the time of a sample may become plausible, or cease to be, before its message is in the log.
-fn is_at_edge(sample: &Sample, now: LogTime) -> bool {
-    let Some(time) = sample.claimed else { return false };
-    let edges = [now.minus_ms(BEHIND_MS_MAX), now.plus_ms(AHEAD_MS_MAX)];
-    edges.into_iter().any(|edge| (edge..=edge.plus_ms(PROPOSAL_MS_MAX)).contains(&time))
+/// Returns how many samples had no room for their results.
+fn add_type(
+    content: &mut Content,
+    layout: Option<&str>,
+    formulas: Option<&Formulas>,
+    now: LogTime,
+    room_bytes: &mut usize,
+) -> usize {
+    if let Some(layout) = layout {
+        content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_owned())));
+    }
+    formulas.map_or(0, |formulas| content.add_results(formulas, now, room_bytes))
 }
 
 /// The offsets of a zone for all times that are plausible now. The first holds from 1970 on, so that the text rarely changes and

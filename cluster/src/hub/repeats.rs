@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::repeats::FindSent;
 use crate::storage::repeats::fingerprints;
-use crate::wire::message::{Content, body_of};
+use crate::wire::message::{Content, before_results, body_of};
 
 impl Cluster {
     /// Adds the layout of the device's type to its telemetry, and then marks the repeats, whose times depend on that layout.
@@ -39,7 +39,7 @@ impl Cluster {
         let (now, mut are_new) = (self.now(), true);
         let mut mark = mark.map(Mutex::lock);
         for message in messages {
-            let mut times = times_in(&message.0, now);
+            let mut times = times_in(before_results(&message.0), now);
             let Some(first) = times.next() else { continue };
             let Some(mark) = &mut mark else { return true };
             if let (Some(time), None) = (first, times.next()) {

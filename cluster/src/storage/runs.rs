@@ -19,6 +19,7 @@ use tracing::warn;
 use super::keys::Shelf;
 use super::scan::for_each;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, chunks, keys};
+use crate::wire::message::before_results;
 use crate::wire::record::{chunk_end, places, source_from_record};
 
 /// A read of a single run decodes its whole record.
@@ -62,7 +63,7 @@ pub(super) fn late_bounds(run: &record::Run, at: LogTime) -> Option<record::Meas
         return Some(record::Measured { earliest_ms, latest_ms });
     }
     let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
-    let earliest = messages.filter_map(|message| late_since(message, at)).min()?;
+    let earliest = messages.filter_map(|message| late_since(before_results(message), at)).min()?;
     Some(record::Measured { earliest_ms: earliest.get(), latest_ms })
 }
 

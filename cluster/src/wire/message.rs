@@ -7,6 +7,7 @@ use bytes::Bytes;
 use drover_core::change::Message;
 use drover_core::ids::LogTime;
 use drover_core::message::{Source, StoredMessage};
+use drover_core::query::formula::Formulas;
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope, Sample, TimeSource};
 use drover_core::readings::{computed, repeats};
@@ -71,14 +72,7 @@ impl Content {
 
     /// Including repeats, and without the results of formulas.
     pub(crate) fn samples_as_sent(&self, received: LogTime, source: Source) -> Vec<Sample> {
-        let envelope = Envelope {
-            received,
-            created: self.system_property("iothub-creation-time-utc"),
-            component: self.system_property("dt-subject"),
-            name_levels: self.system_property(samples::NAME_LEVELS),
-            layout: self.system_property(Layout::PROPERTY),
-            is_import: source == Source::Imports,
-        };
+        let envelope = self.envelope(received, source);
         let body = self.json().filter(|_| source.has_samples() && self.has_readings());
         let mut all = body.map(|body| samples::of(body, &envelope)).unwrap_or_default();
         let marks = self.system_property(repeats::PROPERTY).unwrap_or_default();
@@ -86,6 +80,32 @@ impl Content {
             sample.is_repeat = mark == b'1' && sample.source != TimeSource::Received;
         }
         all
+    }
+
+    /// Adds the results of formulas to telemetry. Returns how many samples had no room for them.
+    pub(crate) fn add_results(
+        &mut self,
+        formulas: &Formulas,
+        now: LogTime,
+        room_bytes: &mut usize,
+    ) -> usize {
+        let Some(body) = self.json().filter(|_| self.has_readings()) else { return 0 };
+        let envelope = self.envelope(now, Source::Telemetry);
+        let (results, without_room) = computed::encode(formulas, body, &envelope, room_bytes);
+        self.system.extend(results.map(|text| (computed::PROPERTY.to_owned(), Some(text))));
+        without_room
+    }
+
+    fn envelope(&self, received: LogTime, source: Source) -> Envelope<'_> {
+        Envelope {
+            received,
+            created: self.system_property("iothub-creation-time-utc"),
+            component: self.system_property("dt-subject"),
+            name_levels: self.system_property(samples::NAME_LEVELS),
+            layout: self.system_property(Layout::PROPERTY),
+            is_import: source == Source::Imports,
+            divided: self.system_property(computed::PROPERTY).and_then(computed::divided),
+        }
     }
 
     /// False if the device's type gives the body no meaning, or if the message was denied.
@@ -160,6 +180,27 @@ pub(crate) fn body_of(message: &Message) -> Bytes {
     Outline::decode(message.0.clone()).unwrap_or_default().body
 }
 
+/// The part of an encoded message that can have the times of its samples: all before the results of formulas.
+///
+/// Each replica searches each message for times. Results would slow the search down, and could pass for times.
+pub(crate) fn before_results(message: &[u8]) -> &[u8] {
+    /// The first byte of a system property.
+    const SYSTEM: u8 = (2 << 3) | 2;
+    let mut rest = message;
+    while let Some((&tag, mut after)) = rest.split_first()
+        && let Ok(length) = prost::decode_length_delimiter(&mut after)
+        && let Some((field, next)) = after.split_at_checked(length)
+    {
+        if let (SYSTEM, [_, key_bytes, key @ ..]) = (tag, field)
+            && key.get(..usize::from(*key_bytes)) == Some(computed::PROPERTY.as_bytes())
+        {
+            return &message[..message.len() - rest.len()];
+        }
+        rest = next;
+    }
+    message
+}
+
 /// Counts the properties of an encoded message without copying them.
 pub(crate) fn count_properties(message: &[u8]) -> usize {
     /// `record::Message` without its content.
@@ -209,6 +250,17 @@ mod tests {
             content.application.retain(|(_, value)| value.is_some());
             prop_assert_eq!(parts, content.encode());
         }
+    }
+
+    #[test]
+    fn the_search_for_times_ends_before_the_results_of_formulas() {
+        let property = |key: &str| (key.to_owned(), Some("1800000000".to_owned()));
+        let system = vec![property("iothub-creation-time-utc")];
+        let mut content = Content { body: vec![7_u8; 200].into(), system, application: Vec::new() };
+        let sent = content.clone().encode().0;
+        assert_eq!(before_results(&sent), &sent[..]);
+        content.system.push(property(computed::PROPERTY));
+        assert_eq!(before_results(&content.encode().0), &sent[..]);
     }
 
     #[test]

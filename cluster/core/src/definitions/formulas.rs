@@ -95,22 +95,61 @@ mod tests {
     use crate::definitions::{Define as _, DeviceType};
     use crate::ids::LogTime;
     use crate::json::{parse_object, render_value};
+    use crate::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX};
     use crate::readings::computed;
-    use crate::readings::samples::{self, Envelope};
+    use crate::readings::samples::{self, Envelope, Sample};
+
+    const NOW: LogTime = LogTime::new(1_800_000_000_000);
 
     fn typed(document: &serde_json::Value) -> Result<DeviceType, Violation> {
         DeviceType::read(&parse_object(document.to_string().as_bytes()).expect("it is JSON"))
     }
 
-    fn computed(readings: &serde_json::Value, body: &str) -> Vec<String> {
+    /// The samples of a body that a node receives now, and that gets this time in the log.
+    fn stored(readings: &serde_json::Value, body: &str, received: LogTime) -> Vec<Sample> {
         let found = typed(&json!({ "readings": readings })).expect("it is valid");
-        let envelope = Envelope { received: LogTime::new(60_000), ..Envelope::default() };
-        let mut all = samples::of(body.as_bytes(), &envelope);
         let (formulas, mut room_bytes) = (found.formulas.expect("it has some"), 1_000);
-        if let (Some(property), _) = computed::encode(&formulas, &all, &mut room_bytes) {
-            computed::add(&property, &mut all);
+        let at_node = Envelope { received: NOW, ..Envelope::default() };
+        let (property, _) = computed::encode(&formulas, body.as_bytes(), &at_node, &mut room_bytes);
+        let property = property.unwrap_or_default();
+        let envelope = Envelope { received, divided: computed::divided(&property), ..at_node };
+        let mut all = samples::of(body.as_bytes(), &envelope);
+        computed::add(&property, &mut all);
+        all
+    }
+
+    fn computed(readings: &serde_json::Value, body: &str) -> Vec<String> {
+        stored(readings, body, NOW).iter().map(|sample| render_value(&sample.values)).collect()
+    }
+
+    #[test]
+    fn a_time_at_the_edge_of_the_plausible_ones_costs_no_result() {
+        let (readings, received) = (json!({"a": {"formula": "x * 2"}}), NOW.plus_ms(5));
+        for edge in [NOW.minus_ms(BEHIND_MS_MAX), NOW.plus_ms(AHEAD_MS_MAX + 1)] {
+            // The first element is a sample only while its time is not plausible.
+            let body = json!([{"ts": edge.get()}, {"ts": edge.get(), "x": 1}, {"x": 2}]);
+            let all = stored(&readings, &body.to_string(), received);
+            let path = [Segment::Member("a".to_owned())];
+            let results = all.iter().filter_map(|it| crate::readings::find(&it.values, &path));
+            assert_eq!(results.map(render_value).collect::<Vec<_>>(), ["2", "4"]);
+            assert!(all.iter().all(|sample| sample.time == received));
         }
-        all.iter().map(|sample| render_value(&sample.values)).collect()
+    }
+
+    #[test]
+    fn a_flat_body_has_the_same_results_as_an_element_of_an_array() {
+        let plain =
+            json!({"a": {"formula": "x"}, "b": {"formula": "a / 3"}, "c": {"formula": "x.y"}});
+        let timed = json!({"a": {"formula": "x"}, "b": {"formula": "ts"}});
+        let long = [format!("0.{}", "1".repeat(127)), format!(r#""{}""#, "ü".repeat(128))];
+        let values = r#"1 -0 21.50 1e-7 1e300 1e999 9007199254740993 true false null nan "12.5" "on" "\n" 1,"x":2 0,"b":9"#;
+        for value in values.split(' ').chain(long.iter().map(String::as_str)) {
+            let body = format!(r#"{{"ts":{}, "x": {value} }}"#, NOW.get());
+            for readings in [&plain, &timed] {
+                let expected = computed(readings, &format!("[{body}]"));
+                assert_eq!((computed(readings, &body), expected.len()), (expected.clone(), 1));
+            }
+        }
     }
 
     #[test]
@@ -131,11 +170,15 @@ mod tests {
     fn the_messages_of_a_batch_share_their_room_and_those_without_are_counted() {
         let found = typed(&json!({"readings": {"a": {"formula": "x"}, "b": {"formula": "x"}}}));
         let formulas = found.expect("it is valid").formulas.expect("it has some");
-        let all = samples::of(br#"[{"x":1}, {"x":2,"b":9}]"#, &Envelope::default());
-        let mut room_bytes = 10;
-        for (property, left) in [(r#"[2,["a","b"],[1,1]]"#, 1), (r#"[2,["b"]]"#, 2)] {
-            let expected = (Some(property.to_owned()), left);
-            assert_eq!(computed::encode(&formulas, &all, &mut room_bytes), expected);
+        let mut room_bytes = 34;
+        for (body, property, left) in [
+            (r#"{"x":0.5}"#, r#"[["a","b"],[0.5,0.5]]"#, 0),
+            (r#"[{"x":1}, {"x":2,"b":9}]"#, r#"[0,["a","b"],[1,1]]"#, 1),
+            (r#"[{"x":1}, {"x":2,"b":9}]"#, r#"[["b"]]"#, 2),
+        ] {
+            let found =
+                computed::encode(&formulas, body.as_bytes(), &Envelope::default(), &mut room_bytes);
+            assert_eq!(found, (Some(property.to_owned()), left));
         }
     }
 

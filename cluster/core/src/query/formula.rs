@@ -7,7 +7,8 @@ use std::cell::RefCell;
 use super::{Datum, Expression, Path, Scope, Segment};
 use crate::document::Value;
 use crate::named::named;
-use crate::readings::{self, is_reading, shortest, written};
+use crate::readings::samples::is_time_key;
+use crate::readings::{self, TEXT_CHARACTERS_MAX, shortest, written};
 
 named! {
     /// A function of all members of an input.
@@ -43,6 +44,14 @@ pub struct Need {
     pub aggregates: Vec<Aggregate>,
 }
 
+/// The values of one sample, as the device has sent them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Sent<'a> {
+    Parsed(&'a Value),
+    /// From [`crate::json::flat_members`].
+    Flat(&'a [(&'a str, &'a str)]),
+}
+
 /// The formulas of a type.
 #[derive(Debug)]
 pub struct Formulas {
@@ -50,6 +59,8 @@ pub struct Formulas {
     /// Each with its place in `written`, and after those that it reads.
     steps: Vec<(usize, Expression<Operand>)>,
     needs: Vec<Need>,
+    names_json: String,
+    reads_time: bool,
 }
 
 impl PartialEq for Formulas {
@@ -86,12 +97,29 @@ impl Formulas {
             steps.push((place, parsed));
         }
         let steps = ordered(steps, &written)?;
-        Ok(Self { written, steps, needs: needs.into_inner() })
+        let names_json = written.iter().map(|it| it.name.as_str()).collect::<serde_json::Value>();
+        let is_time = |name: &Operand| {
+            let Operand::Measured(path) = name else { return false };
+            path.first().and_then(Segment::member).is_some_and(is_time_key)
+        };
+        let reads_time = steps.iter().any(|(_, expression)| expression.names(&is_time));
+        let (needs, names_json) = (needs.into_inner(), names_json.to_string());
+        Ok(Self { written, steps, needs, names_json, reads_time })
     }
 
     /// The keys of the readings, in the order of the results.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.written.iter().map(|formula| formula.name.as_str())
+    }
+
+    /// The same as a JSON array.
+    pub(crate) fn names_json(&self) -> &str {
+        &self.names_json
+    }
+
+    /// Whether a formula reads a member that may be the time of its sample, and then is no reading.
+    pub(crate) fn reads_time(&self) -> bool {
+        self.reads_time
     }
 
     /// The formula of a reading, by its name as [`written`] gives it.
@@ -109,15 +137,15 @@ impl Formulas {
         &self.needs
     }
 
-    /// The results for the values of one sample. `None` is a gap.
-    pub fn of_sample(&self, values: &Value) -> Vec<Option<Value>> {
-        self.evaluate(values, &[])
+    /// The results for one sample. A gap is undefined.
+    pub(crate) fn of_sample(&self, sample: Sent<'_>) -> Vec<Datum<'static>> {
+        self.evaluate(sample, &[])
     }
 
     /// The results for an asset at one time. For each of [`Self::needs`], `members` has one item for each member of the input:
     /// its value, or `None` if it is missing.
     pub fn of_members(&self, members: &[Vec<Option<Value>>]) -> Vec<Option<Value>> {
-        self.evaluate(&Value::Null, members)
+        self.evaluate(Sent::Flat(&[]), members).into_iter().map(value_of).collect()
     }
 
     /// For each formula, whether it reads one of the marked [`Self::needs`], directly or through other formulas.
@@ -134,12 +162,12 @@ impl Formulas {
         found
     }
 
-    fn evaluate(&self, sample: &Value, members: &[Vec<Option<Value>>]) -> Vec<Option<Value>> {
-        let mut results = vec![None; self.written.len()];
+    fn evaluate(&self, sample: Sent<'_>, members: &[Vec<Option<Value>>]) -> Vec<Datum<'static>> {
+        let mut results: Vec<Datum<'static>> = vec![Datum::Undefined; self.written.len()];
         for (place, expression) in &self.steps {
             let at_least = self.written[*place].at_least.unwrap_or(100);
             let scope = Operands { sample, members, results: &results, at_least };
-            let result = expression.evaluate(&scope).ok().and_then(reading);
+            let result = expression.evaluate(&scope).map_or(Datum::Undefined, reading);
             results[*place] = result;
         }
         results
@@ -204,45 +232,93 @@ fn ordered(mut left: Vec<Step>, written: &[Written]) -> Result<Vec<Step>, (usize
     Ok(steps)
 }
 
-fn reading(result: Datum<'_>) -> Option<Value> {
-    let value = match result {
-        Datum::Number(number) | Datum::Numeral(number, _) => shortest(number),
-        Datum::Bool(flag) => Value::Bool(flag),
-        Datum::Text(text) => Value::Text(text.into_owned()),
+/// Undefined if the result cannot be a reading.
+fn reading(result: Datum<'_>) -> Datum<'static> {
+    match result {
+        // Adding zero turns minus zero into zero.
+        Datum::Number(number) | Datum::Numeral(number, _) => Datum::number(number + 0.0),
+        Datum::Bool(flag) => Datum::Bool(flag),
+        Datum::Text(text) if is_short(&text) => Datum::Text(text.into_owned().into()),
         Datum::Undefined
         | Datum::Null
+        | Datum::Text(_)
         | Datum::Time(_)
         | Datum::Array(_)
         | Datum::List(_)
-        | Datum::Object => return None,
-    };
-    Some(value).filter(is_reading)
+        | Datum::Object => Datum::Undefined,
+    }
+}
+
+fn is_short(text: &str) -> bool {
+    text.len() <= TEXT_CHARACTERS_MAX || text.chars().nth(TEXT_CHARACTERS_MAX).is_none()
+}
+
+/// The result of a formula as a value. `None` is a gap.
+pub(crate) fn value_of(result: Datum<'_>) -> Option<Value> {
+    let number = result.as_number().map(shortest);
+    let other = || result.as_text().map(|text| Value::Text(text.to_owned()));
+    number.or_else(|| result.as_bool().map(Value::Bool)).or_else(other)
+}
+
+impl<'a> Sent<'a> {
+    /// Whether it has a member with this key.
+    pub(crate) fn has(self, key: &str) -> bool {
+        match self {
+            Self::Parsed(values) => matches!(values, Value::Object(all) if all.contains_key(key)),
+            Self::Flat(members) => members.iter().any(|(given, _)| *given == key),
+        }
+    }
+
+    /// Undefined if there is no reading at the path.
+    fn get(self, path: &[Segment]) -> Datum<'a> {
+        let found = match (self, path) {
+            (Self::Parsed(values), _) => readings::find(values, path).map(Datum::from),
+            (Self::Flat(members), [Segment::Member(key)]) => {
+                let last = members.iter().rfind(|(given, _)| *given == key.as_str());
+                last.and_then(|&(_, json)| flat_reading(json))
+            }
+            (Self::Flat(_), _) => None,
+        };
+        found.unwrap_or(Datum::Undefined)
+    }
+}
+
+/// The reading in a JSON value without nesting and escapes.
+fn flat_reading(json: &str) -> Option<Datum<'_>> {
+    if let Some(rest) = json.strip_prefix('"') {
+        let text = rest.strip_suffix('"')?;
+        return is_short(text).then(|| Datum::Text(text.into()));
+    }
+    match json {
+        "true" => Some(Datum::Bool(true)),
+        "false" => Some(Datum::Bool(false)),
+        _ => json.parse().ok().filter(|_| is_short(json)).map(Datum::number),
+    }
 }
 
 struct Operands<'a> {
-    sample: &'a Value,
+    sample: Sent<'a>,
     members: &'a [Vec<Option<Value>>],
-    results: &'a [Option<Value>],
+    results: &'a [Datum<'static>],
     at_least: u8,
 }
 
 impl Scope<Operand> for Operands<'_> {
     fn get<'a>(&'a self, name: &'a Operand) -> Datum<'a> {
         let value = match name {
-            Operand::Own(place) => self.results[*place].as_ref(),
-            Operand::Measured(path) => readings::find(self.sample, path),
+            Operand::Own(place) => self.results[*place].borrowed(),
+            Operand::Measured(path) => self.sample.get(path),
             Operand::Members(need, aggregate) => {
                 match (self.members.get(*need).map(Vec::as_slice), aggregate) {
                     (Some(all), Some(aggregate)) => {
-                        let number = aggregate.of(all, self.at_least);
-                        return number.map_or(Datum::Undefined, Datum::number);
+                        aggregate.of(all, self.at_least).map_or(Datum::Undefined, Datum::number)
                     }
-                    (Some([only]), None) => only.as_ref(),
-                    _ => None,
+                    (Some([Some(only)]), None) => Datum::from(only),
+                    _ => Datum::Undefined,
                 }
             }
         };
-        value.map_or(Datum::Undefined, |value| Datum::from(value).with_numeral())
+        value.with_numeral()
     }
 }
 

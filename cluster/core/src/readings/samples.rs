@@ -73,6 +73,15 @@ pub struct Envelope<'a> {
     pub layout: Option<&'a str>,
     /// An import is an array of `{"ts": milliseconds, "values": {…}}`. Its times may have any age.
     pub is_import: bool,
+    /// When the node divided the body to run formulas. The division depends on which times are plausible, so readers use this time too.
+    pub divided: Option<LogTime>,
+}
+
+impl Envelope<'_> {
+    fn is_plausible(&self, time: LogTime) -> bool {
+        time <= self.received.plus_ms(AHEAD_MS_MAX)
+            && (self.is_import || time >= self.received.minus_ms(BEHIND_MS_MAX))
+    }
 }
 
 /// The samples of a JSON body, in the order of the body. They need not be in the order of time.
@@ -80,7 +89,8 @@ pub struct Envelope<'a> {
 /// A body that is not JSON has none. A value such as `nan` is null, and the other values count.
 pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
     let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
-    let mut reader = Reader { envelope, layout, samples: Vec::new() };
+    let at_node = Envelope { received: envelope.divided.unwrap_or(envelope.received), ..*envelope };
+    let mut reader = Reader { envelope: &at_node, layout, samples: Vec::new() };
     let outer = reader.outer_time();
     let levels: u8 = envelope.name_levels.and_then(|text| text.parse().ok()).unwrap_or(0);
     match lenient::parse(body) {
@@ -94,7 +104,19 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
     if let Some(component) = envelope.component.filter(is_name) {
         reader.prefix(component);
     }
+    // Storage relies on the bounds around the time of the log, whatever the node has seen.
+    for sample in &mut reader.samples {
+        if sample.source == TimeSource::Received || !envelope.is_plausible(sample.time) {
+            sample.time = envelope.received;
+            sample.source = TimeSource::Received;
+        }
+    }
     reader.samples
+}
+
+/// Whether a member with this key may hold a time, in a body without a layout.
+pub(crate) fn is_time_key(key: &str) -> bool {
+    TIME_KEYS.iter().any(|name| key.eq_ignore_ascii_case(name))
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -128,10 +150,7 @@ impl Reader<'_> {
     }
 
     fn is_trusted(&self, time: LogTime) -> bool {
-        let Envelope { received, is_import, .. } = *self.envelope;
-        self.layout.time != TimeField::Received
-            && time <= received.plus_ms(AHEAD_MS_MAX)
-            && (is_import || time >= received.minus_ms(BEHIND_MS_MAX))
+        self.layout.time != TimeField::Received && self.envelope.is_plausible(time)
     }
 
     /// Puts all samples so far under a name.

@@ -25,7 +25,7 @@ use crate::storage::{
 };
 use crate::wire;
 use crate::wire::history::{FileKind, FileName};
-use crate::wire::message::samples;
+use crate::wire::message::{before_results, samples};
 use crate::wire::record::{chunk_end, source_to_record};
 
 /// The runs that [`clean`] deletes in one batch: others must not wait for long.
@@ -268,7 +268,9 @@ fn encode_within(
 fn arrange(messages: &mut Vec<StoredMessage>, first_at: LogTime) -> usize {
     sort(messages);
     let is_late = |one: &StoredMessage| {
-        let is_earlier = || late_since(&one.message.0, one.at).is_some_and(|time| time < first_at);
+        let is_earlier = || {
+            late_since(before_results(&one.message.0), one.at).is_some_and(|time| time < first_at)
+        };
         one.source == Source::Imports || one.source == Source::Telemetry && is_earlier()
     };
     let devices = messages.chunk_by(|one, next| one.device == next.device);

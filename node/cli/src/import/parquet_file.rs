@@ -177,6 +177,7 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
         name_levels: property(samples::NAME_LEVELS),
         layout: property(Layout::PROPERTY),
         is_import: source == Some(Source::Imports),
+        divided: property(computed::PROPERTY).and_then(computed::divided),
     };
     let body = body.trim_start_matches('\u{feff}').trim_end_matches('\0');
     let mut all = samples::of(body.as_bytes(), &envelope);
