@@ -66,7 +66,8 @@ impl Authenticator {
     /// logged and noted, and delayed after too many failures.
     pub async fn admit(&self, peer: &Peer, hello: Hello<'_>) -> Result<Admitted, OpenError> {
         let Hello { user, password, client_id, .. } = hello;
-        let login = Login { user: user.unwrap_or_default(), password, client_id };
+        let will_topic = hello.will.as_ref().map(|will| will.topic.as_str());
+        let login = Login { user: user.unwrap_or_default(), password, client_id, will_topic };
         let pending = self.cluster.begin_login();
         let mut attempts = 1;
         loop {
@@ -99,7 +100,7 @@ impl Authenticator {
         user: &str,
         password: &[u8],
     ) -> Result<(ProvenDevice, Arc<Type>, Rights), OpenError> {
-        let login = Login { user, password, client_id: "" };
+        let login = Login { user, password, ..Login::default() };
         let (name, admitted) = match self.claimed_device(peer, login).await {
             Ok(claimant) => (claimant.known_name(), self.requester(peer, login, &claimant).await),
             Err(error) => (None, Err(Failure::Unchecked(error))),
@@ -153,12 +154,11 @@ impl Authenticator {
         let Some(Role::Fleet(fleet)) = user.mqtt_user().map(|user| &user.role) else {
             return self.open_back_end(peer, hello, &user).await.map_err(rejected);
         };
-        let will_topic = hello.will.as_ref().map(|will| will.topic.as_str());
         let member = fleets::member(
             &self.catalogs.current(&self.cluster),
             fleet,
-            will_topic,
-            hello.client_id,
+            login.will_topic,
+            login.client_id,
         );
         let (device_type, id) = member.map_err(|denied| rejected(Failure::Denied(denied)))?;
         peer.permit.prove(&Holder::device(&id)).map_err(|it| rejected(Failure::NoPermit(it)))?;

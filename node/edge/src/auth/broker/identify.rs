@@ -11,12 +11,14 @@ use drover_base::credentials::{Denied, DeviceProof, connectable, secret};
 use drover_cluster::Error;
 use drover_cluster::admission::Holder;
 use drover_core::access::ProvenDevice;
-use drover_core::definitions::Definition;
+use drover_core::definitions::{Definition, Role};
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::DeviceId;
 use drover_core::secret::Secrets;
+use drover_types::Catalog;
 use tokio::time::{Instant, timeout};
 
+use super::fleets;
 use super::passwords::Passwords;
 use crate::auth::attempts::Attempts;
 use crate::auth::{Authenticator, Failure, OpenError, Refused};
@@ -26,11 +28,12 @@ use crate::peer::Peer;
 const HOLD_AFTER: Duration = Duration::from_secs(2);
 
 /// The credentials of a client. Those that it has not sent are empty.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Login<'a> {
     pub(super) user: &'a str,
     pub(super) password: &'a [u8],
     pub(super) client_id: &'a str,
+    pub(super) will_topic: Option<&'a str>,
 }
 
 /// The identity that a client claims. It is not proved yet.
@@ -118,6 +121,28 @@ impl Authenticator {
         Ok(Claimant::Password(found.map(Box::new)))
     }
 
+    /// The existing session of this user that the login would resume. A wait for the check of a chosen password holds it back (P12).
+    ///
+    /// An id that is not the user's must not count, or a stranger who knows the user's name could excuse the silence of any device.
+    async fn claimed_session(
+        &self,
+        peer: &Peer,
+        login: Login<'_>,
+        user: &Definition,
+    ) -> Result<Option<DeviceId>, Error> {
+        let Some(spec) = user.mqtt_user() else { return Ok(None) };
+        // A generated password does not wait if it is right.
+        let is_chosen = |known: &&Secrets| known.all().any(|hash| hash.stretching.is_some());
+        let Some(known) = spec.passwords.as_ref().filter(is_chosen) else { return Ok(None) };
+        let catalog = self.catalogs.current(&self.cluster);
+        let Some(id) = session_id(&catalog, &user.name, &spec.role, login) else { return Ok(None) };
+        let guess = Guess::new(&self.attempts, peer.address, login);
+        let is_own = |it: &Device| is_of_user(&it.id, &it.authentication, &user.name);
+        let fits = |it: &Device| is_own(it) && guess.may_fit(known);
+        let found = self.cluster.claimed_credentials(&id, &fits).await?;
+        Ok(found.filter(is_own).map(|it| it.id))
+    }
+
     pub(super) async fn prove_claim(
         &self,
         peer: &Peer,
@@ -127,7 +152,9 @@ impl Authenticator {
         let proved = match claimant {
             Claimant::User(user) => {
                 let known = user.mqtt_user().and_then(|user| user.passwords.as_ref());
-                self.check_password(peer, login, None, known, Denied::WrongPassword).await?;
+                let session = self.claimed_session(peer, login, user).await;
+                let id = session.map_err(Failure::Unchecked)?;
+                self.check_password(peer, login, id.as_ref(), known, Denied::WrongPassword).await?;
                 Proved::User(Arc::clone(user))
             }
             Claimant::Anonymous(user) => Proved::User(Arc::clone(user)),
@@ -138,7 +165,8 @@ impl Authenticator {
                     (Some(_), None) => Denied::OtherAuthentication,
                     (Some(_), Some(_)) => Denied::WrongPassword,
                 };
-                self.check_password(peer, login, device.as_deref(), known, otherwise).await?;
+                let id = device.as_ref().map(|it| &it.id);
+                self.check_password(peer, login, id, known, otherwise).await?;
                 Proved::Device(proof_of(device.as_deref().ok_or(Failure::Denied(otherwise))?)?)
             }
             Claimant::Certificate(device) => {
@@ -158,13 +186,13 @@ impl Authenticator {
         &self,
         peer: &Peer,
         login: Login<'_>,
-        device: Option<&Device>,
+        device: Option<&DeviceId>,
         known: Option<&Secrets>,
         otherwise: Denied,
     ) -> Result<(), Failure> {
         let on_held = || {
             if let Some(device) = device {
-                self.cluster.note_held_back(&device.id);
+                self.cluster.note_held_back(device);
             }
         };
         match attempt(&self.attempts, &self.passwords, peer.address, login, known, on_held).await {
@@ -200,6 +228,23 @@ pub(super) fn proof_of(device: &Device) -> Result<DeviceProof, Failure> {
     let credentials = connectable(Some(device)).map_err(Failure::Denied)?;
     let proven = ProvenDevice { device: device.id.clone(), credentials };
     Ok(DeviceProof { proven, expires_s: u64::MAX, grant: None })
+}
+
+/// The id of the session that a login of this user asks for. `None`: it cannot resume one.
+fn session_id(catalog: &Catalog, user: &str, role: &Role, login: Login<'_>) -> Option<DeviceId> {
+    match role {
+        Role::BackEnd(_) if login.client_id.is_empty() => None,
+        Role::BackEnd(_) => Some(DeviceId::client(user, login.client_id)),
+        Role::Fleet(fleet) => {
+            let (_, id) = fleets::member(catalog, fleet, login.will_topic, login.client_id).ok()?;
+            fleet.admits(id.as_str()).then_some(id)
+        }
+    }
+}
+
+/// Whether the identity with an id from [`session_id`] logs in as this user. A back end's id contains the user's name.
+fn is_of_user(id: &DeviceId, authentication: &Authentication, name: &str) -> bool {
+    id.is_client() || matches!(authentication, Authentication::Shared { user } if user == name)
 }
 
 /// The password of a login that waits. It decides whether the wait excuses the device's silence (P12), and admits no client.
@@ -270,13 +315,39 @@ impl Drop for Unanswered<'_> {
 mod tests {
     use std::sync::OnceLock;
 
+    use drover_core::definitions::{Fleet, TopicGrants};
     use futures::FutureExt as _;
 
     use super::*;
 
     fn guess<'a>(attempts: &'a Attempts, host: u8, password: &'a str) -> Guess<'a> {
-        let login = Login { user: "kettle", password: password.as_bytes(), client_id: "" };
+        let login = Login { user: "kettle", password: password.as_bytes(), ..Login::default() };
         Guess::new(attempts, IpAddr::from([10, 0, 0, host]), login)
+    }
+
+    #[test]
+    fn the_login_of_a_user_can_hold_back_only_a_session_of_that_user() {
+        let grants = TopicGrants { publish: vec![], subscribe: vec![], deny: vec![] };
+        let (types, ids) = (vec!["tasmota".to_owned()], vec!["plug*".to_owned()]);
+        let (back_end, fleet) =
+            (Role::BackEnd(grants), Role::Fleet(Fleet { types, ids, create_at_most: 1 }));
+        let (catalog, plug) = (Catalog::built_in(), DeviceId::encoded("plug7"));
+        let client = DeviceId::client("home", "one");
+        for (role, client_id, will_topic, expected) in [
+            (&back_end, "one", None, Some(&client)),
+            (&back_end, "", None, None),
+            (&fleet, "DVES_1", Some("tele/plug7/LWT"), Some(&plug)),
+            (&fleet, "plug7", None, Some(&plug)),
+            (&fleet, "pump", None, None),
+        ] {
+            let login = Login { client_id, will_topic, ..Login::default() };
+            assert_eq!(session_id(&catalog, "home", role, login).as_ref(), expected);
+        }
+        let shared = Authentication::Shared { user: "home".to_owned() };
+        assert!(is_of_user(&client, &Authentication::None, "home"));
+        assert!(is_of_user(&plug, &shared, "home"));
+        assert!(!is_of_user(&plug, &shared, "barn"));
+        assert!(!is_of_user(&plug, &Authentication::None, "home"));
     }
 
     #[test]
@@ -305,7 +376,7 @@ mod tests {
         let (attempts, passwords) = (Attempts::new(1, Instant::now()), Passwords::default());
         let chosen = Secrets { current: secret::hash("winter"), former: None };
         let generated = Secrets { current: secret::token_hash(b"right"), former: None };
-        let login = Login { user: "kettle", password: b"winter", client_id: "" };
+        let login = Login { user: "kettle", password: b"winter", ..Login::default() };
         let [home, guesser] = [1, 2].map(|host: u8| IpAddr::from([10, 0, 0, host]));
         attempts.failed(guesser, &login.name(), Instant::now());
         let _first = passwords.turn(Holder::Hub, || false).await;
@@ -329,7 +400,7 @@ mod tests {
     async fn a_guess_counts_although_its_client_leaves_before_the_answer() {
         let (now, address) = (Instant::now(), IpAddr::from([10, 0, 0, 1]));
         let (attempts, passwords) = (Attempts::new(1, now), Passwords::default());
-        let login = Login { user: "kettle", password: b"summer", client_id: "" };
+        let login = Login { user: "kettle", password: b"summer", ..Login::default() };
         // From now on its checks wait.
         attempts.failed(address, &login.name(), now);
         for _ in 1..10 {
