@@ -29,7 +29,8 @@ const CLAIMS_MAX: usize = 256;
 /// The logins that have made the same claim.
 type Logins = Vec<oneshot::Sender<Result<Claimed, Error>>>;
 
-/// The lookups of this node in one shard. The slots for half-open connections limit their number.
+/// The lookups of this node in one shard. The limits of connections bound their number. That of a client that has left stays
+/// until the round in flight ends, which takes one deadline at most.
 #[derive(Default)]
 pub(crate) struct Rounds {
     next: Mutex<BTreeMap<LoginClaim, Logins>>,

@@ -41,7 +41,12 @@ pub struct PendingLogin {
 
 impl Drop for PendingLogin {
     fn drop(&mut self) {
-        self.logins.0.send_modify(|all| _ = all.pending.remove(&self.number));
+        // Only the end of the oldest login can end a wait.
+        self.logins.0.send_if_modified(|all| {
+            let is_oldest = all.pending.first() == Some(&self.number);
+            all.pending.remove(&self.number);
+            is_oldest
+        });
     }
 }
 
@@ -49,10 +54,11 @@ impl Cluster {
     /// Notes that a client of the broker has sent its CONNECT. Keep the result until its session is open or refused.
     pub fn begin_login(&self) -> PendingLogin {
         let (logins, mut number) = (self.shared.state::<Logins>(), 0);
-        logins.0.send_modify(|all| {
+        logins.0.send_if_modified(|all| {
             number = all.next;
             all.next += 1;
             all.pending.insert(number);
+            false
         });
         PendingLogin { logins, number }
     }
@@ -73,8 +79,8 @@ impl Cluster {
 
 /// Whether the logins that are now in progress at this node end soon. Later ones do not count.
 pub(crate) async fn await_own(shared: &Shared) -> bool {
-    // An overloaded node may have turned a login away, and that hold may not be in the log yet.
-    let is_calm = || !shared.flow_control.is_overloaded();
+    // The node may have turned a login away, and that hold may not be in the log yet.
+    let is_calm = || shared.flow_control.is_calm();
     let logins = shared.state::<Logins>();
     let (mut numbers, next) = (logins.0.subscribe(), logins.0.borrow().next);
     let have_ended = |all: &Numbers| all.pending.range(..next).next().is_none();

@@ -137,6 +137,12 @@ impl FlowControl {
         self.overloads.lock().is_some_and(|it| it.last_sign.elapsed() < OVERLOAD_HOLD)
     }
 
+    /// Whether this node has neither an overload nor a hold to report. A slow or refused lookup of a login causes only a hold.
+    pub(crate) fn is_calm(&self) -> bool {
+        let has_hold = |it: &Waiting| it.known.values().any(|at| at.elapsed() < OVERLOAD_HOLD);
+        !self.is_overloaded() && !self.waiting.lock().values().any(has_hold)
+    }
+
     pub(crate) fn has_lasting_overload(&self) -> bool {
         self.overloads
             .lock()

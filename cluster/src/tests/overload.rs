@@ -116,6 +116,8 @@ async fn a_waiting_login_is_an_outage_only_if_its_credential_fits() {
         let fits = |_: &Device| is_right;
         assert!(timeout(wait, cluster.claimed_credentials(device, &fits)).await.is_err());
         assert_eq!(flow.unheard().len(), shards, "{device}");
+        let is_punctual = cluster.await_logins().await.is_some();
+        assert_eq!(is_punctual, shards == 0, "a short will waits for the report of a hold");
     }
     assert!(flow.unheard()[&home].iter().eq([&Some(FamilyHash::of(&pump))]));
 }
