@@ -7,7 +7,7 @@ drover_cluster::declare_metrics! {
     pub const DOWNLOAD_BYTES: Counter = "drover_downloads_bytes_total";
     /// Downloads of firmware that are in progress.
     pub const DOWNLOADS_ACTIVE: Gauge = "drover_downloads_active";
-    /// Downloads that wait for one of `downloads.connections`.
+    /// Downloads that wait for one of `downloads.connections`, or for the end of an outage.
     pub const DOWNLOADS_WAITING: Gauge = "drover_downloads_waiting";
     /// Downloads that were closed because the device had stopped reading.
     pub const DOWNLOADS_STALLED: Counter = "drover_downloads_stalled_total";

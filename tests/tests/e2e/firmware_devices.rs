@@ -338,6 +338,32 @@ impl Controller {
 }
 
 #[tokio::test]
+async fn a_download_waits_without_a_slot_while_its_image_is_unavailable() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let mut pump = Controller::create(&nodes, "pump").await?;
+    nodes.admin(0)?.upload_firmware("pump", "2", "pump.bin", b"abc").await?;
+    roll_out(&nodes, "2", "*", &url(&nodes)).await?;
+    let offer = until_offered(&nodes, "pump").await;
+    let sha256 = offer["sha256"].as_str().context("a hash")?;
+    let part = nodes.data(0).join("store/artifacts").join(sha256).join(sha256);
+    fs::remove_file(&part)?;
+
+    let mut plain = connect(&nodes, 0).await?;
+    plain.begin(&format!("GET {}", path(&offer["url"])), &[]).await?;
+    let ddi = format!("GET {}/softwaremodules/{}/artifacts/pump.bin", pump.base, offer["id"]);
+    pump.client.begin(&ddi, &[]).await?;
+    let counts = async || {
+        (metric(&nodes, 0, "downloads_waiting").await, metric(&nodes, 0, "downloads_active").await)
+    };
+    until("two waiting downloads", counts, |counts| *counts == (2, 0)).await;
+    fs::write(&part, b"abc")?;
+    for answer in [plain.answer().await?, pump.client.answer().await?] {
+        assert_eq!((answer.status, answer.body), (200, b"abc".to_vec()));
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_ddi_client_writes_only_news_and_its_success_is_a_claim() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let mut pump = Controller::create(&nodes, "pump").await?;

@@ -267,18 +267,23 @@ async fn file(
     State(server): State<Arc<Server>>,
     Extension(peer): Extension<Peer>,
     Path(names): Path<Names>,
-    mut request: Parts,
+    request: Parts,
 ) -> Result<Response, Refusal> {
-    let permission = if let Some(token) = query_item(request.uri.query(), "token") {
-        server.authorize(&peer, &names.device.parse().map_err(|_| not_offered())?, token).await?
-    } else {
-        let client = Client::from_request_parts(&mut request, &server).await?;
-        server.permit(client.requests.device(), client.open().ok_or_else(not_offered)?.1)?
+    let attempt = || async {
+        let permission = if let Some(token) = query_item(request.uri.query(), "token") {
+            server
+                .authorize(&peer, &names.device.parse().map_err(|_| not_offered())?, token)
+                .await?
+        } else {
+            let client = Client::from_request_parts(&mut request.clone(), &server).await?;
+            server.permit(client.requests.device(), client.open().ok_or_else(not_offered)?.1)?
+        };
+        let (file, artifact) = (&permission.firmware().file, &permission.firmware().artifact);
+        match names.file.strip_prefix(file.as_str()) {
+            Some("") => download::send(&server, &request, &permission, artifact).await,
+            Some(".MD5SUM") => Ok(format!("{}  {file}", artifact.md5).into_response()),
+            _ => Err(not_offered()),
+        }
     };
-    let (file, artifact) = (&permission.firmware().file, &permission.firmware().artifact);
-    match names.file.strip_prefix(file.as_str()) {
-        Some("") => download::send(&server, &request, &permission, artifact).await,
-        Some(".MD5SUM") => Ok(format!("{}  {file}", artifact.md5).into_response()),
-        _ => Err(not_offered()),
-    }
+    download::retry(&server, &request, attempt).await
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Extension, Path, State};
@@ -20,6 +21,7 @@ use drover_edge::peer::Peer;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
+use tokio::time::Instant;
 use tracing::debug;
 
 use super::Server;
@@ -29,6 +31,10 @@ use super::refusal::Refusal;
 use crate::server::Connection;
 
 const BINARY: &str = "application/octet-stream";
+/// How long a request waits for the end of an outage. SWUpdate gives up after half of it.
+const OUTAGE_MAX: Duration = Duration::from_hours(1);
+/// The pause between two attempts doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(16);
 
 /// A response, before any byte is read.
 struct Layout {
@@ -57,9 +63,35 @@ pub(super) async fn get(
     if let Some(module) = module {
         device = device.module(&module.parse().map_err(|_| not_offered())?);
     }
-    let permission = server.authorize(&peer, &device, &token).await?;
-    let artifact = permission.firmware().artifacts().find(|artifact| artifact.sha256 == sha256);
-    send(&server, &request, &permission, artifact.ok_or_else(not_offered)?).await
+    let attempt = || async {
+        let permission = server.authorize(&peer, &device, &token).await?;
+        let artifact = permission.firmware().artifacts().find(|artifact| artifact.sha256 == sha256);
+        send(&server, &request, &permission, artifact.ok_or_else(not_offered)?).await
+    };
+    retry(&server, &request, attempt).await
+}
+
+/// Repeats an attempt instead of answering 503, which agents report as a failed update.
+///
+/// The request holds no slot between attempts, so an image that cannot be read leaves the slots to other images.
+pub(super) async fn retry<F: Future<Output = Result<Response, Refusal>>>(
+    server: &Server,
+    request: &Parts,
+    attempt: impl Fn() -> F,
+) -> Result<Response, Refusal> {
+    let connection = request.extensions.get::<Connection>().expect("the listener adds it");
+    let (deadline, mut pause) = (Instant::now() + OUTAGE_MAX, Duration::from_secs(1));
+    loop {
+        match attempt().await {
+            Err(Refusal { status: StatusCode::SERVICE_UNAVAILABLE, .. })
+                if Instant::now() < deadline => {}
+            answer => return answer,
+        }
+        // A node that stops does not wait for a connection that has moved.
+        connection.move_to(&server.threads);
+        server.limits.pause(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
 }
 
 /// The package has only public keys. It needs no token, because the agent fetches it at each start, even after its action.
@@ -158,7 +190,7 @@ async fn body(
     connection.move_to(&server.threads);
     let reader = server.cluster.open_artifact(artifact.sha256.parse()?).await?;
     let mut chunks = chunks(reader, sections);
-    // Until the head is sent, a failure of the store can still have a status.
+    // Until the head is sent, the request can be retried after a failure of the store.
     let first = chunks.try_next().await?;
     Ok(Body::from_stream(slot.send(stream::iter(first.map(Ok)).chain(chunks))))
 }

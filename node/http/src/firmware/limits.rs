@@ -99,12 +99,18 @@ impl Limits {
         let waiting = Counted::new(&self.waiting);
         let permit = self.slots.take(own.holder(), 1).await;
         drop(waiting);
-        let stalled_since = Arc::new(Mutex::new(Some(Instant::now())));
+        let stalled_since = Arc::new(Mutex::new(None));
         let shared = (self.slots.clone(), own.holder().clone());
         let watchdog =
             tokio::spawn(close_if_stalled(connection, Arc::clone(&stalled_since), shared));
         let held = (permit, own, Counted::new(&self.active));
         Slot { limits: Arc::clone(self), stalled_since, watchdog, _held: held }
+    }
+
+    /// Counts a download as waiting between two attempts.
+    pub(super) async fn pause(&self, duration: Duration) {
+        let _waiting = Counted::new(&self.waiting);
+        sleep(duration).await;
     }
 
     /// Waits until the rate allows these bytes.
@@ -148,6 +154,7 @@ impl Slot {
         self,
         chunks: impl Stream<Item = Result<Bytes, E>> + Send + Unpin,
     ) -> impl Stream<Item = Result<Bytes, E>> + Send {
+        *self.stalled_since.lock() = Some(Instant::now());
         stream::unfold((self, chunks), |(slot, mut chunks)| async move {
             *slot.stalled_since.lock() = None;
             let chunk = chunks.next().await?;
@@ -194,11 +201,19 @@ mod tests {
             let (limits, began) = (limits(slots), Instant::now());
             let mut started = Vec::new();
             for _ in 0..downloads {
-                started.push(start(&limits, 0).await);
+                let (slot, connection) = start(&limits, 0).await;
+                started.push((slot.send(chunks(1)), connection));
             }
             started[0].1.closed().await;
             assert_eq!(began.elapsed(), patience);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_for_the_first_chunk_is_no_stall() {
+        let (_slot, connection) = start(&limits(1), 0).await;
+        sleep(STALL_MAX).await;
+        assert!(connection.closed().now_or_never().is_none());
     }
 
     #[tokio::test(start_paused = true)]

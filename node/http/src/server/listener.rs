@@ -148,7 +148,10 @@ where
         ended = connection.as_mut() => ended,
         () = shared.stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            connection.await
+            tokio::select! {
+                ended = connection => ended,
+                _ = handle.moved() => Ok(()),
+            }
         }
         threads = handle.moved() => {
             // A download can take hours, so a node that stops does not wait for it. The device resumes at another node.
