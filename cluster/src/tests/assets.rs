@@ -334,6 +334,33 @@ async fn a_raise_goes_to_the_present_members_and_its_clear_to_those_that_got_it(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stalled_search_for_targets_raises_an_alarm_and_is_repeated_until_it_succeeds() {
+    let nodes = site(1).await;
+    let (cluster, hall) = (&nodes[0].cluster, id("hall"));
+    let action = r#""when":"n < 9","desired":{"fan":1},"toInput":"m""#;
+    rule(cluster, "warm", action).await;
+    send_each_second(cluster, &["a", "b"], 10).await;
+    assert_eq!(fan(cluster, "a").await.as_deref(), Some("1"));
+    // After this edit, the alarm searches for the members that it must hold.
+    rule(cluster, "warm", &format!(r#"{action},"onClear":{{"desired":{{"fan":0}}}}"#)).await;
+    let (shared, home, mut permits) = (&cluster.shared, shard(cluster, &hall), Vec::new());
+    let overdue = timeout(2 * PATIENCE, async {
+        loop {
+            // The node refuses all reads, but its rules still commit.
+            permits.extend(std::iter::from_fn(|| shared.limiter.enter(0)));
+            let alarms = crate::storage::rules::alarms(&*shared.storage, home, &hall);
+            if let Some(failure) = alarms.expect("readable").remove("warm:@action") {
+                break failure.text;
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+    });
+    assert!(overdue.await.expect("an alarm").contains("still waits"));
+    drop(permits);
+    until("the hold arrives", async || alarm(cluster, "a", "warm:@action").await.is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shard_holds_an_overdue_asset_but_not_one_with_silent_members() {
     let nodes = site(1).await;
     let (cluster, hall) = (&nodes[0].cluster, id("hall"));

@@ -100,6 +100,9 @@ pub enum ActionRequest {
     /// The source holds the target without an action. It has seen the restore at this time.
     #[n(4)]
     Hold(#[n(0)] LogTime),
+    /// Follows a `Hold` if no raise will. The target raises an alarm, unless another raise has acted on it.
+    #[n(5)]
+    Withheld,
 }
 
 /// Whether a `Clear` or a `Release` will follow a raise.

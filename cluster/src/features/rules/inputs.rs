@@ -2,6 +2,7 @@
 //!
 //! A condition needs all shards. While one of them does not answer, the actions wait like those of a late alarm (P12).
 //! Meanwhile the alarm holds the members in the other shards, so that the `onClear` of another asset does not reach them.
+//! If the search takes long or fails, the asset gets the alarm of a failed action.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -27,6 +28,10 @@ const WAIT: Duration = Duration::from_millis(500);
 pub(super) const POSTPONE_MS: u64 = 1_000;
 /// An older search begins again, because the members may have changed.
 const SEARCH_AGE_MAX: Duration = Duration::from_secs(30);
+/// While a search is this old, each waiting action raises an alarm. It leaves several retries before the search begins again.
+const SEARCH_OVERDUE: Duration = Duration::from_secs(20);
+const OVERDUE: &str = "it still waits for its targets, because a shard does not answer";
+/// Further actions wait for their turn, and hold nothing meanwhile.
 const SEARCHES_MAX: usize = 32;
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -81,8 +86,8 @@ impl Inputs {
         decided: &mut Vec<(&'d Decision, (DeviceId, Decide))>,
     ) -> Result<Vec<&'d Decision>, storage::Error> {
         self.searches.lock().retain(|_, it| it.began.elapsed() < SEARCH_AGE_MAX);
-        let is_stalled = self.searches.lock().values().any(|it| !it.task.is_finished());
-        let deadline = Instant::now() + if is_stalled { Duration::ZERO } else { WAIT };
+        let stalled_for = self.stalled_for();
+        let deadline = Instant::now() + if stalled_for.is_some() { Duration::ZERO } else { WAIT };
         let mut postponed = Vec::new();
         for (decision, (device, mut decide)) in mem::take(decided) {
             let is_late = matches!(decide.verdict, Verdict::RaiseLate(..));
@@ -112,8 +117,8 @@ impl Inputs {
                         (raise.command, raise.desired) = (None, None);
                         if !matches!(decision.what, Transition::Act(_)) {
                             decide.verdict = Verdict::RaiseLate(raise.clone(), decision.at, true);
-                        } else if raise.plan.as_ref().is_none_or(|it| !it.has_on_clear) {
-                            continue;
+                        } else if stalled_for.is_some_and(|it| it >= SEARCH_OVERDUE) {
+                            raise.refusal = Some(OVERDUE.to_owned());
                         }
                     }
                 }
@@ -121,6 +126,12 @@ impl Inputs {
             decided.push((decision, (device, decide)));
         }
         Ok(postponed)
+    }
+
+    /// The age of the oldest search that has not finished.
+    fn stalled_for(&self) -> Option<Duration> {
+        let searches = self.searches.lock();
+        searches.values().filter(|it| !it.task.is_finished()).map(|it| it.began.elapsed()).max()
     }
 
     async fn members(&self, decision: &Decision, input: &str, deadline: Instant) -> Members {
@@ -145,7 +156,7 @@ impl Inputs {
             Search { began: Instant::now(), matches, task }
         });
         if let Ok(found) = timeout_at(deadline, &mut search.task).await {
-            return found.map_or_else(|_| Members::Pending(BTreeSet::new()), Members::Known);
+            return Members::Known(found.unwrap_or_else(|_| Err(failure(input))));
         }
         let known = search.matches.lock().iter().take(TARGETS_MAX).cloned().collect();
         self.searches.lock().insert(key, search);

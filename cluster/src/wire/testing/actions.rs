@@ -75,6 +75,7 @@ pub(super) fn remote() -> BoxedStrategy<Box<RemoteAction>> {
         sent().prop_map(ActionRequest::Clear),
         Just(ActionRequest::Release),
         Just(ActionRequest::Missing),
+        Just(ActionRequest::Withheld),
         any::<u64>().prop_map(|at| ActionRequest::Hold(LogTime::new(at))),
     ];
     let parts = (".{0,3}", any::<u64>().prop_map(Etag::new), device_id(), request);

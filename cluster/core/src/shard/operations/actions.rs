@@ -32,6 +32,7 @@ const ACTION_BYTES: u64 = 512;
 const NOT_FOR_ASSETS: &str = "an asset takes no actions: send them to its members with toInput";
 const NO_ROOM: &str = "too much waits for the shard of a target";
 const NOT_DELIVERED: &str = "the command of the raise has not reached this device";
+const WITHHELD: &str = "a source has an alarm, but a halt, a budget, an edit or a restore has kept its action from this device";
 const LEFT_AS_IT_IS: &str = "the last source has released this device without onClear, so it stays as the raise has left it";
 
 impl Control {
@@ -155,7 +156,10 @@ impl RemoteAction {
     fn action(&self) -> Option<&SentAction> {
         match &self.request {
             ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&**action),
-            ActionRequest::Release | ActionRequest::Missing | ActionRequest::Hold(_) => None,
+            ActionRequest::Release
+            | ActionRequest::Missing
+            | ActionRequest::Hold(_)
+            | ActionRequest::Withheld => None,
         }
     }
 
@@ -163,7 +167,10 @@ impl RemoteAction {
     pub fn action_mut(&mut self) -> Option<&mut SentAction> {
         match &mut self.request {
             ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&mut **action),
-            ActionRequest::Release | ActionRequest::Missing | ActionRequest::Hold(_) => None,
+            ActionRequest::Release
+            | ActionRequest::Missing
+            | ActionRequest::Hold(_)
+            | ActionRequest::Withheld => None,
         }
     }
 
@@ -219,6 +226,13 @@ impl RemoteAction {
             ActionRequest::Hold(restored) => {
                 control.follow_restore(*restored);
                 control.hold(holder, Holding::Begins);
+                None
+            }
+            ActionRequest::Withheld => {
+                // The `onClear` of another source may have overtaken the hold. A halt or a budget forbids undoing it.
+                if !control.has_acted {
+                    Cause { rule: &self.rule, origin: self.origin }.fail(WITHHELD, subject);
+                }
                 None
             }
             ActionRequest::Raise(action, holding) => {
@@ -431,7 +445,8 @@ impl Cause<'_> {
         let alarm = open.unwrap_or_else(|| Alarm {
             is_active: false,
             cause: subject.stream.next,
-            advice: "Check the state of the rule's targets. The rule does not retry.".to_owned(),
+            advice: "Check the state of the rule's targets. The rule does not repeat an action."
+                .to_owned(),
             ..Alarm::new(&self.failure_name(), self.origin, Severity::High, subject.at)
         });
         let text = format!("an action of the rule {} has failed: {reason}", self.rule);
@@ -452,8 +467,12 @@ fn has_room(targets: &Targets, subject: &Subject<'_>) -> bool {
 impl Raise {
     /// Whether it has only the targets that are known so far, and its actions still wait.
     pub(super) fn only_holds(&self) -> bool {
-        let has_on_clear = self.plan.as_ref().is_some_and(|it| it.has_on_clear);
-        has_on_clear && self.command.is_none() && self.desired.is_none()
+        let has_targets = self.plan.as_ref().is_some_and(|it| it.targets.is_some());
+        has_targets && self.command.is_none() && self.desired.is_none()
+    }
+
+    fn targets_to_hold(&self) -> Option<&Targets> {
+        self.plan.as_deref().filter(|it| it.has_on_clear)?.targets.as_ref()
     }
 
     fn deed<'a>(&'a self, cause: Cause<'a>) -> Deed<'a> {
@@ -464,9 +483,9 @@ impl Raise {
     ///
     /// A full outbox takes these parcels, too. A source holds each target only once, because its `onClear` waits for room.
     pub(super) fn hold_targets(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
-        let plan = self.plan.as_deref().filter(|it| it.has_on_clear);
-        let targets = plan.and_then(|it| it.targets.as_ref());
-        let Some(targets) = targets.filter(|it| !it.devices.is_empty()) else { return };
+        let Some(targets) = self.targets_to_hold().filter(|it| !it.devices.is_empty()) else {
+            return;
+        };
         let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let restored = subject.stream.restore().map(|it| it.at).unwrap_or_default();
@@ -477,6 +496,35 @@ impl Raise {
         all.devices.extend(held.into_iter().flat_map(|it| &it.devices).cloned());
         let pending = PendingClear { targets: Some(all), is_held: false };
         alarm.pending_clear = Some(Box::new(pending));
+    }
+
+    /// Holds the targets for a raise that will never act, and tells them so. If it cannot tell them, the source gets the alarm.
+    pub(super) fn withhold(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
+        self.hold_targets(alarm, subject);
+        let Some(targets) = self.targets_to_hold() else { return };
+        let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
+        if let Some(reason) = &self.refusal {
+            cause.fail(reason, subject);
+        } else if has_room(targets, subject) {
+            for target in &targets.devices {
+                cause.send(target, targets.shards, ActionRequest::Withheld, subject);
+            }
+        } else {
+            cause.fail(NO_ROOM, subject);
+        }
+    }
+
+    /// Holds the targets of an active alarm whose actions must still wait, or do not wait any more.
+    pub(super) fn hold_later(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
+        if alarm.response == Response::Waiting {
+            self.hold_targets(alarm, subject);
+        } else if !self.only_holds() {
+            // It holds all targets at once, because a new leader would not search for the rest.
+            self.withhold(alarm, subject);
+        }
+        if let Some(reason) = self.refusal.as_deref().filter(|_| self.only_holds()) {
+            Cause { rule: &alarm.rule, origin: alarm.origin }.fail(reason, subject);
+        }
     }
 
     /// Why it cannot act. If its targets are unknown, no target can report that, so the source gets the alarm of a failed action.
@@ -689,13 +737,18 @@ impl Subject<'_> {
     pub(super) fn renew_holds(&mut self, restored: LogTime) {
         let alarms = self.alarms().into_iter().flat_map(Alarms::values);
         let held = |it: &Alarm| {
-            Some((it.rule.clone(), it.origin, it.pending_clear.as_ref()?.targets.clone()?))
+            let targets = it.pending_clear.as_ref()?.targets.clone()?;
+            let has_responded = it.is_active && it.response != Response::Waiting;
+            Some((it.rule.clone(), it.origin, targets, has_responded))
         };
         let holds: Vec<_> = alarms.filter_map(held).collect();
-        for (rule, origin, targets) in holds {
+        for (rule, origin, targets, has_responded) in holds {
             let cause = Cause { rule: &rule, origin };
             for target in &targets.devices {
                 cause.send(target, targets.shards, ActionRequest::Hold(restored), self);
+                if has_responded {
+                    cause.send(target, targets.shards, ActionRequest::Withheld, self);
+                }
             }
         }
     }

@@ -141,7 +141,7 @@ pub struct Raise {
     /// The group that holds the alarm. The rule acts on the device all the same.
     #[n(7)]
     pub group: Option<DeviceId>,
-    /// Why the type of the device refuses the command or the patch. Then neither is sent.
+    /// Why the type of the device refuses the command or the patch, or why the targets are unknown. Then neither is sent.
     #[n(8)]
     pub refusal: Option<String>,
     /// `None`: the rule has neither `to` nor `onClear`.
@@ -235,7 +235,7 @@ impl Decide {
                 Some(Step::Updated)
             }
             Verdict::Act(raise) => {
-                raise.hold_targets(&mut alarm, subject);
+                raise.hold_later(&mut alarm, subject);
                 None
             }
             Verdict::Release if is_held && alarm.is_open() && alarm.cause == self.cause => {
@@ -367,7 +367,7 @@ impl Raise {
         if self.command.is_none() && self.desired.is_none() {
             Response::None
         } else if self.is_halted {
-            self.hold_targets(alarm, subject);
+            self.withhold(alarm, subject);
             Response::Halted
         } else if self.is_held(subject) {
             self.hold_targets(alarm, subject);
@@ -375,7 +375,7 @@ impl Raise {
         } else if let Some(refusal) = self.refuse(alarm, subject) {
             Response::Refused(refusal)
         } else if !alarm.spending.spend(self.at_most, subject.at) {
-            self.hold_targets(alarm, subject);
+            self.withhold(alarm, subject);
             Response::OverBudget
         } else if let Some(plan) = &self.plan {
             self.act_by_plan(plan, alarm, subject)

@@ -436,6 +436,89 @@ fn a_raise_that_does_not_act_holds_the_target_and_its_end_starts_it() {
 }
 
 #[test]
+fn a_hold_that_on_clear_has_overtaken_raises_an_alarm_unless_its_raise_acts() {
+    type Change = fn(&mut Raise);
+    let raises: [(Change, bool); 3] = [
+        (|_| {}, true),
+        (|raise| raise.is_halted = true, false),
+        (|raise| raise.at_most.count = 0, false),
+    ];
+    for (change, acts) in raises {
+        for (is_overtaken, waits) in [(false, false), (false, true), (true, false), (true, true)] {
+            let mut station = Station::new(1, "a b pump");
+            station.raise("a");
+            if is_overtaken {
+                station.clear("a");
+            }
+            let mut raise = Box::new(station.action());
+            change(&mut raise);
+            if waits {
+                station.decide("b", Verdict::RaiseLate(raise.clone(), EARLIEST, true));
+                assert_eq!(station.failure("pump"), None, "its action may still follow");
+            }
+            station.decide("b", if waits { Verdict::Act(raise) } else { Verdict::Raise(raise) });
+            station.clear("a");
+            station.log.retain(|it| !it.contains(' '));
+            let is_running = station.log.last().is_some_and(|it| it == "start");
+            assert_eq!(is_running, is_overtaken && !acts, "{:?}", station.log);
+            assert_eq!(station.failure("pump").is_some(), is_running);
+        }
+    }
+}
+
+#[test]
+fn a_hold_after_an_edit_or_a_restore_raises_an_alarm_at_a_target_that_on_clear_has_started() {
+    let mut station = Station::new(1, "a b pump");
+    station.raise_with("b", |raise| raise.plan.as_mut().expect("a plan").has_on_clear = false);
+    station.raise("a");
+    station.clear("a");
+    let act = Verdict::Act(Box::new(station.action()));
+    station.decide("b", act);
+    assert!(station.failure("pump").is_some_and(|text| text.contains(WITHHELD)));
+
+    let rule = "full:@action".to_owned();
+    station.apply("pump", HandleAlarm { rule, by: "ann".to_owned(), handling: Handling::Clear });
+    assert_eq!(station.failure("pump"), None);
+    let restore = Restore { at: EARLIEST, stage: Stage::Held, discards_until: None };
+    let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() }.into();
+    apply_stream(&mut station.stream, &step);
+    station.apply("b", FollowRestore { restore });
+    assert!(station.failure("pump").is_some_and(|text| text.contains(WITHHELD)));
+    assert_eq!(station.log, ["stop", "stop", "start"]);
+}
+
+#[test]
+fn a_source_whose_search_fails_or_is_overdue_gets_an_alarm() {
+    let unknown = |raise: &mut Raise| {
+        let targets = raise.plan.as_mut().and_then(|plan| plan.targets.as_mut());
+        targets.expect("targets").devices.clear();
+        raise.refusal = Some("no answer".to_owned());
+    };
+    for is_halted in [false, true] {
+        let mut station = Station::new(1, "tank pump");
+        station.raise_with("tank", |raise| {
+            unknown(raise);
+            raise.is_halted = is_halted;
+        });
+        assert!(station.failure("tank").is_some_and(|text| text.contains("no answer")));
+    }
+    for has_on_clear in [false, true] {
+        let mut station = Station::new(1, "tank pump");
+        let mut found = Box::new(station.action());
+        found.plan.as_mut().expect("a plan").has_on_clear = has_on_clear;
+        let mut overdue = found.clone();
+        unknown(&mut overdue);
+        overdue.command = None;
+        station.decide("tank", Verdict::RaiseLate(overdue.clone(), EARLIEST, true));
+        station.decide("tank", Verdict::Act(overdue));
+        assert!(station.failure("tank").is_some_and(|text| text.contains("no answer")));
+        station.decide("tank", Verdict::Act(found));
+        assert_eq!(station.log, ["stop"]);
+        assert_eq!(station.failure("tank"), None);
+    }
+}
+
+#[test]
 fn a_target_that_its_last_source_leaves_logs_it_and_reports_it_unless_a_person_has_ended_the_rule()
 {
     for (reason, is_reported) in
