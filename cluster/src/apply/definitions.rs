@@ -119,6 +119,11 @@ impl Definitions {
         Ranking::new(self.all_of(Kind::Configuration), json::render_object)
     }
 
+    /// A hash of what decides the configurations of a twin: the ranking, and the models that can refuse them.
+    pub(crate) fn digest_with_models(&self, ranking: &Ranking) -> u64 {
+        ranking.digest() ^ self.models().digest()
+    }
+
     /// The `ETag` of the newest change, for callers that wait for one.
     pub fn newest(&self) -> watch::Receiver<Etag> {
         self.shared.newest.subscribe()

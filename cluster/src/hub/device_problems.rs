@@ -1,10 +1,12 @@
 //! Why devices were refused: methods of the [`Cluster`] handle to note it, and to ask all nodes.
 
 use std::cmp::Reverse;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use drover_core::ids::{DeviceId, NodeId};
 use futures::future::join_all;
+use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -13,6 +15,9 @@ use crate::sessions::problems::LATEST_MAX;
 use crate::wire::device_problem::DeviceProblem;
 use crate::wire::record::Record;
 use crate::wire::request::Request;
+
+/// Problems are listed even if the device's shard has no leader.
+const SHARD_WAIT: Duration = Duration::from_secs(2);
 
 /// What the nodes remember.
 #[derive(Debug)]
@@ -31,10 +36,20 @@ impl Cluster {
     }
 
     /// Why the nodes have refused or cut off a device since they were started, as far as they remember.
+    /// A refused configuration is listed for as long as it is refused.
     pub async fn problems_of(&self, device: &DeviceId) -> Result<Problems, Error> {
         self.check_covered(device).await?;
         let request = Request::DeviceProblems(device.clone());
         let mut found = self.ask_nodes(&request, self.shared.device_problems.of(device)).await?;
+        let refused = timeout(SHARD_WAIT, Box::pin(self.refused_configurations(device))).await;
+        let (address, now) = (IpAddr::from(Ipv4Addr::UNSPECIFIED), self.now());
+        for reason in refused.ok().and_then(Result::ok).unwrap_or_default() {
+            // A node remembers only the beginning of a long reason.
+            if !found.problems.iter().any(|(_, known)| reason.starts_with(&known.reason)) {
+                let problem = DeviceProblem { reason, address, count: 1, first: now, last: now };
+                found.problems.push((self.shared.config.node, problem));
+            }
+        }
         found.problems.sort_by_key(|(_, problem)| Reverse(problem.last));
         Ok(found)
     }

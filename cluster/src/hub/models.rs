@@ -15,6 +15,7 @@ use drover_core::ids::{DeviceId, ShardId};
 use drover_core::json::parse_value;
 use drover_core::mailbox::NewCommand;
 use drover_core::operations::{HubRequest, Reprovisioning, UpdateTwin, Verdict};
+use drover_core::query::fleet::Row;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -173,6 +174,29 @@ impl Cluster {
         Ok(model.check_command(Some(call.name.as_str()), &value(&call.payload))?)
     }
 
+    /// Why the device's type refuses configurations that target it. The twin shows which ones are left, so no reason is stored.
+    pub(super) async fn refused_configurations(&self, id: &DeviceId) -> Result<Vec<String>, Error> {
+        let (definitions, mut reasons) = (self.shared.groups.definitions(), Vec::new());
+        if !definitions.has_schemas() || definitions.all_of(Kind::Configuration).is_empty() {
+            return Ok(reasons);
+        }
+        let twin = self.twin(id).await?;
+        if twin.configured.targeted.len() == twin.configured.applied.len() {
+            return Ok(reasons);
+        }
+        let device = self.device(id).await?;
+        let present = self.read_unscoped(self.shard_of(id)?, GetDeviceType(id.clone())).await?;
+        let (row, models) = (Row { device: &device, twin: &twin }, definitions.models());
+        let admits = |name: &str, desired: &Object| {
+            let sent = Sent { desired: Some(desired), ..Sent::default() };
+            let Err(refusal) = sent.check(&models, present.as_deref()) else { return true };
+            reasons.push(not_applied(name, &refusal));
+            false
+        };
+        definitions.ranking().plan(&row, |_| {}, admits);
+        Ok(reasons)
+    }
+
     /// Lists a type that looks mistyped among the device's problems. The tag is never refused: its type may be defined later.
     pub(super) fn note_mistyped(&self, change: &Change) {
         let Change::Device(id, change) = change else { return };
@@ -229,6 +253,11 @@ impl ShardLeader {
         let present = type_of(self.storage(), self.shard, device, &models)?;
         Ok(sent.check(&models, present.as_deref()).err())
     }
+}
+
+/// The problem of a device whose type refuses a configuration.
+pub(crate) fn not_applied(name: &str, refusal: &Refusal) -> String {
+    format!("the configuration {name} was not applied: {refusal}")
 }
 
 /// Whether the device has no type afterwards, and so gets the model that it has announced.

@@ -166,11 +166,12 @@ impl Shared {
         Some(ShardId::of(device, count))
     }
 
-    /// The digest of the configurations, if this node leads the meta group.
+    /// The digest of the configurations and the models, if this node leads the meta group.
     pub(crate) async fn ranking_here(&self) -> Response<u64> {
         let group = self.groups.get(GroupId::Meta).ok_or(Failure::NotLeader { leader: None })?;
         group.read_barrier().await.map_err(failure_of)?;
-        Ok(self.groups.definitions().ranking().digest())
+        let definitions = self.groups.definitions();
+        Ok(definitions.digest_with_models(&definitions.ranking()))
     }
 }
 

@@ -3,6 +3,7 @@
 use drover_core::alarm::Response;
 use drover_core::definitions::{ABSENT, Kind};
 use drover_core::documents::{iso_time, text};
+use drover_core::ids::GroupId;
 use drover_core::json::parse_object;
 use drover_core::operations::PatchShadow;
 
@@ -117,6 +118,34 @@ async fn a_job_and_a_configuration_skip_the_devices_whose_type_refuses_them() {
     cluster.define(Kind::Configuration, "rate", ABSENT, right).await.expect("a configuration");
     until("the other one applies", async || desired(cluster, "pump").await == object("rate", 5))
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_configuration_is_explained_after_a_failover_and_applied_when_its_type_allows_it()
+{
+    let mut nodes = with_a_pump(3).await;
+    let wrong = json(r#"{"devices":"*","desired":{"speed":-5000}}"#);
+    let defined = nodes[0].cluster.define(Kind::Configuration, "slow", ABSENT, wrong).await;
+    defined.expect("a configuration");
+    // The leader saves its position meanwhile, so the next one does not look at the twin.
+    sleep(Duration::from_secs(30)).await;
+    let group = GroupId::Shard(ShardId::FIRST);
+    let leads = |node: &Node| node.cluster.shared.groups.led(group).is_some();
+    let former = nodes.remove(nodes.iter().position(leads).expect("a leader"));
+    former.cluster.stop(5_000).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let reasons = async || {
+        let problems = cluster.problems_of(&pump).await.expect("its problems").problems;
+        problems.iter().filter(|(_, it)| it.reason.contains(LIMIT)).count()
+    };
+    until("the reason is listed", async || reasons().await == 1).await;
+
+    let wider = json(r#"{"desired":{"speed":{"minimum":-5000}}}"#);
+    until("the type is changed", async || {
+        cluster.define(Kind::DeviceType, "pump", Condition::Any, wider.clone()).await.is_ok()
+    })
+    .await;
+    until("it is applied", async || desired(cluster, "pump").await == object("speed", -5000)).await;
 }
 
 #[tokio::test(start_paused = true)]

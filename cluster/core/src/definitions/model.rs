@@ -10,6 +10,7 @@ use super::guard::Existing;
 use super::schema::{Extent, Schema, Schemas, check_members, decoded, read_label, read_named};
 use super::{Definition, DeviceType, Kind, Members, violation};
 use crate::document::{Object, Value, Violation};
+use crate::ids::stable_hash;
 use crate::meta::MetaRefusal;
 use crate::refusal::Refusal;
 
@@ -130,6 +131,12 @@ impl Models {
 
     pub fn has_schemas(&self) -> bool {
         !self.with_schemas.is_empty()
+    }
+
+    /// Changes when a type with schemas does. It is 0 without such types.
+    pub fn digest(&self) -> u64 {
+        let etags = self.with_schemas.values().map(|it| it.etag.get().to_be_bytes());
+        etags.fold(0, |digest, etag| digest ^ stable_hash(etag))
     }
 
     pub fn has_ids(&self) -> bool {

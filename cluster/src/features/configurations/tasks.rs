@@ -1,7 +1,7 @@
 //! Keeps the twins of one shard in step with the configurations.
 //!
-//! After a change of the configurations, a sweep looks at all twins. Then the task follows the stream, and looks only at twins
-//! that change. The name of its cursor contains the digest of the configurations, so that a new leader knows whether to sweep.
+//! After a change of the configurations or of a model, a sweep looks at all twins. Then the task follows the stream, and looks only at twins
+//! that change. The name of its cursor contains the digest of both, so that a new leader knows whether to sweep.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::models::Sent;
+use crate::hub::models::{Sent, not_applied};
 use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
 use crate::leader_tasks::worker::{Pace, Worker, twins_per_step};
 use crate::shard::leader::ShardLeader;
@@ -42,6 +42,7 @@ const NOTE_EVERY: Duration = Duration::from_secs(10);
 struct Runner {
     worker: Worker,
     ranking: Arc<Ranking>,
+    digest: u64,
     cursor: String,
 }
 
@@ -62,7 +63,7 @@ impl ApplyConfigurations {
 
 impl LeaderTask for ApplyConfigurations {
     type Leader = ShardLeader;
-    /// The digest of the ranking.
+    /// The digest of the ranking and the models.
     type Key = u64;
     const DEBOUNCE: Duration = ACTIVE_INTERVAL;
 
@@ -74,7 +75,7 @@ impl LeaderTask for ApplyConfigurations {
             (self.ranked, self.ranking) = (versions, Arc::new(definitions.ranking()));
         }
         // A configuration may have been changed or deleted since the backup (P12).
-        let digest = (!cluster.is_held()).then(|| self.ranking.digest());
+        let digest = (!cluster.is_held()).then(|| definitions.digest_with_models(&self.ranking));
         Plan::new(digest, !self.ranked.is_empty())
     }
 
@@ -82,7 +83,7 @@ impl LeaderTask for ApplyConfigurations {
         leader.shared.consumer_states.forget_skips(leader.shard, Kind::Configuration);
         let worker = Worker { cluster, leader, pace: Arc::clone(&self.pace) };
         let (ranking, cursor) = (Arc::clone(&self.ranking), format!("{CURSORS}{digest:x}"));
-        let runner = Runner { worker, ranking, cursor };
+        let runner = Runner { worker, ranking, digest, cursor };
         Box::pin(async move {
             while let Err(error) = runner.work().await {
                 runner.worker.pause_after(&error).await;
@@ -137,12 +138,12 @@ impl Runner {
         self.note(SWEEPING, None).await
     }
 
-    /// Whether the leader of the meta group has the same configurations.
+    /// Whether the leader of the meta group has the same configurations and models.
     async fn is_current(&self) -> Result<bool, Error> {
         let (shared, deadline) = (&self.worker.cluster.shared, self.worker.cluster.deadline());
         let here = || shared.ranking_here();
         let digest = shared.router.ask_meta(&Request::Ranking, deadline, here).await?;
-        Ok(digest == self.ranking.digest())
+        Ok(digest == self.digest)
     }
 
     /// Returns if retention has removed items before they were read.
@@ -194,7 +195,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Whether the device's type allows the values of a configuration. If not, the twin's next change is another attempt.
+    /// Whether the device's type allows the values of a configuration. If not, a change of the twin or the type is another attempt.
     fn admits(
         &self,
         id: &DeviceId,
@@ -203,7 +204,7 @@ impl Runner {
     ) -> Result<bool, crate::storage::Error> {
         let sent = Sent { desired: Some(desired), ..Sent::default() };
         let Some(refusal) = self.worker.leader.check_model(id, sent)? else { return Ok(true) };
-        let reason = format!("the configuration {name} was not applied: {refusal}");
+        let reason = not_applied(name, &refusal);
         self.worker.cluster.note_problem(id, Ipv4Addr::UNSPECIFIED.into(), &reason);
         Ok(false)
     }
