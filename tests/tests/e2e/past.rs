@@ -17,7 +17,7 @@ async fn lines(nodes: &Nodes, index: usize, arguments: &[&str]) -> Result<Vec<Va
 }
 
 /// The time of the newest change of a twin, as the hub has stamped it.
-async fn last_change(nodes: &Nodes, device: &str) -> Result<String> {
+pub(crate) async fn last_change(nodes: &Nodes, device: &str) -> Result<String> {
     let changes = lines(nodes, 0, &["devices", "log", device, "--source", "twin-changes"]).await?;
     let time = changes.last().and_then(|change| change["enqueuedTime"].as_str());
     Ok(time.context("a change")?.to_owned())
