@@ -464,7 +464,8 @@ fn patch(given: &Value) -> Result<Object, Violation> {
 fn targets(given: &Value) -> Result<BTreeSet<DeviceId>, Violation> {
     let ids = if let Value::Array(ids) = given { &ids[..] } else { std::slice::from_ref(given) };
     if !(1..=TARGETS_MAX).contains(&ids.len()) {
-        return Err(violation("to", format!("name 1 to {TARGETS_MAX} devices")));
+        let advice = if ids.is_empty() { "" } else { ", and use several rules for more" };
+        return Err(violation("to", format!("name 1 to {TARGETS_MAX} devices{advice}")));
     }
     let target = |id: &Value| {
         let id = DeviceId::from_key(id.as_text()?).ok()?;
@@ -564,6 +565,11 @@ mod tests {
             ("to", Value::Integer(1), "to: use the id of a device"),
             ("to", text("~topic"), "to: use the id of a device"),
             ("to", Value::Array(Vec::new()), "to: name 1 to 32 devices"),
+            (
+                "to",
+                Value::Array(vec![Value::Text("fan".to_owned()); TARGETS_MAX + 1]),
+                "to: name 1 to 32 devices, and use several rules for more",
+            ),
             ("to", text("pump"), "to: give the rule a command"),
             ("onClear", Value::Object(Object::new()), "onClear.command: give a command"),
             ("onClear", Value::Object(object("{command:go}")), "onClear: give the rule a"),

@@ -211,7 +211,9 @@ fn counted(input: &str, ids: BTreeSet<DeviceId>) -> Found {
 }
 
 fn too_many(input: &str) -> String {
-    format!("the input {input} must have at most {TARGETS_MAX} members")
+    format!(
+        "a rule acts on at most {TARGETS_MAX} members: split the input {input}, and give each part a rule"
+    )
 }
 
 /// It leaves out the error's own text, which can name a condition.
