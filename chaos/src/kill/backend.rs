@@ -154,7 +154,7 @@ pub(super) fn unix_ms(time: &Timestamp) -> u64 {
     (time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000) as u64
 }
 
-fn timestamp(unix_ms: u64) -> Timestamp {
+pub(super) fn timestamp(unix_ms: u64) -> Timestamp {
     Timestamp { seconds: (unix_ms / 1_000) as i64, nanos: (unix_ms % 1_000) as i32 * 1_000_000 }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! [`plan`] draws a run from a seed. [`device`] is a device that only sends. [`talk`] runs commands and methods ([`recipient`],
 //! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs. A [`gateway`] sends over AMQP, and [`consumers`] read at the
-//! Event Hubs endpoint. [`brokered`] has the clients of the broker, and [`pumped`] a rule across devices. Only
-//! [`crate::run`] turns those on.
+//! Event Hubs endpoint. [`brokered`] has the clients of the broker, [`pumped`] a rule across devices, and [`summed`] an
+//! asset. Only [`crate::run`] turns those on.
 //! [`faults`] kills and restarts, [`readback`] reads what the cluster has kept, and [`report`] gives
 //! the verdict. The same seed gives the same timetable and the same devices, but real processes interleave differently each time.
 //!
@@ -27,6 +27,7 @@ pub mod report;
 mod rollouts;
 mod routed;
 pub(crate) mod ruled;
+mod summed;
 mod talk;
 
 pub use talk::UnderWay;
@@ -43,6 +44,7 @@ use crate::fleet::Fleet;
 use crate::history::DeviceHistory;
 use crate::nodes::{NodeSetup, Nodes, status};
 use crate::promises::amqp::Amqp;
+use crate::promises::assets::Assets;
 use crate::promises::p1_telemetry::Streams;
 use crate::promises::p3_commands::{self, Terms};
 use crate::promises::p9_actions::Actions;
@@ -59,6 +61,7 @@ use recipient::LOCK_MAX;
 use report::{Findings, Report};
 use rollouts::Rolling;
 use routed::Routed;
+use summed::Summed;
 use talk::{Talk, Talked, joined};
 
 /// Time for devices to get all answers after the faults have ended.
@@ -119,6 +122,9 @@ pub async fn drive<F>(
         Box::pin(pumped.start(nodes)).await?;
     }
     let devices = Devices::start(plan, nodes, clock).await?;
+    if let Some(summed) = Summed::of(plan) {
+        Box::pin(summed.start(nodes)).await?;
+    }
     let before = status::terms(&nodes.admin().status().await?);
     let faults = faults(nodes, clock.begin()).await;
     let mut driven = devices.finish(plan, nodes, &readers).await;
@@ -156,6 +162,10 @@ async fn check(
         Some(pumped) => Box::pin(pumped.check(nodes)).await?,
         None => Actions::default(),
     };
+    let assets = match Summed::of(plan) {
+        Some(summed) => Box::pin(summed.check(plan, nodes)).await?,
+        None => Assets::default(),
+    };
     let kept = readback::read(nodes, plan.shards, histories).await?;
     let mut telemetry = p1_telemetry::check(histories, &kept.streams);
     telemetry.violations.extend(kept.violations);
@@ -175,6 +185,7 @@ async fn check(
         routes: readers.routed.check(&kept.items).await,
         rules: ruled::check(nodes, &kept.told, histories).await?,
         actions,
+        assets,
         rollouts: crate::promises::rollouts::check(rolled, &kept.rollouts),
         amqp: Amqp { confirmed: talked.confirmed(), ..readers.consumers.check(&kept.events).await },
         ..Checked::default()

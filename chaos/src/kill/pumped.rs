@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
 use drover_proto::admin::Message;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::plan::Plan;
+use super::readback;
 use crate::nodes::Nodes;
 use crate::promises::p9_actions::{self, Actions, Arrival, Item};
 
@@ -88,12 +88,8 @@ async fn log<T>(
     device: &str,
     read: fn(&Event<'_>) -> Option<T>,
 ) -> anyhow::Result<Vec<T>> {
-    let status = nodes.admin().status().await?;
-    let found = status.shards.iter().find(|it| it.shard == Some(shard));
-    let until = found.with_context(|| format!("shard {shard} is not in the status"))?.next_offset;
-    let stream = nodes.admin().stream(0, shard, until).await?;
-    let events = stream.iter().filter(|it| it.device_id == device).filter_map(event);
-    Ok(events.filter_map(|it| read(&it)).collect())
+    let log = readback::log_of(nodes, shard, device).await?;
+    Ok(log.iter().filter_map(event).filter_map(|it| read(&it)).collect())
 }
 
 fn event(message: &Message) -> Option<Event<'_>> {

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::backend::unix_ms;
 use super::device::body;
 use super::ruled::Told;
+use super::summed::HALLS;
 use crate::history::commands::{Ended, Ledger};
 use crate::history::{AGED, DeviceHistory, FinalTwin, GUEST, PATCH_SLOTS, StoredCopy};
 use crate::nodes::Nodes;
@@ -69,9 +70,11 @@ pub(crate) async fn read(
             kept.times = Some((earliest.min(at), latest.max(at)));
         }
         kept.streams.insert(shard, first.iter().map(stored).collect());
-        let telemetry = first.iter().filter(|message| message.source == Source::Telemetry.name());
+        // Routes and consumers skip assets.
+        let of_devices = || first.iter().filter(|message| !message.device_id.starts_with(HALLS));
+        let telemetry = of_devices().filter(|message| message.source == Source::Telemetry.name());
         kept.events.insert(shard, telemetry.map(event).collect());
-        for message in &first {
+        for message in of_devices() {
             let source = Source::from_name(&message.source).context("an unknown source")?;
             kept.items.entry(source).or_default().push(item(message));
             kept.told.read(message)?;
@@ -89,6 +92,20 @@ pub(crate) async fn read(
         kept.ledgers.entry(history.device.clone()).or_default().waiting = waiting;
     }
     Ok(kept)
+}
+
+/// The items of one device in the stream of its shard.
+pub(super) async fn log_of(
+    nodes: &Nodes,
+    shard: u32,
+    device: &str,
+) -> anyhow::Result<Vec<Message>> {
+    let status = nodes.admin().status().await?;
+    let found = status.shards.iter().find(|it| it.shard == Some(shard));
+    let until = found.with_context(|| format!("shard {shard} is not in the status"))?.next_offset;
+    let mut stream = nodes.admin().stream(0, shard, until).await?;
+    stream.retain(|it| it.device_id == device);
+    Ok(stream)
 }
 
 /// Names the first message in which two reads of one stream differ.

@@ -1,8 +1,24 @@
 //! Checks a sum that an asset computes: each time has at most one result, which the samples of its members allow, and no gap stays.
 
 use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::Value;
 
 use super::Violation;
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Assets {
+    pub results: u64,
+    pub violations: Vec<Violation>,
+}
+
+impl fmt::Display for Assets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "assets     {} sums were compared with their members", self.results)
+    }
+}
 
 /// A sample of a member, or a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,6 +26,19 @@ pub struct Point {
     pub time_ms: u64,
     pub received_ms: u64,
     pub value: u64,
+}
+
+impl Point {
+    /// The values of a body at a JSON pointer, repeats included. What is not a whole number counts as 0.
+    pub fn all_in(body: &[u8], received_ms: u64, pointer: &str) -> Vec<Self> {
+        let body: Value = serde_json::from_slice(body).unwrap_or_default();
+        let samples = body.as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
+        let point = |sample: &Value| {
+            let value = sample.pointer(pointer)?.as_u64().unwrap_or_default();
+            Some(Self { time_ms: sample["ts"].as_u64().unwrap_or(received_ms), received_ms, value })
+        };
+        samples.iter().filter_map(point).collect()
+    }
 }
 
 /// One reading of an asset.

@@ -21,6 +21,7 @@ pub mod twin_section;
 use serde::Serialize;
 
 use amqp::Amqp;
+use assets::Assets;
 use broker::Broker;
 use p1_telemetry::Telemetry;
 use p2_twin::Twins;
@@ -41,6 +42,7 @@ pub struct Checked {
     pub routes: Routes,
     pub rules: Rules,
     pub actions: Actions,
+    pub assets: Assets,
     pub rollouts: Rollouts,
     pub amqp: Amqp,
     pub broker: Broker,
@@ -56,6 +58,7 @@ impl Checked {
             routes,
             rules,
             actions,
+            assets,
             rollouts,
             amqp,
             broker,
@@ -63,6 +66,7 @@ impl Checked {
         let of_state = telemetry.violations.iter().chain(&twins.violations);
         let of_talk = commands.violations.iter().chain(&methods.violations);
         let of_tasks = routes.violations.iter().chain(&rules.violations).chain(&actions.violations);
+        let of_tasks = of_tasks.chain(&assets.violations);
         let of_protocols = amqp.violations.iter().chain(&broker.violations);
         of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations).chain(of_protocols)
     }

@@ -59,16 +59,9 @@ pub(super) fn body(place: usize, seconds: Range<u64>) -> Option<String> {
     (!is_offline && !samples.is_empty()).then(|| Value::Array(samples).to_string())
 }
 
-/// The values of a message at a JSON pointer, repeats included. What is not a whole number counts as 0, which is never right.
 fn points(stored: &StoredMessage, pointer: &str) -> Vec<Point> {
     let content = Content::decode(stored.message.clone()).unwrap_or_default();
-    let body: Value = serde_json::from_slice(&content.body).unwrap_or_default();
-    let samples = body.as_array().map_or(std::slice::from_ref(&body), Vec::as_slice);
-    let point = |sample: &Value| {
-        let value = sample.pointer(pointer)?.as_u64().unwrap_or_default();
-        Some(Point { time_ms: sample["ts"].as_u64()?, received_ms: stored.at.get(), value })
-    };
-    samples.iter().filter_map(point).collect()
+    Point::all_in(&content.body, stored.at.get(), pointer)
 }
 
 /// The readings of the asset.
