@@ -284,7 +284,8 @@ impl Condition {
     /// Whether one of its `missing` is true.
     pub(crate) fn is_silent(&self, memory: &[State], moment: Moment<'_>) -> bool {
         self.parsed.windows.iter().zip(memory).any(|(window, state)| {
-            matches!(state, State::Seen(_)) && window.silence_due(state, moment).is_none()
+            matches!(state, State::Seen(_) | State::Silent(_))
+                && window.silence_due(state, moment).is_none()
         })
     }
 
@@ -339,6 +340,10 @@ impl Condition {
     /// The same memory after a correction of the time. Latest values that had not expired at the `former` time count from now.
     pub(crate) fn begin_anew(&self, memory: &mut [State], former: LogTime, moment: Moment<'_>) {
         for (window, state) in self.parsed.windows.iter().zip(&mut *memory) {
+            // A silence may have been proven by a wrong time.
+            if let State::Silent(last) = *state {
+                *state = State::Seen(last);
+            }
             // The clock of a device does not concern `missing`.
             if !matches!(state, State::Seen(last) if *last <= moment.received) {
                 window.begin_anew(state, moment.received);
@@ -370,7 +375,7 @@ impl Condition {
         if let Some(sample) = message {
             self.keep(memory, sample, moment.measured);
         }
-        self.feed(memory, message, moment, |window| match message {
+        let result = self.feed(memory, message, moment, |window| match message {
             None => window.function == Function::For && has_window(&window.argument),
             // A latest value must not count again in an average.
             Some(sample) if window.function != Function::For && !self.kept.is_empty() => {
@@ -378,7 +383,11 @@ impl Condition {
                     || !window.argument.names(&Signal::is_of_body)
             }
             Some(_) => true,
-        })
+        });
+        for (window, state) in self.parsed.windows.iter().zip(memory) {
+            window.settle(state, moment);
+        }
+        result
     }
 
     /// Takes in a sample that is too old for all functions but `missing`.

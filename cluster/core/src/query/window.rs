@@ -196,6 +196,27 @@ pub enum State {
     /// Of a name, and not of a function.
     #[n(7)]
     Latest(#[n(0)] Option<Latest>),
+    /// [`State::Held`] once its duration is proven.
+    #[n(8)]
+    Lasted(#[n(0)] LogTime),
+    /// [`State::Seen`] once its duration is proven.
+    #[n(9)]
+    Silent(#[n(0)] LogTime),
+    /// [`State::Constant`] once its duration is proven.
+    #[n(10)]
+    Steady {
+        #[n(0)]
+        value: u64,
+        #[n(1)]
+        since: LogTime,
+    },
+}
+
+impl State {
+    /// Whether it is of a `for` whose condition holds, for however long.
+    pub(crate) fn is_holding(&self) -> bool {
+        matches!(self, Self::Held(Some(_)) | Self::Lasted(_))
+    }
 }
 
 /// The last number of each part of a window, and the number from which the change is measured.
@@ -256,9 +277,9 @@ impl<N> Window<N> {
             State::Unknown | State::Held(None) => {
                 *state = State::Held((given.as_bool() == Some(true)).then_some(at));
             }
-            State::Held(Some(_)) if given.as_bool() == Some(true) => {}
-            State::Held(since @ Some(_)) => *since = None,
-            State::Seen(last) => *last = moment.received,
+            State::Held(Some(_)) | State::Lasted(_) if given.as_bool() == Some(true) => {}
+            State::Held(Some(_)) | State::Lasted(_) => *state = State::Held(None),
+            State::Seen(_) | State::Silent(_) => *state = State::Seen(moment.received),
             State::Rate(rate) => {
                 if let Some(number) = given.as_number() {
                     rate.add(self.part_ms(), at, number);
@@ -273,8 +294,18 @@ impl<N> Window<N> {
                     (*value, *since) = (Some(new), at);
                 }
             }
+            State::Steady { value, .. } => {
+                let new = Term::of(&[], given).map(Term::get);
+                if new.is_some_and(|new| new != *value) {
+                    *state = State::Constant { value: new, since: at, is_changed: true };
+                }
+            }
             State::Numbers(numbers) => {
                 let counts = self.function == Function::Count;
+                // Samples that have waited together would look like a burst. After so long a hold, the whole window is in doubt.
+                if counts && moment.latest.since_ms(moment.shown_until()) > self.part_ms() {
+                    return;
+                }
                 if let Some(number) = given.as_number().or(counts.then_some(0.0)) {
                     numbers.add(self.function, self.part_ms(), at, number);
                 }
@@ -289,11 +320,50 @@ impl<N> Window<N> {
         }
     }
 
+    /// Notes that a duration is proven, so that no hold or outage takes it back (P12).
+    ///
+    /// Only a sample from before its end does. That sample is no change, so `changed` is then undefined.
+    pub(super) fn settle(&self, state: &mut State, moment: Moment<'_>) {
+        let has_passed = |since: LogTime| moment.lasted(since, self.length_ms) <= moment.time;
+        let is_short = |since: LogTime| moment.time < since.plus_ms(self.length_ms);
+        *state = match *state {
+            State::Held(Some(since)) if has_passed(since) => State::Lasted(since),
+            State::Lasted(since) if is_short(since) => State::Held(Some(since)),
+            State::Constant { value: Some(value), since, .. } if has_passed(since) => {
+                State::Steady { value, since }
+            }
+            State::Steady { value, since } if is_short(since) => {
+                State::Constant { value: Some(value), since, is_changed: false }
+            }
+            State::Seen(last)
+                if moment.outages.silence_deadline(last, self.length_ms) <= moment.received =>
+            {
+                State::Silent(last)
+            }
+            State::Unknown
+            | State::Held(_)
+            | State::Lasted(_)
+            | State::Seen(_)
+            | State::Silent(_)
+            | State::Constant { .. }
+            | State::Steady { .. }
+            | State::Numbers(_)
+            | State::Baseline(_)
+            | State::Rate(_)
+            | State::Latest(_) => return,
+        };
+    }
+
     pub(super) fn value(&self, state: &State, moment: Moment<'_>) -> Datum<'static> {
         let at = moment.time;
         let has_passed = |since: LogTime| moment.lasted(since, self.length_ms) <= at;
         match state {
             State::Held(None) => Datum::Bool(false),
+            State::Lasted(since) | State::Steady { since, .. }
+                if since.plus_ms(self.length_ms) <= at =>
+            {
+                Datum::Bool(self.function == Function::For)
+            }
             State::Held(Some(since)) if has_passed(*since) => Datum::Bool(true),
             State::Seen(last) => Datum::Bool(
                 moment.outages.silence_deadline(*last, self.length_ms) <= moment.received,
@@ -301,11 +371,15 @@ impl<N> Window<N> {
             State::Constant { value: Some(_), since, .. } if has_passed(*since) => {
                 Datum::Bool(false)
             }
-            State::Constant { value: Some(_), is_changed: true, .. } => Datum::Bool(true),
+            State::Silent(_) | State::Constant { value: Some(_), is_changed: true, .. } => {
+                Datum::Bool(true)
+            }
             State::Rate(rate) if at < rate.numbers.at.plus_ms(self.length_ms) => rate.value(),
             State::Unknown
             | State::Held(Some(_))
+            | State::Lasted(_)
             | State::Constant { .. }
+            | State::Steady { .. }
             | State::Rate(_)
             | State::Latest(_) => Datum::Undefined,
             State::Numbers(numbers) if self.function == Function::Count => {
@@ -351,6 +425,9 @@ impl<N> Window<N> {
         let due = match state {
             State::Unknown
             | State::Seen(_)
+            | State::Silent(_)
+            | State::Lasted(_)
+            | State::Steady { .. }
             | State::Held(None)
             | State::Constant { value: None, .. }
             | State::Baseline(_)

@@ -250,11 +250,11 @@ impl Instance {
             return;
         }
         for state in &mut self.states {
-            if let State::Seen(last) = state {
-                *last = at.max(*last);
-            } else if matches!(state, State::Held(Some(_))) {
+            if let State::Seen(last) | State::Silent(last) = *state {
+                *state = State::Seen(at.max(last));
+            } else if state.is_holding() {
                 *state = State::Unknown;
-            } else if matches!(state, State::Constant { .. }) {
+            } else if matches!(state, State::Constant { .. } | State::Steady { .. }) {
                 *state = State::Constant { value: None, since: at, is_changed: false };
             }
         }
@@ -272,8 +272,8 @@ impl Instance {
             && self.evaluate(rule, None, moment, &mut Steps::default()).0 == Some(true)
         {
             for state in &mut self.states {
-                if let State::Seen(last) = state {
-                    *last = at;
+                if matches!(state, State::Seen(_) | State::Silent(_)) {
+                    *state = State::Seen(at);
                 }
             }
         }
@@ -412,7 +412,7 @@ impl Instance {
         if self.rare.as_ref().is_some_and(|rare| rare.wait.is_some()) {
             return;
         }
-        if self.states.iter().any(|state| matches!(state, State::Held(Some(_)))) {
+        if self.states.iter().any(State::is_holding) {
             let readings = version.values(sample);
             if !readings.is_empty() {
                 self.rare().trigger =
@@ -446,8 +446,7 @@ impl Instance {
             };
         if !is_skipped {
             // `for` is undefined while it counts, but it lacks no data.
-            let is_counting = |state: &State| matches!(state, State::Held(Some(_)));
-            steps.is_defined = when.is_some() || of_when.iter().any(is_counting);
+            steps.is_defined = when.is_some() || of_when.iter().any(State::is_holding);
         }
         (when, has_ended)
     }

@@ -253,6 +253,11 @@ fn state() -> impl Strategy<Value = State> {
         Just(State::Unknown),
         prop::option::of(time()).prop_map(State::Held),
         time().prop_map(State::Seen),
+        prop_oneof![
+            time().prop_map(State::Lasted),
+            time().prop_map(State::Silent),
+            (any::<u64>(), time()).prop_map(|(value, since)| State::Steady { value, since }),
+        ],
         (any::<Option<u64>>(), time(), any::<bool>())
             .prop_map(|(value, since, is_changed)| State::Constant { value, since, is_changed }),
         numbers().prop_map(|numbers| State::Numbers(Box::new(numbers))),

@@ -163,7 +163,7 @@ fn a_rule_its_replay_and_its_backtest_find_the_same_durations() {
     }
 }
 
-/// A back-test takes these functions as if each sample had arrived on time.
+/// A back-test takes `missing` as if each sample had arrived on time. For `count`, a late sample also shows that it has its own time.
 #[test]
 fn a_backtest_finds_the_silences_and_counts_of_a_rule_whose_samples_are_on_time() {
     for seed in 0..HISTORIES {
@@ -173,7 +173,11 @@ fn a_backtest_finds_the_silences_and_counts_of_a_rule_whose_samples_are_on_time(
                 on_time.send(measured, &body);
             }
             on_time.pass(END);
-            assert_eq!(tested(&late.shard), raised(&on_time.shard), "{when}, seed {seed}");
+            let alarms = raised(&on_time.shard);
+            assert_eq!(tested(&on_time.shard), alarms, "{when}, seed {seed}");
+            if when.starts_with("missing") {
+                assert_eq!(tested(&late.shard), alarms, "{when}, seed {seed}");
+            }
         }
     }
 }

@@ -224,7 +224,110 @@ fn a_sample_with_its_own_time_proves_a_duration_in_a_hold_also_in_a_backtest() {
     }
 }
 
+/// The value has changed once, and then stays. The device is held back from the second 20 to 305.
+fn in_a_long_hold(when: &str) -> Shard {
+    let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+    shard.send(5, r#"{"t":1}"#);
+    shard.send(10, r#"{"t":9}"#);
+    (20..=300).step_by(2).for_each(|at| shard.hold("truck", at));
+    shard
+}
+
+#[test]
+fn a_duration_that_is_proven_in_a_hold_stays_proven() {
+    for (when, found) in [
+        ("NOT changed(t, '60s')", 81),
+        ("NOT changed(t, '60s') AND u = 1", 90),
+        ("(t > 8 for '60s') AND u = 1", 90),
+    ] {
+        for fails_over in [false, true] {
+            let mut shard = in_a_long_hold(when);
+            shard.send(81, &sample(75, 9));
+            if fails_over {
+                shard.save();
+                shard.fail_over();
+            }
+            shard.send(90, r#"{"t":9,"u":1}"#);
+            shard.pass(600);
+            assert_eq!(shard.story(), format!("+{found} !{found}"), "{when}");
+            let tested = shard.backtest(0, 600).alarms;
+            assert!(matches!(&tested[..], [only] if only.cleared.is_none()), "{when}: {tested:?}");
+        }
+    }
+}
+
+#[test]
+fn a_sample_from_before_the_end_of_a_duration_neither_clears_nor_raises_an_alarm() {
+    for (when, story) in [
+        ("NOT changed(t, '60s')", "+80 !80"),
+        ("NOT changed(t, '60s') AND u = 1", ""),
+        ("(t > 8 for '60s') AND u = 1", ""),
+    ] {
+        let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+        shard.send(5, r#"{"t":1}"#);
+        shard.send(10, r#"{"t":9}"#);
+        shard.send(100, &sample(50, 9).replace('}', r#","u":1}"#));
+        assert_eq!(shard.story(), story, "{when}");
+    }
+}
+
+#[test]
+fn holds_that_are_merged_do_not_end_a_silence() {
+    let mut shard = Shard::new(r#"{"when":"missing(t, '3590s') AND u = 1"}"#, "{}");
+    shard.send(10, r#"{"t":1}"#);
+    shard.send(3_000, r#"{"u":1}"#);
+    shard.hold("truck", 3_540);
+    shard.pass(3_612);
+    for start in (3_615..).step_by(400).take(16) {
+        (start..start + 300).step_by(4).for_each(|at| shard.hold("truck", at));
+    }
+    // The last of these merges the first two holds, which then cover the deadline.
+    (10_000..).step_by(10).take(16).for_each(|at| shard.hold("truck", at));
+    shard.send(10_200, r#"{"u":1}"#);
+    assert_eq!(shard.story(), "+3610 !3610");
+}
+
+#[test]
+fn samples_that_have_waited_together_are_no_burst() {
+    for when in ["count(t, '80s') < 3", "count(t, '80s') > 3"] {
+        let mut shard = in_a_long_hold(when);
+        let before = shard.story();
+        // The device sends once a minute.
+        for at in [290, 291, 292, 293, 310, 370, 430] {
+            shard.send(at, r#"{"t":9}"#);
+        }
+        assert_eq!(shard.story(), before, "{when}");
+    }
+}
+
 proptest! {
+    #[test]
+    fn a_hold_never_clears_an_alarm_whose_condition_still_holds(
+        when in prop::sample::select(vec!["NOT changed(t, '60s')", "(NOT changed(t, '60s')) for '20s'"]),
+        steps in prop::collection::vec((1..40_i64, any::<bool>(), 0..10_i64, 0..6_u8), 1..24),
+    ) {
+        let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+        shard.send(5, r#"{"t":1}"#);
+        shard.send(10, r#"{"t":9}"#);
+        let mut now = 10;
+        for (pause, is_held, wait, kind) in steps {
+            for at in (now + 1..=now + pause).filter(|_| is_held) {
+                shard.hold("truck", at);
+                shard.pass(at);
+            }
+            now += pause;
+            match kind {
+                0 => shard.save(),
+                1 => shard.fail_over(),
+                2 | 3 => shard.send(now, r#"{"t":9}"#),
+                _ => shard.send(now, &sample(now - wait.min(pause - 1), 9)),
+            }
+        }
+        shard.pass(5_000);
+        let steps: Vec<_> = shard.events.iter().map(|(_, step, _)| *step).collect();
+        prop_assert_eq!(steps, [Step::Raised], "{}", shard.story());
+    }
+
     #[test]
     fn a_rule_and_its_backtest_find_the_same_alarms_around_holds(
         when in prop::sample::select(vec!["t > 8 for '60s'", "NOT changed(t, '60s')"]),
