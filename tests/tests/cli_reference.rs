@@ -111,6 +111,11 @@ fn the_reference_of_the_settings_is_current() -> anyhow::Result<()> {
     assert_current("docs/reference/settings.md", &page)
 }
 
+#[test]
+fn the_committed_openapi_document_is_current() -> anyhow::Result<()> {
+    assert_current("docs/reference/openapi.json", drover_base::json_api::openapi())
+}
+
 fn assert_current(path: &str, page: &str) -> anyhow::Result<()> {
     let file = checkout().join(path);
     if std::env::var_os("UPDATE_DOCS").is_some_and(|value| value == "1") {

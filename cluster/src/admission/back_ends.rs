@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::holder::Holder;
-use super::pool::{Pool, holding};
+use super::pool::{Exhausted, Lease, Pool, holding};
 use super::rates::{Rate, Rates};
 
 /// Each further block of this size in a request counts as another request.
@@ -76,6 +76,11 @@ impl BackEnds {
         }
         let lease = self.responses.try_take(holder, bytes.len());
         Ok(holding(bytes, lease.map_err(|_| Unread(holder.clone()))?))
+    }
+
+    /// Counts a response that is still being gathered.
+    pub fn reserve_response(&self, holder: &Holder, bytes: usize) -> Result<Lease, Exhausted> {
+        self.responses.try_take(holder, bytes)
     }
 
     /// Counts one request. Above the rate it waits, unless that would take longer than `patience`.

@@ -12,5 +12,6 @@ pub mod device_json;
 pub mod document_diff;
 pub mod encryption;
 pub mod firmware;
+pub mod json_api;
 pub mod tls;
 pub mod user_input;

@@ -6,23 +6,25 @@ use axum::body::HttpBody as _;
 use drover_cluster::Cluster;
 use drover_cluster::hub::audit::{acting, as_actor};
 use drover_core::audit::{Actor, Protocol, Record};
-use drover_edge::peer::Peer;
 use drover_edge::service::audit::actor;
 use drover_edge::service::authorization::Caller;
 use futures::{StreamExt as _, stream};
-use http::{Request, Response, Uri};
+use http::{Extensions, Request, Response, Uri};
 use http_body_util::{BodyStream, StreamBody};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::listener::GrpcPeer;
 
-/// The caller of a request, with its address. The HTTPS port serves the API for the console.
+/// The caller of a request, with its address.
 pub(super) fn actor_of<B>(request: &Request<B>, caller: &Caller) -> Actor {
     let address = request.extensions().get::<GrpcPeer>().map(|peer| peer.address().to_string());
-    let is_of_browser = request.extensions().get::<Peer>().is_some();
-    let protocol = if is_of_browser { Protocol::Console } else { Protocol::Grpc };
-    actor(caller, address.unwrap_or_default(), protocol)
+    actor(caller, address.unwrap_or_default(), protocol(request.extensions()))
+}
+
+/// The HTTPS port adds the protocol to each request that it passes on.
+pub(super) fn protocol(extensions: &Extensions) -> Protocol {
+    extensions.get::<Protocol>().copied().unwrap_or(Protocol::Grpc)
 }
 
 /// Whether a status says that the caller has no credential, or lacks a right.

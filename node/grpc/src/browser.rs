@@ -1,35 +1,36 @@
-//! The API for browsers: the same services as gRPC-web, which needs neither HTTP/2 nor trailers.
+//! The API for browsers: the same services as gRPC-web, which needs neither HTTP/2 nor trailers, and as [`json`].
 //!
 //! The HTTPS port serves them. Calls are authorized exactly like those of the gRPC port.
 
 use std::sync::Arc;
 
 use axum::Router;
-use drover_edge::peer::Peer;
-use http::Request;
+use axum::extract::Request;
+use axum::routing::any;
+use drover_base::json_api::PREFIX;
+use drover_core::audit::Protocol;
 use tonic_web::GrpcWebLayer;
 use tower::ServiceBuilder;
 
-use super::listener::GrpcPeer;
-use super::{Services, anonymous, auth};
+use super::listener::add_https_client;
+use super::{Services, anonymous, auth, json};
 
-/// Answers every path. Each request must carry its [`Peer`].
-pub fn browser(services: Services) -> Router {
-    let Services { routes, authority, .. } = services;
-    let service = ServiceBuilder::new()
-        .map_request(with_peer)
+/// Answers every path. Each request must carry its [`Peer`](drover_edge::peer::Peer).
+pub fn browser(mut services: Services) -> Router {
+    services.routes = services.routes.prepare();
+    let grpc_web = ServiceBuilder::new()
+        .map_request(of_console)
         .layer(GrpcWebLayer::new())
-        .layer(auth::AuthorizeLayer(authority))
+        .layer(auth::AuthorizeLayer(Arc::clone(&services.authority)))
         .layer(anonymous::HoldSmallLayer)
-        .service(routes.prepare());
-    Router::new().fallback_service(service)
+        .service(services.routes.clone());
+    Router::new()
+        .route(&format!("{PREFIX}{{*method}}"), any(json::answer))
+        .fallback_service(grpc_web)
+        .with_state(services)
 }
 
-/// The layers of the API expect a [`GrpcPeer`], so this wraps the HTTPS client in one.
-fn with_peer(mut request: Request<axum::body::Body>) -> Request<axum::body::Body> {
-    if let Some(peer) = request.extensions().get::<Peer>() {
-        let peer = GrpcPeer::over(Arc::clone(&peer.permit));
-        request.extensions_mut().insert(peer);
-    }
+fn of_console(mut request: Request) -> Request {
+    add_https_client(request.extensions_mut(), Protocol::Console);
     request
 }

@@ -11,7 +11,8 @@
 //! - [`scopes`] — chooses the services of the caller's scope, or refuses a method that cannot filter
 //! - a method of a service, which parses the request ([`convert`]), calls the [`Cluster`] and answers ([`status`])
 //!
-//! Browsers call the same services through [`browser`]. [`bus`] feeds the streams of live messages.
+//! Browsers call the same services through [`browser`], and HTTP clients through [`json`].
+//! [`bus`] feeds the streams of live messages.
 //!
 //! `grpc-timeout` is obeyed. Calls without one end after [`Limits::request_timeout`]. A stream may continue until its
 //! caller's credential expires.
@@ -41,6 +42,7 @@ mod firmware;
 mod fleet_readings;
 mod history;
 mod jobs;
+mod json;
 mod listener;
 mod members;
 mod messages;
@@ -163,6 +165,7 @@ pub struct Services {
     cluster: Cluster,
     authority: Arc<auth::Authority>,
     routes: Routes,
+    request_bytes_max: usize,
 }
 
 /// Limits for callers.
@@ -235,7 +238,8 @@ impl Services {
             let bus = scope.map_or_else(|| api.bus.clone(), |_| Bus::of_scope(cluster.clone()));
             routes(Api { cluster, bus, ..api.clone() }, limits, permits.clone())
         });
-        Self { routes: shares::limited(routes, cluster.clone()), cluster, authority }
+        let routes = shares::limited(routes, cluster.clone());
+        Self { cluster, authority, routes, request_bytes_max: limits.request_bytes_max }
     }
 }
 

@@ -10,9 +10,12 @@ use drover_base::client_log;
 use drover_base::tls::{ClientAuthority, Proven};
 use drover_cluster::Cluster;
 use drover_cluster::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Refusal};
+use drover_core::audit::Protocol;
 use drover_edge::logins;
+use drover_edge::peer::Peer;
 use drover_edge::service::authorization::Caller;
 use futures::{Stream, StreamExt};
+use http::Extensions;
 use rustls::pki_types::UnixTime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -86,6 +89,15 @@ impl GrpcPeer {
     pub(super) fn begin_open_call(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.open_calls).try_acquire_owned().ok()
     }
+}
+
+/// The layers of the API expect a [`GrpcPeer`], so this wraps the HTTPS client in one.
+pub(super) fn add_https_client(extensions: &mut Extensions, protocol: Protocol) {
+    if let Some(peer) = extensions.get::<Peer>() {
+        let peer = GrpcPeer::over(Arc::clone(&peer.permit));
+        extensions.insert(peer);
+    }
+    extensions.insert(protocol);
 }
 
 /// A TLS connection. It is closed if a newer one takes its permit.

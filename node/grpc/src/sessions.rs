@@ -8,7 +8,6 @@ use drover_core::audit::Protocol;
 use drover_core::definitions::Definition;
 use drover_core::ids::LogTime;
 use drover_core::refusal::Class;
-use drover_edge::peer::Peer;
 use drover_edge::service::authorization::Caller;
 use drover_edge::service::problem::Problem;
 use drover_edge::users::local;
@@ -143,9 +142,9 @@ fn person(caller: &Caller) -> Result<&SignedIn, Problem> {
 fn origin<T>(request: &Request<T>) -> Origin {
     let peer = request.extensions().get::<GrpcPeer>();
     let address = peer.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), GrpcPeer::address);
-    let is_browser = request.extensions().get::<Peer>().is_some();
-    let protocol = if is_browser { Protocol::Console } else { Protocol::Grpc };
-    Origin { address, protocol, client: "command line".to_owned() }
+    let protocol = super::acting::protocol(request.extensions());
+    let client = if protocol == Protocol::Https { "JSON API" } else { "command line" };
+    Origin { address, protocol, client: client.to_owned() }
 }
 
 fn session(stored: &Definition) -> Option<UserSession> {

@@ -11,7 +11,7 @@ use drover_base::credentials::{
     self, ConnectionString, Presented, Registry, Token, certificate, join_token,
 };
 use drover_base::tls::issuer::{self, SigningRequest};
-use drover_base::{device_json, user_input};
+use drover_base::{device_json, json_api, user_input};
 use drover_cli::backup::manifest::Manifest;
 use drover_cluster::Error;
 use drover_core::definitions::{Authority, Content, Kind, Possession, Trust};
@@ -71,7 +71,25 @@ pub(super) const TARGETS: &[Target] = &[
     Target { name: "values", seeds: || texts(VALUES), run: |_, input| as_text(input, value) },
     Target { name: "files", seeds: || texts(FILES), run: |_, input| file(input) },
     Target { name: "firmware", seeds: || texts(OF_AGENTS), run: |_, input| of_agent(input) },
+    Target { name: "json-api", seeds: || texts(JSON_CALLS), run: |_, input| json_call(input) },
 ];
+
+const JSON_CALLS: &[&str] = &[
+    r#"Twins/PatchTwin {"deviceId":"pump","ifDesiredVersion":7,"desired":{"a":[1.50,null]}}"#,
+    r#"Commands/SendCommand {"body":"AAE=","applicationProperties":{"a":null},"acknowledgement":"full","timeToLive":"1.5s"}"#,
+    r#"History/ImportReadings {"devices":[{"deviceId":"pump","samples":[{"timeMs":1,"values":{"t":1}}]}]}"#,
+    "Messages/ReadStream ?shard=1&follow=true&sources=a&sources=%23&time=2026-01-01T00:00:00.5Z",
+];
+
+/// A method of the JSON API, a space, and a body or a query.
+fn json_call(input: &[u8]) -> bool {
+    let (name, Some(request)) = split(input, b" ") else { return false };
+    let Some(method) = json_api::method(&String::from_utf8_lossy(name)) else { return false };
+    match request.strip_prefix(b"?") {
+        Some(query) => method.read_query(&String::from_utf8_lossy(query)).is_ok(),
+        None => method.read_body(request).is_ok(),
+    }
+}
 
 const OF_AGENTS: &[&str] = &[
     "bytes=0-9, 50-,-10",

@@ -7,6 +7,7 @@ import base64
 import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import time
@@ -72,6 +73,15 @@ pool = DescriptorPool(reflection)
 web = requests.Session()
 
 
+def as_json(value, field=""):
+    """A request as the JSON API takes it: with names in camel case, and with documents embedded."""
+    if isinstance(value, dict):
+        return {re.sub("_(.)", lambda found: found[1].upper(), name): as_json(member, name) for name, member in value.items()}
+    if isinstance(value, list):
+        return [as_json(item, field) for item in value]
+    return json.loads(value) if field in ("desired", "document", "lines", "payload", "tags") else value
+
+
 class Caller:
     def __init__(self, policy, key):
         self.policy, self.key, self.token = policy, key, token(policy=policy, key=key)
@@ -94,6 +104,11 @@ class Caller:
             return "OK", "".join(map(str, self.open(name, request)))
         except grpc.RpcError as error:
             return error.code().name, error.details()
+
+    def by_json(self, name, request):
+        """Makes the same call with the JSON API, and returns its status and its text."""
+        answer = web.post(f"{HTTPS}/api/v1/{name}", json=as_json(request), headers={"Authorization": f"Bearer {self.token}"}, timeout=PATIENCE_SECONDS)
+        return answer.status_code, answer.text
 
     def rest(self, request, body=None, **headers):
         method, path = request.split(" ")

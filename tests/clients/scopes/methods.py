@@ -4,6 +4,7 @@ import base64
 import json
 
 from fleet import KEY, NORTH, OTHERS, OWN, PACKAGE, REFUSAL, SCOPE, Caller, create, define, north, owner, pool, reflection, same, stamp, state_of_others
+from fleet import HTTPS, PATIENCE_SECONDS, web
 
 HOUR = {"from": stamp(-1800), "until": stamp(1800)}
 NOW = stamp()
@@ -196,6 +197,22 @@ def of_a_device():
         assert is_offline or status == "OK" and "error {" not in text, (name, status, text)
 
 
+def by_json():
+    """The JSON API has the verdicts of gRPC, and hides the same devices."""
+    served = {path.removeprefix("/api/v1/") for path in web.get(f"{HTTPS}/api/v1/openapi.json", timeout=PATIENCE_SECONDS).json()["paths"]}
+    assert len(served) > 100, served
+    for name in sorted(served & names(REFUSED)):
+        same(json.loads(north.by_json(name, {})[1])["code"], north.outcome(name, {})[0], name)
+    for name, requests in OF_THE_FLEET.items():
+        whole, own = ([caller.by_json(name, request) for request in requests] for caller in (owner, north))
+        assert "south" in str(whole) and "n-pump" in str(own), (name, whole, own)
+        assert all(status == 200 and "south" not in text for status, text in own), (name, own)
+    for name in sorted(served & set(OF_A_DEVICE)):
+        (status, text), hidden = (north.by_json(name, OF_A_DEVICE[name](device)) for device in ("nowhere", "south-pump"))
+        assert "there is no" in text, (name, text)
+        same(hidden, (status, text.replace("nowhere", "south-pump")), name)
+
+
 def special():
     for device, reply in [("n-pump", "OK"), ("south-pump", "NOT_FOUND")]:
         message = owner.call("Messages/ReadHistory", device_id=device, **HOUR).messages[0]
@@ -251,7 +268,7 @@ def assets():
 
 
 before = state_of_others()
-for step in (all_are_known, refused_and_unaffected, of_the_fleet, pages_and_counts, users, common_alarm, of_a_device, special, undeletes, assets):
+for step in (all_are_known, refused_and_unaffected, of_the_fleet, by_json, pages_and_counts, users, common_alarm, of_a_device, special, undeletes, assets):
     print("step", step.__name__)
     step()
 same(state_of_others(), before)

@@ -60,6 +60,7 @@ mod images;
 mod isolation;
 mod jobs;
 mod join;
+mod json_calls;
 mod manifests;
 mod methods;
 mod metrics;

@@ -16,11 +16,12 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use drover_base::json_api::label_of;
 use drover_proto::admin::{self, CliField};
 use prost::Name;
 use prost_reflect::{
-    DescriptorPool, DynamicMessage, EnumValueDescriptor, ExtensionDescriptor, FieldDescriptor,
-    ReflectMessage as _, Value,
+    DescriptorPool, DynamicMessage, ExtensionDescriptor, FieldDescriptor, ReflectMessage as _,
+    Value,
 };
 use prost_types::Timestamp;
 use serde_json::json;
@@ -59,17 +60,6 @@ pub(crate) fn of<M: Name>(message: &M) -> Printed {
 pub(crate) fn label(name: &str) -> String {
     let value = POOL.all_enums().find_map(|values| values.get_value_by_name(name));
     value.and_then(|value| label_of(&value)).unwrap_or_else(|| "unknown".to_owned())
-}
-
-/// The option `cli_label`, or else `too-old` for `STATE_TOO_OLD`. `None` for `STATE_UNSPECIFIED`.
-fn label_of(value: &EnumValueDescriptor) -> Option<String> {
-    let unspecified = value.parent_enum().default_value();
-    let prefix = unspecified.name().trim_end_matches("UNSPECIFIED");
-    let label = match value.options().get_extension(&extension("cli_label")).as_str() {
-        None | Some("") => value.name().strip_prefix(prefix)?.to_lowercase().replace('_', "-"),
-        Some(label) => label.to_owned(),
-    };
-    (*value != unspecified).then_some(label)
 }
 
 fn extension(name: &str) -> ExtensionDescriptor {

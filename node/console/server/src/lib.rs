@@ -16,12 +16,13 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use drover_base::config::Map;
+use drover_base::json_api;
 use tower::ServiceExt as _;
 
 pub use files::page;
 pub use session::Sessions;
 
-/// Calls of the API. All other addresses are those of pages.
+/// Calls of the API as gRPC-web. Unlike those of the JSON API, they may use the session.
 const API: &str = "/drover.admin.v1.";
 /// The number of the node that answers.
 const NODE: HeaderName = HeaderName::from_static("drover-node");
@@ -33,7 +34,7 @@ struct Console {
     node: HeaderValue,
 }
 
-/// The console with its session. `api`: the public API as gRPC-web.
+/// The console with its session. `api`: the public API as gRPC-web and as JSON.
 pub fn routes(sessions: Sessions, api: Router, node: u32) -> Router {
     let console = Console { sessions: sessions.clone(), api, node: node.into() };
     Router::new()
@@ -45,11 +46,12 @@ pub fn routes(sessions: Sessions, api: Router, node: u32) -> Router {
 }
 
 async fn answer(State(console): State<Console>, mut request: Request) -> Response {
-    if !request.uri().path().starts_with(API) {
+    if request.uri().path().starts_with(API) {
+        if let Err(problem) = console.sessions.authorize(&mut request) {
+            return session::refuse(StatusCode::FORBIDDEN, problem);
+        }
+    } else if !request.uri().path().starts_with(json_api::PREFIX) {
         return page_of(&request, &console.sessions.map);
-    }
-    if let Err(problem) = console.sessions.authorize(&mut request) {
-        return session::refuse(StatusCode::FORBIDDEN, problem);
     }
     let mut response = console.api.oneshot(request).await.into_response();
     response.headers_mut().insert(NODE, console.node);

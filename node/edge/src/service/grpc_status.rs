@@ -18,6 +18,7 @@ use super::problem::Problem;
 
 /// An error may quote megabytes of its request. A status has its text three times, and clients accept 8 KiB of headers.
 const TEXT_BYTES_MAX: usize = 1_500;
+const PUSHBACK: &str = "grpc-retry-pushback-ms";
 
 /// The status of one item in a bulk call.
 pub fn bulk_error(status: &Status) -> BulkError {
@@ -50,6 +51,28 @@ pub fn refused(code: Code, reason: &'static str, text: &str) -> Status {
     with_details(code, text, vec![any("google.rpc.ErrorInfo", &ErrorInfo::of(reason))], None)
 }
 
+/// The stable reason of a status, if it has one.
+pub fn reason(status: &Status) -> Option<String> {
+    detail::<ErrorInfo>(status, "google.rpc.ErrorInfo").map(|info| info.reason)
+}
+
+/// The field of the request that a status names as wrong.
+pub fn field(status: &Status) -> Option<String> {
+    let mut violations = detail::<BadRequest>(status, "google.rpc.BadRequest")?.field_violations;
+    violations.pop().map(|violation| violation.field)
+}
+
+/// After how many milliseconds the request may be repeated.
+pub fn retry_ms(status: &Status) -> Option<u64> {
+    status.metadata().get(PUSHBACK)?.to_str().ok()?.parse().ok()
+}
+
+fn detail<M: prost::Message + Default>(status: &Status, name: &str) -> Option<M> {
+    let details = RpcStatus::decode(status.details()).ok()?.details;
+    let found = details.into_iter().find(|detail| detail.type_url.ends_with(name))?;
+    M::decode(found.value.as_slice()).ok()
+}
+
 fn code_of(class: Class) -> Code {
     match class {
         Class::NotFound => Code::NotFound,
@@ -78,7 +101,7 @@ fn with_details(
     let rich = RpcStatus { code: code as i32, message: text.clone(), details };
     let mut metadata = MetadataMap::new();
     if let Some(ms) = retry_ms {
-        metadata.insert("grpc-retry-pushback-ms", MetadataValue::from(ms));
+        metadata.insert(PUSHBACK, MetadataValue::from(ms));
     }
     Status::with_details_and_metadata(code, text, Bytes::from(rich.encode_to_vec()), metadata)
 }
