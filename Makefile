@@ -73,7 +73,7 @@ e2e: npm-clients ## run the tests of whole processes: make e2e ARGS=failover
 	$(LINTED) build --workspace --profile test --bin drover --example drover-newer
 	$(NEXTEST) --test e2e $(ARGS)
 
-large-clients: build clients ## install and run the clients that are too large for CI: JDBC, Go, ODBC, DuckDB, gateways, Home Assistant, Node-RED
+large-clients: build clients ## install and run the clients that are too large for CI: JDBC, Go, ODBC, DuckDB, gateways, Home Assistant, Node-RED, OpenAPI tools
 	@.ci/setup large
 	@.ci/clients large
 	$(NEXTEST) --test e2e --ignore-default-filter ::large::

@@ -8,9 +8,9 @@ export function compress(folder) {
     if (!entry.isFile() || entry.name.endsWith('.br')) continue;
     const path = join(entry.parentPath ?? entry.path, entry.name),
       content = readFileSync(path);
-    writeFileSync(
-      `${path}.br`,
-      brotliCompressSync(content, { params: { [constants.BROTLI_PARAM_SIZE_HINT]: content.length } }),
-    );
+    // The best quality would add seconds to each build for Swagger UI alone.
+    const quality = content.length > 1_000_000 ? 9 : constants.BROTLI_MAX_QUALITY;
+    const params = { [constants.BROTLI_PARAM_SIZE_HINT]: content.length, [constants.BROTLI_PARAM_QUALITY]: quality };
+    writeFileSync(`${path}.br`, brotliCompressSync(content, { params }));
   }
 }

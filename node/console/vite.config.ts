@@ -20,5 +20,5 @@ export default defineConfig(({ command }) => ({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
   },
-  server: { proxy: { '/drover.admin.v1': hub, '/console/session': hub } },
+  server: { proxy: { '/drover.admin.v1': hub, '/api/v1': hub, '/console/session': hub } },
 }));

@@ -10,6 +10,7 @@ const { drover, launch, person, say, signIn } = require('./console/person');
 
 const scenarios = {
   ...require('./console/any-device'),
+  ...require('./console/api'),
   ...require('./console/audit'),
   ...require('./console/held'),
   ...require('./console/undelete'),

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Follows docs/start/tutorial.md against a running hub, in one shell and a temporary folder.
+"""Follows docs/start/tutorial.md, or another page, against a running hub, in one shell and a temporary folder.
 
-A `python` block is saved under the name in its first line. An `sh` block must succeed. If a `text` block follows it, it is
+A `python` or `ts` block is saved under the name in its first line. An `sh` block must succeed. If a `text` block follows it, it is
 repeated until its output has those lines; `…` matches anything. `<!-- only: NAME -->` makes the next block optional.
 """
 
@@ -37,11 +37,10 @@ def matches(output, expected):
     return all(re.search(pattern, output) for pattern in patterns)
 
 
-def follow(shell, folder, selected):
-    page = (CHECKOUT / "docs/start/tutorial.md").read_text(encoding="utf-8")
+def follow(shell, folder, page, selected):
     blocks = re.findall(r"(?:<!-- only: (\w+) -->\n+)?```(\w+)\n(.*?)```(?:\n+```text\n(.*?)```)?", page, re.DOTALL)
     for only, language, code, expected in blocks:
-        if language == "python":
+        if language in ("python", "ts"):
             Path(folder, code.split()[1]).write_text(code, encoding="utf-8")
         elif not only or only in selected:
             print(f"$ {code}", end="", flush=True)
@@ -60,19 +59,25 @@ def main():
     parser.add_argument("hub", nargs="?", choices=["checkout", "package"], help="default: use PATH and DROVER_* as they are")
     parser.add_argument("--offline", action="store_true", help="use the SDK of this Python instead of installing it")
     parser.add_argument("--port", type=int, help="redirect the SDK from 8883 to this port; needs --offline")
+    parser.add_argument("--page", default="docs/start/tutorial.md")
+    parser.add_argument("--https", type=int, default=8443, help="the hub's HTTPS port")
+    parser.add_argument("--clients", metavar="NODE_MODULES", help="also run the blocks for generated clients, with these packages")
     arguments = parser.parse_args()
+    page = (CHECKOUT / arguments.page).read_text(encoding="utf-8").replace("localhost:8443", f"localhost:{arguments.https}")
     with tempfile.TemporaryDirectory() as folder:
         if arguments.offline:
             os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         if arguments.port:
             Path(folder, "sitecustomize.py").write_text(f"import azure_device\nazure_device.use_port({arguments.port})\n")
             os.environ["PYTHONPATH"] = f"{folder}:{CLIENTS}"
+        if arguments.clients:
+            Path(folder, "node_modules").symlink_to(arguments.clients)
         pipe = subprocess.PIPE
         shell = subprocess.Popen(["bash", "-e"], cwd=folder, stdin=pipe, stdout=pipe, encoding="utf-8", start_new_session=True)
         try:
             # Stops the device even if this script is killed, because the shell's input then ends.
             run(shell, "trap 'kill 0' EXIT\n")
-            follow(shell, folder, {arguments.hub, None if arguments.offline else "online"})
+            follow(shell, folder, page, {arguments.hub, None if arguments.offline else "online", arguments.clients and "clients"})
         finally:
             os.killpg(shell.pid, signal.SIGTERM)
     print("The tutorial works.")

@@ -166,6 +166,8 @@ pub enum Row {
     Handover,
     /// Telemetry by single HTTPS requests over 100 kept connections, and MQTT with one message in flight.
     Https,
+    /// 48 callers read twins by JSON, and by gRPC.
+    Json,
     /// Telemetry over AMQP and over MQTT, both by TLS: 100 connections, window 16.
     Amqp,
     /// Consumers read 500,000 stored messages at the Event Hubs endpoint, and by gRPC.

@@ -237,7 +237,7 @@ fn size_claims(figures: &Figures) -> [Claim; 10] {
 }
 
 /// Claims about messages a second beside other work, and by other protocols.
-fn throughput_claims(figures: &Figures) -> [Claim; 3] {
+fn throughput_claims(figures: &Figures) -> [Claim; 4] {
     use System::Drover3;
     let get = |row, system, metric| figures.get(row, system, metric);
     let ratio = |over: Option<f64>, under: Option<f64>| Some(over? / under?);
@@ -261,6 +261,11 @@ fn throughput_claims(figures: &Figures) -> [Claim; 3] {
             "telemetry over HTTPS to MQTT with one in flight",
             0.6,
             ratio(get(Row::Https, Drover3, https::REQUESTS), get(Row::Https, Drover3, https::MQTT)),
+        ),
+        at_least(
+            "reads of twins by JSON to those by gRPC",
+            0.7,
+            ratio(get(Row::Json, Drover3, https::JSON), get(Row::Json, Drover3, https::GRPC)),
         ),
     ]
 }

@@ -21,6 +21,7 @@ pub mod methods;
 pub mod open;
 pub mod paced;
 pub(crate) mod payload;
+pub mod reads;
 pub mod recipients;
 pub mod report;
 mod request;

@@ -4,6 +4,7 @@
 //! default and its meaning, in `settings.rs`. No key makes an acknowledgement weaker than "fsynced on a majority" (P8).
 
 mod acme;
+mod api;
 mod check;
 mod keys;
 pub mod load;

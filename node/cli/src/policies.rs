@@ -11,7 +11,7 @@ use tonic::Status;
 use super::client::{Client, HubArguments, without_port};
 use super::grammar::{Common, about};
 use super::output::Output;
-use super::tokens::show_connection_string;
+use super::tokens::{self, show_connection_string};
 use super::{Failure, definitions, json};
 
 /// The ports that Azure's SDKs use unless a connection string names another.
@@ -45,6 +45,8 @@ pub(super) enum Command {
         #[arg(long, conflicts_with = "https")]
         event_hubs: bool,
     },
+    /// Print a token of a policy for the JSON API, and a call with curl that uses it. A new key revokes it.
+    Token(tokens::PolicyToken),
 }
 
 #[derive(Debug, Args)]
@@ -139,13 +141,14 @@ pub(super) async fn call(
             };
             show_connection_string(&text, out)
         }
+        Command::Token(arguments) => tokens::of_policy(arguments, connection, out).await,
         Command::Common(Common::Delete { name, if_match }) => {
             definitions::delete(&client, "policy", name, if_match).await
         }
     }
 }
 
-async fn get(client: &Client, name: &str) -> Result<Policy, Status> {
+pub(super) async fn get(client: &Client, name: &str) -> Result<Policy, Status> {
     let policies = client.call(ListPoliciesRequest {}).await?.policies;
     policies.into_iter().find(|policy| policy.name == name).ok_or_else(|| {
         Status::not_found(format!("there is no policy {name}: drover policies list shows them"))

@@ -1,6 +1,7 @@
 //! `drover devices sas-token`, `connection-string` and `target-token`: make the credentials that a user copies to a
-//! device.
+//! device. `drover policies token` makes that of a back end.
 
+use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -8,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use drover_base::clock;
 use drover_base::credentials::connection_string::{ConnectionString, Subject};
-use drover_base::credentials::{ddi, device_token};
+use drover_base::credentials::{ddi, device_token, policy_token};
 use drover_core::device::Key;
 use drover_core::ids::{DeviceId, InvalidId};
 use drover_proto::admin::authentication::Kind;
@@ -17,8 +18,8 @@ use serde_json::json;
 
 use super::client::{Client, HubArguments};
 use super::credentials::Identity;
-use super::output::Output;
-use super::{Failure, devices, modules, times};
+use super::output::{Form, Output};
+use super::{Failure, devices, modules, policies, times};
 
 #[derive(Debug, Args)]
 pub(super) struct SasToken {
@@ -62,6 +63,18 @@ pub(super) struct TargetToken {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct PolicyToken {
+    /// The policy. Its key is read from the hub.
+    name: String,
+    /// How long it is valid.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = times::whole_seconds)]
+    expires: Duration,
+    /// Sign with the secondary key.
+    #[arg(long)]
+    secondary: bool,
+}
+
+#[derive(Debug, Args)]
 struct HubName {
     /// The host name by which the device connects, if it is not the first of the hub's `node.host_names`.
     #[arg(long, value_name = "NAME")]
@@ -93,6 +106,33 @@ fn token(of: &ConnectionString, expires_s: u64) -> Result<String, Failure> {
         ));
     };
     Ok(device_token(&of.host_name, device, &of.key, expires_s))
+}
+
+pub(super) async fn of_policy(
+    PolicyToken { name, expires, secondary }: PolicyToken,
+    connection: &HubArguments,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let client = connection.client()?;
+    let policy = policies::get(&client, &name).await?;
+    let key = decoded(if secondary { &policy.secondary_key } else { &policy.primary_key })?;
+    let hub = client.call(GetHubRequest {}).await?;
+    let called = connection.host_name()?;
+    let expires_s = (clock::unix_ms() / 1_000).saturating_add(expires.as_secs());
+    // The name by which this command has called may be valid at one node only.
+    let token = policy_token(hub.host_names.first().unwrap_or(&called), &name, &key, expires_s);
+    out.either(&json!({ "token": token, "expires": expires_s }), &token)?;
+    if out.form() == Form::People && hub.https_port != 0 {
+        let quoted = |file: &Path| file.to_string_lossy().replace('\'', r"'\''");
+        let trust = connection.ca_file().map(|file| format!("--cacert '{}' ", quoted(&file)));
+        eprintln!(
+            "drover: with this token in the variable TOKEN, try:\n\
+             curl {}-H \"authorization: Bearer $TOKEN\" 'https://{called}:{}/api/v1/Sessions/GetCaller'",
+            trust.unwrap_or_default(),
+            hub.https_port
+        );
+    }
+    Ok(())
 }
 
 pub(super) async fn target_token(
@@ -172,6 +212,10 @@ fn key(
         let advice = "you may not see the keys of devices: a user needs --device-keys, and a policy registry-read";
         return Err(tonic::Status::permission_denied(advice).into());
     }
+    decoded(text)
+}
+
+fn decoded(text: &str) -> Result<Key, Failure> {
     let key = STANDARD.decode(text).ok().and_then(Key::new);
     key.ok_or_else(|| Failure::Failed("the hub sent an invalid key".to_owned()))
 }

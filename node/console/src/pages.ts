@@ -155,6 +155,13 @@ export const GROUPS: Page[][] = [
       load: () => import('./pages/Access.svelte'),
     },
     {
+      name: 'API',
+      path: '/api',
+      letter: 'H',
+      needs: 'service-read',
+      load: () => import('./pages/Api.svelte'),
+    },
+    {
       name: 'Versions',
       path: '/versions',
       letter: 'V',

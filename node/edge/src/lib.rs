@@ -13,12 +13,14 @@
 //! | [`websocket`] | carries MQTT and AMQP over the HTTPS port |
 //! | [`routed_properties`] | the properties that routes and the broker's own topics give a message |
 //! | [`peer`], [`origin`] | where a connection and a request come from |
+//! | [`cors`] | lets the web pages of listed origins call the JSON API |
 //! | [`refusals`] | notices clients that refuse the node's certificate |
 //! | [`properties`], [`api_version`], [`azure_error`] | the parts of Azure's dialect that all device protocols have |
 
 pub mod api_version;
 pub mod auth;
 pub mod azure_error;
+pub mod cors;
 pub mod definitions;
 pub mod device;
 pub mod logins;

@@ -2,12 +2,21 @@
 
 use std::net::Ipv6Addr;
 
-use axum::http::HeaderMap;
 use axum::http::header::ORIGIN;
+use axum::http::{HeaderMap, HeaderValue};
 
 /// A header of each request of a route, and a property of its CONNECT. A hub refuses them: it would store the messages, and
 /// send them again without end.
 pub const FROM_ROUTE: &str = "drover-route";
+
+/// Why a web page is refused.
+pub(crate) const NOT_LISTED: &str =
+    "the origin of this web page may not call the hub: add it to the setting api.origins";
+
+/// The origin of a request, if it is one of `api.origins`.
+pub(crate) fn listed<'a>(origins: &[String], headers: &'a HeaderMap) -> Option<&'a HeaderValue> {
+    headers.get(ORIGIN).filter(|origin| origins.iter().any(|it| it.as_bytes() == origin.as_bytes()))
+}
 
 /// Whether a request is not from a web page of another scheme, host or port. For such a page, the browser would use its user's
 /// certificate or session (S-28). Python's MQTT client sends an `Origin`, too: the host that it connects to.
@@ -28,7 +37,8 @@ pub fn is_from_here(headers: &HeaderMap) -> bool {
 
 /// The host and port that the client has called, even through a reverse proxy.
 ///
-/// The client can choose it, so use it only in the answer to that client. A page of another origin cannot: the hub allows no CORS.
+/// The client can choose it, so use it only in the answer to that client. A page of another origin cannot, unless it is listed and
+/// calls the JSON API.
 pub fn requested_host(headers: &HeaderMap) -> Option<String> {
     let first = |name: &str| Some(headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
     let host = first("host").map(split_port);

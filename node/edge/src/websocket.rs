@@ -28,7 +28,7 @@ use tungstenite::protocol::{CloseFrame, Role, WebSocketConfig, WebSocketContext}
 use tungstenite::{Error as WebSocketError, Message};
 
 use crate::WEBSOCKET_PATH;
-use crate::origin::is_from_here;
+use crate::origin::{NOT_LISTED, is_from_here, listed};
 use crate::peer::Peer;
 
 /// A protocol that clients can ask for.
@@ -51,18 +51,29 @@ const READ_BYTES: usize = 4 * 1024;
 const SENT_BYTES_MAX: usize = 64 * 1024;
 const WAITING_BYTES_MAX: usize = 4 * SENT_BYTES_MAX;
 
-/// The listener sends every request for a WebSocket here, whatever its path.
-pub fn routes(offered: impl Into<Arc<[Subprotocol]>>) -> Router {
-    Router::new().route(WEBSOCKET_PATH, any(upgrade)).with_state(offered.into())
+/// The listener sends every request for a WebSocket here, whatever its path. Web pages of `origins` may connect.
+pub fn routes(offered: impl Into<Arc<[Subprotocol]>>, origins: &[String]) -> Router {
+    let port = Port { offered: offered.into(), origins: origins.into() };
+    Router::new().route(WEBSOCKET_PATH, any(upgrade)).with_state(port)
+}
+
+#[derive(Clone)]
+struct Port {
+    offered: Arc<[Subprotocol]>,
+    origins: Arc<[String]>,
 }
 
 async fn upgrade(
-    State(offered): State<Arc<[Subprotocol]>>,
-    Extension(peer): Extension<Peer>,
+    State(Port { offered, origins }): State<Port>,
+    Extension(mut peer): Extension<Peer>,
     mut request: Request,
 ) -> Response {
     if !is_from_here(request.headers()) {
-        return refuse(StatusCode::FORBIDDEN, "web pages of other hosts may not connect");
+        if listed(&origins, request.headers()).is_none() {
+            return refuse(StatusCode::FORBIDDEN, NOT_LISTED);
+        }
+        // The browser presents its user's certificate for any page (S-28).
+        peer.certificates = None;
     }
     let upgrading = hyper::upgrade::on(&mut request);
     let mut upgrade = match negotiate(request).await {

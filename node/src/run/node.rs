@@ -23,7 +23,7 @@ use drover_core::message::{Source, Sources};
 use drover_core::shard::retention::Retention;
 use drover_core::source_limits::SourceLimit;
 use drover_edge::service::uploads::Uploads;
-use drover_edge::websocket;
+use drover_edge::{cors, websocket};
 use drover_grpc::bus::Bus;
 use drover_http::devices::files::Files;
 use drover_http::{devices, firmware, server, service};
@@ -107,12 +107,14 @@ impl RunningNode {
         let limits = grpc_limits(&config.limits, ports.api);
         let services = grpc::Services::new(api, limits, stop.clone());
         let pages = console::routes(sessions, grpc::browser(services.clone()), config.node.number);
+        let pages = cors::allow(&config.api.origins, pages);
         let others =
             service::routes(back_ends, server::registrations(mqtt.authenticator()).merge(pages));
         let downloads = threads::start(Purpose::Downloads)?;
         downloads.spawn(crate::backups::schedule(config, &cluster, &stop));
         let firmware = firmware::routes(&cluster, mqtt.authenticator(), config, &downloads);
-        let websockets = websocket::routes([&[mqtt.websocket()][..], &amqp.websockets()].concat());
+        let subprotocols = [&[mqtt.websocket()][..], &amqp.websockets()].concat();
+        let websockets = websocket::routes(subprotocols, &config.api.origins);
         let all = websockets.merge(requests).merge(firmware.clone()).merge(others);
         devices.spawn(serve_http(sockets.firmware, None, firmware, &mqtt, config, &stop));
         let (tls, all) = (Some(certificates.server.clone()), all.merge(landing_page(config)));

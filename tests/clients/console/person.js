@@ -16,9 +16,9 @@ const STREAM = 'Views/Follow';
 
 const say = (what) => console.log(what);
 
-function launch() {
+function launch(...flags) {
   assert.ok(CHROMIUM, 'there is no Chromium: make clients installs it');
-  return chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox'] });
+  return chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox', ...flags] });
 }
 
 /** Runs in the page: notes each call in `window.calls`, with whether it is answered and whether the page has ended it. */

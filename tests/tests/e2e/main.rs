@@ -61,6 +61,7 @@ mod isolation;
 mod jobs;
 mod join;
 mod json_calls;
+mod json_clients;
 mod manifests;
 mod methods;
 mod metrics;

@@ -334,6 +334,13 @@ settings! {
         blob_host: String = String::new(),
     }
 
+    /// Calls from [web pages](../guides/json-api.md#call-it-from-a-web-page).
+    api: Api {
+        /// Origins whose web pages may call the JSON API and connect by WebSocket, such as `https://app.example.com`.
+        /// They still need a token or a password.
+        origins: Vec<String> = Vec::new(),
+    }
+
     /// The background of the console's [maps](../guides/maps-and-drawings.md#the-tile-server).
     map: Map {
         /// URL of a server of raster tiles, such as `https://tile.openstreetmap.org/{z}/{x}/{y}.png`. Browsers load the
