@@ -27,7 +27,7 @@ def run(shell, commands):
     output = ""
     for line in shell.stdout:
         if line.endswith(f"{DONE}\n"):
-            return output
+            return output + line.removesuffix(f"{DONE}\n")
         output += line
     sys.exit(f"{output}These commands failed:\n{commands}")
 

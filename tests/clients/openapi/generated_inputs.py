@@ -35,7 +35,7 @@ def send(case, may_wait):
     # The session has the credential. Without one, no request would reach its method.
     request["headers"] = {name: value for name, value in request["headers"].items() if name.lower() != "authorization"}
     try:
-        with session.request(**request, stream=True, timeout=(10, 0.3 if may_wait else 30)) as response:
+        with session.request(**request, stream=True, timeout=(10, 0.7 if may_wait else 30)) as response:
             if response.ok and not response.headers["content-type"].startswith("application/json"):
                 for line in filter(None, response.iter_lines()):
                     assert json.loads(line).get("error", {}).get("status") != 500, (request, line)
