@@ -2,6 +2,7 @@ import { svelte, vitePreprocess } from '@sveltejs/vite-plugin-svelte';
 import { defineConfig } from 'vite';
 
 import { compress } from './compress.js';
+import { writeManual } from './manual.js';
 
 // A node serves the files below /console/, so that the addresses of the pages are free. `npm run dev` shows changes at once and
 // passes all other requests on to a running hub: DROVER=https://localhost:8443 npm run dev
@@ -11,7 +12,14 @@ const hub = { target, secure: false, changeOrigin: true, headers: { origin: targ
 export default defineConfig(({ command }) => ({
   plugins: [
     svelte({ preprocess: vitePreprocess() }),
-    { name: 'compress', apply: 'build', writeBundle: ({ dir = 'dist' }) => compress(dir) },
+    {
+      name: 'manual-and-compression',
+      apply: 'build',
+      writeBundle({ dir = 'dist' }) {
+        writeManual(`${dir}/manual`);
+        compress(dir);
+      },
+    },
   ],
   base: command === 'build' ? '/console/' : '/',
   build: {
@@ -20,5 +28,5 @@ export default defineConfig(({ command }) => ({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
   },
-  server: { proxy: { '/drover.admin.v1': hub, '/api/v1': hub, '/console/session': hub } },
+  server: { proxy: { '/drover.admin.v1': hub, '/api/v1': hub, '/console/': hub } },
 }));

@@ -34,7 +34,7 @@ const scenarios = {
   async acts(browser, given) {
     const page = await person(browser, given);
     await signIn(page, given);
-    await page.getByRole('link', { name: 'Devices', exact: true }).click();
+    await page.open('Devices');
     await page.getByLabel('Search', { exact: true }).fill('pump-1');
     await page.getByRole('link', { name: 'pump-1', exact: true }).click();
     await page.answer('Temperature is 21.5');
@@ -159,7 +159,7 @@ const scenarios = {
     // A draft is compared with the version that is on, and changes nothing.
     await when.fill('temperature > 90');
     await page.answer('this would have raised no alarm instead of [1-9]');
-    await page.getByRole('link', { name: 'Rules', exact: true }).click();
+    await page.open('Rules');
     await page.answer('^1 rule is enabled.');
     await page.getByText('Enabled, draft').waitFor();
     await page.getByRole('button', { name: 'Stop automatic commands' }).click();

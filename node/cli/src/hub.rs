@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use super::client::{Client, HubArguments};
 use super::output::Output;
 use super::{
-    Failure, alarms, assets, audit, authorities, campaigns, codecs, commands, configurations,
-    console, consumption, contacts, cursors, definitions, devices, drawings, enrollments, firmware,
-    history, import, issuers, jobs, linked_hubs, login, manifests, messages, methods, modules,
-    mqtt, notifications, policies, query, readings, registrations, routes, rules, sql, twins,
-    types, users,
+    Failure, alarms, assets, audit, authorities, branding, campaigns, codecs, commands,
+    configurations, console, consumption, contacts, cursors, definitions, devices, drawings,
+    enrollments, firmware, history, import, issuers, jobs, linked_hubs, login, manifests, messages,
+    methods, modules, mqtt, notifications, policies, query, readings, registrations, routes, rules,
+    sql, twins, types, users,
 };
 
 #[derive(Debug, Subcommand)]
@@ -19,6 +19,8 @@ use super::{
 pub enum Command {
     /// Print a sign-in link for the web console.
     Console(console::Arguments),
+    /// Give the console your own name and logo.
+    Branding(With<branding::Command>),
     /// Sign in as a user. Later commands act as that user, for 12 hours.
     Login(login::Login),
     /// End the session of `drover login`.
@@ -184,6 +186,7 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Types(with) => with.call(types::call).await,
         Command::Assets(with) => with.call(assets::call).await,
         Command::Drawings(with) => with.call(drawings::call).await,
+        Command::Branding(with) => with.call(branding::call).await,
         Command::Codecs(with) => with.call(codecs::call).await,
         Command::Twins(with) => with.call(twins::call).await,
         Command::Messages(with) => with.call(messages::call).await,

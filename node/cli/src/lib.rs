@@ -7,6 +7,7 @@ mod assets;
 mod audit;
 mod authorities;
 pub mod backup;
+mod branding;
 mod bulk;
 mod ca;
 mod campaigns;

@@ -4,7 +4,8 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use drover_core::definitions::UserRole;
 use drover_proto::admin::{
-    ChangePasswordRequest, Definition, EndSessionsRequest, ListSessionsRequest,
+    ChangePasswordRequest, Definition, EndSessionsRequest, GetCallerRequest, ListSessionsRequest,
+    SetPreferencesRequest,
 };
 use serde_json::{Map, Value, json};
 
@@ -35,7 +36,7 @@ pub(super) enum Command {
     },
     #[command(flatten)]
     Common(Common),
-    /// Change a user, and end their sessions. Options that are not given keep their values.
+    /// Change a user. Options that are not given keep their values. Their sessions end, unless only the time zone or the start board changes.
     Update {
         name: String,
         #[command(flatten)]
@@ -47,6 +48,11 @@ pub(super) enum Command {
         name: Option<String>,
         #[command(flatten)]
         password: PasswordSource,
+    },
+    /// Show or set your own time zone and start board.
+    Preferences {
+        #[command(flatten)]
+        preferences: Preferences,
     },
     /// End a user's sessions, and refuse their sign-ins.
     Disable { name: String },
@@ -68,6 +74,18 @@ pub(super) struct Settings {
     /// Whether the user may see the keys of devices. Administrators always may.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     device_keys: Option<bool>,
+    #[command(flatten)]
+    preferences: Preferences,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Preferences {
+    /// The zone of times in the console, such as Europe/Berlin. An empty text stands for the zone of the hub.
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// The board that the console opens first. An empty text stands for the Overview.
+    #[arg(long, value_name = "BOARD")]
+    start_board: Option<String>,
 }
 
 impl Settings {
@@ -79,6 +97,8 @@ impl Settings {
             ("fullName", self.full_name.map(text)),
             ("scope", self.scope.map(text)),
             ("deviceKeys", self.device_keys.map(Value::Bool)),
+            ("timeZone", self.preferences.time_zone.map(text)),
+            ("startBoard", self.preferences.start_board.map(text)),
         ];
         all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -137,11 +157,25 @@ pub(super) async fn call(
         Command::Password { name: Some(name), password } => {
             (name, vec![("password", password.chosen()?.into())])
         }
+        Command::Preferences { preferences } => return prefer(preferences, client, out).await,
         Command::Update { name, settings } => (name, settings.members()),
         Command::Disable { name } => (name, vec![("disabled", true.into())]),
         Command::Enable { name } => (name, vec![("disabled", false.into())]),
     };
     print(&[definitions::change(client, KIND, &name, &members).await?], out)
+}
+
+async fn prefer(
+    Preferences { time_zone, start_board }: Preferences,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    client.call(SetPreferencesRequest { time_zone, start_board }).await?;
+    let caller = client.call(GetCallerRequest {}).await?;
+    let zone = if caller.time_zone.is_empty() { "that of the hub" } else { &caller.time_zone };
+    let board = if caller.start_board.is_empty() { "the Overview" } else { &caller.start_board };
+    let text = format!("Your time zone is {zone}. The console starts with {board}.");
+    out.either(&printed::of(&caller), &text)
 }
 
 fn print(users: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {

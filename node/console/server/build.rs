@@ -1,6 +1,7 @@
 //! Builds the console with npm, compresses its files, and lists them for `src/files.rs`.
 //!
 //! This runs only if the console or the protos have changed. Without the feature `pages` the list is empty.
+//! The files include the manual. An edit of the manual alone rebuilds only a release, so that it delays no test.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -9,12 +10,14 @@ use std::process::Command;
 
 const CONSOLE: &str = "..";
 /// What the result depends on, besides `../src`. The folders that npm fills are not among it.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 10] = [
     "../index.html",
     "../package.json",
     "../package-lock.json",
     "../buf.gen.yaml",
     "../compress.js",
+    "../manual.css",
+    "../manual.js",
     "../tsconfig.json",
     "../vite.config.ts",
     "../../../proto/drover/admin",
@@ -23,10 +26,13 @@ const SOURCES: [&str; 8] = [
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=build.rs");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    let mut list = String::from("const FILES: &[File] = &[\n");
+    let mut list = String::from("static FILES: &[File] = &[\n");
     if std::env::var_os("CARGO_FEATURE_PAGES").is_some() {
         for source in SOURCES {
             println!("cargo::rerun-if-changed={source}");
+        }
+        if std::env::var("PROFILE")? == "release" {
+            println!("cargo::rerun-if-changed=../../../docs");
         }
         // This script writes `gen`. If Cargo watched it, the next call would compile this package a second time.
         for entry in fs::read_dir("../src")? {

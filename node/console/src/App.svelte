@@ -11,7 +11,7 @@
   import { session } from './lib/session.svelte';
   import { theme } from './lib/theme.svelte';
   import { clock, MINUTE, range, time } from './lib/time.svelte';
-  import { GROUPS, isOpenTo, pageOf, PAGES, WITH_PAST } from './pages';
+  import { isOpenTo, pageOf, PAGES, SECTIONS, WITH_PAST } from './pages';
   import Hold from './parts/Hold.svelte';
   import Keys from './parts/Keys.svelte';
   import Logo from './parts/Logo.svelte';
@@ -19,6 +19,7 @@
   import Palette from './parts/Palette.svelte';
   import Ribbon from './parts/Ribbon.svelte';
   import SignIn from './parts/SignIn.svelte';
+  import Tabs from './parts/Tabs.svelte';
 
   /** Why it is unknown who is signed in. */
   let { failure }: { failure: string } = $props();
@@ -32,6 +33,11 @@
   let isMenuOpen = $state(false);
   const isAdding = $derived(route.path === '/devices' && route.query.has('new'));
   const here = $derived(pageOf(route.parts, isAdding));
+  const sections = $derived(
+    SECTIONS.map(({ name, pages }) => ({ name, pages: pages.filter(isOpenTo) })).filter(({ pages }) => pages.length),
+  );
+  const hasRibbon = $derived(Boolean(here.page && isOpenTo(here.page) && here.page.ribbon?.()));
+  range.applies = () => hasRibbon;
   const isWall = $derived(route.query.has('wall'));
   /** How many alarms need somebody: of the three most urgent severities, because there is no room for more. */
   const waiting = $derived(
@@ -94,18 +100,18 @@
     keys.add(
       {
         key: 'g',
-        does: `then one of ${PAGES.map(({ letter }) => letter).join(' ')}: open a page`,
+        does: `then one of ${PAGES.flatMap(({ letter }) => letter || []).join(' ')}: open a page`,
         press: () => (chosen = performance.now()),
       },
-      { key: '[', does: 'move the time range back', press: () => range.move(-0.5) },
-      { key: ']', does: 'move the time range forward', press: () => range.move(0.5) },
-      { key: 'l', does: 'return to the live view', press: () => range.live() },
-      { key: 'u', does: 'switch between UTC and site time', press: () => clock.toggleUtc() },
+      { key: 'u', does: 'switch between UTC and your time zone', press: () => clock.toggleUtc() },
       { key: 'y', does: 'copy a link to this view', press: () => void navigator.clipboard.writeText(range.link) },
       { key: 't', does: 'show charts as tables', press: () => (tables.shown = !tables.shown) },
       { key: '?', does: 'show keyboard shortcuts', press: () => help?.open() },
     ),
   );
+  $effect(() => {
+    if (session.brand.logo) document.querySelector('link[rel=icon]')?.setAttribute('href', session.brand.logo);
+  });
 </script>
 
 <svelte:window onkeydown={press} onclick={followLinks} />
@@ -116,31 +122,29 @@
   <a class="skip" href="#page">Skip to content</a>
   <div class="shell" class:wall={isWall}>
     <aside>
-      <a class="brand" href="/"><Logo /><span><b>Drover</b><small class="cut">{session.hub}</small></span></a>
+      <a class="brand" href={session.start}
+        ><Logo /><span><b class="cut">{session.title}</b><small class="cut">{session.hub}</small></span></a
+      >
       <button class="menu btn" aria-expanded={isMenuOpen} onclick={() => (isMenuOpen = !isMenuOpen)}>Pages</button>
       <div class="side" class:open={isMenuOpen}>
         <button class="find" onclick={() => palette?.open()}>Find anything<kbd>Ctrl K</kbd></button>
         <nav aria-label="Pages">
-          {#each GROUPS as group, i (i)}
-            <ul>
-              {#each group.filter(isOpenTo) as page (page.path)}
-                <li>
-                  <a
-                    href={page.path}
-                    aria-current={page === here.page ? 'page' : undefined}
-                    onclick={() => (isMenuOpen = false)}
-                    >{page.name}{#if page.path === '/alarms' && alarms.waiting.length}<span class="waiting">
-                        {#each waiting as { severity, length } (severity)}<Mark
-                            {severity}
-                            size={12}
-                            label={false}
-                          /><span class="hide">{SEVERITIES[severity]}:</span>{length > 99 ? '99+' : length}{/each}
-                      </span>{/if}</a
-                  >
-                </li>
-              {/each}
-            </ul>
-          {/each}
+          <ul>
+            {#each sections as { name, pages } (name)}
+              <li>
+                <a
+                  href={pages[0]?.path}
+                  aria-current={here.page && pages.includes(here.page) ? 'true' : undefined}
+                  onclick={() => (isMenuOpen = false)}
+                  >{name}{#if pages[0]?.path === '/alarms' && alarms.waiting.length}<span class="waiting">
+                      {#each waiting as { severity, length } (severity)}<Mark {severity} size={12} label={false} /><span
+                          class="hide">{SEVERITIES[severity]}:</span
+                        >{length > 99 ? '99+' : length}{/each}
+                    </span>{/if}</a
+                >
+              </li>
+            {/each}
+          </ul>
         </nav>
         <footer>
           <a
@@ -149,8 +153,12 @@
             aria-current={route.path === '/account' ? 'page' : undefined}
             onclick={() => (isMenuOpen = false)}>{session.fullName || session.name}</a
           >
+          <p class="cut">Times in {clock.label}</p>
           <p class="cut">
-            {#if answered.node}Node {answered.node} responded in {Math.max(1, Math.round(answered.ms))} ms{/if}
+            {#if answered.node && !session.isViewer}Node {answered.node} responded in {Math.max(
+                1,
+                Math.round(answered.ms),
+              )} ms{/if}
           </p>
           <button onclick={() => theme.toggle()}>{theme.name === 'dark' ? 'Light' : 'Dark'}</button>
           <button onclick={() => help?.open()}>Shortcuts</button>
@@ -158,7 +166,10 @@
         </footer>
       </div>
     </aside>
-    <Ribbon />
+    <div class="top">
+      {#if !isWall}<Tabs {sections} here={here.page} />{/if}
+      {#if hasRibbon}<Ribbon />{/if}
+    </div>
     <p class="hide" aria-live="assertive">
       {#if alarms.waiting[0]?.severity === 1}Critical alarm at {alarms.waiting[0].deviceId}.{/if}
     </p>
@@ -191,6 +202,9 @@
       {:else if session.role && !session.may(here.page.needs)}
         <h1>{here.page.name} is not open to your role.</h1>
         <p class="empty">{session.lacks(here.page.needs)} Ask an administrator.</p>
+      {:else if here.page.technical && session.isViewer}
+        <h1>{here.page.name} is not open to your role.</h1>
+        <p class="empty">Requires the role operator. Your role is viewer. Ask an administrator.</p>
       {:else if !session.may(here.page.needs)}
         <h1>{here.page.name} requires the permission {here.page.needs}.</h1>
         <p class="empty">
@@ -222,7 +236,7 @@
   }
   .shell {
     display: grid;
-    grid: 60px minmax(0, 1fr) / 204px minmax(0, 1fr);
+    grid: auto minmax(0, 1fr) / 204px minmax(0, 1fr);
     height: 100dvh;
     overflow: hidden;
   }
@@ -232,6 +246,9 @@
     flex-direction: column;
     padding: 0 10px 12px 12px;
     min-height: 0;
+  }
+  .top {
+    min-width: 0;
   }
   .side {
     display: flex;

@@ -1,6 +1,7 @@
-// The pages, in the order of the navigation. A new page is a row here and a file in pages/.
+// The menu and its pages. A new page is a row in one of the sections, and a file in pages/.
 import type { Component } from 'svelte';
 
+import { route } from './lib/route.svelte';
 import { session, type Right } from './lib/session.svelte';
 // Most visits begin here, so its code is loaded with the shell.
 import Overview from './pages/Overview.svelte';
@@ -8,199 +9,333 @@ import Overview from './pages/Overview.svelte';
 export interface Page {
   name: string;
   path: string;
-  /** After G, this letter opens the page. */
+  /** After G, this letter opens the page. It may be empty. */
   letter: string;
   /** Without this right the page has nothing to show. */
   needs: Right;
   /** It works for a person who is limited to a part of the fleet. Other pages are hidden from them. */
   scoped?: true;
+  /** It is about nodes, logins or upkeep, and is hidden from viewers. */
+  technical?: true;
+  /** Whether the time range has an effect at the present address. Elsewhere there is no ribbon, and the page is live. */
+  ribbon?: () => boolean;
+  /** Its page of the manual, below /console/manual/. */
+  manual: string;
   load: () => Promise<{ default: Component }>;
 }
 
-export const GROUPS: Page[][] = [
-  [
-    {
-      name: 'Overview',
-      path: '/',
-      letter: 'O',
-      needs: 'service-read',
-      scoped: true,
-      load: async () => ({ default: Overview }),
-    },
-    {
-      name: 'Alarms',
-      path: '/alarms',
-      letter: 'A',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Alarms.svelte'),
-    },
-    {
-      name: 'Devices',
-      path: '/devices',
-      letter: 'D',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Devices.svelte'),
-    },
-    {
-      name: 'Assets',
-      path: '/assets',
-      letter: 'I',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Assets.svelte'),
-    },
-    {
-      name: 'Boards',
-      path: '/boards',
-      letter: 'B',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Boards.svelte'),
-    },
-  ],
-  [
-    { name: 'Rules', path: '/rules', letter: 'R', needs: 'service-read', load: () => import('./pages/Rules.svelte') },
-    {
-      name: 'Notifications',
-      path: '/notifications',
-      letter: 'N',
-      needs: 'cluster-admin',
-      load: () => import('./pages/Notifications.svelte'),
-    },
-    {
-      name: 'Commands',
-      path: '/commands',
-      letter: 'C',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Commands.svelte'),
-    },
-    { name: 'Jobs', path: '/jobs', letter: 'J', needs: 'service-read', load: () => import('./pages/Jobs.svelte') },
-    {
-      name: 'Configurations',
-      path: '/configurations',
-      letter: 'F',
-      needs: 'service-read',
-      load: () => import('./pages/Configurations.svelte'),
-    },
-    {
-      name: 'Firmware',
-      path: '/firmware',
-      letter: 'U',
-      needs: 'service-read',
-      load: () => import('./pages/Firmware.svelte'),
-    },
-  ],
-  [
-    {
-      name: 'Query',
-      path: '/query',
-      letter: 'Q',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Query.svelte'),
-    },
-    { name: 'SQL', path: '/sql', letter: 'Y', needs: 'service-read', load: () => import('./pages/Sql.svelte') },
-    {
-      name: 'Messages',
-      path: '/messages',
-      letter: 'M',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Messages.svelte'),
-    },
-    {
-      name: 'Routes',
-      path: '/routes',
-      letter: 'X',
-      needs: 'cluster-admin',
-      load: () => import('./pages/Routes.svelte'),
-    },
-    {
-      name: 'Broker',
-      path: '/broker',
-      letter: 'P',
-      needs: 'service-read',
-      load: () => import('./pages/Broker.svelte'),
-    },
-    {
-      name: 'Device types',
-      path: '/types',
-      letter: 'T',
-      needs: 'service-read',
-      load: () => import('./pages/Types.svelte'),
-    },
-    {
-      name: 'Cluster',
-      path: '/cluster',
-      letter: 'K',
-      needs: 'service-read',
-      load: () => import('./pages/Cluster.svelte'),
-    },
-    {
-      name: 'Enrollments',
-      path: '/enrollments',
-      letter: 'E',
-      needs: 'cluster-admin',
-      load: () => import('./pages/Enrollments.svelte'),
-    },
-    { name: 'Users', path: '/users', letter: 'W', needs: 'cluster-admin', load: () => import('./pages/Users.svelte') },
-    {
-      name: 'Access',
-      path: '/access',
-      letter: 'S',
-      needs: 'cluster-admin',
-      load: () => import('./pages/Access.svelte'),
-    },
-    {
-      name: 'API',
-      path: '/api',
-      letter: 'H',
-      needs: 'service-read',
-      load: () => import('./pages/Api.svelte'),
-    },
-    {
-      name: 'Versions',
-      path: '/versions',
-      letter: 'V',
-      needs: 'service-read',
-      load: () => import('./pages/Versions.svelte'),
-    },
-    {
-      name: 'Deleted',
-      path: '/deleted',
-      letter: 'Z',
-      needs: 'service-read',
-      scoped: true,
-      load: () => import('./pages/Deleted.svelte'),
-    },
-    {
-      name: 'Audit log',
-      path: '/audit',
-      letter: 'L',
-      needs: 'cluster-admin',
-      load: () => import('./pages/Audit.svelte'),
-    },
-  ],
+/** An entry of the menu. Its pages are tabs, and it opens the first one that the person may use. */
+export interface Section {
+  name: string;
+  pages: Page[];
+}
+
+const always = () => true;
+/** Whether the address names one thing, such as a rule. */
+const hasName = () => route.parts.length > 1;
+
+/** At most nine, by what people come to do. */
+export const SECTIONS: Section[] = [
+  {
+    name: 'Overview',
+    pages: [
+      {
+        name: 'Overview',
+        path: '/',
+        letter: 'O',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: always,
+        manual: 'guides/console.html',
+        load: async () => ({ default: Overview }),
+      },
+    ],
+  },
+  {
+    name: 'Alarms',
+    pages: [
+      {
+        name: 'Alarms',
+        path: '/alarms',
+        letter: 'A',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: always,
+        manual: 'guides/console.html#alarms',
+        load: () => import('./pages/Alarms.svelte'),
+      },
+      {
+        name: 'Rules',
+        path: '/rules',
+        letter: 'R',
+        needs: 'service-read',
+        ribbon: () => hasName() || route.query.has('new'),
+        manual: 'guides/rules.html',
+        load: () => import('./pages/Rules.svelte'),
+      },
+      {
+        name: 'Notifications',
+        path: '/notifications',
+        letter: 'N',
+        needs: 'cluster-admin',
+        manual: 'guides/notifications.html',
+        load: () => import('./pages/Notifications.svelte'),
+      },
+    ],
+  },
+  // Dashboards, and other views that people put together and share.
+  {
+    name: 'Boards',
+    pages: [
+      {
+        name: 'Boards',
+        path: '/boards',
+        letter: 'B',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: hasName,
+        manual: 'guides/boards.html',
+        load: () => import('./pages/Boards.svelte'),
+      },
+    ],
+  },
+  {
+    name: 'Devices',
+    pages: [
+      {
+        name: 'Devices',
+        path: '/devices',
+        letter: 'D',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: () => hasName() || !route.query.has('new'),
+        manual: 'guides/console.html#searches',
+        load: () => import('./pages/Devices.svelte'),
+      },
+      {
+        name: 'Assets',
+        path: '/assets',
+        letter: 'I',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: () => hasName() || route.query.has('consumption'),
+        manual: 'guides/assets.html',
+        load: () => import('./pages/Assets.svelte'),
+      },
+      {
+        name: 'Device types',
+        path: '/types',
+        letter: 'T',
+        needs: 'service-read',
+        ribbon: () => hasName() || route.query.has('new') || route.query.has('codec'),
+        manual: 'guides/console.html#device-types',
+        load: () => import('./pages/Types.svelte'),
+      },
+      {
+        name: 'Enrollments',
+        path: '/enrollments',
+        letter: 'E',
+        needs: 'cluster-admin',
+        manual: 'guides/provisioning.html',
+        load: () => import('./pages/Enrollments.svelte'),
+      },
+      {
+        name: 'Deleted',
+        path: '/deleted',
+        letter: 'Z',
+        needs: 'service-read',
+        scoped: true,
+        technical: true,
+        manual: 'guides/undelete.html',
+        load: () => import('./pages/Deleted.svelte'),
+      },
+    ],
+  },
+  {
+    name: 'Control',
+    pages: [
+      {
+        name: 'Commands',
+        path: '/commands',
+        letter: 'C',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: always,
+        manual: 'reference/api.html#commands',
+        load: () => import('./pages/Commands.svelte'),
+      },
+      {
+        name: 'Jobs',
+        path: '/jobs',
+        letter: 'J',
+        needs: 'service-read',
+        manual: 'guides/jobs.html',
+        load: () => import('./pages/Jobs.svelte'),
+      },
+      {
+        name: 'Configurations',
+        path: '/configurations',
+        letter: 'F',
+        needs: 'service-read',
+        manual: 'guides/jobs.html#configurations',
+        load: () => import('./pages/Configurations.svelte'),
+      },
+      {
+        name: 'Firmware',
+        path: '/firmware',
+        letter: 'U',
+        needs: 'service-read',
+        ribbon: () => !hasName() && !route.query.has('new'),
+        manual: 'guides/firmware.html',
+        load: () => import('./pages/Firmware.svelte'),
+      },
+    ],
+  },
+  {
+    name: 'Explore',
+    pages: [
+      {
+        name: 'Query',
+        path: '/query',
+        letter: 'Q',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: always,
+        manual: 'reference/api.html#queries',
+        load: () => import('./pages/Query.svelte'),
+      },
+      {
+        name: 'SQL',
+        path: '/sql',
+        letter: 'Y',
+        needs: 'service-read',
+        manual: 'guides/sql.html',
+        load: () => import('./pages/Sql.svelte'),
+      },
+      {
+        name: 'Messages',
+        path: '/messages',
+        letter: 'M',
+        needs: 'service-read',
+        scoped: true,
+        ribbon: () => !hasName(),
+        manual: 'guides/console.html#messages',
+        load: () => import('./pages/Messages.svelte'),
+      },
+    ],
+  },
+  {
+    name: 'Integrations',
+    pages: [
+      {
+        name: 'Routes',
+        path: '/routes',
+        letter: 'X',
+        needs: 'cluster-admin',
+        manual: 'guides/routes.html',
+        load: () => import('./pages/Routes.svelte'),
+      },
+      {
+        name: 'Broker',
+        path: '/broker',
+        letter: 'P',
+        needs: 'service-read',
+        technical: true,
+        manual: 'guides/broker.html',
+        load: () => import('./pages/Broker.svelte'),
+      },
+      {
+        name: 'API',
+        path: '/api',
+        letter: 'G',
+        needs: 'service-read',
+        technical: true,
+        manual: 'guides/json-api.html',
+        load: () => import('./pages/Api.svelte'),
+      },
+    ],
+  },
+  {
+    name: 'Security',
+    pages: [
+      {
+        name: 'Users',
+        path: '/users',
+        letter: 'W',
+        needs: 'cluster-admin',
+        manual: 'guides/users.html',
+        load: () => import('./pages/Users.svelte'),
+      },
+      {
+        name: 'Access',
+        path: '/access',
+        letter: 'S',
+        needs: 'cluster-admin',
+        manual: 'guides/policies.html',
+        load: () => import('./pages/Access.svelte'),
+      },
+      {
+        name: 'Audit log',
+        path: '/audit',
+        letter: 'L',
+        needs: 'cluster-admin',
+        ribbon: always,
+        manual: 'operate/audit.html',
+        load: () => import('./pages/Audit.svelte'),
+      },
+    ],
+  },
+  {
+    name: 'System',
+    pages: [
+      {
+        name: 'Cluster',
+        path: '/cluster',
+        letter: 'K',
+        needs: 'service-read',
+        technical: true,
+        ribbon: always,
+        manual: 'operate/nodes.html',
+        load: () => import('./pages/Cluster.svelte'),
+      },
+      {
+        name: 'Versions',
+        path: '/versions',
+        letter: 'V',
+        needs: 'service-read',
+        technical: true,
+        manual: 'operate/audit.html#go-back-to-an-earlier-version',
+        load: () => import('./pages/Versions.svelte'),
+      },
+      {
+        name: 'Branding',
+        path: '/branding',
+        letter: '',
+        needs: 'cluster-admin',
+        manual: 'guides/console.html#your-own-name-and-logo',
+        load: () => import('./pages/Branding.svelte'),
+      },
+    ],
+  },
 ];
 
-export const PAGES = GROUPS.flat();
+export const PAGES = SECTIONS.flatMap(({ pages }) => pages);
 
 /** Whether the person who is signed in can use a page. */
-export const isOpenTo = ({ needs, scoped }: Page): boolean => session.may(needs) && Boolean(scoped || !session.scope);
+export const isOpenTo = ({ needs, scoped, technical }: Page): boolean =>
+  session.may(needs) && Boolean(scoped || !session.scope) && !(technical && session.isViewer);
 
-/** The pages that the ribbon moves into the past. The others show what is not in the streams, and say so. */
+/** The pages that the ribbon moves into the past. On the others it moves only charts and tests, and they say so. */
 export const WITH_PAST = ['/', '/alarms', '/devices', '/boards', '/commands', '/query', '/messages', '/audit'];
 
 /** The footer links to it. */
-const ACCOUNT: Page = {
+export const ACCOUNT: Page = {
   name: 'Account',
   path: '/account',
   letter: '',
   needs: 'service-read',
   scoped: true,
+  manual: 'guides/users.html#start-board-and-time-zone',
   load: () => import('./pages/Account.svelte'),
 };
 

@@ -83,6 +83,7 @@ const UNAFFECTED: &[&str] = &[
     "Sessions/EndSessions",
     "Sessions/GetCaller",
     "Sessions/ListSessions",
+    "Sessions/SetPreferences",
     "Types/GetType",
     "Types/ListTypes",
 ];

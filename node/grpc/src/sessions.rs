@@ -10,15 +10,16 @@ use drover_core::ids::LogTime;
 use drover_core::refusal::Class;
 use drover_edge::service::authorization::Caller;
 use drover_edge::service::problem::Problem;
-use drover_edge::users::local;
 use drover_edge::users::sessions::{self, Origin, SignedIn};
+use drover_edge::users::{local, preferences};
 use drover_proto::admin::sessions_server::Sessions;
 use drover_proto::admin::sign_in_server::SignIn;
 use drover_proto::admin::{
     self, ApproveTokenRequest, ApproveTokenResponse, ChangePasswordRequest, ChangePasswordResponse,
     CheckApprovalRequest, CheckApprovalResponse, EndSessionsRequest, EndSessionsResponse,
     GetCallerRequest, GetSignInOptionsRequest, ListSessionsRequest, ListSessionsResponse,
-    SignInOptions, SignInWithPasswordRequest, SignInWithPasswordResponse, UserSession,
+    SetPreferencesRequest, SetPreferencesResponse, SignInOptions, SignInWithPasswordRequest,
+    SignInWithPasswordResponse, UserSession,
 };
 use tonic::{Request, Response, Status};
 
@@ -105,6 +106,16 @@ impl Sessions for Service {
         let (cluster, user) = (self.cluster.unscoped(), person(caller(&request))?);
         local::change_password(&cluster, user, (current, new), &origin(&request)).await?;
         Ok(Response::new(ChangePasswordResponse {}))
+    }
+
+    async fn set_preferences(
+        &self,
+        request: Request<SetPreferencesRequest>,
+    ) -> Reply<SetPreferencesResponse> {
+        let SetPreferencesRequest { time_zone, start_board } = request.get_ref();
+        let (cluster, user) = (self.cluster.unscoped(), person(caller(&request))?);
+        preferences::set(&cluster, user, time_zone.as_deref(), start_board.as_deref()).await?;
+        Ok(Response::new(SetPreferencesResponse {}))
     }
 
     async fn approve_token(

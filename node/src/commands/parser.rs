@@ -10,7 +10,7 @@ use super::Arguments;
 
 /// The headings of `drover --help`. A test fails if a command is missing here.
 const GROUPS: [(&str, &[&str]); 10] = [
-    ("Run a hub", &["dev", "node", "config", "console"]),
+    ("Run a hub", &["dev", "node", "config", "console", "branding"]),
     ("Manage devices", &["devices", "modules", "twins", "query", "authorities", "import"]),
     ("Connect any device", &["types", "codecs", "mqtt"]),
     (

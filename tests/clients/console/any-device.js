@@ -25,12 +25,12 @@ module.exports = {
     const found = await inspect(page, 'add-device');
     say('heard');
 
-    await page.link('Broker').click();
+    await page.open('Broker');
     await page.getByRole('region', { name: 'Topics' }).getByRole('listitem').filter({ hasText: /mode\s+eco/ }).waitFor();
     await page.getByText('kitchen/light was denied: the topic belongs to the device kitchen').waitFor();
     say('broker');
 
-    await page.link('Device types').click();
+    await page.open('Device types');
     await page.link('generic').click();
     await page.getByText('1 message tried. None fails, and none would change.').waitFor();
     const draft = { own: ['{device}/#'], children: {}, up: [{ topic: '{device}/probes/{child}' }, { decode: 'json' }] };

@@ -41,7 +41,7 @@ module.exports = {
       assert.doesNotMatch(await page.locator('main').innerText(), /planted/);
     };
 
-    await page.link('Audit log').click();
+    await page.open('Audit log');
     await page.getByRole('row').filter({ hasText: 'session.sign-in' }).filter({ hasText: 'console' }).waitFor();
     await look('audit');
     await page.getByLabel('Category').selectOption('administration');

@@ -17,7 +17,7 @@ async function routes(page, given) {
   }).listen(0, '127.0.0.1').unref();
   await once(receiver, 'listening');
 
-  await page.link('Routes').click();
+  await page.open('Routes');
   await page.link('New route').click();
   await page.getByLabel('Name', { exact: true }).fill('erp');
   await page.getByLabel('URL').fill(`http://127.0.0.1:${receiver.address().port}/events?token=eight`);
@@ -32,7 +32,7 @@ async function routes(page, given) {
   await page.answer('^erp is waiting for events');
   say('created');
 
-  await page.link('Routes').click();
+  await page.open('Routes');
   await page.answer('^erp is failing, since');
   assert.match(await page.getByRole('table').innerText(), /Failing\s+[1-9][^]*503/, 'the lag and the error');
   assert.doesNotMatch(await page.locator('main').innerText(), /seven|eight/);
@@ -74,7 +74,7 @@ async function sql(page) {
     await page.keyboard.insertText(statement);
     await page.keyboard.press('Control+Enter');
   };
-  await page.link('SQL').click();
+  await page.open('SQL');
   await page.locator('summary', { hasText: /^readings$/ }).click();
   await page.getByRole('listitem').filter({ hasText: /^value\s*float8$/ }).first().waitFor();
   await run("SELECT device, value, text, 9007199254740993 AS large, '{\"a\":[1,\",\"]}'::jsonb AS json FROM readings ORDER BY value");

@@ -53,7 +53,7 @@ module.exports = {
       found.push(...(await inspect(page, `firmware-${name}`)));
       assert.equal(await page.locator('main img').count(), 0, name);
     };
-    await page.link('Firmware').click();
+    await page.open('Firmware');
     await page.answer('^1.0 is on 67 % of devices');
     await page.getByRole('link', { name: MARKUP }).waitFor();
     say('signed in');
@@ -80,7 +80,7 @@ module.exports = {
     const reader = await signedIn(browser, { ...given, ...given.reader });
     await reader.at('/firmware/pump-2.0');
     assert.equal(await reader.button('Approve phase 2').getAttribute('aria-disabled'), 'true');
-    await reader.link('Firmware').click();
+    await reader.open('Firmware');
     await reader.answer('Campaign pump-2.0 is awaiting approval');
 
     await page.getByRole('cell', { name: 'Updated' }).waitFor();

@@ -27,7 +27,7 @@ module.exports = {
     await page.button('Cancel job').click();
     await page.getByRole('cell', { name: 'skipped' }).waitFor();
     await page.picture('job');
-    await page.link('Jobs').click();
+    await page.open('Jobs');
     await page.answer('No job is running');
     await page.picture('two-jobs');
 
@@ -36,7 +36,7 @@ module.exports = {
     await fill({ Name: 'later', 'Target devices': 'pump', Patch: '{"rate": 9}', Start: tomorrow });
     await page.button('Schedule').click();
     await page.answer(`^later starts at .*${tomorrow.slice(-5)}`);
-    await page.link('Jobs').click();
+    await page.open('Jobs');
     await page.answer('^No job is running, 1 is scheduled');
 
     await page.at('/configurations?new=1');
@@ -52,7 +52,7 @@ module.exports = {
     await page.picture('configuration');
     const [{ document, metrics }] = drover(given, 'configurations', 'get', 'slow');
     assert.deepEqual([document.priority, document.desired, metrics], [7, { rate: 5 }, { all: 1 }]);
-    await page.link('Configurations').click();
+    await page.open('Configurations');
     await page.link('slow').click();
     await page.button('Delete').click();
     await page.button('Confirm deletion').click();

@@ -98,7 +98,7 @@ module.exports = {
     say('ended');
 
     const isThere = () => drover(given, 'policies', 'list').some(({ name }) => name === 'wall');
-    await page.link('Access').click();
+    await page.open('Access');
     await page.button('Add a policy').click();
     await page.getByLabel('Name', { exact: true }).fill('wall');
     await page.button('Add').click();
@@ -108,7 +108,7 @@ module.exports = {
     await page.button('Delete wall: its clients lose access').click();
     await page.getByText('wall was deleted.').waitFor();
     assert.ok(!isThere());
-    await page.link('Cluster').click();
+    await page.open('Cluster');
     await page.button('Pause moves').click();
     await page.getByText('Moves are paused.').waitFor();
     await page.button('Resume moves').click();
@@ -128,7 +128,7 @@ module.exports = {
     await page.getByRole('button', { name: /^pumps ?1$/ }).waitFor();
     assert.deepEqual(drover(given, 'definitions', 'list', 'query').map(({ name }) => name), ['pumps']);
 
-    await page.link('Cluster').click();
+    await page.open('Cluster');
     await page.button('Drain').nth(2).click();
     await page.button('Drain: 0 devices will reconnect elsewhere').click();
     await page.button('Undrain').click();

@@ -31,7 +31,7 @@ async function administer(browser, given) {
   await page.at('/audit');
   await page.getByRole('row').filter({ hasText: 'ada' }).filter({ hasText: /acknowledge/i }).waitFor();
 
-  await page.link('Notifications').click();
+  await page.open('Notifications');
   await page.answer('1 notification sends alarms to 2 contacts');
   await page.link('New contact').click();
   await page.getByLabel('Name', { exact: true }).fill('chat');

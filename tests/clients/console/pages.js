@@ -2,13 +2,45 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { drover, eachPage, inspect, loadedKb, overflow, say, signedIn, STREAM, WALL } = require('./person');
+const { addresses, drover, eachPage, inspect, loadedKb, MENU, overflow, person, say, signedIn, signIn, STREAM, TABS, WALL } = require('./person');
 
 /** The parts of a device, one of its messages, and a board with one of its readings. */
 function pagesOf(given, device, reading, label) {
   drover(given, 'definitions', 'put', 'board', 'shift', { title: label, tiles: [{ device, reading, label }, { device, reading, show: 'figure' }] });
   const { shard, offset } = drover(given, 'devices', 'log', device, '--source', 'telemetry').at(-1), address = `/devices/${encodeURIComponent(device)}`;
   return { device: address, log: `${address}/log`, compare: `${address}/compare`, past: `${address}?to=${new Date().toISOString()}`, trace: `/messages/${shard}:${offset}`, board: '/boards/shift' };
+}
+
+/** While calls get no answer, a page shows its name and its link to the manual, and never says that there is nothing. */
+async function stalls(browser, given) {
+  drover(given, 'devices', 'create', 'pump-1');
+  const line = { device: 'pump-1', reading: 'temperature' };
+  drover(given, 'definitions', 'put', 'board', 'shift', { tiles: [line, { ...line, lines: [{ ...line, reading: 'flow' }] }] });
+  const page = await person(browser, given);
+  const said = () => page.locator('main').evaluate((main) => [main.innerText, ...[...main.querySelectorAll('[aria-label]')].map((it) => it.getAttribute('aria-label'))].join('\n'));
+  let stalled = /./;
+  await page.route('**/drover.admin.v1.*/*', (route) => stalled.test(route.request().url()) || route.continue());
+  await signIn(page, given);
+  assert.ok((await page.locator(`${MENU} a`).count()) <= 9, 'the menu has at most nine entries');
+  for (const address of [...(await addresses(page)), '/devices/pump-1', '/boards/shift', '/messages/0:0']) {
+    await page.visit(address);
+    await page.locator('main h1').waitFor({ state: 'attached' });
+    await page.locator(`${TABS} [aria-current]`).waitFor();
+    assert.match(await page.link('Manual').getAttribute('href'), /^\/console\/manual\/\w+\/.*\.html/, address);
+    assert.doesNotMatch(await said(), /\b(No|None|Nothing|Nobody|no data|no readings?)\b/, address);
+    say(`seen ${address}`);
+  }
+  // The device and the board arrive, but not what they show.
+  stalled = /\.(Readings|Messages|Commands)\//;
+  const chart = page.getByRole('img', { name: /: loading$/ });
+  for (const [address, shown] of [['/devices/pump-1', chart], ['/devices/pump-1/commands', page.locator('main').getByText('Loading…')], ['/boards/shift', chart.nth(1)]]) {
+    await page.at(address);
+    await shown.first().waitFor();
+    assert.doesNotMatch(await said(), /no data|no reading|none pending|no recent/i, address);
+    say(`seen ${address}`);
+  }
+  assert.deepEqual(page.errors, []);
+  await page.context().close();
 }
 
 module.exports = {
@@ -35,7 +67,7 @@ module.exports = {
     say('seen all');
   },
 
-  /** Every page of an empty hub has an answer. If the hub refuses its calls, it shows the reason. */
+  /** Every page of an empty hub has an answer. If the hub refuses its calls, it shows the reason. If they stall, it claims nothing. */
   async states(browser, given) {
     const page = await signedIn(browser, given);
     await eachPage(page, async (name) => {
@@ -55,6 +87,7 @@ module.exports = {
       await page.getByRole('alert').filter({ hasText: 'Shard 1 has no leader.' }).first().waitFor();
       await page.picture(`${name}-error`);
     }, { device: '/devices/pump-1', board: '/boards/shift', trace: '/messages/0:0' });
+    await stalls(browser, given);
     say('seen all');
   },
 

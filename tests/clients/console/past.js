@@ -27,14 +27,16 @@ module.exports = {
       ['Query', '^2 rows', '"Dock"'],
       ['Messages', 'arrived before', '21.5'],
       ['Cluster', '^Every shard', 'This page shows the current state.'],
-      ['Rules', '^1 rule is enabled', 'This page shows the current state.'],
-      ['Access', 'policies grant access to this hub', 'This page shows the current state.'],
+      ['Rules', '^1 rule is enabled', 'too-warm'],
+      ['Access', 'policies grant access to this hub', 'iothubowner'],
       ['Boards', '^1 board', 'pump-1'],
       ['shift', '^shift', '21.5'],
       ['Devices', '^2 devices at', '21.5'],
     ]) {
-      await page.link(name).click();
+      await (name === 'shift' ? page.link(name).click() : page.open(name));
       await page.answer(answer);
+      // The time stays in the address, also on the pages that have no ribbon.
+      assert.equal(await page.getByRole('slider').count(), ['Rules', 'Access', 'Boards'].includes(name) ? 0 : 1, name);
       await page.locator('main').getByText(shown).first().waitFor();
       await page.picture(`${name.toLowerCase()}-past`);
     }
@@ -82,7 +84,7 @@ module.exports = {
   async traces(browser, given) {
     const page = await signedIn(browser, given);
     const [{ shard, body }] = drover(given, 'devices', 'log', 'pump-1', '--source', 'alarms');
-    await page.link('Messages').click();
+    await page.open('Messages');
     await page.locator(`a[href="/messages/${shard}:${body.causeOffset}"]`).click();
     await page.answer('^This message from pump-1 is stored on 1 disk. The rule too-warm raised an alarm.');
     await page.getByText('Received by node 1').waitFor();

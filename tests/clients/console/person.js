@@ -12,6 +12,8 @@ const PATIENCE = 30_000;
 const DESK = { width: 1440, height: 900 };
 const PHONE = { width: 320, height: 900 };
 const WALL = { width: 1920, height: 1080 };
+const MENU = 'nav[aria-label="Pages"]';
+const TABS = 'nav[aria-label="Section"]';
 const STREAM = 'Views/Follow';
 
 const say = (what) => console.log(what);
@@ -70,6 +72,15 @@ async function person(browser, { url, shots }, options = {}) {
   };
   page.button = (name) => page.getByRole('button', { name, exact: true });
   page.link = (name) => page.getByRole('link', { name, exact: true });
+  /** Opens a page as a person does: its entry of the menu, then its tab. The tabs of other entries exist, but are hidden. */
+  page.open = async (name) => {
+    const tab = page.locator(`${TABS} li`).getByText(name, { exact: true });
+    const first = await tab.evaluate((link) => link.closest('ul').querySelector('a').pathname);
+    if (!(await tab.isVisible())) await page.locator(`${MENU} a[href="${first}"]`).click();
+    await tab.click();
+  };
+  // As the button Back does it: much faster than a load of the whole console.
+  page.visit = (address) => page.evaluate((to) => (history.pushState(null, '', to), dispatchEvent(new PopStateEvent('popstate'))), address);
   page.picture = (name) => page.settled().then(() => page.screenshot({ path: path.join(shots, `${name}.png`) }));
   return page;
 }
@@ -94,13 +105,15 @@ async function signInWithPassword(page, user, password) {
 
 const signedIn = async (browser, given, options) => signIn(await person(browser, given, options), given);
 
+/** The addresses of all pages that the person may open. */
+const addresses = (page) => page.locator(`${TABS} li a`).evaluateAll((all) => all.map(({ pathname }) => pathname));
+
 /** Opens each page of the navigation, so that a new page is tested without being named, and then `more`. */
 async function eachPage(page, look, more = {}) {
-  const links = await page.locator('nav[aria-label="Pages"] a').evaluateAll((all) => all.map(({ pathname }) => [pathname.slice(1) || 'overview', pathname]));
+  const links = (await addresses(page)).map((address) => [address.slice(1) || 'overview', address]);
   assert.ok(links.length >= 10, `the navigation has ${links}`);
   for (const [name, address] of [...links, ...Object.entries(more)]) {
-    // As the button Back does it: much faster than a load of the whole console.
-    await page.evaluate((to) => (history.pushState(null, '', to), dispatchEvent(new PopStateEvent('popstate'))), address);
+    await page.visit(address);
     await page.settled();
     await look(name);
     assert.deepEqual(page.errors, [], address);
@@ -149,4 +162,4 @@ function drover({ program, hub }, ...words) {
 /** The KB of all files that the page has loaded, as they were sent. */
 const loadedKb = (page) => page.evaluate(() => performance.getEntries().reduce((sum, { initiatorType, encodedBodySize = 0 }) => sum + (initiatorType === 'fetch' ? 0 : encodedBodySize), 0) / 1_000);
 
-module.exports = { DESK, drover, eachPage, inspect, inspectAt, launch, loadedKb, overflow, PATIENCE, person, say, signedIn, signIn, signInWithPassword, STREAM, WALL };
+module.exports = { addresses, DESK, drover, eachPage, inspect, inspectAt, launch, loadedKb, MENU, overflow, PATIENCE, person, say, signedIn, signIn, signInWithPassword, STREAM, TABS, WALL };

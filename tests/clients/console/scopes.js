@@ -2,7 +2,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { drover, inspect, say, signedIn } = require('./person');
+const { addresses, drover, inspect, say, signedIn } = require('./person');
 
 const SCOPE = "tags.site = 'north'";
 
@@ -10,7 +10,7 @@ module.exports = {
   /** An administrator limits a policy. Its holder opens each page, acknowledges, sends a command and adds a device. */
   async scoped(browser, given) {
     const access = await signedIn(browser, given);
-    await access.link('Access').click();
+    await access.open('Access');
     await access.button('Add a policy').click();
     await access.getByLabel('Name', { exact: true }).fill('shift');
     await access.getByLabel('Scope (optional)').fill(SCOPE);
@@ -26,7 +26,7 @@ module.exports = {
     await page.answer('^Too hot at n-pump');
     assert.deepEqual(await inspect(page, 'scoped'), []);
     say('seen overview');
-    const links = await page.locator('nav[aria-label="Pages"] a').evaluateAll((all) => all.map(({ pathname }) => pathname));
+    const links = await addresses(page);
     const shown = { '/devices': 'n-gate~lamp', '/messages': 'n-fan', '/boards/pumps': 'n-gate', '/cluster': 'requires access to the whole fleet' };
     const more = ['/devices/n-pump', '/devices/n-pump/log', '/devices/n-gate~lamp', '/alarms/n-pump/hot', `/?to=${new Date().toISOString()}`];
     for (const address of new Set([...links, ...Object.keys(shown), ...more])) {

@@ -17,7 +17,7 @@ module.exports = {
     const page = await signedIn(browser, given, { bypassCSP: true });
     const row = (text) => page.getByRole('row').filter({ hasText: text });
 
-    await page.link('Deleted').click();
+    await page.open('Deleted');
     await page.answer('^4 devices and 1 route can be undeleted');
     const found = await inspect(page, 'deleted');
     await row('erp.example').getByRole('button', { name: 'Undelete' }).click();

@@ -6,7 +6,7 @@ const { execFile } = require('node:child_process');
 const { once } = require('node:events');
 const readline = require('node:readline');
 const { promisify } = require('node:util');
-const { drover, inspect, person, say, signedIn, signInWithPassword } = require('./person');
+const { addresses, drover, inspect, person, say, signedIn, signInWithPassword } = require('./person');
 const { newKey, signInAtProvider, startProvider, token } = require('./provider');
 
 const PASSWORD = 'correct horse battery';
@@ -77,11 +77,43 @@ async function signsInTheCommandLine(page, { program, login }) {
   assert.deepEqual([name, role, provider, found], ['grace', 'operator', 'company', []]);
 }
 
+const LOGO = '<svg xmlns="http://www.w3.org/2000/svg" width="24" height="24" onload="window.top.hacked=1"><circle cx="12" cy="12" r="9"/></svg>';
+
+/** The hub gets a name and a logo. A viewer starts at her board, sees nothing technical, and chooses her time zone. */
+async function welcomesAViewer(owner, page, given) {
+  await owner.open('Branding');
+  await owner.getByLabel('Name', { exact: true }).fill('Polar Freight');
+  await owner.button('Save name').click();
+  await owner.answer('^The console shows the name Polar Freight');
+  await owner.getByLabel('Logo:').setInputFiles({ name: 'logo.svg', mimeType: 'image/svg+xml', buffer: Buffer.from(LOGO) });
+  await owner.answer('and your logo');
+  drover(given, 'definitions', 'put', 'board', 'trucks', { title: 'Trucks', tiles: [] });
+  drover(given, 'users', 'update', 'ada', '--role', 'viewer', '--start-board', 'trucks');
+  await page.at('/');
+  await page.waitForFunction(() => document.title === 'Sign in, Polar Freight' && document.querySelector('main img')?.naturalWidth === 24);
+  await signInWithPassword(page, 'ada', `${PASSWORD} staple`);
+  await page.answer('^Trucks');
+  assert.deepEqual([await page.title(), await page.evaluate(() => window.hacked)], ['Trucks, Polar Freight', undefined]);
+  assert.ok(!(await addresses(page)).includes('/cluster'));
+  for (const address of ['/', '/devices/pump-1', '/devices/pump-1/keys', '/devices/pump-1/modules']) {
+    await page.visit(address);
+    await page.settled();
+    assert.doesNotMatch(await page.locator('body').innerText(), /\b(nodes?|keys|modules?)\b/i, address);
+    say(`seen ${address}`);
+  }
+  await page.link('Ada Byron').click();
+  await page.getByLabel('Time zone').fill('Asia/Kathmandu');
+  await page.button('Save preferences').click();
+  await page.getByText('Times in Asia/Kathmandu').waitFor();
+  await page.at('/devices/pump-1?to=2020-03-01T20:00:00Z');
+  await page.answer('^There was no device pump-1 at 2 Mar 2020 01:45');
+}
+
 module.exports = {
   /** The first administrator adds an operator, who follows a link, acknowledges, changes her password and is signed out. */
   async accounts(browser, given) {
     const owner = await signedIn(browser, given, { bypassCSP: true });
-    await owner.link('Users').click();
+    await owner.open('Users');
     await addUser(owner, 'Add the first administrator', 'root', 'The Administrator');
     await addUser(owner, 'Add a user', 'ada', 'Ada Byron', 'operator');
     await row(owner, /^root/).getByRole('button', { name: 'Disable' }).click();
@@ -121,6 +153,7 @@ module.exports = {
     await owner.button('End session').click();
     // She does nothing: the hub closes the stream of her page.
     await alert(ada, 'The session has ended.');
+    await welcomesAViewer(owner, ada, given);
     assert.deepEqual([...found, ...owner.errors, ...ada.errors], []);
     say('seen all');
   },

@@ -28,6 +28,7 @@ MORE = [
     ("job", {"devices": NORTH, "method": "reboot", "payload": "{}"}),
     ("mqtt-user", {"sharedByDevices": {"types": ["tasmota"], "ids": ["tasmota_*"], "createAtMost": 2}}),
     ("route", {"url": RECEIVER, "condition": "$body.temperature > 1", "headers": {"a": "b"}, "enrich": {"a": "$twin.properties.desired"}}),
+    ("branding", {"base64": "iVBORw0KGgo="}),
     ("route", {"url": "mqtt://127.0.0.1:1/{device}"}),
     ("route", {"source": "alarms", "url": RECEIVER + "/{password}", "password": "p" * 20 * KB, "contact": {"type": "webhook", "template": "{{ 'a' * 2 }}"}}),
     ("rule", {"when": "temperature > 1", "devices": NORTH, "desired": {"a": 1}, "escalation": {"after": "1m", "to": "critical"}, "canary": 50, "stable": {"when": "t"}}),
@@ -48,7 +49,7 @@ def put(kind, name, document):
 
 def use(kind, document):
     """Returns the refusal, or `None`."""
-    name = {"device-type": "acme", "linked-hub": "localhost"}.get(kind) or fresh()
+    name = {"device-type": "acme", "linked-hub": "localhost", "branding": "console"}.get(kind) or fresh()
     status, text = put(kind, name, document)
     if status != "OK":
         return text

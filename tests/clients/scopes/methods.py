@@ -76,7 +76,7 @@ SPECIAL = """Assets/ListAssets Devices/CreateDevice Devices/BulkCreateDevices De
 # They concern no device.
 UNAFFECTED = {
     "Cluster": "GetHub",
-    "Sessions": "ApproveToken ChangePassword EndSessions GetCaller ListSessions",
+    "Sessions": "ApproveToken ChangePassword EndSessions GetCaller ListSessions SetPreferences",
     "SignIn": "CheckApproval GetSignInOptions SignInWithPassword",
     "Types": "GetType ListTypes",
 }

@@ -523,5 +523,36 @@ async fn a_node_serves_the_console_with_its_script() -> Result<()> {
     let script = browser.ask(&format!("GET {}", path.context("a script")?), &[], b"").await?;
     assert_eq!(script.status, 200);
     assert_eq!(script.header("content-type"), Some("text/javascript; charset=utf-8"));
+    let manual = browser.ask("GET /console/manual/guides/console.html", &[], b"").await?;
+    assert_eq!((manual.status, manual.header("cache-control")), (200, Some("no-cache")));
+    let picture =
+        browser.ask("GET /console/manual/guides/pumping-station/tree.png", &[], b"").await?;
+    assert_eq!(picture.header("content-type"), Some("image/png"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_name_and_the_logo_of_a_hub_need_no_sign_in_and_the_logo_has_a_sandbox() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let (file, svg) = (nodes.folder().join("logo.svg"), "<svg>\n<script>alert(1)</script></svg>");
+    fs::write(&file, svg)?;
+    let get = async |address: &str| {
+        let mut browser = Https::connect(nodes.https(0), &nodes.tls()?).await?;
+        browser.ask(&format!("GET {address}"), &[], b"").await
+    };
+    assert_eq!(get("/console/logo").await?.status, 404);
+    nodes.drover(0, &["branding", "set", "--logo", &file.to_string_lossy()]).await?;
+    nodes.drover(0, &["branding", "set", "--name", "Polar Freight"]).await?;
+    let choices = get("/console/session").await?.json()?;
+    assert_eq!(choices["brand"]["name"], "Polar Freight");
+    let address = choices["brand"]["logo"].as_str().context("an address")?;
+    let logo = get(address).await?;
+    assert_eq!(logo.body, svg.as_bytes());
+    assert_eq!(logo.header("content-type"), Some("image/svg+xml"));
+    assert!(logo.header("content-security-policy").is_some_and(|it| it.starts_with("sandbox;")));
+
+    fs::write(&file, svg.repeat(1_000))?;
+    let large = nodes.drover(0, &["branding", "set", "--logo", &file.to_string_lossy()]).await;
+    assert!(large.is_err_and(|error| error.to_string().contains("the limit is 32768")));
     Ok(())
 }

@@ -53,6 +53,7 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
             "examples[0]",
         )],
         Kind::MqttUser => vec![(json!({ "publish": ["a/#/b"] }), "publish")],
+        Kind::Branding => vec![(json!({}), "name it console")],
         Kind::Route
         | Kind::Rule
         | Kind::SavedQuery

@@ -133,6 +133,30 @@ async fn each_role_may_do_more_than_the_last_and_keys_need_a_right_of_their_own(
     Ok(())
 }
 
+#[tokio::test]
+async fn users_set_their_own_preferences_and_stay_signed_in_and_apply_keeps_them() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let ada = Terminal::of(&nodes, "ada", "--role viewer --scope tags.site=1").await?;
+    let folder = nodes.folder().join("files").display().to_string();
+    run(&nodes, &format!("export {folder} --kind user")).await?;
+    let (code, text) = ada.runs("users preferences --time-zone Asia/Tokyo").await?;
+    assert!(code == 0 && text.contains("Asia/Tokyo"), "{text}");
+    let (code, text) = ada.runs("users preferences --time-zone Mars").await?;
+    assert!(code != 0 && text.contains("there is no time zone Mars"), "{text}");
+    run(&nodes, "users update ada --time-zone Mars").await.expect_err("there is no such zone");
+    run(&nodes, "users update ada --start-board trucks").await?;
+    run(&nodes, &format!("apply -f {folder}")).await?;
+    let (code, text) = ada.runs("whoami --json").await?;
+    assert!(code == 0 && text.contains("Asia/Tokyo") && text.contains("trucks"), "{text}");
+    let log = async || run(&nodes, "audit --json").await.unwrap_or_default();
+    until("the audit log", log, |log| log.contains("Asia/Tokyo")).await;
+
+    let change = format!("{PASSWORD}\n{PASSWORD} staple");
+    assert_eq!(ada.types("users password --password-stdin", &change).await?.0, 0);
+    assert_eq!(ada.runs("whoami").await?.0, REFUSED, "a new password still ends the session");
+    Ok(())
+}
+
 #[needs("time")]
 #[tokio::test]
 async fn a_session_ends_at_every_node_with_its_streams_and_one_administrator_stays() -> Result<()> {

@@ -153,7 +153,7 @@ fn check_condition(change: &Change, current: Option<Etag>) -> Result<(), MetaRef
 
 pub(super) fn checked(kind: Kind, document: &Object) -> Result<Content, Violation> {
     document::check_footprint(object_footprint(document), FOOTPRINT_MAX)?;
-    if matches!(kind, Kind::Codec | Kind::Drawing) {
+    if matches!(kind, Kind::Codec | Kind::Drawing | Kind::Branding) {
         // They have limits of their own, and the examples of a codec have any keys.
         return Content::read(kind, document.clone());
     }

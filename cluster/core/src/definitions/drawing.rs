@@ -41,7 +41,7 @@ impl Definition {
     }
 }
 
-fn is_svg(text: &str) -> bool {
+pub(super) fn is_svg(text: &str) -> bool {
     text.trim_start_matches('\u{feff}').trim_start().starts_with('<') && text.contains("<svg")
 }
 

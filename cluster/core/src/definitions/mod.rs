@@ -10,6 +10,7 @@ mod asset;
 mod attestation;
 mod authority;
 mod board;
+mod branding;
 mod campaign;
 mod change;
 mod codec;
@@ -61,6 +62,7 @@ pub use asset::{ASSET_MEMBERS_MAX, Asset, AssetInput, Selector};
 pub use attestation::{Attestation, GroupAttestation, Tpm};
 pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possession};
 pub use board::Board;
+pub use branding::{Branding, Logo};
 pub use campaign::{Campaign, OnHarm, PhaseSize, Plan};
 pub use change::{Change, Unreadable, admit, admit_and_apply, apply};
 pub use codec::Codec;
@@ -230,6 +232,7 @@ kinds! {
     Codec = "codec",
     MqttUser = "mqtt-user",
     Drawing = "drawing",
+    Branding = "branding",
     Geofence = "geofence",
     User = "user",
     IdentityProvider = "identity-provider",

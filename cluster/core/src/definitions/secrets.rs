@@ -20,7 +20,7 @@ pub enum Secret {
     Given,
     /// A symmetric key in base64. A random one will do for a new definition.
     Key,
-    /// The hash of a password. No API shows it, and a put takes the member `password` instead.
+    /// The hash of a password, or another member that only the hub writes. No API shows it. A put takes `password` instead.
     Hash,
     /// A URL whose login and query may be secret, and whose path may contain a token.
     Url,

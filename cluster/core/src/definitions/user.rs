@@ -2,6 +2,7 @@
 //!
 //! ```json
 //! {"role": "operator", "fullName": "Ada Byron", "scope": "tags.site = 'north'", "passwordHash": "$argon2id$…"}
+//! {"role": "viewer", "timeZone": "Europe/Berlin", "startBoard": "trucks"}
 //! {"role": "engineer", "deviceKeys": true, "provider": "company", "subject": "https://id.example 248289761001"}
 //! ```
 
@@ -15,7 +16,7 @@ use super::{
 use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::{members, text};
-use crate::meta::MetaRefusal;
+use crate::meta::{MetaRefusal, is_legal_name};
 use crate::named::named;
 
 /// With all their sessions, users take a fifth of the definitions that a cluster may have.
@@ -95,11 +96,41 @@ pub struct User {
     pub provider: Option<String>,
     /// The issuer and the subject of the user's ID tokens, with a space between them. Empty for a local user.
     pub subject: String,
+    /// An IANA name. `None`: the zone of the hub.
+    pub time_zone: Option<String>,
+    /// The board that the console opens first. It need not exist.
+    pub start_board: Option<String>,
+    /// See [`Definition::user_stamp`].
+    stamp: Option<String>,
 }
 
 impl User {
     /// The key of the password's hash. No API shows it.
     pub const HASH: &'static str = "passwordHash";
+    /// The key of the stamp that open sessions have. Only [`Self::keep_sessions`] writes it, and no API shows it.
+    const STAMP: &'static str = "sessionStamp";
+    /// The keys that users may set for themselves. They grant nothing.
+    pub const PREFERENCES: [&'static str; 2] = ["timeZone", "startBoard"];
+
+    /// Prepares a document to replace `known`. The user's sessions continue if at most the preferences differ, and end otherwise.
+    /// Returns whether they continue.
+    pub fn keep_sessions(document: &mut Object, known: Option<&Definition>) -> bool {
+        document.remove(Self::STAMP);
+        let account = |user: Self| Self { time_zone: None, start_board: None, stamp: None, ..user };
+        let Ok(new) = Self::read(document).map(account) else { return false };
+        let same = known.filter(|known| known.user().cloned().map(account).as_ref() == Some(&new));
+        document.extend(same.map(|known| (Self::STAMP.to_owned(), text(known.user_stamp()))));
+        same.is_some()
+    }
+
+    /// Gives a document the stored preferences that it does not mention.
+    pub fn keep_preferences(document: &mut Object, stored: &Object) {
+        for key in Self::PREFERENCES {
+            if let Some(value) = stored.get(key) {
+                document.entry(key.to_owned()).or_insert_with(|| value.clone());
+            }
+        }
+    }
 
     /// Whether a user may have this name: 1 to 64 lower-case letters, digits, `-`, `.`, `_`, `@`.
     pub fn is_legal_name(name: &str) -> bool {
@@ -133,7 +164,7 @@ impl Define for User {
         write: &[Permission::ClusterAdmin],
         written_by: WrittenBy::Clients,
         hub_fields: &[],
-        secrets: &[(Self::HASH, Secret::Hash)],
+        secrets: &[(Self::HASH, Secret::Hash), (Self::STAMP, Secret::Hash)],
         secrets_sent_to: &[],
         file_rank: Some(4),
     };
@@ -147,8 +178,14 @@ impl Define for User {
             password_hash: members.text(Self::HASH)?.map(str::to_owned),
             provider: members.text("provider")?.map(str::to_owned),
             subject: members.text("subject")?.unwrap_or_default().to_owned(),
+            time_zone: members.text("timeZone")?.map(str::to_owned),
+            start_board: members.text("startBoard")?.map(str::to_owned),
+            stamp: members.text(Self::STAMP)?.map(str::to_owned),
         };
         members.end()?;
+        if user.start_board.as_deref().is_some_and(|board| !is_legal_name(board)) {
+            return Err(violation("startBoard", "give the name of a board"));
+        }
         if user.full_name != Self::legal_full_name(&user.full_name) {
             let advice = format!("use at most {USER_NAME_CHARACTERS_MAX} characters, on one line");
             return Err(violation("fullName", advice));
@@ -200,6 +237,11 @@ impl Definition {
     /// `None`: it is not a user.
     pub fn user(&self) -> Option<&User> {
         if let Spec::User(user) = self.content.spec() { Some(user) } else { None }
+    }
+
+    /// The `ETag` of the last version of a user that changed more than the preferences. A session is valid while this stays.
+    pub fn user_stamp(&self) -> String {
+        self.user().and_then(|user| user.stamp.clone()).unwrap_or_else(|| self.etag.to_string())
     }
 }
 
@@ -266,11 +308,34 @@ mod tests {
     }
 
     #[test]
+    fn only_a_change_of_preferences_keeps_the_sessions_of_a_user() {
+        let mut all = All::new();
+        for (etag, document, stamp) in [
+            (1, "{role:viewer}", "1"),
+            (2, "{role:viewer,timeZone:UTC}", "1"),
+            (3, "{role:viewer,startBoard:trucks}", "1"),
+            (4, "{role:viewer,disabled:true}", "4"),
+            (5, "{role:viewer}", "5"),
+            (6, "{role:operator,sessionStamp:forged}", "6"),
+            (7, "{role:operator,passwordHash:x}", "7"),
+        ] {
+            let (key, mut document) = ((Kind::User, "ada".to_owned()), object(document));
+            User::keep_sessions(&mut document, all.get(&key).map(|known| &**known));
+            let put = Change { document: Some(document), ..change("ada", None) };
+            let made = admit_and_apply(&all, &put, Etag::new(etag), LogTime::new(1));
+            let made = made.expect("legal").expect("it is there");
+            assert_eq!(made.user_stamp(), stamp, "{etag}");
+            all.insert(key, made.into());
+        }
+    }
+
+    #[test]
     fn mistakes_name_their_key() {
         for (name, document, key) in [
             ("Ada", "{role:viewer}", "name"),
             ("ada", "{}", "role"),
             ("ada", "{role:boss}", "role"),
+            ("ada", "{role:viewer,startBoard:a/b}", "startBoard"),
             ("ada", "{role:administrator,scope:x}", "scope"),
             ("ada", "{role:viewer,password:clear}", "password"),
             ("ada", "{role:viewer,provider:company,passwordHash:x}", "provider"),

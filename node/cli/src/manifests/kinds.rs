@@ -3,7 +3,7 @@
 use drover_base::clock;
 use drover_base::tls::issuer;
 use drover_core::definitions::secrets::MASK;
-use drover_core::definitions::{Authority, Kind};
+use drover_core::definitions::{Authority, Kind, User};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{members, text};
 
@@ -38,6 +38,7 @@ pub(super) fn sources(kind: Kind) -> impl Iterator<Item = (&'static str, &'stati
         (Kind::Codec, "javascript", "js"),
         (Kind::Codec, "protobuf", "proto"),
         (Kind::Drawing, "svg", "svg"),
+        (Kind::Branding, "svg", "svg"),
     ];
     all.into_iter().filter(move |row| row.0 == kind).map(|(_, member, ending)| (member, ending))
 }
@@ -51,6 +52,10 @@ pub(super) fn complete(
     let known = |key: &str| stored?.get(key).cloned();
     if *kind == Kind::Policy {
         add_masks(document, &["primaryKey", "secondaryKey"]);
+    }
+    // Users set these themselves.
+    if let (Kind::User, Some(stored)) = (*kind, stored) {
+        User::keep_preferences(document, stored);
     }
     if let Some(Value::Object(attestation)) = document.get_mut("attestation") {
         let (member, keys): (_, &[_]) = match attestation.get("type").and_then(Value::as_text) {

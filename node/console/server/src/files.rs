@@ -1,7 +1,7 @@
 //! The files of the console. `build.rs` makes them from `node/console`, compressed.
 //!
-//! The name of a file contains a hash of its content, so browsers keep it for ever. Only the page itself is asked for
-//! anew.
+//! The name of a file contains a hash of its content, so browsers keep it for ever. Only the page itself and the manual are
+//! asked for anew.
 
 use axum::extract::Path;
 use axum::http::header::{
@@ -22,15 +22,18 @@ struct File {
 include!(concat!(env!("OUT_DIR"), "/console.rs"));
 
 const PAGE: &str = "index.html";
+const MANUAL: &str = "manual/";
 /// Nothing from elsewhere, no script or style inside the page, and no frame around it. Drawings are blobs, and Leaflet cancels a
 /// tile with a `data:` URL. The tile server, if there is one, follows at the end.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       img-src 'self' blob: data:";
-const KINDS: [(&str, &str); 4] = [
+const KINDS: [(&str, &str); 6] = [
     (".html", "text/html; charset=utf-8"),
     (".js", "text/javascript; charset=utf-8"),
     (".css", "text/css; charset=utf-8"),
     (".svg", "image/svg+xml"),
+    (".png", "image/png"),
+    (".txt", "text/plain; charset=utf-8"),
 ];
 
 /// The headers and the body of the page. `None` if this build has no console.
@@ -55,16 +58,19 @@ pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Respon
             .into_response();
     };
     let kind = KINDS.iter().find(|(ending, _)| name.ends_with(ending));
+    let policy = name.starts_with(MANUAL).then_some([(CONTENT_SECURITY_POLICY, POLICY)]);
+    let lifetime =
+        if name.starts_with(MANUAL) { "no-cache" } else { "public, max-age=31536000, immutable" };
     let shared = [
         (CONTENT_TYPE, kind.map_or("application/octet-stream", |(_, kind)| kind)),
-        (CACHE_CONTROL, "public, max-age=31536000, immutable"),
+        (CACHE_CONTROL, lifetime),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (VARY, "Accept-Encoding"),
     ];
     if names(&headers, ACCEPT_ENCODING, "br") {
-        return (shared, [(CONTENT_ENCODING, "br")], file.brotli).into_response();
+        return (shared, policy, [(CONTENT_ENCODING, "br")], file.brotli).into_response();
     }
-    (shared, file.plain).into_response()
+    (shared, policy, file.plain).into_response()
 }
 
 /// Browsers ask for HTML. Terminals accept anything.

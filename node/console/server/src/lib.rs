@@ -4,6 +4,7 @@
 //! ([`session`]). A call of the API carries its session as a header or an extension,
 //! so permissions are checked in one place for all clients.
 
+mod branding;
 mod browser;
 mod cookies;
 mod files;
@@ -39,6 +40,7 @@ pub fn routes(sessions: Sessions, api: Router, node: u32) -> Router {
     let console = Console { sessions: sessions.clone(), api, node: node.into() };
     Router::new()
         .merge(single_sign_on::routes(sessions.cluster.clone()))
+        .merge(branding::routes(sessions.cluster.clone()))
         .merge(session::routes(sessions))
         .route("/console/{*name}", get(files::file))
         .fallback(answer)

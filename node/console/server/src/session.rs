@@ -44,6 +44,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::branding;
 use super::browser::origin;
 use super::cookies::{PROBLEM, SESSION, decode};
 
@@ -291,7 +292,10 @@ impl Sessions {
             "provider": caller.provider,
             "id": caller.session,
             "hub": if name.is_empty() { self.host_name() } else { &name },
+            "brand": branding::describe(&self.cluster),
             "zone": &*self.time_zone,
+            "timeZone": caller.time_zone,
+            "startBoard": caller.start_board,
             "map": { "tiles": self.map.tiles, "attribution": self.map.attribution },
             "now": self.cluster.now().get(),
         });
@@ -312,6 +316,7 @@ impl Sessions {
             "providers": providers.collect::<Vec<_>>(),
             "hasUsers": users.is_ok_and(|users| !users.is_empty()),
             "problem": problem,
+            "brand": branding::describe(&self.cluster),
         });
         let shown = problem.map(|_| [PROBLEM.set(&self.cluster, "")]);
         (StatusCode::UNAUTHORIZED, [(CACHE_CONTROL, "no-store")], shown, Json(said)).into_response()

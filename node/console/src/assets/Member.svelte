@@ -9,6 +9,7 @@
   import { short } from '../lib/text';
   import { ms } from '../lib/time.svelte';
   import Age from '../parts/Age.svelte';
+  import None from '../parts/None.svelte';
   import { address, amount, labelOf } from './assets';
 
   let { id, asset, isMissing, children }: { id: string; asset?: Asset; isMissing: boolean; children: Snippet } =
@@ -28,8 +29,8 @@
   {#if isMissing}<span class="pill">Missing</span>{/if}
   <span class="grow mid">
     {shown.map((it) => `${newest.meaning(it.name).label} ${short(amount(it, newest.model), 30)}`).join(' · ') ||
-      newest.problem ||
-      (asset ? '' : 'No readings')}
+      newest.problem}
+    {#if !shown.length && !newest.problem && !asset}<None>No readings</None>{/if}
     {#if main}<span class="dim">· <Age at={ms(main.time) ?? 0} ago /></span>{/if}
   </span>
   {@render children()}

@@ -27,6 +27,7 @@ export const KINDS = [
   'configuration',
   'query',
   'codec',
+  'branding',
   'policy',
   'user',
   'identity-provider',

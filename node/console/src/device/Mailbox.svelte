@@ -5,6 +5,7 @@
   import { hub, reason } from '../lib/hub.svelte';
   import { counted } from '../lib/text';
   import Act from '../parts/Act.svelte';
+  import None from '../parts/None.svelte';
   import CommandRow from './CommandRow.svelte';
 
   let { subject }: { subject: Subject } = $props();
@@ -37,7 +38,9 @@
 
 <div class="row head">
   <p class="grow mid" role="status">
-    {said || (waiting.length ? `${counted(waiting.length, 'command')} pending.` : 'None pending.')}
+    {#if said}{said}{:else if waiting.length}{counted(waiting.length, 'command')} pending.{:else}<None
+        >None pending.</None
+      >{/if}
   </p>
   {#if waiting.length > 1}<Act needs="service-connect" press={purge}>Cancel all {waiting.length}</Act>{/if}
 </div>
@@ -52,7 +55,7 @@
       cause={subject.causes.get(command.messageId)}
       name={subject.names.get(command.messageId)}
     />{/if}
-{:else}<p class="empty">No recent commands. Press C to send one.</p>{/each}
+{:else}<p class="empty"><None>No recent commands. Press C to send one.</None></p>{/each}
 
 <style>
   .head {

@@ -12,7 +12,7 @@
   import { gatewayOf, nameOf } from '../lib/fleet';
   import { hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
-  import { loaded } from '../lib/loaded.svelte';
+  import { loaded, loading } from '../lib/loaded.svelte';
   import { excess, mainOf, numberOf, numeral, written } from '../lib/readings';
   import { device, route } from '../lib/route.svelte';
   import { course } from '../lib/series.svelte';
@@ -43,7 +43,10 @@
   /** Nobody connects as an asset, so it has no keys, commands or modules. */
   const asset = $derived(assets.value?.assets[0]);
   const isKindKnown = $derived(Boolean(module || assets.value || assets.error));
-  const hasPart = (path = '') => !asset || ['', 'messages', 'log', 'compare'].includes(path);
+  const hasPart = (path = '') =>
+    asset
+      ? ['', 'messages', 'log', 'compare'].includes(path)
+      : !session.isViewer || (path === 'keys' ? session.deviceKeys : path !== 'modules');
   const part = $derived(hasPart(route.parts[2]) ? (route.parts[2] ?? '') : '');
   const tags = $derived(parse(subject.twin?.tags));
   const name = $derived(asset?.label || nameOf(tags) || (module ? `${module} of ${id}` : id));
@@ -111,7 +114,9 @@
     const alarm = worst
       ? `${short(alarmTitle(worst), 80)}, since ${time(worst.raised)}${another ? `, and ${counted(subject.alarms.length - 1, 'other alarm')}` : ''}.`
       : '';
+    if (!main && !subject.newest.isAnswered) return '';
     if (range.at) {
+      if (!then && loading.isOn) return '';
       const place = `at ${short(name, 80)}`;
       return `${then ? `${meaning.label} was ${then} ${place}` : `No reading ${place} in this range`}. ${alarm}`.trim();
     }
@@ -172,7 +177,9 @@
           : subject.earlier.connected
             ? 'was connected'
             : 'was not connected'} at {time(range.end, 'exact')}
-      {:else if subject.identity.connected}has been connected to node {subject.identity.connectedNode.split('.')[0]} since
+      {:else if subject.identity.connected}has been connected{session.isViewer
+          ? ''
+          : ` to node ${subject.identity.connectedNode.split('.')[0]}`} since
         {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive && !asset}{' '}and
         was last seen <Age at={heard} ago />{/if}
       {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}

@@ -3,6 +3,7 @@
   import { hub } from '../lib/hub.svelte';
   import { notJson, target, withMember } from '../lib/jobs.svelte';
   import { route } from '../lib/route.svelte';
+  import { clock } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
@@ -22,7 +23,10 @@
   );
 
   async function schedule() {
-    const plan = { devices: target(typed), start: start ? new Date(start).toISOString() : undefined };
+    const plan = {
+      devices: target(typed),
+      start: start ? new Date(clock.moment(Date.parse(`${start}Z`))).toISOString() : undefined,
+    };
     const document = isCall
       ? JSON.stringify({ ...plan, method, payload: json || 'null', connectTimeout })
       : withMember(plan, action, json);
@@ -58,7 +62,7 @@
     <textarea rows="4" class="mono" bind:value={json} spellcheck="false"></textarea></label
   >
   <label class="field"
-    >Start in your local time (leave empty to start now) <input type="datetime-local" bind:value={start} /></label
+    >Start in {clock.label} (leave empty to start now) <input type="datetime-local" bind:value={start} /></label
   >
   <Problem {error} />
   <div class="row">

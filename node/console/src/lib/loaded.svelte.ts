@@ -1,9 +1,10 @@
 // Data that a page has asked for. What was there before stays until the new is here.
 import { Code } from '@connectrpc/connect';
+import { untrack } from 'svelte';
 
 import { codeOf } from './hub.svelte';
 import { live } from './live.svelte';
-import { clock, SECOND } from './time.svelte';
+import { clock, range, SECOND } from './time.svelte';
 
 /** These pass by themselves, such as while a shard elects a leader. */
 const PASSING = [Code.Unavailable, Code.DeadlineExceeded];
@@ -15,6 +16,29 @@ export function retry(error: unknown, signal: AbortSignal, again: () => unknown)
   if (PASSING.includes(codeOf(error))) setTimeout(() => signal.aborted || document.hidden || again(), PAUSE);
 }
 
+/**
+ * Whether the page waits for data that it does not have yet: a first answer, or one for another time range. A refresh does not count.
+ * Meanwhile the page must not say that there is none. `parts/None.svelte` and the charts follow this.
+ */
+class Loading {
+  isOn = $state(false);
+  #calls = new Set<AbortSignal>();
+
+  /** Counts a call until it has ended or is aborted. */
+  during(call: Promise<unknown>, signal: AbortSignal): void {
+    const end = () => {
+      this.#calls.delete(signal);
+      this.isOn = this.#calls.size > 0;
+    };
+    this.#calls.add(signal);
+    this.isOn = true;
+    signal.addEventListener('abort', () => queueMicrotask(end));
+    call.then(end, end);
+  }
+}
+
+export const loading = new Loading();
+
 export class Loaded<T> {
   value = $state.raw<T>();
   error = $state.raw<unknown>();
@@ -23,6 +47,8 @@ export class Loaded<T> {
   #again = $state(0);
   /** The call that has no answer yet. */
   #pending: AbortSignal | undefined;
+  /** The time range that was shown at the last answer or error. */
+  #answeredFor = '';
   #planned: ReturnType<typeof setTimeout> | undefined;
 
   /** Asks at once, and again whenever something that `ask` reads has changed. `ask` returns nothing if there is nothing to ask. */
@@ -37,13 +63,15 @@ export class Loaded<T> {
       };
       const asked = ask(stop.signal);
       this.#pending = asked && stop.signal;
-      asked
-        ?.finally(() => stop.signal.aborted || (this.#pending = undefined))
+      const times = untrack(() => `${range.span} ${range.at}`);
+      const ended = asked
+        ?.finally(() => stop.signal.aborted || ([this.#pending, this.#answeredFor] = [undefined, times]))
         .then(take, (error: unknown) => {
           if (stop.signal.aborted) return;
           this.error = error;
           retry(error, stop.signal, () => this.again());
         });
+      if (ended && times !== this.#answeredFor) loading.during(ended, stop.signal);
       return () => stop.abort();
     });
   }

@@ -53,6 +53,10 @@ export class Newest {
   get readings(): Reading[] {
     return this.#latest.readings;
   }
+  /** Before this, an empty list of readings means nothing. */
+  get isAnswered(): boolean {
+    return Boolean(this.#asked.value || this.#asked.error);
+  }
   get clock(): Latest['clock'] {
     return this.#latest.clock;
   }

@@ -85,7 +85,7 @@ export class Overview {
       range.at
         ? undefined
         : live.follow(
-            { cluster: !session.scope, devices: {}, senders: !this.#isLarge },
+            { cluster: !session.scope && !session.isViewer, devices: {}, senders: !this.#isLarge },
             ({ cluster, events, senders }) => {
               if (cluster) this.status = cluster;
               if (events.length || senders.length) this.#heard = clock.now;

@@ -73,6 +73,8 @@ export interface Picture {
   zero: boolean;
   /** Space at the left, for figures. */
   left: number;
+  /** Data may still come for the gaps, so they have no label. */
+  isLoading: boolean;
 }
 
 const LANE = 20,
@@ -345,7 +347,7 @@ export class Plot {
       width = this.#x(end) - left;
     context.fillStyle = colour('sunk');
     context.fillRect(left, top, width, bottom - top);
-    if (width < 16 || bottom - top < 90) return;
+    if (width < 16 || bottom - top < 90 || this.#picture.isLoading) return;
     const middle = (begin + end) / 2;
     const isAway = this.#picture.away.some(({ from, until }) => from <= middle && (until ?? Infinity) >= middle);
     context.save();

@@ -1,7 +1,14 @@
 // Who is signed in, and what they may do. The session itself is a cookie that no script can read.
+import { route } from './route.svelte';
 import { capital } from './text';
 import { clock, HOUR } from './time.svelte';
 import { onSignedOut } from './transport.svelte';
+
+/** The hub's own name, and the address of its logo. Each is empty if there is none. */
+interface Brand {
+  name: string;
+  logo: string;
+}
 
 /** What `GET /console/session` answers. */
 interface Signed {
@@ -14,7 +21,11 @@ interface Signed {
   provider: string;
   id: string;
   hub: string;
+  brand: Brand;
+  /** That of the hub. */
   zone: string;
+  timeZone: string;
+  startBoard: string;
   map: { tiles: string; attribution: string };
   now: number;
 }
@@ -38,6 +49,7 @@ interface Choices {
   providers: { name: string; label: string }[];
   hasUsers: boolean;
   problem?: string | null;
+  brand?: Brand;
 }
 
 const sentence = (text: string) => capital(/[.!?]$/.test(text) ? text : `${text}.`);
@@ -60,6 +72,10 @@ class Session {
   scope = $state('');
   /** The name of the hub, for people. */
   hub = $state('');
+  brand = $state.raw<Brand>({ name: '', logo: '' });
+  /** The preferences of a user; empty if there are none. */
+  timeZone = $state('');
+  startBoard = $state('');
   /** The tile server of maps. `tiles` is empty if there is none. */
   map = $state.raw({ tiles: '', attribution: '' });
   /** What a person wants to be called in the history of alarms. Many people may use one policy. */
@@ -71,6 +87,20 @@ class Session {
 
   get who(): string {
     return this.role ? this.name : this.person || this.name;
+  }
+
+  get title(): string {
+    return this.brand.name || 'Drover';
+  }
+
+  /** The address of the page that opens first. */
+  get start(): string {
+    return this.startBoard ? `/boards/${encodeURIComponent(this.startBoard)}` : '/';
+  }
+
+  /** A viewer comes for readings and alarms, and is shown no keys, modules or nodes. */
+  get isViewer(): boolean {
+    return this.role === 'viewer';
   }
 
   call(person: string): void {
@@ -97,9 +127,17 @@ class Session {
       history.replaceState(null, '', location.pathname + location.search);
       if (await this.enter({ link })) return;
     }
+    await this.refresh();
+    // A reload stays on the Overview.
+    const [load] = performance.getEntriesByType('navigation') as PerformanceNavigationTiming[];
+    if (load?.type === 'navigate') this.#goToStart();
+  }
+
+  /** Asks again, after a change of the preferences or the branding. */
+  async refresh(): Promise<void> {
     const response = await fetch('/console/session');
     if (response.ok) return this.#take((await response.json()) as Signed);
-    this.choices = (await response.json()) as Choices;
+    this.#offer((await response.json()) as Choices);
     if (this.choices.problem) this.note = sentence(this.choices.problem);
     this.state = 'out';
   }
@@ -110,8 +148,12 @@ class Session {
   ): Promise<boolean> {
     const headers = { 'content-type': 'application/json' };
     const response = await fetch('/console/session', { method: 'POST', headers, body: JSON.stringify(credential) });
-    if (response.ok) this.#take((await response.json()) as Signed);
-    else this.note = sentence(await response.text());
+    if (response.ok) {
+      const signed = (await response.json()) as Signed;
+      this.startBoard = signed.startBoard;
+      this.#goToStart();
+      this.#take(signed);
+    } else this.note = sentence(await response.text());
     return response.ok;
   }
 
@@ -129,7 +171,7 @@ class Session {
     this.note = note;
     this.#isEnding = true;
     const response = await fetch('/console/session').catch(() => undefined);
-    if (response?.status === 401) this.choices = (await response.json()) as Choices;
+    if (response?.status === 401) this.#offer((await response.json()) as Choices);
     [this.state, this.#isEnding] = ['out', false];
   }
 
@@ -138,10 +180,19 @@ class Session {
     if (this.state === 'in' && !this.#isEnding) void this.end('The session has ended. Sign in again to continue.');
   }
 
+  #offer(choices: Choices): void {
+    [this.choices, this.brand] = [choices, choices.brand ?? this.brand];
+  }
+
+  /** A link to a certain view, such as `/?wall`, stays. */
+  #goToStart(): void {
+    if (this.startBoard && route.path === '/' && !location.search) route.choose(this.start);
+  }
+
   #take({ zone, now, ...signed }: Signed): void {
     // The pages still hold what the former person was allowed to see.
     if (this.name && (signed.name !== this.name || signed.scope !== this.scope)) return location.reload();
-    clock.set(now, zone);
+    clock.set(now, signed.timeZone || zone);
     Object.assign(this, signed, { note: '', state: 'in' });
   }
 }

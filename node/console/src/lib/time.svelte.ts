@@ -35,14 +35,19 @@ class Clock {
   /** Milliseconds since 1970, set once a second. */
   now = $state(Date.now());
   utc = $state(localStorage.getItem('utc') === '1');
-  /** The zone of the plant, by its IANA name. */
+  /** The zone of the user, or else that of the hub, by its IANA name. */
   zone = $state('UTC');
   #ahead = 0;
 
   set(hubNow: number, zone: string): void {
     this.#ahead = hubNow - Date.now();
     this.now = hubNow;
-    this.zone = /^(Etc\/)?(UTC|UCT|GMT|Universal|Zulu)$/.test(zone) ? 'UTC' : zone;
+    this.zone = /^(Etc\/)?(UTC|UCT|GMT|Universal|Zulu)$/i.test(zone) || !isKnown(zone) ? 'UTC' : zone;
+  }
+
+  /** The zone in which times are written now. */
+  get label(): string {
+    return this.utc ? 'UTC' : this.zone;
   }
 
   /** The exact time, not only to the second. */
@@ -58,6 +63,20 @@ class Clock {
   /** What must be added to UTC, in milliseconds. */
   offset(at: number): number {
     return this.utc || this.zone === 'UTC' ? 0 : zoneOffset(this.zone, at);
+  }
+
+  /** The moment at which clocks show `local`, which is counted like UTC. The offset is that of the moment itself. */
+  moment(local: number): number {
+    return local - this.offset(local - this.offset(local));
+  }
+}
+
+/** A browser may lack a zone that the hub has. */
+function isKnown(timeZone: string): boolean {
+  try {
+    return Boolean(new Intl.DateTimeFormat('en-GB', { timeZone }));
+  } catch {
+    return false;
   }
 }
 
@@ -79,6 +98,8 @@ export interface Times {
 class Range implements Times {
   /** The length that is used if the address has none. */
   usual = $state(localStorage.getItem('span') ?? '24h');
+  /** Whether the page has the ribbon. Without it the range is live, and the address keeps the times for the next page. */
+  applies = $state(() => true as boolean);
   /** The moment of the past that lists and twins show; 0 while the range is live. It does not follow the clock. */
   at = $derived(this.isLive ? 0 : Date.parse(route.get('to')));
   /** The same for a request. */
@@ -93,7 +114,7 @@ class Range implements Times {
   }
 
   get isLive(): boolean {
-    return !(Date.parse(route.get('to')) > 0);
+    return !(Date.parse(route.get('to')) > 0 && this.applies());
   }
 
   get span(): number {
@@ -120,6 +141,7 @@ class Range implements Times {
   /** The address of the page, with the times that are seen now. */
   get link(): string {
     const address = new URL(location.href);
+    if (!this.applies()) return address.href;
     address.searchParams.delete('span');
     address.searchParams.set('from', iso(this.start));
     address.searchParams.set('to', iso(this.end));
@@ -254,10 +276,13 @@ export function ticks(from: number, until: number, room: number): [at: number, l
     );
   const each = lengths.find((l) => (until - from) / l <= Math.max(1, room));
   if (!each) return months(from, until, Math.max(1, room));
-  const offset = clock.offset(until),
-    found: [number, string][] = [];
-  for (let at = Math.ceil((from + offset) / each) * each - offset; at < until; at += each) {
-    const isMidnight = (at + offset) % DAY === 0;
+  const found: [number, string][] = [];
+  // Steps of an hour or less stay round when summer time begins or ends. Longer ones follow the local clock.
+  const offset = clock.offset(from);
+  for (let local = Math.ceil((from + offset) / each) * each; ; local += each) {
+    const at = each > HOUR ? clock.moment(local) : local - offset;
+    if (!(at < until)) break;
+    const isMidnight = (at + clock.offset(at)) % DAY === 0;
     found.push([
       at,
       each >= DAY ? time(at, 'day') : isMidnight ? time(at, 'weekday') : time(at, each < MINUTE ? 'hms' : 'hm'),
@@ -270,10 +295,9 @@ export function ticks(from: number, until: number, room: number): [at: number, l
 function months(from: number, until: number, room: number): [at: number, label: string][] {
   const least = (until - from) / (30 * DAY) / room,
     each = [1, 2, 3, 6].find((count) => count >= least) ?? 12 * Math.ceil(least / 12);
-  const offset = clock.offset(until),
-    year = new Date(from).getUTCFullYear(),
+  const year = new Date(from).getUTCFullYear(),
     found: [number, string][] = [];
-  for (let month = 0, at; (at = Date.UTC(year, month) - offset) < until; month += each) {
+  for (let month = 0, at; (at = clock.moment(Date.UTC(year, month))) < until; month += each) {
     if (at >= from) found.push([at, month % 12 ? (MONTHS[month % 12] ?? '') : String(year + month / 12)]);
   }
   return found;

@@ -1,15 +1,17 @@
-<!-- The signed-in person: their rights, password and sessions. `drover login` links here for its confirmation. -->
+<!-- The signed-in person: their rights, preferences, password and sessions. `drover login` links here for its confirmation. -->
 <script lang="ts">
   import { reason } from '../lib/hub.svelte';
   import { route } from '../lib/route.svelte';
   import { session } from '../lib/session.svelte';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
+  import PreferenceFields from '../users/PreferenceFields.svelte';
   import Sessions from '../users/Sessions.svelte';
-  import { PASSWORD_MIN, sessions } from '../users/users';
+  import { PASSWORD_MIN, sessions, type Preferences } from '../users/users';
 
   let said = $state('');
   let version = $state(0);
+  let preferences = $state<Preferences>({ timeZone: session.timeZone, startBoard: session.startBoard });
   const digest = $derived(route.get('approve'));
   const code = $derived(`${digest.slice(0, 4)}-${digest.slice(4, 8)}`.toUpperCase());
 
@@ -21,6 +23,19 @@
       version++;
     } catch (error) {
       said = reason(error);
+    }
+  }
+  async function prefer(event: SubmitEvent) {
+    event.preventDefault();
+    try {
+      await sessions.setPreferences({
+        timeZone: preferences.timeZone?.trim() ?? '',
+        startBoard: preferences.startBoard ?? '',
+      });
+      await session.refresh();
+      said = 'Your preferences were saved.';
+    } catch (error) {
+      said = reason(error).replace('TimeZone: there', 'There');
     }
   }
   async function change(event: SubmitEvent & { currentTarget: HTMLFormElement }) {
@@ -44,7 +59,7 @@
   {#snippet detail()}
     {#if session.role}Your user name is {session.name}.{:else}Its permissions are {session.permissions.join(', ')}.{/if}
     {#if session.scope}You are limited to the devices with <code>{session.scope}</code>.{/if}
-    You {session.deviceKeys ? 'may' : 'may not'} see the keys of devices.
+    {#if session.deviceKeys || !session.isViewer}You {session.deviceKeys ? 'may' : 'may not'} see the keys of devices.{/if}
   {/snippet}
 </Head>
 {#if said}<p class="note" role="status">{said}</p>{/if}
@@ -65,6 +80,11 @@
   </section>
 {/if}
 {#if session.role}
+  <h2>Your preferences</h2>
+  <form onsubmit={prefer}>
+    <PreferenceFields bind:preferences />
+    <button class="btn">Save preferences</button>
+  </form>
   <h2>Your sessions</h2>
   {#key version}<Sessions user={session.name} />{/key}
   <h2>Your password</h2>

@@ -197,7 +197,7 @@
     )}{/each}{/snippet}
 
 <Head {answer}>
-  {#snippet detail()}{pace}{/snippet}
+  {#snippet detail()}{#if past.isRead}{pace}{/if}{/snippet}
   {#snippet actions()}{#if known.length}<button
         type="button"
         class="btn"
@@ -216,7 +216,7 @@
         {verb(rules.all.length, 'watches', 'watch')} the devices. {#if rules.all.every(({ isOn }) => !isOn)}All are
           disabled: <a href="/rules">enable one</a>.{:else}New alarms appear here automatically.{/if}
       </p>
-    {:else}
+    {:else if rules.all || rules.error}
       <p>
         Rules raise alarms when a condition is true, such as a temperature above 8 for five minutes. {#if session.may('service-connect') && !session.scope}<a
             href="/rules?new=1">Create the first rule</a

@@ -20,7 +20,9 @@
   const size = $derived(all?.size ?? 0);
   /** The asset that was just created. The list may not have it yet. */
   let created = $state('');
-  let showsConsumption = $state(false);
+  let isSumming = $state(false);
+  /** Without a chosen asset, the address has it: only then does the page need the ribbon. */
+  const showsConsumption = $derived(name ? isSumming : route.query.has('consumption'));
 
   $effect(() => {
     if (!size) return;
@@ -39,6 +41,11 @@
     return `${counted(size, 'asset')}.${lacking ? ` ${lacking} ${verb(lacking, 'has', 'have')} a missing member or a problem.` : ''}`;
   });
 
+  function toggleConsumption() {
+    isSumming = !showsConsumption;
+    route.set({ consumption: isSumming && !name ? '1' : '' });
+  }
+
   function done(saved?: string) {
     list.again();
     if (saved) route.go(address((created = saved)));
@@ -48,11 +55,8 @@
 
 <Head {answer}>
   {#snippet actions()}
-    {#if size}<button
-        type="button"
-        class="btn"
-        aria-expanded={showsConsumption}
-        onclick={() => (showsConsumption = !showsConsumption)}>Consumption</button
+    {#if size}<button type="button" class="btn" aria-expanded={showsConsumption} onclick={toggleConsumption}
+        >Consumption</button
       >{/if}
     <Act needs="service-connect" fleet go press={() => route.set({ new: '1' })}>New asset</Act>
   {/snippet}

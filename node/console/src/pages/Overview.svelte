@@ -165,7 +165,7 @@
           {:catch}{@render unloaded()}{/await}
         {/if}
       </div>
-      {#if active === 1 && trends[0] && range.isLive && !rules.all?.length && !session.scope && session.may('service-connect')}
+      {#if active === 1 && trends[0] && range.isLive && rules.all?.length === 0 && !session.scope && session.may('service-connect')}
         <p class="row next">
           <span class="mid">Your first device has sent data. Next:</span>
           <a class="btn" href="/rules?new=1">Create rule</a><a class="btn" href={device(trends[0].device, 'commands')}
@@ -215,7 +215,7 @@
                 ? 'automatic commands are stopped'
                 : `${count(on.length)} enabled${tried ? `, ${count(tried)} as canary` : ''}`}
             </dd>{/if}
-          {#if !session.scope}<dt>Cluster</dt>
+          {#if !session.scope && !session.isViewer}<dt>Cluster</dt>
             <dd>
               {#if view.status}{counted(view.status.nodes.length, 'node')}{Number.isFinite(free)
                   ? `, ${bytes(free)} free`

@@ -7,10 +7,12 @@
   import { increase, type Meaning } from '../lib/readings';
   import type { Bucket } from '../lib/series.svelte';
   import { tables } from '../lib/keys.svelte';
+  import { loading } from '../lib/loaded.svelte';
   import { digits, number } from '../lib/text';
   import { theme } from '../lib/theme.svelte';
   import { clock, edge, MINUTE, range, time, type Times } from '../lib/time.svelte';
   import Csv from './Csv.svelte';
+  import None from './None.svelte';
 
   interface Props extends Partial<Meaning> {
     label: string;
@@ -88,6 +90,7 @@
     away,
     zero,
     left,
+    isLoading: loading.isOn,
   });
   const pointedIn = (line: Pick<Line, 'buckets' | 'every'>) =>
     at === null
@@ -104,7 +107,7 @@
     keptFrom !== undefined && keptFrom > from ? `. Retention has removed the messages before ${time(keptFrom)}` : '',
   );
   const sentence = $derived(
-    `${name}: ${extent ? `${number(buckets.at(-1)?.last ?? 0, places)} ${unit}, ${extent}` : 'no readings'}${cut}`,
+    `${name}: ${extent ? `${number(buckets.at(-1)?.last ?? 0, places)} ${unit}, ${extent}` : loading.isOn ? 'loading' : 'no readings'}${cut}`,
   );
 
   /** One row for each time at which a line has a bucket. */
@@ -167,8 +170,9 @@
           /></svg
         >
         <span class="cut">{line.label}</span>
-        {#if value === undefined}<span class="dim">no data</span>{:else}<b>{number(value, placesOf(line))}</b><span
-            class="dim"
+        {#if value === undefined}<span class="dim"><None>no data</None></span>{:else}<b
+            >{number(value, placesOf(line))}</b
+          ><span class="dim"
             >{line.unit}{at === null && last && last.start + line.every + MINUTE < times.end
               ? ` at ${time(last.start)}`
               : ''}</span
@@ -203,7 +207,9 @@
   {/if}
   {#if at !== null && width}
     <output class="says" class:end={(at - from) / (until - from) > 0.6}>
-      {time(at, 'full')}{#if !others}{' '}&nbsp;{pointed ? `${number(pointed.mean, places)} ${unit}` : 'no data'}{/if}
+      {time(at, 'full')}{#if !others}{' '}&nbsp;{#if pointed}{number(pointed.mean, places)} {unit}{:else}<None
+            >no data</None
+          >{/if}{/if}
     </output>
   {/if}
   {#if (exported ?? lines).some((line) => line.buckets.length)}<Csv {name} {rows} />{/if}

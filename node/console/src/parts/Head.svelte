@@ -10,9 +10,12 @@
     actions?: Snippet;
   }
   let { answer, detail, actions }: Props = $props();
+  let hasAnswered = false;
+  /** The detail explains the answer, so it waits for the first one. */
+  const showsDetail = $derived((hasAnswered ||= Boolean(answer)));
 </script>
 
-<svelte:head><title>{answer || 'Drover'}{answer && `, ${session.hub}`}</title></svelte:head>
+<svelte:head><title>{answer ? `${answer}, ${session.brand.name || session.hub}` : session.title}</title></svelte:head>
 
 <header>
   <div class="grow">
@@ -21,7 +24,9 @@
             >{sentence}</span
           >{/each}{:else}<span class="wait"></span>{/if}
     </h1>
-    {#if detail}<p class="sub">{@render detail()}</p>{/if}
+    {#if detail}<p class="sub">
+        {#if showsDetail}{@render detail()}{:else}&nbsp;{/if}
+      </p>{/if}
   </div>
   {#if actions}<div class="row actions">{@render actions()}</div>{/if}
 </header>

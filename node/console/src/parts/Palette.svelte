@@ -28,7 +28,7 @@
   const pages = $derived(
     PAGES.filter(isOpenTo).map((page): Item => ({
       text: page.name,
-      hint: `G ${page.letter}`,
+      hint: page.letter && `G ${page.letter}`,
       run: () => route.go(page.path),
     })),
   );

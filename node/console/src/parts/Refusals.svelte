@@ -2,6 +2,7 @@
 <script lang="ts">
   import { hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
+  import { session } from '../lib/session.svelte';
   import { counted, short } from '../lib/text';
   import { ms, range, time } from '../lib/time.svelte';
 
@@ -19,7 +20,7 @@
 
 {#each problems as { node, reason, count, last, address }, i (i)}
   <p class="note">
-    <b>Refused by node {node}: {short(reason, 400)}.</b>
+    <b>Refused{session.isViewer ? '' : ` by node ${node}`}: {short(reason, 400)}.</b>
     {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}, from {address}.
   </p>
 {/each}

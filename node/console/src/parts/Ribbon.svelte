@@ -3,6 +3,7 @@
   import { untrack } from 'svelte';
 
   import { alarms } from '../lib/alarms.svelte';
+  import { keys } from '../lib/keys.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { colour, theme } from '../lib/theme.svelte';
   import { clock, DAY, range, SPANS, step, ticks, time } from '../lib/time.svelte';
@@ -32,6 +33,14 @@
       first = known?.counts.findIndex((count) => count > 0) ?? -1;
     if (known && first >= 0) untrack(() => range.begin(known.start + first * known.every));
   });
+
+  $effect(() =>
+    keys.add(
+      { key: '[', does: 'move the time range back', press: () => range.move(-0.5) },
+      { key: ']', does: 'move the time range forward', press: () => range.move(0.5) },
+      { key: 'l', does: 'return to the live view', press: () => range.live() },
+    ),
+  );
 
   const x = (at: number) => ((at - from) / (until - from)) * width;
 
@@ -182,7 +191,7 @@
     <b>{time(range.end, range.isLive ? 'hms' : 'full')}</b>
     {#if range.isLive}
       <button onclick={() => clock.toggleUtc()} disabled={clock.zone === 'UTC'}
-        >Live, {clock.utc || clock.zone === 'UTC' ? 'UTC' : 'site time'}</button
+        >Live, {clock.label === 'UTC' ? 'UTC' : 'local time'}</button
       >
     {:else}
       <button class="back" onclick={() => range.live()}>Back to now</button>

@@ -43,11 +43,11 @@
   }
 </script>
 
-<svelte:head><title>Sign in, Drover</title></svelte:head>
+<svelte:head><title>Sign in, {session.title}</title></svelte:head>
 
 <main>
   <form onsubmit={enter}>
-    <p class="row brand"><Logo /><b>Drover</b></p>
+    <p class="row brand"><Logo /><b>{session.title}</b></p>
     <h1>Sign in to {location.hostname}.</h1>
     {#if failure || problem || session.note}<p class="note" role="alert">{failure || problem || session.note}</p>{/if}
     {#each providers as { name, label } (name)}<button type="button" class="btn go" onclick={() => leaveFor(name)}

@@ -6,8 +6,8 @@
 
   function take(text: string) {
     const local = Date.parse(`${text}Z`);
-    // A year that is only half typed is before 1970. The offset is that of the time itself, which matters near a change of summer time.
-    if (local > 0) set(local - clock.offset(local - clock.offset(local)));
+    // A year that is only half typed is before 1970.
+    if (local > 0) set(clock.moment(local));
   }
 </script>
 

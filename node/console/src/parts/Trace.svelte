@@ -7,6 +7,7 @@
     type MessageTrace,
   } from '../gen/drover/admin/v1/past_pb';
   import { address, alarm, title } from '../lib/alarm';
+  import { session } from '../lib/session.svelte';
   import { capital, counted, list, short, verb } from '../lib/text';
   import { length, ms, SECOND, time } from '../lib/time.svelte';
 
@@ -48,7 +49,7 @@
 <ol aria-label="Message trace">
   {#if trace.message?.source === 'telemetry'}
     <li>
-      <b>Received{trace.connectedNode && ` by node ${trace.connectedNode}`}</b>
+      <b>Received{trace.connectedNode && !session.isViewer ? ` by node ${trace.connectedNode}` : ''}</b>
       <p>
         {trace.epoch
           ? `Over connection ${trace.epoch} of the device${trace.connected ? `, which began at ${time(ms(trace.connected) ?? 0, 'exact')}` : ''}.`
@@ -57,11 +58,11 @@
     </li>
   {/if}
   <li>
-    <b>Stored in shard {trace.message?.shard}</b><span>{time(stored, 'exact')}</span>
-    <p>
-      {verb(trace.replicas.length, 'Replica on node', 'Replicas on nodes')}
-      {list([...trace.replicas].sort(), 7)}.{trace.sealed ? ' Sealed in a segment.' : ''}
-    </p>
+    <b>Stored{session.isViewer ? '' : ` in shard ${trace.message?.shard}`}</b><span>{time(stored, 'exact')}</span>
+    {#if !session.isViewer}<p>
+        {verb(trace.replicas.length, 'Replica on node', 'Replicas on nodes')}
+        {list([...trace.replicas].sort(), 7)}.{trace.sealed ? ' Sealed in a segment.' : ''}
+      </p>{/if}
   </li>
   {#each trace.decisions as decision, i (i)}
     {#if decision.alarm}

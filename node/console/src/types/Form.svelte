@@ -4,7 +4,7 @@
 
   import type { TriedMessage } from '../gen/drover/admin/v1/types_pb';
   import { listed } from '../lib/condition';
-  import { loaded } from '../lib/loaded.svelte';
+  import { loaded, loading } from '../lib/loaded.svelte';
   import { title } from '../lib/readings';
   import { counted, display, rowwise, short } from '../lib/text';
   import { get, type Json } from '../lib/twin';
@@ -82,7 +82,7 @@
 
   function preview({ name, keys }: ReadingRow): string {
     if (isAsset) return '';
-    if (!samples.length) return 'No message to try it on. Enter an example device.';
+    if (!samples.length) return loading.isOn ? '' : 'No message to try it on. Enter an example device.';
     const key = name.trim().replace(/^\[\[(.*)\]\]$/, '$1');
     const values = samples.map((sample) => get(sample, [key]) ?? undefined).filter((value) => value !== undefined);
     const shown = values

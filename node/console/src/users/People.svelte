@@ -4,6 +4,7 @@
   import type { Loaded } from '../lib/loaded.svelte';
   import { session } from '../lib/session.svelte';
   import Act from '../parts/Act.svelte';
+  import PreferenceFields from './PreferenceFields.svelte';
   import RightsFields from './RightsFields.svelte';
   import { cleaned, PASSWORD_MIN, put, ROLES, seesKeys, type Stored, type User } from './users';
 
@@ -29,6 +30,7 @@
     asked = '';
     try {
       await run();
+      if (draft?.name === session.name) await session.refresh();
       [said, draft] = [done, undefined];
     } catch (error) {
       said = reason(error);
@@ -37,7 +39,15 @@
   }
   const save = (user: Stored<User>) =>
     act(`${user.name} was ${isNew ? 'added' : 'changed'}.`, () =>
-      put('user', { ...user, document: { ...cleaned(user.document), password: password || undefined } }),
+      put('user', {
+        ...user,
+        document: {
+          ...cleaned(user.document),
+          password: password || undefined,
+          timeZone: user.document.timeZone?.trim() || undefined,
+          startBoard: user.document.startBoard || undefined,
+        },
+      }),
     );
   const toggle = (user: Stored<User>, disabled: boolean) =>
     act(`${user.name} was ${disabled ? 'disabled' : 'enabled'}.`, () =>
@@ -81,14 +91,16 @@
         /></label
       >
       <RightsFields bind:rights={draft.document} />
+      <PreferenceFields bind:preferences={draft.document} />
     </div>
     <ul class="mid">
       {#each ROLES as [role, does] (role)}<li><b>{role}</b> {does}</li>{/each}
     </ul>
+    {#if !isNew}<p class="mid">
+        Any change other than the time zone and the start board ends the user's sessions.
+      </p>{/if}
     <div class="row">
-      <Act needs="cluster-admin" go past press={() => draft && save(draft)} {off}
-        >{isNew ? 'Add user' : draft.name === session.name ? 'Save and sign out' : 'Save and end their sessions'}</Act
-      >
+      <Act needs="cluster-admin" go past press={() => draft && save(draft)} {off}>{isNew ? 'Add user' : 'Save'}</Act>
       <button type="button" class="btn" onclick={() => (draft = undefined)}>Close</button>
     </div>
   </section>

@@ -22,7 +22,12 @@ export interface Rights {
   deviceKeys?: boolean;
 }
 
-export interface User extends Rights {
+export interface Preferences {
+  timeZone?: string | null;
+  startBoard?: string | null;
+}
+
+export interface User extends Rights, Preferences {
   fullName?: string | null;
   disabled?: boolean;
   provider?: string | null;

@@ -13,7 +13,7 @@ use drover_proto::admin;
 use crate::service::authentication::key;
 use crate::service::problem::Problem;
 use crate::service::secrets;
-use crate::users::local;
+use crate::users::{local, preferences};
 
 /// A new policy gets random keys. A wrong key is left for the core to refuse.
 pub(super) fn policy(mut document: Object, known: Option<&Definition>) -> Object {
@@ -40,16 +40,18 @@ pub(super) async fn user(
 ) -> Result<Object, Problem> {
     document.remove(User::HASH);
     let password = take_password(&mut document, known)?;
-    let known = known.and_then(Definition::user);
-    if known.is_some_and(|known| overrides_provider(known, &document)) {
+    preferences::check_zone(&document)?;
+    let user = known.and_then(Definition::user);
+    if user.is_some_and(|user| overrides_provider(user, &document)) {
         let problem = "the identity provider's groups decide it: change them, or their mapping";
         return Err(Invalid::new("role", problem).into());
     }
     let hash = match password {
         Some(password) => Some(local::hash(&password).await?),
-        None => known.and_then(|known| known.password_hash.clone()),
+        None => user.and_then(|user| user.password_hash.clone()),
     };
     document.extend(hash.map(|hash| (User::HASH.to_owned(), Value::Text(hash))));
+    User::keep_sessions(&mut document, known);
     Ok(document)
 }
 

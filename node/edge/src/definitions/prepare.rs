@@ -50,6 +50,7 @@ impl Writer {
             | Kind::SavedQuery
             | Kind::Board
             | Kind::Drawing
+            | Kind::Branding
             | Kind::Geofence
             | Kind::Configuration
             | Kind::Halt

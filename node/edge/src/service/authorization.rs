@@ -143,6 +143,8 @@ impl Caller {
             scope: self.scope().map(Scope::text).unwrap_or_default().to_owned(),
             provider: of_user(|user| user.provider.as_deref().unwrap_or_default()),
             session: of_user(SignedIn::id),
+            time_zone: of_user(|user| user.time_zone.as_deref().unwrap_or_default()),
+            start_board: of_user(|user| user.start_board.as_deref().unwrap_or_default()),
         }
     }
 

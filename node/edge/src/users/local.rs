@@ -47,6 +47,7 @@ pub async fn change_password(
     let stored = stored.ok_or_else(|| Invalid::new("current_password", "it is wrong"))?;
     let mut document = stored.content.document().clone();
     document.insert(User::HASH.to_owned(), Value::Text(HASHER.hash("new_password", new).await?));
+    User::keep_sessions(&mut document, Some(&*stored));
     cluster.define(Kind::User, &user.name, Condition::Match(stored.etag), document).await?;
     Ok(())
 }

@@ -5,6 +5,7 @@
 //! | [`sessions`] | opens, finds, renews and ends sessions |
 //! | [`local`] | signs users in with their passwords |
 //! | `passwords` | hashes passwords on a bounded pool, and slows down guessing |
+//! | [`preferences`] | lets users set their time zone and start board |
 //! | `id_token` | verifies the token in which an identity provider describes a person |
 //! | [`single_sign_on`] | makes a user of a person whom an identity provider vouches for |
 //! | [`oidc`] | speaks OpenID Connect with a provider |
@@ -14,6 +15,7 @@ mod id_token;
 pub mod local;
 pub mod oidc;
 mod passwords;
+pub mod preferences;
 pub mod sessions;
 pub mod single_sign_on;
 mod tally;

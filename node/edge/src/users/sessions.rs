@@ -2,6 +2,7 @@
 //!
 //! A session is valid only for the version of the user, and of the identity provider, that opened it. So disabling a user, or
 //! changing a role or a password, ends the user's sessions in the same log entry. Later sign-ins delete ended sessions.
+//! A change of the user's preferences does not count as a new version.
 
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
@@ -70,6 +71,9 @@ pub struct SignedIn {
     pub rights: Rights,
     /// The identity provider. `None` for a local user.
     pub provider: Option<String>,
+    /// An IANA name. `None`: the zone of the hub.
+    pub time_zone: Option<String>,
+    pub start_board: Option<String>,
     digest: String,
     session: Session,
 }
@@ -86,6 +90,8 @@ impl SignedIn {
             full_name: user.full_name.clone(),
             rights: user.rights.clone(),
             provider: user.provider.clone(),
+            time_zone: user.time_zone.clone(),
+            start_board: user.start_board.clone(),
             digest,
             session,
         })
@@ -228,7 +234,7 @@ fn holder(cluster: &Cluster, stored: &Definition) -> Option<Arc<Definition>> {
 fn stamp(cluster: &Cluster, user: &Definition, provider: Option<&Definition>) -> String {
     let id = cluster.meta().map(|meta| meta.cluster_id.clone()).unwrap_or_default();
     let provider = provider.map(|provider| format!("/{}", provider.etag)).unwrap_or_default();
-    format!("{id}/{}{provider}", user.etag)
+    format!("{id}/{}{provider}", user.user_stamp())
 }
 
 #[cfg(test)]

@@ -102,12 +102,15 @@ async fn admit(
         ("provider", text(&stored.name)),
         ("subject", text(&person.subject)),
     ]));
+    if let Some(known) = &known {
+        User::keep_preferences(&mut document, known.content.document());
+    }
+    let is_unchanged = User::keep_sessions(&mut document, known.as_deref());
     let if_match = match known {
         Some(known) if known.user().is_some_and(|user| user.is_disabled) => {
             return Err(denied(format!("the user {name} is disabled: ask an administrator")));
         }
-        // A write would end the user's other sessions.
-        Some(known) if *known.content.document() == document => return Ok(known),
+        Some(known) if is_unchanged => return Ok(known),
         Some(known) => Condition::Match(known.etag),
         // Many providers let people choose their names, so a name must not lead to another person's account.
         None if cluster.definition(Kind::User, &name).is_ok() => {

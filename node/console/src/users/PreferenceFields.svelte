@@ -1,0 +1,36 @@
+<!-- The time zone and the start board of a user. An empty text stands for the default. -->
+<script lang="ts">
+  import { boards } from '../lib/boards';
+  import { loaded } from '../lib/loaded.svelte';
+  import { short } from '../lib/text';
+  import type { Preferences } from './users';
+
+  let { preferences = $bindable() }: { preferences: Preferences } = $props();
+  const ZONES = [...new Set(['UTC', ...Intl.supportedValuesOf('timeZone')])];
+  const id = $props.id();
+  const all = loaded(() => boards.list());
+  const { startBoard } = $derived(preferences);
+</script>
+
+<label class="field"
+  >Time zone <input
+    bind:value={preferences.timeZone}
+    list={id}
+    placeholder="that of the hub"
+    autocomplete="off"
+    spellcheck="false"
+  /></label
+>
+<datalist {id}
+  >{#each ZONES as zone (zone)}<option value={zone}></option>{/each}</datalist
+>
+<label class="field"
+  >Start board
+  <select bind:value={() => startBoard ?? '', (name) => (preferences.startBoard = name)}>
+    <option value="">The Overview</option>
+    {#each all.value ?? [] as { name, title } (name)}<option value={name}>{short(title || name, 40)}</option>{/each}
+    {#if startBoard && !all.value?.some(({ name }) => name === startBoard)}<option value={startBoard}
+        >{startBoard}</option
+      >{/if}
+  </select>
+</label>
