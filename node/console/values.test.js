@@ -1,5 +1,6 @@
 // Property tests: devices choose their values, so charts and pages must handle any number and any JSON. `npm run check` runs them.
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import test from 'node:test';
 import { runnerImport } from 'vite';
 
@@ -204,4 +205,102 @@ test('a setting of a component is sent with its marker', async () => {
   const schemas = { top: { properties: { __t: { enum: ['c'] }, mode: {} } }, fan: { properties: { speed: {} } } };
   assert.equal(setting('top.mode', 'eco', schemas), '{"top":{"mode":"eco","__t":"c"}}');
   assert.equal(setting('fan.speed', 5, schemas), '{"fan":{"speed":5}}');
+});
+
+test('a condition is completed with the names and values of tags', async () => {
+  const { completions, knownIn } = await load('tags');
+  const known = knownIn([{ site: 'north', at: { floor: 2 } }, { site: "o'st" }]);
+  assert.deepEqual(completions('', known), ['tags.at.floor', 'tags.site']);
+  assert.deepEqual(completions('x = 1 AND si', known), ['x = 1 AND tags.site']);
+  assert.deepEqual(completions('tags.site = n', known), ["tags.site = 'north'"]);
+  assert.deepEqual(completions('tags.site=1 OR tags.at.floor=', known), ['tags.site=1 OR tags.at.floor=2']);
+  for (const text of ['pump-1', "tags.site = 'north'", "deviceId = 'si"])
+    assert.deepEqual(completions(text, known), [], text);
+  assert.deepEqual(namesIn('t > tags.limit AND $body.tags.host = 1'), ['t', 'tags.host']);
+});
+
+test('each line of a file of devices is a device or has a problem, and no unknown column becomes a tag', async () => {
+  const { flawOf, linesOf, plan, roleOf } = await load('../files/devices');
+  const [header, ...lines] = linesOf(
+    'Device ID;password;tags.at.floor;pwd\r\na;" x;""y";2;s\n\nb;;;\nc;"open;1;s\nd;1\na;;;\n;p;;\n;;;',
+  );
+  const roles = header.cells.map(roleOf);
+  assert.match(flawOf(header.cells, roles), /column pwd/);
+  const planned = plan(header.cells, roles.with(3, 'skip'), lines, [{ name: 'site', text: 'north' }]);
+  assert.deepEqual(planned.slice(0, 2), [
+    { number: 2, id: 'a', password: ' x;"y', tags: '{"site":"north","at":{"floor":2}}' },
+    { number: 4, id: 'b', password: '', tags: '{"site":"north"}' },
+  ]);
+  assert.deepEqual(
+    planned.slice(2).map(({ number, problem }) => `${number}: ${problem}`),
+    [
+      '5: a quote is not closed, or text follows it',
+      '6: it has 2 fields, and the header has 4',
+      '7: line 2 has the same id',
+      '8: it has no id',
+    ],
+  );
+});
+
+test('a state lasts until the next reading, and a step with several states says so', async () => {
+  const { spells, withState } = await load('states');
+  const readings = [
+    [10, 'a'],
+    [30, 'a'],
+    [40, 'a'],
+    [40, 'b'],
+    [40, 'a'],
+    [60, 'b'],
+  ];
+  const buckets = readings.reduce((all, [start, state]) => withState(all, start, state), []);
+  const shown = (before) =>
+    spells(buckets, 10, 0, 100, before).map(
+      ({ from, until, state = '?', isAssumed }) => `${from}-${until} ${state}${isAssumed ? '…' : ''}`,
+    );
+  assert.deepEqual(shown(), ['10-40 a', '40-50 ?', '50-60 a', '60-70 b', '70-100 b…']);
+  assert.equal(shown('c')[0], '0-10 c');
+});
+
+test('the lines of a chart differ from each other and from the page, in both themes and with colour blindness', async () => {
+  const { STROKES } = await load('strokes');
+  assert.equal(new Set(STROKES.map(({ marker }) => marker)).size, STROKES.length);
+  const matrix = (text) => text.split(';').map((row) => row.split(' ').map(Number));
+  const times = (rows, vector) => rows.map((row) => row.reduce((sum, factor, i) => sum + factor * vector[i], 0));
+  // Normal vision, protanopia, deuteranopia and tritanopia (Machado, Oliveira and Fernandes, 2009).
+  const eyes = [
+    '1 0 0;0 1 0;0 0 1',
+    '.152 1.053 -.205;.115 .786 .099;-.004 -.048 1.052',
+    '.367 .861 -.228;.28 .673 .047;-.012 .043 .969',
+    '1.256 -.077 -.179;-.078 .931 .148;.005 .691 .304',
+  ].map(matrix);
+  const cones = matrix('.4122 .5363 .0514;.2119 .6807 .1074;.0883 .2817 .63'),
+    axes = matrix('.2105 .7936 -.0041;1.978 -2.4286 .4506;.0259 .7828 -.8087');
+  const oklab = (rgb) =>
+    times(
+      axes,
+      times(
+        cones,
+        rgb.map((part) => Math.min(1, Math.max(0, part))),
+      ).map(Math.cbrt),
+    );
+  const light = (rgb) => times([[0.2126, 0.7152, 0.0722]], rgb)[0] + 0.05;
+  for (const theme of [0, 1]) {
+    const colour = (token) =>
+      [...readFileSync('src/app.css', 'utf8').matchAll(new RegExp(`--${token}: #(\\w{6})`, 'g'))][theme][1]
+        .match(/../g)
+        .map((hex) => parseInt(hex, 16) / 255)
+        .map((part) => (part > 0.04045 ? ((part + 0.055) / 1.055) ** 2.4 : part / 12.92));
+    for (const [i, { token }] of STROKES.entries()) {
+      const ratio = light(colour(token)) / light(colour('panel'));
+      assert.ok(Math.max(ratio, 1 / ratio) >= 3, `the contrast of ${token} in theme ${theme}`);
+      for (const other of STROKES.slice(0, i))
+        for (const eye of eyes) {
+          const [one, two] = [token, other.token].map((each) => oklab(times(eye, colour(each))));
+          assert.ok(
+            Math.hypot(...one.map((part, axis) => part - two[axis])) >= 0.1,
+            `${token} and ${other.token} in theme ${theme}`,
+          );
+        }
+    }
+  }
 });

@@ -17,6 +17,7 @@ const scenarios = {
   ...require('./console/bench'),
   ...require('./console/boards'),
   ...require('./console/data'),
+  ...require('./console/files'),
   ...require('./console/jobs'),
   ...require('./console/enrollments'),
   ...require('./console/firmware'),
@@ -112,6 +113,12 @@ const scenarios = {
     await page.getByRole('button', { name: 'Clear', exact: true }).click();
     await page.getByRole('button', { name: 'Clear alarm' }).click();
     await page.answer('^No alarm is open');
+    // The hub lists one alarm of this rule and device. The page has both occurrences.
+    await page.at('/alarms');
+    await page.getByRole('heading', { name: /^Cleared 2/ }).waitFor();
+    await page.getByText(/(?<!least )2 raised in the last 30 minutes/).waitFor();
+    await page.getByRole('link', { name: 'The pump is too warm' }).last().click();
+    await page.getByText('Returned to normal').waitFor();
     assert.deepEqual(page.errors, []);
   },
 

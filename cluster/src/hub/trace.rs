@@ -356,6 +356,7 @@ mod tests {
         assert_eq!(done("$body.t > 8"), Passage::Taken);
         assert_eq!(done("$body.t > 9"), Passage::Unwanted);
         assert_eq!(done("$twin.tags.site = 'north'"), Passage::Passed);
+        assert_eq!(done("tags.site = 'north'"), Passage::Passed);
     }
 
     #[test]

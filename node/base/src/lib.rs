@@ -13,5 +13,6 @@ pub mod document_diff;
 pub mod encryption;
 pub mod firmware;
 pub mod json_api;
+pub mod readings_file;
 pub mod tls;
 pub mod user_input;

@@ -1,22 +1,7 @@
 //! `drover import`. This file has `azure`, which brings the registry in line with a file that Azure IoT Hub has exported.
 
-mod batches;
-mod columns;
-mod csv;
-mod lines;
-mod names;
-mod numbers;
-mod options;
 mod parquet_file;
-mod preview;
 mod readings;
-mod repeated_hour;
-mod table;
-#[cfg(test)]
-mod tests;
-mod text_file;
-mod times;
-mod utf16;
 
 use std::cell::Cell;
 

@@ -1,15 +1,24 @@
 //! The gRPC service `drover.admin.v1.History`: imports readings, and erases devices.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use drover_base::readings_file::batches::{Batch, Counts};
+use drover_base::readings_file::upload::Upload;
 use drover_cluster::Error;
+use drover_cluster::admission::Pool;
+use drover_cluster::hub::audit::current_holder;
 use drover_core::change::Refusal;
 use drover_core::definitions::{DeviceType, Kind, Receiver};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_proto::admin::history_server::History;
 use drover_proto::admin::{
-    DeviceSamples, EraseDeviceRequest, EraseDeviceResponse, ImportReadingsRequest,
-    ImportReadingsResponse, ImportedSamples, RefusedSample,
+    DeviceSamples, EraseDeviceRequest, EraseDeviceResponse, ImportReadingsFileRequest,
+    ImportReadingsFileResponse, ImportReadingsRequest, ImportReadingsResponse, ImportedSamples,
+    RefusedSample,
 };
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::task::spawn_blocking;
 use tonic::{Code, Request, Response, Status};
 
 use super::convert;
@@ -20,6 +29,9 @@ const DEVICES_MAX: usize = 1_000;
 /// Devices of one call that are imported at the same time: enough to share an fsync.
 const DEVICES_AT_ONCE: usize = 32;
 const ROUTES_AT_ONCE: u32 = 1_000;
+
+/// Files that are read or stored at once. Each takes a core, and the memory of its samples.
+static FILES: LazyLock<Pool> = LazyLock::new(|| Pool::new("files of readings", 2));
 
 #[tonic::async_trait]
 impl History for Service {
@@ -40,6 +52,29 @@ impl History for Service {
         };
         let results = stream::iter(devices).map(import).buffered(DEVICES_AT_ONCE).collect().await;
         Ok(Response::new(ImportReadingsResponse { results }))
+    }
+
+    async fn import_readings_file(
+        &self,
+        request: Request<ImportReadingsFileRequest>,
+    ) -> Reply<ImportReadingsFileResponse> {
+        let request = request.into_inner();
+        let turn = FILES.take(&current_holder(), 1).await;
+        let now = self.cluster.now();
+        // The thread has the turn, because it continues if the caller hangs up.
+        let read = spawn_blocking(move || (Upload::read(request, now), turn)).await;
+        let (upload, _turn) = read.map_err(|_| Status::unavailable("the file was not read"))?;
+        let mut upload = upload.map_err(|problem| status::of(Invalid::new("file", problem)))?;
+        self.cluster.pace_bulk(upload.batches.len()).await;
+        let mut by_device = BTreeMap::<String, Vec<Batch>>::new();
+        for batch in std::mem::take(&mut upload.batches) {
+            by_device.entry(batch.device.clone()).or_default().push(batch);
+        }
+        let counts = &*upload.counts;
+        let import = |batches| async move { self.import_in_order(batches, counts).await };
+        let imports = stream::iter(by_device.into_values()).map(import);
+        imports.buffer_unordered(DEVICES_AT_ONCE).try_collect::<()>().await?;
+        Ok(Response::new(upload.response()))
     }
 
     async fn erase_device(
@@ -97,6 +132,20 @@ impl Service {
             refused.map(|(index, problem)| RefusedSample { index: index as u32, problem });
         let (stored, duplicates) = (done.stored, done.duplicates);
         Ok(ImportedSamples { stored, duplicates, refused: refused.collect(), error: None })
+    }
+
+    /// Stores the batches of one device. If the device is unknown, their lines are reported.
+    async fn import_in_order(&self, batches: Vec<Batch>, counts: &Counts) -> Result<(), Status> {
+        for batch in batches {
+            match self.import(batch.request()).await {
+                Ok(result) => counts.add_result(&batch, result),
+                Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => {
+                    counts.refuse_device(&batch, status.message());
+                }
+                Err(status) => return Err(status),
+            }
+        }
+        Ok(())
     }
 
     /// Routes are named without their URLs, which only administrators of the cluster may read.

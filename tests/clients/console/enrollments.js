@@ -14,7 +14,9 @@ module.exports = {
     await page.button('Add an enrollment').click();
     await page.getByLabel('Enrollment type').selectOption('A group, by certificates of an authority');
     await page.getByLabel('Group name').fill('line-1');
-    await page.getByLabel('Initial tags').fill('{"line": 1}');
+    await page.button('Add a tag').click();
+    await page.getByLabel('Name of tag 1').fill('line');
+    await page.getByLabel('Value of tag line').fill('1');
     await page.button('Add').click();
     await page.getByRole('alert').getByText('give one certificate').waitFor();
     await page.picture('enrollment-form');

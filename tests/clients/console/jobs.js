@@ -11,8 +11,9 @@ module.exports = {
       for (const [label, text] of Object.entries(fields)) await page.getByLabel(new RegExp(`^${label}`)).fill(text);
     };
     await page.at('/jobs?new=1');
-    await fill({ Name: 'north', 'Target devices': 'pump', Patch: '{"site": "north"}' });
+    await fill({ Name: 'north', 'Target devices': 'pump' });
     await page.getByLabel('Operation').selectOption('tags');
+    await fill({ 'Name of tag 1': 'site', 'Value of tag site': 'north' });
     await page.getByText('1 device matches now.').waitFor();
     await page.picture('new-job');
     await page.button('Start now').click();

@@ -56,5 +56,5 @@ SELECT @ 1 - 5 -- 0A000 -- add brackets
 SELECT 1 END garbage -- 42601 -- syntax error
 SELECT device FROM devices ORDER BY -1 -- 42P10 -- DESC
 SELECT temperature FROM readings -- 42703 -- WHERE name = 'temperature'
-SELECT tags.site FROM devices -- 42P01 -- tags->>
+SELECT desired.rate FROM devices -- 42P01 -- desired->>
 SELECT to_timestamp(1774396800250) -- 22008 -- takes seconds

@@ -69,6 +69,7 @@ OWN = {
     "FirmwareImages/UploadPart": {"data": base64.b64encode(IMAGE).decode()},
     "History/EraseDevice": {"device_id": "nowhere"},
     "History/ImportReadings": {"devices": [{"device_id": "pump", "samples": [{"time_ms": 1700000000000, "values": '{"t":1}'}]}]},
+    "History/ImportReadingsFile": {"file": base64.b64encode(b"time,t\n1700000000,1").decode(), "device": "pump", "zone": "UTC"},
     "Jobs/ScheduleJob": {"name": NEW, "document": '{"devices":"deviceId = \'pump\'","tags":{"a":1}}'},
     "Members/SetReplicas": {"replicas": 1},
     "Methods": {"method_name": "reboot", "payload": "{}"},

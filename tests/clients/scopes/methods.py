@@ -92,7 +92,7 @@ REFUSED = {
     "Definitions": "CheckDefinitions DeleteDefinition GetProgress ListDeadLetters PutDefinition ReplayDeadLetters",
     "Deletions": "UndeleteRoute",
     "FirmwareImages": "AddFirmwareDelta BeginUpload CreateFirmware DeleteFirmware DownloadArtifact FinishUpload GetFirmware ListFirmware UploadPart",
-    "History": "EraseDevice ImportReadings",
+    "History": "EraseDevice ImportReadings ImportReadingsFile",
     "Jobs": "CancelJob GetJob ListJobs ScheduleJob",
     "Members": """CancelMoves CreateJoinToken DrainNode FinishCaRotation FinishUpgrade HoldUpgrade Join PauseMoves RebuildReplica RemoveNode RenameCluster
         AcceptGap ResumeMoves RotateCa ScrubHistory SetReplicas SplitGroup UndrainNode""",

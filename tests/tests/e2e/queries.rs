@@ -107,7 +107,7 @@ async fn a_route_sends_what_its_condition_takes() -> Result<()> {
     let receiver = Receiver::start([127, 0, 0, 1].into(), 0).await?;
     let to = receiver.url("hot");
     let put = ["routes", "put", "hot", "--to", &to, "--condition"];
-    let condition = "$body.t > 30 AND $twin.tags.site = 'north'";
+    let condition = "$body.t > 30 AND tags.site = 'north'";
     let wrong = nodes.drover(0, &[&put[..], &["$body.t >"]].concat()).await;
     let wrong = wrong.expect_err("half a condition").to_string();
     assert!(wrong.contains("condition: character 10: the text ends where a value"), "{wrong}");

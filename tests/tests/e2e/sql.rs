@@ -147,6 +147,8 @@ async fn twins_events_and_commands_are_tables() -> Result<()> {
     let twin = "SELECT tags->>'site', tags->'at'->>'floor', desired, connected FROM devices \
                 WHERE tags->>'site' = 'north'";
     assert_eq!(reader.ask(0, twin).await?, [r#"north|2|{"rate": 5}|t"#]);
+    let dotted = "SELECT d.tags.site, tags.at.floor FROM devices d WHERE tags.site = 'north'";
+    assert_eq!(reader.ask(0, dotted).await?, ["north|2"]);
     assert_eq!(reader.ask(0, "SELECT device FROM devices ORDER BY 1").await?, ["pump", "valve"]);
 
     for body in ["open", "close"] {

@@ -218,3 +218,11 @@ async fn a_person_undeletes_devices_and_a_route_in_the_console() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     person("undeletes", &given(&nodes)?)?.says("done").await.map(drop)
 }
+
+#[needs("chromium", "npm")]
+#[tokio::test]
+async fn a_person_adds_devices_and_readings_from_files_and_erases_one_in_the_console() -> Result<()>
+{
+    let nodes = Nodes::start(1).await?;
+    person("files", &given(&nodes)?)?.says("done").await.map(drop)
+}

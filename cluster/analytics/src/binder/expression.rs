@@ -92,6 +92,14 @@ impl Binder<'_> {
     }
 
     fn name(&mut self, names: &[ast::Ident]) -> Result<Typed> {
+        let tags = names.iter().take(2).position(|name| names::folded(name) == "tags");
+        if let Some(place) = tags
+            && place + 1 < names.len()
+            && self.table("tags").is_err()
+        {
+            let (column, keys) = names.split_at(place + 1);
+            return self.tag(column, keys);
+        }
         match names {
             [name]
                 if name.quote_style.is_none() && KEYWORDS.contains(&&names::folded(name)[..]) =>
@@ -101,6 +109,15 @@ impl Binder<'_> {
             [.., table, name] => self.column(Some(&names::folded(table)), &names::folded(name)),
             _ => self.column(None, &names.iter().map(names::folded).collect::<String>()),
         }
+    }
+
+    /// `tags.site` is `tags->>'site'`, so that a tag has the same name as in conditions. Its keys keep their case.
+    fn tag(&mut self, column: &[ast::Ident], keys: &[ast::Ident]) -> Result<Typed> {
+        let mut arguments = vec![self.name(column)?];
+        for key in keys {
+            arguments.push(Typed::constant(&key.value[..], Type::Text)?);
+        }
+        self.call("jsonb_extract_path_text", arguments)
     }
 
     /// `table.column[1]`, `array[2:3]` and `document['key']`.

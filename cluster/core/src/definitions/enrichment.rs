@@ -43,17 +43,16 @@ impl Enrichment {
             return Err(wrong("use letters, digits, - and _ in the name".to_owned()));
         }
         let Value::Text(text) = value else { return Err(wrong("use a string".to_owned())) };
-        let source = match text.as_str() {
-            "$hubname" | "$iothubname" => Source::HubName,
-            path if path.starts_with('$') => {
-                let problem = "use a plain text, $hubname, $twin.tags.…, $twin.properties.desired.… or $twin.properties.reported.…";
-                let part = Path::parse(path).ok().map(|path| Part::resolve(&path.segments));
-                let Some(Ok(Part::Twin(attribute))) = part else {
-                    return Err(wrong(problem.to_owned()));
-                };
-                Source::Twin(attribute, path.to_owned())
-            }
-            text => Source::Text(text.to_owned()),
+        let part = Path::parse(text).ok().map(|path| Part::resolve(&path.segments));
+        let source = if let Some(Ok(Part::Twin(attribute))) = part {
+            Source::Twin(attribute, text.clone())
+        } else if matches!(text.as_str(), "$hubname" | "$iothubname") {
+            Source::HubName
+        } else if text.starts_with('$') {
+            let problem = "use a plain text, $hubname, tags.…, $twin.properties.desired.… or $twin.properties.reported.…";
+            return Err(wrong(problem.to_owned()));
+        } else {
+            Source::Text(text.clone())
         };
         Ok(Self { name: name.to_owned(), source })
     }
@@ -96,6 +95,8 @@ mod tests {
         assert_eq!(values, expected.map(|text| Value::Text(text.to_owned())));
         let needs: Vec<_> = enrichments.iter().map(Enrichment::needs_twin).collect();
         assert_eq!(needs, [true, false, false]);
+        let short = read("{a:tags.floor,b:tags}").expect("legal");
+        assert!(short[0].needs_twin() && !short[1].needs_twin());
     }
 
     #[test]

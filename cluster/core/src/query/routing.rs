@@ -63,14 +63,28 @@ pub struct Message<'a> {
     pub twin: Option<&'a dyn Scope<Attribute>>,
 }
 
+/// `tags.site` is a tag of the twin in every condition. It never falls back to a part of the message, which the device chooses.
+pub(super) fn names_a_tag(path: &[Segment]) -> bool {
+    matches!(path, [Segment::Member(first), Segment::Member(_), ..] if first == "tags")
+}
+
+impl Part {
+    pub(super) fn property(path: &[Segment]) -> Result<Self, String> {
+        let names: Option<Vec<_>> = path.iter().map(Segment::member).collect();
+        let name =
+            names.ok_or("an application property has no items: for the body, write $body")?;
+        Ok(Self::Property(name.join(".").to_lowercase()))
+    }
+}
+
 impl Name for Part {
     fn resolve(path: &[Segment]) -> Result<Self, String> {
         let first = path.first().and_then(Segment::member).unwrap_or_default();
+        if names_a_tag(path) {
+            return Attribute::resolve(path).map(Self::Twin);
+        }
         if !first.starts_with('$') {
-            let names: Option<Vec<_>> = path.iter().map(Segment::member).collect();
-            let name =
-                names.ok_or("an application property has no items: for the body, write $body")?;
-            return Ok(Self::Property(name.join(".").to_lowercase()));
+            return Self::property(path);
         }
         let rest = &path[1..];
         if first.eq_ignore_ascii_case("$body") {
@@ -182,6 +196,25 @@ mod tests {
         assert_eq!(needs("level = 'a' AND $messageId = 'b'"), (false, false));
         assert_eq!(needs("NOT (1 + ABS($body.x) IN [1, 2])"), (true, false));
         assert_eq!(needs("a = 1 OR [$twin.tags.x] = 1"), (false, true));
+    }
+
+    #[test]
+    fn a_tag_is_written_as_in_queries_and_a_device_cannot_supply_it() {
+        let message = Message {
+            properties: [("tags.site".to_owned(), "north".to_owned())].into(),
+            system: &|_| Datum::Undefined,
+            body: None,
+            twin: None,
+        };
+        for (text, is_tag) in [
+            ("tags.site = 'north'", true),
+            ("$twin.tags.site = 'north'", true),
+            ("[[tags.site]] = 'north'", false),
+        ] {
+            let condition = Condition::parse(text).expect(text);
+            let found = (condition.needs_twin, condition.holds(&message));
+            assert_eq!(found, (is_tag, Ok(!is_tag)), "{text}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use super::fleet::{Attribute, Row};
-use super::routing::{Message, Part};
+use super::routing::{Message, Part, names_a_tag};
 use super::{Datum, Name, Scope, Segment};
 use crate::document::Value;
 use crate::ids::{LogTime, stable_hash};
@@ -21,7 +21,7 @@ const CACHED: usize = 8;
 /// Maximum memory of the values in an [`Excerpt`].
 const EXCERPT_BYTES_MAX: usize = 512;
 
-/// A name in a condition of a rule: `temperature` is short for `$body.temperature`. All others are those of routes, and
+/// A name in a condition of a rule: `temperature` is short for `$body.temperature`. Tags and all others are those of routes, and
 /// application properties stand after `$properties`.
 #[derive(Debug, Clone)]
 pub struct Signal {
@@ -65,9 +65,13 @@ fn part(path: &[Segment]) -> Result<Part, String> {
         let property = path.get(1).and_then(Segment::member);
         let is_plain = property.is_some_and(|name| !name.starts_with('$'));
         let problem = "name an application property, such as $properties.level";
-        return if is_plain { Part::resolve(&path[1..]) } else { Err(problem.into()) };
+        return if is_plain { Part::property(&path[1..]) } else { Err(problem.into()) };
     }
-    if first.starts_with('$') { Part::resolve(path) } else { Ok(Part::Body(path.to_vec())) }
+    if first.starts_with('$') || names_a_tag(path) {
+        Part::resolve(path)
+    } else {
+        Ok(Part::Body(path.to_vec()))
+    }
 }
 
 impl Signal {

@@ -2,6 +2,11 @@
 
 use std::fs::File;
 
+use drover_base::readings_file::batches::{Batches, Row};
+use drover_base::readings_file::columns::{Columns, Header};
+use drover_base::readings_file::options::Options;
+use drover_base::readings_file::table::{Cell, Table};
+use drover_base::readings_file::times::NO_ZONE;
 use drover_core::decimal::Decimal;
 use drover_core::document::Value;
 use drover_core::ids::LogTime;
@@ -18,12 +23,6 @@ use parquet::errors::ParquetError;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::Field;
 use parquet::schema::types::Type;
-
-use super::batches::{Batches, Row};
-use super::columns::{Columns, Header};
-use super::options::Options;
-use super::table::{Cell, Table};
-use super::times::NO_ZONE;
 
 /// The columns by which an archive is recognized.
 const ARCHIVE: [&str; 4] = ["device", "source", "body", "stream_offset"];

@@ -10,19 +10,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use clap::Args;
+use drover_base::readings_file::batches::{Batch, Batches, Counts};
+use drover_base::readings_file::options::Options;
+use drover_base::readings_file::preview::{Preview, Series};
+use drover_base::readings_file::text_file;
+use drover_core::ids::LogTime;
 use drover_proto::admin::{ImportReadingsRequest, ImportedSamples};
 use futures::future::try_join_all;
+use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::batches::{Batch, Batches, Counts};
-use super::options::Options;
-use super::preview::Preview;
-use super::{parquet_file, text_file};
+use super::parquet_file;
 use crate::client::{Client, HubArguments};
-use crate::output::{Form, Output, counted, printable};
+use crate::output::{Form, Output, Table, counted, printable};
 use crate::{Failure, progress};
 
 const LANES: usize = 8;
@@ -54,7 +57,7 @@ pub(super) async fn call(
     connection: &HubArguments,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    let counts = Arc::new(Counts::default());
+    let counts = Arc::new(Counts::printing(|note| eprintln!("drover: {}", printable(note))));
     if arguments.preview {
         preview(arguments, &counts, out).await?;
     } else {
@@ -80,18 +83,41 @@ async fn preview(
     let ended = start_reading(arguments, Batches::new(vec![sender], Arc::clone(counts)));
     let work = async {
         while let Some(batch) = lane.recv().await {
-            series.add(&batch, counts);
+            let now = LogTime::new(Timestamp::now().as_millisecond().unsigned_abs());
+            series.add(&batch, now, counts);
         }
         ended.await
     };
     progress::show(|| summary(counts, "found"), work).await?;
     if matches!(out.form(), Form::People) {
-        out.table(&series.table())?;
+        out.table(&table(&series))?;
     }
     let [found, duplicates, broken] = totals(counts);
     let result =
         json!({"found": found, "duplicates": duplicates, "brokenLines": broken, "series": series});
     out.either(&result, &summary(counts, "found"))
+}
+
+fn table(preview: &Preview) -> Table {
+    let mut table =
+        Table::new(&["DEVICE", "READING", "NUMBERS", "TEXTS", "FIRST", "LAST", "EXAMPLE"]);
+    for (device, names) in &preview.devices {
+        for (name, Series { numbers, texts, first, last, example }) in names {
+            table.row([
+                device,
+                name,
+                &numbers.to_string(),
+                &texts.to_string(),
+                &first.to_string(),
+                &last.to_string(),
+                example,
+            ]);
+        }
+    }
+    if preview.is_full() {
+        table.row(["…"]);
+    }
+    table
 }
 
 async fn import(
@@ -229,18 +255,15 @@ async fn send_patiently(
 }
 
 /// Fails if the batch was neither stored nor refused for its content.
-fn count(batch: &Batch, result: ImportedSamples, counts: &Counts) -> Result<(), Status> {
-    if let Some(error) = result.error {
+fn count(batch: &Batch, mut result: ImportedSamples, counts: &Counts) -> Result<(), Status> {
+    if let Some(error) = result.error.take() {
         let code = Code::from(error.code);
         if !matches!(code, Code::NotFound | Code::InvalidArgument) {
             return Err(Status::with_details(code, error.message, "from the hub".into()));
         }
         counts.refuse_device(batch, &error.message);
     }
-    let refused: Vec<_> = result.refused.into_iter().map(|it| (it.index, it.problem)).collect();
-    counts.refuse_samples(batch, &refused);
-    counts.stored.fetch_add(result.stored, Relaxed);
-    counts.duplicates.fetch_add(result.duplicates, Relaxed);
+    counts.add_result(batch, result);
     Ok(())
 }
 

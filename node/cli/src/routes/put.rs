@@ -34,10 +34,10 @@ pub(crate) struct Put {
     /// The kind of events to send, such as alarms, or audit for the audit log.
     #[arg(long, value_name = "EVENTS", default_value = "telemetry")]
     source: String,
-    /// Send only events that match this condition, such as "$body.temperature > 30 AND $twin.tags.site = 'north'".
+    /// Send only events that match this condition, such as "$body.temperature > 30 AND tags.site = 'north'".
     #[arg(long, value_name = "CONDITION")]
     condition: Option<String>,
-    /// Add a property to each event: a text, '$hubname', or a path in the twin such as 'site=$twin.tags.site'. Can be given
+    /// Add a property to each event: a text, '$hubname', or a path in the twin such as 'site=tags.site'. Can be given
     /// several times.
     #[arg(long = "enrich", value_name = "NAME=VALUE")]
     enrichments: Vec<String>,

@@ -2,7 +2,7 @@
 <script lang="ts">
   import type { Snippet } from 'svelte';
 
-  import { address, isWaiting, stateOf, title, type Alarm } from '../lib/alarm';
+  import { addressOfLife, isWaiting, stateOf, title, type Alarm } from '../lib/alarm';
   import { short } from '../lib/text';
   import { clock, length } from '../lib/time.svelte';
   import Mark from '../parts/Mark.svelte';
@@ -34,7 +34,7 @@
 <li class:over={alarm.cleared} class:solid={isSolid} class:chosen={isChosen}>
   <Mark severity={alarm.severity} state={stateOf(alarm)} size={alarm.cleared ? 12 : 16} />
   <div class="what">
-    <a class="cut" href={address(alarm)} aria-current={isChosen ? 'true' : undefined} onclick={press}
+    <a class="cut" href={addressOfLife(alarm)} aria-current={isChosen ? 'true' : undefined} onclick={press}
       >{#if alarm.late}<small>Late</small>{' '}{/if}{title(alarm)}</a
     >
     {#if !alarm.cleared}<p class="cut">

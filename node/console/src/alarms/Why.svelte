@@ -20,7 +20,14 @@
   import Handle from './Handle.svelte';
   import Told from './Told.svelte';
 
-  let { alarm, rule, tags }: { alarm: Alarm; rule: Rule | undefined; tags: Tags | undefined } = $props();
+  interface Props {
+    alarm: Alarm;
+    rule: Rule | undefined;
+    tags: Tags | undefined;
+    /** The hub no longer lists this occurrence, so a note would go to another one. */
+    isEarlier: boolean;
+  }
+  let { alarm, rule, tags, isEarlier }: Props = $props();
   const EVENTS_MAX = 1_000;
   const WORDS: Record<string, (alarm: Alarm) => string> = {
     escalateAlarm: ({ severity }) => `Escalated to ${SEVERITIES[severity]}: not acknowledged in time`,
@@ -234,7 +241,7 @@
         <a href={device(id.split('/')[0] ?? id, 'log')}>Log of {short(id, 60)}</a>
       </p>{/each}
   {/if}
-  <Handle {alarm} />
+  {#if !isEarlier}<Handle {alarm} />{/if}
 </aside>
 
 <style>

@@ -2,6 +2,7 @@
 <script lang="ts">
   import { ask } from '../lib/ask';
   import { ofType } from '../lib/boards';
+  import { completeTags } from '../lib/completion';
   import { nameOf, type Row } from '../lib/fleet';
   import { loaded } from '../lib/loaded.svelte';
   import { both, condition, matching, statement } from '../lib/query';
@@ -55,6 +56,7 @@
       class="input"
       type="search"
       bind:value={search}
+      use:completeTags
       aria-label="Find a device"
       placeholder="Find one of the other devices"
       spellcheck="false"

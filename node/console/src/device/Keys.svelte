@@ -9,6 +9,7 @@
   import Act from '../parts/Act.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Password from './Password.svelte';
 
   let { subject }: { subject: Subject } = $props();
   let isShown = $state(false);
@@ -103,7 +104,7 @@
         ? ` The former ${kind.case} is still valid.`
         : ''}
     </p>
-    <p>To replace it, run <code>drover devices update {subject.id} --{kind.case}</code>.</p>
+    <Password {subject} kind={kind.case} hasFormer={Boolean(kind.value.keepFormer)} />
   {:else if kind?.case === 'shared'}
     <p>
       The device shares the password of the MQTT user {kind.value.user}. Any holder of that password can act as this

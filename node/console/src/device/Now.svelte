@@ -3,6 +3,7 @@
   import Watch from '../boards/Watch.svelte';
   import type { Reading } from '../gen/drover/admin/v1/readings_pb';
   import { lane, step } from '../lib/alarm';
+  import { inRule } from '../lib/condition';
   import type { Subject } from '../lib/device.svelte';
   import { lanes } from '../lib/events';
   import { Limits } from '../lib/limits.svelte';
@@ -19,6 +20,7 @@
   import CommandRow from './CommandRow.svelte';
   import Controls from './Controls.svelte';
   import Firmware from './Firmware.svelte';
+  import State from './State.svelte';
   import Twin from './Twin.svelte';
 
   interface Props {
@@ -30,10 +32,13 @@
   }
   let { subject, reading, numbers, isAsset = false }: Props = $props();
   const SHOWN = 12,
+    STATES = 4,
     COMMANDS = 5;
 
   let isWatching = $state(false);
   let width = $state(0);
+  let inset = $state(0);
+  let statesShown = $state(STATES);
   const name = $derived(reading?.name ?? '');
   const meaning = $derived(subject.newest.meaning(name));
   const source = $derived(name ? { device: subject.id, module: subject.module, name } : undefined);
@@ -60,6 +65,13 @@
   });
   const limits = new Limits(() => (name && !subject.module ? { device: subject.id, name } : undefined));
   const others = $derived(numbers.filter(({ value }) => numeral(value)));
+  /** The texts and booleans. A unit is no state. The one that the address names comes first. */
+  const states = $derived(
+    subject.newest.readings
+      .filter(({ name, value }) => !numeral(value) && !/(^|[._])unit$|Unit$/.test(name))
+      .map(({ name }) => name)
+      .sort((a, b) => Number(b === route.get('reading')) - Number(a === route.get('reading'))),
+  );
 
   $effect(() => source && series.follow(source));
 </script>
@@ -92,9 +104,9 @@
     {#if reading && !subject.module}
       {#if session.may('service-connect') && !session.scope}<a
           class="btn bare"
-          href="/rules?new=1&when={encodeURIComponent(`${name} > ${numberOf(reading.value)}`)}&for={encodeURIComponent(
-            `deviceId = ${quoted(subject.id)}`,
-          )}">Create rule</a
+          href="/rules?new=1&when={encodeURIComponent(
+            `${inRule(name)} > ${numberOf(reading.value)}`,
+          )}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Create rule</a
         >{/if}
     {/if}
     {#if reading}<button
@@ -120,7 +132,18 @@
     summary
     height={312}
     bind:width
+    bind:inset
   />
+  {#each states.slice(0, statesShown) as name (name)}<State
+      device={subject.id}
+      module={subject.module}
+      {name}
+      label={subject.newest.meaning(name).label}
+      {inset}
+    />{/each}
+  {#if states.length > statesShown}<button type="button" class="btn bare" onclick={() => (statesShown += STATES)}
+      >More states</button
+    >{/if}
   {#if range.isLive && subject.newest.clock}<Clock clock={subject.newest.clock} measured={ms(reading?.time)} />{/if}
 </div>
 {#if subject.newest.model && !subject.module && !isAsset}<Controls {subject} model={subject.newest.model} />{/if}

@@ -33,6 +33,7 @@
   import Now from './Now.svelte';
   import Send from './Send.svelte';
   import Mailbox from './Mailbox.svelte';
+  import Manage from './Manage.svelte';
 
   let { id, module, isMissing }: { id: string; module: string; isMissing: (error: unknown) => boolean } = $props();
   // Another device gets another instance of this part.
@@ -96,6 +97,7 @@
   });
   /** Imported readings can be older than the device. */
   const isImported = $derived(isMissing(subject.error) && earlier.value !== undefined && !range.isLive);
+  const isGone = $derived(isMissing(subject.error) && range.isLive);
   const meaning = $derived(subject.newest.meaning(mainName ?? ''));
   const amount = (json: string) => `${written(json, meaning)} ${meaning.unit}`.trim();
   const then = $derived(
@@ -150,6 +152,7 @@
     ['keys', 'Keys', ''],
     ...(isGateway.value ? [['children', 'Children', '']] : []),
     ...(module ? [] : [['modules', 'Modules', String((range.isLive && modules.value?.modules.length) || '')]]),
+    ...(session.may('registry-write') ? [['manage', 'Manage', '']] : []),
   ]);
   const query = $derived(module && `?module=${encodeURIComponent(module)}`);
 
@@ -169,7 +172,7 @@
 
 <Head {answer}>
   {#snippet detail()}
-    {#if subject.identity && isKindKnown}
+    {#if subject.identity && isKindKnown && !isGone}
       <span class="mono">{short(module ? `${id}/${module}` : id, 130)}</span>&nbsp;
       {#if asset}is an asset <a class="btn bare" href={assetAddress(id)}>Show in the tree</a>
       {:else if !range.isLive}{subject.earlier?.connected === undefined
@@ -189,13 +192,13 @@
           class="btn bare"
           href={describing.href}>{describing.text}</a
         >{/if}
-    {:else if isMissing(subject.error) && range.isLive}
+    {:else if isGone}
       It may have been deleted. <a class="btn bare" href="/devices?q={encodeURIComponent(id)}">Search for similar ids</a
       >
     {/if}
   {/snippet}
   {#snippet actions()}
-    {#if subject.identity && isKindKnown && !asset}
+    {#if subject.identity && isKindKnown && !asset && !isGone}
       {#if !module}<Act needs="registry-write" press={toggle}
           >{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act
         >{/if}
@@ -231,6 +234,10 @@
   {:else if part === 'children'}<Children {id} />
   {:else if part === 'modules'}<Modules {id} modules={modules.value?.modules} changed={() => modules.again()} />{/if}
 {/if}
+{#if isGone || (part === 'manage' && isKindKnown && subject.identity && !isMissing(subject.error))}<Manage
+    {subject}
+    {isGone}
+  />{/if}
 {#if range.at && part === 'keys'}<p class="note past">These are the current keys. The hub keeps no key history.</p>
 {:else if subject.earlier?.unknown.length}<p class="note past">
     No longer retained: {short(subject.earlier.unknown.join(', '))}.

@@ -4,8 +4,10 @@
   import { AGAIN, GROUP, SINGLE } from '../lib/enrollment';
   import { ABSENT, hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
+  import { tagPatch, type TagRow } from '../lib/tags';
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
+  import TagFields from '../parts/TagFields.svelte';
 
   let { done }: { done: (made?: Definition) => void } = $props();
 
@@ -50,7 +52,8 @@
   let again = $state<keyof typeof AGAIN>('keeps its twin');
   let hubs = $state<string[]>([]);
   let said = $state('');
-  const form = $state({ name: '', pasted: '', webhook: '', issuer: '', tags: '', desired: '' });
+  const form = $state({ name: '', pasted: '', webhook: '', issuer: '', desired: '' });
+  let tags = $state<TagRow[]>([]);
   const { kind, asks, attest } = $derived(WAYS[way]);
 
   async function add() {
@@ -64,7 +67,10 @@
         customAllocationDefinition: webhookUrl ? { webhookUrl } : undefined,
         credentialPolicyName: form.issuer || undefined,
         reprovisionPolicy: AGAIN[again],
-        initialTwin: { tags: JSON.parse(form.tags || '{}'), properties: { desired: JSON.parse(form.desired || '{}') } },
+        initialTwin: {
+          tags: JSON.parse(tagPatch([], tags)),
+          properties: { desired: JSON.parse(form.desired || '{}') },
+        },
       });
       done(
         await hub.definitions.putDefinition({
@@ -75,7 +81,7 @@
         }),
       );
     } catch (error) {
-      said = error instanceof SyntaxError ? 'Write tags and desired properties as JSON objects.' : reason(error);
+      said = error instanceof SyntaxError ? 'Write the desired properties as a JSON object.' : reason(error);
     }
   }
 </script>
@@ -94,9 +100,7 @@
   {#if asks}<label class="field wide"
       >{asks} <textarea bind:value={form.pasted} rows="5" spellcheck="false"></textarea></label
     >{/if}
-  <label class="field"
-    >Initial tags <input bind:value={form.tags} spellcheck="false" placeholder={'{"site": "north"}'} /></label
-  >
+  <div class="field wide" role="group" aria-label="Initial tags">Initial tags <TagFields bind:rows={tags} /></div>
   <label class="field"
     >Initial desired properties <input
       bind:value={form.desired}

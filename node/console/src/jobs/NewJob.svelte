@@ -3,10 +3,12 @@
   import { hub } from '../lib/hub.svelte';
   import { notJson, target, withMember } from '../lib/jobs.svelte';
   import { route } from '../lib/route.svelte';
+  import { tagPatch } from '../lib/tags';
   import { clock } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
+  import TagFields from '../parts/TagFields.svelte';
   import Target from './Target.svelte';
 
   let name = $state(''),
@@ -17,20 +19,28 @@
     start = $state('');
   let connectTimeout = $state('0s'),
     error = $state.raw<unknown>();
+  let tags = $state([{ name: '', text: '' }]);
   const isCall = $derived(action === 'method');
-  const off = $derived(
-    !name ? 'Enter a name.' : !typed.trim() ? 'Enter the target devices.' : isCall && !json ? '' : notJson(json),
+  const lacks = $derived(
+    action === 'tags'
+      ? tags.some((row) => row.name.trim())
+        ? ''
+        : 'Enter a tag.'
+      : isCall && !json
+        ? ''
+        : notJson(json),
   );
+  const off = $derived(!name ? 'Enter a name.' : !typed.trim() ? 'Enter the target devices.' : lacks);
 
   async function schedule() {
     const plan = {
       devices: target(typed),
       start: start ? new Date(clock.moment(Date.parse(`${start}Z`))).toISOString() : undefined,
     };
-    const document = isCall
-      ? JSON.stringify({ ...plan, method, payload: json || 'null', connectTimeout })
-      : withMember(plan, action, json);
     try {
+      const document = isCall
+        ? JSON.stringify({ ...plan, method, payload: json || 'null', connectTimeout })
+        : withMember(plan, action, action === 'tags' ? tagPatch([], tags) : json);
       await hub.jobs.scheduleJob({ name, document });
       route.go(`/jobs/${encodeURIComponent(name)}`);
     } catch (failure) {
@@ -57,10 +67,15 @@
       >Time to wait for a device that is offline <input spellcheck="false" bind:value={connectTimeout} /></label
     >
   {/if}
-  <label class="field"
-    >{isCall ? 'Payload' : 'Patch'}, as JSON
-    <textarea rows="4" class="mono" bind:value={json} spellcheck="false"></textarea></label
-  >
+  {#if action === 'tags'}
+    <TagFields bind:rows={tags} />
+    <p class="dim">The value null removes a tag.</p>
+  {:else}
+    <label class="field"
+      >{isCall ? 'Payload' : 'Patch'}, as JSON
+      <textarea rows="4" class="mono" bind:value={json} spellcheck="false"></textarea></label
+    >
+  {/if}
   <label class="field"
     >Start in {clock.label} (leave empty to start now) <input type="datetime-local" bind:value={start} /></label
   >

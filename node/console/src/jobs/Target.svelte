@@ -1,5 +1,6 @@
 <!-- The devices of a job, a configuration or a campaign, and how many match now. -->
 <script lang="ts">
+  import { completeTags } from '../lib/completion';
   import { hub, reason } from '../lib/hub.svelte';
   import { target } from '../lib/jobs.svelte';
   import { loaded } from '../lib/loaded.svelte';
@@ -28,8 +29,9 @@
     >Target devices <input
       class="mono"
       bind:value={typed}
+      use:completeTags
       spellcheck="false"
-      placeholder="area = 'Tank farm', or * for all"
+      placeholder="tags.site = 'north', or * for all"
     /></label
   >
   <p class="mid" role="status">

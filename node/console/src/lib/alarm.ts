@@ -38,6 +38,16 @@ export type State = 'new' | 'had' | 'back';
 
 export const keyOf = (device: string, module: string, rule: string): string => `${device}/${module}/${rule}`;
 
+/** Identifies one occurrence among those with the same key. */
+export const lifeOf = ({ key, raised }: Alarm): string => `${key} ${raised}`;
+
+/** Each occurrence once. Of `earlier`, only those count that have ended and that no group holds. Later items are newer. */
+export function occurrences(earlier: Alarm[], present: Alarm[]): Alarm[] {
+  const last = new Map(earlier.map((alarm) => [lifeOf(alarm), alarm]));
+  const ended = [...last].filter(([, { cleared, heldBy }]) => cleared && !heldBy);
+  return [...new Map([...ended, ...present.map((alarm) => [lifeOf(alarm), alarm] as const)]).values()].sort(byUrgency);
+}
+
 export const stateOf = ({ acknowledged, cleared }: Alarm): State =>
   acknowledged || cleared?.by ? 'had' : cleared ? 'back' : 'new';
 
@@ -60,6 +70,10 @@ export const byUrgency = (one: Alarm, other: Alarm): number =>
 
 export const address = ({ deviceId, moduleId, rule }: Pick<Alarm, 'deviceId' | 'moduleId' | 'rule'>): string =>
   `/alarms/${encodeURIComponent(deviceId)}/${encodeURIComponent(rule)}${moduleId && `?module=${encodeURIComponent(moduleId)}`}`;
+
+/** The address of an alarm leads to its latest occurrence. This one leads to an occurrence that has ended, too. */
+export const addressOfLife = (alarm: Alarm): string =>
+  `${address(alarm)}${alarm.cleared ? `${alarm.moduleId ? '&' : '?'}raised=${alarm.raised}` : ''}`;
 
 /** Alarms of one rule together, in their order: most likely they have one cause. */
 export function byRule(alarms: Alarm[]): Alarm[][] {
@@ -120,8 +134,7 @@ export function step(message: Message): Step {
 /** When a device had alarms: from the items of its log, and what is known of those that are open. */
 export function lane(steps: Step[], open: Alarm[], until: number): Mark[] {
   const lives = new Map<string, Alarm>();
-  for (const { alarm } of [...steps, ...open.map((alarm) => ({ alarm }))])
-    lives.set(`${alarm.key} ${alarm.raised}`, alarm);
+  for (const { alarm } of [...steps, ...open.map((alarm) => ({ alarm }))]) lives.set(lifeOf(alarm), alarm);
   return [...lives.values()]
     .sort((a, b) => b.severity - a.severity)
     .map(({ raised, cleared, severity }) => ({ from: raised, until: cleared?.time ?? until, severity }));

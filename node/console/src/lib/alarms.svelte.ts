@@ -2,7 +2,7 @@
 import type { MessageInitShape } from '@bufbuild/protobuf';
 
 import type { HandleAlarmRequestSchema, ListAlarmsRequestSchema } from '../gen/drover/admin/v1/alarms_pb';
-import { alarm, byUrgency, isWaiting, type Alarm } from './alarm';
+import { alarm, byUrgency, isWaiting, lifeOf, type Alarm } from './alarm';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded, retry, type Loaded } from './loaded.svelte';
@@ -35,6 +35,10 @@ class Alarms {
   isRead = $state(false);
   isWhole = $state(true);
   error = $state.raw<unknown>();
+  /** How often the list was read with the alarms that have ended. */
+  listings = $state(0);
+  /** The occurrences that others have replaced, while the page shows ended ones. */
+  replaced = $state.raw<Alarm[]>([]);
   /** How many parts of the page show alarms that have ended. */
   #showEnded = 0;
   #reading: AbortController | undefined;
@@ -61,7 +65,9 @@ class Alarms {
   /** Also reads alarms that have ended in the last seven days, until the returned function is called. */
   withEnded(): () => void {
     if (!this.#showEnded++) void this.read();
-    return () => void this.#showEnded--;
+    return () => {
+      if (!--this.#showEnded) this.replaced = [];
+    };
   }
 
   async handle({ deviceId, moduleId, rule }: Alarm, handling: Handling): Promise<void> {
@@ -77,8 +83,10 @@ class Alarms {
     const { signal } = (this.#reading = new AbortController());
     this.#news.clear();
     try {
-      const { found, isWhole } = await list({ includeCleared: this.#showEnded > 0 }, signal);
+      const includeCleared = this.#showEnded > 0;
+      const { found, isWhole } = await list({ includeCleared }, signal);
       if (signal.aborted) return;
+      if (includeCleared) this.listings++;
       this.#known = new Map([...found.map((each) => [each.key, each] as const), ...this.#news]);
       [this.isRead, this.isWhole, this.error] = [true, isWhole, undefined];
     } catch (error) {
@@ -89,7 +97,19 @@ class Alarms {
   }
 
   #take(news: Alarm[]): void {
-    const changed = new Map(news.map((each) => [each.key, each]));
+    const changed = new Map<string, Alarm>(),
+      replaced: Alarm[] = [];
+    for (const each of news) {
+      const before = changed.get(each.key) ?? this.#known.get(each.key);
+      if (before && lifeOf(before) !== lifeOf(each)) {
+        // A backlog can bring an alarm that ended long ago. It must not hide the open one.
+        const isHistory = !before.cleared && each.late && each.raised < before.raised;
+        replaced.push(isHistory ? each : before);
+        if (isHistory) continue;
+      }
+      changed.set(each.key, each);
+    }
+    if (this.#showEnded && replaced.length) this.replaced = [...this.replaced, ...replaced].slice(-KNOWN_MAX);
     this.#news = new Map([...this.#news, ...changed]);
     this.#known = new Map([...this.#known, ...changed]);
   }

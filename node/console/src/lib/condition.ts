@@ -19,15 +19,25 @@ export const listed = (name: string): string =>
     WORDS.has(key.toLowerCase()) ? quoted : key,
   );
 
+/** The name of a reading in a rule. There, `tags.site` is a tag of the twin. */
+export const inRule = (reading: string): string => (reading.startsWith('tags.') ? `$body.${reading}` : reading);
+
+/** The reading that a name in a rule stands for; empty if it is none. */
+function readingOf(name: string): string {
+  if (name.startsWith('$body.')) return listed(name.slice('$body.'.length));
+  return /^(\$|tags\.)/.test(listed(name)) ? '' : listed(name);
+}
+
 /** The names of the message that a condition looks at, in order. */
 export function namesIn(condition: string): string[] {
   const names = [...condition.matchAll(NAMES)].filter(
     ({ 0: token, index }) =>
-      !/^['$]/.test(token) &&
+      !token.startsWith("'") &&
+      readingOf(token) &&
       !WORDS.has(token.toLowerCase()) &&
       !/^\s*[(']/.test(condition.slice(index + token.length)),
   );
-  return [...new Set(names.map(([name]) => listed(name)))];
+  return [...new Set(names.map(([name]) => readingOf(name)))];
 }
 
 /** `above 8 for 5 min`. */
@@ -45,7 +55,7 @@ export const spoken = (length: string): string =>
 
 export function limits(condition: string, reading: string, severity: Severity, isEnd = false): Limit[] {
   return [...condition.matchAll(COMPARISON)].flatMap(([, name, sign = '', value = '', hold]) => {
-    if (listed(name ?? '') !== reading) return [];
+    if (!reading || readingOf(name ?? '') !== reading) return [];
     return [
       {
         value: Number(value),

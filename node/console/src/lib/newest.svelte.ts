@@ -75,6 +75,11 @@ export class Newest {
     return this.#tagged.value?.isUnknown ? 'unknown device' : error ? 'no answer' : '';
   }
 
+  /** The latest value of a reading, as JSON. */
+  json(name: string): string | undefined {
+    return this.readings.find((reading) => reading.name === name)?.value;
+  }
+
   meaning(name: string): Meaning {
     return meaningOf(name, this.values, this.model?.meanings);
   }

@@ -6,6 +6,7 @@ import 'uplot/dist/uPlot.min.css';
 import { never, soon } from './paint';
 import { drawable, fit, grid, type Scale } from './scale';
 import type { Bucket } from './series.svelte';
+import { STROKES } from './strokes';
 import { digits, number } from './text';
 import { colour } from './theme.svelte';
 import { HOUR, SECOND, ticks } from './time.svelte';
@@ -45,14 +46,6 @@ export interface Line {
   pace?: number;
 }
 
-/** The lines of one chart differ in more than their colour. The colours of alarms are not among them. */
-export const STROKES = [
-  { token: 'accent', width: 1.5, dash: [] },
-  { token: 'ink', width: 1.5, dash: [6, 3] },
-  { token: 'heard', width: 3, dash: [] },
-  { token: 'ink2', width: 1.5, dash: [1.5, 2.5] },
-];
-
 export interface Picture {
   buckets: Bucket[];
   every: number;
@@ -83,6 +76,8 @@ const LANE = 20,
   TOP = 8;
 /** What is missing for longer than this many usual distances is a gap. */
 const GAP = 3.5;
+/** The distance between the markers of one line, in px. */
+const MARKERS_APART = 96;
 
 export class Plot {
   readonly #chart: uPlot;
@@ -120,7 +115,12 @@ export class Plot {
         },
       },
       series: [{}, { width: 1.5, stroke: () => colour('accent'), points: hidden }, none, none],
-      bands: [{ series: [3, 2], fill: () => `color-mix(in srgb, ${colour('accent')} 20%, transparent)` }],
+      bands: [
+        {
+          series: [3, 2],
+          fill: () => `color-mix(in srgb, ${colour('accent')} ${this.#picture.others.length ? 8 : 20}%, transparent)`,
+        },
+      ],
       cursor: {
         y: false,
         points: hidden,
@@ -246,7 +246,7 @@ export class Plot {
   /** uPlot needs the same times for all lines, which devices do not have. So further lines are drawn here. */
   #drawOther(
     [times = [], means = [], lows = [], highs = []]: Trace['rows'],
-    { token, width, dash }: (typeof STROKES)[number],
+    { token, dash }: (typeof STROKES)[number],
   ): void {
     const { left, top, right, bottom } = this.#box(),
       context = this.#chart.ctx,
@@ -271,12 +271,12 @@ export class Plot {
     Object.assign(context, {
       strokeStyle: colour(token),
       fillStyle: colour(token),
-      lineWidth: width,
+      lineWidth: 1.75,
       lineJoin: 'round',
     });
     context.setLineDash(dash);
     context.stroke(line);
-    context.globalAlpha = 0.12;
+    context.globalAlpha = 0.08;
     context.fill(band);
     context.restore();
   }
@@ -397,12 +397,41 @@ export class Plot {
     });
   }
 
+  /** The markers of different lines take turns, so they stay visible where lines coincide. */
+  #drawMarkers(): void {
+    const { left, right } = this.#box(),
+      context = this.#chart.ctx,
+      all = [this.#chart.data as Trace['rows'], ...this.#others];
+    STROKES.forEach(({ token, marker }, place) => {
+      const [times = [], means = []] = all[place] ?? [],
+        shape = new Path2D(marker);
+      let next = Infinity;
+      for (let i = means.length - 1; i >= 0; i--) {
+        const mean = means[i] ?? null,
+          x = this.#x(times[i] ?? 0);
+        if (mean === null || x < left || x > right) continue;
+        // A short line has one, too.
+        if (next === Infinity) next = Math.max(this.#x(times[0] ?? 0), x - (place * MARKERS_APART) / all.length);
+        if (x > next) continue;
+        next = x - MARKERS_APART;
+        context.save();
+        context.translate(x, this.#y(mean));
+        Object.assign(context, { fillStyle: colour(token), strokeStyle: colour('panel'), lineWidth: 3 });
+        context.setLineDash([]);
+        context.stroke(shape);
+        context.fill(shape);
+        context.restore();
+      }
+    });
+  }
+
   #drawAbove(): void {
     const present = this.#present(),
       { right } = this.#box(),
       context = this.#chart.ctx;
     for (const limit of this.#picture.limits) this.#drawLimit(limit);
     this.#drawLone();
+    if (this.#others.length) this.#drawMarkers();
     if (present !== undefined) {
       const y = this.#y(present),
         passed = this.#picture.limits.filter(

@@ -35,7 +35,8 @@ class Route {
   choose(href: string): void {
     const target = new URL(href, location.origin);
     for (const [name, value] of this.query)
-      if (!target.searchParams.has(name) && name !== 'module') target.searchParams.set(name, value);
+      if (!target.searchParams.has(name) && name !== 'module' && name !== 'raised')
+        target.searchParams.set(name, value);
     history.replaceState(null, '', target);
     this.read();
   }

@@ -7,7 +7,8 @@ import { hub } from './hub.svelte';
 import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
 import type { Plain } from './plain';
-import { numberOf } from './readings';
+import { numberOf, numeral } from './readings';
+import { withState, type StateBucket } from './states';
 import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, type Times } from './time.svelte';
 
 /** A bucket that has numbers. */
@@ -24,12 +25,16 @@ export interface Source extends Sender {
 interface Course {
   /** Not empty, oldest first. */
   buckets: Bucket[];
+  /** Those that begin and end with a text or a boolean. */
+  states: StateBucket[];
+  /** Booleans do not count. */
+  hasNumbers: boolean;
   every: number;
   /** Retention has removed the messages before this time. */
   keptFrom?: number;
 }
 
-type Point = [at: number, value: number];
+type Point = [at: number, json: string];
 
 /** The hub accepts the times of a clock that is this far ahead. */
 const AHEAD = 5 * MINUTE;
@@ -64,14 +69,24 @@ export async function course(
       first: numberOf(first),
       last: numberOf(last) ?? mean,
     }));
+  const filled = answer.buckets.filter(({ last }) => last);
+  const states = filled
+    .filter(({ first, last }) => !numeral(first) && !numeral(last))
+    .map(({ start, count, first, last, least, greatest }) => ({
+      start: ms(start) ?? 0,
+      count: Number(count),
+      first,
+      last,
+      isMixed: first !== last || least !== greatest,
+    }));
   // Hourly rollups outlive the messages.
-  return !buckets.length && keptFrom && every < HOUR && until - from > HOUR
+  return !filled.length && keptFrom && every < HOUR && until - from > HOUR
     ? await course(source, from, until, HOUR, signal)
-    : { buckets, every, keptFrom };
+    : { buckets, states, hasNumbers: states.length < filled.length, every, keptFrom };
 }
 
 export class Series {
-  #shown = $state.raw<Course>({ buckets: [], every: SECOND });
+  #shown = $state.raw<Course>({ buckets: [], states: [], hasNumbers: false, every: SECOND });
   #loaded: Loaded<Course>;
   #times: () => Times;
   /** The newest readings since the buckets were asked for. The answer may be older. */
@@ -101,6 +116,12 @@ export class Series {
   get buckets(): Bucket[] {
     return this.#shown.buckets;
   }
+  get states(): StateBucket[] {
+    return this.#shown.states;
+  }
+  get hasNumbers(): boolean {
+    return this.#shown.hasNumbers;
+  }
   get every(): number {
     return this.#shown.every;
   }
@@ -121,15 +142,14 @@ export class Series {
       source,
       ({ readings }) => {
         const points = readings
-          .flatMap(({ name, time, value }): Point[] => {
-            const number = name === source.name ? numberOf(value) : undefined;
-            return number === undefined ? [] : [[ms(time) ?? 0, number]];
-          })
+          .flatMap(({ name, time, value }): Point[] => (name === source.name ? [[ms(time) ?? 0, value]] : []))
           .sort(([a], [b]) => a - b);
         const { isLive, end } = this.#times(),
           [[earliest] = [Infinity]] = points;
         // Only the hub can put a reading among those that it has summarized.
-        const present = isLive ? Math.max(newest ?? clock.read() - MINUTE, this.buckets.at(-1)?.start ?? 0) : end;
+        const present = isLive
+          ? Math.max(newest ?? clock.read() - MINUTE, this.buckets.at(-1)?.start ?? 0, this.states.at(-1)?.start ?? 0)
+          : end;
         if (earliest < present) this.#loaded.soon();
         if (!isLive || !points.length) return;
         const newer = points.filter(([at]) => at >= present);
@@ -144,11 +164,12 @@ export class Series {
   /** Shows an answer, with the readings that have overtaken it. */
   #show(answer: Course): void {
     const last = answer.buckets.at(-1),
-      end = last ? last.start + answer.every : 0;
+      state = answer.states.at(-1),
+      end = Math.max(last?.start ?? -Infinity, state?.start ?? -Infinity) + answer.every;
     const within = this.#fresh
       .filter(([at]) => at < end)
       .slice(-1)
-      .filter(([, value]) => value !== last?.last);
+      .filter(([, json]) => json !== state?.last && (numberOf(json) ?? NaN) !== last?.last);
     this.#shown = answer;
     this.#add([...within, ...this.#fresh.filter(([at]) => at >= end)]);
   }
@@ -157,9 +178,14 @@ export class Series {
     if (!points.length) return;
     const { every } = this,
       buckets = this.buckets.slice(-BUCKETS_MAX);
-    for (const [at, value] of points) {
+    let { states, hasNumbers } = this;
+    for (const [at, json] of points) {
       const start = Math.floor(at / every) * every,
-        last = buckets.at(-1);
+        last = buckets.at(-1),
+        value = numberOf(json);
+      if (numeral(json)) hasNumbers = true;
+      else states = withState(states.slice(-BUCKETS_MAX), start, json);
+      if (value === undefined) continue;
       if (!last || start > last.start)
         buckets.push({ start, count: 1, mean: value, least: value, greatest: value, first: value, last: value });
       else if (start === last.start) {
@@ -175,6 +201,10 @@ export class Series {
         };
       }
     }
-    this.#shown = { ...this.#shown, buckets };
+    this.#shown = { ...this.#shown, buckets, states, hasNumbers };
   }
 }
+
+/** Whether a reading is shown as states. `newest`: its latest value, which decides if the range has none. */
+export const hasStates = ({ states, hasNumbers }: Series, newest: string | undefined): boolean =>
+  !hasNumbers && (states.length > 0 || (newest !== undefined && !numeral(newest)));

@@ -1,4 +1,5 @@
 // Tags as rows of a form. The name of a tag cannot contain a dot, so a dot leads into a group.
+import { quoted, segment } from './query';
 import { isObject, patch, show, typed, type Document, type Edits } from './twin';
 
 export interface TagRow {
@@ -37,4 +38,45 @@ export function tagPatch(before: TagRow[], after: TagRow[]): string {
     if (unused) edit(unused, '');
   }
   return patch(edits);
+}
+
+/** The names of tags as conditions have them, each with some of its values as literals. */
+export type Known = Map<string, Set<string>>;
+const NAMES_MAX = 200,
+  VALUES_MAX = 30;
+
+export function knownIn(all: Document[]): Known {
+  const known: Known = new Map();
+  const visit = (tags: Document, prefix: string) => {
+    for (const [key, value] of Object.entries(tags)) {
+      const name = `${prefix}.${segment(key)}`;
+      if (isObject(value)) visit(value, name);
+      else if (known.has(name) || known.size < NAMES_MAX) {
+        const values = known.get(name) ?? new Set();
+        if (typeof value !== 'object' && values.size < VALUES_MAX)
+          values.add(typeof value === 'string' ? quoted(value) : String(value));
+        known.set(name, values);
+      }
+    }
+  };
+  for (const tags of all) visit(tags, 'tags');
+  return known;
+}
+
+/** A condition with its last word completed: to the name of a tag, or after `=` to one of its values. */
+export function completions(text: string, known: Known): string[] {
+  const begins = (whole: string, start: string) =>
+    whole !== start && whole.toLowerCase().startsWith(start.toLowerCase());
+  const [, head = '', compared = '', typed = ''] = /^(.*(tags\.\S+?)\s*!?=\s*)('[^']*|[\w.-]*)$/.exec(text) ?? [];
+  if (head)
+    return [...(known.get(compared) ?? [])]
+      .filter((value) => begins(value, typed) || begins(value, `'${typed}`))
+      .map((value) => head + value)
+      .sort();
+  const [, before, word = ''] = /^(|.*(?:\(|\b(?:and|or|not|where)\s)\s*)([\w.$-]*)$/i.exec(text) ?? [];
+  if (before === undefined) return [];
+  return [...known.keys()]
+    .filter((name) => begins(name, word) || begins(name, `tags.${word}`))
+    .map((name) => before + name)
+    .sort();
 }

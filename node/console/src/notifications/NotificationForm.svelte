@@ -2,6 +2,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
+  import { completeTags } from '../lib/completion';
   import { ABSENT, hub } from '../lib/hub.svelte';
   import Frame from './Frame.svelte';
   import { KIND, listOf, type Notification, type Terms } from './notifications';
@@ -54,6 +55,7 @@
     >Devices <input
       class="mono"
       bind:value={devices}
+      use:completeTags
       placeholder="all, or: tags.site = 'north'"
       spellcheck="false"
     /></label

@@ -1,6 +1,7 @@
 <!-- Who may do what: access policies, and the authorities that vouch for devices. -->
 <script lang="ts">
   import { Permission, type Policy } from '../gen/drover/admin/v1/cluster_pb';
+  import { completeTags } from '../lib/completion';
   import { hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { session } from '../lib/session.svelte';
@@ -104,6 +105,7 @@
     <label class="field"
       >Scope (optional) <input
         bind:value={scope}
+        use:completeTags
         class="mono"
         spellcheck="false"
         placeholder="tags.site = 'north'"

@@ -8,7 +8,7 @@
   import Value from '../alarms/Value.svelte';
   import Why from '../alarms/Why.svelte';
   import {
-    address,
+    addressOfLife,
     ALL_SEVERITIES,
     byRule,
     byUrgency,
@@ -17,15 +17,17 @@
     isShelved,
     isWaiting,
     keyOf,
+    lifeOf,
     SEVERITIES,
     title,
     type Alarm,
   } from '../lib/alarm';
   import { alarms, KNOWN_MAX } from '../lib/alarms.svelte';
+  import { completeTags } from '../lib/completion';
   import { Devices } from '../lib/devices.svelte';
   import { nameOf } from '../lib/fleet';
   import { keys } from '../lib/keys.svelte';
-  import { Past } from '../lib/past.svelte';
+  import { LATELY, Past } from '../lib/past.svelte';
   import { route } from '../lib/route.svelte';
   import { rules } from '../lib/rules.svelte';
   import { session } from '../lib/session.svelte';
@@ -56,7 +58,7 @@
   const until = $derived(edge(range, width));
   const from = $derived(until - range.span);
 
-  const known = $derived(range.isLive ? alarms.all : past.alarms);
+  const known = $derived(past.alarms);
   const devices = new Devices(
     () => known.map(({ deviceId }) => deviceId),
     () => route.get('q'),
@@ -104,7 +106,12 @@
   const member = $derived(
     session.scope && route.parts[1]?.startsWith('@') ? listed.find(({ rule }) => rule === route.parts[2]) : undefined,
   );
-  const chosen = $derived(known.find(({ key }) => key === (asked || kept)) ?? member);
+  const lives = $derived(known.filter(({ key }) => key === (asked || kept)).sort((a, b) => b.raised - a.raised));
+  /** The occurrence that the hub still lists. Only this one can be handled. */
+  const latest = $derived(lives.find((each) => (range.isLive ? alarms.all.includes(each) : !each.cleared)));
+  const chosen = $derived(
+    lives.find(({ raised }) => String(raised) === route.get('raised')) ?? latest ?? lives[0] ?? member,
+  );
   $effect(() => {
     if (!asked && !chosen) kept = (waiting[0] ?? listed[0])?.key ?? '';
   });
@@ -133,19 +140,19 @@
   });
   const pace = $derived.by(() => {
     if (!range.isLive) return 'History is read-only.';
-    const lately = known.filter(({ raised }) => raised > clock.now - 30 * MINUTE).length;
+    const lately = known.filter(({ raised }) => raised > clock.now - LATELY).length;
     const flow =
       recent > FLOOD
         ? `Alarm flood: ${count(recent)} raised in the last 10 minutes. Alarms are grouped by rule.`
         : lately
-          ? `${count(lately)} raised in the last 30 minutes${lately > FOLLOWED ? ', more than one operator can handle' : ''}.`
+          ? `${past.isWhole ? '' : 'At least '}${count(lately)} raised in the last 30 minutes${lately > FOLLOWED ? ', more than one operator can handle' : ''}.`
           : 'None raised in the last 30 minutes.';
     return `${flow}${shelved.length ? ` ${count(shelved.length)} ${verb(shelved.length, 'is', 'are')} shelved.` : ''}`;
   });
 
-  const choose = (alarm: Alarm) => route.choose(address(alarm));
+  const choose = (alarm: Alarm) => route.choose(addressOfLife(alarm));
   const move = (by: number) => {
-    const at = listed.findIndex(({ key }) => key === chosen?.key),
+    const at = listed.findIndex((each) => each === chosen),
       next = listed[Math.max(0, Math.min(listed.length - 1, at + by))];
     if (next) choose(next);
     requestAnimationFrame(() => document.querySelector('li.chosen')?.scrollIntoView({ block: 'nearest' }));
@@ -179,7 +186,7 @@
     {from}
     {until}
     name={nameOf(devices.tags(alarm.deviceId))}
-    isChosen={alarm.key === chosen?.key}
+    isChosen={alarm === chosen}
     choose={() => choose(alarm)}
   >
     {#snippet value()}{#if isMeasured && range.isLive}<Value {alarm} rule={rules.get(alarm.rule)} />{/if}{/snippet}
@@ -191,10 +198,10 @@
       />{/if}
   </Row>
 {/snippet}
-{#snippet rows(all: Alarm[], measured: number)}{#each all.slice(0, SHOWN * more) as alarm, i (alarm.key)}{@render row(
-      alarm,
-      i < measured,
-    )}{/each}{/snippet}
+{#snippet rows(
+  all: Alarm[],
+  measured: number,
+)}{#each all.slice(0, SHOWN * more) as alarm, i (lifeOf(alarm))}{@render row(alarm, i < measured)}{/each}{/snippet}
 
 <Head {answer}>
   {#snippet detail()}{#if past.isRead}{pace}{/if}{/snippet}
@@ -205,7 +212,7 @@
         onclick={() => (isFiltering = !isFiltering)}>Filter</button
       >{/if}{/snippet}
 </Head>
-<Problem error={past.error ?? devices.error} again={() => void alarms.read()} />
+<Problem error={past.error ?? devices.error} again={() => (void alarms.read(), past.again())} />
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 
 {#if range.isLive && alarms.isRead && !known.length}
@@ -239,11 +246,12 @@
       <input
         class="input mono"
         aria-label="Filter by device"
-        placeholder="All devices, or a condition: area = '…'"
+        placeholder="All devices, or a condition: tags.site = '…'"
         spellcheck="false"
         autocomplete="off"
         bind:this={input}
         bind:value={search}
+        use:completeTags
         onchange={() => route.set({ q: search.trim() }, true)}
         onkeydown={(event) => event.key === 'Escape' && input?.blur()}
       />
@@ -282,15 +290,21 @@
         <ul>{@render rows(shelved, 0)}</ul>{/if}
       {#if over.length}<h2>Cleared <span>{count(over.length)} since {time(range.start)}</span></h2>
         <ul>{@render rows(over, 0)}</ul>{/if}
-      {#if over.length && range.isLive}<p class="dim">
-          This list keeps the latest alarm of each rule and device for seven days. Device logs have the full history.
+      {#if past.isWhole === false}<p class="note">
+          Some earlier alarms are missing, because the range has too many events. Choose a shorter one, or use the table
+          <code>alarms</code> in SQL.
         </p>{/if}
       {#if Math.max(single.length, had.length, shelved.length, over.length) > SHOWN * more}<p>
           <button type="button" class="btn" onclick={() => more++}>More alarms</button>
         </p>{/if}
       {#if !alarms.isWhole}<p class="dim">The list is limited to {count(KNOWN_MAX)} alarms.</p>{/if}
     </section>
-    {#if chosen}<Why alarm={chosen} rule={rules.get(chosen.rule)} tags={devices.tags(chosen.deviceId)} />{/if}
+    {#if chosen}<Why
+        alarm={chosen}
+        isEarlier={range.isLive && !alarms.all.includes(chosen)}
+        rule={rules.get(chosen.rule)}
+        tags={devices.tags(chosen.deviceId)}
+      />{/if}
   </div>
 {/if}
 

@@ -1,7 +1,10 @@
 <!-- All devices, or those that match a search. The hub filters and counts; rows exist only while they can be seen. -->
 <script lang="ts">
+  import AddFromFile from '../files/AddFromFile.svelte';
+  import ImportReadings from '../files/ImportReadings.svelte';
   import { stateOf, title as alarmTitle } from '../lib/alarm';
   import { Open } from '../lib/alarms.svelte';
+  import { completeTags } from '../lib/completion';
   import { groupings, isOffline, nameOf, NEVER, type Row } from '../lib/fleet';
   import { Glances } from '../lib/glance.svelte';
   import { keys } from '../lib/keys.svelte';
@@ -27,7 +30,8 @@
   let input = $state<HTMLInputElement>();
   let top = $state(0);
   let height = $state(400);
-  let isAdding = $state(route.query.has('add'));
+  let open = $state<'' | 'ids' | 'file' | 'readings'>(route.query.has('add') ? 'ids' : '');
+  const close = () => (open = '');
   let search = $state(route.get('q'));
   const where = $derived(condition(route.get('q')));
   const alarms = new Open();
@@ -90,7 +94,7 @@
   const value = (row: Row) => glances.all.get(row.deviceId);
 </script>
 
-<div class="page">
+<div class="page" class:long={open}>
   <Head {answer}>
     {#snippet detail()}Devices that need attention are listed first.{#if list.incomplete}{' '}For {counted(
           list.incomplete,
@@ -101,23 +105,36 @@
           class="btn"
           href="/commands?devices={encodeURIComponent(route.get('q'))}">Send them a command</a
         >{/if}
-      <button type="button" class="btn" aria-expanded={isAdding} onclick={() => (isAdding = !isAdding)}>Add many</button
+      {#if session.may('registry-write') && !session.scope}<button
+          type="button"
+          class="btn"
+          aria-expanded={open === 'readings'}
+          onclick={() => (open = open === 'readings' ? '' : 'readings')}>Import readings</button
+        >{/if}
+      <button
+        type="button"
+        class="btn"
+        aria-expanded={open === 'ids' || open === 'file'}
+        onclick={() => (open = open === 'ids' || open === 'file' ? '' : 'ids')}>Add many</button
       >
       {#if session.may('registry-write')}<a class="btn go" href="/devices?new=1">Add a device</a>{/if}
     {/snippet}
   </Head>
-  {#if isAdding}<AddDevices close={() => (isAdding = false)} />{/if}
+  {#if open === 'ids'}<AddDevices {close} fromFile={() => (open = 'file')} />
+  {:else if open === 'file'}<AddFromFile {close} />
+  {:else if open === 'readings'}<ImportReadings {close} />{/if}
 
   <label class="search">
     <input
       aria-label="Search"
       bind:this={input}
       bind:value={search}
+      use:completeTags
       oninput={type}
       onkeydown={(event) => event.key === 'Escape' && input?.blur()}
       spellcheck="false"
       autocomplete="off"
-      placeholder="A name, or a condition: {tags[0] ?? 'area'} = '…' AND connectionState = 'Connected'"
+      placeholder="A name, or a condition: tags.{segment(tags[0] ?? 'site')} = '…' AND connectionState = 'Connected'"
     />
     {#if where && list.took}<span class="dim">{Math.max(1, Math.round(list.took))} ms</span>{/if}
     <kbd aria-hidden="true">/</kbd>
@@ -130,7 +147,6 @@
       {#each tags as tag (tag)}<Mix
           title={capital(tag)}
           path="tags.{segment(tag)}"
-          name={segment(tag) === tag ? tag : undefined}
           {where}
           version={list.at}
           choose={narrow}
@@ -235,6 +251,13 @@
     height: calc(100% + 24px);
     min-height: 460px;
     margin-bottom: -24px;
+  }
+  .page.long {
+    height: auto;
+  }
+  .long .rows {
+    flex: none;
+    height: 60dvh;
   }
   .search {
     display: flex;

@@ -73,7 +73,11 @@
     return `${open ? `${counted(open, 'alarm')} ${be(open)} acknowledged or shelved` : 'No open alarms'}${when}. ${counted(connected, 'device')} ${be(connected)} connected.`;
   });
   const search = (name: string) =>
-    !fleet?.tag ? '' : name ? `${segment(fleet.tag)} = ${quoted(name)}` : `NOT IS_DEFINED(tags.${segment(fleet.tag)})`;
+    !fleet?.tag
+      ? ''
+      : name
+        ? `tags.${segment(fleet.tag)} = ${quoted(name)}`
+        : `NOT IS_DEFINED(tags.${segment(fleet.tag)})`;
   const on = $derived((rules.all ?? []).filter(({ isOn }) => isOn));
   const tried = $derived(on.filter(({ share }) => share < 100).length);
   const free = $derived(

@@ -3,14 +3,15 @@
   import { hub, reason } from '../lib/hub.svelte';
   import { device } from '../lib/route.svelte';
   import { scopeTags } from '../lib/scope';
-  import { session } from '../lib/session.svelte';
+  import { tagPatch, tagRows } from '../lib/tags';
   import { counted } from '../lib/text';
   import Act from './Act.svelte';
+  import TagFields from './TagFields.svelte';
 
-  let { close }: { close: () => void } = $props();
+  let { close, fromFile }: { close: () => void; fromFile: () => void } = $props();
   const AT_ONCE = 100;
   let typed = $state('');
-  let tags = $state(session.scope ? JSON.stringify(scopeTags()) : '');
+  let rows = $state(tagRows(scopeTags()));
   let failure = $state('');
   let done = $state.raw<{ id: string; problem: string }[]>([]);
   const ids = $derived([...new Set(typed.split(/[\s,]+/).filter(Boolean))]);
@@ -18,8 +19,9 @@
   async function add() {
     [failure, done] = ['', []];
     try {
+      const tags = tagPatch([], rows);
       for (let i = 0; i < ids.length; i += AT_ONCE) {
-        const devices = ids.slice(i, i + AT_ONCE).map((id) => ({ id, tags: tags.trim() }));
+        const devices = ids.slice(i, i + AT_ONCE).map((id) => ({ id, tags }));
         const { results } = await hub.devices.bulkCreateDevices({ devices });
         done = [
           ...done,
@@ -47,15 +49,7 @@
         placeholder="pump-17"
       ></textarea></label
     >
-    <label class="field"
-      >Tags for these devices, as JSON <textarea
-        rows="4"
-        bind:value={tags}
-        class="mono"
-        spellcheck="false"
-        placeholder={'{"area": "Tank farm"}'}
-      ></textarea></label
-    >
+    <div class="field">Tags for these devices <TagFields bind:rows /></div>
   </div>
   {#if failure}<p role="alert">{failure}</p>{/if}
   {#if done.length}
@@ -74,6 +68,7 @@
     <Act needs="registry-write" go press={add} off={ids.length ? '' : 'Enter an id first.'}
       >{ids.length ? `Add ${counted(ids.length, 'device')}` : 'Add devices'}</Act
     >
+    <button type="button" class="btn" onclick={fromFile}>From a CSV file</button>
     <button type="button" class="btn" onclick={close}>Close</button>
   </div>
 </section>
@@ -89,5 +84,6 @@
     display: grid;
     grid-template-columns: repeat(auto-fit, minmax(240px, 1fr));
     gap: 16px;
+    align-items: start;
   }
 </style>

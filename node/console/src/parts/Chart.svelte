@@ -3,11 +3,12 @@
   import { untrack } from 'svelte';
 
   import type { Cell } from '../lib/csv';
-  import { figures, Plot, STROKES, type Lane, type Limit, type Line, type Mark } from '../lib/plot';
+  import { figures, Plot, type Lane, type Limit, type Line, type Mark } from '../lib/plot';
   import { increase, type Meaning } from '../lib/readings';
   import type { Bucket } from '../lib/series.svelte';
   import { tables } from '../lib/keys.svelte';
   import { loading } from '../lib/loaded.svelte';
+  import { STROKES } from '../lib/strokes';
   import { digits, number } from '../lib/text';
   import { theme } from '../lib/theme.svelte';
   import { clock, edge, MINUTE, range, time, type Times } from '../lib/time.svelte';
@@ -36,6 +37,8 @@
     /** Other times than those of the page. */
     times?: Times;
     width?: number;
+    /** Is set to the space at the left of the time axis. */
+    inset?: number;
     height: number;
   }
   let {
@@ -57,6 +60,7 @@
     summary = false,
     times = range,
     width = $bindable(0),
+    inset = $bindable(0),
     height,
   }: Props = $props();
 
@@ -72,6 +76,7 @@
   );
   const from = $derived(until - times.span);
   const left = $derived(summary && width > 560 ? 116 : lanes.length ? 68 : 0);
+  $effect(() => void (inset = left));
   const placesOf = (line: Line) => line.decimals ?? digits(line.buckets.slice(-200).map(({ last }) => last));
   const places = $derived(placesOf({ label: name, decimals, buckets, every }));
   const said = $derived(figures(buckets, from, until));
@@ -161,13 +166,13 @@
       {@const last = line.buckets.at(-1)}
       {@const value = at === null ? last?.last : pointedIn(line)?.mean}
       <li>
-        <svg width="18" height="8" aria-hidden="true"
+        <svg width="34" height="10" viewBox="-17 -5 34 10" aria-hidden="true" style:color="var(--{STROKES[i]?.token})"
           ><path
-            d="M0 4H18"
-            style:stroke="var(--{STROKES[i]?.token})"
-            stroke-width={STROKES[i]?.width}
+            d="M-17 0H17"
+            stroke="currentColor"
+            stroke-width="1.75"
             stroke-dasharray={STROKES[i]?.dash.join(' ')}
-          /></svg
+          />{#if others.length}<path d={STROKES[i]?.marker} fill="currentColor" />{/if}</svg
         >
         <span class="cut">{line.label}</span>
         {#if value === undefined}<span class="dim"><None>no data</None></span>{:else}<b

@@ -3,6 +3,7 @@
 <script lang="ts">
   import { untrack } from 'svelte';
 
+  import { knownTags } from '../lib/completion';
   import { reason } from '../lib/hub.svelte';
 
   interface Props {
@@ -30,9 +31,18 @@
     run = () => undefined,
   }: Props = $props();
   let box = $state<HTMLElement>();
+  let tags: string[] = [];
+  let isAsked = false;
   let failure = $state('');
   let loaded = $state.raw<typeof import('../lib/editor')>();
   let editor = $state.raw<ReturnType<typeof import('../lib/editor').edit>>();
+
+  /** Each condition can name a tag. */
+  async function askForTags() {
+    if (language !== 'query' || isAsked) return;
+    isAsked = true;
+    tags = [...(await knownTags()).keys()];
+  }
 
   import('../lib/editor').then(
     (module) => (loaded = module),
@@ -49,7 +59,7 @@
         line,
         hint,
         label,
-        names: () => names,
+        names: () => [...new Set([...names, ...tags])],
         run: () => run(),
         changed: (now) => (text = now),
       }),
@@ -70,7 +80,14 @@
   });
 </script>
 
-<div class="editor" class:line class:wrong={wrong !== undefined} data-editor bind:this={box}></div>
+<div
+  class="editor"
+  class:line
+  class:wrong={wrong !== undefined}
+  data-editor
+  bind:this={box}
+  onfocusin={askForTags}
+></div>
 {#if failure}<p role="alert">{failure}</p>{/if}
 
 <style>

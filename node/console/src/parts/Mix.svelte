@@ -9,14 +9,12 @@
     title: string;
     /** The path in a query, such as `tags.area`. */
     path: string;
-    /** What a search calls it. */
-    name?: string;
     where: string;
     /** Grows when the devices have changed. */
     version: number;
     choose: (condition: string) => void;
   }
-  let { title, path, name = path, where, version, choose }: Props = $props();
+  let { title, path, where, version, choose }: Props = $props();
   const SHOWN = 12;
 
   const groups = loaded(async (signal) => {
@@ -36,7 +34,7 @@
         : value === 'Disconnected'
           ? 'not connected'
           : short(display(value));
-  const only = (value: unknown) => (value === undefined ? `NOT IS_DEFINED(${path})` : matching(name, value));
+  const only = (value: unknown) => (value === undefined ? `NOT IS_DEFINED(${path})` : matching(path, value));
 </script>
 
 <div class="mix">

@@ -4,6 +4,7 @@
 
   import { countOf } from '../lib/ask';
   import { newCall } from '../lib/calls.svelte';
+  import { completeTags } from '../lib/completion';
   import { hub, reason, sendMany } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { condition, statement } from '../lib/query';
@@ -80,8 +81,9 @@
     >Target devices <input
       class="mono"
       bind:value={search}
+      use:completeTags
       spellcheck="false"
-      placeholder="All devices, or a condition: area = 'Tank farm'"
+      placeholder="All devices, or a condition: tags.site = 'north'"
     /></label
   >
   <label class="field"

@@ -4,7 +4,8 @@
   import { Newest } from '../lib/newest.svelte';
   import { excess } from '../lib/readings';
   import { device as address } from '../lib/route.svelte';
-  import { Series } from '../lib/series.svelte';
+  import { hasStates, Series } from '../lib/series.svelte';
+  import { stateName } from '../lib/states';
   import { digits, number, short } from '../lib/text';
   import { edge, MINUTE, range, time } from '../lib/time.svelte';
   import Chart from './Chart.svelte';
@@ -35,6 +36,8 @@
   $effect(() => series.follow({ device, module, name }));
 
   const last = $derived(series.buckets.at(-1));
+  const isState = $derived(hasStates(series, newest.json(name)));
+  const lastState = $derived(series.states.at(-1));
   const beyond = $derived(excess(last?.last, meaning));
   const until = $derived(edge(range, 0));
   const isOld = $derived(last !== undefined && last.start + series.every + MINUTE < range.end);
@@ -50,7 +53,13 @@
   <Problem error={series.error} />
   {#if figure}
     <div class="row figure">
-      {#if last}
+      {#if isState && lastState}
+        {@const isStale = lastState.start + series.every + MINUTE < range.end}
+        <p class="cut">
+          <b class:dim={isStale}>{stateName(lastState.last)}</b>
+          {#if isStale}<span class="dim">at {time(lastState.start)}</span>{/if}
+        </p>
+      {:else if last}
         <p>
           <b class:dim={isOld}
             >{number(last.last, meaning.decimals ?? digits(series.buckets.map((bucket) => bucket.last)))}</b
@@ -63,6 +72,12 @@
         />
       {:else if series.isLoaded}<p class="dim">No readings in this range</p>{/if}
     </div>
+  {:else if isState}
+    {#await import('./States.svelte') then { default: States }}<States
+        label={meaning.label}
+        source={{ device, module, name }}
+        {series}
+      />{/await}
   {:else}
     <Chart
       {...meaning}

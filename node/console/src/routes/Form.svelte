@@ -33,7 +33,7 @@
     'mqtts://user@host/site/{device}',
     'builtin://events',
   ];
-  const NAMES = ['$body', '$twin.tags', '$connectionDeviceId', '$contentType', '$topic'];
+  const NAMES = ['$body', '$twin.properties', '$connectionDeviceId', '$contentType', '$topic'];
 
   const fieldsOf = ({
     source = 'telemetry',
@@ -200,7 +200,7 @@
     </div>
   {/if}
   {#if isWeb || isFiles}{@render pairs(fields.headers, 'Header', ['authorization', 'Bearer …'], 'password')}{/if}
-  {@render pairs(fields.enrich, 'Added property', ['site', '$twin.tags.site'], 'text')}
+  {@render pairs(fields.enrich, 'Added property', ['site', 'tags.site'], 'text')}
   <details>
     <summary>More settings</summary>
     <div class="more">

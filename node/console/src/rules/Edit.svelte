@@ -71,15 +71,14 @@
     const [{ rows }, some] = await Promise.all([
       hub.queries.queryDevices({ query: statement('COUNT() AS n', where) }, { signal }),
       hub.queries.queryDevices(
-        { query: statement('TOP 1 deviceId, tags', both(where, "connectionState = 'Connected'")) },
+        { query: statement('TOP 1 deviceId', both(where, "connectionState = 'Connected'")) },
         { signal },
       ),
     ]);
-    const first = some.rows[0] ? (JSON.parse(some.rows[0]) as { deviceId: string; tags?: object }) : undefined;
+    const first = some.rows[0] ? (JSON.parse(some.rows[0]) as { deviceId: string }) : undefined;
     return {
       count: (JSON.parse(rows[0] ?? '{}') as { n?: number }).n ?? 0,
       first: first?.deviceId ?? '',
-      tags: Object.keys(first?.tags ?? {}),
     };
   });
 
@@ -245,7 +244,7 @@
         mistake={wrong}
         isNew={!name}
         readings={numbers}
-        attributes={(devices.value?.tags ?? []).map((tag) => `tags.${tag}`).concat('deviceId', 'moduleId')}
+        attributes={['deviceId', 'moduleId']}
       />
       {#if devices.value && wrong?.member !== 'devices'}<div class="note fact">
           <b>{capital(counted(devices.value.count, 'device'))} {verb(devices.value.count, 'matches', 'match')} now.</b>

@@ -3,6 +3,7 @@
   import { acts, hasAction, hasEnd, named, naming, targetsOf } from '../lib/actions';
   import { SEVERITIES } from '../lib/alarm';
   import type { Mistake } from '../lib/backtest.svelte';
+  import { inRule } from '../lib/condition';
   import { isScheduled, SOURCES, type Draft } from '../lib/rules.svelte';
   import { capital, short } from '../lib/text';
   import { clock } from '../lib/time.svelte';
@@ -82,7 +83,7 @@
       line
       label="Alarm condition"
       hint="temperature > 8 for '5m'"
-      names={[...readings, ...FUNCTIONS]}
+      names={[...readings.map(inRule), ...FUNCTIONS]}
       wrong={at('when')}
     />{@render wrong('when')}
     <Geofence bind:when={draft.when} />
@@ -116,7 +117,7 @@
       line
       label="Clear condition"
       hint="the condition is false"
-      names={[...readings, ...FUNCTIONS]}
+      names={[...readings.map(inRule), ...FUNCTIONS]}
       wrong={at('until')}
     />{@render wrong('until')}
     {#if hasEnd(draft) && !draft.until.trim()}<p class="dim help">

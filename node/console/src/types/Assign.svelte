@@ -2,6 +2,7 @@
 <script lang="ts">
   import type { DeviceType } from '../gen/drover/admin/v1/types_pb';
   import { ask } from '../lib/ask';
+  import { completeTags } from '../lib/completion';
   import { hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { condition, statement } from '../lib/query';
@@ -57,8 +58,9 @@
   <label class="field"
     >Find devices to give this type <input
       bind:value={search}
+      use:completeTags
       spellcheck="false"
-      placeholder="A part of an id, or site = 'North'"
+      placeholder="A part of an id, or tags.site = 'north'"
     /></label
   >
   <Problem error={search.trim() ? found.error : undefined} />

@@ -1,5 +1,6 @@
 <!-- The role, the scope and the right to see keys, of a user or of a group. -->
 <script lang="ts">
+  import { completeTags } from '../lib/completion';
   import { ROLES, seesKeys, type Rights } from './users';
 
   let { rights = $bindable() }: { rights: Rights } = $props();
@@ -15,6 +16,7 @@
   >Scope <input
     class="mono"
     bind:value={rights.scope}
+    use:completeTags
     disabled={isAdministrator}
     spellcheck="false"
     placeholder={isAdministrator ? 'none' : "none, or tags.site = 'north'"}

@@ -53,7 +53,12 @@ fn a_value_expires() {
 #[test]
 fn a_limit_that_the_twin_lacks_does_not_block_clearing() {
     let bodies = [r#"{"t":5}"#, r#"{"t":9.5}"#, r#"{"t":5}"#, r#"{"t":9.5}"#, r#"{"t":5}"#];
-    for low in ["t < $twin.tags.low", "t < $twin.tags.low - 1", "$twin.tags.mode IN ['strict']"] {
+    for low in [
+        "t < $twin.tags.low",
+        "t < tags.low",
+        "t < $twin.tags.low - 1",
+        "$twin.tags.mode IN ['strict']",
+    ] {
         assert_eq!(when(&format!("t > $twin.tags.high OR {low}"), &bodies), "+2 -3 +4 -5", "{low}");
     }
 }

@@ -1,6 +1,7 @@
 <!-- The condition for the devices of a tile, typed as in the search of the Devices page, and how many match it. -->
 <script lang="ts">
   import { countOf } from '../../lib/ask';
+  import { completeTags } from '../../lib/completion';
   import { reason } from '../../lib/hub.svelte';
   import { loaded } from '../../lib/loaded.svelte';
   import { condition } from '../../lib/query';
@@ -16,6 +17,7 @@
   >Devices <input
     class="mono"
     value={devices}
+    use:completeTags
     onchange={(event) => take(event.currentTarget.value)}
     placeholder={usual}
     spellcheck="false"
@@ -23,8 +25,8 @@
   /></label
 >
 <p class="dim" role="status">
-  {#if !devices || devices === '*'}A condition such as <code>area = 'Dock'</code>, a part of an id, or <code>*</code> for
-    all.
+  {#if !devices || devices === '*'}A condition such as <code>tags.site = 'north'</code>, a part of an id, or
+    <code>*</code> for all.
   {:else if matching.error}{reason(matching.error)}
   {:else if matching.value !== undefined}{counted(matching.value, 'device')}
     {verb(matching.value, 'matches', 'match')}.{/if}

@@ -7,10 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::readings::import::{CONFLICT, SAMPLE_BYTES_MAX};
-use drover_proto::admin::{DeviceSamples, Sample};
+use drover_proto::admin::{DeviceSamples, ImportedSamples, Sample};
 use tokio::sync::mpsc;
-
-use crate::output::printable;
+use tokio::time::Instant;
 
 /// A batch of this size becomes one message.
 const BATCH_BYTES: usize = 240 * 1024;
@@ -24,27 +23,60 @@ const DEVICE_BYTES: usize = 128;
 const JOINED_BYTES_MAX: usize = 4 * 1024;
 /// Further broken lines are only counted.
 const REPORTS_MAX: u64 = 100;
+/// A collected note is cut after this many characters.
+const NOTE_CHARACTERS_MAX: usize = 1_000;
+pub(super) const TOO_LARGE: &str =
+    "it is too large for one call: split it, or use drover import readings";
 
 /// The progress of an import.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
-    pub(super) lines: AtomicU64,
-    pub(super) stored: AtomicU64,
-    pub(super) duplicates: AtomicU64,
-    pub(super) broken: AtomicU64,
-    pub(super) has_conflicts: AtomicBool,
+pub struct Counts {
+    pub lines: AtomicU64,
+    pub stored: AtomicU64,
+    pub duplicates: AtomicU64,
+    pub broken: AtomicU64,
+    pub has_conflicts: AtomicBool,
     reports: AtomicU64,
     refused_devices: Mutex<BTreeSet<String>>,
+    /// Shows a note at once. Without it, notes are collected.
+    print: Option<fn(&str)>,
+    notes: Mutex<Vec<String>>,
 }
 
 impl Counts {
+    pub fn printing(print: fn(&str)) -> Self {
+        Self { print: Some(print), ..Self::default() }
+    }
+
+    /// The collected notes: broken lines, and columns that are left out.
+    pub fn notes(&self) -> Vec<String> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn note(&self, text: &str) {
+        if let Some(print) = self.print {
+            print(text);
+        } else {
+            let text = text.chars().take(NOTE_CHARACTERS_MAX).collect();
+            self.notes.lock().unwrap_or_else(PoisonError::into_inner).push(text);
+        }
+    }
+
+    /// Counts what the hub has done with a batch. The caller handles an error of the whole batch.
+    pub fn add_result(&self, batch: &Batch, result: ImportedSamples) {
+        let refused: Vec<_> = result.refused.into_iter().map(|it| (it.index, it.problem)).collect();
+        self.refuse_samples(batch, &refused);
+        self.stored.fetch_add(result.stored, Relaxed);
+        self.duplicates.fetch_add(result.duplicates, Relaxed);
+    }
+
     fn report(&self, line: u64, problem: &str) {
         self.broken.fetch_add(1, Relaxed);
         self.say(line, problem);
     }
 
     /// Reports the lines of samples that were refused in whole or in part.
-    pub(super) fn refuse_samples(&self, batch: &Batch, refused: &[(u32, String)]) {
+    pub fn refuse_samples(&self, batch: &Batch, refused: &[(u32, String)]) {
         let mut lines = BTreeMap::new();
         for (index, problem) in refused {
             self.has_conflicts.fetch_or(problem.ends_with(CONFLICT), Relaxed);
@@ -58,7 +90,7 @@ impl Counts {
     }
 
     /// All lines of the batch are broken. Only the first line of each device is reported.
-    pub(super) fn refuse_device(&self, batch: &Batch, problem: &str) {
+    pub fn refuse_device(&self, batch: &Batch, problem: &str) {
         let lines = batch.lines.chunk_by(|one, next| one.1 == next.1).count();
         self.broken.fetch_add(lines as u64, Relaxed);
         let mut refused = self.refused_devices.lock().unwrap_or_else(PoisonError::into_inner);
@@ -72,8 +104,8 @@ impl Counts {
 
     fn say(&self, line: u64, problem: &str) {
         match self.reports.fetch_add(1, Relaxed) {
-            ..REPORTS_MAX => eprintln!("drover: line {line}: {}", printable(problem)),
-            REPORTS_MAX => eprintln!("drover: further broken lines are only counted"),
+            ..REPORTS_MAX => self.note(&format!("line {line}: {problem}")),
+            REPORTS_MAX => self.note("further broken lines are only counted"),
             _ => {}
         }
     }
@@ -81,16 +113,16 @@ impl Counts {
 
 /// Samples of one device.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
-    pub(super) device: String,
-    pub(super) bytes: usize,
+pub struct Batch {
+    pub device: String,
+    pub bytes: usize,
     samples: Vec<Sample>,
     /// The number of each line, after the place of its sample.
     lines: Vec<(u32, u64)>,
 }
 
 impl Batch {
-    pub(super) fn request(&self) -> DeviceSamples {
+    pub fn request(&self) -> DeviceSamples {
         let (device, module) = self.device.split_once('/').unwrap_or((&self.device, ""));
         let (device_id, module_id) = (device.to_owned(), module.to_owned());
         DeviceSamples { device_id, module_id, samples: self.samples.clone() }
@@ -104,40 +136,73 @@ impl Batch {
 
 /// The readings of one line.
 #[derive(Debug)]
-pub(super) struct Row<'a, Time = LogTime> {
-    pub(super) device: &'a str,
-    pub(super) time: Time,
+pub struct Row<'a, Time = LogTime> {
+    pub device: &'a str,
+    pub time: Time,
     /// A JSON object without spaces around it.
-    pub(super) values: String,
+    pub values: String,
     /// Whether it has one member, which may join the sample of the line before.
-    pub(super) is_single: bool,
+    pub is_single: bool,
+}
+
+/// What a node may still spend on a file. A small file can stand for very many values.
+#[derive(Debug)]
+pub(super) struct Budget {
+    pub(super) bytes: usize,
+    pub(super) deadline: Instant,
 }
 
 #[derive(Debug)]
-pub(super) struct Batches {
+pub struct Batches {
+    /// Without lanes, the batches are kept until the end.
     lanes: Vec<mpsc::Sender<Batch>>,
     counts: Arc<Counts>,
     open: BTreeMap<String, Batch>,
     bytes: usize,
     left_out: BTreeSet<String>,
+    kept: Vec<Batch>,
+    budget: Option<Budget>,
 }
 
 impl Batches {
-    pub(super) fn new(lanes: Vec<mpsc::Sender<Batch>>, counts: Arc<Counts>) -> Self {
-        Self { lanes, counts, open: BTreeMap::new(), bytes: 0, left_out: BTreeSet::new() }
+    pub fn new(lanes: Vec<mpsc::Sender<Batch>>, counts: Arc<Counts>) -> Self {
+        Self {
+            lanes,
+            counts,
+            open: BTreeMap::new(),
+            bytes: 0,
+            left_out: BTreeSet::new(),
+            kept: Vec::new(),
+            budget: None,
+        }
+    }
+
+    pub(super) fn within(budget: Budget, counts: Arc<Counts>) -> Self {
+        Self { budget: Some(budget), ..Self::new(Vec::new(), counts) }
+    }
+
+    /// Accounts for memory that stays until the end of the file. After one failure, all further calls fail.
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), String> {
+        let Some(budget) = &mut self.budget else { return Ok(()) };
+        budget.bytes = budget.bytes.saturating_sub(bytes);
+        if budget.bytes == 0 || Instant::now() >= budget.deadline {
+            return Err(TOO_LARGE.to_owned());
+        }
+        Ok(())
     }
 
     /// Names each column that is not imported, once.
-    pub(super) fn leave_out(&mut self, titles: &[String]) {
+    pub fn leave_out(&mut self, titles: &[String]) {
         for title in titles {
             if self.left_out.insert(title.clone()) {
-                eprintln!("drover: the column {title} describes the export, and is left out");
+                self.counts
+                    .note(&format!("the column {title} describes the export, and is left out"));
             }
         }
     }
 
     /// Counts a line, and reports it if it is broken.
-    pub(super) fn end_line(&self, line: u64, outcome: Result<(), String>) {
+    pub fn end_line(&self, line: u64, outcome: Result<(), String>) {
         self.counts.lines.fetch_add(1, Relaxed);
         if let Err(problem) = outcome {
             self.counts.report(line, &problem);
@@ -145,12 +210,12 @@ impl Batches {
     }
 
     /// Reports a line that was counted before.
-    pub(super) fn report(&self, line: u64, problem: &str) {
+    pub fn report(&self, line: u64, problem: &str) {
         self.counts.report(line, problem);
     }
 
     /// Waits while the lanes are busy.
-    pub(super) fn add(&mut self, line: u64, row: Row<'_>) -> Result<(), String> {
+    pub fn add(&mut self, line: u64, row: Row<'_>) -> Result<(), String> {
         let Row { device, time, values, is_single } = row;
         if values.len() > SAMPLE_BYTES_MAX {
             return Err(format!("its values have more than {SAMPLE_BYTES_MAX} bytes"));
@@ -189,9 +254,10 @@ impl Batches {
         Ok(())
     }
 
-    /// Sends the rest, and closes the lanes.
-    pub(super) fn finish(mut self) {
+    /// Sends the rest, and closes the lanes. Returns the batches that were kept.
+    pub fn finish(mut self) -> Vec<Batch> {
         self.send_all();
+        self.kept
     }
 
     fn send_all(&mut self) {
@@ -202,6 +268,10 @@ impl Batches {
 
     fn send(&mut self, batch: Batch) {
         self.bytes -= batch.bytes + DEVICE_BYTES;
+        if self.lanes.is_empty() {
+            self.kept.push(batch);
+            return;
+        }
         let lane = batch.device.bytes().map(usize::from).sum::<usize>() % self.lanes.len();
         // A lane is closed only when the command ends.
         self.lanes[lane].blocking_send(batch).ok();

@@ -18,7 +18,7 @@ const MAGNITUDES: [&str; 4] = ["K", "Mil", "Bil", "Tri"];
 const UNIT_CHARACTERS_MAX: usize = 8;
 
 #[derive(Debug)]
-pub(super) enum Guess<'a> {
+pub enum Guess<'a> {
     Missing,
     Text,
     /// A number or a boolean, and its unit, which may be empty.
@@ -27,20 +27,20 @@ pub(super) enum Guess<'a> {
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts about a file")]
-pub(super) struct Numbers {
+pub struct Numbers {
     /// The decimal separator that the user gave.
-    pub(super) decimal: Option<char>,
+    pub decimal: Option<char>,
     /// The user has said that `K` is a unit. The cells cannot tell: all numbers of a column may be thousands.
-    pub(super) has_kelvin: bool,
+    pub has_kelvin: bool,
     /// Spreadsheets separate fields by semicolons where the comma is the decimal separator.
-    pub(super) has_semicolons: bool,
-    pub(super) has_decimal_commas: bool,
-    pub(super) has_decimal_points: bool,
+    pub has_semicolons: bool,
+    pub has_decimal_commas: bool,
+    pub has_decimal_points: bool,
 }
 
 impl Numbers {
     /// Notes which decimal separator a cell has.
-    pub(super) fn observe(&mut self, text: &str) {
+    pub fn observe(&mut self, text: &str) {
         if (self.has_semicolons || self.has_decimal_commas)
             && !self.has_decimal_points
             && text.contains('.')
@@ -58,7 +58,7 @@ impl Numbers {
     }
 
     /// A number keeps its digits. One with leading zeros is a text, such as a serial number.
-    pub(super) fn guess<'a>(&self, text: &'a str) -> Result<Guess<'a>, String> {
+    pub fn guess<'a>(&self, text: &'a str) -> Result<Guess<'a>, String> {
         let has_commas = self.decimal.map_or(self.has_decimal_commas, |mark| mark == ',');
         if !has_commas && Decimal::new(text).is_some() {
             return Ok(Guess::Json(text.into(), ""));

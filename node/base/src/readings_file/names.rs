@@ -9,8 +9,11 @@ use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, is_reading, wri
 
 /// A name with a larger index is a plain key, because all elements before it would have to be written.
 const INDEX_MAX: usize = 1_000;
+/// The memory of one row as a tree, and that of an object in it.
+const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
+const OBJECT_BYTES: usize = 640;
 
-pub(super) fn path(name: &str) -> Vec<Segment> {
+pub fn path(name: &str) -> Vec<Segment> {
     let is_small = |part: &Segment| !matches!(part, Segment::Item(INDEX_MAX..));
     let may_nest = name.len() <= NAME_BYTES_MAX && name.contains(['.', '[']);
     let path = may_nest.then(|| Path::parse(name).ok()).flatten().map(|path| path.segments);
@@ -18,12 +21,12 @@ pub(super) fn path(name: &str) -> Vec<Segment> {
         .unwrap_or_else(|| vec![Segment::Member(name.to_owned())])
 }
 
-pub(super) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
 /// The JSON object that has a value at a path.
-pub(super) fn nested(path: &[Segment], json: String) -> String {
+pub fn nested(path: &[Segment], json: String) -> String {
     path.iter().rfold(json, |inner, segment| match segment {
         Segment::Member(key) => format!("{{{}:{inner}}}", quoted(key)),
         Segment::Item(index) => format!("[{}{inner}]", "null,".repeat(*index)),
@@ -31,7 +34,7 @@ pub(super) fn nested(path: &[Segment], json: String) -> String {
 }
 
 /// Describes the first part of a value that is too long to be a reading.
-pub(super) fn overlong(name: &str, value: &Value) -> Option<String> {
+pub fn overlong(name: &str, value: &Value) -> Option<String> {
     if name.len() > NAME_BYTES_MAX {
         return Some(format!("the name {name:.40} has more than {NAME_BYTES_MAX} bytes"));
     }
@@ -50,16 +53,23 @@ pub(super) fn overlong(name: &str, value: &Value) -> Option<String> {
 
 /// Where the cells of a column go.
 #[derive(Debug)]
-pub(super) struct Place {
-    pub(super) column: usize,
-    pub(super) name_bytes: usize,
+pub struct Place {
+    pub column: usize,
+    pub name_bytes: usize,
     path: Vec<Segment>,
     /// The key as JSON, unless the place is nested.
     key: Option<String>,
 }
 
 /// Gives each column a place of its own. Beside `power`, the column `power.max` cannot be nested.
-pub(super) fn places(mut columns: Vec<(usize, &str)>) -> Result<Vec<Place>, String> {
+pub fn places(mut columns: Vec<(usize, &str)>) -> Result<Vec<Place>, String> {
+    let weight = |segment: Segment| match segment {
+        Segment::Member(_) => OBJECT_BYTES,
+        Segment::Item(index) => OBJECT_BYTES + index * size_of::<Value>(),
+    };
+    if columns.iter().flat_map(|(_, name)| path(name)).map(weight).sum::<usize>() > ROW_BYTES_MAX {
+        return Err("it has too many columns: split it".to_owned());
+    }
     columns.sort_by_cached_key(|(_, name)| path(name).len());
     let (mut places, mut taken) = (Vec::new(), Value::Null);
     for (column, name) in columns {
@@ -74,7 +84,7 @@ pub(super) fn places(mut columns: Vec<(usize, &str)>) -> Result<Vec<Place>, Stri
 }
 
 /// The JSON object with these values, each of which is JSON.
-pub(super) fn object(values: &[(&Place, Cow<'_, str>)]) -> Result<String, String> {
+pub fn object(values: &[(&Place, Cow<'_, str>)]) -> Result<String, String> {
     let (mut json, mut nested) = (String::with_capacity(64), Value::Null);
     for (place, value) in values {
         if let Some(key) = &place.key {

@@ -4,50 +4,50 @@ use clap::Args;
 use jiff::tz::TimeZone;
 
 #[derive(Debug, Default, Args)]
-pub(super) struct Options {
+pub struct Options {
     /// The device of all readings, if the file names none. Write DEVICE/MODULE for a module.
     #[arg(long, value_name = "ID")]
-    pub(super) device: Option<String>,
+    pub device: Option<String>,
     /// The time zone of times that have none, such as Europe/Berlin or UTC.
     #[arg(long, value_name = "NAME", value_parser = zone)]
-    pub(super) zone: Option<TimeZone>,
+    pub zone: Option<TimeZone>,
     /// The column with the times [default: time, timestamp, date or a similar name].
     #[arg(long, value_name = "NAME")]
-    pub(super) time_column: Option<String>,
+    pub time_column: Option<String>,
     /// The format of the times, as for strptime, such as '%m/%d/%Y %I:%M:%S %p'.
     #[arg(long, value_name = "FORMAT")]
-    pub(super) time_format: Option<String>,
+    pub time_format: Option<String>,
     /// The column with the devices [default: device or deviceId].
     #[arg(long, value_name = "NAME", conflicts_with = "device")]
-    pub(super) device_column: Option<String>,
+    pub device_column: Option<String>,
     /// A column with the names of the readings. Repeat it to join several columns with dots.
     #[arg(long, value_name = "NAME")]
-    pub(super) name_column: Vec<String>,
+    pub name_column: Vec<String>,
     /// The column with the values that belong to those names [default: value].
     #[arg(long, value_name = "NAME")]
-    pub(super) value_column: Option<String>,
+    pub value_column: Option<String>,
     /// A column of texts, even if they look like numbers. Can be repeated.
     #[arg(long, value_name = "NAME")]
-    pub(super) text_column: Vec<String>,
+    pub text_column: Vec<String>,
     /// A column to leave out. Can be repeated.
     #[arg(long, value_name = "NAME")]
-    pub(super) skip_column: Vec<String>,
+    pub skip_column: Vec<String>,
     /// The number of lines before the header.
     #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(super) skip_lines: u64,
+    pub skip_lines: u64,
     /// The decimal separator, a point or a comma. It decides what 1,234 and 1.234 mean.
     #[arg(long, value_name = "CHARACTER", value_parser = decimal)]
-    pub(super) decimal: Option<char>,
+    pub decimal: Option<char>,
     /// Read K after a number as the unit kelvin, and not as thousands.
     #[arg(long)]
-    pub(super) kelvin: bool,
+    pub kelvin: bool,
 }
 
-fn zone(name: &str) -> Result<TimeZone, String> {
+pub(super) fn zone(name: &str) -> Result<TimeZone, String> {
     TimeZone::get(name)
         .map_err(|_| format!("there is no time zone {name}: use one such as Europe/Berlin"))
 }
 
-fn decimal(text: &str) -> Result<char, &'static str> {
+pub(super) fn decimal(text: &str) -> Result<char, &'static str> {
     text.parse::<char>().ok().filter(|mark| matches!(mark, '.' | ',')).ok_or("give . or ,")
 }

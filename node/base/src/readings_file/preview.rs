@@ -1,4 +1,4 @@
-//! `drover import readings --preview`: shows the series that a file has. It checks each batch as the hub does.
+//! The preview of an import: shows the series that a file has. It checks each batch as the hub does.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -14,13 +14,12 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::batches::{Batch, Counts};
-use crate::output::Table;
 
 /// The readings of further series are only counted.
 const SERIES_MAX: usize = 1_000;
 
 /// Calls `look` with each reading of a batch that an empty hub would store, and reports the others.
-pub(super) fn rehearse(
+pub fn rehearse(
     batch: &Batch,
     now: LogTime,
     counts: &Counts,
@@ -51,21 +50,21 @@ pub(super) fn rehearse(
 /// The series of a file, by device and name.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
-pub(super) struct Preview {
-    devices: BTreeMap<String, BTreeMap<String, Series>>,
+pub struct Preview {
+    pub devices: BTreeMap<String, BTreeMap<String, Series>>,
     #[serde(skip)]
     count: usize,
 }
 
 #[derive(Debug, Serialize)]
-struct Series {
-    numbers: u64,
-    texts: u64,
+pub struct Series {
+    pub numbers: u64,
+    pub texts: u64,
     #[serde(serialize_with = "as_text")]
-    first: Timestamp,
+    pub first: Timestamp,
     #[serde(serialize_with = "as_text")]
-    last: Timestamp,
-    example: String,
+    pub last: Timestamp,
+    pub example: String,
 }
 
 fn as_text<S: serde::Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
@@ -73,8 +72,7 @@ fn as_text<S: serde::Serializer>(time: &Timestamp, serializer: S) -> Result<S::O
 }
 
 impl Preview {
-    pub(super) fn add(&mut self, batch: &Batch, counts: &Counts) {
-        let now = LogTime::new(Timestamp::now().as_millisecond().unsigned_abs());
+    pub fn add(&mut self, batch: &Batch, now: LogTime, counts: &Counts) {
         let names = self.devices.entry(batch.device.clone()).or_default();
         rehearse(batch, now, counts, |name, time, value| {
             let time = Timestamp::from_millisecond(time.get().cast_signed()).unwrap_or_default();
@@ -94,25 +92,8 @@ impl Preview {
         });
     }
 
-    pub(super) fn table(&self) -> Table {
-        let mut table =
-            Table::new(&["DEVICE", "READING", "NUMBERS", "TEXTS", "FIRST", "LAST", "EXAMPLE"]);
-        for (device, names) in &self.devices {
-            for (name, Series { numbers, texts, first, last, example }) in names {
-                table.row([
-                    device,
-                    name,
-                    &numbers.to_string(),
-                    &texts.to_string(),
-                    &first.to_string(),
-                    &last.to_string(),
-                    example,
-                ]);
-            }
-        }
-        if self.count == SERIES_MAX {
-            table.row(["…"]);
-        }
-        table
+    /// Whether the file may have further series.
+    pub fn is_full(&self) -> bool {
+        self.count == SERIES_MAX
     }
 }

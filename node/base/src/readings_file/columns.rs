@@ -25,7 +25,7 @@ const TIME: &[&str] = &[
 ];
 const DATE: &[&str] = &["date", "Datum"];
 const DEVICE: &[&str] = &["device", "device_id"];
-pub(super) const NAME: &[&str] = &[
+pub const NAME: &[&str] = &[
     "_field",
     "entity_id",
     "TagName",
@@ -49,7 +49,7 @@ pub(super) const NAME: &[&str] = &[
     "item",
     "topic",
 ];
-pub(super) const VALUE: &[&str] = &["_value", "value", "VarValue", "Wert"];
+pub const VALUE: &[&str] = &["_value", "value", "VarValue", "Wert"];
 /// A column that identifies an exporter, and the columns in which that exporter describes the export itself.
 const BOOKKEEPING: [(&str, &[&str]); 5] = [
     ("_time", &["result", "table", "_start", "_stop"]),
@@ -59,19 +59,19 @@ const BOOKKEEPING: [(&str, &[&str]); 5] = [
     ("stream_offset", &["received", "shard", "stream_offset"]),
 ];
 /// The energy data of Home Assistant as a long table. Its file has the first three columns, and then one for each time.
-pub(super) const ENERGY: [&str; 5] = ["entity_id", "type", "unit", "time", "value"];
+pub const ENERGY: [&str; 5] = ["entity_id", "type", "unit", "time", "value"];
 
-pub(super) fn time_names(options: &Options) -> Vec<&str> {
+pub fn time_names(options: &Options) -> Vec<&str> {
     options.time_column.as_deref().map_or(TIME.into(), |name| vec![name])
 }
 
-pub(super) fn device_names(options: &Options) -> Vec<&str> {
+pub fn device_names(options: &Options) -> Vec<&str> {
     options.device_column.as_deref().map_or(DEVICE.into(), |name| vec![name])
 }
 
 /// The place of the column that has the first of these names. Case does not count. If no column matches, `Date/Time (UTC)`
 /// matches `datetime`, too.
-pub(super) fn find(columns: &[impl AsRef<str>], names: &[&str]) -> Option<usize> {
+pub fn find(columns: &[impl AsRef<str>], names: &[&str]) -> Option<usize> {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         let bytes = name.bytes().take_while(|byte| *byte != b'(');
         bytes.filter(|byte| !b" _-/#".contains(byte)).map(|byte| byte.to_ascii_lowercase())
@@ -83,38 +83,38 @@ pub(super) fn find(columns: &[impl AsRef<str>], names: &[&str]) -> Option<usize>
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Header {
-    pub(super) titles: Vec<String>,
+pub struct Header {
+    pub titles: Vec<String>,
     /// A column whose type says that it has times.
-    pub(super) timestamp: Option<usize>,
+    pub timestamp: Option<usize>,
     /// For each column, whether it identifies a series: the annotation `#group` of Flux.
-    pub(super) groups: Vec<bool>,
+    pub groups: Vec<bool>,
     /// The columns that the annotation `#datatype` declares as strings.
-    pub(super) strings: Vec<usize>,
+    pub strings: Vec<usize>,
 }
 
 #[derive(Debug)]
-pub(super) struct Columns {
-    pub(super) titles: Vec<String>,
-    pub(super) time: usize,
+pub struct Columns {
+    pub titles: Vec<String>,
+    pub time: usize,
     /// Completes a time of day. Beside a full time, it is a reading.
-    pub(super) date: Option<usize>,
+    pub date: Option<usize>,
     /// Its column, or its id.
-    pub(super) device: Result<usize, String>,
+    pub device: Result<usize, String>,
     /// Their cells begin the name of each reading of the row.
-    pub(super) names: Vec<usize>,
+    pub names: Vec<usize>,
     /// Its reading has exactly that name.
-    pub(super) value: Option<usize>,
+    pub value: Option<usize>,
     /// Has the values that are no numbers, as in the table `readings` of SQL. If it differs from the value, it is a reading.
-    pub(super) text: Option<usize>,
-    pub(super) quality: Option<usize>,
+    pub text: Option<usize>,
+    pub quality: Option<usize>,
     /// The index of pandas. It is a reading unless it is the number of a row.
-    pub(super) index: Option<usize>,
-    pub(super) readings: Vec<Place>,
+    pub index: Option<usize>,
+    pub readings: Vec<Place>,
     /// The columns of `--text-column`, and declared strings.
-    pub(super) verbatim: Vec<usize>,
+    pub verbatim: Vec<usize>,
     /// The titles of the exporter's own columns.
-    pub(super) left_out: Vec<String>,
+    pub left_out: Vec<String>,
 }
 
 /// The columns that have no role yet.
@@ -146,11 +146,11 @@ impl Free<'_> {
 }
 
 impl Columns {
-    pub(super) fn is_of_wincc(&self) -> bool {
+    pub fn is_of_wincc(&self) -> bool {
         self.titles[self.time] == "TimeString"
     }
 
-    pub(super) fn new(header: &Header, options: &Options) -> Result<Self, String> {
+    pub fn new(header: &Header, options: &Options) -> Result<Self, String> {
         let title = |(number, title): (usize, &String)| {
             if title.is_empty() { format!("column{number}") } else { title.clone() }
         };

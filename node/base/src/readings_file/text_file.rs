@@ -24,14 +24,11 @@ const PREAMBLES: [&str; 3] = ["sep=", "Plot Title:", "TOA5"];
 /// This many lines are searched for decimal commas before the first one is imported.
 const LOOKAHEAD_LINES: usize = 200;
 
-pub(super) fn read(
-    source: impl BufRead,
-    options: &Options,
-    batches: &mut Batches,
-) -> Result<(), String> {
+pub fn read(source: impl BufRead, options: &Options, batches: &mut Batches) -> Result<(), String> {
     let mut lines = Lines::new(utf16::decoded(source).map_err(|error| error.to_string())?);
     let (mut table, mut csv, mut is_json) = (Table::new(options), Csv::default(), false);
     while let Some((number, line)) = lines.take()? {
+        batches.spend(0)?;
         match line {
             _ if number <= options.skip_lines => {}
             Err(problem) => batches.end_line(number, Err(problem)),
@@ -46,6 +43,7 @@ pub(super) fn read(
         }
     }
     table.times.repeated.finish(batches);
+    batches.spend(0)?;
     if is_json || csv.current.is_some() { Ok(()) } else { Err("it is empty".to_owned()) }
 }
 

@@ -21,19 +21,19 @@ const FULL: &str =
     "too many such lines wait for the end of the file: split the file by device or reading";
 
 /// The device, and the name of the reading if each line has only one.
-pub(super) type Series<'a> = (&'a str, &'a str);
+pub type Series<'a> = (&'a str, &'a str);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum When {
+pub enum When {
     Known(LogTime),
     Repeated(Place),
 }
 
 /// The instants that a local time can mean. Outside a repeated hour they are equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Meanings {
-    pub(super) first: LogTime,
-    pub(super) second: LogTime,
+pub struct Meanings {
+    pub first: LogTime,
+    pub second: LogTime,
 }
 
 impl Meanings {
@@ -44,7 +44,7 @@ impl Meanings {
 
 /// A line in a repeated hour. The numbers count from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub struct Place {
     series: usize,
     run: usize,
     line: u64,
@@ -158,7 +158,7 @@ struct Held {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct RepeatedHours {
+pub struct RepeatedHours {
     /// The place of each series in `orders`.
     series: BTreeMap<(String, String), usize>,
     orders: Vec<Order>,
@@ -168,7 +168,7 @@ pub(super) struct RepeatedHours {
 
 impl RepeatedHours {
     /// Takes each local time of the file, in the order of the lines.
-    pub(super) fn observe(&mut self, (device, name): Series<'_>, meanings: Meanings) -> When {
+    pub fn observe(&mut self, (device, name): Series<'_>, meanings: Meanings) -> When {
         let series =
             *self.series.entry((device.to_owned(), name.to_owned())).or_insert_with(|| {
                 self.orders.push(Order::default());
@@ -185,13 +185,14 @@ impl RepeatedHours {
     }
 
     /// Passes a row on, or holds it until [`Self::finish`].
-    pub(super) fn add(
+    pub fn add(
         &mut self,
         line: u64,
         row: Row<'_, When>,
         batches: &mut Batches,
     ) -> Result<(), String> {
         let Row { device, time, values, is_single } = row;
+        batches.spend(size_of::<Held>() + device.len() + values.capacity())?;
         let place = match time {
             When::Known(time) => return batches.add(line, Row { device, time, values, is_single }),
             When::Repeated(_) if values == "{}" => return Ok(()),
@@ -207,7 +208,7 @@ impl RepeatedHours {
     }
 
     /// Passes on or reports each held row, at the end of the file.
-    pub(super) fn finish(self, batches: &mut Batches) {
+    pub fn finish(self, batches: &mut Batches) {
         let mut reported = None;
         for Held { line, place, device, values, is_single } in self.held {
             let outcome = match self.orders[place.series].date(place) {

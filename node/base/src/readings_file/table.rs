@@ -18,8 +18,11 @@ use super::options::Options;
 use super::repeated_hour::{Series, When};
 use super::times::{Times, since_1970};
 
+/// The most that a device, a name and the title of a column have together, if their unit is remembered.
+const UNIT_KEY_BYTES_MAX: usize = 1_024;
+
 #[derive(Debug)]
-pub(super) enum Cell<'a> {
+pub enum Cell<'a> {
     /// Text whose type has to be guessed.
     Untyped(Cow<'a, str>),
     Value(Value),
@@ -28,7 +31,7 @@ pub(super) enum Cell<'a> {
 }
 
 impl Cell<'_> {
-    pub(super) fn text(&self) -> Cow<'_, str> {
+    pub fn text(&self) -> Cow<'_, str> {
         match self {
             Self::Untyped(text) => Cow::Borrowed(text),
             Self::Value(Value::Text(text)) => Cow::Borrowed(text),
@@ -42,15 +45,15 @@ impl Cell<'_> {
 
 /// The state of reading one file, whose columns may change on the way.
 #[derive(Debug)]
-pub(super) struct Table {
-    pub(super) times: Times,
-    pub(super) numbers: Numbers,
+pub struct Table {
+    pub times: Times,
+    pub numbers: Numbers,
     /// The first unit of each device, name and column. Grafana writes `900 W` and then `1.2 kW`.
     units: BTreeMap<[String; 3], String>,
 }
 
 impl Table {
-    pub(super) fn new(options: &Options) -> Self {
+    pub fn new(options: &Options) -> Self {
         let mut times = Times::new(options.zone.clone());
         times.format.clone_from(&options.time_format);
         let numbers =
@@ -59,13 +62,15 @@ impl Table {
     }
 
     /// Adds each cell that can be a reading. The error describes all others.
-    pub(super) fn add(
+    pub fn add(
         &mut self,
         line: u64,
         columns: &Columns,
         cells: &[Cell<'_>],
         batches: &mut Batches,
     ) -> Result<(), String> {
+        batches.spend(0)?;
+        let known_units = self.units.len();
         let (count, width) = (cells.len(), columns.titles.len());
         if count != width {
             return Err(format!("it has {count} fields, and the header has {width}"));
@@ -110,6 +115,7 @@ impl Table {
                 problems.extend(overlong(&columns.titles[column], inner));
             }
         }
+        batches.spend((self.units.len() - known_units) * UNIT_KEY_BYTES_MAX)?;
         // One object cannot have both `flow` and `flow.unit`, so they are two samples.
         let others = (!others.is_empty()).then(|| object(&others)).transpose()?;
         for json in value.map(Cow::into_owned).into_iter().chain(others) {
@@ -173,8 +179,12 @@ impl Table {
             Guess::Text => Ok(Some(quoted(&text).into())),
             Guess::Json(json, "") => Ok(Some(json)),
             Guess::Json(json, unit) => {
-                let key = [series.0, series.1, columns.titles[column].as_str()].map(str::to_owned);
-                let first = self.units.entry(key).or_insert_with(|| unit.to_owned());
+                let key = [series.0, series.1, columns.titles[column].as_str()];
+                if key.iter().map(|part| part.len()).sum::<usize>() > UNIT_KEY_BYTES_MAX {
+                    return Err("its device or its name is too long".to_owned());
+                }
+                let first =
+                    self.units.entry(key.map(str::to_owned)).or_insert_with(|| unit.to_owned());
                 if first.as_str() != unit {
                     return Err(format!(
                         "{text} follows numbers in {first}: export unformatted data, or give --text-column"

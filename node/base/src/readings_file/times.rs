@@ -27,25 +27,25 @@ const FORMATS: &[&str] = &[
     "%d-%b-%Y %H:%M:%S%.f",
     "%d-%b-%y %H:%M:%S%.f",
 ];
-pub(super) const NO_ZONE: &str = "give --zone, such as --zone Europe/Berlin or --zone UTC";
+pub const NO_ZONE: &str = "give --zone, such as --zone Europe/Berlin or --zone UTC";
 const SKIPPED: &str =
     "its time is skipped when summer time begins: check --zone, or add the offset to the time";
 
 type Parsed = (DateTime, Option<Offset>);
 
 #[derive(Debug)]
-pub(super) struct Times {
-    pub(super) zone: Option<TimeZone>,
-    pub(super) format: Option<String>,
-    pub(super) repeated: RepeatedHours,
+pub struct Times {
+    pub zone: Option<TimeZone>,
+    pub format: Option<String>,
+    pub repeated: RepeatedHours,
 }
 
 impl Times {
-    pub(super) fn new(zone: Option<TimeZone>) -> Self {
+    pub fn new(zone: Option<TimeZone>) -> Self {
         Self { zone, format: None, repeated: RepeatedHours::default() }
     }
 
-    pub(super) fn of_value(&mut self, value: &Value, series: Series<'_>) -> Result<When, String> {
+    pub fn of_value(&mut self, value: &Value, series: Series<'_>) -> Result<When, String> {
         match value.as_text() {
             Some(text) => self.of_text(text, series),
             None => epoch(value)
@@ -54,7 +54,7 @@ impl Times {
         }
     }
 
-    pub(super) fn of_text(&mut self, text: &str, series: Series<'_>) -> Result<When, String> {
+    pub fn of_text(&mut self, text: &str, series: Series<'_>) -> Result<When, String> {
         if let Some(format) = &self.format {
             let parsed = strptime(format, text)
                 .ok_or_else(|| format!("{text:.40} is no time of the format {format}"))?;
@@ -95,7 +95,7 @@ impl Times {
         }
     }
 
-    pub(super) fn of_local(&mut self, local: DateTime, series: Series<'_>) -> Result<When, String> {
+    pub fn of_local(&mut self, local: DateTime, series: Series<'_>) -> Result<When, String> {
         let zone = self.zone.as_ref().ok_or_else(|| format!("its time has no zone: {NO_ZONE}"))?;
         let meanings = zone.to_ambiguous_timestamp(local);
         // Some zones skip midnight. A date still means the start of its day.
@@ -111,7 +111,7 @@ impl Times {
 }
 
 /// Splits a title such as `Date/time UTC` or `Date Time, GMT-04:00` into its name and its zone.
-pub(super) fn split_zone(title: &str) -> Option<(&str, TimeZone)> {
+pub fn split_zone(title: &str) -> Option<(&str, TimeZone)> {
     let upper = title.to_ascii_uppercase();
     let at = upper.rfind("UTC").or_else(|| upper.rfind("GMT"))?;
     let digits = title[at + 3..].replace([' ', ':', ')', ']'], "");
@@ -138,7 +138,7 @@ fn epoch(number: &Value) -> Option<LogTime> {
     time_of(number, None).filter(|time| time.get() >= EPOCH_MS_MIN)
 }
 
-pub(super) fn since_1970(time: Timestamp) -> Result<LogTime, String> {
+pub fn since_1970(time: Timestamp) -> Result<LogTime, String> {
     let ms = time.as_millisecond().try_into().map_err(|_| "its time is before 1970".to_owned());
     ms.map(LogTime::new)
 }
