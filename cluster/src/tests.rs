@@ -33,6 +33,7 @@ mod planned;
 mod positions;
 mod presence;
 mod queries;
+mod reports;
 mod requests;
 mod retention;
 mod routes;

@@ -1,4 +1,4 @@
-"""Receives notifications, and prints each as a line of JSON: aiosmtpd with a login, and a webhook.
+"""Receives notifications and reports, and prints each as a line of JSON: aiosmtpd with a login, and a webhook.
 
 Usage: inbox.py FOLDER PORT. FOLDER has server.pem and server.key. PORT takes STARTTLS, the next port TLS, and the third one HTTP.
 """
@@ -42,8 +42,11 @@ class Mailbox:
 
     async def handle_DATA(self, server, session, envelope):
         mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
-        text = mail.get_content().replace("\r\n", "\n")
+        text = mail.get_body(("plain",)).get_content().replace("\r\n", "\n")
         content = {"subject": mail["subject"], "headers": mail.keys(), "type": mail.get_content_type(), "text": text}
+        if mail.is_multipart():
+            files = {part.get_filename(): part.get_content() for part in mail.iter_attachments()}
+            content.update(id=mail["message-id"].strip(), html=mail.get_body(("html",)).get_content(), files=files)
         say(f"mail {','.join(envelope.rcpt_tos)}", content)
         return "250 OK"
 

@@ -13,6 +13,7 @@ use crate::binder::Parameters;
 use crate::engine::Engine;
 use crate::error::{Error, Result, SYNTAX};
 use crate::plan::Plan;
+use crate::settings::Scope;
 use crate::store::Store;
 use crate::values::{Type, json};
 use crate::{postgres, watchdog};
@@ -83,7 +84,11 @@ where
 }
 
 async fn query(engine: &Engine, statement: Statement, sender: &Sender<Rows>) -> Result<()> {
-    let session = engine.session(&statement.user, statement.may_audit);
+    let mut session = engine.session(&statement.user, statement.may_audit);
+    session.transaction_start = statement.now;
+    if !statement.zone.is_empty() {
+        session.settings.set("timezone", Some(&statement.zone), Scope::Session)?;
+    }
     let mut statements = session.parse(statement.text).await?.into_iter();
     let (Some(statement), None) = (statements.next(), statements.next()) else {
         return Err(Error::new(SYNTAX, "write one statement, such as SELECT * FROM devices"));

@@ -13,6 +13,7 @@ pub mod event_hubs;
 mod health;
 pub mod jobs;
 pub mod notifications;
+pub mod reports;
 pub mod restores;
 mod routes;
 pub mod rules;
@@ -29,7 +30,8 @@ use crate::shard::shared::Shared;
 use crate::wire::record;
 use crate::wire::request::Failure;
 
-/// Starts the tasks of features. Two wait for their sinks: see [`Cluster::follow_routes`] and [`Cluster::notify_contacts`].
+/// Starts the tasks of features. Three wait for their sinks: see [`Cluster::follow_routes`], [`Cluster::notify_contacts`] and
+/// [`Cluster::send_reports`].
 pub(crate) fn start(cluster: &Cluster) {
     health::start(cluster);
     rules::start(cluster);

@@ -8,6 +8,7 @@ pub mod client_log;
 pub mod clock;
 pub mod config;
 pub mod credentials;
+pub mod csv;
 pub mod device_json;
 pub mod document_diff;
 pub mod encryption;

@@ -10,8 +10,8 @@ use super::{
     Failure, alarms, assets, audit, authorities, branding, campaigns, codecs, commands,
     configurations, console, consumption, contacts, cursors, definitions, devices, drawings,
     enrollments, firmware, history, import, issuers, jobs, linked_hubs, login, manifests, messages,
-    methods, modules, mqtt, notifications, policies, query, readings, registrations, routes, rules,
-    sql, twins, types, users,
+    methods, modules, mqtt, notifications, policies, query, readings, registrations, reports,
+    routes, rules, sql, statements, twins, types, users,
 };
 
 #[derive(Debug, Subcommand)]
@@ -47,6 +47,10 @@ pub enum Command {
     Consumption(consumption::Arguments),
     /// Run SQL on devices, messages, readings, events and commands.
     Sql(sql::Arguments),
+    /// Save SQL under a name, for tiles and reports.
+    Statements(With<statements::Command>),
+    /// Mail the rows of a saved statement on a schedule.
+    Reports(With<reports::Command>),
     /// Manage the modules of a device.
     Modules(With<modules::Command>),
     /// Read and update tags and properties.
@@ -208,6 +212,8 @@ async fn carry_out(command: Command) -> Result<(), Failure> {
         Command::Alarms(with) => with.call(alarms::call).await,
         Command::Contacts(with) => with.call(contacts::call).await,
         Command::Notifications(with) => with.call(notifications::call).await,
+        Command::Statements(with) => with.call(statements::call).await,
+        Command::Reports(with) => with.call(reports::call).await,
         Command::Definitions(with) => with.call(definitions::call).await,
         Command::Versions(with) => with.call(audit::versions).await,
         Command::History(with) => with.call(history::call).await,

@@ -1,8 +1,9 @@
 //! `drover sql`: a statement of SQL, and its rows as a table, as JSON or as CSV.
 
 use clap::Args;
+use drover_base::csv;
 use drover_core::document::Value;
-use drover_core::json::{parse_value, render_value};
+use drover_core::json::parse_value;
 use drover_proto::admin::{QuerySqlRequest, SqlColumn};
 
 use super::Failure;
@@ -19,15 +20,26 @@ pub(super) struct Arguments {
     pub(super) connection: HubArguments,
     /// The statement, such as "SELECT device, avg(value) FROM readings WHERE name = 'temperature' GROUP BY device". @FILE reads a file, - the
     /// standard input.
-    statement: String,
-    /// Print comma-separated values (RFC 4180) with a header.
+    #[arg(required_unless_present = "saved")]
+    statement: Option<String>,
+    /// Run the saved statement of this name.
+    #[arg(long, value_name = "NAME", conflicts_with = "statement")]
+    saved: Option<String>,
+    /// The time zone of the statement, such as Europe/Berlin [default: UTC].
+    #[arg(long, value_name = "ZONE")]
+    zone: Option<String>,
+    /// Print comma-separated values (RFC 4180) with a header. A text that a spreadsheet would run as a formula gets a leading apostrophe.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
 }
 
 pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
-    let request = QuerySqlRequest { statement: text_argument(&arguments.statement)? };
+    let request = QuerySqlRequest {
+        statement: text_argument(&arguments.statement.unwrap_or_default())?,
+        saved_statement: arguments.saved.unwrap_or_default(),
+        zone: arguments.zone.unwrap_or_default(),
+    };
     let mut answers = client.stream(request).await?;
     let mut rows = Printer::new(out, arguments.csv);
     while let Some(answer) = answers.message().await? {
@@ -59,8 +71,8 @@ impl<'a, 'b> Printer<'a, 'b> {
         self.columns = columns.into_iter().map(|column| column.name).collect();
         self.table = self.header();
         if self.is_csv {
-            let header: Vec<_> = self.columns.iter().map(|name| quoted(name)).collect();
-            self.out.line(&header.join(","))?;
+            let header: Vec<_> = self.columns.iter().cloned().map(Value::Text).collect();
+            self.out.line(&csv::line(&header))?;
         }
         Ok(())
     }
@@ -76,14 +88,13 @@ impl<'a, 'b> Printer<'a, 'b> {
             return Err(Failure::Failed(format!("the hub has answered no row: {row}")));
         };
         if self.is_csv {
-            let cells: Vec<_> = values.iter().map(|value| quoted(&cell(value))).collect();
-            return self.out.line(&cells.join(","));
+            return self.out.line(&csv::line(&values));
         }
         if self.out.form() == Form::Json {
             let named = self.columns.iter().cloned().zip(values).collect();
             return self.out.json(&Printed::from(Value::Object(named)));
         }
-        self.table.row(values.iter().map(cell));
+        self.table.row(values.iter().map(csv::plain));
         self.in_table += 1;
         if self.in_table == TABLE_ROWS { self.flush() } else { Ok(()) }
     }
@@ -104,24 +115,6 @@ impl<'a, 'b> Printer<'a, 'b> {
         eprintln!("{}", counted(self.count, "row"));
         Ok(())
     }
-}
-
-/// A text as it is, nothing for null, anything else as JSON.
-fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::Text(text) => text.clone(),
-        Value::Bool(_)
-        | Value::Integer(_)
-        | Value::Decimal(_)
-        | Value::Array(_)
-        | Value::Object(_) => render_value(value),
-    }
-}
-
-fn quoted(text: &str) -> String {
-    let is_plain = !text.contains([',', '"', '\n', '\r']);
-    if is_plain { text.to_owned() } else { format!("\"{}\"", text.replace('"', "\"\"")) }
 }
 
 #[cfg(test)]

@@ -83,7 +83,6 @@ export const SECTIONS: Section[] = [
       },
     ],
   },
-  // Dashboards, and other views that people put together and share.
   {
     name: 'Boards',
     pages: [
@@ -96,6 +95,14 @@ export const SECTIONS: Section[] = [
         ribbon: hasName,
         manual: 'guides/boards.html',
         load: () => import('./pages/Boards.svelte'),
+      },
+      {
+        name: 'Reports',
+        path: '/reports',
+        letter: 'H',
+        needs: 'service-read',
+        manual: 'guides/reports.html',
+        load: () => import('./pages/Reports.svelte'),
       },
     ],
   },

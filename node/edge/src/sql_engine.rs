@@ -11,6 +11,7 @@ use std::sync::Arc;
 use drover_cluster::Cluster;
 use drover_cluster::admission::{Holder, Pool, Rate, Rates};
 use drover_core::access::Permission;
+use drover_core::ids::LogTime;
 use drover_core::refusal::Class;
 use drover_proto::engine::{self, Failure, Statement};
 use parking_lot::Mutex;
@@ -42,6 +43,15 @@ const CRASHES: Rate = Rate { per_second: 0.1, burst: 6.0 };
 
 pub fn failure(code: &str, text: impl Into<String>) -> Failure {
     Failure { code: code.to_owned(), text: text.into() }
+}
+
+/// The time zone and the time in which a statement runs.
+#[derive(Debug, Clone, Default)]
+pub struct Moment {
+    /// Empty: UTC.
+    pub zone: String,
+    /// The value of `now()`. `None`: the present.
+    pub now: Option<LogTime>,
 }
 
 /// Cheap to clone.
@@ -118,10 +128,17 @@ impl SqlEngine {
     }
 
     /// Runs a text with one statement for a caller.
-    pub async fn query(&self, caller: &Caller, text: String) -> Result<Rows, Problem> {
+    pub async fn query(
+        &self,
+        caller: &Caller,
+        text: String,
+        moment: Moment,
+    ) -> Result<Rows, Problem> {
         let (mut process, claim) = self.engine(&caller.holder()).await?;
         let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
-        let response = process.client.query(Statement { user, text, may_audit }).await;
+        let (zone, now) =
+            (moment.zone, moment.now.map(|it| it.get().saturating_mul(1_000).cast_signed()));
+        let response = process.client.query(Statement { user, text, may_audit, zone, now }).await;
         let stream = process.explain(response).await?.into_inner();
         Ok(Rows { process, _claim: claim, stream, broken: None })
     }

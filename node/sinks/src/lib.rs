@@ -19,7 +19,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 
-pub use contacts::messengers;
+pub use contacts::{messengers, reports};
 
 /// How long a broker or a database may take for a batch.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,7 +15,18 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ("Connect any device", &["types", "codecs", "mqtt"]),
     (
         "Read data",
-        &["messages", "readings", "consumption", "sql", "routes", "cursors", "drawings", "assets"],
+        &[
+            "messages",
+            "readings",
+            "consumption",
+            "sql",
+            "statements",
+            "reports",
+            "routes",
+            "cursors",
+            "drawings",
+            "assets",
+        ],
     ),
     (
         "Control devices",

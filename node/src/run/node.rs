@@ -75,11 +75,11 @@ impl RunningNode {
         let mqtt = mqtt_config(config, ports.devices, host_names.clone());
         let mqtt = mqtt::Server::new(cluster.clone(), mqtt);
         serve_mqtt(&mqtt, &devices, (sockets.mqtts, sockets.mqtt), &certificates.server);
-        start_sinks(&cluster, config, &host_names, &mqtt, &stop);
+        let sql = Sql::start(&cluster, config)?;
+        start_sinks(&cluster, config, &host_names, &mqtt, &sql, &stop);
         let amqp = amqp_server(config, &cluster, &mqtt, &host_names);
         serve_amqp(&amqp, &devices, (sockets.amqps, sockets.amqp), &certificates.server);
         tokio::spawn(Arc::clone(&certificates).show_expiry(cluster.clone(), stop.clone()));
-        let sql = Sql::start(&cluster, config)?;
         if let Some(socket) = sockets.sql {
             sql.serve(socket, (&cluster, &certificates), config, ports.sql, stop.clone());
         }
@@ -212,18 +212,20 @@ fn serve_mqtt(
     }
 }
 
-/// Starts what calls other systems: routes, notifications, the heartbeat, and the downlinks for The Things Stack.
+/// Starts what calls other systems: routes, notifications, reports, the heartbeat, and the downlinks for The Things Stack.
 fn start_sinks(
     cluster: &Cluster,
     config: &Config,
     host_names: &[String],
     mqtt: &mqtt::Server,
+    sql: &Sql,
     stop: &CancellationToken,
 ) {
     let hub = host_names.first().map_or("localhost", String::as_str);
     cluster.follow_routes(hub, drover_sinks::sinks(hub));
     let console = drover_edge::origin::https_url(hub, other_ports(config).https.unwrap_or(443));
     cluster.notify_contacts(drover_sinks::messengers(hub, console));
+    cluster.send_reports(&config.node.time_zone, drover_sinks::reports(hub, sql.engine.clone()));
     let heartbeat = drover_sinks::heartbeat::run(cluster.clone(), config.monitoring.clone());
     tokio::spawn(stop.clone().run_until_cancelled_owned(heartbeat));
     let pushing = drover_sinks::ttn::push_downlinks(cluster.clone(), mqtt.authenticator());

@@ -135,6 +135,23 @@ async function doubts(page, given) {
   await has(tileOf(page, 'Band'), /devices? at \d/);
 }
 
+/** A saved statement is a tile. On paper, the board has all its rows, and nothing of the console. */
+async function prints(page, given) {
+  const sql = "SELECT n, '=<b>' || current_setting('timezone') AS text FROM generate_series(1, 60) n";
+  drover(given, 'statements', 'put', 'sixty', sql);
+  drover(given, 'definitions', 'put', 'board', 'paper', { tiles: [{ show: 'sql', label: 'Rows', statement: 'sixty' }, { show: 'sql', label: 'Gone', statement: 'gone' }] });
+  await page.at('/boards/paper');
+  const tile = tileOf(page, 'Rows'), hidden = () => tile.locator('.scroll').evaluate((box) => box.scrollHeight - box.clientHeight);
+  await has(tile, '=<b>UTC');
+  await tileOf(page, 'Gone').getByRole('alert').waitFor();
+  assert.equal((await exported(page, tile))[60], `60,"'=<b>UTC"`);
+  assert.ok((await hidden()) > 1_000);
+  await page.emulateMedia({ media: 'print' });
+  assert.ok((await hidden()) < 2);
+  assert.deepEqual([await page.getByRole('navigation').count(), await page.getByRole('button').count()], [0, 0]);
+  await page.emulateMedia({ media: 'screen' });
+}
+
 /** However many tiles a board has, it has one stream, and repeats at most two calls a second. */
 async function rests(page, given) {
   const tiles = Array.from({ length: 48 }, (_, i) => (i % 12 ? { show: 'table', readings: ['flow'], width: 2, height: 1 } : { show: 'switch', device: `pump-${1 + (i % 36) / 12}`, property: 'run' }));
@@ -183,6 +200,7 @@ module.exports = {
     await exported(viewer, tileOf(viewer, 'Table'));
     assert.ok(await viewer.evaluate(() => window.calls.every(({ name }) => !name.endsWith('PatchTwin'))));
     await doubts(viewer, given);
+    await prints(viewer, given);
     say('viewed');
     await page.close();
     await rests(viewer, given);

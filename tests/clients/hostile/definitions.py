@@ -86,7 +86,7 @@ try_kind("authority")
 # Other documents name these.
 put("authority", "factory", compact({"certificate": CA}))
 for line in FIXTURE:
-    if line[1] in ("plant", "level", "hall", "shift", "depot"):
+    if line[1] in ("plant", "level", "hall", "shift", "depot", "ada", "offline"):
         put(*line)
 for each in put("", "", "")[1].split("use one of: ")[1].split(", "):
     if each != "authority":

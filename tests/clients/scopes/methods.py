@@ -99,7 +99,7 @@ REFUSED = {
     "Messages": "CommitCursor DeleteCursor ListCursors ListGaps SeekCursor",
     "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",
-    "Sql": "QuerySql",
+    "Sql": "QuerySql SendReport",
     "Types": "ConvertDtdl DeleteType PutType TryType",
     "Views": "CountMessages",
 }

@@ -65,6 +65,8 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
         | Kind::Asset
         | Kind::User
         | Kind::IdentityProvider
+        | Kind::Statement
+        | Kind::Report
         | Kind::Notification => vec![(json!({ "typo": 1 }), "typo")],
         Kind::DeletedRoute
         | Kind::Acme
@@ -188,7 +190,7 @@ async fn an_engineer_writes_the_kinds_of_daily_work_and_no_others() -> Result<()
     }
     assert_eq!(
         written.join(" "),
-        "authority board rule job configuration halt device-type drawing geofence asset"
+        "authority board rule job configuration halt device-type drawing geofence asset statement"
     );
     assert_eq!(read.join(" "), "transfer firmware campaign");
     let service = Caller::new(&nodes, "back-end", &["service-connect"]).await?;

@@ -83,6 +83,7 @@ mod queries;
 mod receivers;
 mod recover;
 mod repeats;
+mod reports;
 mod restored;
 mod revocation;
 mod rights;

@@ -31,20 +31,20 @@ const LOGIN: &str = "hub%40example.com:PLANTED-se%2Fcret";
 const HOSTILE: &str = "open\r\nBcc: thief@example.com\r\n\r\n<b>\"<!channel>";
 
 /// The ports and the certificates of `tests/clients/inbox.py`, which may not run yet.
-struct Inbox {
+pub(crate) struct Inbox {
     folder: TempDir,
     port: u16,
 }
 
 impl Inbox {
-    fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         let (folder, authority) = (TempDir::new()?, Authority::new("mail")?);
         authority.sign_server()?.write(folder.path(), "server")?;
         fs::write(folder.path().join("ca.pem"), &authority.certificate)?;
         Ok(Self { folder, port: ports::consecutive(3)? })
     }
 
-    async fn start(&self) -> Result<Running> {
+    pub(crate) async fn start(&self) -> Result<Running> {
         let mut python = Command::new(DEBIAN_PYTHON);
         python.arg("-u").arg(checkout().join("tests/clients/inbox.py"));
         let mut running =
@@ -54,13 +54,18 @@ impl Inbox {
     }
 
     /// The command that creates a contact for `NAME@example.com`.
-    fn contact(&self, name: &str, scheme: &str) -> String {
+    pub(crate) fn contact(&self, name: &str, scheme: &str) -> String {
         let port = self.port + u16::from(scheme == "smtps");
         let ca = self.folder.path().join("ca.pem");
         format!(
             "contacts put {name} --url {scheme}://{LOGIN}@localhost:{port} --from hub@example.com --to {name}@example.com --to-ca {}",
             ca.display()
         )
+    }
+
+    /// What follows the user in the URL of a contact, and the option for its CA.
+    pub(crate) fn host(&self) -> String {
+        format!("localhost:{} --to-ca {}", self.port, self.folder.path().join("ca.pem").display())
     }
 
     fn hooks(&self) -> String {

@@ -212,12 +212,12 @@ impl Plant {
     }
 }
 
-async fn back_up(nodes: &Nodes) -> Result<()> {
+pub(crate) async fn back_up(nodes: &Nodes) -> Result<()> {
     let folder = nodes.folder().join("backup");
     nodes.drover(0, &["cluster", "backup", "create", &folder.to_string_lossy()]).await.map(drop)
 }
 
-async fn restored(original: &Nodes) -> Result<Nodes> {
+pub(crate) async fn restored(original: &Nodes) -> Result<Nodes> {
     let nodes = Nodes::start_without_cluster(1)?;
     let made = restore(&nodes, 1, &original.folder().join("backup")).await?;
     ensure!(made.status.success(), "{made:?}");

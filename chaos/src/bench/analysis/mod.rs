@@ -178,7 +178,7 @@ async fn ask(
 
 /// Each row is a JSON array.
 async fn rows_of(backend: &Backend, statement: &str) -> anyhow::Result<Vec<String>> {
-    let request = QuerySqlRequest { statement: statement.to_owned() };
+    let request = QuerySqlRequest { statement: statement.to_owned(), ..QuerySqlRequest::default() };
     let mut answer = backend.sql.clone().query_sql(request).await?.into_inner();
     let mut rows = Vec::new();
     while let Some(part) = answer.message().await? {

@@ -90,8 +90,9 @@ impl<'a> Checker<'a> {
             "setpoint" => self.setpoint(tile)?,
             "drawing" => self.drawing(tile)?,
             "map" => check_map(tile)?,
+            "sql" => check_sql(tile)?,
             _ => {
-                let all = "chart, figure, fleet, consumption, table, alarms, switch, setpoint, drawing or map";
+                let all = "chart, figure, fleet, consumption, table, alarms, switch, setpoint, drawing, map or sql";
                 return Err(violation("show", format!("use {all}")));
             }
         }
@@ -269,6 +270,11 @@ fn check_map(tile: &mut Members<'_>) -> Result<(), Violation> {
     tile.flag("tracks", false).map(drop)
 }
 
+fn check_sql(tile: &mut Members<'_>) -> Result<(), Violation> {
+    let name = definition_name(tile, "statement")?;
+    name.map(drop).ok_or_else(|| violation("statement", "give the name of a saved statement"))
+}
+
 fn definition_name<'a>(members: &mut Members<'a>, key: &str) -> Result<Option<&'a str>, Violation> {
     let name = members.text(key)?;
     if name.is_some_and(|name| !is_legal_name(name)) {
@@ -289,7 +295,7 @@ mod tests {
 
     const TILE: &str = "{device:pump,module:ai,reading:flow,show:figure,width:3,label:Flow}";
     /// Each way to show something, and each option.
-    const OTHERS: [&str; 10] = [
+    const OTHERS: [&str; 11] = [
         "{device:pump,reading:flow,height:3}",
         "{device:pump,reading:flow,lines:[{device:fan,reading:speed}]}",
         "{show:fleet,reading:flow}",
@@ -300,6 +306,7 @@ mod tests {
         "{show:setpoint,device:pump,property:flow,reported:target,min:0,max:9.5,step:0.5}",
         "{show:drawing,drawing:plant,points:[{device:pump,reading:flow,x:0,y:99.5}]}",
         "{show:map,latitude:gps.lat,longitude:gps.lon,tracks:true}",
+        "{show:sql,statement:cold-chain}",
     ];
 
     fn board(tiles: &[&str]) -> Object {
@@ -327,6 +334,7 @@ mod tests {
             ("{show:consumption,reading:kwh,per:week}", "per"),
             ("{show:consumption,reading:kwh,by:site}", "by"),
             ("{show:table,readings:[]}", "readings"),
+            ("{show:sql}", "statement"),
             ("{show:alarms,severity:dire}", "severity"),
             ("{show:switch,device:pump}", "property"),
             ("{show:switch,device:pump,property:run,reported:$version}", "reported"),

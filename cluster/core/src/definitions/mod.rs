@@ -38,6 +38,7 @@ mod notification;
 mod policy;
 mod properties;
 mod receiver;
+mod report;
 mod revocations;
 mod route;
 mod rule;
@@ -48,6 +49,7 @@ mod scope;
 pub mod secrets;
 mod session;
 mod signing_key;
+mod statement;
 mod text;
 mod transfer;
 mod user;
@@ -89,6 +91,7 @@ pub use notification::Notification;
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use properties::{Properties, WrittenBy};
 pub use receiver::{BUILT_IN_URL, Receiver};
+pub use report::{Report, ReportState, Timetable};
 pub use revocations::Revocations;
 pub use route::{Format, Password, Route, Start};
 pub(crate) use rule::PART_BYTES;
@@ -99,6 +102,7 @@ pub use schema::Range;
 pub use scope::Scope;
 pub use session::Session;
 pub use signing_key::{SIGNING_KEYS_MAX, SigningKey};
+pub use statement::Statement;
 pub use transfer::{Transfer, TransferStatus};
 pub use user::{Rights, User, UserRole};
 
@@ -239,6 +243,8 @@ kinds! {
     Session = "session",
     Notification = "notification",
     Asset = "asset",
+    Statement = "statement",
+    Report = "report",
 }
 
 impl Kind {

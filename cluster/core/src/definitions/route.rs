@@ -207,6 +207,7 @@ impl Define for Route {
     }
 
     fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        super::Report::release(all, |report| report.contact == name)?;
         Notification::release_contact(name, all)
     }
 }

@@ -28,11 +28,7 @@ impl Schedule {
             let text = members.text(key)?.unwrap_or("00:00");
             minute_of_day(text).ok_or_else(|| violation(key, "give a time such as 08:00"))
         };
-        let (from, to, days) = (minute("from")?, minute("until")?, members.texts("days")?);
-        if !days.iter().all(|day| DAYS.contains(&day.as_str())) {
-            return Err(violation("days", format!("use {}", DAYS.join(", "))));
-        }
-        let days = DAYS.map(|day| days.is_empty() || days.iter().any(|given| given == day));
+        let (from, to, days) = (minute("from")?, minute("until")?, take_days(&mut members)?);
         let zone = members.text("zone")?.unwrap_or("UTC").to_owned();
         let tag = members.text("zoneTag")?.map(Path::parse).transpose();
         let tag = tag.map_err(|_| violation("zoneTag", "name a tag, such as timezone"))?;
@@ -52,8 +48,17 @@ impl Schedule {
     }
 }
 
+/// The chosen days of the week, from Monday. An empty list chooses all.
+pub(super) fn take_days(members: &mut Members<'_>) -> Result<[bool; 7], Violation> {
+    let days = members.texts("days")?;
+    if days.len() > DAYS.len() || !days.iter().all(|day| DAYS.contains(&day.as_str())) {
+        return Err(violation("days", format!("use {}", DAYS.join(", "))));
+    }
+    Ok(DAYS.map(|day| days.is_empty() || days.iter().any(|given| given == day)))
+}
+
 /// `24:00` is midnight, too.
-fn minute_of_day(text: &str) -> Option<u16> {
+pub(super) fn minute_of_day(text: &str) -> Option<u16> {
     let (hour, minute) = text.split_once(':')?;
     let (hour, minute): (u16, u16) = (hour.parse().ok()?, minute.parse().ok()?);
     (hour < 24 && minute < 60 || (hour, minute) == (24, 0)).then(|| hour % 24 * 60 + minute)

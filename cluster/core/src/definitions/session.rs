@@ -11,7 +11,7 @@ use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::{members, text};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Session {
     pub user: String,
     /// Identifies the cluster, and the versions of the user and of the identity provider. The session ends when one of them changes.

@@ -6,6 +6,7 @@ mod backups;
 mod certificates;
 mod checks;
 mod readers;
+mod reports;
 mod routes;
 mod tasks;
 

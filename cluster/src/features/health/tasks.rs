@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use super::{backups, certificates, checks, readers, routes};
+use super::{backups, certificates, checks, readers, reports, routes};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ClusterStatus;
@@ -85,6 +85,7 @@ impl Rounds {
         backups::check(&status, cluster.now(), &mut findings);
         certificates::check(cluster, &status, &mut findings);
         readers::check(&status, cluster.now(), &mut findings);
+        reports::check(cluster, &mut findings);
         routes::check(cluster, self.delay, &mut findings).await;
         let has_leaders = status.groups().all(|group| status.is_led(group));
         self.earlier = Some(status);

@@ -35,9 +35,15 @@ impl Cluster {
         if let Ok(content) = Content::read(Kind::Route, route.clone())
             && let Spec::Route(route) = content.spec()
             && route.contact.is_some()
-            && self.shared.state::<DigestQueues>().make.get().is_some()
         {
-            self.messenger(route)?;
+            self.check_messenger(route)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_messenger(&self, contact: &Route) -> Result<(), Error> {
+        if self.shared.state::<DigestQueues>().make.get().is_some() {
+            self.messenger(contact)?;
         }
         Ok(())
     }

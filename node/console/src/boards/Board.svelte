@@ -9,7 +9,7 @@
   import { route } from '../lib/route.svelte';
   import { session } from '../lib/session.svelte';
   import { counted, short } from '../lib/text';
-  import { MINUTE, time } from '../lib/time.svelte';
+  import { clock, MINUTE, range, time } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Paste from '../parts/Paste.svelte';
@@ -88,6 +88,7 @@
       <Act needs="service-connect" fleet go press={() => draft && save(draft)}>Save</Act>
     {:else if shown}
       <a class="btn bare large" href="{route.path}?{route.query}&wall">Show on a wall</a>
+      <button type="button" class="btn bare large" onclick={() => print()}>Print</button>
       {#if !session.scope}<a class="btn bare" href="/versions/board/{encodeURIComponent(name)}">Versions</a>{/if}
       <Paste line label="Copy as command" text="drover definitions put board {name} {shell(documentOf(shown))}" />
       <Act needs="service-connect" fleet press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}
@@ -100,6 +101,7 @@
       >{/if}
   {/snippet}
 </Head>
+<p class="paper dim">{time(range.start, 'exact')} to {time(range.end, 'exact')}, {clock.utc ? 'UTC' : clock.zone}</p>
 {#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if draft}
@@ -170,6 +172,14 @@
   }
   select {
     width: auto;
+  }
+  .paper {
+    margin-bottom: 12px;
+  }
+  @media screen {
+    .paper {
+      display: none;
+    }
   }
   @media (max-width: 900px) {
     .large {

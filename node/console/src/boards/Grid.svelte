@@ -20,10 +20,13 @@
     GAP = 24,
     HEADING = 28,
     ROW_LEAST = 88,
-    WIDTH_LEAST = 1_280;
+    WIDTH_LEAST = 1_280,
+    /** The width between the margins of Letter in landscape. A4 has more. */
+    PAPER = 960;
   let box = $state<HTMLElement>();
   let width = $state(0),
     screenHeight = $state(0),
+    screenWidth = $state(0),
     row = $state(ROW),
     zoom = $state(1),
     dragged = $state<number>();
@@ -47,9 +50,16 @@
   }
 </script>
 
-<svelte:window bind:innerHeight={screenHeight} />
+<svelte:window bind:innerHeight={screenHeight} bind:innerWidth={screenWidth} />
 
-<div class="board" bind:this={box} bind:clientWidth={width}>
+<div
+  class="board"
+  class:narrow={screenWidth <= 900}
+  style:--screen="{width}px"
+  style:--fit={Math.min(1, PAPER / (width || 1))}
+  bind:this={box}
+  bind:clientWidth={width}
+>
   <ul style:--row="{row}px" style:zoom={zoom > 1 ? zoom : undefined}>
     {#each board.tiles as tile, i (tile)}
       <li
@@ -120,6 +130,26 @@
   :global(.wall main:has(.board) h1) {
     font-size: max(22px, 1.15vw);
     line-height: 1.27;
+  }
+  /* Charts are not drawn again for paper. So the board keeps its width, and is scaled as a whole. */
+  @media print {
+    .board {
+      width: var(--screen);
+      zoom: var(--fit);
+      print-color-adjust: exact;
+    }
+    li {
+      break-inside: avoid;
+    }
+    .narrow li {
+      grid-area: auto / 1 / auto / -1;
+    }
+    .board :global(.scroll) {
+      max-height: none !important;
+    }
+    .board :global(.btn) {
+      display: none;
+    }
   }
   @media (max-width: 1100px) {
     ul {

@@ -70,6 +70,13 @@ export const KINDS: Record<Show, Kind> = {
     tile: () => import('./tiles/Map.svelte').then(inNextTask),
     editor: () => import('./editors/Map.svelte'),
   },
+  sql: {
+    name: 'Saved SQL',
+    size: [6, 2],
+    blank: { statement: '' },
+    tile: () => import('./tiles/Sql.svelte'),
+    editor: () => import('./editors/Sql.svelte'),
+  },
 };
 
 export const kindOf = (tile: Tile): Kind => KINDS[tile.show ?? 'chart'];

@@ -88,6 +88,11 @@ export interface MapTile extends OfMany {
   longitude?: string;
   tracks?: boolean;
 }
+export interface SqlTile extends Placed {
+  show: 'sql';
+  /** The name of a saved statement. */
+  statement: string;
+}
 export type Tile =
   | ChartTile
   | FigureTile
@@ -98,7 +103,8 @@ export type Tile =
   | SwitchTile
   | SetpointTile
   | DrawingTile
-  | MapTile;
+  | MapTile
+  | SqlTile;
 
 /** The props of a tile's component. The component is made anew when the tile or the chosen device changes. */
 export interface TileProps<T extends Tile> {

@@ -1,8 +1,9 @@
-<!-- What the forms of contacts and notifications share: the name, the buttons, and the hub's objection. -->
+<!-- What the forms of contacts, notifications, statements and reports share: the name, the buttons, and the hub's objection. -->
 <script lang="ts">
   import type { Snippet } from 'svelte';
 
   import { hub } from '../lib/hub.svelte';
+  import type { Right } from '../lib/session.svelte';
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
 
@@ -13,9 +14,11 @@
     stored: { name: string; etag: string } | undefined;
     save: (name: string) => Promise<unknown>;
     close: () => void;
+    needs?: Right;
+    hasVersions?: boolean;
     children: Snippet;
   }
-  let { noun, kind, stored, save, close, children }: Props = $props();
+  let { noun, kind, stored, save, close, needs = 'cluster-admin', hasVersions = true, children }: Props = $props();
   let name = $state(''),
     isDeleting = $state(false),
     error = $state.raw<unknown>(),
@@ -44,10 +47,10 @@
     <button class="btn go">{stored ? 'Save' : `Create ${noun}`}</button>
     <button type="button" class="btn" onclick={close}>Close</button>
     {#if stored}
-      <Act needs="cluster-admin" past press={isDeleting ? remove : () => (isDeleting = true)}
+      <Act {needs} past press={isDeleting ? remove : () => (isDeleting = true)}
         >{isDeleting ? 'Confirm deletion' : 'Delete'}</Act
       >
-      <a class="btn bare" href="/versions/{kind}/{encodeURIComponent(stored.name)}">Versions</a>
+      {#if hasVersions}<a class="btn bare" href="/versions/{kind}/{encodeURIComponent(stored.name)}">Versions</a>{/if}
     {/if}
   </div>
 </form>

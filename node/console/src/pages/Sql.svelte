@@ -7,13 +7,14 @@
   import { loaded } from '../lib/loaded.svelte';
   import { shell } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
   import { count, counted, short } from '../lib/text';
   import Editor from '../parts/Editor.svelte';
   import Head from '../parts/Head.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
   import { Run, sql } from '../sql/run.svelte';
-  import { cells, placeOf } from '../sql/statement';
+  import { cells, exported, isNumeric, placeOf } from '../sql/statement';
   import Tables, { type Table } from '../sql/Tables.svelte';
 
   const EXAMPLE =
@@ -52,7 +53,7 @@
 
   const visible = $derived(Math.min(shown, run?.count ?? 0));
   const rows = $derived(run?.rows.slice(0, visible).map(cells) ?? []);
-  const isNumber = $derived(run?.columns.map(({ type }) => /^(int\d|float\d|numeric)$/.test(type)) ?? []);
+  const isNumber = $derived(run?.columns.map(isNumeric) ?? []);
   const failure = $derived(run?.error ? reason(run.error) : '');
   const wrong = $derived(run && failure ? placeOf(failure, run.statement) : undefined);
   const answer = $derived.by(() => {
@@ -70,16 +71,7 @@
     }[run.state];
   });
 
-  function save({ columns, rows }: Run) {
-    // A number that a double would round stays text.
-    const isExact = (cell: string, i: number) =>
-      isNumber[i] &&
-      Number.isFinite(Number(cell)) &&
-      (columns[i]?.type.startsWith('float') || cell.replace(/\D/g, '').length <= 15);
-    const typed = (cell: string | null, i: number) =>
-      cell === null ? undefined : isExact(cell, i) ? Number(cell) : cell;
-    download('query', [columns.map(({ name }) => name), ...rows.map((row) => cells(row).map(typed))]);
-  }
+  const save = ({ columns, rows }: Run) => download('query', exported(columns, rows));
 </script>
 
 <Head {answer}>
@@ -92,6 +84,10 @@
     {#if run?.state === 'running'}<button type="button" class="btn" onclick={() => run?.cancel()}>Cancel</button>
     {:else if run?.count && !failure}<button type="button" class="btn" onclick={() => run && save(run)}
         >Download CSV</button
+      >{/if}
+    {#if !session.scope && session.may('service-connect')}<a
+        class="btn"
+        href="/reports?statement=*&sql={encodeURIComponent(text)}">Save</a
       >{/if}
     <button type="button" class="btn go" onclick={() => ask()}>Run</button>
   {/snippet}

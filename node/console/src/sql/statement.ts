@@ -1,4 +1,6 @@
 // What the SQL page reads from the hub's answers: the cells of a row, and the place of an error.
+import type { SqlColumn } from '../gen/drover/admin/v1/sql_pb';
+import type { Cell } from '../lib/csv';
 
 /** Strings, brackets and commas of JSON. */
 const TOKENS = /"(?:[^"\\]|\\.)*"|[[\]{},]/g;
@@ -20,6 +22,20 @@ export function cells(row: string): (string | null)[] {
   return found
     .filter(Boolean)
     .map((cell) => (cell === 'null' ? null : cell.startsWith('"') ? (JSON.parse(cell) as string) : cell));
+}
+
+export const isNumeric = ({ type }: SqlColumn): boolean => /^(int\d|float\d|numeric)$/.test(type);
+
+/** A result as the rows of a CSV file. A number that a double would round stays text. */
+export function exported(columns: SqlColumn[], rows: string[]): Cell[][] {
+  const numeric = columns.map(isNumeric);
+  const isExact = (cell: string, i: number) =>
+    numeric[i] &&
+    Number.isFinite(Number(cell)) &&
+    (columns[i]?.type.startsWith('float') || cell.replace(/\D/g, '').length <= 15);
+  const typed = (cell: string | null, i: number) =>
+    cell === null ? undefined : isExact(cell, i) ? Number(cell) : cell;
+  return [columns.map(({ name }) => name), ...rows.map((row) => cells(row).map(typed))];
 }
 
 /** The offset in a statement that an error points to: its line and column, or else the first use of the name that it does not know. */

@@ -42,6 +42,7 @@ impl Writer {
             Kind::Job => self.cluster.prepare_job(document)?,
             Kind::Campaign => self.cluster.prepare_campaign(self.with_url(document)?)?,
             Kind::Route => self.cluster.check_contact(&document).map(|()| document)?,
+            Kind::Report => self.cluster.prepare_report(document, known)?,
             Kind::Rule => check_rule(&document).map(|()| document)?,
             Kind::DeviceType => check_type(caller, &document).map(|()| document)?,
             Kind::Asset
@@ -61,6 +62,7 @@ impl Writer {
             | Kind::Firmware
             | Kind::Revocations
             | Kind::Session
+            | Kind::Statement
             | Kind::Transfer => document,
         };
         Box::pin(self.cluster.check_assets(kind, name, &document)).await?;

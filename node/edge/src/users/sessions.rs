@@ -84,6 +84,15 @@ impl SignedIn {
         let digest = session::digest(token);
         let stored = cluster.definition(Kind::Session, &digest).ok()?;
         let (session, user) = (stored.session()?.clone(), holder(cluster, &stored)?);
+        Self::new(&user, digest, session)
+    }
+
+    /// A user for whom the hub works, such as the recipient of a report. [`Self::is_current`] is false for it.
+    pub fn without_session(user: &Definition) -> Option<Self> {
+        Self::new(user, String::new(), Session { user: user.name.clone(), ..Session::default() })
+    }
+
+    fn new(user: &Definition, digest: String, session: Session) -> Option<Self> {
         let user = user.user()?;
         Some(Self {
             name: session.user.clone(),

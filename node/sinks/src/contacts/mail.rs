@@ -1,4 +1,4 @@
-//! Sends a message as plain-text mail by SMTP, with a new connection each time.
+//! Sends a notification or a report by SMTP, with a new connection each time.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::slice;
@@ -8,8 +8,8 @@ use drover_cluster::consumers::SinkError;
 use drover_core::alarm::notices::{News, Notice};
 use drover_core::definitions::{Contact, Route};
 use lettre::address::Envelope;
-use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::message::{Mailbox, MessageBuilder, MultiPart};
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
@@ -102,6 +102,17 @@ impl Mail {
         self.send_to_each(&mut partly, &bytes).await
     }
 
+    /// Sends one mail to all recipients. If the server refuses one of them, none gets it, so a retry repeats nothing.
+    pub(super) async fn send_parts(
+        &self,
+        id: &str,
+        subject: String,
+        content: MultiPart,
+    ) -> Result<(), SinkError> {
+        let mail = self.headers(id, subject).multipart(content).map_err(|it| it.to_string())?;
+        self.transmit(mail.envelope().to(), &mail.formatted()).await
+    }
+
     /// Skips a recipient that is refused for good, or that has been deferred for too long, if another one has got the mail.
     async fn send_to_each(&self, partly: &mut PartlySent, mail: &[u8]) -> Result<(), SinkError> {
         let (mut refusal, mut deferral) = (None, None);
@@ -146,17 +157,20 @@ impl Mail {
             let called = alarm.calls().last().map(|call| call.at.get());
             (notice.id(), news, alarm.severity.name(), called).hash(&mut id);
         }
+        let mail = self.headers(&format!("{:016x}", id.finish()), title);
+        let body = format!("{text}\n\nOpen in the console:\n{link}\n");
+        mail.header(ContentType::TEXT_PLAIN).body(body).map_err(|error| error.to_string())
+    }
+
+    fn headers(&self, id: &str, subject: String) -> MessageBuilder {
         // RFC 3834: no out-of-office replies.
         let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
         let mail = lettre::Message::builder()
             .from(self.from.clone())
-            .subject(title)
-            .message_id(Some(format!("<{:016x}@{}>", id.finish(), self.from.email.domain())))
-            .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
-            .header(ContentType::TEXT_PLAIN);
-        let mail = self.to.iter().cloned().fold(mail, lettre::message::MessageBuilder::to);
-        let body = format!("{text}\n\nOpen in the console:\n{link}\n");
-        mail.body(body).map_err(|error| error.to_string())
+            .subject(subject)
+            .message_id(Some(format!("<{id}@{}>", self.from.email.domain())))
+            .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()));
+        self.to.iter().cloned().fold(mail, MessageBuilder::to)
     }
 }
 

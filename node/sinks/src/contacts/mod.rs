@@ -1,8 +1,9 @@
-//! Sends messages about alarms to contacts: by mail, to Alertmanager, or to a webhook with a template.
+//! Sends messages about alarms to contacts: by mail, to Alertmanager, or to a webhook with a template. It also mails reports.
 
 mod alertmanager;
 mod mail;
 mod message;
+mod report;
 mod template;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use url::Url;
 
 use self::alertmanager::Alertmanager;
 use self::mail::Mail;
+pub use self::report::reports;
 use self::template::Templated;
 
 /// A shorter part of a secret could be an ordinary word of an error.

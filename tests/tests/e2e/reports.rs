@@ -1,0 +1,110 @@
+//! Tests reports with aiosmtpd: follows `docs/guides/reports.md`, and breaks a report in each way that the guide names.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+use drover_base::clock;
+use drover_core::documents::iso_time;
+use drover_core::ids::LogTime;
+use drover_tests::nodes::{Nodes, program};
+use drover_tests::{needs, programs};
+use serde_json::Value;
+use tokio::process::Command;
+
+use crate::health::{ALARMS, until_alarm};
+use crate::notifications::Inbox;
+use crate::restored::{back_up, restored, resume};
+use crate::rules::run;
+
+/// The lines of the only attachment.
+fn csv(mail: &Value) -> Result<Vec<&str>> {
+    let file = mail["files"].as_object().and_then(|files| files.values().next()?.as_str());
+    Ok(file.context("a file")?.trim_start_matches('\u{feff}').lines().collect())
+}
+
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    let start = format!("```{language}\n");
+    page.split(start.as_str()).skip(1).filter_map(|rest| rest.split("```").next()).collect()
+}
+
+#[needs("debian-python:aiosmtpd")]
+#[tokio::test]
+async fn the_guide_mails_a_customer_the_hours_of_its_own_trucks() -> Result<()> {
+    let (nodes, server) = (Nodes::start(1).await?, Inbox::new()?);
+    let mut inbox = server.start().await?;
+    let guide = fs::read_to_string(programs::checkout().join("docs/guides/reports.md"))?;
+    let script = blocks(&guide, "sh").concat().replace("mail.example.com", &server.host());
+    fs::write(nodes.folder().join("mail.password"), "PLANTED-se/cret")?;
+    let mut shell = Command::new("sh");
+    // Each option of the command line has an environment variable of the same name.
+    for [option, value] in nodes.cli_arguments(0)?.as_chunks().0 {
+        shell.env(option.replace("--", "DROVER_").replace('-', "_").to_uppercase(), value);
+    }
+    let script = format!("drover() {{ \"$PROGRAM\" \"$@\"; }}\n{script}");
+    shell.env("PROGRAM", program()?).current_dir(nodes.folder()).args(["-ec", script.as_str()]);
+    programs::run(&mut shell).await?;
+
+    let mail = inbox.says_json("mail alice@north.example ").await?;
+    assert_eq!(mail["subject"], "Cold chain, 2026-04-01 06:00");
+    let rows = csv(&mail)?;
+    assert_eq!(rows[1..], ["truck-1,2026-03,2,740", "truck-2,2026-03,0,743"]);
+    assert_eq!(rows, blocks(&guide, "csv")[0].lines().collect::<Vec<_>>());
+    assert!(mail["html"].as_str().is_some_and(|html| html.contains(">740</td>")), "{mail}");
+
+    // A tile makes the same call.
+    let scope = "--permissions service-read --scope tags.customer='south'";
+    run(&nodes, 0, &format!("policies put south {scope}")).await?;
+    nodes.drover(0, &["statements", "put", "private", "SELECT 'north'"]).await?;
+    let key = nodes.drover(0, &["policies", "connection-string", "south"]).await?;
+    let saved = async |name: &str| {
+        let mut scoped = Command::new(program()?);
+        scoped.args(["sql", "--saved", name, "--connection-string", key.trim()]);
+        programs::run(scoped.args(nodes.endpoint_arguments(0))).await
+    };
+    let shown = saved("cold-chain").await?;
+    assert!(shown.contains("truck-3") && !shown.contains("truck-1"), "{shown}");
+    let refused = saved("private").await.expect_err("it is not shared").to_string();
+    assert!(refused.contains("statement private"), "{refused}");
+    Ok(())
+}
+
+#[needs("debian-python:aiosmtpd")]
+#[tokio::test]
+async fn a_report_waits_for_its_server_with_an_alarm_and_a_restore_repeats_its_id() -> Result<()> {
+    const ALARM: &str = "report-failed:daily";
+    let (nodes, server) = (Nodes::start_with(1, &[ALARMS]).await?, Inbox::new()?);
+    run(&nodes, 0, &server.contact("office", "smtp")).await?;
+    let user = r#"{"role":"viewer","password":"correct horse battery"}"#;
+    nodes.drover(0, &["definitions", "put", "user", "ada", user]).await?;
+    let sql = "SELECT '=1+1' AS \"<i>\", '<script>' AS html, -5 AS n, to_char(now(), 'HH24:MI:SS') AS due";
+    nodes.drover(0, &["statements", "put", "odd", sql]).await?;
+    // This minute has begun less than a minute before the put, or begins within seconds.
+    let at = iso_time(LogTime::new(clock::unix_ms() + 15_000))[11..16].to_owned();
+    let put = format!("reports put daily --statement odd --user ada --contact office --at {at}");
+    run(&nodes, 0, &put).await?;
+    until_alarm(&nodes, ALARM, true).await;
+    let listed = nodes.drover(0, &["reports", "list"]).await?;
+    assert!(listed.contains("Connection refused") && !listed.contains("PLANTED"), "{listed}");
+    back_up(&nodes).await?;
+
+    let mut inbox = server.start().await?;
+    run(&nodes, 0, "contacts enable office").await?;
+    let mail = inbox.says_json("mail office@example.com ").await?;
+    let row = format!("'=1+1,<script>,-5,{at}:00");
+    assert_eq!(csv(&mail)?, ["<i>,html,n,due", row.as_str()]);
+    let html = mail["html"].as_str().context("a table")?;
+    assert!(html.contains("&lt;script&gt;") && !html.contains("<i>"), "{html}");
+    until_alarm(&nodes, ALARM, false).await;
+
+    let million = "SELECT a, b FROM generate_series(1, 1000) a, generate_series(1, 1000) b";
+    nodes.drover(0, &["statements", "put", "odd", million]).await?;
+    let refused = run(&nodes, 0, "reports send daily").await.expect_err("too many rows");
+    assert!(refused.to_string().contains("more than 100000 rows"), "{refused}");
+    run(&nodes, 0, "users delete ada").await?;
+    until_alarm(&nodes, ALARM, true).await;
+
+    let copy = restored(&nodes).await?;
+    resume(&copy, 0).await?;
+    assert_eq!(inbox.says_json("mail office@example.com ").await?, mail);
+    Ok(())
+}
