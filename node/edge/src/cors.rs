@@ -15,12 +15,11 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use drover_base::client_log::{self, Who};
+use drover_base::json_api;
 use serde_json::json;
 
 use crate::origin::{NOT_LISTED, is_from_here, listed};
 use crate::peer::Peer;
-
-const JSON_API: &str = "/api/v1/";
 
 /// Adds CORS to the paths of the JSON API among `routes`.
 pub fn allow(origins: &[String], routes: Router) -> Router {
@@ -29,7 +28,8 @@ pub fn allow(origins: &[String], routes: Router) -> Router {
 
 async fn check(State(origins): State<Arc<[String]>>, request: Request, next: Next) -> Response {
     let (path, headers) = (request.uri().path(), request.headers());
-    if !path.starts_with(JSON_API) || !headers.contains_key(ORIGIN) || is_from_here(headers) {
+    if !path.starts_with(json_api::PREFIX) || !headers.contains_key(ORIGIN) || is_from_here(headers)
+    {
         return next.run(request).await;
     }
     let Some(origin) = listed(&origins, headers).cloned() else { return refuse(&request) };
@@ -65,6 +65,6 @@ fn refuse(request: &Request) -> Response {
         "code": "PERMISSION_DENIED",
         "reason": "ORIGIN_NOT_ALLOWED",
     });
-    let headers = [(CONTENT_TYPE, "application/problem+json"), (CACHE_CONTROL, "no-store")];
+    let headers = [(CONTENT_TYPE, json_api::PROBLEM), (CACHE_CONTROL, "no-store")];
     (StatusCode::FORBIDDEN, headers, problem.to_string()).into_response()
 }

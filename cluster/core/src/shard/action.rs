@@ -65,6 +65,7 @@ pub struct Control {
     pub awaited: Option<(String, CommandId)>,
     /// The awaited command is the only effect of the raises. If the device never gets it, `onClear` is not due.
     #[n(8)]
+    #[cbor(default)]
     pub needs_delivery: bool,
 }
 

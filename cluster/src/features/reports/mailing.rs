@@ -3,7 +3,6 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use drover_core::definitions::{Channel, Definition, Kind, Report, Route};
-use drover_core::document::Value;
 use drover_core::ids::LogTime;
 use futures::future::BoxFuture;
 use jiff::tz::TimeZone;
@@ -75,7 +74,8 @@ impl Cluster {
             return Err(format!("the user {name} is disabled: enable it, or disable the report"));
         }
         let sender = self.report_sender()?;
-        let zone_name = own_zone(&user).unwrap_or(sender.hub_zone.as_str()).to_owned();
+        let own_zone = user.user().and_then(|user| user.time_zone.as_deref());
+        let zone_name = own_zone.unwrap_or(sender.hub_zone.as_str()).to_owned();
         let zone =
             TimeZone::get(&zone_name).map_err(|_| format!("there is no time zone {zone_name}"))?;
         Ok(Recipient { user, zone_name, zone })
@@ -129,8 +129,4 @@ impl Cluster {
             .and_then(Weak::upgrade)
             .ok_or_else(|| "this node sends no reports".to_owned())
     }
-}
-
-fn own_zone(user: &Definition) -> Option<&str> {
-    user.content.document().get("timeZone").and_then(Value::as_text).filter(|it| !it.is_empty())
 }

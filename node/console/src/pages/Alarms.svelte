@@ -146,7 +146,9 @@
         ? `Alarm flood: ${count(recent)} raised in the last 10 minutes. Alarms are grouped by rule.`
         : lately
           ? `${past.isWhole ? '' : 'At least '}${count(lately)} raised in the last 30 minutes${lately > FOLLOWED ? ', more than one operator can handle' : ''}.`
-          : 'None raised in the last 30 minutes.';
+          : past.isWhole
+            ? 'None raised in the last 30 minutes.'
+            : '';
     return `${flow}${shelved.length ? ` ${count(shelved.length)} ${verb(shelved.length, 'is', 'are')} shelved.` : ''}`;
   });
 

@@ -3,6 +3,7 @@ import { createClient } from '@connectrpc/connect';
 
 import { Sql, type SqlColumn } from '../gen/drover/admin/v1/sql_pb';
 import { transport } from '../lib/hub.svelte';
+import { clock } from '../lib/time.svelte';
 
 /** A tab keeps no more of a result. */
 const ROWS_MAX = 100_000,
@@ -39,7 +40,8 @@ export class Run {
 
   async #read(): Promise<void> {
     let characters = 0;
-    for await (const { columns, rows } of sql.querySql({ statement: this.statement }, { signal: this.#stop.signal })) {
+    const request = { statement: this.statement, zone: clock.label };
+    for await (const { columns, rows } of sql.querySql(request, { signal: this.#stop.signal })) {
       if (columns.length) this.columns = columns;
       for (const row of rows) {
         characters += row.length;
