@@ -27,6 +27,7 @@ mod models;
 mod modules;
 mod network;
 mod overload;
+mod owners;
 mod partition;
 mod past;
 mod planned;

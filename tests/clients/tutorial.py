@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/start/tutorial.md, or another page, against a running hub, in one shell and a temporary folder.
+"""Follows docs/start/tutorial.md, or another page of the manual, against a running hub, in one shell and a temporary folder.
 
 A `python` or `ts` block is saved under the name in its first line. An `sh` block must succeed. If a `text` block follows it, it is
 repeated until its output has those lines; `…` matches anything. `<!-- only: NAME -->` makes the next block optional.
@@ -57,9 +57,9 @@ def follow(shell, folder, page, selected):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("hub", nargs="?", choices=["checkout", "package"], help="default: use PATH and DROVER_* as they are")
+    parser.add_argument("--page", default="docs/start/tutorial.md", help="the page to follow")
     parser.add_argument("--offline", action="store_true", help="use the SDK of this Python instead of installing it")
     parser.add_argument("--port", type=int, help="redirect the SDK from 8883 to this port; needs --offline")
-    parser.add_argument("--page", default="docs/start/tutorial.md")
     parser.add_argument("--https", type=int, default=8443, help="the hub's HTTPS port")
     parser.add_argument("--clients", metavar="NODE_MODULES", help="also run the blocks for generated clients, with these packages")
     arguments = parser.parse_args()

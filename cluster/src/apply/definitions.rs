@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use drover_core::definitions::{
-    self, All, Change, Definition, DeletedRoute, DeviceType, Guard, Kind, Models, Ranking, Trust,
+    self, All, Change, Definition, DeletedRoute, DeviceType, Guard, Kind, Models, Ranking, Scope,
+    Trust,
 };
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::meta::MetaRefusal;
@@ -65,6 +66,35 @@ impl Definitions {
     /// All definitions of a kind, sorted by name.
     pub fn all_of(&self, kind: Kind) -> Vec<Arc<Definition>> {
         self.list(kind, None, usize::MAX)
+    }
+
+    /// The texts of the scopes that users and policies have.
+    pub(crate) fn held_scopes(&self) -> BTreeSet<String> {
+        let scope = |it: Arc<Definition>| {
+            let of_user = it.user().and_then(|user| user.rights.scope.as_ref());
+            let scope = of_user.or_else(|| it.policy()?.scope.as_ref());
+            scope.map(|scope| scope.text().to_owned())
+        };
+        self.all_of(Kind::User)
+            .into_iter()
+            .chain(self.all_of(Kind::Policy))
+            .filter_map(scope)
+            .collect()
+    }
+
+    /// The rules that may run, and the orphans: those whose scope no user and no policy has.
+    pub(crate) fn rules_and_orphans(&self) -> (Vec<Arc<Definition>>, Vec<Arc<Definition>>) {
+        let rules = self.all_of(Kind::Rule);
+        if rules.iter().all(|it| it.owner().is_none()) {
+            return (rules, Vec::new());
+        }
+        let held = self.held_scopes();
+        rules.into_iter().partition(|it| it.owner().is_none_or(|scope| held.contains(scope)))
+    }
+
+    /// `None`: there is no such rule, or it has no scope.
+    pub(crate) fn scope_of_rule(&self, name: &str) -> Option<Scope> {
+        self.get(Kind::Rule, name)?.rule()?.scope.clone()
     }
 
     /// All routes, and the deleted ones as they were. One that is deleted or undeleted meanwhile is not missed.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drover_core::alarm::notices::{Call, Told};
 use drover_core::alarm::{Alarm, Alarms, COMMENT_CHARACTERS_MAX, Handling};
+use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::DeviceId;
 use drover_core::operations::HandleAlarm;
@@ -99,15 +100,21 @@ impl Cluster {
             | Handling::Shelve { .. } => {}
         }
         let (rule, by) = (rule.to_owned(), by.to_owned());
+        if self.is_foreign(&rule) {
+            self.check_covered(device).await?;
+            return Err(Refusal::AlarmNotFound { device: device.clone(), rule }.into());
+        }
         self.ask(device, HandleAlarm { rule, by, handling }).await
     }
 
     fn alarm_page(&self, found: Vec<(DeviceId, Alarms)>, next: Option<PageStart>) -> AlarmPage {
         let each = |(device, alarms): (DeviceId, Alarms)| {
-            alarms.into_values().map(move |mut alarm| {
-                self.ungroup(&mut alarm);
-                (device.clone(), alarm)
-            })
+            alarms.into_values().filter(move |alarm| !self.is_foreign(&alarm.rule)).map(
+                move |mut alarm| {
+                    self.ungroup(&mut alarm);
+                    (device.clone(), alarm)
+                },
+            )
         };
         AlarmPage { alarms: found.into_iter().flat_map(each).collect(), next }
     }

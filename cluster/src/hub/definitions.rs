@@ -119,12 +119,19 @@ impl Cluster {
     }
 
     /// The definition as this node knows it. A change at another node is seen within moments.
+    ///
+    /// Of the kinds that a scope can own, a scoped handle finds only its own definitions and shared ones. So do the lists.
     pub fn definition(&self, kind: Kind, name: &str) -> Result<Arc<Definition>, Error> {
         let not_found = || MetaRefusal::DefinitionNotFound {
             kind: kind.name().to_owned(),
             name: name.to_owned(),
         };
-        Ok(self.applied()?.get(kind, name).ok_or_else(not_found)?)
+        let all = self.applied()?;
+        let found = match self.scope().filter(|_| kind.can_have_scope()) {
+            Some(scope) => scope.find(name, |name| all.get(kind, name)),
+            None => all.get(kind, name),
+        };
+        Ok(found.ok_or_else(not_found)?)
     }
 
     /// In the order of their names, after `after`. `limit`: 1 to 1000.
@@ -134,12 +141,28 @@ impl Cluster {
         after: Option<&str>,
         limit: u32,
     ) -> Result<Vec<Arc<Definition>>, Error> {
-        Ok(self.applied()?.list(kind, after, check_limit(limit)? as usize))
+        let (all, limit) = (self.applied()?, check_limit(limit)? as usize);
+        if self.scope().is_none() || !kind.can_have_scope() {
+            return Ok(all.list(kind, after, limit));
+        }
+        let visible = self.all_definitions(kind).into_iter();
+        Ok(visible.filter(|it| Some(it.name.as_str()) > after).take(limit).collect())
     }
 
     /// All definitions of a kind that this node knows, in the order of their names.
     pub fn all_definitions(&self, kind: Kind) -> Vec<Arc<Definition>> {
-        self.shared.groups.definitions().all_of(kind)
+        let all = self.shared.groups.definitions();
+        let mut listed = all.all_of(kind);
+        if let Some(scope) = self.scope().filter(|_| kind.can_have_scope()) {
+            // A scope's own definition hides a shared one with the same name.
+            listed.retain(|it| {
+                it.is_visible_to(scope)
+                    && scope
+                        .find(&it.name, |name| all.get(kind, name))
+                        .is_some_and(|found| found.name == it.name)
+            });
+        }
+        listed
     }
 
     /// Grows with each change of a definition at this node. A cache reads it before it reads the definitions.

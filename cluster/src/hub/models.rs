@@ -136,12 +136,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Notes in each action why its target's type refuses it. After an error, the parcels must not be sent.
+    /// Notes in each action whether its target is outside the rule's scope, and why the target's type refuses it.
+    /// After an error, the parcels must not be sent.
     pub(crate) async fn check_parcels(
         &self,
         home: ShardId,
         parcels: &mut [(RelayNumber, Parcel)],
     ) -> Result<(), Error> {
+        if parcels.iter().any(|(_, parcel)| parcel.action.is_some()) {
+            Box::pin(self.mark_outside(parcels)).await?;
+        }
         if !self.shared.groups.has_schemas() {
             return Ok(());
         }

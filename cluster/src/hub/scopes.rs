@@ -7,19 +7,21 @@
 //! | a read or a back end's operation on one identity | not found, unless the scope covers the identity |
 //! | lists, queries, streams and live readers | filtered |
 //! | any other read of a shard, operations on shards, changes of the meta state | refused |
+//! | rules, boards, drawings and geofences | only the scope's own and shared ones (decision 108) |
 //!
-//! Definitions are read from memory, and are not filtered.
+//! Other definitions are read from memory, and are not filtered.
 
 mod changes;
 mod live;
+mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use drover_core::alarm::{Alarm, Grouping};
+use drover_core::broker::{Parcel, RelayNumber};
 use drover_core::change::Refusal;
-use drover_core::definitions::Scope;
+use drover_core::definitions::{Scope, TagsAbove, owner};
 use drover_core::document::Object;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, GenerationId, ShardId};
@@ -106,15 +108,51 @@ impl Cluster {
         id: &DeviceId,
         own: Arc<Object>,
     ) -> Result<bool, Error> {
-        let mut tags = BTreeMap::from([(id.clone(), own)]);
-        for above in [id.is_module().then(|| id.owner()), id.gateway()].into_iter().flatten() {
+        Ok(scope.covers_with(id, &own, &self.tags_above(id).await?))
+    }
+
+    pub(crate) async fn tags_above(&self, id: &DeviceId) -> Result<TagsAbove, Error> {
+        let mut tags = TagsAbove::new();
+        for above in Scope::above(id) {
             match self.unscoped().twin(&above).await {
                 Ok(twin) => drop(tags.insert(above, twin.tags)),
                 Err(Error::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(scope.covers(id, |id| Ok::<_, Infallible>(tags.get(id).cloned())) == Ok(true))
+        Ok(tags)
+    }
+
+    /// Marks the parcels of rules whose scope does not cover the receiver now. After an error, the parcels must not be sent.
+    pub(super) async fn mark_outside(
+        &self,
+        parcels: &mut [(RelayNumber, Parcel)],
+    ) -> Result<(), Error> {
+        let mut receivers = BTreeMap::<String, BTreeSet<DeviceId>>::new();
+        for (_, Parcel { key, action, .. }) in &*parcels {
+            if let Some(rule) = action.as_ref().and_then(|it| owner::scoped_rule(&it.rule)) {
+                receivers.entry(rule.to_owned()).or_default().insert(key.clone());
+            }
+        }
+        for (rule, receivers) in receivers {
+            // A deleted rule covers nothing.
+            let scope = self.shared.groups.definitions().scope_of_rule(&rule);
+            let covered = match &scope {
+                Some(scope) => self.covered(scope, receivers).await?,
+                None => BTreeMap::new(),
+            };
+            for (_, Parcel { key, action, .. }) in &mut *parcels {
+                if let Some(action) = action.as_mut().filter(|it| it.rule == rule) {
+                    action.is_outside = !covered.contains_key(&*key);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether an alarm with this name comes from the rule of another scope than the handle's.
+    pub(super) fn is_foreign(&self, alarm: &str) -> bool {
+        self.scope().is_some_and(|scope| scope.is_foreign(alarm))
     }
 
     /// Runs a read that is about one identity, and refuses all others.
@@ -172,10 +210,13 @@ impl Cluster {
     }
 
     /// The alarm of a group counts and names devices of any scope. So a scoped caller gets the held alarms instead, as if they
-    /// stood alone. The size of a digest counts other scopes, too.
+    /// stood alone. The size of a digest counts other scopes, too. The alarm of another scope's rule loses its name and its texts.
     pub(super) fn ungroup(&self, alarm: &mut Alarm) {
         if self.scope.is_none() {
             return;
+        }
+        if self.is_foreign(&alarm.rule) {
+            *alarm = alarm.concealed();
         }
         alarm.grouping = Grouping::Alone;
         for told in alarm.notices.iter_mut().flat_map(|notices| &mut notices.told) {

@@ -110,6 +110,13 @@ impl Cluster {
                 within_ms: None,
             }
         }));
+        if self.scope().is_some() {
+            // The name of any other reader may name another customer.
+            let rules = self.all_definitions(Kind::Rule);
+            readers.retain(|it| {
+                matches!(it.kind, ReaderKind::Rule) && rules.iter().any(|rule| rule.name == it.name)
+            });
+        }
         for reader in &mut readers {
             reader.behind = jumps.count(Offset::new(offset.get() - reader.behind)..offset);
         }
@@ -158,7 +165,7 @@ impl Cluster {
     }
 
     async fn rules_of(&self, message: &StoredMessage) -> Result<Vec<Reader>, Error> {
-        let rules = self.all_definitions(Kind::Rule);
+        let (mut rules, _) = self.shared.groups.definitions().rules_and_orphans();
         let Some(any) = rules.first() else { return Ok(Vec::new()) };
         // All rules of a shard are at the same place.
         let progress = self.consumer(message.shard, any).await?;
@@ -169,6 +176,11 @@ impl Cluster {
                 (Err(Error::Refused(_)), _) | (_, Err(Error::Refused(_))) => return Ok(Vec::new()),
                 (Err(error), _) | (_, Err(error)) => return Err(error),
             };
+        let above = Box::pin(self.tags_above(&device.id)).await?;
+        rules.retain(|it| {
+            let scope = it.rule().and_then(|rule| rule.scope.as_ref());
+            scope.is_none_or(|scope| scope.covers_with(&device.id, &twin.tags, &above))
+        });
         let engine = Engine::new(rules, false, zones::local_time);
         let concerning = engine.concerning(Row { device: &device, twin: &twin });
         let reads =

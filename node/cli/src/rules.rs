@@ -3,8 +3,10 @@
 mod backtest;
 
 use clap::{Args, Subcommand};
+use drover_core::definitions::Scope;
 use drover_proto::admin::{CheckRuleRequest, Definition};
 use serde_json::{Value, json};
+use tonic::Code;
 
 use self::backtest::{Canary, Test};
 use super::client::Client;
@@ -132,6 +134,12 @@ pub(super) struct Put {
     /// Enable this version for a share of the devices, such as 10%. The others keep the current version.
     #[arg(long, value_name = "SHARE", value_parser = percent)]
     canary: Option<u32>,
+    /// Give the rule to the users and policies that have this scope [default: your own scope].
+    #[arg(long, value_name = "CONDITION")]
+    scope: Option<String>,
+    /// Let all scopes read the rule.
+    #[arg(long, conflicts_with = "scope")]
+    shared: bool,
     /// Enable the rule immediately.
     #[arg(long)]
     enable: bool,
@@ -203,11 +211,15 @@ impl Put {
             ("advice", &self.advice),
             ("atMost", &self.at_most),
             ("staleAfter", &self.stale_after),
+            ("scope", &self.scope),
         ];
         for (key, text) in texts {
             if let Some(text) = text {
                 document.set(key, json!(text));
             }
+        }
+        if self.shared {
+            document.set("shared", json!(true));
         }
         self.set_actions(&mut document)?;
         if let Some((after, to)) = &self.escalate {
@@ -267,9 +279,9 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     match command {
         Command::Put(put) => {
-            let all = definitions::all(client, KIND).await?;
-            let former = all.iter().find(|rule| rule.name == put.name);
-            let document = serde_json::to_string(&put.document(former)?).unwrap_or_default();
+            let former = replaced(client, &put).await?;
+            let document =
+                serde_json::to_string(&put.document(former.as_ref())?).unwrap_or_default();
             let rule = definitions::put(client, KIND, put.name, document, put.if_match).await?;
             show(&rule, out)?;
             warn_of_names(client, rule.name, rule.document).await;
@@ -301,6 +313,16 @@ pub(super) async fn call(
             }
             Ok(())
         }
+    }
+}
+
+/// The rule that a put replaces. The hub finds that of a scoped caller by its plain name.
+async fn replaced(client: &Client, put: &Put) -> Result<Option<Definition>, Failure> {
+    let scope = put.scope.as_deref().and_then(|text| Scope::parse(text).ok());
+    let name = scope.map_or_else(|| put.name.clone(), |scope| scope.qualified(&put.name));
+    match definitions::get(client, KIND, &name).await {
+        Err(Failure::Call(status)) if status.code() == Code::NotFound => Ok(None),
+        found => found.map(Some),
     }
 }
 
@@ -383,6 +405,8 @@ fn show(rule: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
     let mut table = Table::new(&["RULE", &rule.name]);
     table.row(["ON", &on(&document)]);
     let rows = [
+        ("SCOPE", "scope"),
+        ("SHARED", "shared"),
         ("DEVICES", "devices"),
         ("SOURCE", "source"),
         ("WHEN", "when"),

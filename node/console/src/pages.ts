@@ -69,6 +69,7 @@ export const SECTIONS: Section[] = [
         path: '/rules',
         letter: 'R',
         needs: 'service-read',
+        scoped: true,
         ribbon: () => hasName() || route.query.has('new'),
         manual: 'guides/rules.html',
         load: () => import('./pages/Rules.svelte'),

@@ -1,6 +1,7 @@
-//! The definitions that a scoped caller may read, and the part of a board that it sees.
+//! The definitions that a scoped caller may read, and the part of each that it sees (decision 108).
 //!
-//! All scopes share rules, types, drawings and geofences. A board loses the tiles, lines and points that name a device outside the scope.
+//! The scoped handle finds only the scope's own rules, boards, drawings and geofences, and shared ones. This file refuses the other
+//! kinds, but for types and halts. A shared board loses the tiles, lines and points that name a device outside the scope.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,23 +12,27 @@ use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, GenerationId};
 use drover_core::meta::MetaRefusal;
 
-const SHARED: [Kind; 5] = [Kind::DeviceType, Kind::Drawing, Kind::Geofence, Kind::Halt, Kind::Rule];
-/// More than a cluster can have.
-const ALL_BOARDS: u32 = 1_000;
-
-/// Like [`Cluster::definition`]. A board without a tile for the scope is not found.
+/// Like [`Cluster::definition`]. A definition that the scope does not see is not found.
 pub(super) async fn get(
     cluster: &Cluster,
     kind: Kind,
     name: &str,
 ) -> Result<Arc<Definition>, Error> {
-    if is_unfiltered(cluster, kind)? {
+    if cluster.scope().is_none() {
         return cluster.definition(kind, name);
     }
-    let found = cluster.definition(kind, name)?;
+    check_kind(cluster, kind)?;
     let not_found =
         || MetaRefusal::DefinitionNotFound { kind: kind.name().to_owned(), name: name.to_owned() };
-    Ok(visible(cluster, vec![found]).await?.pop().ok_or_else(not_found)?)
+    if kind == Kind::DeviceType && !cluster.sees_type(name).await? {
+        return Err(not_found().into());
+    }
+    let found = cluster.definition(kind, name);
+    if found.is_err() && kind == Kind::Drawing && is_on_shared_board(cluster, name).await? {
+        let drawing = cluster.unscoped().definition(kind, name)?;
+        return Ok(Some(drawing).filter(|it| it.owner().is_none()).ok_or_else(not_found)?);
+    }
+    Ok(shown(cluster, kind, vec![found?]).await?.pop().ok_or_else(not_found)?)
 }
 
 /// Like [`Cluster::definitions`].
@@ -37,42 +42,72 @@ pub(super) async fn list(
     after: Option<&str>,
     limit: u32,
 ) -> Result<Vec<Arc<Definition>>, Error> {
-    if is_unfiltered(cluster, kind)? {
+    if cluster.scope().is_none() {
         return cluster.definitions(kind, after, limit);
     }
-    let mut boards = visible(cluster, cluster.definitions(kind, after, ALL_BOARDS)?).await?;
-    boards.truncate(limit as usize);
-    Ok(boards)
+    check_kind(cluster, kind)?;
+    let mut all = cluster.all_definitions(kind);
+    all.retain(|it| Some(it.name.as_str()) > after);
+    if kind == Kind::DeviceType && !all.is_empty() {
+        let visible = cluster.visible_types().await?.unwrap_or_default();
+        all.retain(|it| visible.contains(&it.name));
+    }
+    let mut all = shown(cluster, kind, all).await?;
+    all.truncate(limit as usize);
+    Ok(all)
 }
 
-/// Refuses a scoped caller all kinds but boards and the shared ones.
-fn is_unfiltered(cluster: &Cluster, kind: Kind) -> Result<bool, Error> {
-    if kind == Kind::Board {
-        return Ok(cluster.scope().is_none());
+fn check_kind(cluster: &Cluster, kind: Kind) -> Result<(), Error> {
+    if kind.can_have_scope() || matches!(kind, Kind::DeviceType | Kind::Halt) {
+        return Ok(());
     }
-    if !SHARED.contains(&kind) {
-        cluster.check_unscoped()?;
-    }
-    Ok(true)
+    cluster.check_unscoped()
 }
 
-async fn visible(
+/// Sharing a board also shares its drawings.
+async fn is_on_shared_board(cluster: &Cluster, drawing: &str) -> Result<bool, Error> {
+    let mut boards = cluster.all_definitions(Kind::Board);
+    boards.retain(|it| it.is_shared());
+    let shows_it = |tile: &Value| {
+        let Value::Object(tile) = tile else { return false };
+        tile.get("drawing").and_then(Value::as_text) == Some(drawing)
+    };
+    let boards = shown(cluster, Kind::Board, boards).await?;
+    Ok(boards.iter().any(|board| tiles(board.content.document()).iter().any(shows_it)))
+}
+
+/// Leaves out a shared board without a tile for the scope, and the reason of a halt, which may concern another scope.
+async fn shown(
     cluster: &Cluster,
-    boards: Vec<Arc<Definition>>,
+    kind: Kind,
+    all: Vec<Arc<Definition>>,
 ) -> Result<Vec<Arc<Definition>>, Error> {
-    let Some(scope) = cluster.scope() else { return Ok(boards) };
+    if kind == Kind::Halt {
+        return Ok(all.iter().filter_map(|halt| with_document(halt, Object::new())).collect());
+    }
+    let Some(scope) = cluster.scope().filter(|_| kind == Kind::Board) else { return Ok(all) };
     let mut named = BTreeSet::new();
-    for board in &boards {
+    for board in all.iter().filter(|it| it.is_shared()) {
         add_named(board.content.document(), &mut named);
     }
     let covered = cluster.covered(scope, named).await?;
-    let shown = |board: &Arc<Definition>| {
+    let narrowed = |board: Arc<Definition>| {
+        if !board.is_shared() {
+            return Some(board);
+        }
         let document = without_others(board.content.document(), &covered);
-        let has_tiles = matches!(document.get("tiles"), Some(Value::Array(it)) if !it.is_empty());
-        let content = Content::read(Kind::Board, document).ok().filter(|_| has_tiles)?;
-        Some(Arc::new(Definition { content, ..Definition::clone(board) }))
+        if tiles(&document).is_empty() { None } else { with_document(&board, document) }
     };
-    Ok(boards.iter().filter_map(shown).collect())
+    Ok(all.into_iter().filter_map(narrowed).collect())
+}
+
+fn with_document(definition: &Definition, document: Object) -> Option<Arc<Definition>> {
+    let content = Content::read(definition.kind, document).ok()?;
+    Some(Arc::new(Definition { content, ..definition.clone() }))
+}
+
+fn tiles(board: &Object) -> &[Value] {
+    if let Some(Value::Array(tiles)) = board.get("tiles") { tiles } else { &[] }
 }
 
 fn device_of(part: &Object) -> Option<DeviceId> {

@@ -21,8 +21,11 @@ use super::status;
 
 /// Methods that work on the devices of the caller's scope.
 const FILTERED: &[&str] = &[
+    "Alarms/CheckRule",
+    "Alarms/CompareRule",
     "Alarms/HandleAlarm",
     "Alarms/ListAlarms",
+    "Alarms/TestRule",
     "Alarms/WatchAlarms",
     "Assets/ListAssets",
     "Commands/CancelCommand",
@@ -31,8 +34,11 @@ const FILTERED: &[&str] = &[
     "Commands/PurgeCommands",
     "Commands/SendCommand",
     "Commands/SendCommands",
+    "Definitions/CheckDefinitions",
+    "Definitions/DeleteDefinition",
     "Definitions/GetDefinition",
     "Definitions/ListDefinitions",
+    "Definitions/PutDefinition",
     "Deletions/ListDeletedDevices",
     "Deletions/UndeleteDevices",
     "Devices/BulkCreateDevices",
@@ -75,7 +81,8 @@ const FILTERED: &[&str] = &[
     "Views/Follow",
 ];
 
-/// Methods that neither show nor change a device. The usual services answer them, without any filter.
+/// Methods that neither show nor change a device. The usual services answer them. Those of `Types` apply the
+/// caller's scope themselves, so that all scopes share one catalog.
 const UNAFFECTED: &[&str] = &[
     "Cluster/GetHub",
     "Sessions/ApproveToken",

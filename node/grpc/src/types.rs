@@ -32,17 +32,25 @@ const TRIAL_BYTES: usize = 24 * 1024 * 1024;
 
 #[tonic::async_trait]
 impl Types for Service {
-    async fn list_types(&self, _: Request<ListTypesRequest>) -> Reply<ListTypesResponse> {
+    async fn list_types(&self, request: Request<ListTypesRequest>) -> Reply<ListTypesResponse> {
+        let within = self.cluster.within(caller(&request).scope());
+        let visible = within.visible_types().await.map_err(status::of)?;
         let catalog = self.writer.catalogs.current(&self.cluster);
         let names = catalog.types().map(|it| &it.name).chain(catalog.problems().keys());
         let mut types: Vec<_> = names.map(|name| self.summary(&catalog, name)).collect();
+        types.retain(|it| visible.as_ref().is_none_or(|names| names.contains(&it.name)));
         types.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(Response::new(ListTypesResponse { types }))
     }
 
     async fn get_type(&self, request: Request<GetTypeRequest>) -> Reply<DeviceType> {
+        let (within, name) =
+            (self.cluster.within(caller(&request).scope()), &request.get_ref().name);
+        if !within.sees_type(name).await.map_err(status::of)? {
+            return Err(not_found(name));
+        }
         let reader = (caller(&request), wanted_secrets(&request));
-        self.device_type(reader, &request.get_ref().name).map(Response::new)
+        self.device_type(reader, name).map(Response::new)
     }
 
     async fn put_type(&self, request: Request<PutTypeRequest>) -> Reply<DeviceType> {

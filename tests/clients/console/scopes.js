@@ -7,7 +7,7 @@ const { addresses, drover, inspect, say, signedIn } = require('./person');
 const SCOPE = "tags.site = 'north'";
 
 module.exports = {
-  /** An administrator limits a policy. Its holder opens each page, acknowledges, sends a command and adds a device. */
+  /** An administrator limits a policy. Its holder opens each page, acknowledges, sends a command, adds a device, and saves a board and a rule. */
   async scoped(browser, given) {
     const access = await signedIn(browser, given);
     await access.open('Access');
@@ -55,6 +55,22 @@ module.exports = {
     await page.getByLabel('Device ids, one per line').fill('n-added');
     await page.button('Add 1 device').click();
     await page.getByText('1 device added.').waitFor();
+    await page.at('/boards');
+    await page.getByLabel('New board name').fill('Our pumps');
+    await page.button('Create board').click();
+    await page.button('Edit').click();
+    await page.getByLabel('Title').fill('Our own pumps');
+    await page.button('Save').click();
+    await page.button('Edit').waitFor();
+    await page.at('/rules?new=1');
+    await page.getByRole('textbox', { name: 'Alarm condition' }).fill('temperature > 10');
+    await page.answer('would have raised \\d+ alarm');
+    assert.doesNotMatch(await page.locator('body').innerText(), /south/);
+    await page.getByLabel('Name', { exact: true }).fill('ours');
+    await page.button('Enable').click();
+    await page.waitForURL(/rules\/ours(%40|@)/);
+    const owned = (kind) => drover(given, 'definitions', 'list', kind).filter(({ document }) => document.scope === SCOPE).map(({ document }) => document.title ?? document.when);
+    assert.deepEqual([owned('board'), owned('rule')], [['Our own pumps'], ['temperature > 10']]);
     assert.equal(drover(given, 'commands', 'list', 'n-fan').length, 1);
     assert.deepEqual([...page.errors, ...refused], []);
   },

@@ -1,6 +1,7 @@
 """The fleet of the tests of scopes, and a gRPC client that knows only the hub's descriptors. As a program, it creates the fleet.
 
 The policy `north` is limited to the site north. Everything that it must not see has the word "south" in it.
+Each answer that it gets, from gRPC or REST, is also searched for `CANARY`, which the other site has in all that it owns.
 """
 
 import base64
@@ -31,6 +32,10 @@ PATIENCE_SECONDS = 60
 KEY = base64.b64encode(b"k" * 32).decode()
 SCOPE = "tags.site = 'north'"
 REFUSAL = f"your access is limited to the scope {SCOPE}"
+
+SOUTH_SCOPE = "tags.site = 'south'"
+CANARY = "southern-canary"
+CIRCLE = {"type": "Point", "coordinates": [8, 47], "radius": 500}
 
 NORTH, SOUTH = {"site": "north", "kind": "pump"}, {"site": "south", "kind": "pump"}
 # A child without the tag has that of its gateway.
@@ -94,16 +99,22 @@ class Caller:
         message = ParseDict(request, GetMessageClass(method.input_type)())
         return invoke(iter([message]), metadata=[("authorization", self.token)], timeout=PATIENCE_SECONDS)
 
+    def search(self, request, answer):
+        """An error may repeat a name from the request."""
+        assert self.policy != "north" or CANARY in str(request) or CANARY not in str(answer), (request, answer)
+        return answer
+
     def call(self, name, /, **request):
         (response,) = self.open(name, request)
+        self.search((name, request), response)
         return response
 
     def outcome(self, name, request):
         """The status of a call, and its responses or its error as text."""
         try:
-            return "OK", "".join(map(str, self.open(name, request)))
+            return "OK", self.search((name, request), "".join(map(str, self.open(name, request))))
         except grpc.RpcError as error:
-            return error.code().name, error.details()
+            return error.code().name, self.search((name, request), error.details())
 
     def by_json(self, name, request):
         """Makes the same call with the JSON API, and returns its status and its text."""
@@ -112,11 +123,14 @@ class Caller:
 
     def rest(self, request, body=None, **headers):
         method, path = request.split(" ")
-        return web.request(method, HTTPS + path, params=VERSION, json=body, headers={"Authorization": self.token, **headers}, timeout=PATIENCE_SECONDS)
+        answer = web.request(method, HTTPS + path, params=VERSION, json=body, headers={"Authorization": self.token, **headers}, timeout=PATIENCE_SECONDS)
+        self.search((request, body), (answer.headers, answer.text))
+        return answer
 
 
 given = dict(part.split("=", 1) for part in os.environ["HUB"].split(";"))
 owner, north = Caller(given["SharedAccessKeyName"], given["SharedAccessKey"]), Caller("north", KEY)
+south = Caller("south", KEY)
 WITH_KEY = {"sas": {"primary_key": KEY, "secondary_key": KEY}}
 
 
@@ -134,8 +148,8 @@ def send(device, **body):
     web.post(f"{HTTPS}{path}/messages/events", params=VERSION, json=body, headers={"Authorization": token(path)}, timeout=PATIENCE_SECONDS).raise_for_status()
 
 
-def define(kind, name, document):
-    owner.call("Definitions/PutDefinition", kind=kind, name=name, document=json.dumps(document))
+def define(kind, name, document, caller=owner):
+    return caller.call("Definitions/PutDefinition", kind=kind, name=name, document=json.dumps(document))
 
 
 def state_of_others():
@@ -144,13 +158,28 @@ def state_of_others():
     return [(owner.call("Devices/GetDevice", id=it).etag, [owner.call(name, device_id=it) for name in calls]) for it in OTHERS]
 
 
+def hide_canaries():
+    """The other site has definitions of its own, and the operator has some for it. None of these rules raises an alarm."""
+    define("policy", "south", {"permissions": ["service-connect"], "scope": SOUTH_SCOPE, "primaryKey": KEY, "secondaryKey": KEY})
+    for caller in (owner, south):
+        define("geofence", CANARY, CIRCLE, caller)
+        define("drawing", CANARY, {"svg": f"<svg><text>{CANARY}</text></svg>"}, caller)
+        define("rule", CANARY, {"when": f"speed > 500 AND INSIDE('{CANARY}')", "text": CANARY, "command": CANARY}, caller)
+        define("board", CANARY, {"title": CANARY, "tiles": [{"show": "alarms"}]}, caller)
+    define("device-type", CANARY, {"readings": {"speed": {"label": CANARY}}})
+    define("query", CANARY, {"query": f"SELECT deviceId FROM devices WHERE tags.note = '{CANARY}'"})
+    define("route", CANARY, {"source": "telemetry", "url": f"http://localhost:1/{CANARY}", "enabled": False})
+    retag("south-pump", note=CANARY)
+    send("south-pump", note=CANARY)
+
+
 def main():
     made = drover("policies", "put", "north", "--permissions", "registry-write,service-connect", "--scope", SCOPE, "--primary-key", KEY)
     assert SCOPE in made.stdout, made
-    define("rule", "hot", {"when": "temperature > 50", "text": "Too hot", "enabled": True, "group": {"by": "tags.kind", "atLeast": 2, "wait": "1h"}})
+    define("rule", "hot", {"when": "temperature > 50", "text": "Too hot", "shared": True, "enabled": True, "group": {"by": "tags.kind", "atLeast": 2, "wait": "1h"}})
     own, other = ({"device": device, "reading": "temperature"} for device in ("n-pump", "south-pump"))
-    define("board", "pumps", {"title": "Pumps", "tiles": [{**own, "lines": [other]}, other, {"show": "table", "readings": ["temperature"]}]})
-    define("board", "south", {"tiles": [other]})
+    define("board", "pumps", {"title": "Pumps", "shared": True, "tiles": [{**own, "lines": [other]}, other, {"show": "table", "readings": ["temperature"]}]})
+    define("board", "south", {"shared": True, "tiles": [other]})
     for device, tags in {**OWN, **OTHERS}.items():
         create(owner, device, tags)
         send(device, temperature=20 if device in OWN else 40, latitude=1, longitude=2)
@@ -158,6 +187,7 @@ def main():
         owner.call("Modules/CreateModule", device_id=device, module_id="ai", tags=json.dumps(tags), authentication=WITH_KEY)
         send(f"{device}/ai", load=1)
         owner.call("Commands/SendCommand", device_id=device, message_id="first")
+    hide_canaries()
 
     def common_alarm():
         # A new rule begins within moments.

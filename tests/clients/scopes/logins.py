@@ -67,6 +67,7 @@ def ordinary_devices_work():
 def no_device_gets_a_type_with_common_topics():
     made = drover("types", "put", "chatty", json.dumps({"own": ["{device}/#"], "common": {"subscribe": ["news/#"]}}))
     assert made.returncode == 0, made
+    create(owner, "n-chatty", typed("chatty"))
     for name in ("esphome", "chatty"):
         cause, tags = f"the type {name} has common topics", typed(name)
         for device in ("n-spy", "n-plain~spy"):

@@ -3,7 +3,7 @@
 import base64
 import json
 
-from fleet import KEY, NORTH, OTHERS, OWN, PACKAGE, REFUSAL, SCOPE, Caller, create, define, north, owner, pool, reflection, same, stamp, state_of_others
+from fleet import CANARY, KEY, NORTH, OTHERS, OWN, PACKAGE, REFUSAL, SCOPE, Caller, create, define, north, owner, pool, reflection, same, stamp, state_of_others
 from fleet import HTTPS, PATIENCE_SECONDS, web
 
 HOUR = {"from": stamp(-1800), "until": stamp(1800)}
@@ -55,7 +55,9 @@ OF_A_DEVICE = {
 }
 # Requests whose answers to the owner name devices of both sites.
 OF_THE_FLEET = {
+    "Alarms/CompareRule": [{"name": "hot", "document": '{"when": "temperature > 10"}', "since": HOUR["from"]}],
     "Alarms/ListAlarms": [{}, {"include_held": True}, {"time": NOW}],
+    "Alarms/TestRule": [{"name": "hot", "since": HOUR["from"]}, {"document": """{"when": "missing(speed, '1s')"}""", "since": HOUR["from"]}],
     "Definitions/GetDefinition": [{"kind": "board", "name": "pumps"}],
     "Definitions/ListDefinitions": [{"kind": "board"}],
     "Devices/ListDevices": [{}],
@@ -73,6 +75,8 @@ OF_THE_FLEET = {
 # `special` below calls the first ones, and moves.py the streams.
 SPECIAL = """Assets/ListAssets Devices/CreateDevice Devices/BulkCreateDevices Devices/DeleteDevice Past/TraceMessage Readings/SummarizeFleetReadings
     Deletions/ListDeletedDevices Deletions/UndeleteDevices Alarms/WatchAlarms Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow""".split()
+# owners.py calls these.
+SPECIAL += "Alarms/CheckRule Definitions/CheckDefinitions Definitions/DeleteDefinition Definitions/PutDefinition".split()
 # They concern no device.
 UNAFFECTED = {
     "Cluster": "GetHub",
@@ -81,7 +85,7 @@ UNAFFECTED = {
     "Types": "GetType ListTypes",
 }
 REFUSED = {
-    "Alarms": "CheckRule CompareRule TestContact TestRule",
+    "Alarms": "TestContact",
     "Audit": "GetVersion ListAudit ListVersions RestoreVersion",
     "Authorities": "CreateAuthority DeleteAuthority GenerateVerificationCode GetAuthority ListAuthorities SetAuthorityStatus VerifyAuthority",
     "Backups": "BeginRestore CopyFile CopyGroup EndRestore HoldFiles RepairFile RestoreFile RestoreShard",
@@ -89,7 +93,7 @@ REFUSED = {
     "Cluster": "DeletePolicy GetStatus Initialize ListHeld ListPolicies PutPolicy ResumeCluster",
     "Commands": "CommitFeedbackCursor ListFeedbackCursors ReadFeedback SeekFeedbackCursor",
     "Configurations": "DeleteConfiguration GetConfiguration ListConfigurations PutConfiguration",
-    "Definitions": "CheckDefinitions DeleteDefinition GetProgress ListDeadLetters PutDefinition ReplayDeadLetters",
+    "Definitions": "GetProgress ListDeadLetters ReplayDeadLetters",
     "Deletions": "UndeleteRoute",
     "FirmwareImages": "AddFirmwareDelta BeginUpload CreateFirmware DeleteFirmware DownloadArtifact FinishUpload GetFirmware ListFirmware UploadPart",
     "History": "EraseDevice ImportReadings ImportReadingsFile",
@@ -137,6 +141,26 @@ def of_the_fleet():
         assert "south" in whole and any("n-pump" in text for _, text in outcomes), (name, whole, outcomes)
         assert all(status == "OK" and "south" not in text for status, text in outcomes), (name, outcomes)
     same(north.outcome("Definitions/GetDefinition", {"kind": "board", "name": "south"})[0], "NOT_FOUND")
+
+
+def every_kind():
+    """`outcome` searches each answer for the canary. A hidden definition gets the same answer as one that does not exist."""
+    kinds = owner.outcome("Definitions/ListDefinitions", {})[1].split("use one of: ")[1].split(", ")
+    assert {"rule", "route", "session"} <= set(kinds), kinds
+    define("halt", "stop", {"reason": CANARY})
+    for kind in kinds:
+        north.outcome("Definitions/ListDefinitions", {"kind": kind})
+        north.outcome("Definitions/GetDefinition", {"kind": kind, "name": "stop"})
+        stored = owner.call("Definitions/ListDefinitions", kind=kind).definitions
+        methods = ["Definitions/GetDefinition", "Definitions/DeleteDefinition", "Definitions/GetProgress", "Audit/ListVersions"]
+        requests = [(method, {"kind": kind}) for method in methods] + [(method, {}) for method in ("Types/GetType", "Alarms/CheckRule", "Alarms/CompareRule")]
+        for name in (it.name for it in stored if CANARY in it.name):
+            absent = name.replace(CANARY, "nowhere")
+            for method, request in requests:
+                status, text = north.outcome(method, {**request, "name": absent})
+                same(north.outcome(method, {**request, "name": name}), (status, text.replace("nowhere", CANARY)), (method, kind))
+    same(len(north.call("Definitions/ListDefinitions", kind="halt").definitions), 1)
+    owner.call("Definitions/DeleteDefinition", kind="halt", name="stop")
 
 
 def pages_and_counts():
@@ -268,7 +292,7 @@ def assets():
 
 
 before = state_of_others()
-for step in (all_are_known, refused_and_unaffected, of_the_fleet, by_json, pages_and_counts, users, common_alarm, of_a_device, special, undeletes, assets):
+for step in (all_are_known, refused_and_unaffected, of_the_fleet, by_json, every_kind, pages_and_counts, users, common_alarm, of_a_device, special, undeletes, assets):
     print("step", step.__name__)
     step()
 same(state_of_others(), before)

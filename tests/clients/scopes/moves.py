@@ -34,8 +34,8 @@ def edits_of_the_tag():
         assert "you cannot change or remove the tags" in north.rest(request, body).text, request
     job = {"jobId": "move", "type": "scheduleUpdateTwin", "queryCondition": "*", "updateTwin": {"tags": NORTH}}
     assert REFUSAL in north.rest("PUT /jobs/v2/move", job).text
-    rule = json.dumps({"when": "temperature > 0", "command": "stop", "enabled": True})
-    assert REFUSAL in north.outcome("Definitions/PutDefinition", {"kind": "rule", "name": "all", "document": rule})[1]
+    for kind in ("asset", "configuration", "device-type", "halt", "job"):
+        assert REFUSAL in north.outcome("Definitions/PutDefinition", {"kind": kind, "name": "all", "document": "{}"})[1], kind
     same(owner.call("Twins/GetTwin", device_id="n-fan"), twin)
 
 

@@ -31,7 +31,9 @@ async fn run(nodes: &Nodes, name: &str) -> Result<()> {
 #[tokio::test]
 async fn every_door_filters_or_refuses_a_scoped_caller() -> Result<()> {
     let nodes = Nodes::start_in(3, Layout { shards: 4, groups: 3 }, &[]).await?;
-    for script in ["fleet.py", "methods.py", "ports.py", "links.js", "moves.py", "logins.py"] {
+    for script in
+        ["fleet.py", "methods.py", "ports.py", "links.js", "owners.py", "moves.py", "logins.py"]
+    {
         run(&nodes, script).await?;
     }
     Ok(())

@@ -1,12 +1,11 @@
-//! Runs the commands and the code of `docs/start/tutorial.md` against a real node.
+//! Runs the commands and the code of pages of the manual against a real node.
 
 use anyhow::{Context, Result};
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::{needs, programs};
 
-#[needs("python:azure-iot-device")]
-#[tokio::test]
-async fn the_tutorial_works_as_written() -> Result<()> {
+/// Follows a page on an empty hub, and returns the transcript.
+async fn follow(page: &str) -> Result<String> {
     let nodes = Nodes::start(1).await?;
     let mut tutorial = programs::python("tutorial.py");
     // Each option of the command line has an environment variable of the same name.
@@ -16,8 +15,22 @@ async fn the_tutorial_works_as_written() -> Result<()> {
     let program = program()?;
     let folder = program.parent().context("the program is in a folder")?;
     tutorial.env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH")?));
-    tutorial.args(["--offline", "--port", &nodes.mqtts(0).port().to_string()]);
-    let transcript = programs::run(&mut tutorial).await?;
+    tutorial.args(["--page", page, "--offline", "--port", &nodes.mqtts(0).port().to_string()]);
+    programs::run(&mut tutorial).await
+}
+
+#[needs("python:azure-iot-device")]
+#[tokio::test]
+async fn the_tutorial_works_as_written() -> Result<()> {
+    let transcript = follow("docs/start/tutorial.md").await?;
     assert!(transcript.contains("clearAlarm"), "{transcript}");
+    Ok(())
+}
+
+#[needs("python:azure-iot-device")]
+#[tokio::test]
+async fn the_guide_for_two_customers_works_as_written() -> Result<()> {
+    let transcript = follow("docs/guides/customers.md").await?;
+    assert!(transcript.contains("there is no device truck-11"), "{transcript}");
     Ok(())
 }

@@ -11,17 +11,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{Define, Existing, Kind, Members, Properties, WrittenBy, check_room, violation};
+use super::{Define, Existing, Kind, Members, Properties, WrittenBy, check_room, owner, violation};
 use crate::access::Permission;
 use crate::alarm::Severity;
 use crate::document::{Object, Value, Violation};
 use crate::ids::{DeviceId, ModuleId};
-use crate::meta::{MetaRefusal, is_legal_name};
+use crate::meta::{MetaRefusal, is_legal_name, split_key};
 use crate::query::fleet::Attribute;
 use crate::query::{Expression, Path, number_of};
 
 /// Back ends may make them, and must not use up the room of other definitions.
-const BOARDS_MAX: usize = 200;
+pub(super) const BOARDS_MAX: usize = 500;
 
 const TILES_MAX: usize = 48;
 /// One live stream can follow this many devices and modules.
@@ -55,6 +55,7 @@ impl Define for Board {
 
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
+        owner::take(&mut members)?;
         members.text("title")?;
         let has_type = definition_name(&mut members, "deviceType")?.is_some();
         let Some(Value::Array(tiles)) = members.take("tiles") else {
@@ -277,7 +278,7 @@ fn check_sql(tile: &mut Members<'_>) -> Result<(), Violation> {
 
 fn definition_name<'a>(members: &mut Members<'a>, key: &str) -> Result<Option<&'a str>, Violation> {
     let name = members.text(key)?;
-    if name.is_some_and(|name| !is_legal_name(name)) {
+    if name.is_some_and(|name| !is_legal_name(split_key(name).0)) {
         return Err(violation(key, "use a name of 1 to 64 letters, digits, -, . and _"));
     }
     Ok(name)

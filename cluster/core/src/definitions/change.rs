@@ -8,14 +8,14 @@ use minicbor::{Decode, Encode};
 use super::guard::Existing;
 use super::{
     ABSENT, All, Content, DEFINITION_BYTES_MAX, DEFINITIONS_MAX, Definition, Guard, Kind, Spec,
-    additions, not_found,
+    additions, not_found, owner,
 };
 use crate::device::Condition;
 use crate::document::{self, Object, Violation};
 use crate::ids::{Etag, LogTime};
 use crate::json::object_footprint;
 use crate::level::FeatureLevel;
-use crate::meta::MetaRefusal;
+use crate::meta::{MetaRefusal, split_key};
 
 /// The memory of one document. A job with the largest patches takes less than 4 MiB.
 const FOOTPRINT_MAX: usize = 6 << 20;
@@ -52,8 +52,11 @@ impl Change {
     /// Checks the name and the document, without regard to other definitions. `None`: the change deletes.
     pub fn validate(&self) -> Result<Option<Content>, MetaRefusal> {
         let Some(document) = &self.document else { return Ok(None) };
-        self.kind.check_name(&self.name)?;
-        checked(self.kind, document).map(Some).map_err(|Violation { path, problem }| {
+        let name = self.name.as_str();
+        self.kind.check_name(if self.kind.can_have_scope() { split_key(name).0 } else { name })?;
+        let content = checked(self.kind, document)
+            .and_then(|content| owner::check_key(self.kind, name, &content).map(|()| content));
+        content.map(Some).map_err(|Violation { path, problem }| {
             let path = if path.is_empty() { self.kind.name().to_owned() } else { path };
             MetaRefusal::InvalidDefinition { path, problem }
         })
@@ -71,6 +74,7 @@ pub fn admit(all: &All, change: &Change) -> Result<Guard, MetaRefusal> {
     let existing = Existing::new(all);
     match change.validate()? {
         Some(content) => {
+            owner::check_quota((change.kind, &change.name), &content, &existing)?;
             check_room(all, change.kind, content.footprint.saturating_sub(before))?;
             content.spec.admit(&change.name, &existing)?;
         }

@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::guard::Existing;
+use super::owner::{self, Usage};
 use super::{
     Define, Definition, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
 };
@@ -33,6 +34,15 @@ const SIGNATURES: [&[u8]; 4] = [b"\x89PNG\r\n\x1a\n", b"\xff\xd8\xff", b"RIFF", 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drawing {
     bytes: usize,
+}
+
+impl Drawing {
+    pub(super) fn usage(&self) -> Vec<Usage> {
+        vec![
+            Usage { of: "saved drawings", amount: 1, limit: DRAWINGS_MAX },
+            Usage { of: "bytes of drawings", amount: self.bytes, limit: ALL_DRAWINGS_BYTES_MAX },
+        ]
+    }
 }
 
 impl Definition {
@@ -64,6 +74,7 @@ impl Define for Drawing {
             (None, Some(encoded)) => ("base64", decoded_bytes(encoded)?),
             _ => return Err(violation("", "give the image in either svg or base64")),
         };
+        owner::take(&mut members)?;
         members.end()?;
         if bytes > DRAWING_BYTES_MAX {
             let problem = format!(

@@ -7,9 +7,10 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
 
+use super::owner::{self, Usage};
 use super::{
     Define, Definition, Existing, Kind, Members, Properties, Rule, Spec, WrittenBy, check_room,
     violation,
@@ -33,11 +34,12 @@ const RADII_M: RangeInclusive<f64> = 1.0..=1_000_000.0;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Geofence {
     shape: Arc<Shape>,
+    is_shared: bool,
 }
 
-/// The geofences of a cluster at one moment, each with its etag. A rule must be bound to them before it runs.
+/// The geofences of a cluster at one moment. A rule must be bound to them before it runs.
 #[derive(Debug, Clone, Default)]
-pub struct Geofences(Arc<BTreeMap<String, (Etag, Arc<Shape>)>>);
+pub struct Geofences(Arc<BTreeMap<String, Arc<Definition>>>);
 
 impl Define for Geofence {
     const PROPERTIES: Properties = Properties {
@@ -60,14 +62,18 @@ impl Define for Geofence {
                 return Err(violation("type", advice));
             }
         };
+        owner::take(&mut members)?;
         members.end()?;
-        Ok(Self { shape: Arc::new(shape) })
+        Ok(Self { shape: Arc::new(shape), is_shared: owner::is_shared(document) })
     }
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         check_room(all, Kind::Geofence, name, GEOFENCES_MAX)?;
+        if !self.is_shared && all.get(Kind::Geofence, name).is_some_and(Definition::is_shared) {
+            check_unused(name, all, |rule| rule.scope.is_some())?;
+        }
         let others = all.of_kind(Kind::Geofence).filter(|other| other.name != name);
-        let corners: usize = others.filter_map(Definition::shape).map(|it| it.corners()).sum();
+        let corners: usize = others.filter_map(Definition::shape).map(Shape::corners).sum();
         let checked = if corners + self.shape.corners() > ALL_CORNERS_MAX {
             Err(format!("all geofences may have {ALL_CORNERS_MAX} corners together: simplify some"))
         } else if let Shape::Polygon(polygon) = &*self.shape {
@@ -79,14 +85,41 @@ impl Define for Geofence {
     }
 
     fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
-        let uses = |it: &&Definition| it.rule().is_some_and(|it| it.geofences().contains(name));
-        let Some(user) = all.of_kind(Kind::Rule).find(uses) else { return Ok(()) };
-        let problem = format!("the rule {} uses it: change or delete that rule first", user.name);
-        Err(refusal(violation(name, problem)))
+        check_unused(name, all, |_| true)
     }
 }
 
+/// Fails if one of the rules that `counts` selects uses the geofence.
+fn check_unused(
+    name: &str,
+    all: &Existing<'_>,
+    counts: fn(&Rule) -> bool,
+) -> Result<(), MetaRefusal> {
+    let uses = |rule: &Rule| {
+        let is_it = |written: &String| {
+            let found = rule.geofence(written, |name| all.get(Kind::Geofence, name));
+            found.is_some_and(|it| it.name == name)
+        };
+        counts(rule) && rule.geofences().iter().any(is_it)
+    };
+    let user = all.of_kind(Kind::Rule).find(|it| it.rule().is_some_and(uses));
+    let Some(user) = user else { return Ok(()) };
+    let problem = format!("the rule {} uses it: change or delete that rule first", user.name);
+    Err(refusal(violation(name, problem)))
+}
+
 impl Geofence {
+    pub(super) fn usage(&self) -> Vec<Usage> {
+        vec![
+            Usage { of: "saved geofences", amount: 1, limit: GEOFENCES_MAX },
+            Usage {
+                of: "corners of geofences",
+                amount: self.shape.corners(),
+                limit: ALL_CORNERS_MAX,
+            },
+        ]
+    }
+
     /// The shape of a document that need not be defined. It does not check whether edges cross.
     pub fn parse_shape(document: &Object) -> Result<Arc<Shape>, Violation> {
         Ok(Self::read(document)?.shape)
@@ -95,14 +128,24 @@ impl Geofence {
 
 impl Geofences {
     pub fn new(definitions: &[Arc<Definition>]) -> Self {
-        let entry = |it: &Arc<Definition>| Some((it.name.clone(), (it.etag, it.shape()?)));
-        Self(Arc::new(definitions.iter().filter_map(entry).collect()))
+        let geofences = definitions.iter().filter(|it| it.kind == Kind::Geofence);
+        Self(Arc::new(geofences.map(|it| (it.name.clone(), Arc::clone(it))).collect()))
+    }
+
+    /// Those that a rule uses, under the names in its conditions.
+    pub(super) fn of(&self, rule: &Rule) -> Self {
+        let entry = |written: String| {
+            let found = rule.geofence(&written, |name| self.0.get(name).map(Arc::clone))?;
+            Some((written, found))
+        };
+        Self(Arc::new(rule.geofences().into_iter().filter_map(entry).collect()))
     }
 
     /// Binds a rule that need not be defined.
     pub fn bind_rule(&self, rule: &mut Rule) -> Result<(), Violation> {
-        rule.check_geofences(&|name| self.0.contains_key(name))?;
-        self.attach(rule);
+        let used = self.of(rule);
+        rule.check_geofences(&|name| used.0.contains_key(name))?;
+        used.attach(rule);
         Ok(())
     }
 
@@ -111,22 +154,22 @@ impl Geofences {
     /// The engine saves a rule's memory under its etag, so the etag here also covers the geofences. After one of them has
     /// changed, no leader continues from a memory of the former shape. The highest bit sets it apart from real etags.
     pub fn bind(&self, definition: Arc<Definition>) -> Arc<Definition> {
-        let names = definition.rule().map(Rule::geofences).unwrap_or_default();
-        if names.is_empty() {
+        let used = definition.rule().map(|rule| self.of(rule)).unwrap_or_default();
+        if used.0.is_empty() {
             return definition;
         }
-        let etags = names.iter().filter_map(|name| self.0.get(name)).map(|(etag, _)| *etag);
+        let etags = used.0.values().map(|it| it.etag);
         let bytes = etags.chain([definition.etag]).flat_map(|etag| etag.get().to_be_bytes());
         let etag = Etag::new(stable_hash(bytes) | (1 << 63));
         let mut bound = Definition { etag, ..Definition::clone(&definition) };
         if let Spec::Rule(rule) = &mut bound.content.spec {
-            self.attach(rule);
+            used.attach(rule);
         }
         Arc::new(bound)
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Shape> {
-        self.0.get(name).map(|(_, shape)| &**shape)
+        self.0.get(name)?.shape()
     }
 
     fn attach(&self, rule: &mut Rule) {
@@ -141,9 +184,9 @@ impl Geofences {
 }
 
 impl Definition {
-    fn shape(&self) -> Option<Arc<Shape>> {
+    fn shape(&self) -> Option<&Shape> {
         let Spec::Geofence(geofence) = self.content.spec() else { return None };
-        Some(Arc::clone(&geofence.shape))
+        Some(&*geofence.shape)
     }
 }
 
@@ -154,8 +197,22 @@ impl Rule {
         versions.flat_map(Self::conditions).flat_map(Condition::geofences).cloned().collect()
     }
 
+    /// The geofence that a name in its conditions means. A rule without a scope uses none that a scope could change.
+    fn geofence<D: Deref<Target = Definition>>(
+        &self,
+        name: &str,
+        get: impl Fn(&str) -> Option<D>,
+    ) -> Option<D> {
+        match &self.scope {
+            Some(scope) => scope.find(name, get),
+            None => get(name).filter(|it| it.owner().is_none()),
+        }
+    }
+
     pub(super) fn admit_geofences(&self, all: &Existing<'_>) -> Result<(), MetaRefusal> {
-        self.check_geofences(&|name| all.get(Kind::Geofence, name).is_some()).map_err(refusal)
+        let exists =
+            |name: &str| self.geofence(name, |name| all.get(Kind::Geofence, name)).is_some();
+        self.check_geofences(&exists).map_err(refusal)
     }
 
     fn check_geofences(&self, exists: &dyn Fn(&str) -> bool) -> Result<(), Violation> {

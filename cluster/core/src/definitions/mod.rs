@@ -35,6 +35,7 @@ mod job;
 mod model;
 mod mqtt_user;
 mod notification;
+pub mod owner;
 mod policy;
 mod properties;
 mod receiver;
@@ -99,7 +100,7 @@ pub use rule::{ACTIONS_BYTES_MAX, OnClear, RULES_MAX, Rule, STATES_MAX, Share, T
 pub use saved_query::SavedQuery;
 pub use schedule::{Schedule, Zones};
 pub use schema::Range;
-pub use scope::Scope;
+pub use scope::{Scope, TagsAbove};
 pub use session::Session;
 pub use signing_key::{SIGNING_KEYS_MAX, SigningKey};
 pub use statement::Statement;

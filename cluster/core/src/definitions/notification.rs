@@ -6,8 +6,8 @@
 //! ```
 
 use super::{
-    Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, check_room, rule,
-    violation,
+    Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, check_room, owner,
+    rule, violation,
 };
 use crate::access::Permission;
 use crate::alarm::notices::Call;
@@ -118,13 +118,16 @@ impl Notification {
     }
 
     /// Whether it is for the alarms of this rule. `@hub` names all alarms of the hub, and `@hub:CHECK` those of one check.
+    ///
+    /// A notification that names neither rules nor devices leaves out the rules of scopes, so that no scope can page the hub's operator.
     pub fn reports(&self, rule: &str) -> bool {
         let rule = rule.strip_suffix(FAILED_ACTION).unwrap_or(rule);
         let names_it = |name: &String| match hub::check_of(rule) {
             None => name == rule,
             Some(check) => name == hub::ID || name.split_once(':') == Some((hub::ID, check)),
         };
-        self.rules.is_empty() || self.rules.iter().any(names_it)
+        let takes_any = self.devices.is_some() || owner::scoped_rule(rule).is_none();
+        self.rules.is_empty() && takes_any || self.rules.iter().any(names_it)
     }
 
     /// Whether its condition holds for one of these devices. A condition that is over its budget holds, so that no alarm is lost.
@@ -216,6 +219,23 @@ mod tests {
         put(&mut all, Kind::Route, "boss", MAIL).expect("a contact");
         put(&mut all, Kind::Notification, "night", NIGHT).expect("a notification");
         all
+    }
+
+    #[test]
+    fn the_rule_of_a_scope_is_reported_only_where_it_or_its_devices_are_named() {
+        for (members, is_reported) in [
+            ("", false),
+            (r#""devices":"tags.customer = 1","#, true),
+            (r#""rules":["warm@0123abcd"],"#, true),
+        ] {
+            let json = format!(r#"{{{members}"steps":[{{"contacts":["shift"]}}]}}"#);
+            let notification = Notification::read(&parse_object(json.as_bytes()).expect("JSON"));
+            assert_eq!(
+                notification.expect("legal").reports("warm@0123abcd"),
+                is_reported,
+                "{json}"
+            );
+        }
     }
 
     /// An alarm that was raised in the first second, and its notification.

@@ -7,7 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Define, Existing, GroupBy, Kind, Members, Properties, Schedule, WrittenBy, violation};
+use super::owner::{self, Usage};
+use super::{
+    Define, Existing, GroupBy, Kind, Members, Properties, Schedule, Scope, WrittenBy, violation,
+};
 use crate::access::Permission;
 use crate::alarm::{Budget, Severity};
 use crate::document::{self, Object, Value, Violation};
@@ -42,9 +45,13 @@ pub const TARGETS_MAX: usize = 32;
 const TARGET_BYTES_MAX: usize = 260;
 /// The most that a decision, a command, a group or a finding adds to a log entry for its ids and fixed texts.
 pub(crate) const PART_BYTES: usize = 400;
+/// How far the rule of a scope may look back. All rules of a shard wait while a changed one reads that period again.
+const SCOPED_REACH_MINUTES_MAX: u64 = 60;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rule {
+    /// Its owner. It watches and acts on only the devices that this covers. The stable version has the same one.
+    pub scope: Option<Scope>,
     /// A condition of the fleet's query language. `None`: all devices and modules.
     pub devices: Option<String>,
     /// The kind of items that the conditions look at.
@@ -133,7 +140,8 @@ impl Define for Rule {
         let schedule = members.object("schedule")?.map(Schedule::read).transpose();
         let on_clear = members.object("onClear")?.map(on_clear).transpose();
         let stale_ms = window::length(members.text("staleAfter")?.unwrap_or("1h"));
-        let rule = Self {
+        let mut rule = Self {
+            scope: owner::take(&mut members)?,
             devices: members.text("devices")?.map(devices).transpose()?,
             source: source(members.text("source")?.unwrap_or("telemetry"))?,
             when: condition("when", when)?,
@@ -156,6 +164,9 @@ impl Define for Rule {
             schedule: schedule.map_err(|wrong| wrong.under("schedule"))?.map(Box::new),
         };
         members.end()?;
+        if let Some(stable) = &mut rule.stable {
+            stable.scope.clone_from(&rule.scope);
+        }
         if rule.to_input.is_some() && !rule.to.is_empty() {
             return Err(violation("toInput", "give either to or toInput"));
         }
@@ -169,13 +180,18 @@ impl Define for Rule {
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         self.admit_geofences(all)?;
+        if self.scope.is_some() {
+            [self].into_iter().chain(self.stable.as_deref()).try_for_each(Self::admit_in_scope)?;
+        }
         let others = || rules(all).filter(|(other, _)| *other != name);
         if others().count() >= RULES_MAX {
             return Err(MetaRefusal::TooManyRules { limit: RULES_MAX });
         }
         let versions = |(name, rule): (_, _)| Self::versions(rule).map(move |(one, _)| (name, one));
-        let enabled: Vec<_> = others().flat_map(versions).collect();
+        let mut enabled: Vec<_> = others().flat_map(versions).collect();
         self.check_sizes(enabled.iter().map(|(_, rule)| *rule))?;
+        // A scope must neither learn of the rules of others, nor block them. Budgets limit a loop across owners.
+        enabled.retain(|(_, rule)| rule.scope == self.scope);
         match self.versions().find_map(|(version, _)| version.circle(name, &enabled)) {
             None => Ok(()),
             Some(path) => Err(MetaRefusal::RulesFeedEachOther { path: path.join(" → ") }),
@@ -279,6 +295,44 @@ impl Rule {
         self.commands().map(document::json_size_of).sum()
     }
 
+    /// What it takes of the limits that all rules share.
+    pub(super) fn usage(&self) -> Vec<Usage> {
+        let sum = |measure: fn(&Self) -> usize| -> usize {
+            self.versions().map(|(rule, _)| measure(rule)).sum()
+        };
+        let states = sum(|rule| rule.conditions().map(Condition::states).sum());
+        vec![
+            Usage { of: "saved rules", amount: 1, limit: RULES_MAX },
+            Usage {
+                of: "bytes of alarms and actions in enabled rules",
+                amount: sum(Self::action_bytes),
+                limit: ACTIONS_BYTES_MAX,
+            },
+            Usage { of: "functions over time in enabled rules", amount: states, limit: STATES_MAX },
+            Usage {
+                of: "bytes of memory for enabled rules",
+                amount: sum(Self::footprint),
+                limit: FOOTPRINT_MAX,
+            },
+        ]
+    }
+
+    fn admit_in_scope(&self) -> Result<(), MetaRefusal> {
+        let is_far = |it: &Condition| it.reach_ms() / 60_000 > SCOPED_REACH_MINUTES_MAX;
+        let (path, problem) = if self.group.is_some() {
+            ("group", "a scope does not see the alarms of groups: remove it")
+        } else if self.conditions().any(is_far) {
+            let key = if is_far(&self.when) { "when" } else { "until" };
+            (
+                key,
+                "the rule of a scope may look back at most one hour: shorten its durations and staleAfter, and remove unusual()",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(MetaRefusal::InvalidDefinition { path: path.to_owned(), problem: problem.to_owned() })
+    }
+
     /// Keeps the log entries of all rules together below the largest entry. `others` are the enabled versions of other rules.
     fn check_sizes<'a>(
         &'a self,
@@ -297,7 +351,7 @@ impl Rule {
             (
                 "rule",
                 format!(
-                    "the alarms, commands and patches of all enabled rules would take {bytes} bytes, and may take {ACTIONS_BYTES_MAX} together: shorten or disable some"
+                    "the alarms, commands and patches of all enabled rules may take {ACTIONS_BYTES_MAX} bytes together: shorten or disable some"
                 ),
             )
         } else if self.is_enabled && states > STATES_MAX {
@@ -311,7 +365,7 @@ impl Rule {
             (
                 "rule",
                 format!(
-                    "the conditions and actions of all enabled rules would take {footprint} bytes of memory, and may take {FOOTPRINT_MAX}: simplify or disable some"
+                    "the conditions and actions of all enabled rules may take {FOOTPRINT_MAX} bytes of memory: simplify or disable some"
                 ),
             )
         } else {

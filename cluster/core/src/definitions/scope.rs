@@ -3,7 +3,8 @@
 //! A scope names only tags and `deviceId`, because a device can change neither. This file says which identities a scope covers.
 //! The cluster's handle enforces it (decision 67).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::{Members, violation};
@@ -13,6 +14,9 @@ use crate::encoding::encoded_as;
 use crate::ids::DeviceId;
 use crate::query::{self, Datum, Expression, Name, Segment};
 use crate::refusal::Refusal;
+
+/// The tags of the identities that [`Scope::above`] names, as far as they exist.
+pub type TagsAbove = BTreeMap<DeviceId, Arc<Object>>;
 
 /// A condition on the tags and ids of devices. Cheap to clone. Two scopes are equal if their texts are.
 #[derive(Debug, Clone)]
@@ -100,6 +104,19 @@ impl Scope {
         Ok(self.0.condition.holds(&facts) == Ok(true))
     }
 
+    /// The other identities whose tags decide whether a scope covers this one: a module's device, and a child's gateway.
+    pub fn above(id: &DeviceId) -> Vec<DeviceId> {
+        [id.is_module().then(|| id.owner()), id.gateway()].into_iter().flatten().collect()
+    }
+
+    /// Like [`Self::covers`], with tags that are read already.
+    pub fn covers_with(&self, id: &DeviceId, own: &Arc<Object>, above: &TagsAbove) -> bool {
+        let tags_of = |other: &DeviceId| {
+            Ok::<_, Infallible>(if other == id { Some(own) } else { above.get(other) }.cloned())
+        };
+        self.covers(id, tags_of) == Ok(true)
+    }
+
     /// Whether a tag that the scope names differs between two sets of tags.
     pub fn is_affected(&self, before: &Object, after: &Object) -> bool {
         self.0.condition.names(&|fact| match fact {
@@ -150,8 +167,6 @@ impl query::Scope<Fact> for Facts<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use super::*;
     use crate::testing::object;
 

@@ -78,6 +78,13 @@ pub struct Member {
     pub zone: String,
 }
 
+/// The name of a definition without the key of its scope, and that key: `too-warm@1f0c9a42`.
+pub(crate) fn split_key(name: &str) -> (&str, Option<&str>) {
+    let is_key = |key: &str| key.len() == 8 && key.bytes().all(|it| it.is_ascii_hexdigit());
+    let parts = name.split_once('@').filter(|(_, key)| is_key(key));
+    parts.map_or((name, None), |(plain, key)| (plain, Some(key)))
+}
+
 /// Whether a definition may have this name.
 pub(crate) fn is_legal_name(name: &str) -> bool {
     (1..=NAME_CHARACTERS_MAX).contains(&name.len())

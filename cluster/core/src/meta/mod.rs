@@ -12,6 +12,6 @@ mod refusal;
 pub mod splits;
 
 pub use change::{MetaChange, MetaEntry, apply, check_cluster_name};
-pub(crate) use cluster::is_legal_name;
 pub use cluster::{Member, Meta, NAME_CHARACTERS_MAX};
+pub(crate) use cluster::{is_legal_name, split_key};
 pub use refusal::MetaRefusal;

@@ -26,7 +26,7 @@ pub use self::decision::{Decision, Timing, Transition, withdrawal};
 use self::instance::{Arrival, Instance, Progress};
 use self::version::Version;
 use crate::alarm::{Alarm, Alarms};
-use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Zones};
+use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Scope, TagsAbove, Zones};
 use crate::ids::{DeviceId, Etag, FamilyHash, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
@@ -47,7 +47,7 @@ const CHOOSING: Sources = Sources::of(Source::TwinChanges)
 #[derive(Debug)]
 pub struct Engine {
     rules: Vec<Active>,
-    /// By the index of a rule: the first rule with the same condition `devices`.
+    /// By the index of a rule: the first rule with the same condition `devices` and the same scope.
     selectors: Vec<usize>,
     /// The names of the twin in the conditions of all rules.
     twin_names: Arc<[Attribute]>,
@@ -190,8 +190,10 @@ impl Engine {
         let spare_bytes = ACTIONS_BYTES_MAX.saturating_sub(actions) / 2;
         let sources = rules.iter().map(|active| Sources::of(active.rule().source));
         let mut firsts = BTreeMap::new();
+        let selector =
+            |it: &Active| (it.rule().devices.clone(), it.definition.owner().map(str::to_owned));
         let selectors = (0..rules.len())
-            .map(|place| *firsts.entry(rules[place].rule().devices.clone()).or_insert(place))
+            .map(|place| *firsts.entry(selector(&rules[place])).or_insert(place))
             .collect();
         Self {
             sources: sources.fold(CHOOSING, Sources::and),
@@ -252,7 +254,7 @@ impl Engine {
         self.collect_timers();
     }
 
-    /// The rules that concern a device as it is now.
+    /// The rules that concern a device as it is now, if their scopes cover it.
     pub fn concerning(&self, row: Row<'_>) -> impl Iterator<Item = &Definition> {
         let rules =
             self.rules.iter().filter(move |active| active.version.concerns(row) == Ok(true));
@@ -328,6 +330,19 @@ impl Engine {
         self.devices.contains_key(device)
     }
 
+    /// Whether a rule has a scope. Then the tags of a device also choose the rules of its modules and children.
+    pub fn has_scopes(&self) -> bool {
+        self.rules.iter().any(|active| active.rule().scope.is_some())
+    }
+
+    /// The modules and children of a device that the engine knows.
+    pub fn known_below(&self, device: &DeviceId) -> Vec<DeviceId> {
+        // Their ids begin with its own.
+        let near = self.devices.range(device.clone()..).map(|(id, _)| id);
+        let near = near.take_while(|id| id.as_str().starts_with(device.as_str()));
+        near.filter(|id| Scope::above(id).contains(device)).cloned().collect()
+    }
+
     /// Whether [`Engine::choose`] must be called again for the device after an item of this source.
     pub fn chooses_by(&self, source: Source) -> bool {
         CHOOSING.has(source) && !self.is_replay
@@ -339,6 +354,19 @@ impl Engine {
         &mut self,
         device: &DeviceId,
         row: Option<Row<'_>>,
+        known: &Known,
+        at: LogTime,
+        cause: Offset,
+    ) -> Vec<Decision> {
+        self.choose_below(device, row, &TagsAbove::new(), known, at, cause)
+    }
+
+    /// The same for any identity. The scope of a rule needs `above` to cover a module or a child.
+    pub fn choose_below(
+        &mut self,
+        device: &DeviceId,
+        row: Option<Row<'_>>,
+        above: &TagsAbove,
         known: &Known,
         at: LogTime,
         cause: Offset,
@@ -363,7 +391,14 @@ impl Engine {
         let (mut instances, mut selected) = (Vec::new(), vec![None; self.rules.len()]);
         watched.sources = Sources::NONE;
         for (place, active) in self.rules.iter().enumerate() {
-            let concerns = active.version.concerns_with(row, &mut selected[self.selectors[place]]);
+            let selected = &mut selected[self.selectors[place]];
+            // The scope comes first, so that the condition of one scope never runs on the devices of another.
+            if let (None, Some(scope)) = (&*selected, &active.rule().scope)
+                && !scope.covers_with(device, &row.twin.tags, above)
+            {
+                *selected = Some(Ok(false));
+            }
+            let concerns = active.version.concerns_with(row, selected);
             if concerns.is_err() {
                 self.over_budget.insert(place, device.clone());
             }
@@ -422,7 +457,9 @@ impl Engine {
         let is_blank = |it: &&mut Instance| it.progress == Progress::None && !it.is_raised();
         for instance in watched.instances.iter_mut().filter(is_blank) {
             let active = &self.rules[instance.place()];
-            if active.rule().devices.is_some() && saved.contains(&active.definition.etag) {
+            if (active.rule().devices.is_some() || active.rule().scope.is_some())
+                && saved.contains(&active.definition.etag)
+            {
                 *instance = instance.fresh(active.rule(), at);
                 instance.schedule(&active.version, at, true);
                 watched.has_unsaved |= instance.is_worth_saving();

@@ -82,6 +82,9 @@ pub struct RemoteAction {
     pub shards: ShardCount,
     #[n(4)]
     pub request: ActionRequest,
+    /// The scope of the rule does not cover the receiver, which then counts as missing. The relay sets this when it sends the parcel.
+    #[n(5)]
+    pub is_outside: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]

@@ -5,6 +5,7 @@
 mod backups;
 mod certificates;
 mod checks;
+mod orphans;
 mod readers;
 mod reports;
 mod routes;

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use super::{backups, certificates, checks, readers, reports, routes};
+use super::{backups, certificates, checks, orphans, readers, reports, routes};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ClusterStatus;
@@ -84,6 +84,7 @@ impl Rounds {
         checks::check(&status, self.earlier.as_ref().unwrap_or(&status), &mut findings);
         backups::check(&status, cluster.now(), &mut findings);
         certificates::check(cluster, &status, &mut findings);
+        orphans::check(cluster, &mut findings);
         readers::check(&status, cluster.now(), &mut findings);
         reports::check(cluster, &mut findings);
         routes::check(cluster, self.delay, &mut findings).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drover_core::alarm::notices::Call;
 use drover_core::alarm::{Alarm, Alarms};
-use drover_core::definitions::{Definition, Kind};
+use drover_core::definitions::{Definition, Kind, owner};
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::message::{Source, Sources};
 use drover_core::operations::Notify;
@@ -192,7 +192,7 @@ impl Caller {
                     step => due.extend(step),
                 }
             }
-            if due.is_empty() {
+            if due.is_empty() || self.has_left_scope(device, alarm)? {
                 continue;
             }
             let subjects = Subjects::read(&self.cluster, &self.leader, device, alarm).await?;
@@ -207,6 +207,15 @@ impl Caller {
             timers.push(now.plus_ms(RETRY_MS));
         }
         Ok(timers.into_iter().min())
+    }
+
+    /// Whether the alarm comes from a scope that does not cover the device any more. The contacts of its new scope must not get it.
+    fn has_left_scope(&self, device: &DeviceId, alarm: &Alarm) -> Result<bool, Error> {
+        let Some(rule) = owner::scoped_rule(&alarm.rule) else { return Ok(false) };
+        let Some(scope) = self.cluster.shared.groups.definitions().scope_of_rule(rule) else {
+            return Ok(true);
+        };
+        Ok(!self.leader.read(|store, shard| state::is_covered(store, shard, &scope, device))?)
     }
 
     pub(super) fn outages(&self, now: LogTime) -> Result<Outages, Error> {

@@ -1,11 +1,13 @@
 //! Back-tests: methods of the [`Cluster`] handle that show what a rule would have done with the stored messages, and how two of its
 //! versions differ. Devices are chosen by their present twins. Nothing is done.
+//!
+//! The rule of a scope is tested through a handle with that scope, so it reads only what the scope may read.
 
 mod columns;
 mod names;
 mod replay;
 
-use drover_core::definitions::{Definition, Geofences, Kind, Rule, Share};
+use drover_core::definitions::{Definition, Geofences, Kind, Rule, Scope, Share, owner};
 use drover_core::document::Object;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::rules::backtest::{Backtest, Backtester};
@@ -54,7 +56,8 @@ impl Cluster {
         let (defined, since) = (self.bound_rule(content.document())?, since.unwrap_or(*changed));
         let period = self.period(since).await?;
         if let Some(draft) = draft {
-            let candidate = self.try_out(&self.bound_rule(draft)?, Share::ALL, &period).await?;
+            let draft = self.within(defined.scope.as_ref()).bound_rule(draft)?;
+            let candidate = self.try_out(&draft, Share::ALL, &period).await?;
             let present = Some(self.try_out(&defined, Share::ALL, &period).await?);
             return Ok(Comparison { since, candidate, present, rest: None });
         }
@@ -76,7 +79,7 @@ impl Cluster {
 
     /// Reads a rule, with the geofences as they are now.
     fn bound_rule(&self, document: &Object) -> Result<Rule, Error> {
-        let mut rule = parse_rule(document)?;
+        let mut rule = parse_rule(document, self.scope())?;
         Geofences::new(&self.all_definitions(Kind::Geofence))
             .bind_rule(&mut rule)
             .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })?;
@@ -94,17 +97,23 @@ impl Cluster {
 
     async fn try_out(&self, rule: &Rule, share: Share, period: &Period) -> Result<Backtest, Error> {
         let mut tester = Backtester::new(rule, share, period.since, zones::local_time);
+        let cluster = self.within(rule.scope.as_ref());
         for (shard, end) in &period.ends {
-            tester.set_outages(self.read(*shard, GetOutages).await?);
-            Replay::new(self, *shard, (*end, period.until), rule, &mut tester).run().await?;
+            tester.set_outages(self.unscoped().read(*shard, GetOutages).await?);
+            Replay::new(&cluster, *shard, (*end, period.until), rule, &mut tester).run().await?;
         }
         Ok(tester.finish())
     }
 }
 
-/// Reads a rule, and checks what the core cannot.
-fn parse_rule(document: &Object) -> Result<Rule, Error> {
-    let rule = Rule::parse(document)
+/// Reads a rule, and checks what the core cannot. A `scope` becomes its owner.
+fn parse_rule(document: &Object, scope: Option<&Scope>) -> Result<Rule, Error> {
+    let mut document = document.clone();
+    if let Some(scope) = scope {
+        document.remove(owner::SHARED);
+        document.extend([scope.member()]);
+    }
+    let rule = Rule::parse(&document)
         .map_err(|wrong| Error::Invalid { field: wrong.path, problem: wrong.problem })?;
     zones::check(&rule)
         .map_err(|wrong| Error::Invalid { field: wrong.field, problem: wrong.problem })?;

@@ -5,7 +5,7 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
-use drover_core::definitions::Definition;
+use drover_core::definitions::{Definition, Scope, TagsAbove};
 use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -131,6 +131,13 @@ impl From<Offset> for Passed {
     fn from(start: Offset) -> Self {
         Self { offsets: start..start, read: 0, oldest: None }
     }
+}
+
+/// Whether an item can move the modules and children of its device into or out of a scope.
+fn may_move(stored: &StoredMessage) -> bool {
+    stored.source == Source::Lifecycle
+        || stored.source == Source::TwinChanges
+            && decode::<Event>(stored.message.0.clone()).is_ok_and(|event| event.changes_tags())
 }
 
 impl<'s> Reading<'s> {
@@ -278,7 +285,8 @@ impl<'s> Reading<'s> {
             let row = twin.as_deref().map(|twin| Row { device, twin });
             // A device that was disabled or deleted could not send.
             let since = at.max(device.status_updated);
-            let decided = self.engine.choose(&device.id, row, &nothing, since, self.live_from);
+            let (above, cause) = (self.tags_above(&device.id)?, self.live_from);
+            let decided = self.engine.choose_below(&device.id, row, &above, &nothing, since, cause);
             self.keep_excerpt(&device.id, version, row);
             self.decisions.extend(decided);
         }
@@ -482,6 +490,11 @@ impl<'s> Reading<'s> {
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
         }
+        if self.engine.chooses_by(*source) && self.engine.has_scopes() && may_move(stored) {
+            for below in self.engine.known_below(device) {
+                self.choose(&below, *at, *offset)?;
+            }
+        }
         if *source == Source::Lifecycle && !self.is_live {
             let identity = state::device(self.storage, self.shard, device)?;
             if identity.is_some_and(|it| *at <= it.status_updated) {
@@ -553,9 +566,20 @@ impl<'s> Reading<'s> {
             }
         };
         let row = row.as_ref().map(Records::row);
-        self.decisions.extend(self.engine.choose(device, row, &known, at, cause));
+        let above = self.tags_above(device)?;
+        self.decisions.extend(self.engine.choose_below(device, row, &above, &known, at, cause));
         self.keep_excerpt(device, version, row);
         Ok(())
+    }
+
+    /// It reads nothing unless a rule has a scope.
+    fn tags_above(&self, id: &DeviceId) -> Result<TagsAbove, Error> {
+        let mut tags = TagsAbove::new();
+        for above in Scope::above(id).into_iter().filter(|_| self.engine.has_scopes()) {
+            let twin = self.twins.twin(self.storage, self.shard, &above)?;
+            tags.extend(twin.map(|twin| (above, Arc::clone(&twin.tags))));
+        }
+        Ok(tags)
     }
 
     /// The group that holds the alarm which this decision raises.

@@ -21,7 +21,7 @@ const EXCERPT_PLACE_BYTES: usize = 192;
 /// The rules of the cluster, as a runner uses them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
-    /// They are bound to the geofences.
+    /// They are bound to the geofences. A rule whose scope no user and no policy has is left out, as if it were deleted.
     pub(super) definitions: Vec<Arc<Definition>>,
     /// The etags of the stored rules and geofences. Binding copies rules, so it is only repeated after a change.
     pub(super) stored: Vec<Etag>,
@@ -87,7 +87,7 @@ impl ExcerptRoom {
 impl Rules {
     pub(crate) fn update(&mut self, definitions: &Definitions) {
         // A geofence is older than its rules, so it is read after them.
-        let rules = definitions.all_of(Kind::Rule);
+        let (rules, _) = definitions.rules_and_orphans();
         let geofences = definitions.all_of(Kind::Geofence);
         let stored: Vec<_> = rules.iter().chain(&geofences).map(|it| it.etag).collect();
         if stored != self.stored {

@@ -38,12 +38,22 @@ impl Cluster {
         let Ok(rule) = Rule::parse(document) else { return Ok(Vec::new()) };
         let all = self.all_definitions(Kind::Rule);
         let (mut warnings, mut rivals, mut reads) = (Vec::new(), Vec::new(), COMPARED_MAX);
+        if let Some(scope) = rule.scope.as_ref().filter(|_| self.scope().is_none())
+            && !self.shared.groups.definitions().held_scopes().contains(scope.text())
+        {
+            warnings.push(format!(
+                "no user and no policy has the scope {}, so the rule does not run",
+                scope.text()
+            ));
+        }
         if let Some(input) = &rule.to_input
+            && self.scope().is_none()
             && self.assets_with(input).is_empty()
         {
             warnings.push(format!("no asset has the input {input}"));
         }
         let rule = self.with_members(rule, &mut reads).await?;
+        let name = self.scope().map_or_else(|| name.to_owned(), |scope| scope.qualified(name));
         for other in all.iter().filter(|it| it.name != name) {
             for (version, _) in other.rule().into_iter().flat_map(Rule::versions) {
                 if overlap(&rule, version) {
@@ -71,8 +81,12 @@ impl Cluster {
             if !acts_on(&rule, target, row) {
                 continue;
             }
+            let above = Box::pin(self.tags_above(target)).await?;
             for (other, rival) in &rivals {
-                if acts_on(rival, target, row) && warned.insert(*other) {
+                let is_in_scope = rival.scope.as_ref().is_none_or(|scope| {
+                    row.is_some_and(|row| scope.covers_with(target, &row.twin.tags, &above))
+                });
+                if is_in_scope && acts_on(rival, target, row) && warned.insert(*other) {
                     warnings.push(format!(
                         "the rule {other} also acts on {target}, and the later action wins: join the conditions in one rule"
                     ));

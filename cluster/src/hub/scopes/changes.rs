@@ -32,6 +32,7 @@ impl Cluster {
             isolation::set(&mut create.spec.tags);
         }
         let Change::Device(id, operation) = &change else { return Err(scope.refusal().into()) };
+        Box::pin(self.check_visible_type(scope, id, operation)).await?;
         if let DeviceChange::UpdateTwin(update) = operation
             && (update.tags.is_some() || update.mode == TwinUpdate::Replace)
             && !id.is_module()
@@ -165,6 +166,32 @@ impl Cluster {
             self.check_children(scope, id).await?;
         }
         Ok(())
+    }
+
+    /// Refuses a type that the scope does not see, whether it exists or not. Otherwise a tag would make any type visible.
+    async fn check_visible_type(
+        &self,
+        scope: &Scope,
+        id: &DeviceId,
+        operation: &DeviceChange,
+    ) -> Result<(), Error> {
+        let tags = if let DeviceChange::Create(create) = operation {
+            Some(&create.spec.tags)
+        } else if let DeviceChange::UpdateTwin(update) = operation {
+            update.tags.as_ref()
+        } else {
+            None
+        };
+        let name = tags.map(DeviceType::named_in).unwrap_or_default();
+        if name.is_empty() {
+            return Ok(());
+        }
+        // Back ends write whole twins back, which must not cost a query.
+        let is_kept = self.twin(id).await.is_ok_and(|it| DeviceType::named_in(&it.tags) == name);
+        if is_kept || self.sees_type(name).await? {
+            return Ok(());
+        }
+        Err(reaches_beyond(scope, format!("no device of the scope has the type {name}")))
     }
 
     /// Refuses the tags of a device whose type has common topics, which devices of all scopes use.

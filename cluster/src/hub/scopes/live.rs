@@ -108,6 +108,11 @@ impl Filter {
     }
 
     async fn shows(&self, Happened { device, event, .. }: &Happened) -> Result<bool, Error> {
+        if let Event::AlarmChanged { alarm, .. } = event
+            && self.scope.is_foreign(&alarm.rule)
+        {
+            return Ok(false);
+        }
         if !self.wants.has(event.source()) {
             return Ok(false);
         }

@@ -78,9 +78,9 @@ pub(super) fn remote() -> BoxedStrategy<Box<RemoteAction>> {
         Just(ActionRequest::Withheld),
         any::<u64>().prop_map(|at| ActionRequest::Hold(LogTime::new(at))),
     ];
-    let parts = (".{0,3}", any::<u64>().prop_map(Etag::new), device_id(), request);
-    let remote = parts.prop_map(|(rule, origin, sender, request)| {
-        Box::new(RemoteAction { rule, origin, sender, shards: shards(), request })
+    let parts = (".{0,3}", any::<u64>().prop_map(Etag::new), device_id(), request, any::<bool>());
+    let remote = parts.prop_map(|(rule, origin, sender, request, is_outside)| {
+        Box::new(RemoteAction { rule, origin, sender, shards: shards(), request, is_outside })
     });
     remote.boxed()
 }

@@ -15,13 +15,14 @@ use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use drover_core::definitions::Kind;
+use drover_core::definitions::{Kind, Scope, owner};
 use drover_core::document::Object;
 use drover_core::json::parse_object;
-use drover_proto::admin::GetCallerRequest;
+use drover_proto::admin::{Caller, GetCallerRequest};
 use serde_json::json;
 use tonic::{Code, Status};
 
+use self::folder::File;
 use self::plan::{Plan, Step};
 use crate::client::{Client, HubArguments};
 use crate::output::{Form, Output, counted, printable};
@@ -128,8 +129,14 @@ async fn plan(arguments: &Compare, client: &Client, purpose: Purpose) -> Result<
     let stored = fetch(client, &kinds::chosen(&[]), &kinds).await?;
     let pruned = if arguments.prune { kinds } else { Vec::new() };
     let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let caller = client.call(GetCallerRequest {}).await?;
+    let scope = Scope::parse(&caller.scope).ok();
+    let files = files.into_iter().map(|(id, file)| owned(id, file, scope.as_ref())).collect();
     let mut plan = Plan::new(files, &stored, &pruned, &environment);
-    warn(&checks::spare(&mut plan, &caller(client).await?));
+    // A scope reads shared definitions, but cannot prune them.
+    let is_shared = |step: &Step| step.before.as_ref().is_some_and(owner::is_shared);
+    plan.steps.retain(|step| scope.is_none() || step.after.is_some() || !is_shared(step));
+    warn(&checks::spare(&mut plan, &source_of_rights(caller)));
     // The hub comes first, so that a mistake gets the same refusal as in any other put. It needs whole documents.
     if plan.problems.is_empty() && plan.missing.is_empty() {
         match checks::ask_hub(client, &plan.steps).await {
@@ -144,16 +151,25 @@ async fn plan(arguments: &Compare, client: &Client, purpose: Purpose) -> Result<
     Ok(plan)
 }
 
+/// Gives a file the name and the scope under which the hub stores it. `own`: the scope of the caller.
+fn owned((kind, name): Id, mut file: File, own: Option<&Scope>) -> (Id, File) {
+    let given = file.document.get(Scope::KEY).map(|it| Scope::parse(it.as_text()?).ok());
+    let scope = given.unwrap_or_else(|| own.cloned());
+    let can_be_owned = kind.can_have_scope() && !owner::is_shared(&file.document);
+    let Some(scope) = scope.filter(|_| can_be_owned) else { return ((kind, name), file) };
+    file.document.extend([scope.member()]);
+    ((kind, scope.qualified(&name)), file)
+}
+
 /// The definition that gives the caller its rights.
-async fn caller(client: &Client) -> Result<Id, Failure> {
-    let caller = client.call(GetCallerRequest {}).await?;
-    Ok(if caller.role.is_empty() {
+fn source_of_rights(caller: Caller) -> Id {
+    if caller.role.is_empty() {
         (Kind::Policy, caller.name)
     } else if caller.provider.is_empty() {
         (Kind::User, caller.name)
     } else {
         (Kind::IdentityProvider, caller.provider)
-    })
+    }
 }
 
 /// The documents lack the members that the hub sets. Skips a kind that the caller may not read, unless it is `needed`.

@@ -232,7 +232,7 @@
   <Told {alarm} />
   {#if !hubPage}
     <h3>
-      Action taken by the {#if (rule || isFailure) && !session.scope}<a
+      Action taken by the {#if rule || (isFailure && !session.scope)}<a
           href="/rules/{encodeURIComponent(ruleOf(alarm))}">rule</a
         >{:else}rule{/if}
     </h3>

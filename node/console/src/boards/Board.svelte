@@ -14,6 +14,7 @@
   import Head from '../parts/Head.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Shared from '../parts/Shared.svelte';
   import EditTile from './EditTile.svelte';
   import Grid from './Grid.svelte';
   import { rowsOf, widthOf } from './kinds';
@@ -83,21 +84,21 @@
       )}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
   {#snippet actions()}
     {#if draft}
-      <Act needs="service-connect" fleet bare press={() => draft && remove(draft)}>Delete board</Act>
+      <Act needs="service-connect" bare press={() => draft && remove(draft)}>Delete board</Act>
       <button type="button" class="btn" onclick={() => ([draft, failure] = [undefined, ''])}>Discard</button>
-      <Act needs="service-connect" fleet go press={() => draft && save(draft)}>Save</Act>
+      <Act needs="service-connect" go press={() => draft && save(draft)}>Save</Act>
     {:else if shown}
       <a class="btn bare large" href="{route.path}?{route.query}&wall">Show on a wall</a>
       <button type="button" class="btn bare large" onclick={() => print()}>Print</button>
       {#if !session.scope}<a class="btn bare" href="/versions/board/{encodeURIComponent(name)}">Versions</a>{/if}
       <Paste line label="Copy as command" text="drover definitions put board {name} {shell(documentOf(shown))}" />
-      <Act needs="service-connect" fleet press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}
-        >Edit</Act
-      >
-    {:else if isDeleted}<Act
+      <Act
         needs="service-connect"
-        fleet
-        press={() => saved.value && save({ ...saved.value, etag: ABSENT })}>Undo</Act
+        fleet={shown.shared}
+        press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}>Edit</Act
+      >
+    {:else if isDeleted}<Act needs="service-connect" press={() => saved.value && save({ ...saved.value, etag: ABSENT })}
+        >Undo</Act
       >{/if}
   {/snippet}
 </Head>
@@ -123,6 +124,7 @@
       >{#each types.value?.types ?? [] as type (type.name)}<option value={type.name}></option>{/each}</datalist
     >
   </div>
+  <Shared scope={draft.scope} bind:isShared={() => draft?.shared ?? false, (isOn) => draft && (draft.shared = isOn)} />
 {/if}
 {#if shown?.deviceType}<Picker deviceType={shown.deviceType} bind:chosen />{/if}
 {#if draft}

@@ -20,7 +20,7 @@
 
 <div class="row">
   <input class="input" bind:value={title} maxlength="200" placeholder="New board name" aria-label="New board name" />
-  <Act needs="service-connect" fleet go press={make} off={title.trim() ? '' : 'Enter a name first.'}>Create board</Act>
+  <Act needs="service-connect" go press={make} off={title.trim() ? '' : 'Enter a name first.'}>Create board</Act>
 </div>
 <Problem {error} />
 

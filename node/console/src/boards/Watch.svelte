@@ -45,7 +45,7 @@
       <li class="row">
         <a class="grow cut" href={address(board.name)}>{short(board.title || board.name)}</a><Act
           needs="service-connect"
-          fleet
+          fleet={board.shared}
           bare
           press={() => toggle(board)}>{does(board.tiles.some(isIt))}</Act
         >

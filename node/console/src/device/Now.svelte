@@ -102,7 +102,7 @@
     {/if}
     <span class="grow"></span>
     {#if reading && !subject.module}
-      {#if session.may('service-connect') && !session.scope}<a
+      {#if session.may('service-connect')}<a
           class="btn bare"
           href="/rules?new=1&when={encodeURIComponent(
             `${inRule(name)} > ${numberOf(reading.value)}`,

@@ -1,4 +1,4 @@
-// Boards: tiles on a grid of twelve columns. They are definitions of the hub, so everybody sees the same ones.
+// Boards: tiles on a grid of twelve columns. They are definitions of the hub. A scope sees its own boards, and shared ones.
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
 import { ABSENT, hub } from './hub.svelte';
 import { quoted } from './query';
@@ -132,14 +132,20 @@ export interface Board {
   /** The board serves all devices of this type, one at a time. Empty: its tiles name their devices. */
   deviceType: string;
   tiles: Tile[];
+  /** The scope that owns it. */
+  scope?: string;
+  /** All scopes may read it. */
+  shared?: boolean;
 }
 
 const KIND = 'board';
+/** It leaves room for the key of a scope. */
+const NAME_MAX = 55;
 
 export const address = (name: string, device = ''): string =>
   `/boards/${encodeURIComponent(name)}${device && `?device=${encodeURIComponent(device)}`}`;
-export const documentOf = ({ title, deviceType, tiles }: Board): string =>
-  JSON.stringify({ title, deviceType: deviceType || undefined, tiles });
+export const documentOf = ({ title, deviceType, tiles, scope, shared }: Board): string =>
+  JSON.stringify({ title, deviceType: deviceType || undefined, tiles, scope, shared: shared || undefined });
 export const ofType = (deviceType: string): string => (deviceType ? `tags.deviceType = ${quoted(deviceType)}` : '');
 
 /** The condition for the devices of a tile. Without one of its own, a tile has all devices of the board's type. */
@@ -156,7 +162,7 @@ export function named(title: string): Board {
     .toLowerCase()
     .match(/[a-z\d]+/g)
     ?.join('-')
-    .slice(0, 64);
+    .slice(0, NAME_MAX);
   return {
     name: name ?? `board-${Date.now().toString(36)}`,
     etag: ABSENT,
@@ -168,8 +174,8 @@ export function named(title: string): Board {
 }
 
 function read({ name, etag, changed, document }: Definition): Board {
-  const { title = '', deviceType = '', tiles = [] } = JSON.parse(document) as Partial<Board>;
-  return { name, etag, changed: ms(changed) ?? 0, title, deviceType, tiles };
+  const { title = '', deviceType = '', tiles = [], scope, shared } = JSON.parse(document) as Partial<Board>;
+  return { name, etag, changed: ms(changed) ?? 0, title, deviceType, tiles, scope, shared };
 }
 
 export const boards = {

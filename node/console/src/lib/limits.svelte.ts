@@ -6,6 +6,7 @@ import type { Limit } from './plot';
 import { both, quoted, statement } from './query';
 import { rules } from './rules.svelte';
 import type { Source } from './series.svelte';
+import { session } from './session.svelte';
 
 /** More rules for one reading would hide its line. */
 const MOST = 4;
@@ -26,7 +27,9 @@ export class Limits {
         )
         .slice(0, MOST);
       const concerns = await Promise.all(
-        found.map(async ({ devices }) => {
+        found.map(async (rule) => {
+          // The hub limits a scoped person's query by itself.
+          const devices = both(rule.devices, session.scope ? '' : rule.scope);
           const { rows } = devices
             ? await hub.queries.queryDevices(
                 { query: statement('deviceId', both(`deviceId = ${quoted(of?.device ?? '')}`, devices)) },

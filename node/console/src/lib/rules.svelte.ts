@@ -37,6 +37,10 @@ export interface Draft {
   zone: string;
   /** The tag in which a device can name a zone of its own. */
   zoneTag: string;
+  /** The scope that owns the rule. */
+  scope: string;
+  /** `true` if all scopes may read the rule; else empty. */
+  shared: string;
 }
 
 export interface Rule extends Draft {
@@ -81,6 +85,8 @@ export const NEW: Draft = {
   hoursUntil: '',
   zone: '',
   zoneTag: '',
+  scope: '',
+  shared: '',
 };
 
 /** The members of a JSON object as they are written, so that numbers keep their digits. */
@@ -149,6 +155,8 @@ export function rule({
     hoursUntil: schedule?.until ?? '',
     zone: schedule ? (schedule.zone ?? 'UTC') : '',
     zoneTag: schedule?.zoneTag ?? '',
+    scope: text('scope'),
+    shared: read('shared') ? 'true' : '',
     groupBy: group?.by ?? '',
     groupAtLeast: String(group?.atLeast ?? ''),
     groupWait: group?.wait ?? '',
@@ -161,6 +169,8 @@ export const document = (draft: Draft, isOn: boolean, share: number, stable?: Dr
   version(draft, [
     ['enabled', String(isOn)],
     ['canary', String(share)],
+    ...(draft.scope ? [['scope', JSON.stringify(draft.scope)]] : []),
+    ...(draft.shared ? [['shared', draft.shared]] : []),
     ...(stable && share < 100 ? [['stable', version(stable, [])]] : []),
   ]);
 

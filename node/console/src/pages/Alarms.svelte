@@ -227,7 +227,7 @@
       </p>
     {:else if rules.all || rules.error}
       <p>
-        Rules raise alarms when a condition is true, such as a temperature above 8 for five minutes. {#if session.may('service-connect') && !session.scope}<a
+        Rules raise alarms when a condition is true, such as a temperature above 8 for five minutes. {#if session.may('service-connect')}<a
             href="/rules?new=1">Create the first rule</a
           >, or paste this:{:else}An administrator can create one:{/if}
       </p>

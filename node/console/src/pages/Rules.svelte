@@ -58,10 +58,10 @@
           ? ` ${short(rules.halt.reason, 200)}.`
           : ''}{:else}A rule watches devices, raises alarms, and can send commands.{/if}{/snippet}
     {#snippet actions()}
-      {#if rules.halt}<Act needs="service-connect" go press={() => run(() => rules.resume())}
+      {#if rules.halt}<Act needs="service-connect" fleet go press={() => run(() => rules.resume())}
           >Resume automatic commands</Act
         >
-      {:else if all.some((rule) => acts(rule))}<Act
+      {:else if !session.scope && all.some((rule) => acts(rule))}<Act
           needs="service-connect"
           press={() => run(() => rules.stop(`Stopped by ${session.who}`))}>Stop automatic commands</Act
         >{/if}

@@ -14,18 +14,22 @@
   import { device as deviceLink, route } from '../lib/route.svelte';
   import { document, draftOf, drafts, isSame, NEW, rules, type Rule } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
+  import { session } from '../lib/session.svelte';
   import { capital, count, counted, short, verb } from '../lib/text';
   import { edge, length, range, SPANS, time } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Chart from '../parts/Chart.svelte';
   import Head from '../parts/Head.svelte';
   import Problem from '../parts/Problem.svelte';
+  import Shared from '../parts/Shared.svelte';
   import Canary from './Canary.svelte';
   import Sentence from './Sentence.svelte';
   import Tested from './Tested.svelte';
 
   let { name }: { name: string } = $props();
   const present = $derived(name ? rules.get(name) : undefined);
+  /** A scope reads a shared rule, and cannot change it. */
+  const fleet = $derived(Boolean(present?.shared));
   /** The version that the draft began with. */
   let basis = $state.raw<Rule>();
   let draft = $state({ ...NEW, when: untrack(() => route.get('when')), devices: untrack(() => route.get('for')) });
@@ -65,7 +69,7 @@
   const conflicts = $derived(lastWarnings ?? (draft.when.trim() ? test.conflicts : []));
 
   const devices = loaded(async (signal) => {
-    const where = draft.devices.trim();
+    const where = both(draft.devices.trim(), session.scope ? '' : draft.scope);
     await new Promise((done) => setTimeout(done, 300));
     signal.throwIfAborted();
     const [{ rows }, some] = await Promise.all([
@@ -193,25 +197,29 @@
         ? `${capital(short(present.text, 100))} · `
         : ''}{/if}{status}{#if present && isChanged}{' '}Your changes are a draft until you save them.{/if}{/snippet}
   {#snippet actions()}
-    {#if name}<a class="btn bare" href="/versions/rule/{encodeURIComponent(name)}">Versions</a>{/if}
+    {#if name && !session.scope}<a class="btn bare" href="/versions/rule/{encodeURIComponent(name)}">Versions</a>{/if}
     {#if present?.isOn}
-      <Act needs="service-connect" press={() => put(false, present.share)} {off}>Disable</Act>
-      {#if present.share < 100}<Act needs="service-connect" go press={() => put(true, 100)} off={notOn}
+      <Act needs="service-connect" {fleet} press={() => put(false, present.share)} {off}>Disable</Act>
+      {#if present.share < 100}<Act needs="service-connect" {fleet} go press={() => put(true, 100)} off={notOn}
           >Enable for all</Act
         >
-      {:else if isChanged}<Act needs="service-connect" press={() => put(true, 10)} off={notOn}>Canary on 10 %</Act>{/if}
+      {:else if isChanged}<Act needs="service-connect" {fleet} press={() => put(true, 10)} off={notOn}
+          >Canary on 10 %</Act
+        >{/if}
       {#if isChanged}<Act
           needs="service-connect"
+          {fleet}
           go={present.share === 100}
           press={() => put(true, present.share)}
           off={notOn}>Save and apply</Act
         >{/if}
     {:else if !name || present}
       {@const share = present?.share ?? 100}
-      {#if isChanged || !name}<Act needs="service-connect" press={() => put(false, share)} {off}>Save disabled</Act
+      {#if isChanged || !name}<Act needs="service-connect" {fleet} press={() => put(false, share)} {off}
+          >Save disabled</Act
         >{/if}
-      <Act needs="service-connect" press={() => put(true, 10)} off={notOn}>Canary on 10 %</Act>
-      <Act needs="service-connect" go press={() => put(true, share)} off={notOn}>Enable</Act>
+      <Act needs="service-connect" {fleet} press={() => put(true, 10)} off={notOn}>Canary on 10 %</Act>
+      <Act needs="service-connect" {fleet} go press={() => put(true, share)} off={notOn}>Enable</Act>
     {/if}
   {/snippet}
 </Head>
@@ -246,6 +254,11 @@
         readings={numbers}
         attributes={['deviceId', 'moduleId']}
       />
+      {#if wrong?.member === 'quota'}<p class="note" role="alert">{wrong.problem}</p>{/if}
+      <Shared
+        scope={draft.scope}
+        bind:isShared={() => Boolean(draft.shared), (isOn) => (draft.shared = isOn ? 'true' : '')}
+      />
       {#if devices.value && wrong?.member !== 'devices'}<div class="note fact">
           <b>{capital(counted(devices.value.count, 'device'))} {verb(devices.value.count, 'matches', 'match')} now.</b>
           {named(draft.devices)?.length ? '' : 'New devices are included automatically.'}
@@ -278,9 +291,10 @@
         <p class="end">
           {#if isAsked}<span class="grow">Deleting the rule also clears its open alarms.</span><Act
               needs="service-connect"
+              {fleet}
               press={remove}>Delete {present.name}</Act
             ><button type="button" class="btn" onclick={() => (isAsked = false)}>Cancel</button>
-          {:else}<Act needs="service-connect" bare press={() => (isAsked = true)}>Delete this rule</Act
+          {:else}<Act needs="service-connect" {fleet} bare press={() => (isAsked = true)}>Delete this rule</Act
             >{#if isChanged}<button type="button" class="btn bare" onclick={() => basis && (draft = draftOf(basis))}
                 >Discard my changes</button
               >{/if}{/if}
@@ -290,7 +304,10 @@
     <section aria-label="Test results" bind:clientWidth={width}>
       {#if present?.isOn && present.share < 100}<Canary
           rule={present}
-          back={(stable) => ((draft = draftOf(stable)), put(true, 100))}
+          back={(stable) => (
+            (draft = { ...draftOf(stable), scope: draft.scope, shared: draft.shared }),
+            put(true, 100)
+          )}
         />{/if}
       {#if reading}
         <div class="row"><h2 class="grow cut">{newest.meaning(reading).label}, {short(shown, 60)}</h2></div>

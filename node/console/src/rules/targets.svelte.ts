@@ -5,6 +5,7 @@ import { hub, NO_SECRETS } from '../lib/hub.svelte';
 import { loaded } from '../lib/loaded.svelte';
 import { statement } from '../lib/query';
 import { definitions, type Draft } from '../lib/rules.svelte';
+import { session } from '../lib/session.svelte';
 
 type Inputs = Record<string, string | string[] | { where: string }>;
 const PAUSE = 300;
@@ -49,7 +50,8 @@ async function pause(signal: AbortSignal): Promise<void> {
 
 /** Those of the first watched device, if it is an asset. */
 async function inputsOf(where: string, signal: AbortSignal): Promise<Inputs> {
-  if (!where) return {};
+  // A scope cannot read the definitions of assets.
+  if (!where || session.scope) return {};
   await pause(signal);
   const name = (await ask(statement('TOP 1 deviceId', where), signal)).rows[0]?.deviceId;
   if (!name) return {};

@@ -3,11 +3,13 @@
 //! | file | does |
 //! |---|---|
 //! | `writer` | authorizes a change by the properties of its kind, and proposes it |
+//! | `owners` | gives a definition its scope and its stored name |
 //! | `prepare` | completes and checks a document where the core cannot, with one arm for each kind |
 //! | `authority`, `logins`, `provisioning` | the longer of those arms |
 
 mod authority;
 mod logins;
+mod owners;
 mod prepare;
 mod provisioning;
 mod writer;

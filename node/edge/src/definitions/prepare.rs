@@ -43,7 +43,11 @@ impl Writer {
             Kind::Campaign => self.cluster.prepare_campaign(self.with_url(document)?)?,
             Kind::Route => self.cluster.check_contact(&document).map(|()| document)?,
             Kind::Report => self.cluster.prepare_report(document, known)?,
-            Kind::Rule => check_rule(&document).map(|()| document)?,
+            Kind::Rule => {
+                check_rule(&document)?;
+                Box::pin(self.check_targets(caller, &document)).await?;
+                document
+            }
             Kind::DeviceType => check_type(caller, &document).map(|()| document)?,
             Kind::Asset
             | Kind::Codec

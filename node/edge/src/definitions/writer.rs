@@ -11,6 +11,7 @@ use drover_core::document::Object;
 use drover_types::{Catalog, Catalogs, Decoders};
 use parking_lot::Mutex;
 
+use super::owners::count_change;
 use crate::service::authorization::Caller;
 use crate::service::problem::Problem;
 
@@ -55,13 +56,14 @@ impl Rehearsal {
         caller: &Caller,
         kind: Kind,
         name: &str,
-        document: Option<Object>,
+        mut document: Option<Object>,
     ) -> Result<(), Problem> {
         let Self(writer) = self;
+        let name = writer.claim(caller, (kind, name), document.as_mut())?;
+        let name = name.as_str();
         let Some(document) = document else {
             return writer.check_deletion(caller, kind, name).await;
         };
-        authorize(caller, kind)?;
         let if_match = condition(kind, Condition::Any)?;
         let known = writer.cluster.definition(kind, name).ok().filter(|_| if_match != ABSENT);
         let document = Some(writer.prepare(caller, (kind, name), document, known).await?);
@@ -76,9 +78,11 @@ impl Rehearsal {
 
 impl Writer {
     /// The first host name and the port are the default address for downloads of firmware.
+    ///
+    /// The writer checks the scope of each caller itself, so it drops that of the handle.
     pub fn new(cluster: Cluster, host_names: &[String], https_port: Option<u16>) -> Self {
         Self {
-            cluster,
+            cluster: cluster.unscoped(),
             host_names: host_names.into(),
             https_port,
             references: References::Checked,
@@ -107,10 +111,11 @@ impl Writer {
         kind: Kind,
         name: &str,
         if_match: Condition,
-        document: Object,
+        mut document: Object,
     ) -> Result<Arc<Definition>, Problem> {
-        authorize(caller, kind)?;
-        self.write(caller, (kind, name), if_match, document).await
+        let name = self.claim(caller, (kind, name), Some(&mut document))?;
+        count_change(caller, kind)?;
+        self.write(caller, (kind, name.as_str()), if_match, document).await
     }
 
     /// Like [`Self::put`], for an import job. Its creator was authorized for the kind, and the job has no further rights.
@@ -147,7 +152,10 @@ impl Writer {
         name: &str,
         if_match: Condition,
     ) -> Result<(), Problem> {
+        let name = self.claim(caller, (kind, name), None)?;
+        let name = name.as_str();
         self.check_deletion(caller, kind, name).await?;
+        count_change(caller, kind)?;
         self.cluster.delete_definition(kind, name, if_match).await?;
         self.settle(kind, name).await;
         Ok(())
@@ -160,7 +168,6 @@ impl Writer {
     }
 
     async fn check_deletion(&self, caller: &Caller, kind: Kind, name: &str) -> Result<(), Problem> {
-        authorize(caller, kind)?;
         if kind == Kind::Revocations {
             let problem =
                 "revoked tokens would be valid again: the hub forgets each when it expires";
@@ -193,8 +200,8 @@ impl Writer {
     }
 }
 
-/// A definition can affect any device, so a caller with a scope changes none.
-fn authorize(caller: &Caller, kind: Kind) -> Result<(), Problem> {
+/// A definition without a scope can affect any device, so a caller with a scope changes none.
+pub(super) fn authorize(caller: &Caller, kind: Kind) -> Result<(), Problem> {
     caller.require(kind.properties().write)?;
     caller.scope().map_or(Ok(()), |scope| Err(Error::from(scope.refusal()).into()))
 }

@@ -2,7 +2,7 @@
 
 use super::{Call, Parsed, Parser, Path, Segment};
 use crate::document::Value;
-use crate::meta::is_legal_name;
+use crate::meta::{is_legal_name, split_key};
 use crate::query::functions::places::{BETWEEN, INSIDE, OUTSIDE_BY};
 use crate::query::signal::POSITION;
 use crate::query::{Expression, ParseError, number_of};
@@ -22,8 +22,9 @@ impl Parser<'_> {
                  use DISTANCE(latitude, longitude, latitude, longitude)",
             ));
         }
+        let is_name = |text: &str| is_legal_name(split_key(text).0);
         let has_geofence = matches!(
-            given.first(), Some(Expression::Literal(Value::Text(name))) if is_legal_name(name)
+            given.first(), Some(Expression::Literal(Value::Text(name))) if is_name(name)
         );
         let (function, first) = match (is_inside, has_geofence, given.len()) {
             (true, true, 1..=3) => (&INSIDE, given.remove(0)),

@@ -199,7 +199,15 @@ impl RemoteAction {
     /// It is never refused, because the relay returns no answer to the sender.
     pub(super) fn arrive(&self, subject: &mut Subject<'_>) {
         let cause = Cause { rule: &self.rule, origin: self.origin };
-        if subject.device().is_err() {
+        let exists = subject.device().is_ok();
+        if self.is_outside
+            && exists
+            && matches!(self.request, ActionRequest::Clear(_) | ActionRequest::Release)
+        {
+            // The target may return to the scope, and must not be held then.
+            cause.control(subject, |control, _| control.release(self.holder()).is_ok());
+        }
+        if self.is_outside || !exists {
             if self.action().is_some() {
                 cause.send(&self.sender, self.shards, ActionRequest::Missing, subject);
             }
@@ -220,8 +228,12 @@ impl RemoteAction {
         }
     }
 
+    fn holder(&self) -> u64 {
+        stable_hash(self.sender.as_str().bytes())
+    }
+
     fn decide(&self, control: &mut Control, subject: &mut Subject<'_>) -> Option<ActionResult> {
-        let holder = stable_hash(self.sender.as_str().bytes());
+        let holder = self.holder();
         match &self.request {
             ActionRequest::Hold(restored) => {
                 control.follow_restore(*restored);
@@ -359,7 +371,8 @@ impl Cause<'_> {
         from: &mut Subject<'_>,
     ) {
         let (rule, origin, sender) = (self.rule.to_owned(), self.origin, from.id.clone());
-        let action = Some(Box::new(RemoteAction { rule, origin, sender, shards, request }));
+        let action = RemoteAction { rule, origin, sender, shards, request, is_outside: false };
+        let action = Some(Box::new(action));
         let account = Account::of(to, false);
         let parcel = Parcel { key: to.clone(), account, posts: Vec::new(), action };
         let home = ShardId::of(to, shards);

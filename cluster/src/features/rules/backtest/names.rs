@@ -25,7 +25,7 @@ pub struct NameCheck {
 impl Cluster {
     /// The readings in the conditions of a rule that none of its devices has sent lately.
     pub async fn check_rule(&self, document: &Object) -> Result<NameCheck, Error> {
-        let rule = parse_rule(document)?;
+        let rule = parse_rule(document, self.scope())?;
         let (mut search, mut count, mut has_more) = (NameSearch::new(&rule), 0, false);
         for collection in ["devices", "devices.modules"] {
             if search.is_done() {
@@ -58,7 +58,7 @@ impl Cluster {
         let query = format!(
             "SELECT deviceId, moduleId FROM {collection} WHERE ({condition}) AND IS_DEFINED(isAsset)"
         );
-        let found = self.query(&query, None, DEVICES_MAX).await?;
+        let found = self.within(rule.scope.as_ref()).query(&query, None, DEVICES_MAX).await?;
         let id = |row: &String| {
             let row = parse_object(row.as_bytes()).ok()?;
             let names = ["deviceId", "moduleId"].map(|key| row.get(key).and_then(Value::as_text));

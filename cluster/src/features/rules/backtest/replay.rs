@@ -92,7 +92,7 @@ impl<'a> Replay<'a> {
     }
 
     pub(super) async fn run(mut self) -> Result<(), Error> {
-        self.former = self.cluster.former(self.shard).await?;
+        self.former = self.cluster.unscoped().former(self.shard).await?;
         let (looks_back_to, until) = (self.tester.looks_back_to(), self.until);
         if self.rule.conditions().any(Condition::notices_silence) {
             let kept_from = self.kept_from(until).await?;
@@ -119,7 +119,7 @@ impl<'a> Replay<'a> {
     /// The parts of the stream that may have items from this time on.
     async fn offsets(&self, from: LogTime) -> Result<Vec<Range<Offset>>, Error> {
         if self.rule.reads_samples() {
-            return self.cluster.measured_offsets(self.shard, from..NEVER).await;
+            return self.cluster.unscoped().measured_offsets(self.shard, from..NEVER).await;
         }
         let start = self.cluster.offset_at(self.shard, from.minus_ms(AHEAD_MS_MAX)).await?;
         Ok(iter::once(start..self.end).collect())
@@ -183,7 +183,8 @@ impl<'a> Replay<'a> {
     async fn kept_from(&self, until: LogTime) -> Result<LogTime, Error> {
         let limits =
             ReadLimits { messages_max: 1, bytes_max: 1, wait_ms: 0, sources: Sources::ALL };
-        let page = self.cluster.read_stream(self.shard, Offset::default(), limits).await?;
+        let page =
+            self.cluster.unscoped().read_stream(self.shard, Offset::default(), limits).await?;
         let oldest = page.messages.first().map_or(until, |oldest| oldest.at);
         Ok(if page.first == Offset::default() { LogTime::default() } else { oldest })
     }
@@ -289,12 +290,15 @@ impl<'a> Replay<'a> {
                 self.meet(&id, at.max(asset.created)).await?;
             }
         }
-        let mut after = None;
+        let (mut after, unscoped) = (None, self.cluster.unscoped());
         loop {
-            let page = self
-                .cluster
-                .read(self.shard, ListDevices { after, limit: DEVICES_AT_ONCE })
-                .await?;
+            let mut page =
+                unscoped.read(self.shard, ListDevices { after, limit: DEVICES_AT_ONCE }).await?;
+            if let Some(scope) = self.cluster.scope() {
+                let listed = page.items.iter().map(|device| device.id.clone()).collect();
+                let covered = Box::pin(unscoped.covered(scope, listed)).await?;
+                page.items.retain(|device| covered.contains_key(&device.id));
+            }
             for device in &page.items {
                 // A device that was disabled could not send.
                 let at = at.max(device.status_updated);

@@ -135,8 +135,14 @@ async function storedOf(file: File): Promise<Stored> {
   throw invalid(`the image does not fit into ${bytes(STORED_MAX)}: make it smaller`);
 }
 
-/** `ifMatch` as for any definition. */
-export async function upload(name: string, file: File, ifMatch: string): Promise<void> {
-  await hub.definitions.putDefinition({ kind: KIND, name, document: JSON.stringify(await storedOf(file)), ifMatch });
+/** `ifMatch` as for any definition. Returns the stored name, which has the key of the person's scope. */
+export async function upload(name: string, file: File, ifMatch: string): Promise<string> {
+  const stored = await hub.definitions.putDefinition({
+    kind: KIND,
+    name,
+    document: JSON.stringify(await storedOf(file)),
+    ifMatch,
+  });
   uploads.count++;
+  return stored.name;
 }

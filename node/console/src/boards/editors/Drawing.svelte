@@ -42,10 +42,12 @@
 
   async function store(name: string, file: File, ifMatch: string) {
     [isUploading, pending] = [true, undefined];
-    error = await upload(name, file, ifMatch).catch((failure: unknown) => failure);
+    error = await upload(name, file, ifMatch).then(
+      (stored) => void (tile.drawing = stored),
+      (failure: unknown) => failure,
+    );
     isUploading = false;
     if (codeOf(error) === Code.AlreadyExists) [pending, error] = [{ name, file }, undefined];
-    else if (!error) tile.drawing = name;
   }
   function pick({ currentTarget: input }: { currentTarget: HTMLInputElement }) {
     const [file] = input.files ?? [];

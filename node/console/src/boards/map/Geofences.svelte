@@ -5,6 +5,7 @@
   import { definitions } from '../../lib/rules.svelte';
   import Act from '../../parts/Act.svelte';
   import Problem from '../../parts/Problem.svelte';
+  import Shared from '../../parts/Shared.svelte';
   import { documentOf, geofenceOf, metres, ringsOf, type Corner, type Geofence } from './geofences';
   import type { Viewport } from './viewport';
 
@@ -101,17 +102,25 @@
           <label>Longitude <input class="input" type="number" step="any" bind:value={selected[0]} /></label>
           <button type="button" class="btn" onclick={removeCorner}>Remove point</button>
         {/if}
+        <Shared
+          scope={geofence.scope}
+          bind:isShared={() => geofence.shared ?? false, (isOn) => (geofence.shared = isOn)}
+        />
       </div>
       <div class="row">
-        <Act needs="service-connect" fleet go {off} press={() => save(geofence)}>Save geofence</Act>
+        <Act needs="service-connect" fleet={geofence.shared} go {off} press={() => save(geofence)}>Save geofence</Act>
         <button type="button" class="btn" onclick={() => edit()}>Cancel</button>
-        {#if isAsked}<Act needs="service-connect" fleet press={() => remove(geofence)}>Delete {draft.name}</Act>
-        {:else if draft.etag}<Act needs="service-connect" fleet bare press={() => (isAsked = true)}>Delete</Act>{/if}
+        {#if isAsked}<Act needs="service-connect" fleet={geofence.shared} press={() => remove(geofence)}
+            >Delete {draft.name}</Act
+          >
+        {:else if draft.etag}<Act needs="service-connect" fleet={geofence.shared} bare press={() => (isAsked = true)}
+            >Delete</Act
+          >{/if}
       </div>
     {:else}
       <div class="row">
-        <Act needs="service-connect" fleet press={() => begin(false)}>Draw a polygon</Act>
-        <Act needs="service-connect" fleet press={() => begin(true)}>Draw a circle</Act>
+        <Act needs="service-connect" press={() => begin(false)}>Draw a polygon</Act>
+        <Act needs="service-connect" press={() => begin(true)}>Draw a circle</Act>
         {#if saved.value?.length}
           <select
             class="input"

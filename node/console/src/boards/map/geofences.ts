@@ -17,6 +17,10 @@ export interface Geofence {
   isCircle: boolean;
   /** In metres. */
   radius: number;
+  /** The scope that owns it. */
+  scope?: string;
+  /** All scopes may read it. */
+  shared?: boolean;
 }
 
 export interface Areas {
@@ -36,19 +40,22 @@ const EARTH = 6_371_009,
 export const wrapped = (longitude: number): number => longitude - 360 * Math.round(longitude / 360);
 
 export function geofenceOf({ name, etag, document }: Definition): Geofence {
-  const stored = JSON.parse(document) as Stored;
+  const stored = JSON.parse(document) as Stored & Pick<Geofence, 'scope' | 'shared'>;
+  const known = { name, etag, scope: stored.scope, shared: stored.shared };
   if (stored.type === 'Point')
-    return { name, etag, corners: [stored.coordinates], holes: [], isCircle: true, radius: stored.radius };
+    return { ...known, corners: [stored.coordinates], holes: [], isCircle: true, radius: stored.radius };
   const [outline = [], ...holes] = stored.coordinates;
-  return { name, etag, corners: outline.slice(0, -1), holes, isCircle: false, radius: 0 };
+  return { ...known, corners: outline.slice(0, -1), holes, isCircle: false, radius: 0 };
 }
 
-export const documentOf = ({ corners, holes, isCircle, radius }: Geofence): string =>
-  JSON.stringify(
-    isCircle
+export const documentOf = ({ corners, holes, isCircle, radius, scope, shared }: Geofence): string =>
+  JSON.stringify({
+    ...(isCircle
       ? { type: 'Point', coordinates: corners[0], radius }
-      : { type: 'Polygon', coordinates: [[...corners, corners[0]], ...holes] },
-  );
+      : { type: 'Polygon', coordinates: [[...corners, corners[0]], ...holes] }),
+    scope,
+    shared: shared || undefined,
+  });
 
 export function metres([x1, y1]: Corner, [x2, y2]: Corner): number {
   const half = (degrees: number) => Math.sin((degrees * RADIAN) / 2) ** 2,
