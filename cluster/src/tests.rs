@@ -6,6 +6,7 @@ mod artifacts;
 mod assets;
 mod audit;
 mod broker;
+mod clean_past;
 mod clock;
 mod commands;
 mod commit_delay;

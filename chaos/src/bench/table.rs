@@ -486,7 +486,7 @@ fn query_claims(figures: &Figures) -> [Claim; 6] {
 }
 
 /// Claims about questions over a week of messages on one node.
-fn analysis_claims(figures: &Figures) -> [Claim; 3] {
+fn analysis_claims(figures: &Figures) -> [Claim; 4] {
     let get = |system, metric| figures.get(Row::Analysis, system, metric);
     let ours = |metric| get(System::Drover1, metric);
     let ratio = |over: Option<f64>, under: Option<f64>| Some(over? / under?);
@@ -494,7 +494,9 @@ fn analysis_claims(figures: &Figures) -> [Claim; 3] {
     let week = figures.get(Row::History, System::Drover1, analysis::BUCKETS);
     let means = ratio(ours(analysis::MEANS), get(System::DuckDb, analysis::MEANS));
     let scanned = ratio(ours(analysis::SCANNED), ours(analysis::QUIET));
+    let scoped = ratio(ours(analysis::SCOPED_MEANS), ours(analysis::SELECTED_MEANS));
     [
+        claim("SQL in a scope, to the same statement with WHERE", 1.3, " ×", scoped),
         claim("a week of one device by hour, among 100 million messages, p50", 30.0, " ms", week),
         claim("SQL: mean by device, to DuckDB over the exported files", 2.0, " ×", means),
         claim(

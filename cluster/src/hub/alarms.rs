@@ -28,7 +28,15 @@ impl Cluster {
     pub async fn alarms(&self, from: Option<PageStart>, limit: u32) -> Result<AlarmPage, Error> {
         let read = |after, limit| ListAlarms { after, limit };
         let found = self.scan_covered(from, limit, read, |it: &(DeviceId, Alarms)| &it.0);
-        let (found, next) = found.await?;
+        let (mut found, next) = found.await?;
+        if let Some(scope) = self.scope() {
+            let identities = found.iter().map(|it| it.0.clone()).collect();
+            let visible = self.visible(scope, identities).await?;
+            for (device, alarms) in &mut found {
+                let start = visible.get(&*device).map(|it| it.start);
+                alarms.retain(|_, alarm| start.is_some_and(|start| start.show_alarm(alarm)));
+            }
+        }
         Ok(self.alarm_page(found, next))
     }
 
@@ -38,6 +46,8 @@ impl Cluster {
     pub async fn alarms_of(&self, device: &DeviceId) -> Result<AlarmPage, Error> {
         let mut alarms = self.read(self.shard_of(device)?, GetAlarms(device.clone())).await?;
         if self.scope().is_some() {
+            let start = self.start_of(device).await?;
+            alarms.retain(|_, alarm| start.show_alarm(alarm));
             for alarm in alarms.values_mut().filter(|alarm| alarm.is_open()) {
                 let Some(group) = alarm.held_by() else { continue };
                 let told = self.unscoped().told_for(device, group, &alarm.rule).await?;

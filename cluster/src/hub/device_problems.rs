@@ -38,9 +38,13 @@ impl Cluster {
     /// Why the nodes have refused or cut off a device since they were started, as far as they remember.
     /// A refused configuration is listed for as long as it is refused.
     pub async fn problems_of(&self, device: &DeviceId) -> Result<Problems, Error> {
-        self.check_covered(device).await?;
+        let start = self.start_of(device).await?;
         let request = Request::DeviceProblems(device.clone());
         let mut found = self.ask_nodes(&request, self.shared.device_problems.of(device)).await?;
+        found.problems.retain(|(_, problem)| problem.last >= start.at);
+        for (_, problem) in found.problems.iter_mut().filter(|(_, it)| it.first < start.at) {
+            (problem.first, problem.count) = (problem.last, 1);
+        }
         let refused = timeout(SHARD_WAIT, Box::pin(self.refused_configurations(device))).await;
         let (address, now) = (IpAddr::from(Ipv4Addr::UNSPECIFIED), self.now());
         for reason in refused.ok().and_then(Result::ok).unwrap_or_default() {

@@ -79,6 +79,11 @@ impl Cluster {
     /// events since then are not kept any more.
     pub async fn past(&self, device: &DeviceId, at: LogTime) -> Result<PastState, Error> {
         let at = self.not_ahead(at)?;
+        if at < self.start_of(device).await?.at {
+            return Err(
+                Refusal::DeviceAbsentThen { device: device.clone(), at: iso_time(at) }.into()
+            );
+        }
         let kept = self.kept_from(device).await?;
         if at < kept {
             return Err(not_kept(device, format!("ask for {} or later", iso_time(kept))));

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::Source;
+use drover_core::past_start::PastStart;
 use drover_core::query::Path;
 use drover_core::readings::{Bucket, Buckets, Grid, Reading};
 
@@ -29,7 +30,8 @@ pub struct Summary {
 impl Cluster {
     /// The reading of each name that a device has measured last, sorted by name.
     pub async fn newest_readings(&self, device: &DeviceId) -> Result<Vec<Reading>, Error> {
-        self.read(self.shard_of(device)?, NewestReadings(device.clone())).await
+        let read = NewestReadings { device: device.clone(), start: PastStart::default() };
+        self.read(self.shard_of(device)?, read).await
     }
 
     /// Readings of one name between two times, oldest first, after `after` if given. `limit`: 1 to 1000. The second value says
@@ -48,7 +50,16 @@ impl Cluster {
         let (start, after) = after.filter(|(time, _)| *time >= times.start).unzip();
         let start = start.unwrap_or(times.start);
         let (times, progress) = (start..times.end, None);
-        let read = ReadSeries { device: device.clone(), name, times, after, limit, grid, progress };
+        let read = ReadSeries {
+            device: device.clone(),
+            name,
+            times,
+            after,
+            limit,
+            grid,
+            progress,
+            start: PastStart::default(),
+        };
         let page = self.read(self.shard_of(device)?, read).await?;
         Ok((page.readings, page.next.map(|next| (page.next_time.unwrap_or(start), next))))
     }
@@ -79,6 +90,7 @@ impl Cluster {
             limit: 0,
             grid: Some(grid),
             progress: None,
+            start: PastStart::default(),
         };
         loop {
             let page = self.read(shard, read.clone()).await?;

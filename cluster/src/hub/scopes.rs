@@ -9,10 +9,12 @@
 //! | any other read of a shard, operations on shards, changes of the meta state | refused |
 //! | rules, boards, drawings and geofences | only the scope's own and shared ones (decision 108) |
 //!
-//! Other definitions are read from memory, and are not filtered.
+//! Each of them leaves out the past that a device hides from scopes (decision 109). Other definitions are read from memory, and are not filtered.
 
 mod changes;
 mod live;
+mod past;
+pub(super) mod scans;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,12 +22,12 @@ use std::sync::Arc;
 
 use drover_core::alarm::{Alarm, Grouping};
 use drover_core::broker::{Parcel, RelayNumber};
-use drover_core::change::Refusal;
 use drover_core::definitions::{Scope, TagsAbove, owner};
 use drover_core::document::Object;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, GenerationId, ShardId};
 use drover_core::message::{Source, StoredMessage};
+use drover_core::past_start::Visible;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 
@@ -69,6 +71,16 @@ impl Cluster {
         scope: &Scope,
         identities: BTreeSet<DeviceId>,
     ) -> Result<BTreeMap<DeviceId, GenerationId>, Error> {
+        let visible = self.visible(scope, identities).await?;
+        Ok(visible.into_iter().map(|(id, it)| (id, it.generation)).collect())
+    }
+
+    /// The same with the starts of their pasts.
+    pub(super) async fn visible(
+        &self,
+        scope: &Scope,
+        identities: BTreeSet<DeviceId>,
+    ) -> Result<BTreeMap<DeviceId, Visible>, Error> {
         let mut by_shard: BTreeMap<ShardId, Vec<DeviceId>> = BTreeMap::new();
         for id in identities {
             by_shard.entry(self.shard_of(&id)?).or_default().push(id);
@@ -84,7 +96,7 @@ impl Cluster {
         let answers: Vec<_> =
             stream::iter(parts).map(in_shard).buffered(SHARDS_AT_ONCE).try_collect().await?;
         let found = answers.into_iter().flat_map(|(part, found)| part.into_iter().zip(found));
-        Ok(found.filter_map(|(id, generation)| Some((id, generation?))).collect())
+        Ok(found.filter_map(|(id, visible)| Some((id, visible?))).collect())
     }
 
     /// Fails with the same error for an identity outside the scope as for one that does not exist.
@@ -92,13 +104,7 @@ impl Cluster {
         &'a self,
         id: &'a DeviceId,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let Some(scope) = self.scope() else { return Ok(()) };
-            if self.covered(scope, BTreeSet::from([id.clone()])).await?.is_empty() {
-                return Err(Refusal::not_found(id).into());
-            }
-            Ok(())
-        })
+        Box::pin(self.start_of(id).map_ok(drop))
     }
 
     /// Whether the scope covers an identity that does not exist, if it has these tags.
@@ -160,10 +166,10 @@ impl Cluster {
         &self,
         scope: &Scope,
         shard: ShardId,
-        read: R,
+        mut read: R,
     ) -> Result<R::Answer, Error> {
         let subject = read.subject().cloned().ok_or_else(|| scope.refusal())?;
-        self.check_covered(&subject).await?;
+        read.begin_at(self.start_of(&subject).await?);
         let answer = self.read_unscoped(shard, read).await;
         // The device may have left the scope before the read ran.
         self.check_covered(&subject).await?;
@@ -203,10 +209,19 @@ impl Cluster {
     pub(super) async fn retain_covered(&self, items: &mut Vec<StoredMessage>) -> Result<(), Error> {
         let Some(scope) = self.scope() else { return Ok(()) };
         let identities = items.iter().map(|item| item.device.clone()).collect();
-        let covered = self.covered(scope, identities).await?;
-        items.retain(|item| is_own(item, &covered));
-        self.ungroup_stored(items);
+        let visible = self.visible(scope, identities).await?;
+        self.retain_visible(items, &visible);
         Ok(())
+    }
+
+    /// The same if the identities have been looked up in the scope of this handle.
+    pub fn retain_visible(
+        &self,
+        items: &mut Vec<StoredMessage>,
+        visible: &BTreeMap<DeviceId, Visible>,
+    ) {
+        items.retain_mut(|item| show(item, visible));
+        self.ungroup_stored(items);
     }
 
     /// The alarm of a group counts and names devices of any scope. So a scoped caller gets the held alarms instead, as if they
@@ -245,7 +260,13 @@ impl Cluster {
     }
 }
 
-/// A former device with the same id may have been in another scope. A publication is stored under its topic, not its sender.
-fn is_own(item: &StoredMessage, covered: &BTreeMap<DeviceId, GenerationId>) -> bool {
-    item.source != Source::Publications && covered.get(&item.device) == Some(&item.generation)
+/// Whether a scope sees an item. It may change the item, as [`past::show`] does.
+fn show(item: &mut StoredMessage, visible: &BTreeMap<DeviceId, Visible>) -> bool {
+    own(item, visible).is_some_and(|own| past::show(own.start, item))
+}
+
+/// What the scope sees of an item's device. A publication is stored under its topic, not its sender.
+fn own(item: &StoredMessage, visible: &BTreeMap<DeviceId, Visible>) -> Option<Visible> {
+    let found = visible.get(&item.device).copied();
+    found.filter(|it| item.source != Source::Publications && it.generation == item.generation)
 }

@@ -10,10 +10,12 @@ use drover_proto::engine::{Projection, SealedPart};
 
 use crate::error::{Error, check_limit};
 use crate::hub::cluster::Cluster;
+pub use crate::hub::scopes::scans::{Coverage, retain_samples};
 use crate::reads::streams::{GetStreamState, OffsetAt, ReadHistory, ReadStream};
 pub use crate::reads::streams::{ReadLimits, StreamState};
 use crate::sessions::live::LiveReader;
 use crate::shard::serve;
+pub use crate::storage::segments::filtered::SealedRead;
 use crate::storage::segments::parts;
 use crate::storage::{Storage, state};
 
@@ -158,9 +160,11 @@ impl Cluster {
             limit: check_limit(limit)?,
             sources,
         };
-        let mut page = self.read(self.shard_of(device)?, read).await?;
-        self.ungroup_stored(&mut page);
-        Ok(page)
+        let shard = self.shard_of(device)?;
+        if self.scope.is_some() {
+            return Box::pin(self.history_within(shard, read)).await;
+        }
+        self.read(shard, read).await
     }
 
     /// Everything of these kinds that is committed from now on, anywhere in the cluster. Best effort: a slow reader misses some

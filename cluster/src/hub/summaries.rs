@@ -4,11 +4,33 @@ use drover_core::ids::ShardId;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::reads::summaries::SummaryWithin;
 pub use crate::reads::summaries::{Entry, Place, ReadSummary, Summary, SummaryPage};
 
 impl Cluster {
     /// One page of a shard. It may be empty although others follow. Linearizable.
-    pub async fn summary(&self, shard: ShardId, read: ReadSummary) -> Result<SummaryPage, Error> {
-        self.read(shard, read).await
+    pub async fn summary(
+        &self,
+        shard: ShardId,
+        mut read: ReadSummary,
+    ) -> Result<SummaryPage, Error> {
+        let Some(scope) = self.scope() else { return self.read(shard, read).await };
+        loop {
+            let within = SummaryWithin { scope: scope.clone(), read: read.clone() };
+            let mut page = self.read_unscoped(shard, within).await?;
+            // Such a page may end at a device outside the scope.
+            if page.entries.is_empty() && page.next.is_some() {
+                read.place = page.next;
+                continue;
+            }
+            for (_, entry) in &mut page.entries {
+                if let Entry::Alarm(alarm) = entry {
+                    self.ungroup(alarm);
+                    // They name contacts and other devices, and no column shows them.
+                    (alarm.notices, alarm.all_clears, alarm.pending_clear) = (None, None, None);
+                }
+            }
+            return Ok(page);
+        }
     }
 }

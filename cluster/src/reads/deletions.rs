@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use drover_core::definitions::Scope;
 use drover_core::deletion::Deletion;
+use drover_core::device::Device;
 use drover_core::document::Object;
 use drover_core::ids::{DeviceId, GenerationId, LogTime};
 use minicbor::{Decode, Encode};
@@ -119,7 +120,8 @@ fn covered(
     Ok(found)
 }
 
-/// The tags of a deleted identity, or of the device or gateway that it had. A later owner of that id may be in another scope.
+/// The tags of a deleted identity, or of the device or gateway that it had. A later owner of that id may be in another scope, and
+/// so may one whose past was cleaned since.
 fn tags(
     view: &ShardView<'_>,
     deletion: &Deletion,
@@ -129,14 +131,16 @@ fn tags(
     if id == own {
         return Ok(Some(deletion.twin.tags()));
     }
+    let counts = |it: &Device| {
+        Some(it.generation) == deletion.owner && it.own_start().offset < deletion.stamp.offset
+    };
     let is_owner = |id: &DeviceId| -> Result<bool, Error> {
-        let present = state::device(view.store, view.shard, id)?;
-        Ok(present.is_some_and(|it| Some(it.generation) == deletion.owner))
+        Ok(state::device(view.store, view.shard, id)?.as_ref().is_some_and(counts))
     };
     // The module of a child also asks for the gateway, which counts only while that child exists.
     if is_owner(&if own.is_module() { own.owner() } else { id.clone() })? {
         return Ok(state::twin(view.store, view.shard, id)?.map(|twin| twin.tags));
     }
     let mut deleted = deletions::of(view.store, view.shard, id)?.into_iter().flatten();
-    Ok(deleted.find(|it| Some(it.device.generation) == deletion.owner).map(|it| it.twin.tags()))
+    Ok(deleted.find(|it| counts(&it.device)).map(|it| it.twin.tags()))
 }

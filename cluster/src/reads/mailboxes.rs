@@ -4,6 +4,7 @@ use drover_core::change::Message;
 use drover_core::feedback::FeedbackPage;
 use drover_core::ids::{CommandSequence, DeviceId, Offset};
 use drover_core::mailbox::Command;
+use drover_core::past_start::PastStart;
 use minicbor::{Decode, Encode};
 
 use super::view::{Cost, Read, ReadError, ShardView};
@@ -57,6 +58,10 @@ impl Read for ListCommands {
             page.commands.push((command, message));
         }
         Ok(page)
+    }
+
+    fn begin_at(&mut self, start: PastStart) {
+        self.after = self.after.max(start.last_command);
     }
 }
 

@@ -49,7 +49,7 @@ impl Read for ListPositions {
             let (search, until) = (Search(self.coordinates.as_ref()), Instant::now() + TIME_MAX);
             let mut items = Vec::new();
             for row in found.rows {
-                items.extend(positions::of(view.store, view.shard, &row.device, search)?);
+                items.extend(positions::of(view.store, view.shard, &row.device, search, scope)?);
                 if Instant::now() >= until {
                     return Ok(Page { items, next: Some(row.device) });
                 }

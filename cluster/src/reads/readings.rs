@@ -5,6 +5,7 @@ use std::ops::Range;
 use drover_core::encoding::Input;
 use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::message::{Source, StoredMessage};
+use drover_core::past_start::PastStart;
 use drover_core::query::Path;
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, Reading};
@@ -19,15 +20,24 @@ use crate::wire::readings::{Progress, ReadingsPage};
 
 /// The newest reading of each name.
 #[derive(Debug, Encode, Decode)]
-#[cbor(transparent)]
-pub(crate) struct NewestReadings(#[n(0)] pub(crate) DeviceId);
+pub(crate) struct NewestReadings {
+    #[n(0)]
+    pub(crate) device: DeviceId,
+    #[n(1)]
+    pub(crate) start: PastStart,
+}
 
 impl Read for NewestReadings {
     type Answer = Vec<Reading>;
     const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        Ok(at_length(|| Subject::new(view.store, view.shard, &self.0)?.newest())?)
+        let subject = Subject::new(view.store, view.shard, &self.device)?.since(self.start);
+        Ok(at_length(|| subject.newest())?)
+    }
+
+    fn begin_at(&mut self, start: PastStart) {
+        self.start = start;
     }
 }
 
@@ -49,6 +59,8 @@ pub(crate) struct ReadSeries {
     pub(crate) grid: Option<Grid>,
     #[n(6)]
     pub(crate) progress: Option<Progress>,
+    #[n(7)]
+    pub(crate) start: PastStart,
 }
 
 impl Read for ReadSeries {
@@ -56,9 +68,9 @@ impl Read for ReadSeries {
     const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<ReadingsPage, ReadError> {
-        let Self { ref device, ref name, ref times, after, limit, grid, progress } = *self;
+        let Self { ref device, ref name, ref times, after, limit, grid, progress, .. } = *self;
         let path = &Path::parse(name).map_err(|wrong| ReadError::invalid("name", wrong))?.segments;
-        let subject = Subject::new(view.store, view.shard, device)?;
+        let subject = Subject::new(view.store, view.shard, device)?.since(self.start);
         let mut start = times.start;
         if grid.is_some_and(|grid| grid.every_ms().is_multiple_of(HOUR_MS)) {
             start = start.max(hours_from(view)?);
@@ -72,6 +84,10 @@ impl Read for ReadSeries {
             }
             None => subject.list(name, path, times, after, limit as usize),
         })?)
+    }
+
+    fn begin_at(&mut self, start: PastStart) {
+        self.start = start;
     }
 }
 

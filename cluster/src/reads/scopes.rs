@@ -4,14 +4,15 @@ use drover_core::broker::isolation;
 use drover_core::change::Refusal;
 use drover_core::definitions::{DeviceType, Scope};
 use drover_core::document::Value;
-use drover_core::ids::{DeviceId, GenerationId};
+use drover_core::ids::DeviceId;
+use drover_core::past_start::Visible;
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::{at_length, state};
 use crate::wire::request::Response;
 
-/// For each identity of one shard: its generation, if it exists and the scope covers it.
+/// For each identity of one shard: what the scope sees of it, if it exists and is covered.
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct Covered {
     #[n(0)]
@@ -21,16 +22,13 @@ pub(crate) struct Covered {
 }
 
 impl Read for Covered {
-    type Answer = Vec<Option<GenerationId>>;
+    type Answer = Vec<Option<Visible>>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let generation = |id: &DeviceId| -> Result<_, ReadError> {
-            if !state::is_covered(view.store, view.shard, &self.scope, id)? {
-                return Ok(None);
-            }
-            Ok(state::device(view.store, view.shard, id)?.map(|device| device.generation))
+        let visible = |id: &DeviceId| -> Result<_, ReadError> {
+            Ok(state::visible(view.store, view.shard, &self.scope, id)?)
         };
-        let all = || self.identities.iter().map(generation).collect();
+        let all = || self.identities.iter().map(visible).collect();
         if self.identities.len() == 1 { all() } else { at_length(all) }
     }
 }

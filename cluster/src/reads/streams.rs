@@ -163,7 +163,7 @@ impl Read for OffsetAt {
 }
 
 /// Messages and events of one device.
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct ReadHistory {
     #[n(0)]
     pub(crate) device: DeviceId,
@@ -177,12 +177,18 @@ pub(crate) struct ReadHistory {
     pub(crate) sources: Sources,
 }
 
+impl ReadHistory {
+    pub(crate) fn page_limit(&self) -> PageLimit {
+        PageLimit { messages: self.limit as usize, bytes: HISTORY_BYTES_MAX, sources: self.sources }
+    }
+}
+
 impl Read for ReadHistory {
     type Answer = Vec<StoredMessage>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let Self { ref device, ref times, after, limit, sources } = *self;
-        let limit = PageLimit { messages: limit as usize, bytes: HISTORY_BYTES_MAX, sources };
+        let Self { ref device, ref times, after, .. } = *self;
+        let limit = self.page_limit();
         Ok(stream::history(view.store, view.shard, device, times.clone(), after, limit)?)
     }
 }

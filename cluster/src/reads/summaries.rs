@@ -8,9 +8,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use drover_core::alarm::Alarm;
+use drover_core::definitions::Scope;
 use drover_core::event::Event;
 use drover_core::ids::{CutCount, DeviceId, LogTime, Offset};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::past_start::PastStart;
 use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::rollup::{Admitted, DAY_MS, Day, HOUR_MS, OpenDay};
@@ -34,6 +36,8 @@ const ENTRIES_MAX: usize = 2_048;
 const DAYS_AT_ONCE: usize = 8;
 /// A step ends with the day or the message that brings its memory to this.
 const STEP_BYTES: usize = 4 << 20;
+/// As [`Place::from`]: the device is done.
+const DONE: LogTime = LogTime::new(u64::MAX);
 const EVENTS_AT_ONCE: PageLimit = PageLimit {
     messages: 512,
     bytes: 1024 * 1024,
@@ -69,12 +73,21 @@ pub struct ReadSummary {
     pub place: Option<Place>,
 }
 
+/// The same for the devices of a scope. A page without entries may end at a device outside it, and no other page does.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct SummaryWithin {
+    #[n(0)]
+    pub(crate) scope: Scope,
+    #[n(1)]
+    pub(crate) read: ReadSummary,
+}
+
 /// The next step of a read.
 #[derive(Debug, Clone, Encode, Decode)]
 pub struct Place {
     #[n(0)]
     device: DeviceId,
-    /// A midnight. The days before it are done.
+    /// Earlier times are done.
     #[n(1)]
     from: LogTime,
     /// The last item that was read, or that is in the rollups.
@@ -138,7 +151,7 @@ impl Place {
 
     /// Later pages have no entries of an earlier device, or of an earlier day of this one.
     pub fn key(&self) -> (DeviceId, LogTime) {
-        (self.device.clone(), self.from)
+        (self.device.clone(), LogTime::new(self.from.get() / DAY_MS * DAY_MS))
     }
 }
 
@@ -161,7 +174,22 @@ impl Read for ReadSummary {
     const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<SummaryPage, ReadError> {
-        Ok(at_length(|| self.page(view))?)
+        Ok(at_length(|| self.page(view, None))?)
+    }
+}
+
+impl Read for SummaryWithin {
+    type Answer = SummaryPage;
+    const COST: Cost = Cost::Scan;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<SummaryPage, ReadError> {
+        let mut page = at_length(|| self.read.page(view, Some(&self.scope)))?;
+        if let Some(((last, _), next)) = page.entries.last().zip(page.next.as_mut())
+            && !state::is_covered(view.store, view.shard, &self.scope, &next.device)?
+        {
+            *next = Place { from: DONE, ..Place::start(last.clone()) };
+        }
+        Ok(page)
     }
 }
 
@@ -193,7 +221,7 @@ pub(super) fn hours_from(view: &ShardView<'_>) -> Result<LogTime, Error> {
 type Step = (Vec<Entry>, Option<Place>);
 
 impl ReadSummary {
-    fn page(&self, view: &ShardView<'_>) -> Result<SummaryPage, Error> {
+    fn page(&self, view: &ShardView<'_>, scope: Option<&Scope>) -> Result<SummaryPage, Error> {
         let (until, mut weight, mut entries) = (Instant::now() + TIME_MAX, 0, Vec::new());
         let mut next = match &self.place {
             Some(place) => Some(place.clone()),
@@ -201,11 +229,9 @@ impl ReadSummary {
         };
         while let Some(place) = next.take() {
             let device = place.device.clone();
-            let (found, further) = match (self.summary, place.unrolled) {
-                (Summary::Hours, None) => self.rolled(view, place)?,
-                (Summary::Hours, Some(unrolled)) => self.unrolled(view, place, unrolled)?,
-                (Summary::Latest, _) => (self.latest(view, &device)?, None),
-                (Summary::Alarms, _) => self.alarms(view, place)?,
+            let (found, further) = match scope {
+                Some(scope) => self.step_within(view, place, scope)?,
+                None => self.step(view, place, PastStart::default())?,
             };
             weight += found.iter().map(Entry::weight).sum::<usize>();
             entries.extend(found.into_iter().map(|entry| (device.clone(), entry)));
@@ -218,6 +244,45 @@ impl ReadSummary {
             }
         }
         Ok(SummaryPage { entries, next })
+    }
+
+    fn step(&self, view: &ShardView<'_>, place: Place, start: PastStart) -> Result<Step, Error> {
+        match (self.summary, place.unrolled) {
+            (Summary::Hours, None) => self.rolled(view, place, start),
+            (Summary::Hours, Some(unrolled)) => self.unrolled(view, place, unrolled, start),
+            (Summary::Latest, _) => Ok((self.latest(view, &place.device, start)?, None)),
+            (Summary::Alarms, _) => self.alarms(view, place, start),
+        }
+    }
+
+    /// The place comes from the SQL engine, so it is checked at each step.
+    fn step_within(
+        &self,
+        view: &ShardView<'_>,
+        place: Place,
+        scope: &Scope,
+    ) -> Result<Step, Error> {
+        let device = place.device.clone();
+        let visible = || state::visible(view.store, view.shard, scope, &device);
+        let Some(before) = visible()?.filter(|_| place.from != DONE) else {
+            return Ok((Vec::new(), None));
+        };
+        let (from, is_rolled) = (place.from.max(before.start.at), place.unrolled.is_none());
+        let (mut entries, next) = self.step(view, Place { from, ..place }, before.start)?;
+        // The device may have left the scope during the step.
+        if !entries.is_empty() && visible()? != Some(before) {
+            return Ok((Vec::new(), None));
+        }
+        for entry in &mut entries {
+            if let Entry::Day(midnight, day) = entry
+                && is_rolled
+                && *midnight < before.start.rollups_from()
+            {
+                let hours = before.start.rollups_from().since_ms(*midnight) / HOUR_MS;
+                day.drop_before(hours.min(24) as u8);
+            }
+        }
+        Ok((entries, next))
     }
 
     /// The next one that was asked for, or else the next with items, rollups or alarms.
@@ -250,7 +315,12 @@ impl ReadSummary {
             .is_none_or(|names| names.binary_search_by(|known| known.as_str().cmp(name)).is_ok())
     }
 
-    fn rolled(&self, view: &ShardView<'_>, mut place: Place) -> Result<Step, Error> {
+    fn rolled(
+        &self,
+        view: &ShardView<'_>,
+        mut place: Place,
+        start: PastStart,
+    ) -> Result<Step, Error> {
         place.from = place.from.max(hours_from(view)?);
         let (store, shard) = (view.store, view.shard);
         let mut times = place.from.max(self.times.start)..self.times.end;
@@ -279,7 +349,7 @@ impl ReadSummary {
         };
         let (mut days, mut first) = rollups::fold(store, shard, &place.device, &times, add)?;
         // Horizons only rise, so the days above were read with this one or an earlier one.
-        let horizon = rollups::horizon(store, shard, device)?;
+        let horizon = rollups::horizon(store, shard, device)?.max(start.rollups_from());
         if times.start < horizon {
             let (until, first) = (horizon.min(self.times.end), Offset::default());
             let unrolled = Unrolled { until, first, source: Source::Telemetry, cuts };
@@ -322,10 +392,12 @@ impl ReadSummary {
         view: &ShardView<'_>,
         place: Place,
         unrolled: Unrolled,
+        start: PastStart,
     ) -> Result<Step, Error> {
         let Unrolled { until, first, source, cuts } = unrolled;
         let (times, from) =
             (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
+        let from = from.max(start.offset);
         let wanted = measured::Wanted { device: &place.device, source, times, from };
         let (mut messages, after) = measured::page(view.store, view.shard, &wanted)?;
         if !messages.is_empty() {
@@ -392,23 +464,29 @@ impl ReadSummary {
         (days.into_iter().map(entry).collect(), last)
     }
 
-    fn latest(&self, view: &ShardView<'_>, device: &DeviceId) -> Result<Vec<Entry>, Error> {
+    fn latest(
+        &self,
+        view: &ShardView<'_>,
+        device: &DeviceId,
+        start: PastStart,
+    ) -> Result<Vec<Entry>, Error> {
         if state::device(view.store, view.shard, device)?.is_none() {
             return Ok(Vec::new());
         }
-        let newest = Subject::new(view.store, view.shard, device)?.newest()?.into_iter();
+        let newest =
+            Subject::new(view.store, view.shard, device)?.since(start).newest()?.into_iter();
         Ok(newest.filter(|reading| self.wants(&reading.name)).map(Entry::Latest).collect())
     }
 
     /// The events of alarms, and then their present state: an open alarm can be older than the stream.
-    fn alarms(&self, view: &ShardView<'_>, place: Place) -> Result<Step, Error> {
+    fn alarms(&self, view: &ShardView<'_>, place: Place, start: PastStart) -> Result<Step, Error> {
         let times = self.times.start.minus_ms(AHEAD_MS_MAX)..LogTime::new(u64::MAX);
         let events = stream::history(
             view.store,
             view.shard,
             &place.device,
             times,
-            place.after,
+            place.after.max(start.last_hidden()),
             EVENTS_AT_ONCE,
         )?;
         let entry = |alarm: Alarm| Entry::Alarm(Box::new(Alarm { comments: Vec::new(), ..alarm }));
@@ -417,7 +495,8 @@ impl ReadSummary {
         for stored in events.iter().filter(|stored| subject.has(stored.generation)) {
             let event: Event = decoded("an event", record::decode(stored.message.0.clone()))?;
             if let Event::AlarmChanged { alarm, .. } = event {
-                entries.push(entry(Alarm::clone(&alarm)));
+                let mut alarm = Alarm::clone(&alarm);
+                entries.extend(start.show_alarm_event(&mut alarm).then(|| entry(alarm)));
             } else if matches!(event, Event::Deleted(_)) {
                 entries.push(Entry::Deleted(stored.at));
             }
@@ -428,8 +507,9 @@ impl ReadSummary {
                 Some(Place { after: events.last().map(|last| last.offset), ..place }),
             ));
         }
-        entries
-            .extend(rules::alarms(view.store, view.shard, &place.device)?.into_values().map(entry));
+        for mut alarm in rules::alarms(view.store, view.shard, &place.device)?.into_values() {
+            entries.extend(start.show_alarm(&mut alarm).then(|| entry(alarm)));
+        }
         Ok((entries, None))
     }
 }

@@ -63,6 +63,8 @@ impl Subject<'_> {
         progress: Option<Progress>,
     ) -> Result<ReadingsPage, Error> {
         let name = readings::written(chart.path);
+        let times = chart.times.start.max(self.start.at)..chart.times.end;
+        let chart = &Chart { times, ..chart.clone() };
         between_cuts(self.storage, self.shard, |view| {
             let (mut buckets, mut page) = (Buckets::default(), ReadingsPage::default());
             let mut progress = progress.unwrap_or_default();
@@ -112,6 +114,7 @@ impl Subject<'_> {
         until: Option<LogTime>,
     ) -> Result<Option<(Buckets, Progress)>, Error> {
         let horizon = rollups::horizon(self.storage, self.shard, self.device)?;
+        let horizon = horizon.max(self.start.rollups_from());
         let progress = Progress { horizon, until, ..Progress::default() };
         let hours = chart.hours(progress);
         let Some(hours) = hours.filter(|_| view.sealed.rolled_until() > Offset::default()) else {

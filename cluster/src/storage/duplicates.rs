@@ -8,6 +8,7 @@ use std::ops::{ControlFlow, Range};
 use drover_core::device::Device;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
+use drover_core::past_start::PastStart;
 use drover_core::readings::import::{Times, fingerprint};
 use drover_core::readings::visit;
 
@@ -31,9 +32,9 @@ pub fn find(
     times.sort();
     times.dedup();
     let Some((first, last)) = times.first().zip(times.last()) else { return Ok(Times::new()) };
-    let generation = Some(device.generation);
+    let (generation, start) = (Some(device.generation), PastStart::default());
     between_cuts(storage, shard, |view| {
-        let subject = Subject { storage, shard, device: &device.id, generation };
+        let subject = Subject { storage, shard, device: &device.id, generation, start };
         let mut found: BTreeMap<&String, BTreeMap<LogTime, u64>> = BTreeMap::new();
         let mut search = |messages: Vec<StoredMessage>| {
             subject.for_samples(&messages, |_, sample| {

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drover_core::definitions::Scope;
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::readings::position::{Coordinates, Point, Search};
@@ -50,10 +51,13 @@ pub fn of(
     shard: ShardId,
     id: &DeviceId,
     search: Search<'_>,
+    scope: Option<&Scope>,
 ) -> Result<Option<Position>, Error> {
     let records = state::device(storage, shard, id)?.zip(state::twin(storage, shard, id)?);
     let Some((device, twin)) = records else { return Ok(None) };
-    let subject = Subject { storage, shard, device: id, generation: Some(device.generation) };
+    let start = scope.map(|_| state::past_start(storage, shard, &device)).transpose()?;
+    let (generation, start) = (Some(device.generation), start.unwrap_or_default());
+    let subject = Subject { storage, shard, device: id, generation, start };
     let fix = between_cuts(storage, shard, |view| newest(&subject, view, search))?;
     let name = twin.tags.get("name").and_then(Value::as_text).unwrap_or_default();
     let name = name.chars().take(NAME_CHARACTERS_MAX).collect();
@@ -118,6 +122,7 @@ fn rolled_up(subject: &Subject<'_>, search: Search<'_>) -> Result<Option<Fix>, E
                 by_time.entry(at).or_default().insert(name.to_owned(), value);
             }
         }
-        by_time.iter().rev().find_map(|(at, values)| Some((*at, search.among(values)?)))
+        let unmixed = by_time.range(subject.start.unmixed_from()..);
+        unmixed.rev().find_map(|(at, values)| Some((*at, search.among(values)?)))
     }))
 }

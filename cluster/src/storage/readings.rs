@@ -6,6 +6,7 @@ use std::ops::{ControlFlow, Range};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::past_start::PastStart;
 use drover_core::query::Segment;
 use drover_core::readings::clock::LATE_MS;
 use drover_core::readings::samples::Sample;
@@ -13,7 +14,7 @@ use drover_core::readings::{self, Clock, Reading};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::keys::Shelf;
-use super::measured::{Opened, Run, Runs, Wanted};
+use super::measured::{self, Opened, Run, Runs, Wanted};
 use super::runs::Listing;
 use super::segments::numbers::Found;
 use super::stream::{self, PageLimit, View, between_cuts, earliest_stamp};
@@ -51,6 +52,7 @@ pub struct Subject<'a> {
     pub(super) device: &'a DeviceId,
     /// `None`: the device is deleted, and all generations count.
     pub(super) generation: Option<GenerationId>,
+    pub(super) start: PastStart,
 }
 
 impl<'a> Subject<'a> {
@@ -60,7 +62,12 @@ impl<'a> Subject<'a> {
         device: &'a DeviceId,
     ) -> Result<Self, Error> {
         let generation = state::device(storage, shard, device)?.map(|device| device.generation);
-        Ok(Self { storage, shard, device, generation })
+        Ok(Self { storage, shard, device, generation, start: PastStart::default() })
+    }
+
+    /// The same device without the past that it hides from scopes.
+    pub(crate) fn since(self, start: PastStart) -> Self {
+        Self { start, ..self }
     }
 
     pub(crate) fn has(&self, generation: GenerationId) -> bool {
@@ -79,6 +86,7 @@ impl<'a> Subject<'a> {
         times: Range<LogTime>,
         from: Offset,
     ) -> Result<Runs<'a>, Error> {
+        let from = from.max(self.start.offset);
         Runs::new(
             self.storage,
             self.shard,
@@ -93,10 +101,11 @@ impl<'a> Subject<'a> {
         messages: &[StoredMessage],
         mut look: impl FnMut(&StoredMessage, &Sample),
     ) {
-        for stored in messages.iter().filter(|stored| self.has(stored.generation)) {
+        let later = messages.iter().filter(|stored| stored.offset >= self.start.offset);
+        for stored in later.filter(|stored| self.has(stored.generation)) {
             let _turn = parsing_turn(stored);
-            for sample in samples(stored) {
-                look(stored, &sample);
+            for sample in samples(stored).iter().filter(|sample| sample.time >= self.start.at) {
+                look(stored, sample);
             }
         }
     }
@@ -114,6 +123,7 @@ impl<'a> Subject<'a> {
     ) -> Result<ReadingsPage, Error> {
         let (column, place) =
             (readings::written(path), |reading: &Reading| (reading.at, reading.offset));
+        let times = times.start.max(self.start.at)..times.end;
         between_cuts(self.storage, self.shard, |view| {
             let (mut page, mut end, mut bytes) = (ReadingsPage::default(), times.end, 0);
             for source in SOURCES {
@@ -167,7 +177,7 @@ impl<'a> Subject<'a> {
     /// The reading of each name that was measured last, sorted by name.
     pub fn newest(&self) -> Result<Vec<Reading>, Error> {
         let Self { storage, shard, device, .. } = *self;
-        let messages = between_cuts(storage, shard, |view| {
+        let mut messages = between_cuts(storage, shard, |view| {
             let mut messages = self.unsealed(view)?;
             // The last message tells the state of the clock, which rollups do not know.
             if !messages.iter().any(|stored| stored.source == Source::Telemetry) {
@@ -176,6 +186,15 @@ impl<'a> Subject<'a> {
             }
             Ok(messages)
         })?;
+        // Just after the start, rollups cannot tell its samples from hidden ones.
+        let unmixed = self.start.unmixed_from();
+        if !self.start.hides_nothing() {
+            for source in SOURCES {
+                let (times, from) = (self.start.at..unmixed, self.start.offset);
+                let wanted = Wanted { device, source, times, from };
+                messages.extend(measured::page(storage, shard, &wanted)?.0);
+            }
+        }
         let mut newest: BTreeMap<String, Reading> = BTreeMap::new();
         self.for_samples(&messages, |stored, sample| {
             readings::visit(&sample.values, &mut |name, value| {
@@ -189,7 +208,7 @@ impl<'a> Subject<'a> {
         });
         let add = |all: &mut Option<BTreeMap<String, Reading>>, stored: rollups::Stored| {
             if self.has(stored.generation) {
-                add_last(all.get_or_insert_with(|| newest.clone()), &stored);
+                add_last(all.get_or_insert_with(|| newest.clone()), &stored, unmixed);
             }
             true
         };
@@ -233,8 +252,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Adds the last readings of a day, unless later ones are known.
-fn add_last(newest: &mut BTreeMap<String, Reading>, stored: &rollups::Stored) {
+/// Adds the last readings of a day, unless later ones are known or they are older than `since`.
+fn add_last(newest: &mut BTreeMap<String, Reading>, stored: &rollups::Stored, since: LogTime) {
     let next_day = stored.midnight.plus_ms(readings::rollup::DAY_MS);
     for name in stored.day.names() {
         let known = newest.get(name).map(|known| known.at);
@@ -243,6 +262,7 @@ fn add_last(newest: &mut BTreeMap<String, Reading>, stored: &rollups::Stored) {
             && let Some(day) = hours.buckets(stored.midnight, &EVER, |_| stored.midnight).pop()
             && let Some(((_, at), value)) = day.times.zip(day.last)
             && known < Some(at)
+            && at >= since
         {
             let (name, offset) = (name.to_owned(), Offset::default());
             newest.insert(name.clone(), Reading { at, offset, name, value, clock: None });

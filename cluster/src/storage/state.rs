@@ -12,6 +12,7 @@ use drover_core::ids::{DeviceId, GroupId, ShardId};
 use drover_core::meta::Meta;
 use drover_core::module::MODULES_MAX;
 use drover_core::outages::Outages;
+use drover_core::past_start::{PastStart, Visible};
 use drover_core::stream::Stream;
 use drover_core::twin::Twin;
 
@@ -47,6 +48,38 @@ pub fn is_covered(
     id: &DeviceId,
 ) -> Result<bool, Error> {
     scope.covers(id, |device| Ok(twin(storage, shard, device)?.map(|twin| twin.tags)))
+}
+
+/// What a scope sees of an id. `None`: it covers no such identity.
+pub(crate) fn visible(
+    storage: &dyn Storage,
+    shard: ShardId,
+    scope: &Scope,
+    id: &DeviceId,
+) -> Result<Option<Visible>, Error> {
+    // The tags are read first: new ones are stored together with their start.
+    if !is_covered(storage, shard, scope, id)? {
+        return Ok(None);
+    }
+    let Some(found) = device(storage, shard, id)? else { return Ok(None) };
+    Ok(Some(Visible { generation: found.generation, start: past_start(storage, shard, &found)? }))
+}
+
+/// Where the past of an identity begins for scopes. A module or a child may have been deleted while the past of its device or its
+/// gateway was cleaned, so their starts count, too.
+pub(crate) fn past_start(
+    storage: &dyn Storage,
+    shard: ShardId,
+    identity: &Device,
+) -> Result<PastStart, Error> {
+    let (owner, mut start) = (identity.id.owner(), identity.own_start());
+    let gateway = owner.gateway();
+    for id in identity.id.is_module().then_some(owner).into_iter().chain(gateway) {
+        if let Some(above) = device(storage, shard, &id)? {
+            start = start.below(above.own_start());
+        }
+    }
+    Ok(start)
 }
 
 /// Up to `limit` devices in the order of their ids, after `after`.

@@ -328,6 +328,22 @@ async fn attack(scoped: &Cluster, device: &DeviceId) -> Option<Vec<Publication>>
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clean_past_ends_the_session_of_a_device_and_removes_its_retained_messages() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let truck = id("truck");
+    create(&cluster, &truck).await;
+    let (back_end, _queue) = join(&cluster, &DeviceId::client("home", "1"), Terms::default()).await;
+    publish(&back_end, vec![retaining(Some(&truck), "truck/route", "Oslo")]).await.expect("stored");
+    let terms = Terms { device_type: Some(String::new()), ..Terms::default() };
+    let _session = join(&cluster, &truck, terms).await;
+    assert_eq!(retained(&cluster, &truck, "truck/#").await, ["truck/route"]);
+    cluster.clean_past(&truck, Condition::Any, Object::new()).await.expect("cleaned");
+    assert!(retained(&cluster, &truck, "truck/#").await.is_empty());
+    assert!(cluster.device(&truck).await.expect("a device").presence.session.is_none());
+    assert_eq!(publications(&cluster, &truck).await, [message("Oslo")]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn erasing_an_isolated_device_leaves_the_publications_of_others() {
     let Node { cluster, .. } = hub(1).await.remove(0);
     let (device, home) = (id("orders"), DeviceId::client("home", "1"));

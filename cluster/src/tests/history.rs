@@ -65,7 +65,7 @@ pub(super) async fn until_sealed(nodes: &[Node], shard: ShardId) {
     until("everything is sealed", async || nodes.iter().all(is_sealed)).await;
 }
 
-async fn send(cluster: &Cluster, device: &DeviceId, bodies: &[String]) {
+pub(super) async fn send(cluster: &Cluster, device: &DeviceId, bodies: &[String]) {
     let (session, _queue) = open(cluster, device).await;
     let message = |body: &String| Content { body: body.clone().into(), ..Content::default() };
     session.append(bodies.iter().map(|it| message(it).encode()).collect()).await.expect("stored");

@@ -332,6 +332,7 @@ mod tests {
             imported: None,
             controls: None,
             asset: None,
+            past_start: None,
             registration: None,
         }
     }

@@ -1,7 +1,7 @@
 //! `drover twins`: shows and changes the tags and properties of a twin.
 
 use clap::{Args, Subcommand};
-use drover_proto::admin::{GetTwinRequest, Twin, UpdateTwinRequest};
+use drover_proto::admin::{CleanPastRequest, GetTwinRequest, Twin, UpdateTwinRequest};
 
 use super::Failure;
 use super::client::Client;
@@ -19,6 +19,18 @@ pub(super) enum Command {
     Replace(Change),
     /// Restore the tags and desired properties of an earlier time. Shows a preview first.
     Restore(super::past::Restore),
+    /// Move a device to another customer: merge into its tags, and hide its past from all scopes. Purges its waiting commands
+    /// and retained messages. It cannot be undone.
+    CleanPast {
+        /// The device.
+        id: String,
+        /// A JSON object, @FILE, or - for standard input. Without it, the tags stay.
+        #[arg(long, value_name = "JSON")]
+        tags: Option<String>,
+        /// Change it only if it still has this etag.
+        #[arg(long, value_name = "ETAG", default_value = "", hide_default_value = true)]
+        if_match: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -55,6 +67,10 @@ pub(super) async fn call(
         }
         Command::Replace(change) => {
             twins.replace_twin(client.request(change.checked(client).await?)).await?
+        }
+        Command::CleanPast { id, tags, if_match } => {
+            let request = CleanPastRequest { device_id: id, tags: section(tags)?, if_match };
+            twins.clean_past(client.request(request)).await?
         }
         Command::Restore(restore) => return super::past::restore(restore, client, out).await,
     };

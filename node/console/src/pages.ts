@@ -217,6 +217,7 @@ export const SECTIONS: Section[] = [
         path: '/sql',
         letter: 'Y',
         needs: 'service-read',
+        scoped: true,
         manual: 'guides/sql.html',
         load: () => import('./pages/Sql.svelte'),
       },

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use drover_cluster::Cluster;
 use drover_cluster::admission::{Holder, Pool, Rate, Rates};
 use drover_core::access::Permission;
+use drover_core::definitions::Scope;
 use drover_core::ids::LogTime;
 use drover_core::refusal::Class;
 use drover_proto::engine::{self, Failure, Statement};
@@ -54,6 +55,20 @@ pub struct Moment {
     pub now: Option<LogTime>,
 }
 
+/// The callers that share an engine. An identity whose scope changes gets another engine, which has seen no row of the former scope.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EngineKey {
+    holder: Holder,
+    /// The text of the scope.
+    scope: Option<String>,
+}
+
+impl EngineKey {
+    pub fn of(caller: &Caller) -> Self {
+        Self { holder: caller.holder(), scope: caller.scope().map(|scope| scope.text().to_owned()) }
+    }
+}
+
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct SqlEngine {
@@ -74,7 +89,7 @@ impl SqlEngine {
     pub fn new(cluster: Cluster, config: config::Sql, readers: Handle) -> Self {
         let engines = Engines::new(config.engines as usize, config.time.as_duration());
         Self {
-            store: Store { cluster, config },
+            store: Store { cluster, config, scans: Arc::default() },
             starter: Handle::current(),
             readers,
             engines: Arc::new(Mutex::new(engines)),
@@ -85,56 +100,58 @@ impl SqlEngine {
     }
 
     /// Returns the engine of an identity, if it is running.
-    pub fn running(&self, holder: &Holder) -> Option<(Process, Claim)> {
-        self.engines.lock().claim(holder)
+    pub fn running(&self, key: &EngineKey) -> Option<(Process, Claim)> {
+        self.engines.lock().claim(key)
     }
 
     /// Returns the engine of an identity, or starts one. Call it only for authenticated clients.
     ///
     /// It waits for the identity's turn without a deadline, and is cancel-safe. The caller must hold no claim on a running engine.
-    pub async fn engine(&self, holder: &Holder) -> Result<(Process, Claim), Failure> {
-        give_way(&self.engines, holder).await;
-        if let Some(running) = self.running(holder) {
+    pub async fn engine(&self, key: &EngineKey) -> Result<(Process, Claim), Failure> {
+        give_way(&self.engines, key).await;
+        if let Some(running) = self.running(key) {
             return Ok(running);
         }
-        let (this, holder) = (self.clone(), holder.clone());
+        let (this, key) = (self.clone(), key.clone());
         let (reply, starting) = oneshot::channel();
         self.starter.spawn(async move {
             let in_turn = async {
-                if let Err(penalty) = this.crashes.try_spend(&holder, 0) {
+                if let Err(penalty) = this.crashes.try_spend(&key.holder, 0) {
                     sleep(penalty).await;
                 }
-                let _turn = this.starts.take(&holder, 1).await;
-                make_room(&this.engines, || this.try_start(&holder).transpose()).await
+                let _turn = this.starts.take(&key.holder, 1).await;
+                make_room(&this.engines, || this.try_start(&key).transpose()).await
             };
             let start = async {
                 tokio::select! {
                     started = in_turn => started,
                     // Another connection of the identity was ahead in the queue.
-                    running = retry(|| this.running(&holder)) => Ok(running),
+                    running = retry(|| this.running(&key)) => Ok(running),
                 }
             };
-            keep_place(&this.engines, &holder, reply, start).await;
+            keep_place(&this.engines, &key, reply, start).await;
         });
         starting.await.unwrap_or_else(|_| Err(process::stopping()))
     }
 
-    fn try_start(&self, holder: &Holder) -> Result<Option<(Process, Claim)>, Failure> {
+    fn try_start(&self, key: &EngineKey) -> Result<Option<(Process, Claim)>, Failure> {
         let _entered = self.readers.enter();
-        self.engines.lock().claim_or_start(holder, || {
+        self.engines.lock().claim_or_start(key, || {
+            let scope = key.scope.as_deref().map(Scope::parse).transpose();
+            let scope = scope.map_err(|wrong| failure(INTERNAL, wrong.problem))?;
             let (crashes, busy) = (Arc::clone(&self.crashes), Arc::clone(&self.busy));
-            Process::start(self.store.clone(), holder.clone(), crashes, busy)
+            Process::start(self.store.within(scope.as_ref()), key.holder.clone(), crashes, busy)
         })
     }
 
-    /// Runs a text with one statement for a caller.
+    /// Runs a text with one statement for a caller, in its scope.
     pub async fn query(
         &self,
         caller: &Caller,
         text: String,
         moment: Moment,
     ) -> Result<Rows, Problem> {
-        let (mut process, claim) = self.engine(&caller.holder()).await?;
+        let (mut process, claim) = self.engine(&EngineKey::of(caller)).await?;
         let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
         let (zone, now) =
             (moment.zone, moment.now.map(|it| it.get().saturating_mul(1_000).cast_signed()));

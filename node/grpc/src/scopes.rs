@@ -75,6 +75,7 @@ const FILTERED: &[&str] = &[
     "Readings/SummarizeConsumption",
     "Readings/SummarizeFleetReadings",
     "Readings/SummarizeReadings",
+    "Sql/QuerySql",
     "Twins/GetTwin",
     "Twins/PatchTwin",
     "Twins/ReplaceTwin",

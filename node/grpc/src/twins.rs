@@ -4,11 +4,11 @@ use drover_core::access::Permission;
 use drover_core::change::TwinUpdate;
 use drover_core::firmware::reserved::is_reserved;
 use drover_proto::admin::twins_server::Twins;
-use drover_proto::admin::{self, GetTwinRequest, UpdateTwinRequest};
+use drover_proto::admin::{self, CleanPastRequest, GetTwinRequest, UpdateTwinRequest};
 use tonic::{Request, Response};
 
 use super::auth::caller;
-use super::convert::{self, twins};
+use super::convert::{self, documents, twins};
 use super::service::{Reply, Service};
 use super::status;
 
@@ -27,6 +27,16 @@ impl Twins for Service {
 
     async fn replace_twin(&self, request: Request<UpdateTwinRequest>) -> Reply<admin::Twin> {
         self.update_twin(request, TwinUpdate::Replace).await
+    }
+
+    async fn clean_past(&self, request: Request<CleanPastRequest>) -> Reply<admin::Twin> {
+        let CleanPastRequest { device_id, tags, if_match } = request.into_inner();
+        let _memory = self.lease_json(&[&tags]).await?;
+        let device = convert::identity(&device_id, "").map_err(status::of)?;
+        let if_match = convert::condition("if_match", &if_match).map_err(status::of)?;
+        let tags = documents::object("tags", &tags).map_err(status::of)?.unwrap_or_default();
+        let twin = self.cluster.clean_past(&device, if_match, tags).await.map_err(status::of)?;
+        Ok(Response::new(twins::twin(&device, &twin)))
     }
 }
 

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_cluster::admission::Holder;
 use drover_core::access::Permission;
 use drover_edge::service::authorization::Caller;
-use drover_edge::sql_engine::{CANCELLED, Claim, Process, SqlEngine, failure};
+use drover_edge::sql_engine::{CANCELLED, Claim, EngineKey, Process, SqlEngine, failure};
 use drover_proto::engine::{
     Done, Empty, Failure, Input, Open, Output, SessionState, input, output,
 };
@@ -35,7 +34,7 @@ const FAILED: u8 = b'E';
 pub(super) struct Relay<W> {
     client: W,
     sql_engine: SqlEngine,
-    holder: Holder,
+    engine_key: EngineKey,
     /// Held during a message, and while a new engine would lack a part of the session.
     claim: Option<Claim>,
     cancel: Arc<Notify>,
@@ -70,7 +69,7 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
         Self {
             client,
             sql_engine,
-            holder: caller.holder(),
+            engine_key: EngineKey::of(caller),
             claim: None,
             cancel,
             link: None,
@@ -120,7 +119,7 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
         }
         self.claim = None;
         let patience = self.statement_timeout.unwrap_or(Duration::MAX);
-        let waiting = timeout(patience, self.sql_engine.engine(&self.holder));
+        let waiting = timeout(patience, self.sql_engine.engine(&self.engine_key));
         let cancelled = self.cancel.notified();
         let engine = tokio::select! {
             engine = waiting => engine.ok(),
@@ -135,7 +134,7 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
 
     async fn answer_in_turn(&mut self, kind: u8, body: &[u8]) -> Result<(), End> {
         // After this claim, the engine of the link is either kept or has ended.
-        self.claim = self.sql_engine.running(&self.holder).map(|(_, claim)| claim);
+        self.claim = self.sql_engine.running(&self.engine_key).map(|(_, claim)| claim);
         let link = self.link.take().filter(|link| !link.process.has_ended());
         if link.is_none() && !self.needs_engine(kind) {
             self.claim = None;
@@ -166,10 +165,10 @@ impl<W: AsyncWrite + Unpin> Relay<W> {
                 "the SQL engine was restarted and has lost the prepared statements: connect again";
             return Err(fatal("57P02", text));
         }
-        let claimed = self.claim.as_ref().and_then(|_| self.sql_engine.running(&self.holder));
+        let claimed = self.claim.as_ref().and_then(|_| self.sql_engine.running(&self.engine_key));
         let (mut process, claim) = match claimed {
             Some(claimed) => claimed,
-            None => self.sql_engine.engine(&self.holder).await?,
+            None => self.sql_engine.engine(&self.engine_key).await?,
         };
         self.claim = Some(claim);
         let (inputs, receiver) = mpsc::channel(2);

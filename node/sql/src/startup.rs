@@ -129,9 +129,6 @@ where
     };
     let caller = authorization::permitted(user.to_owned(), policy, u64::MAX, READ)
         .map_err(|problem| refused(problem.text))?;
-    if let Some(scope) = caller.scope() {
-        return Err(refused(scope.refusal().to_string()));
-    }
     cluster.record(Record::sign_in(actor, "key"));
     let accepted = [authentication(SASL_FINAL, &format!("v={proof}")), authentication(OK, "")];
     send(client, &accepted.concat()).await?;

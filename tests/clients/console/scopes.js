@@ -17,6 +17,12 @@ module.exports = {
     for (const right of ['service-connect', 'registry-write']) await access.getByLabel(right).check();
     await access.button('Add').click();
     await access.getByRole('row', { name: 'shift' }).getByText(SCOPE).waitFor();
+    await access.at('/devices/z-south');
+    await access.button('Change customer').click();
+    await access.getByLabel('Tag that names the customer').fill('site');
+    await access.getByLabel('New customer').fill('east');
+    await access.button('Move with a clean past').click();
+    await access.getByText('site: east').first().waitFor();
     await access.close();
     say('seen access');
 
@@ -27,7 +33,7 @@ module.exports = {
     assert.deepEqual(await inspect(page, 'scoped'), []);
     say('seen overview');
     const links = await addresses(page);
-    const shown = { '/devices': 'n-gate~lamp', '/messages': 'n-fan', '/boards/pumps': 'n-gate', '/cluster': 'requires access to the whole fleet' };
+    const shown = { '/devices': 'n-gate~lamp', '/messages': 'n-fan', '/boards/pumps': 'n-gate', '/sql?q=SELECT device FROM devices': 'n-gate~lamp', '/cluster': 'requires access to the whole fleet' };
     const more = ['/devices/n-pump', '/devices/n-pump/log', '/devices/n-gate~lamp', '/alarms/n-pump/hot', `/?to=${new Date().toISOString()}`];
     for (const address of new Set([...links, ...Object.keys(shown), ...more])) {
       await page.evaluate((to) => (history.pushState(null, '', to), dispatchEvent(new PopStateEvent('popstate'))), address);

@@ -121,6 +121,12 @@ class Caller:
         answer = web.post(f"{HTTPS}/api/v1/{name}", json=as_json(request), headers={"Authorization": f"Bearer {self.token}"}, timeout=PATIENCE_SECONDS)
         return answer.status_code, answer.text
 
+    def connect(self):
+        """A connection to the SQL port. Only some tests have its driver."""
+        import psycopg
+
+        return psycopg.connect(host=HOST, port=os.environ["SQL_PORT"], dbname="hub", user=self.policy, password=self.key, sslmode="require", autocommit=True)
+
     def rest(self, request, body=None, **headers):
         method, path = request.split(" ")
         answer = web.request(method, HTTPS + path, params=VERSION, json=body, headers={"Authorization": self.token, **headers}, timeout=PATIENCE_SECONDS)

@@ -71,6 +71,7 @@ OF_THE_FLEET = {
     ],
     "Readings/ListLatestReadings": [{"names": ["temperature"]}],
     "Readings/SummarizeConsumption": [{"name": "temperature", "per": "hour", "by": "deviceId", **HOUR}],
+    "Sql/QuerySql": [{"statement": f"SELECT * FROM {table}"} for table in ("devices", "readings", "events", "alarms")],
 }
 # `special` below calls the first ones, and moves.py the streams.
 SPECIAL = """Assets/ListAssets Devices/CreateDevice Devices/BulkCreateDevices Devices/DeleteDevice Past/TraceMessage Readings/SummarizeFleetReadings
@@ -103,7 +104,8 @@ REFUSED = {
     "Messages": "CommitCursor DeleteCursor ListCursors ListGaps SeekCursor",
     "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",
-    "Sql": "QuerySql SendReport",
+    "Sql": "SendReport",
+    "Twins": "CleanPast",
     "Types": "ConvertDtdl DeleteType PutType TryType",
     "Views": "CountMessages",
 }

@@ -8,7 +8,6 @@ import re
 import socket
 import ssl
 
-import psycopg
 from azure.iot.hub import IoTHubRegistryManager
 from azure.iot.hub.protocol import models
 
@@ -111,21 +110,15 @@ def with_the_sdk():
 
 
 def sql():
-    def connect(caller):
-        return psycopg.connect(host=HOST, port=os.environ["SQL_PORT"], dbname="hub", user=caller.policy, password=caller.key, sslmode="require", autocommit=True)
-
-    with connect(owner) as hub:
-        tables = sorted(name for (name,) in hub.execute("SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'"))
-    same(tables, TABLES, "the tables of the catalog")
-    for table in tables:
-        status, text = north.outcome("Sql/QuerySql", {"statement": f"SELECT * FROM {table}"})
-        assert status == "PERMISSION_DENIED" and REFUSAL in text, (table, text)
-    try:
-        connect(north)
-    except psycopg.OperationalError as error:
-        assert REFUSAL in str(error), error
-    else:
-        raise AssertionError("the SQL port has admitted a scoped policy")
+    """`tables.py` compares the rows of each table."""
+    catalog = "SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'"
+    with owner.connect() as hub, north.connect() as own:
+        same(sorted(name for (name,) in hub.execute(catalog)), TABLES, "the tables of the catalog")
+        tables = sorted(name for (name,) in own.execute(catalog))
+        same(tables, [it for it in TABLES if it != "audit"])
+        for table in tables:
+            assert "south" not in str(own.execute(f"SELECT * FROM {table}").fetchall()), table
+    assert north.outcome("Sql/QuerySql", {"statement": "SELECT * FROM audit"})[0] != "OK"
 
 
 def subscribe(client, user, password):

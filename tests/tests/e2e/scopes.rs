@@ -39,6 +39,22 @@ async fn every_door_filters_or_refuses_a_scoped_caller() -> Result<()> {
     Ok(())
 }
 
+/// Few shards, so that the scopes share their segments.
+#[needs("python:azure-iot-device", "python:grpcio-reflection", "python:psycopg")]
+#[tokio::test]
+async fn scoped_sql_equals_a_where_and_a_moved_truck_has_a_clean_past() -> Result<()> {
+    let mut nodes = Nodes::start_in(1, Layout { shards: 2, groups: 1 }, &[]).await?;
+    for script in ["fleet.py", "trucks.py", "tables.py"] {
+        run(&nodes, script).await?;
+    }
+    nodes.kill(0)?;
+    nodes.set(0, "storage.seal_after", "1ms");
+    nodes.set(0, "storage.segment_span", "2s");
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    run(&nodes, "sealed.py").await
+}
+
 #[needs("chromium", "npm", "python:azure-iot-device", "python:grpcio-reflection")]
 #[tokio::test]
 async fn a_scoped_person_works_in_the_console_and_sees_no_other_device() -> Result<()> {

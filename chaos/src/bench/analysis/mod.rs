@@ -30,6 +30,8 @@ pub(super) const MEANS: &str = "mean of a reading by device, ms";
 pub(super) const QUIET: &str = "p99 ms at 1,000 a second, without SQL";
 pub(super) const SCANNED: &str = "p99 ms at 1,000 a second, while SQL scans everything";
 pub(super) const SQL_BUCKETS: &str = "all readings of one device by hour in SQL, p50 ms";
+pub(super) const SCOPED_MEANS: &str = "mean by device in a scope, ms";
+pub(super) const SELECTED_MEANS: &str = "mean by device of the same devices with WHERE, ms";
 const BYTES: &str = "bytes of a message, with its index";
 const BODIES: &str = "scan of all bodies, ms";
 const MESSAGES: &str = "messages stored";
@@ -113,6 +115,7 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
         sitting.add(row, drover, metric, milliseconds(&took[1..]));
     }
     if row == Row::Analysis {
+        scoped(sitting, &history).await?;
         let archive = tempfile::tempdir()?;
         history.export(archive.path()).await?;
         latency(sitting, &history.fleet, devices, &backend).await?;
@@ -124,6 +127,37 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
         add(System::Postgres, BYTES, vec![others.postgres_bytes / traffic.messages() as f64]);
     }
     history.nodes.check_alive()
+}
+
+/// Nearly half of the fleet, once as a scope and once as a condition. The two take turns.
+async fn scoped(sitting: &mut Sitting, history: &History) -> anyhow::Result<()> {
+    let (admin, bound) = (history.nodes.admin(), history.fleet.id(5));
+    // The keys are 24 zero bytes.
+    let policy = serde_json::json!({
+        "permissions": ["service-read"],
+        "scope": format!("deviceId < '{bound}'"),
+        "primaryKey": "A".repeat(32),
+        "secondaryKey": "A".repeat(32),
+    });
+    admin.define("policy", "customer", &policy.to_string()).await?;
+    let customer = admin.with_policy("customer").await?.backends().remove(0);
+    let rows = (0..history.traffic.devices).filter(|it| history.fleet.id(*it) < bound).count();
+    let means = |condition: &str| {
+        format!(
+            "SELECT device, avg(value) FROM readings WHERE name = '{READING}' {condition} GROUP BY device"
+        )
+    };
+    let (plain, selected) = (means(""), means(&format!("AND device < '{bound}'")));
+    let mut took = [Vec::new(), Vec::new()];
+    for _ in 0..=MEANS_ASKED * sitting.options.repeats() {
+        took[0].push(ask(&customer, &plain, rows..=rows).await?.as_secs_f64());
+        took[1].push(ask(&history.backend, &selected, rows..=rows).await?.as_secs_f64());
+    }
+    for (metric, took) in [SCOPED_MEANS, SELECTED_MEANS].into_iter().zip(took) {
+        // The first query starts the engine.
+        sitting.add(Row::Analysis, System::Drover1, metric, milliseconds(&took[1..]));
+    }
+    Ok(())
 }
 
 fn milliseconds(seconds: &[f64]) -> Vec<f64> {

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, RecordBatch, RecordBatchOptions,
-    StringArray, TimestampMicrosecondArray, new_null_array,
+    ArrayRef, AsArray, BooleanArray, DictionaryArray, Float64Array, Int32Array, Int64Array,
+    RecordBatch, RecordBatchOptions, StringArray, TimestampMicrosecondArray, new_null_array,
 };
 use datafusion::arrow::buffer::BooleanBuffer;
 use datafusion::arrow::compute::{cast, filter, filter_record_batch};
@@ -18,7 +18,7 @@ use drover_cluster::storage::segments::file::Reader;
 use drover_cluster::storage::segments::parts::{OFFSET, RECEIVED, SealedPart};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::Source;
-use drover_proto::engine::Projection;
+use drover_proto::engine::{FilteredPart, FilteredReading, Projection};
 use parquet::arrow::arrow_reader::{
     ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
     ParquetRecordBatchReaderBuilder, RowSelection, RowSelectionPolicy,
@@ -116,10 +116,9 @@ impl ColumnarRead {
         origin: Origin,
     ) -> Result<Option<Rows>> {
         let is_readings = self.items == Items::Readings && !part.rows.is_empty();
-        let columns = || ReadingColumns::of(part.columns.file_metadata());
-        let Some(readings) =
-            (if is_readings { self.readings(columns()) } else { Some(Vec::new()) })
-        else {
+        let columns =
+            || ReadingColumns::of(part.columns.file_metadata())?.select(self.names.as_ref());
+        let Some(readings) = (if is_readings { columns() } else { Some(Vec::new()) }) else {
             return Ok(None);
         };
         let (numbers, left) = (part.reader(), part.rows.clone());
@@ -157,19 +156,65 @@ impl ColumnarRead {
         Ok(Some(reader.build()?))
     }
 
-    /// The readings that the query needs from this file. `None`: some of them have no column.
-    fn readings(&self, columns: Option<ReadingColumns>) -> Option<Vec<String>> {
-        let ReadingColumns { whole, has_others } = columns?;
-        match &self.names {
-            None => (!has_others).then_some(whole),
-            Some(names) => {
-                let is_known = |name: &String| !has_others || whole.contains(name);
-                names
-                    .iter()
-                    .all(is_known)
-                    .then(|| whole.into_iter().filter(|name| names.contains(name)).collect())
+    /// The rows of a part that the node has decoded and filtered.
+    pub(crate) fn filtered(&self, shard: ShardId, part: FilteredPart) -> Result<Vec<RecordBatch>> {
+        let FilteredPart { devices, counts, times, received, offsets, readings } = part;
+        let mut keys = Vec::new();
+        for (count, key) in counts.into_iter().zip(0_i32..) {
+            keys.resize(keys.len() + count as usize, key);
+        }
+        let count = keys.len();
+        let ids = Arc::new(StringArray::from(devices));
+        let devices = DictionaryArray::try_new(Int32Array::from(keys), ids)?;
+        let moments = |times: &[u64], of: &DataType| -> ArrayRef {
+            let micros = times.iter().map(|time| time.cast_signed() * 1_000);
+            Arc::new(TimestampMicrosecondArray::from_iter_values(micros).with_data_type(of.clone()))
+        };
+        let mut shared = Vec::new();
+        for (attribute, field) in self.attributes.iter().zip(self.schema.fields()) {
+            let of = field.data_type();
+            let column: ArrayRef = match attribute {
+                Attribute::Measured => moments(&times, of),
+                Attribute::Received => moments(&received, of),
+                Attribute::Offset => Arc::new(Int64Array::from_iter_values(
+                    offsets.iter().copied().map(u64::cast_signed),
+                )),
+                Attribute::Shard => Arc::new(Int64Array::from_value(shard.number().into(), count)),
+                Attribute::Device => cast(&devices, of)?,
+                _ => new_null_array(of, count),
+            };
+            shared.push(column);
+        }
+        let mut batches = Vec::new();
+        if self.items == Items::Messages {
+            batches.push(self.batch(shared.clone(), BooleanBuffer::new_set(count))?);
+        }
+        for FilteredReading { name, values } in readings {
+            let values = Float64Array::from(values);
+            let names = StringArray::new_repeated(&name, count.min(ROWS_AT_ONCE));
+            for first in (0..count).step_by(ROWS_AT_ONCE) {
+                let rows = ROWS_AT_ONCE.min(count - first);
+                let values = values.slice(first, rows);
+                let column = |(attribute, shared): (&Attribute, &ArrayRef)| -> ArrayRef {
+                    match attribute {
+                        Attribute::Name => Arc::new(names.slice(0, rows)),
+                        Attribute::Value => Arc::new(values.clone()),
+                        _ => shared.slice(first, rows),
+                    }
+                };
+                let columns = self.attributes.iter().zip(&shared).map(column).collect();
+                let is_there = BooleanBuffer::collect_bool(rows, |row| !values.value(row).is_nan());
+                batches.push(self.batch(columns, is_there)?);
             }
         }
+        Ok(batches)
+    }
+
+    fn batch(&self, columns: Vec<ArrayRef>, is_wanted: BooleanBuffer) -> Result<RecordBatch> {
+        let options = RecordBatchOptions::new().with_row_count(Some(is_wanted.len()));
+        let schema = SchemaRef::clone(&self.schema);
+        let batch = RecordBatch::try_new_with_options(schema, columns, &options)?;
+        filter_record_batch(&batch, &BooleanArray::new(is_wanted, None))
     }
 }
 
@@ -265,7 +310,7 @@ impl Rows {
         });
         let columns = columns.collect::<Result<Vec<_>>>()?;
         if self.wanted.items == Items::Messages {
-            self.ready.push(self.batch(columns, BooleanBuffer::new_set(count))?);
+            self.ready.push(self.wanted.batch(columns, BooleanBuffer::new_set(count))?);
             return Ok(());
         }
         let runs: Vec<_> = is_wanted
@@ -288,7 +333,7 @@ impl Rows {
                 }
             };
             let columns = self.wanted.attributes.iter().zip(&columns).map(column).collect();
-            self.ready.push(self.batch(columns, is_there)?);
+            self.ready.push(self.wanted.batch(columns, is_there)?);
         }
         Ok(())
     }
@@ -330,16 +375,6 @@ impl Rows {
             }
             _ => new_null_array(of, count),
         })
-    }
-
-    fn batch(&self, columns: Vec<ArrayRef>, is_wanted: BooleanBuffer) -> Result<RecordBatch> {
-        let options = RecordBatchOptions::new().with_row_count(Some(is_wanted.len()));
-        let batch = RecordBatch::try_new_with_options(
-            SchemaRef::clone(&self.wanted.schema),
-            columns,
-            &options,
-        )?;
-        filter_record_batch(&batch, &BooleanArray::new(is_wanted, None))
     }
 }
 

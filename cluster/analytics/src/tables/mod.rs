@@ -371,7 +371,7 @@ impl ItemsPart {
             columnar::ColumnarRead::of(self.items, &self.columns, sealed, self.names.as_ref())
                 .map(|read| read.during(self.part.measured.clone().unwrap_or(EVER)));
         let scan = Scan::new(self.store.clone(), &self.quota, self.part.clone(), wanted);
-        let state = Some(Reading { scan, rows, sealed: None, items: Vec::new().into_iter() });
+        let state = Some(Reading::new(scan, rows));
         let batches = stream::try_unfold(state, |state| async move {
             let Some(mut reading) = state else { return Ok(None) };
             let (batch, has_more) = reading.next().await?;
@@ -387,13 +387,20 @@ struct Reading {
     rows: Rows,
     /// Rows of a sealed part that come before the next page.
     sealed: Option<columnar::Rows>,
+    /// The same of a filtered part.
+    filtered: Vec<RecordBatch>,
     /// The rest of the last page.
     items: std::vec::IntoIter<StoredMessage>,
 }
 
 impl Reading {
+    fn new(scan: Scan, rows: Rows) -> Self {
+        Self { scan, rows, sealed: None, filtered: Vec::new(), items: Vec::new().into_iter() }
+    }
+
     fn is_exhausted(&self) -> bool {
         self.sealed.as_ref().is_none_or(columnar::Rows::is_exhausted)
+            && self.filtered.is_empty()
             && self.items.as_slice().is_empty()
             && self.scan.is_exhausted()
     }
@@ -409,6 +416,9 @@ impl Reading {
                 return Ok((batch?, true));
             }
             self.sealed = None;
+            if let Some(batch) = self.filtered.pop() {
+                return Ok((batch, true));
+            }
             while self.rows.batch().rows() < BATCH_ROWS
                 && let Some(item) = self.items.next()
             {
@@ -421,6 +431,7 @@ impl Reading {
             tokio::task::consume_budget().await;
             match self.scan.page().await? {
                 Some(Page::Rows(sealed)) => self.sealed = Some(*sealed),
+                Some(Page::Batches(batches)) => self.filtered = batches,
                 Some(Page::Items(items)) => self.items = items.into_iter(),
                 None => {
                     self.rows.finish();

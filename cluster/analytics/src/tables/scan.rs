@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+use datafusion::arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
 use drover_cluster::storage::segments::parts::SealedPart;
 use drover_cluster::wire::items;
@@ -59,6 +60,8 @@ pub(crate) struct Scan {
     left: Option<VecDeque<Stretch>>,
     /// Parts of the first stretch that were received and not opened yet.
     sealed: VecDeque<engine::SealedPart>,
+    /// The same for a scoped caller. They have already been taken off their stretch.
+    filtered: VecDeque<engine::FilteredPart>,
     /// `None`: the query needs whole messages.
     columns: Option<columnar::ColumnarRead>,
     /// The end of the last sealed part, if its columns were not enough.
@@ -79,6 +82,8 @@ pub(crate) enum Page {
     Items(Vec<StoredMessage>),
     /// The rows of a sealed part.
     Rows(Box<columnar::Rows>),
+    /// The rows of a filtered part.
+    Batches(Vec<RecordBatch>),
 }
 
 impl Scan {
@@ -94,6 +99,7 @@ impl Scan {
             part,
             left: None,
             sealed: VecDeque::new(),
+            filtered: VecDeque::new(),
             columns,
             insufficient: None,
             ahead: None,
@@ -114,11 +120,16 @@ impl Scan {
 
     /// Whether the last page has been returned.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.left.as_ref().is_some_and(|left| left.iter().all(|it| it.offsets.is_empty()))
+        self.filtered.is_empty()
+            && self.left.as_ref().is_some_and(|left| left.iter().all(|it| it.offsets.is_empty()))
     }
 
     /// `None` after the last page.
     pub(crate) async fn page(&mut self) -> Result<Option<Page>> {
+        if let (Some(columns), Some(part)) = (&self.columns, self.filtered.pop_front()) {
+            let batches = columns.filtered(self.part.shard, part).map_err(DataFusionError::from)?;
+            return Ok(Some(Page::Batches(batches)));
+        }
         let mut left = match self.left.take() {
             Some(left) => left,
             None => self.stretches().await?,
@@ -210,6 +221,7 @@ impl Scan {
         self.throttle.get_or_insert_with(|| self.quota.throttle(page.appended));
         self.appended = (page.appended, Instant::now());
         self.sealed = page.parts.into();
+        self.filtered = page.filtered.into();
         items::unpack(self.part.shard, &page.items)
             .ok_or_else(|| Error::new(INTERNAL, "the node has sent items that cannot be decoded"))
     }
@@ -289,7 +301,7 @@ mod tests {
         let pool: Arc<dyn MemoryPool> = Arc::new(UnboundedMemoryPool::default());
         let memory = MemoryConsumer::new("test").register(&pool);
         let rows = Rows::new(Items::Messages, Batch::new(schema::<()>(&[]), &[]), None, memory);
-        let mut reading = Reading { scan, rows, sealed: None, items: Vec::new().into_iter() };
+        let mut reading = Reading::new(scan, rows);
         let began = Instant::now();
         let (_, has_more) = reading.next().await.expect("it reads nothing");
         assert_eq!((has_more, began.elapsed()), (false, Duration::ZERO));

@@ -11,6 +11,7 @@ use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, Offset};
 use crate::json::value_footprint;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
+use crate::past_start::PastStart;
 use crate::query::Segment;
 use crate::query::formula::Need;
 use crate::readings::clock::LATE_MS;
@@ -39,6 +40,9 @@ pub struct Identity {
     /// `None`: it is a device.
     #[n(2)]
     pub progress: Option<Box<AssetProgress>>,
+    /// Any scope may cover an asset, so no asset reads what its members hide from scopes.
+    #[n(3)]
+    pub start: PastStart,
 }
 
 /// What assets need of a member.
@@ -126,6 +130,7 @@ pub struct Member {
     pub(super) load: Load,
     /// `None`: it does not exist.
     pub(super) generation: Option<GenerationId>,
+    pub(super) past_start: PastStart,
     /// The name of its type.
     pub(super) kind: String,
     is_asset: bool,
@@ -165,6 +170,7 @@ impl Member {
         Self {
             load: load.clone(),
             generation: identity.map(|it| it.generation),
+            past_start: identity.map(|it| it.start).unwrap_or_default(),
             kind: identity.map(|it| DeviceType::named_in(&it.tags)).unwrap_or_default().to_owned(),
             is_asset: identity.is_some_and(|it| it.progress.is_some()),
             series: load.wanted.readings.iter().map(|_| Vec::new()).collect(),
@@ -211,9 +217,9 @@ impl Member {
         let wanted =
             samples.iter().filter(|it| paths().any(|path| find(&it.values, path).is_some()));
         let newest = wanted.map(|sample| sample.time).max();
-        let Some(newest) = newest.filter(|_| self.generation == Some(stored.generation)) else {
-            return;
-        };
+        let is_own =
+            self.generation == Some(stored.generation) && stored.offset >= self.past_start.offset;
+        let Some(newest) = newest.filter(|_| is_own) else { return };
         let has_clock = stored.source == Source::Telemetry && !self.is_asset;
         let shift_ms = if has_clock { self.shift_ms(newest, stored.at) } else { 0 };
         let (Load { wanted, times, .. }, received) = (&self.load, stored.at);
@@ -223,7 +229,7 @@ impl Member {
             let time = sample.time.plus_ms(shift_ms);
             for ((name, path), points) in wanted.readings.iter().zip(&mut self.series) {
                 let Some(value) = find(&sample.values, path) else { continue };
-                if time >= times.end
+                if !(self.past_start.at..times.end).contains(&time)
                     || value_footprint(value) > VALUE_BYTES_MAX
                     || !is_in_range(kind, name, value)
                 {

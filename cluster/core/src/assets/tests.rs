@@ -13,6 +13,7 @@ use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, Offset, ShardCount
 use crate::json::parse_object;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
+use crate::past_start::PastStart;
 use crate::query::Segment;
 use crate::query::formula::Need;
 use crate::readings::samples::{self, Envelope, Sample, TimeSource};
@@ -32,8 +33,12 @@ fn member() -> Member {
     wanted.add(&need, 10_000, STALE_MS);
     let id = "meter".parse().expect("a legal id");
     let load = Load::new((id, wanted), START..LogTime::new(u64::MAX), Outages::none());
-    let identity =
-        Identity { generation: GenerationId::new(1), tags: Object::new(), progress: None };
+    let identity = Identity {
+        generation: GenerationId::new(1),
+        tags: Object::new(),
+        progress: None,
+        start: PastStart::default(),
+    };
     Member::new(&load, Some(&identity), START)
 }
 
@@ -200,8 +205,12 @@ fn engine_of(count: usize, readings: &str, inputs: &str) -> Engine {
         let (origin, kind) = (asset.origin, Some("t".to_owned()));
         let progress =
             AssetProgress { origin, kind, times: START..START, ..AssetProgress::default() };
-        let identity =
-            Identity { generation, tags: Object::new(), progress: Some(Box::new(progress)) };
+        let identity = Identity {
+            generation,
+            tags: Object::new(),
+            progress: Some(Box::new(progress)),
+            start: PastStart::default(),
+        };
         found.insert(asset.name.parse().expect("a legal id"), Some(identity));
     }
     engine.define(assets, types);
@@ -240,8 +249,12 @@ fn round(engine: &mut Engine, now: LogTime, answers: Answers) -> Run {
         engine.resolve(ShardId::FIRST, selector.text(), Ok(ids.collect()));
     }
     engine.bind(now);
-    let identity =
-        Identity { generation: GenerationId::new(1), tags: Object::new(), progress: None };
+    let identity = Identity {
+        generation: GenerationId::new(1),
+        tags: Object::new(),
+        progress: None,
+        start: PastStart::default(),
+    };
     for load in engine.unloaded(ShardId::FIRST, now) {
         let mut member = Member::new(&load, Some(&identity), now);
         for stored in history.iter().filter(|it| it.device == load.id) {

@@ -116,6 +116,18 @@ impl Day {
         self.names.retain(|name, _| is_wanted(name));
     }
 
+    /// Drops the hours before the one with this number, and the names that have no others.
+    pub fn drop_before(&mut self, hour: u8) {
+        let all = std::mem::take(self);
+        (self.until, self.has_others) = (all.until, all.has_others);
+        for name in all.names() {
+            let later = all.hours(name).unwrap_or_default().0.split_off(&hour);
+            if !later.is_empty() {
+                self.merge(name, Hours(later));
+            }
+        }
+    }
+
     /// Reserves the place of a name. `false`: the day has no room for it.
     pub fn admit(&mut self, name: &str) -> bool {
         let has_room = self.names.len() < NAMES_MAX || self.names.contains_key(name);

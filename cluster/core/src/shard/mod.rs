@@ -24,6 +24,7 @@ pub mod operations;
 pub mod outages;
 pub mod packed_patch;
 pub mod packed_twin;
+pub mod past_start;
 pub(crate) mod payload;
 pub mod presence;
 pub mod provisioning;

@@ -26,8 +26,10 @@ const PAGES_MAX: usize = 8;
 pub(super) const IDENTITIES_MAX: usize = 128;
 
 fn identity(view: &ShardView<'_>, id: &DeviceId) -> Result<Option<Identity>, ReadError> {
-    let device = state::device(view.store, view.shard, id)?;
-    Ok(device.zip(state::twin(view.store, view.shard, id)?).map(|(device, twin)| Identity {
+    let Some(device) = state::device(view.store, view.shard, id)? else { return Ok(None) };
+    let start = state::past_start(view.store, view.shard, &device)?;
+    Ok(state::twin(view.store, view.shard, id)?.map(|twin| Identity {
+        start,
         generation: device.generation,
         tags: (*twin.tags).clone(),
         progress: device.asset,

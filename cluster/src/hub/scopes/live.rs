@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use drover_core::definitions::Scope;
 use drover_core::event::{Event, Happened};
-use drover_core::ids::{DeviceId, GenerationId};
+use drover_core::ids::DeviceId;
 use drover_core::message::{Live, Source, Sources};
+use drover_core::past_start::Visible;
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::is_own;
+use super::{past, show};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::sessions::LiveReader;
@@ -55,7 +56,7 @@ struct Filter {
     cluster: Cluster,
     scope: Scope,
     wants: Sources,
-    inside: BTreeMap<DeviceId, GenerationId>,
+    inside: BTreeMap<DeviceId, Visible>,
     inside_since: Instant,
     outside: BTreeSet<DeviceId>,
     outside_since: Instant,
@@ -91,11 +92,11 @@ impl Filter {
         for live in batch {
             match live {
                 Live::Messages(mut messages) => {
-                    messages.retain(|message| is_own(message, &self.inside));
+                    messages.retain_mut(|message| show(message, &self.inside));
                     passed.extend((!messages.is_empty()).then_some(Live::Messages(messages)));
                 }
-                Live::Event(happened) => {
-                    if self.shows(&happened).await? {
+                Live::Event(mut happened) => {
+                    if self.shows(&mut happened).await? {
                         let event = self.cluster.ungrouped(happened.event);
                         passed.push(Live::Event(Happened { event, ..happened }));
                     }
@@ -107,8 +108,9 @@ impl Filter {
         Ok(passed)
     }
 
-    async fn shows(&self, Happened { device, event, .. }: &Happened) -> Result<bool, Error> {
-        if let Event::AlarmChanged { alarm, .. } = event
+    async fn shows(&self, happened: &mut Happened) -> Result<bool, Error> {
+        let Happened { device, at, event } = happened;
+        if let Event::AlarmChanged { alarm, .. } = &*event
             && self.scope.is_foreign(&alarm.rule)
         {
             return Ok(false);
@@ -119,7 +121,11 @@ impl Filter {
         if let Event::Deleted(last) = event {
             return self.cluster.would_cover(&self.scope, device, Arc::clone(&last.tags)).await;
         }
-        Ok(self.inside.contains_key(device))
+        let Some(start) = self.inside.get(&*device).map(|it| it.start) else { return Ok(false) };
+        // It has no offset. Of the events of the entry that has cleaned the past, only the change of tags follows the start.
+        let is_later =
+            start.hides_nothing() || *at > start.at || *at == start.at && may_move(event);
+        Ok(is_later && past::show_event(start, event))
     }
 
     async fn look_up(&mut self, batch: &[Live]) -> Result<(), Error> {
@@ -140,7 +146,7 @@ impl Filter {
                 Live::Event(_) | Live::Missed(_) => {}
             }
         }
-        let covered = self.cluster.covered(&self.scope, unknown.clone()).await?;
+        let covered = self.cluster.visible(&self.scope, unknown.clone()).await?;
         self.outside.extend(unknown.into_iter().filter(|id| !covered.contains_key(id)));
         self.inside.extend(covered);
         Ok(())

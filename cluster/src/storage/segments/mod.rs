@@ -7,6 +7,7 @@ pub mod cut;
 mod deltas;
 pub(super) mod encoded;
 pub mod file;
+pub mod filtered;
 pub(super) mod history;
 pub(super) mod index;
 pub mod numbers;

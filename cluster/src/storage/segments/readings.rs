@@ -1,6 +1,6 @@
 //! Which readings of a segment get a column of their own, and what the file says about these columns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use drover_core::document::Value;
@@ -188,6 +188,14 @@ impl ReadingColumns {
             whole: whole.collect::<Option<_>>()?,
             has_others: fact(file, OTHER_READINGS)? != "false",
         })
+    }
+
+    /// The columns that have the readings of these names, or of all. `None`: some of those readings have no column.
+    pub fn select(self, names: Option<&BTreeSet<String>>) -> Option<Vec<String>> {
+        let Self { whole, has_others } = self;
+        let Some(names) = names else { return (!has_others).then_some(whole) };
+        let are_known = !has_others || names.iter().all(|name| whole.contains(name));
+        are_known.then(|| whole.into_iter().filter(|name| names.contains(name)).collect())
     }
 }
 

@@ -24,6 +24,7 @@
     type Path,
   } from '../lib/twin';
   import Act from '../parts/Act.svelte';
+  import CleanPast from './CleanPast.svelte';
   import Whole from './Document.svelte';
   import Restore from './Restore.svelte';
   import Tags from './Tags.svelte';
@@ -46,6 +47,7 @@
   let sent = $state('');
   let isAdding = $state(false);
   let isRestoring = $state(false);
+  let isMoving = $state(false);
   let editing = $state<'' | 'desired' | 'tags' | 'tag fields'>('');
   let table = $state<HTMLElement>();
 
@@ -220,6 +222,11 @@
       {/if}
     </div>
     {#if isRestoring && subject.earlier}<Restore earlier={subject.earlier} close={() => (isRestoring = false)} />{/if}
+  {/if}
+  {#if isMoving}
+    <CleanPast {subject} close={() => (isMoving = false)} />
+  {:else if !subject.module && !session.scope && range.isLive && session.may('service-connect')}
+    <Act needs="service-connect" bare press={() => (isMoving = true)}>Change customer</Act>
   {/if}
 </section>
 

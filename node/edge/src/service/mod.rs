@@ -7,6 +7,7 @@
 //! | [`console_tokens`] | revokes links and sessions of the console |
 //! | [`stream_guard`] | limits the number of long reads, and ends them when the credential expires |
 //! | [`stream_reader`] | reads a stream, or the feedback of commands, page by page |
+//! | [`scoped_definitions`] | chooses the definitions that a scoped caller sees, in gRPC and in SQL |
 //! | [`identities`] | read-modify-write changes of identities |
 //! | [`authentication`] | checks and generates keys and thumbprints |
 //! | [`secrets`] | hashes and rotates the passwords and tokens of devices and of the broker's users |
@@ -35,6 +36,7 @@ pub mod messages;
 pub mod pages;
 pub mod parameters;
 pub mod problem;
+pub mod scoped_definitions;
 pub mod secrets;
 pub mod stream_guard;
 pub mod stream_reader;

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use drover_cluster::admission::Holder;
 use drover_proto::engine::Failure;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
+use super::EngineKey;
 use super::process::Process;
 
 /// A claim ends this long after `sql.time`, unless its identity uses the engine again. By then its statements have ended.
@@ -34,9 +34,9 @@ pub struct Claim {
 pub(super) struct Engines {
     capacity: usize,
     claim_time: Duration,
-    running: BTreeMap<Holder, Running>,
+    running: BTreeMap<EngineKey, Running>,
     /// The identities in the queue, and when a statement of each last waited.
-    queued: BTreeMap<Holder, Instant>,
+    queued: BTreeMap<EngineKey, Instant>,
 }
 
 #[derive(Debug)]
@@ -53,12 +53,12 @@ struct Running {
 /// its engine for them. Otherwise each short timeout would restart the draining.
 pub(super) async fn keep_place<T>(
     engines: &Mutex<Engines>,
-    holder: &Holder,
+    key: &EngineKey,
     reply: oneshot::Sender<T>,
     start: impl Future<Output = T>,
 ) {
-    let is_oldest = engines.lock().queued.insert(holder.clone(), Instant::now()).is_none();
-    let is_wanted = || match engines.lock().queued.get_mut(holder) {
+    let is_oldest = engines.lock().queued.insert(key.clone(), Instant::now()).is_none();
+    let is_wanted = || match engines.lock().queued.get_mut(key) {
         Some(waited_at) if reply.is_closed() => is_oldest && waited_at.elapsed() < RESERVATION,
         Some(waited_at) => {
             *waited_at = Instant::now();
@@ -71,7 +71,7 @@ pub(super) async fn keep_place<T>(
         () = retry(|| (!is_wanted()).then_some(())) => None,
     };
     if is_oldest {
-        engines.lock().queued.remove(holder);
+        engines.lock().queued.remove(key);
     }
     if let Some(Err(_reserved)) = started.map(|started| reply.send(started)) {
         sleep(RESERVATION).await;
@@ -96,8 +96,8 @@ pub(super) async fn make_room<T>(engines: &Mutex<Engines>, attempt: impl Fn() ->
 }
 
 /// Waits while the identity's engine is being drained. That ends with the call of [`make_room`].
-pub(super) async fn give_way(engines: &Mutex<Engines>, holder: &Holder) {
-    let is_draining = || engines.lock().running.get(holder).is_some_and(Running::is_draining);
+pub(super) async fn give_way(engines: &Mutex<Engines>, key: &EngineKey) {
+    let is_draining = || engines.lock().running.get(key).is_some_and(Running::is_draining);
     while is_draining() {
         sleep(RETRY_INTERVAL).await;
     }
@@ -123,18 +123,18 @@ impl Engines {
     }
 
     /// `None`: the identity has no engine.
-    pub(super) fn claim(&mut self, holder: &Holder) -> Option<(Process, Claim)> {
+    pub(super) fn claim(&mut self, key: &EngineKey) -> Option<(Process, Claim)> {
         self.running.retain(|_, running| !running.process.has_ended());
-        self.running.get_mut(holder).map(Running::claim)
+        self.running.get_mut(key).map(Running::claim)
     }
 
     /// `None`: other identities use all engines.
     pub(super) fn claim_or_start(
         &mut self,
-        holder: &Holder,
+        key: &EngineKey,
         start: impl FnOnce() -> Result<Process, Failure>,
     ) -> Result<Option<(Process, Claim)>, Failure> {
-        if let Some(claimed) = self.claim(holder) {
+        if let Some(claimed) = self.claim(key) {
             return Ok(Some(claimed));
         }
         if self.running.len() >= self.capacity {
@@ -153,7 +153,7 @@ impl Engines {
             started_at: Instant::now(),
             waiter: Weak::new(),
         };
-        Ok(Some(self.running.entry(holder.clone()).or_insert(new).claim()))
+        Ok(Some(self.running.entry(key.clone()).or_insert(new).claim()))
     }
 }
 
@@ -176,17 +176,22 @@ impl Running {
 
 #[cfg(test)]
 mod tests {
+    use drover_cluster::admission::Holder;
     use futures::FutureExt as _;
     use tokio::time::timeout;
 
     use super::*;
 
+    fn user(name: &str) -> EngineKey {
+        EngineKey { holder: Holder::User(name.into()), scope: None }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn an_identity_with_overlapping_statements_makes_room_and_loses_none() {
         let engines = Mutex::new(Engines::new(2, Duration::from_mins(1)));
-        let [reader, busy, late] = ["reader", "busy", "late"].map(|it| Holder::User(it.into()));
-        let start = |holder: &Holder| {
-            engines.lock().claim_or_start(holder, || Ok(Process::unconnected())).unwrap()
+        let [reader, busy, late] = ["reader", "busy", "late"].map(user);
+        let start = |key: &EngineKey| {
+            engines.lock().claim_or_start(key, || Ok(Process::unconnected())).unwrap()
         };
         let (oldest, _cursor) = start(&reader).unwrap();
         let connection = async |delay_ms: u64| {
@@ -212,9 +217,9 @@ mod tests {
     async fn retries_with_a_short_timeout_get_an_engine_and_a_single_attempt_stops_none() {
         for (attempts, succeeds) in [(1, false), (30, true)] {
             let engines = Mutex::new(Engines::new(1, Duration::from_mins(1)));
-            let [greedy, late] = ["greedy", "late"].map(|it| Holder::User(it.into()));
-            let start = |holder: &Holder| {
-                engines.lock().claim_or_start(holder, || Ok(Process::unconnected())).unwrap()
+            let [greedy, late] = ["greedy", "late"].map(user);
+            let start = |key: &EngineKey| {
+                engines.lock().claim_or_start(key, || Ok(Process::unconnected())).unwrap()
             };
             let (process, _cursor) = start(&greedy).unwrap();
             let fetching = async {
@@ -241,9 +246,9 @@ mod tests {
     async fn a_cursor_in_constant_use_keeps_its_engine_only_until_another_identity_waits() {
         let time = Duration::from_mins(1);
         let engines = Mutex::new(Engines::new(1, time));
-        let [greedy, late] = ["greedy", "late"].map(|it| Holder::User(it.into()));
-        let start = |holder: &Holder| {
-            engines.lock().claim_or_start(holder, || Ok(Process::unconnected())).unwrap()
+        let [greedy, late] = ["greedy", "late"].map(user);
+        let start = |key: &EngineKey| {
+            engines.lock().claim_or_start(key, || Ok(Process::unconnected())).unwrap()
         };
         let (process, _cursor) = start(&greedy).unwrap();
         let fetching = async {

@@ -1,8 +1,14 @@
 //! Serves the reads of the SQL engine, one limited page at a time. Sealed items are passed as the Parquet bytes that are stored.
+//!
+//! The engine of a scoped caller is served with the handle of its scope, and [`scoped`] reads its items.
+
+mod scoped;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drover_base::config;
 use drover_cluster::features::audit::ReadAudit;
 use drover_cluster::hub::consumption::{Calendar, Per};
@@ -11,11 +17,13 @@ use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::hub::summaries::ReadSummary;
 use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
-use drover_core::definitions::{Definition, Kind};
+use drover_core::change::Refusal;
+use drover_core::definitions::{Definition, Kind, Scope};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardCount, ShardId};
 use drover_core::json::render_object;
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::query::{Found, Path};
+use drover_core::readings::consumption::Bar;
 use drover_core::readings::number;
 use drover_proto::engine::{
     self, Activity, ConsumptionPage, ConsumptionRead, ConsumptionRow, DefinitionRow,
@@ -25,6 +33,8 @@ use drover_proto::engine::{
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status};
+
+use crate::service::scoped_definitions;
 
 /// Limits of one page.
 const ITEMS_MAX: u32 = 4_096;
@@ -44,6 +54,7 @@ const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 pub(super) struct Store {
     pub(super) cluster: Cluster,
     pub(super) config: config::Sql,
+    pub(super) scans: Arc<scoped::Scans>,
 }
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -55,6 +66,13 @@ struct Times {
     shard: ShardId,
     received: Range<LogTime>,
     measured: Option<Range<LogTime>>,
+}
+
+impl Times {
+    /// The index of sealed runs has the times of samples, so it cannot narrow the times of receipt.
+    fn suit_sealed_runs(&self) -> bool {
+        self.measured.is_some() || self.received == EVER
+    }
 }
 
 #[tonic::async_trait]
@@ -81,15 +99,19 @@ impl store_server::Store for Store {
     /// The leader answers behind a read barrier.
     async fn get_offsets(&self, request: Request<Period>) -> Reply<Offsets> {
         let Times { shard, received, measured } = self.times(request.into_inner())?;
-        retrying(|| self.cluster.check_erased(shard)).await?;
+        let whole = self.cluster.unscoped();
+        retrying(|| whole.check_erased(shard)).await?;
         let all = Offset::default()..Offset::new(u64::MAX);
         let is_bounded = measured.is_none() || received != EVER;
-        let bounds =
+        let mut bounds =
             if is_bounded { self.received_offsets(shard, received).await? } else { all.clone() };
         let ranges = match measured {
-            Some(times) => retrying(|| self.cluster.measured_offsets(shard, times.clone())).await?,
+            Some(times) => retrying(|| whole.measured_offsets(shard, times.clone())).await?,
             None => vec![all],
         };
+        if let Some(scope) = self.cluster.scope() {
+            bounds.end = bounds.end.min(self.begin_scan(scope, shard).await?);
+        }
         let within = |range: Range<Offset>| engine::Range {
             start: range.start.max(bounds.start).get(),
             end: range.end.min(bounds.end).get(),
@@ -100,6 +122,9 @@ impl store_server::Store for Store {
 
     async fn read_items(&self, request: Request<ItemsRead>) -> Reply<Page> {
         let read = request.into_inner();
+        if let Some(scope) = self.cluster.scope() {
+            return Box::pin(self.items_within(scope, read)).await.map(Response::new);
+        }
         let (times, mut offsets) =
             (self.times(read.period.unwrap_or_default())?, range(read.offsets, Offset::new));
         let (device, sources) =
@@ -115,10 +140,8 @@ impl store_server::Store for Store {
             (Some(projection), None) => {
                 self.sealed(&times, offsets.clone(), projection, read.parts_max as usize, &former)
             }
-            // The index of sealed runs has the times of samples, so it cannot narrow the times of receipt.
             (Some(projection), Some(device))
-                if (times.measured.is_some() || times.received == EVER)
-                    && former.end(device.as_str()) <= offsets.start =>
+                if times.suit_sealed_runs() && former.end(device.as_str()) <= offsets.start =>
             {
                 let measured = times.measured.as_ref().unwrap_or(&EVER);
                 self.cluster.sealed_history(
@@ -141,10 +164,8 @@ impl store_server::Store for Store {
         messages.retain(|item| !former.has(item));
         Ok(Response::new(Page {
             parts,
-            items: items::pack(
-                &messages,
-                |item| if read.content { &item.message.0[..] } else { &[] },
-            ),
+            filtered: Vec::new(),
+            items: packed(&messages, read.content),
             next: next.unwrap_or(offsets.end).get(),
             appended: self.cluster.appended_here(),
         }))
@@ -174,12 +195,15 @@ impl store_server::Store for Store {
         let after = read.after.as_deref();
         let page = match read.table() {
             DefinitionTable::TypeReadings => {
-                self.definitions((Kind::DeviceType, TYPES_MAX), after, type_readings)
+                self.definitions((Kind::DeviceType, TYPES_MAX), after, type_readings).await
             }
             DefinitionTable::Geofences => {
-                self.definitions((Kind::Geofence, GEOFENCES_MAX), after, geofence)
+                self.definitions((Kind::Geofence, GEOFENCES_MAX), after, geofence).await
             }
             DefinitionTable::Assets => self.assets(after).await,
+            DefinitionTable::AssetMembers if self.cluster.scope().is_some() => {
+                self.members_within(after).await
+            }
             DefinitionTable::AssetMembers => self.asset_members(after).await,
         };
         page.map(Response::new)
@@ -197,7 +221,7 @@ impl store_server::Store for Store {
             retrying(|| self.cluster.query_shard(&query, shard, after.clone(), METERS_MAX)).await?;
         let mut rows = Vec::new();
         for Found { device, .. } in page.rows {
-            let bars = retrying(|| self.cluster.consumption(&device, &name, &calendar)).await?;
+            let bars = retrying(|| self.bars(&device, &name, &calendar)).await?;
             if bars.iter().all(|bar| bar.increase.is_none()) {
                 continue;
             }
@@ -230,6 +254,25 @@ impl store_server::Store for Store {
 }
 
 impl Store {
+    /// The store for one engine.
+    pub(super) fn within(&self, scope: Option<&Scope>) -> Self {
+        let (cluster, config) = (self.cluster.within(scope), self.config.clone());
+        Self { cluster, config, scans: Arc::default() }
+    }
+
+    /// Empty if the device has left the scope since it was listed.
+    async fn bars(
+        &self,
+        device: &DeviceId,
+        name: &str,
+        calendar: &Calendar,
+    ) -> Result<Vec<Bar>, Error> {
+        match self.cluster.consumption(device, name, calendar).await {
+            Err(Error::Refused(refusal)) if refusal == Refusal::not_found(device) => Ok(Vec::new()),
+            bars => bars,
+        }
+    }
+
     fn shards(&self) -> Result<ShardCount, Status> {
         Ok(self.cluster.meta().ok_or_else(|| status(Error::NotInitialized))?.shard_count)
     }
@@ -243,13 +286,13 @@ impl Store {
         Ok(Times { shard: self.shard(shard)?, received: range(received, LogTime::new), measured })
     }
 
-    fn definitions(
+    async fn definitions(
         &self,
         (kind, limit): (Kind, u32),
         after: Option<&str>,
         rows: fn(&Definition) -> Vec<DefinitionRow>,
     ) -> Result<DefinitionsPage, Status> {
-        let all = self.cluster.definitions(kind, after, limit).map_err(status)?;
+        let all = retrying(|| scoped_definitions::list(&self.cluster, kind, after, limit)).await?;
         let next = all.last().map(|it| it.name.clone());
         Ok(DefinitionsPage { rows: all.iter().flat_map(|it| rows(it)).collect(), next })
     }
@@ -282,9 +325,7 @@ impl Store {
             let Some(asset) = current.asset() else { continue };
             for input in asset.inputs.keys() {
                 for id in retrying(|| self.cluster.asset_members(name, input)).await? {
-                    let texts =
-                        [("asset", name), ("input", input.as_str()), ("member", id.as_str())];
-                    page.rows.push(cells(texts.map(|(key, text)| (key, Some(text.to_owned())))));
+                    page.rows.push(member(name, input, &id));
                 }
             }
             if page.rows.len() >= ITEMS_MAX as usize {
@@ -369,6 +410,15 @@ impl Store {
 fn cells<const COUNT: usize>(all: [(&str, Option<String>); COUNT]) -> DefinitionRow {
     let given = all.into_iter().filter_map(|(column, text)| Some((column.to_owned(), text?)));
     DefinitionRow { cells: given.collect() }
+}
+
+fn member(asset: &str, input: &str, id: &DeviceId) -> DefinitionRow {
+    let texts = [("asset", asset), ("input", input), ("member", id.as_str())];
+    cells(texts.map(|(key, text)| (key, Some(text.to_owned()))))
+}
+
+fn packed(messages: &[StoredMessage], has_content: bool) -> Bytes {
+    items::pack(messages, |item| if has_content { &item.message.0[..] } else { &[] })
 }
 
 fn type_readings(definition: &Definition) -> Vec<DefinitionRow> {

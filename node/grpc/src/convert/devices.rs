@@ -346,6 +346,7 @@ mod tests {
             imported: None,
             controls: None,
             asset: None,
+            past_start: None,
             registration: None,
         }
     }

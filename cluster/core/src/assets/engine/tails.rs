@@ -127,8 +127,10 @@ impl Engine {
         self.is_bound &= !followed.retry(now);
         for (id, identity) in &tail.touched {
             let kind = identity.as_ref().map_or("", |it| DeviceType::named_in(&it.tags));
-            let new = (identity.as_ref().map(|it| it.generation), kind);
-            if followed.members.get(id).is_some_and(|it| (it.generation, it.kind.as_str()) != new) {
+            let start = identity.as_ref().map(|it| it.start).unwrap_or_default();
+            let new = (identity.as_ref().map(|it| it.generation), start, kind);
+            let is_stale = |it: &Member| (it.generation, it.past_start, it.kind.as_str()) != new;
+            if followed.members.get(id).is_some_and(is_stale) {
                 followed.members.remove(id);
                 followed.is_loaded = false;
             }

@@ -5,6 +5,7 @@
 mod actions;
 mod alarms;
 mod assets;
+mod clean_past;
 mod commands;
 mod configure;
 mod connection;
@@ -29,6 +30,7 @@ pub use actions::FAILED_ACTION;
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
 pub use assets::KeepAsset;
 pub(crate) use assets::spare_asset;
+pub use clean_past::CleanPast;
 pub use commands::{
     CancelCommand, FetchCommand, PurgeCommands, RunCommandTimers, SettleCommand, SettleFetched,
 };
@@ -238,6 +240,7 @@ operations! {
     205 => Once(Box<Once>),
     50 => Notify(Box<Notify>),
     51 => RecordTold(Box<RecordTold>),
+    109 => CleanPast(CleanPast),
     120 => FollowRestore(FollowRestore),
     150 => Undelete(Undelete),
     151 => ForgetDeletions(ForgetDeletions),

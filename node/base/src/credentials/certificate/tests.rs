@@ -102,6 +102,7 @@ fn pump(authentication: Authentication) -> Device {
         imported: None,
         controls: None,
         asset: None,
+        past_start: None,
         registration: None,
     }
 }

@@ -13,11 +13,7 @@ use drover_core::ids::{DeviceId, GenerationId};
 use drover_core::meta::MetaRefusal;
 
 /// Like [`Cluster::definition`]. A definition that the scope does not see is not found.
-pub(super) async fn get(
-    cluster: &Cluster,
-    kind: Kind,
-    name: &str,
-) -> Result<Arc<Definition>, Error> {
+pub async fn get(cluster: &Cluster, kind: Kind, name: &str) -> Result<Arc<Definition>, Error> {
     if cluster.scope().is_none() {
         return cluster.definition(kind, name);
     }
@@ -36,7 +32,7 @@ pub(super) async fn get(
 }
 
 /// Like [`Cluster::definitions`].
-pub(super) async fn list(
+pub async fn list(
     cluster: &Cluster,
     kind: Kind,
     after: Option<&str>,

@@ -1,0 +1,90 @@
+//! A device changes its customer: callers with a scope lose its past (decision 109).
+
+use minicbor::{Decode, Encode};
+
+use super::{EndConnection, Facts, Mail, Operation, UpdateTwin};
+use crate::alarm::{Alarm, Handling};
+use crate::broker::{BrokerWrite, isolation};
+use crate::device::{Condition, check_etag};
+use crate::document::Object;
+use crate::ids::{DeviceId, ModuleId};
+use crate::past_start::PastStart;
+use crate::refusal::Refusal;
+use crate::subject::Subject;
+use crate::twin::{Twin, TwinUpdate};
+
+/// Merges tags and sets the [`PastStart`] in one step, so that the new scope never covers the device without it. The modules and
+/// the children follow. Returns the new twin.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct CleanPast {
+    #[n(0)]
+    pub if_match: Condition,
+    #[n(1)]
+    pub tags: Object,
+    #[n(2)]
+    pub children: Vec<DeviceId>,
+}
+
+impl Operation for CleanPast {
+    type Answer = Box<Twin>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { twin: true, alarms: true, mail: Mail::All, ..Facts::NONE }
+    }
+
+    fn apply(&self, subject: &mut Subject<'_>) -> Result<Box<Twin>, Refusal> {
+        let Subject { id, at, .. } = *subject;
+        let module = |name: &ModuleId| id.module(name);
+        let modules: Vec<_> = subject.device()?.modules.iter().map(module).collect();
+        let mut trial = subject.twin().clone();
+        check_etag(self.if_match, trial.etag)?;
+        trial.update(TwinUpdate::Merge, Some(&self.tags), None, at)?;
+
+        // The events of these steps tell of the past, so they come before the start.
+        subject.clean_broker()?;
+        subject.mail(|mailbox| Ok(mailbox.purge(None, None)))?;
+        subject.release_alarms()?;
+        let offset = subject.stream.next;
+        let device = subject.device_mut();
+        device.past_start =
+            Some(Box::new(PastStart { offset, at, last_command: device.mailbox.last }));
+
+        let same = Self { if_match: Condition::Any, tags: Object::new(), children: Vec::new() };
+        let below = modules.into_iter().chain(self.children.iter().cloned());
+        subject.follow(below.map(|id| (id, same.clone().into())).collect());
+        // Even without new tags, this event tells live readers and views of the past to look at the device again.
+        UpdateTwin::merge(Some(self.tags.clone()), None).write(subject)
+    }
+}
+
+impl Subject<'_> {
+    /// The new customer can log in as the device, and would get its retained messages and those that wait in its session.
+    fn clean_broker(&mut self) -> Result<(), Refusal> {
+        if self.device()?.presence.session.is_some() {
+            EndConnection.apply(self)?;
+            self.device_mut().presence.drop_will();
+            self.end_broker_session();
+        }
+        // The messages under the id of an isolated device or of an asset belong to others.
+        let has_topics = self.device()?.asset.is_none() && !isolation::is_set(&self.twin().tags);
+        if has_topics && self.stream.broker.is_some() {
+            self.write_broker(BrokerWrite::DropRetained);
+        }
+        Ok(())
+    }
+
+    /// An open alarm stays open, but the people of the former customer no longer look after it.
+    fn release_alarms(&mut self) -> Result<(), Refusal> {
+        let open: Vec<Alarm> = self.alarms()?.values().filter(|it| it.is_open()).cloned().collect();
+        for mut alarm in open {
+            let unassign =
+                (!alarm.assignee.is_empty()).then(|| Handling::Assign { to: String::new() });
+            let unshelve = alarm.is_shelved(self.at).then_some(Handling::Shelve { until: None });
+            for handling in unassign.into_iter().chain(unshelve) {
+                let step = alarm.handle(&handling, "", self.at)?;
+                self.store(Some(step), alarm.clone());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,110 @@
+//! The clean past of a device that changes its customer: the request, and the items that scopes no longer see (decision 109).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use drover_core::change::{Condition, Refusal};
+use drover_core::definitions::DeviceType;
+use drover_core::document::Object;
+use drover_core::event::Event;
+use drover_core::ids::{DeviceId, ShardId};
+use drover_core::message::{Source, StoredMessage};
+use drover_core::operations::CleanPast;
+use drover_core::past_start::PastStart;
+use drover_core::readings::clock::BEHIND_MS_MAX;
+use drover_core::twin::Twin;
+use futures::future::BoxFuture;
+
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::reads::streams::ReadHistory;
+use crate::storage::readings::parsing_turn;
+use crate::wire::message::Content;
+use crate::wire::record;
+
+impl Cluster {
+    /// Merges tags into the twin of a device. From the same moment, all scopes lose its past and that of its modules and children.
+    pub async fn clean_past(
+        &self,
+        device: &DeviceId,
+        if_match: Condition,
+        tags: Object,
+    ) -> Result<Box<Twin>, Error> {
+        self.check_unscoped()?;
+        if tags.contains_key(DeviceType::TAG) {
+            let problem = format!("change the tag {} in a request of its own", DeviceType::TAG);
+            return Err(Error::Invalid { field: "tags".to_owned(), problem });
+        }
+        let children = if device.is_child() { Vec::new() } else { self.children(device).await? };
+        self.ask(device, CleanPast { if_match, tags, children }).await
+    }
+
+    /// Where the past of an identity begins for this handle. One outside the scope is not found.
+    pub(in crate::hub) fn start_of<'a>(
+        &'a self,
+        id: &'a DeviceId,
+    ) -> BoxFuture<'a, Result<PastStart, Error>> {
+        Box::pin(async move {
+            let Some(scope) = self.scope() else { return Ok(PastStart::default()) };
+            let found = self.visible(scope, BTreeSet::from([id.clone()])).await?.remove(id);
+            found.map(|it| it.start).ok_or_else(|| Refusal::not_found(id).into())
+        })
+    }
+
+    /// A page of history for a scoped handle. It is filled, because a short one means the end of the history.
+    pub(in crate::hub) async fn history_within(
+        &self,
+        shard: ShardId,
+        mut read: ReadHistory,
+    ) -> Result<Vec<StoredMessage>, Error> {
+        let (start, limit) = (self.start_of(&read.device).await?, read.page_limit());
+        read.after = read.after.max(start.last_hidden());
+        let mut found = Vec::new();
+        loop {
+            let mut page = self.read_unscoped(shard, read.clone()).await?;
+            let is_last = start.hides_nothing() || !limit.is_reached_by(&page);
+            read.after = page.last().map(|last| last.offset);
+            page.retain_mut(|item| show(start, item));
+            found.append(&mut page);
+            if is_last || limit.is_reached_by(&found) {
+                break;
+            }
+        }
+        // The device may have left the scope before the read ran.
+        self.check_covered(&read.device).await?;
+        found.truncate(limit.messages);
+        self.ungroup_stored(&mut found);
+        Ok(found)
+    }
+}
+
+/// Whether an item follows the start. A message with one earlier sample does not. An alarm in it loses what tells of earlier times.
+pub(super) fn show(start: PastStart, item: &mut StoredMessage) -> bool {
+    if start.hides_nothing() {
+        return true;
+    }
+    if item.offset < start.offset {
+        return false;
+    }
+    if item.source == Source::Alarms {
+        let Ok(mut event) = record::decode::<Event>(item.message.0.clone()) else { return false };
+        let is_shown = show_event(start, &mut event);
+        item.message.0 = record::encode(&event);
+        return is_shown;
+    }
+    let is_long_after =
+        item.source == Source::Telemetry && item.at >= start.at.plus_ms(BEHIND_MS_MAX);
+    if is_long_after || !item.source.has_samples() {
+        return true;
+    }
+    let _turn = parsing_turn(item);
+    Content::decode(item.message.clone()).is_ok_and(|content| {
+        content.samples_as_sent(item.at, item.source).iter().all(|sample| sample.time >= start.at)
+    })
+}
+
+/// Whether an event from after the start is shown.
+pub(super) fn show_event(start: PastStart, event: &mut Event) -> bool {
+    let Event::AlarmChanged { alarm, .. } = event else { return true };
+    start.show_alarm_event(Arc::make_mut(alarm))
+}

@@ -1,0 +1,166 @@
+//! A device that changes its customer: what the new scope reads of it, before and after sealing.
+
+use std::collections::BTreeSet;
+
+use drover_core::definitions::Scope;
+use drover_core::ids::{CommandSequence, LogTime};
+use drover_core::json::parse_object;
+use drover_core::mailbox::Ack;
+use drover_core::message::Source;
+use drover_core::readings::rollup::HOUR_MS;
+use drover_core::readings::{Grid, number};
+use drover_proto::engine::Projection;
+
+use super::history::{sealing_soon, send, until_sealed};
+use super::*;
+use crate::hub::commands::SendCommand;
+use crate::hub::streams::{Coverage, ReadLimits, SealedRead};
+use crate::hub::summaries::{Entry, ReadSummary, Summary};
+use crate::wire::message::samples;
+
+const EVER: std::ops::Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
+const LIMITS: ReadLimits =
+    ReadLimits { messages_max: 1_000, bytes_max: 1 << 20, wait_ms: 0, sources: Sources::ALL };
+
+fn customer(name: &str) -> Object {
+    parse_object(format!(r#"{{"customer":"{name}"}}"#).as_bytes()).expect("it is JSON")
+}
+
+fn scope_b() -> Scope {
+    Scope::parse("tags.customer = 'b'").expect("a legal scope")
+}
+
+fn sample(time: LogTime, value: u32) -> String {
+    format!(r#"{{"ts":{time},"t":{value}}}"#)
+}
+
+/// The sum of the reading `t` in the list, in the chart and in SQL's hours.
+async fn sums(cluster: &Cluster, truck: &DeviceId) -> [f64; 3] {
+    let times = cluster.now().minus_ms(24 * HOUR_MS)..cluster.now().plus_ms(24 * HOUR_MS);
+    let (listed, _) = cluster.readings(truck, "t", times.clone(), None, 100).await.expect("a page");
+    let grid = Grid::new(HOUR_MS).expect("it is not zero");
+    let chart = cluster.buckets(truck, "t", times, grid).await.expect("a chart");
+    let (summary, mut hourly) = (Summary::Hours, 0.0);
+    let read = ReadSummary { summary, devices: None, names: None, times: EVER, place: None };
+    let page = cluster.summary(shard(cluster, truck), read).await.expect("a page");
+    assert!(page.next.is_none());
+    for (_, entry) in page.entries {
+        let Entry::Day(midnight, day) = entry else { panic!("{entry:?}") };
+        let hours = day.hours("t").unwrap_or_default().buckets(midnight, &EVER, |at| at);
+        hourly += hours.iter().map(|hour| hour.numbers.sum).sum::<f64>();
+    }
+    [
+        listed.iter().filter_map(|it| number(&it.value)).sum(),
+        chart.buckets.iter().map(|it| it.numbers.sum).sum(),
+        hourly,
+    ]
+}
+
+/// The values from 1,000 on are the former customer's.
+#[tokio::test(start_paused = true)]
+async fn a_scope_reads_no_sample_from_before_a_clean_past_and_the_operator_reads_all() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let (shard, scoped) = (shard(cluster, &truck), cluster.within(Some(&scope_b())));
+    create(cluster, &truck).await;
+    let before = cluster.now();
+    let ahead = sample(before.plus_ms(240_000), 2_000);
+    send(cluster, &truck, &[r#"{"t":1000,"old":1}"#.to_owned(), ahead]).await;
+    sleep(Duration::from_millis(100)).await;
+    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    let mixed =
+        format!("[{},{}]", sample(before.minus_ms(1), 4_000), sample(cluster.now().plus_ms(1), 2));
+    send(cluster, &truck, &[r#"{"t":1}"#.to_owned(), sample(before.minus_ms(2), 8_000), mixed])
+        .await;
+
+    for is_sealed in [false, true] {
+        if is_sealed {
+            until_sealed(&nodes, shard).await;
+        }
+        let shown = |sums: [f64; 3]| sums.map(|sum| sum.to_string());
+        assert_eq!(shown(sums(&scoped, &truck).await), ["3"; 3], "sealed: {is_sealed}");
+        assert_eq!(shown(sums(cluster, &truck).await), ["15003"; 3]);
+        let newest = scoped.newest_readings(&truck).await.expect("readings");
+        assert!(matches!(&newest[..], [only] if number(&only.value) < Some(3.0)), "{newest:?}");
+        let history = scoped.history(&truck, EVER, None, 1, Sources::TELEMETRY).await;
+        let mut stream =
+            scoped.read_stream(shard, Offset::default(), LIMITS).await.expect("a page");
+        assert_eq!(stream.messages[0].source, Source::TwinChanges);
+        stream.messages.retain(|item| !samples(item).is_empty());
+        assert_eq!((stream.messages.len(), history), (1, Ok(stream.messages)));
+    }
+    let then = scoped.past(&truck, before).await;
+    assert!(matches!(then, Err(Error::Refused(Refusal::DeviceAbsentThen { .. }))), "{then:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clean_past_purges_and_hides_the_commands_of_a_gateway_and_its_children() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let (door, scoped) =
+        (truck.child("door").expect("a legal name"), cluster.within(Some(&scope_b())));
+    let command = SendCommand {
+        id: None,
+        key: None,
+        ack: Ack::None,
+        expiry: None,
+        not_before: None,
+        message: message("open"),
+    };
+    for device in [&truck, &door] {
+        create(cluster, device).await;
+        cluster.send_command(device, command.clone()).await.expect("queued");
+    }
+    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    assert!(scoped.clean_past(&truck, Condition::Any, Object::new()).await.is_err());
+    for device in [&truck, &door] {
+        let first = CommandSequence::default();
+        let all = cluster.commands(device, first, 10, true).await.expect("a page").commands;
+        assert!(matches!(&all[..], [(only, _)] if !only.is_waiting()), "{all:?}");
+        assert!(
+            scoped.commands(device, first, 10, true).await.expect("a page").commands.is_empty()
+        );
+        let events = scoped.history(device, EVER, None, 10, Sources::EVENTS).await.expect("a page");
+        assert!(events.iter().map(|it| it.source).eq([Source::TwinChanges]), "{events:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_columns_for_a_scoped_engine_have_no_row_and_no_name_of_another_device() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let home = shard(cluster, &truck);
+    let mut others = (0..100).map(|number| id(&format!("other-{number}")));
+    let other = others.find(|other| shard(cluster, other) == home).expect("few shards");
+    create(cluster, &other).await;
+    create(cluster, &truck).await;
+    cluster.ask(&truck, UpdateTwin::merge(Some(customer("b")), None)).await.expect("tagged");
+    send(cluster, &other, &[r#"{"t":1000,"secret":1}"#.to_owned()]).await;
+    send(cluster, &truck, &[r#"{"t":1}"#.to_owned(), r#"{"t":2}"#.to_owned()]).await;
+    until_sealed(&nodes, home).await;
+
+    let (scoped, coverage) = (cluster.within(Some(&scope_b())), Coverage::new(&scope_b()));
+    let projection = Projection { all_readings: true, ..Projection::default() };
+    for (device, expected) in
+        [(None, "truck t 1, truck t 2"), (Some(&truck), "truck t 1, truck t 2"), (Some(&other), "")]
+    {
+        let read = SealedRead {
+            shard: home,
+            device: device.map(|device| (device, Source::Telemetry)),
+            offsets: Offset::default()..Offset::new(u64::MAX),
+            sources: Sources::SAMPLES,
+            measured: EVER,
+            projection: &projection,
+        };
+        let found = scoped.filter_sealed(&coverage, &read).await.expect("an answer");
+        let mut rows = BTreeSet::new();
+        for part in found.expect("the columns are enough").0 {
+            for reading in &part.readings {
+                let row =
+                    |value: &f64| format!("{} {} {value}", part.devices.join("+"), reading.name);
+                rows.extend(reading.values.iter().map(row));
+            }
+        }
+        assert_eq!(Vec::from_iter(rows).join(", "), expected);
+    }
+}
