@@ -84,7 +84,8 @@ pub(super) fn judge(workload: &Workload<Machines>) {
 
 /// Creates the users and the devices. It may be repeated.
 pub(super) async fn create_identities(cluster: &Cluster) -> Result<(), Error> {
-    let current = SecretHash { digest: Sha256::digest(PASSWORD).into(), stretching: None };
+    let current =
+        SecretHash { digest: Sha256::digest(PASSWORD).into(), stretching: None, imported: None };
     for (name, mut grants) in users() {
         grants[MqttUser::HASHES] = json!([current.to_text()]);
         let document = parse_object(grants.to_string().as_bytes()).expect("a small object");

@@ -16,6 +16,9 @@ pub struct SecretHash {
     /// `None`: the digest is the SHA-256 of the secret.
     #[n(1)]
     pub stretching: Option<Stretching>,
+    /// A hash from mosquitto's password file, which begins with `$`. The other fields are then unused.
+    #[n(2)]
+    pub imported: Option<Box<str>>,
 }
 
 /// The parameters of PBKDF2 with HMAC-SHA256, for a password that a person has chosen.
@@ -44,8 +47,20 @@ impl Secrets {
 }
 
 impl SecretHash {
-    /// The form in definitions: the digest, followed by `:SALT:ITERATIONS` if it is stretched.
+    pub fn imported(text: &str) -> Self {
+        Self { digest: [0; 32], stretching: None, imported: Some(text.into()) }
+    }
+
+    /// Whether a person has chosen the password. It can then be guessed, and its check may be slow.
+    pub fn is_chosen(&self) -> bool {
+        self.stretching.is_some() || self.imported.is_some()
+    }
+
+    /// The form in definitions: the digest, followed by `:SALT:ITERATIONS` if it is stretched. An imported hash stays as it is.
     pub fn to_text(&self) -> String {
+        if let Some(text) = &self.imported {
+            return String::from(&**text);
+        }
         let digest = STANDARD.encode(self.digest);
         match self.stretching {
             None => digest,
@@ -56,6 +71,9 @@ impl SecretHash {
     }
 
     pub fn from_text(text: &str) -> Option<Self> {
+        if text.starts_with('$') {
+            return Some(Self::imported(text));
+        }
         let (digest, stretching) = match text.split(':').collect::<Vec<_>>()[..] {
             [digest] => (digest, None),
             [digest, salt, iterations] => {
@@ -64,7 +82,8 @@ impl SecretHash {
             }
             _ => return None,
         };
-        Some(Self { digest: STANDARD.decode(digest).ok()?.try_into().ok()?, stretching })
+        let digest = STANDARD.decode(digest).ok()?.try_into().ok()?;
+        Some(Self { digest, stretching, imported: None })
     }
 }
 
@@ -81,11 +100,13 @@ mod tests {
     #[test]
     fn a_hash_is_read_back_from_its_text_and_is_hidden_in_logs() {
         for stretching in [None, Some(Stretching { salt: [9; 16], iterations: 1_000 })] {
-            let hash = SecretHash { digest: [77; 32], stretching };
+            let hash = SecretHash { digest: [77; 32], stretching, imported: None };
             assert_eq!(SecretHash::from_text(&hash.to_text()), Some(hash.clone()));
             assert_eq!(SecretHash::from_text(&format!("{}:1", hash.to_text())), None);
             assert!(!format!("{hash:?}").contains("77"));
         }
+        let imported = SecretHash::imported("$6$a$b");
+        assert_eq!(SecretHash::from_text(&imported.to_text()), Some(imported));
         assert_eq!(SecretHash::from_text("c2hvcnQ="), None);
     }
 }

@@ -113,6 +113,7 @@ reads! {
     70 => broker::reads::ReadRetained,
     71 => broker::reads::CheckQuota,
     211 => broker::reads::FindRetainers,
+    311 => broker::reads::CountRetained,
     72 => broker::reads::AwaitParcel,
     73 => broker::reads::ReadEntries,
     74 => broker::reads::ListClients,

@@ -202,6 +202,24 @@ impl Ledger {
         Ok((found.into_iter().map(retained).collect::<Result<_, Error>>()?, is_full))
     }
 
+    /// The retained messages of the accounts after a name, and the name to continue after.
+    pub(crate) fn count_retained(
+        &self,
+        after: Option<&str>,
+        limit: ScanLimit,
+    ) -> Result<(u64, Option<String>), Error> {
+        let first = self.joined(2, &[]);
+        let start =
+            after.map_or_else(|| first.clone(), |it| self.joined(2, &[it.as_bytes(), &[0]]));
+        let found = self.page(start..self.joined(3, &[]), limit)?;
+        let last = found.last().filter(|_| limit.is_reached_by(&found));
+        let (next, mut count) = (last.map(|(key, _)| text(&key[first.len()..])), 0);
+        for (_, value) in found {
+            count += decode::<Usage>(value)?.count;
+        }
+        Ok((count, next))
+    }
+
     /// The next identity that has a will or entries.
     pub(crate) fn session_after(
         &self,

@@ -112,10 +112,13 @@ fn authentication() -> impl Strategy<Value = Authentication> {
 
 fn secrets() -> impl Strategy<Value = Box<Secrets>> {
     let hash = || {
-        any::<([u8; 32], Option<([u8; 16], u32)>)>().prop_map(|(digest, stretching)| {
-            let stretching = stretching.map(|(salt, iterations)| Stretching { salt, iterations });
-            SecretHash { digest, stretching }
-        })
+        any::<([u8; 32], Option<([u8; 16], u32)>, bool)>().prop_map(
+            |(digest, stretching, is_imported)| {
+                let stretching =
+                    stretching.map(|(salt, iterations)| Stretching { salt, iterations });
+                SecretHash { digest, stretching, imported: is_imported.then(|| "$6$a$b".into()) }
+            },
+        )
     };
     (hash(), prop::option::of(hash()))
         .prop_map(|(current, former)| Box::new(Secrets { current, former }))

@@ -22,6 +22,7 @@ pub mod event_hubs;
 mod grant;
 pub mod join_token;
 pub mod keys;
+pub mod mosquitto;
 pub mod secret;
 pub mod session;
 pub mod token;

@@ -1,5 +1,6 @@
 //! `drover import`. This file has `azure`, which brings the registry in line with a file that Azure IoT Hub has exported.
 
+mod mosquitto;
 mod parquet_file;
 mod readings;
 
@@ -31,6 +32,11 @@ pub(super) enum Command {
         #[arg(long)]
         new_keys: bool,
     },
+    /// Read mosquitto's configuration: its users with their password hashes, and their ACL.
+    ///
+    /// Lists what it cannot carry over. You can repeat the command after the files have changed. Users that are no longer in
+    /// the password file stay.
+    Mosquitto(Box<mosquitto::Arguments>),
     /// Add readings of any age from a file: CSV, JSON lines or Parquet.
     ///
     /// A table has a column for each reading, or the columns name and value. Readings that a device already has at the same
@@ -60,6 +66,7 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let (file, new_keys) = match command {
         Command::Azure { file, new_keys } => (file, new_keys),
+        Command::Mosquitto(given) => return mosquitto::call(*given, connection, out).await,
         Command::Readings(given) => return readings::call(*given, connection, out).await,
     };
     let text = files::read_text(&file)?;

@@ -24,6 +24,7 @@ mod cursors;
 mod definitions;
 pub mod demo;
 mod device_log;
+mod device_topics;
 mod devices;
 mod drain;
 mod drawings;

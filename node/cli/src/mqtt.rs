@@ -35,6 +35,9 @@ pub(super) enum Command {
         user: String,
         /// A topic or a filter.
         topic: String,
+        /// The client id, for a user whose patterns have %c.
+        #[arg(long, value_name = "ID")]
+        client_id: Option<String>,
     },
     /// List the latest refusals of logins and topics at all nodes.
     Denials,
@@ -50,8 +53,9 @@ pub(super) async fn call(
         Command::Users(command) => mqtt_users::call(command, connection, out).await,
         Command::Sessions { user } => sessions(user.unwrap_or_default(), &client()?, out).await,
         Command::Retained { filter } => retained(filter, &client()?, out).await,
-        Command::Why { user, topic } => {
-            why(ExplainTopicRequest { user, topic }, &client()?, out).await
+        Command::Why { user, topic, client_id } => {
+            let client_id = client_id.unwrap_or_default();
+            why(ExplainTopicRequest { user, topic, client_id }, &client()?, out).await
         }
         Command::Denials => denials(&client()?, out).await,
     }

@@ -8,6 +8,7 @@ use tonic::Status;
 
 use super::client::{Client, HubArguments};
 use super::definitions::ABSENT;
+use super::device_topics::DeviceOptions;
 use super::grammar::{Common, about};
 use super::login_settings::{self, Example, Login, secret};
 use super::output::{Form, Output};
@@ -66,32 +67,33 @@ struct Access {
     /// An exception to --publish and --subscribe. Can be repeated.
     #[arg(long, value_name = "FILTER")]
     deny: Vec<String>,
-    /// Devices of this type share the login, and are created when they first connect. Can be repeated.
-    #[arg(long, value_name = "TYPE")]
-    device_type: Vec<String>,
-    /// The ids of these devices; * stands for any text. Can be repeated [default: any id].
-    #[arg(long, value_name = "PATTERN")]
-    ids: Vec<String>,
-    /// How many devices the login may create [default: 100].
-    #[arg(long, value_name = "COUNT")]
-    create_at_most: Option<u32>,
+    #[command(flatten)]
+    devices: DeviceOptions,
 }
 
 impl Access {
     /// The user with the given options in place of its own values.
-    fn over(self, user: MqttUser) -> MqttUser {
+    fn over(self, mut user: MqttUser) -> MqttUser {
         let or = |given: Vec<String>, kept| if given.is_empty() { kept } else { given };
-        let kept = user.shared_by_devices.unwrap_or_default();
-        let shared = SharedLogin {
-            types: or(self.device_type, kept.types),
-            ids: or(self.ids, kept.ids),
-            create_at_most: self.create_at_most.or(kept.create_at_most),
+        let publish = or(self.publish, user.publish);
+        let is_back_end = !publish.is_empty()
+            || !self.devices.device_topic.is_empty()
+            || user.patterns.is_some()
+            || user.devices_in_topics.is_some()
+            || user.accept_any_filter;
+        let devices =
+            if is_back_end { &mut user.devices_in_topics } else { &mut user.shared_by_devices };
+        let kept = devices.take().unwrap_or_default();
+        let changed = SharedLogin {
+            types: or(self.devices.types(), kept.types),
+            ids: or(self.devices.ids, kept.ids),
+            create_at_most: self.devices.create_at_most.or(kept.create_at_most),
         };
+        *devices = Some(changed).filter(|changed| *changed != SharedLogin::default());
         MqttUser {
-            publish: or(self.publish, user.publish),
+            publish,
             subscribe: or(self.subscribe, user.subscribe),
             deny: or(self.deny, user.deny),
-            shared_by_devices: Some(shared).filter(|shared| *shared != SharedLogin::default()),
             ..user
         }
     }
@@ -114,6 +116,7 @@ pub(super) async fn call(
         }
         Command::Create(Create { name, password, access }) => {
             let password = Some(secret(&password.unwrap_or_default(), false)?);
+            access.devices.create_types(&client).await?;
             let user = access.over(MqttUser { name, password, ..MqttUser::default() });
             PutMqttUserRequest { user: Some(user), if_match: ABSENT.to_owned() }
         }
@@ -144,23 +147,27 @@ async fn changed(update: Update, client: &Client) -> Result<PutMqttUserRequest, 
         Some(argument) => Some(secret(&argument, keep_former)?),
         None => drop_former.then(|| Secret { keep_former: Some(false), ..Secret::default() }),
     };
+    access.devices.create_types(client).await?;
     let if_match = known.etag.clone();
     Ok(PutMqttUserRequest { user: Some(access.over(MqttUser { password, ..known })), if_match })
 }
 
 fn list(users: &[MqttUser], out: &mut Output<'_>) -> Result<(), Failure> {
-    let columns = ["NAME", "PUBLISH", "SUBSCRIBE", "DENY", "SHARED BY", "PASSWORDS"];
+    let columns = ["NAME", "PUBLISH", "SUBSCRIBE", "DENY", "DEVICES", "PASSWORDS"];
     out.list(users, json::of, &columns, |user, table| {
-        let shared = user.shared_by_devices.as_ref().map(|shared| {
+        let patterns = user.patterns.clone().unwrap_or_default();
+        let both = |own: &[String], patterns: &[String]| [own, patterns].concat().join(" ");
+        let devices = user.shared_by_devices.as_ref().or(user.devices_in_topics.as_ref());
+        let shared = devices.map(|shared| {
             let ids = if shared.ids.is_empty() { "*".to_owned() } else { shared.ids.join(" ") };
             format!("up to {} {}: {ids}", shared.create_at_most(), shared.types.join(", "))
         });
         let passwords = user.password.as_ref().map_or(0, |it| 1 + u8::from(it.keep_former()));
         table.row([
             user.name.clone(),
-            user.publish.join(" "),
-            user.subscribe.join(" "),
-            user.deny.join(" "),
+            both(&user.publish, &patterns.publish),
+            both(&user.subscribe, &patterns.subscribe),
+            both(&user.deny, &patterns.deny),
             shared.unwrap_or_default(),
             passwords.to_string(),
         ]);

@@ -17,7 +17,7 @@ use drover_proto::admin::{
 use tonic::{Request, Response};
 
 use super::auth::caller;
-use super::convert::{condition, device_id, mqtt, page_size};
+use super::convert::{condition, mqtt, page_size};
 use super::service::{Reply, Service, shard_count};
 use super::status::{self, Invalid};
 
@@ -119,12 +119,13 @@ impl Mqtt for Service {
         &self,
         request: Request<ExplainTopicRequest>,
     ) -> Reply<ExplainTopicResponse> {
-        let ExplainTopicRequest { user, topic } = request.into_inner();
-        let name = device_id("user", &user).map_err(status::of)?;
+        let ExplainTopicRequest { user, topic, client_id } = request.into_inner();
         check_filter(&topic).map_err(|wrong| status::of(Invalid::new("topic", wrong)))?;
         let catalog = self.writer.catalogs.current(&self.cluster);
         let Explanation { identity, publish, subscribe } =
-            explain(&self.cluster, &catalog, &name, &topic).await.map_err(status::of)?;
+            explain(&self.cluster, &catalog, (&user, &client_id), &topic)
+                .await
+                .map_err(status::of)?;
         let [publish, subscribe] =
             [publish, subscribe].map(|(allowed, reason)| Some(TopicDecision { allowed, reason }));
         Ok(Response::new(ExplainTopicResponse { identity, publish, subscribe }))

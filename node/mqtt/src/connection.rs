@@ -109,7 +109,9 @@ impl<S: Stream> Connection<S> {
         let mut now = self.shared.now();
         loop {
             if self.session.expects() == Expects::Connect
-                && broker::takes(self.socket.input(), &self.shared.config.host_names)
+                && broker::takes(self.socket.input(), &self.shared.config.host_names, |name| {
+                    self.shared.cluster.trust().mqtt_users.contains_key(name)
+                })
             {
                 return None;
             }

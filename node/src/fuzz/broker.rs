@@ -27,7 +27,7 @@ pub(super) fn sessions() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn session(input: &[u8]) -> bool {
-    let is_taken = drover_mqtt::broker::takes(input, &[]);
+    let is_taken = drover_mqtt::broker::takes(input, &[], |_| false);
     let Some(Greeting { version, connect: Ok(connect), length }) = packets::decode_connect(input)
     else {
         return false;

@@ -194,6 +194,15 @@ impl Catalog {
         self.permits(kind, &kind.common.subscribe, device, filter)
     }
 
+    /// The device of this type whose message a topic carries. `None` also for a topic that brings commands to it.
+    pub fn device_in_topic(&self, kind: &Type, topic: &str) -> Option<DeviceId> {
+        let Class::Owned(device) = self.classify(topic) else { return None };
+        let mut down = kind.down.values().filter_map(|row| row.topic.as_ref());
+        let is_up = kind.up.iter().any(|row| row.topic.read(topic).is_some())
+            && !down.any(|template| template.read(topic).is_some());
+        (is_up && self.may_publish(kind, &device, topic)).then_some(device)
+    }
+
     fn permits(&self, kind: &Type, common: &[Template], device: &DeviceId, filter: &str) -> bool {
         let allows = |template: &Template| template.allows(device, filter);
         match self.homes.of(filter) {

@@ -67,6 +67,7 @@ mod methods;
 mod metrics;
 mod models;
 mod modules;
+mod mosquitto_import;
 mod moving_in;
 mod notifications;
 mod oddities;

@@ -87,7 +87,9 @@ pub use identity_provider::IdentityProvider;
 pub use issuer::Issuer;
 pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
 pub use model::{Model, Models};
-pub use mqtt_user::{Access, Fleet, MQTT_USERS_MAX, MqttUser, Role, TopicGrants};
+pub use mqtt_user::{
+    Access, BackEnd, ClientNames, Fleet, MQTT_USERS_MAX, MqttUser, Role, TopicAction, TopicGrants,
+};
 pub use notification::Notification;
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use properties::{Properties, WrittenBy};
@@ -257,7 +259,7 @@ impl Kind {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Definition {
     pub kind: Kind,
-    /// 1 to 64 letters, digits, `-`, `.`, `_`; for an enrollment, a registration id.
+    /// 1 to 64 letters, digits, `-`, `.`, `_`; for an enrollment, a registration id; for an MQTT user, almost any text.
     pub name: String,
     pub etag: Etag,
     /// The first `ETag` that it had. Distinguishes it from a deleted definition of the same name.

@@ -2,6 +2,7 @@
 //!
 //! ```json
 //! {"publish": ["cmnd/#"], "subscribe": ["#"], "deny": ["tele/safe/#"], "passwordHashes": ["…"]}
+//! {"patterns": {"publish": ["sensors/%u/#"]}, "acceptAnyFilter": true, "devicesInTopics": {"types": ["sensors"]}}
 //! {"sharedByDevices": {"types": ["tasmota"], "ids": ["tasmota_*"], "createAtMost": 200}, "passwordHashes": ["…"]}
 //! ```
 
@@ -11,15 +12,17 @@ use super::{
     Define, Definition, Kind, Members, Properties, Spec, WrittenBy, check_room, violation,
 };
 use crate::access::Permission;
-use crate::broker::Login;
-use crate::broker::topic::{check_filter, covers, matches, overlaps};
+use crate::broker::topic::{
+    TOPIC_BYTES_MAX, check_filter, covers, has_wildcard, matches, overlaps,
+};
+use crate::broker::{Login, Text};
 use crate::document::{Object, Violation};
-use crate::ids::stable_hash;
+use crate::ids::{DeviceId, stable_hash};
 use crate::json::render_object;
 use crate::meta::{MetaRefusal, is_legal_name};
 use crate::secret::{SecretHash, Secrets};
 
-pub const MQTT_USERS_MAX: usize = 1_000;
+pub const MQTT_USERS_MAX: usize = 10_000;
 /// Entries of one list. Each delivery to a back end is compared with its filters.
 const MQTT_USER_LIST_MAX: usize = 256;
 
@@ -32,12 +35,23 @@ pub struct MqttUser {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Role {
-    BackEnd(TopicGrants),
+    BackEnd(Box<BackEnd>),
     Fleet(Fleet),
 }
 
-/// The topics of a back end. Topics that no filter grants are denied.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A login whose clients have no twins. Topics that no filter grants are denied.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct BackEnd {
+    pub topics: TopicGrants,
+    /// Filters with `%u` and `%c`. As in mosquitto, they decide only if `topics` neither denies nor grants.
+    pub patterns: TopicGrants,
+    /// A SUBSCRIBE succeeds without a grant, as in mosquitto. Deliveries still need one.
+    pub accepts_any_filter: bool,
+    /// The devices that get the messages on their topics as telemetry.
+    pub devices_in_topics: Option<Fleet>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicGrants {
     pub publish: Vec<String>,
     pub subscribe: Vec<String>,
@@ -45,7 +59,7 @@ pub struct TopicGrants {
     pub deny: Vec<String>,
 }
 
-/// Devices that share one password.
+/// The devices that a user may create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fleet {
     /// Names of device types; at least one.
@@ -53,6 +67,21 @@ pub struct Fleet {
     /// Patterns in which `*` stands for any text. Empty: any id.
     pub ids: Vec<String>,
     pub create_at_most: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicAction {
+    Publish,
+    /// A filter is granted if a part of it is, because each delivery is checked as well.
+    Subscribe,
+    Receive,
+}
+
+/// The values of `%u` and `%c`.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientNames<'a> {
+    pub user: &'a str,
+    pub client_id: &'a str,
 }
 
 /// The decision about a topic, with the filter that made it.
@@ -69,33 +98,84 @@ impl Access<'_> {
     }
 }
 
+impl BackEnd {
+    pub fn access(&self, action: TopicAction, topic: &str, names: ClientNames<'_>) -> Access<'_> {
+        match self.topics.decide(action, topic, None) {
+            Access::NotGranted if names.fit_patterns() => {
+                self.patterns.decide(action, topic, Some(names))
+            }
+            decided @ (Access::Granted(_) | Access::Denied(_) | Access::NotGranted) => decided,
+        }
+    }
+
+    fn take(members: &mut Members<'_>) -> Result<Self, Violation> {
+        Ok(Self {
+            topics: TopicGrants::take(members)?,
+            patterns: nested(members, "patterns", TopicGrants::read)?.unwrap_or_default(),
+            accepts_any_filter: members.flag(MqttUser::ACCEPT_ANY_FILTER, false)?,
+            devices_in_topics: nested(members, MqttUser::DEVICES_IN_TOPICS, Fleet::read)?,
+        })
+    }
+}
+
 impl TopicGrants {
-    pub fn to_publish(&self, topic: &str) -> Access<'_> {
-        let fits = |filter: &str| matches(filter, topic);
-        self.decide(&self.publish, fits, fits)
-    }
-
-    pub fn to_receive(&self, topic: &str) -> Access<'_> {
-        let fits = |filter: &str| matches(filter, topic);
-        self.decide(&self.subscribe, fits, fits)
-    }
-
-    /// A filter is accepted if a part of it is granted, because each delivery is checked as well.
-    pub fn to_subscribe(&self, filter: &str) -> Access<'_> {
-        self.decide(&self.subscribe, |grant| overlaps(grant, filter), |deny| covers(deny, filter))
-    }
-
-    fn decide<'a>(
-        &'a self,
-        granted: &'a [String],
-        grants: impl Fn(&str) -> bool,
-        denies: impl Fn(&str) -> bool,
-    ) -> Access<'a> {
-        if let Some(filter) = self.deny.iter().find(|filter| denies(filter)) {
+    /// With `names`, the filters are patterns.
+    fn decide(
+        &self,
+        action: TopicAction,
+        topic: &str,
+        names: Option<ClientNames<'_>>,
+    ) -> Access<'_> {
+        let fits = |filter: &str, test: fn(&str, &str) -> bool| match names {
+            None => test(filter, topic),
+            Some(names) => names.fill(filter).is_some_and(|filled| test(&filled, topic)),
+        };
+        if let Some(filter) = self.deny.iter().find(|filter| fits(filter, covers)) {
             return Access::Denied(filter);
         }
-        let found = granted.iter().find(|filter| grants(filter));
+        let found = match action {
+            TopicAction::Publish => self.publish.iter().find(|filter| fits(filter, matches)),
+            TopicAction::Subscribe => self.subscribe.iter().find(|filter| fits(filter, overlaps)),
+            TopicAction::Receive => self.subscribe.iter().find(|filter| fits(filter, matches)),
+        };
         found.map_or(Access::NotGranted, |filter| Access::Granted(filter))
+    }
+
+    fn take(members: &mut Members<'_>) -> Result<Self, Violation> {
+        Ok(Self {
+            publish: filters(members, "publish")?,
+            subscribe: filters(members, "subscribe")?,
+            deny: filters(members, "deny")?,
+        })
+    }
+
+    fn read(document: &Object) -> Result<Self, Violation> {
+        let mut members = Members::given(document);
+        let grants = Self::take(&mut members)?;
+        members.end().map(|()| grants)
+    }
+}
+
+impl ClientNames<'_> {
+    /// A wildcard in a name would widen a pattern (S-2).
+    fn fit_patterns(self) -> bool {
+        let fits = |name: &str| name.len() <= TOPIC_BYTES_MAX && !has_wildcard(name);
+        fits(self.user) && fits(self.client_id)
+    }
+
+    /// The filter of a pattern. `None`: a name would spell a first level with `$`, such as that of the hub's own topics.
+    fn fill(self, pattern: &str) -> Option<String> {
+        let mut parts = pattern.split('%');
+        let mut filled = parts.next()?.to_owned();
+        for part in parts {
+            filled.extend(match (part.strip_prefix('u'), part.strip_prefix('c')) {
+                (Some(rest), _) => [self.user, rest],
+                (None, Some(rest)) => [self.client_id, rest],
+                (None, None) => ["%", part],
+            });
+        }
+        let is_spelled_out = filled.split('/').next() == pattern.split('/').next();
+        (is_spelled_out || !filled.starts_with('$')).then_some(filled)
     }
 }
 
@@ -129,6 +209,10 @@ fn fits_pattern(pattern: &str, id: &str) -> bool {
 impl MqttUser {
     /// The key of the current password's hash and of the former one's. No API shows it.
     pub const HASHES: &'static str = "passwordHashes";
+    /// In a put, this key gives a hash from mosquitto's password file in the place of a password.
+    pub const IMPORTED_HASH: &'static str = "importedHash";
+    pub const ACCEPT_ANY_FILTER: &'static str = "acceptAnyFilter";
+    pub const DEVICES_IN_TOPICS: &'static str = "devicesInTopics";
 }
 
 impl Definition {
@@ -161,17 +245,13 @@ impl Define for MqttUser {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
         let passwords = passwords(&members.texts(Self::HASHES)?)?;
-        let publish = filters(&mut members, "publish")?;
-        let subscribe = filters(&mut members, "subscribe")?;
-        let deny = filters(&mut members, "deny")?;
-        let role = match members.object("sharedByDevices")? {
-            None => Role::BackEnd(TopicGrants { publish, subscribe, deny }),
-            Some(fleet) if publish.is_empty() && subscribe.is_empty() && deny.is_empty() => {
-                Role::Fleet(Fleet::read(fleet).map_err(|wrong| wrong.under("sharedByDevices"))?)
-            }
+        let back_end = BackEnd::take(&mut members)?;
+        let role = match nested(&mut members, "sharedByDevices", Fleet::read)? {
+            None => Role::BackEnd(Box::new(back_end)),
+            Some(fleet) if back_end == BackEnd::default() => Role::Fleet(fleet),
             Some(_) => {
-                let problem =
-                    "devices get their topics from their types: remove publish, subscribe and deny";
+                let problem = "devices get their topics from their types: remove publish, subscribe, deny \
+                    and the other keys of a back end";
                 return Err(violation("sharedByDevices", problem));
             }
         };
@@ -179,9 +259,28 @@ impl Define for MqttUser {
         Ok(Self { passwords, role })
     }
 
+    /// The ids of sessions contain the name, and must give it back.
+    fn check_name(name: &str) -> Result<(), MetaRefusal> {
+        let is_text = !name.is_empty() && name.trim() == name && Text::new(name).is_some();
+        if is_text && DeviceId::client(name, "").client_names().is_some_and(|it| it.0 == name) {
+            return Ok(());
+        }
+        let problem = "use 1 to 128 bytes, without control characters and without spaces at the ends; \
+            a byte that device ids do not allow counts as three";
+        Err(MetaRefusal::InvalidDefinition { path: "name".to_owned(), problem: problem.to_owned() })
+    }
+
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         check_room(all, Kind::MqttUser, name, MQTT_USERS_MAX)
     }
+}
+
+fn nested<T>(
+    members: &mut Members<'_>,
+    key: &str,
+    read: fn(&Object) -> Result<T, Violation>,
+) -> Result<Option<T>, Violation> {
+    members.object(key)?.map(read).transpose().map_err(|wrong| wrong.under(key))
 }
 
 fn passwords(texts: &[String]) -> Result<Option<Secrets>, Violation> {
@@ -211,6 +310,7 @@ fn filters(members: &mut Members<'_>, key: &str) -> Result<Vec<String>, Violatio
 
 #[cfg(test)]
 mod tests {
+    use super::TopicAction::{Publish, Receive, Subscribe};
     use super::*;
     use crate::json::parse_object;
 
@@ -218,18 +318,64 @@ mod tests {
         MqttUser::read(&parse_object(json.as_bytes()).expect("it is JSON"))
     }
 
+    fn back_end(json: &str) -> BackEnd {
+        let Role::BackEnd(back_end) = read(json).expect("it is valid").role else {
+            panic!("a fleet")
+        };
+        *back_end
+    }
+
     #[test]
     fn a_back_end_has_what_is_granted_and_not_denied() {
-        let user = read(r##"{"publish":["cmnd/#"],"subscribe":["#"],"deny":["+/safe/#"]}"##);
-        let Role::BackEnd(grants) = user.expect("it is valid").role else { panic!("a fleet") };
-        assert_eq!(grants.to_publish("cmnd/plug/POWER"), Access::Granted("cmnd/#"));
-        assert_eq!(grants.to_publish("cmnd/safe/POWER"), Access::Denied("+/safe/#"));
-        assert_eq!(grants.to_publish("tele/plug/STATE"), Access::NotGranted);
-        assert_eq!(grants.to_subscribe("tele/+/STATE"), Access::Granted("#"));
-        assert_eq!(grants.to_subscribe("tele/safe/+"), Access::Denied("+/safe/#"));
-        assert_eq!(grants.to_receive("tele/safe/STATE"), Access::Denied("+/safe/#"));
-        assert_eq!(grants.to_subscribe("$drover/#"), Access::NotGranted);
-        assert_eq!(grants.to_receive("$drover/devices/a/telemetry"), Access::NotGranted);
+        let user = back_end(r##"{"publish":["cmnd/#"],"subscribe":["#"],"deny":["+/safe/#"]}"##);
+        let names = ClientNames { user: "home", client_id: "one" };
+        for (action, topic, expected) in [
+            (Publish, "cmnd/plug/POWER", Access::Granted("cmnd/#")),
+            (Publish, "cmnd/safe/POWER", Access::Denied("+/safe/#")),
+            (Publish, "tele/plug/STATE", Access::NotGranted),
+            (Subscribe, "tele/+/STATE", Access::Granted("#")),
+            (Subscribe, "tele/safe/+", Access::Denied("+/safe/#")),
+            (Receive, "tele/safe/STATE", Access::Denied("+/safe/#")),
+            (Subscribe, "$drover/#", Access::NotGranted),
+            (Receive, "$drover/devices/a/telemetry", Access::NotGranted),
+        ] {
+            assert_eq!(user.access(action, topic, names), expected, "{topic}");
+        }
+    }
+
+    #[test]
+    fn patterns_come_after_the_own_filters_and_no_name_widens_them() {
+        let user = back_end(
+            r#"{"publish":["a/open"],"deny":["a/shut"],"patterns":
+                {"publish":["%c/#","by/%u-%c/9%","$%c/#","$SYS/%c"],"deny":["+/open"]}}"#,
+        );
+        for (name, client_id, topic, is_granted) in [
+            ("ada", "a", "a/x", true),
+            ("ada", "a", "b/x", false),
+            ("ada", "a", "a/open", true),
+            ("ada", "b", "b/open", false),
+            ("ada", "a", "a/shut", false),
+            ("%c/x", "%u", "by/%c/x-%u/9%", true),
+            ("ada", "+", "b/x", false),
+            ("ada", "+", "a/open", true),
+            ("a#", "a", "a/x", false),
+            ("ada", "$drover", "$drover/devices/pump/send", false),
+            ("ada", "drover", "$drover/devices/pump/send", false),
+            ("ada", "a", "$SYS/a", true),
+        ] {
+            let access = user.access(Publish, topic, ClientNames { user: name, client_id });
+            assert_eq!(access.is_granted(), is_granted, "{name} {client_id} {topic}");
+        }
+    }
+
+    #[test]
+    fn a_name_is_any_text_that_the_id_of_a_session_can_hold() {
+        for name in ["ada@example.com", "hall 1/pump", "o'neil~%41", "Küche", &"a".repeat(128)] {
+            assert_eq!(MqttUser::check_name(name), Ok(()), "{name}");
+        }
+        for name in ["", " ada", "a\0b", "a\nb", &"a".repeat(129), &"/".repeat(43)] {
+            MqttUser::check_name(name).expect_err(name);
+        }
     }
 
     #[test]
@@ -254,6 +400,9 @@ mod tests {
             (r#"{"publish":["a","a/#/b"]}"#, "publish[1]"),
             (r#"{"password":"in the clear"}"#, "password"),
             (r#"{"passwordHashes":["x"]}"#, "passwordHashes"),
+            (r#"{"patterns":{"deny":["%u#"]}}"#, "patterns.deny[0]"),
+            (r#"{"patterns":{"read":[]}}"#, "patterns.read"),
+            (r#"{"devicesInTopics":{}}"#, "devicesInTopics.types"),
             (r#"{"sharedByDevices":{}}"#, "sharedByDevices.types"),
             (r#"{"sharedByDevices":{"types":["a"]},"deny":["a"]}"#, "sharedByDevices"),
             (r#"{"sharedByDevices":{"types":["a"],"id":[]}}"#, "sharedByDevices.id"),

@@ -22,8 +22,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
-    AwaitParcel, CheckQuota, FindRetainers, GetHint, ListChildren, ListClients, ReadEntries,
-    ReadRetained, RetainedPage,
+    AwaitParcel, CheckQuota, CountRetained, FindRetainers, GetHint, ListChildren, ListClients,
+    ReadEntries, ReadRetained, RetainedPage,
 };
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::{Cluster, PageStart};
@@ -304,6 +304,22 @@ impl Cluster {
     ) -> Result<RetainedPage, Error> {
         let read = ReadRetained { filter: filter.to_owned(), after: after.map(str::to_owned) };
         self.read(shard, read).await
+    }
+
+    /// The number of retained messages in all shards.
+    pub async fn count_retained(&self) -> Result<u64, Error> {
+        let (shards, mut total): (Vec<_>, u64) = (self.shard_count()?.shards().collect(), 0);
+        for shard in shards {
+            let mut after = None;
+            loop {
+                let (count, next) = self.read(shard, CountRetained { after }).await?;
+                (total, after) = (total + count, next);
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(total)
     }
 
     /// For each of these topics of a key, the account whose retained message a device may replace: its own, or a deleted device's.

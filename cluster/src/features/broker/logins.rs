@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drover_core::change::Change;
 use drover_core::definitions::Trust;
-use drover_core::device::Device;
+use drover_core::device::{Authentication, Device};
 use drover_core::ids::{DeviceId, Etag};
 use drover_core::operations::RevokeLogin;
 use futures::FutureExt as _;
@@ -26,6 +26,9 @@ const SESSIONS_AT_ONCE: usize = 128;
 /// The pause after an error.
 const PAUSE: Duration = Duration::from_millis(500);
 
+/// The number of users and their newest etag. A put raises the etag and a deletion lowers the number, so each starts a new scan.
+type UsersVersion = (usize, Option<Etag>);
+
 #[derive(Default)]
 pub(super) struct RevokeLogins {
     /// This node has seen a user, or a shard with records of the broker.
@@ -34,16 +37,22 @@ pub(super) struct RevokeLogins {
 
 impl LeaderTask for RevokeLogins {
     type Leader = ShardLeader;
-    /// The etags of all users, so that each change starts a new scan.
-    type Key = Vec<Etag>;
+    type Key = UsersVersion;
 
-    fn plan(&mut self, cluster: &Cluster) -> Plan<Vec<Etag>> {
-        let users: Vec<_> = cluster.trust().mqtt_users.values().map(|user| user.etag).collect();
+    fn plan(&mut self, cluster: &Cluster) -> Plan<UsersVersion> {
+        let trust = cluster.trust();
+        let users = &trust.mqtt_users;
+        let version = (users.len(), users.values().map(|user| user.etag).max());
         self.is_used |= !users.is_empty() || !cluster.shared.wakeups.used().is_empty();
-        Plan::new(self.is_used.then_some(users), false)
+        Plan::new(self.is_used.then_some(version), false)
     }
 
-    fn run(&self, cluster: Cluster, leader: ShardLeader, _: Vec<Etag>) -> BoxFuture<'static, ()> {
+    fn run(
+        &self,
+        cluster: Cluster,
+        leader: ShardLeader,
+        _: UsersVersion,
+    ) -> BoxFuture<'static, ()> {
         async move {
             while let Err(error) = scan(&cluster, &leader).await {
                 debug!(shard = %leader.shard, %error, "sessions of former users are not revoked yet");
@@ -91,7 +100,14 @@ fn revocation(identity: &Device, seen: Etag, trust: &Trust) -> Option<RevokeLogi
     let session = identity.presence.session?;
     // The node of the login may have been ahead of this one.
     let login = session.login.filter(|it| it.etag <= seen)?;
-    let Some(user) = trust.mqtt_users.values().find(|user| user.origin == login.origin) else {
+    // There may be thousands of users, so the one that the identity names is tried first.
+    let named = if let Authentication::Shared { user } = &identity.authentication {
+        trust.mqtt_users.get(user)
+    } else {
+        identity.id.client_names().and_then(|(user, _)| trust.mqtt_users.get(&user))
+    };
+    let mut users = named.into_iter().chain(trust.mqtt_users.values());
+    let Some(user) = users.find(|user| user.origin == login.origin) else {
         return Some(RevokeLogin { login, is_deleted: true });
     };
     let is_changed = || user.etag != login.etag && user.login().digest != login.digest;

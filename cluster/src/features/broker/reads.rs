@@ -96,6 +96,21 @@ impl Read for ReadRetained {
     }
 }
 
+/// The number of retained messages in a page of accounts, and the account to continue after.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct CountRetained {
+    #[n(0)]
+    pub(crate) after: Option<String>,
+}
+
+impl Read for CountRetained {
+    type Answer = (u64, Option<String>);
+
+    fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
+        Ok(ledger(view).count_retained(self.after.as_deref(), PAGE)?)
+    }
+}
+
 /// Refuses retained messages beyond the quota at their home, before the sender's shard commits them.
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct CheckQuota {

@@ -12,6 +12,8 @@ use ring::pbkdf2;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
+use super::mosquitto;
+
 pub const SECRET_BYTES_MAX: usize = 256;
 /// Marks a generated secret, also for scanners that look for leaked ones.
 const PREFIX: &str = "drv_";
@@ -24,6 +26,7 @@ const ITERATIONS: u32 = 100_000;
 pub const NO_PASSWORD: SecretHash = SecretHash {
     digest: [0; 32],
     stretching: Some(Stretching { salt: [0; 16], iterations: ITERATIONS }),
+    imported: None,
 };
 
 pub fn generate() -> String {
@@ -38,16 +41,19 @@ pub fn hash(password: &str) -> SecretHash {
     });
     let salted = || Stretching { salt: rand::random(), iterations: ITERATIONS };
     let stretching = (!is_generated).then(salted);
-    SecretHash { digest: digest(password.as_bytes(), stretching), stretching }
+    SecretHash { digest: digest(password.as_bytes(), stretching), stretching, imported: None }
 }
 
 /// The hash of a token. It has no salt, because it must find the device.
 pub fn token_hash(token: &[u8]) -> SecretHash {
-    SecretHash { digest: digest(token, None), stretching: None }
+    SecretHash { digest: digest(token, None), stretching: None, imported: None }
 }
 
-/// Compares in constant time. It is slow if the hash is stretched.
+/// Compares in constant time. It may be slow if the password [is chosen](SecretHash::is_chosen).
 pub fn is_hash_of(hash: &SecretHash, secret: &[u8]) -> bool {
+    if let Some(text) = &hash.imported {
+        return mosquitto::Hash::parse(text).is_ok_and(|hash| hash.is_of(secret));
+    }
     digest(secret, hash.stretching).as_slice().ct_eq(&hash.digest).into()
 }
 

@@ -20,6 +20,12 @@
   const users = loaded((signal) => (void version, hub.mqtt.listMqttUsers({}, { signal })));
   const names = loaded((signal) => hub.cluster.getHub({}, { signal }));
   let draft = $state<{ name: string; etag: string; publish: string; subscribe: string; deny: string }>();
+  /** The user that the draft changes. It keeps what the form does not show. */
+  let edited: MqttUser | undefined;
+  /** An import can bring thousands of users. */
+  const SHOWN_MAX = 100;
+  let search = $state('');
+  const found = $derived(users.value?.users.filter((user) => user.name.includes(search.trim())) ?? []);
   let made = $state.raw<MqttUser>();
   let asked = $state('');
   let failure = $state('');
@@ -31,6 +37,7 @@
 
   function edit(user?: MqttUser) {
     const { name = '', etag = NEW, publish = [], subscribe = [], deny = [] } = user ?? {};
+    edited = user;
     draft = { name, etag, publish: publish.join('\n'), subscribe: subscribe.join('\n'), deny: deny.join('\n') };
   }
   async function act(run: () => Promise<unknown>) {
@@ -49,6 +56,9 @@
           publish: filters(publish),
           subscribe: filters(subscribe),
           deny: filters(deny),
+          patterns: edited?.patterns,
+          acceptAnyFilter: edited?.acceptAnyFilter ?? false,
+          devicesInTopics: edited?.devicesInTopics,
           password,
         },
         ifMatch: etag,
@@ -76,7 +86,7 @@
         >User name <input
           bind:value={draft.name}
           readonly={draft.etag !== NEW}
-          maxlength="64"
+          maxlength="128"
           spellcheck="false"
           placeholder="dashboard"
         /></label
@@ -115,6 +125,10 @@
     </div>
   {/if}
   {#if users.value?.users.length}
+    {#if users.value.users.length > SHOWN_MAX}
+      <label class="field name">Find a user <input bind:value={search} spellcheck="false" /></label>
+      {#if found.length > SHOWN_MAX}<p class="mid">The first {SHOWN_MAX} of {found.length} users</p>{/if}
+    {/if}
     <div class="scroll">
       <table>
         <thead
@@ -123,13 +137,15 @@
           ></thead
         >
         <tbody
-          >{#each users.value.users as user (user.name)}
+          >{#each found.slice(0, SHOWN_MAX) as user (user.name)}
             <tr>
               <td><b>{user.name}</b></td>
               {#if user.sharedByDevices}<td class="mid" colspan="3"
                   >Devices of {list(user.sharedByDevices.types)} share it. Any holder of its password can act as any of them.</td
                 >
-              {:else}{#each GRANTS as [key] (key)}<td class="mono">{short(list(user[key]), 60)}</td>{/each}{/if}
+              {:else}{#each GRANTS as [key] (key)}<td class="mono"
+                    >{short(list([...user[key], ...(user.patterns?.[key] ?? [])]), 60)}</td
+                  >{/each}{/if}
               <td class="num">
                 {#if !user.sharedByDevices}<Act needs="cluster-admin" bare press={() => edit(user)}>Edit</Act>{/if}
                 <Act needs="cluster-admin" bare press={() => (asked === user.name ? remove(user) : (asked = user.name))}

@@ -59,6 +59,7 @@ pub struct Authenticator {
     passwords: Passwords,
     session_counts: Quotas,
     fleet_sizes: Quotas,
+    devices_in_topics: Quotas,
     anonymous_user: Option<String>,
 }
 
@@ -127,6 +128,7 @@ impl Authenticator {
             passwords: Passwords::default(),
             session_counts: Quotas::default(),
             fleet_sizes: Quotas::default(),
+            devices_in_topics: Quotas::for_messages(),
             anonymous_user: None,
         }
     }

@@ -1,13 +1,15 @@
 //! Prepares policies, users and the users of the broker. A key or a password that is left out stays as it is.
 //!
 //! A password is replaced by its hash before the proposal, so the log never contains one. A caller's own hash is dropped: it
-//! could have parameters that exhaust the node at a sign-in.
+//! could have parameters that exhaust the node at a sign-in. Only an MQTT user takes a hash of mosquitto, within limits.
 
 use drover_base::credentials::keys::key_text;
+use drover_base::credentials::mosquitto;
 use drover_cluster::wire::Invalid;
 use drover_core::definitions::secrets::MASK;
 use drover_core::definitions::{Content, Definition, Kind, MqttUser, Spec, User};
 use drover_core::document::{Object, Value};
+use drover_core::secret::SecretHash;
 use drover_proto::admin;
 
 use crate::service::authentication::key;
@@ -67,7 +69,15 @@ pub(super) fn mqtt_user(
         Some(_) => return Err(Invalid::new("keepFormer", "use true or false")),
     };
     let kept = known.and_then(Definition::mqtt_user).and_then(|user| user.passwords.as_ref());
-    if kept.is_some() || !secret.is_empty() {
+    if let Some(given) = document.remove(MqttUser::IMPORTED_HASH).filter(|it| *it != Value::Null) {
+        if !secret.is_empty() {
+            return Err(Invalid::new(MqttUser::IMPORTED_HASH, "give either this or a password"));
+        }
+        let text = given.as_text().unwrap_or_default();
+        mosquitto::Hash::parse(text).map_err(|it| Invalid::new(MqttUser::IMPORTED_HASH, it))?;
+        let hash = Value::Text(SecretHash::imported(text).to_text());
+        document.insert(MqttUser::HASHES.to_owned(), Value::Array(vec![hash]));
+    } else if kept.is_some() || !secret.is_empty() {
         let given = admin::Secret { secret, generate: false, keep_former };
         let passwords = secrets::passwords(&given, kept)?;
         let hashes = passwords.all().map(|hash| Value::Text(hash.to_text()));

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHash, PasswordHasher as _, PasswordVerifier as _};
+use drover_base::credentials::mosquitto::looks_like_hash;
 use drover_cluster::admission::{Holder, Pool, Subnet};
 use drover_cluster::hub::audit::current_holder;
 use drover_cluster::wire::Invalid;
@@ -58,6 +59,10 @@ impl Default for Hasher {
 impl Hasher {
     /// The hash of a new password. `field` names it in the error if it is too short or too long.
     pub(super) async fn hash(&self, field: &str, password: &str) -> Result<String, Problem> {
+        if looks_like_hash(password) {
+            let problem = "this is the hash of a password: give the password itself";
+            return Err(Invalid::new(field, problem).into());
+        }
         if !PASSWORD_CHARACTERS.contains(&password.chars().count()) {
             let (min, max) = PASSWORD_CHARACTERS.into_inner();
             return Err(Invalid::new(field, format!("use {min} to {max} characters")).into());

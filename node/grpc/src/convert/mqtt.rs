@@ -5,9 +5,9 @@ use drover_cluster::wire::device_problem::DeviceProblem;
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::Publication;
 use drover_cluster::wire::subscription::Lag;
-use drover_core::definitions::{Definition, Role};
+use drover_core::definitions::{BackEnd, Definition, Fleet, MqttUser, Role, TopicGrants};
 use drover_core::document::{Object, Value};
-use drover_core::documents::{members, text};
+use drover_core::documents::text;
 use drover_core::ids::{DeviceId, NodeId, ShardCount, ShardId};
 use drover_edge::service::secrets;
 use drover_proto::admin;
@@ -22,13 +22,32 @@ pub(crate) type Place = (ShardId, Option<String>);
 pub(crate) fn document(user: &admin::MqttUser) -> Object {
     let mut document =
         lists([("publish", &user.publish), ("subscribe", &user.subscribe), ("deny", &user.deny)]);
-    if let Some(shared) = &user.shared_by_devices {
-        let mut fleet = lists([("types", &shared.types), ("ids", &shared.ids)]);
-        let limit = shared.create_at_most.map(|limit| Value::Integer(limit.into()));
-        fleet.extend(limit.map(|limit| ("createAtMost".to_owned(), limit)));
-        document.extend(members([("sharedByDevices", Value::Object(fleet))]));
-    }
+    let patterns = user.patterns.as_ref().map(|it| {
+        Value::Object(lists([
+            ("publish", &it.publish),
+            ("subscribe", &it.subscribe),
+            ("deny", &it.deny),
+        ]))
+    });
+    let optional = [
+        ("patterns", patterns),
+        (MqttUser::ACCEPT_ANY_FILTER, user.accept_any_filter.then_some(Value::Bool(true))),
+        (MqttUser::DEVICES_IN_TOPICS, user.devices_in_topics.as_ref().map(fleet)),
+        ("sharedByDevices", user.shared_by_devices.as_ref().map(fleet)),
+    ];
+    document.extend(optional.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
     document
+}
+
+fn fleet(shared: &admin::SharedLogin) -> Value {
+    let mut fleet = lists([("types", &shared.types), ("ids", &shared.ids)]);
+    let limit = shared.create_at_most.map(|limit| Value::Integer(limit.into()));
+    fleet.extend(limit.map(|limit| ("createAtMost".to_owned(), limit)));
+    Value::Object(fleet)
+}
+
+fn shared_login(Fleet { types, ids, create_at_most }: Fleet) -> admin::SharedLogin {
+    admin::SharedLogin { types, ids, create_at_most: Some(create_at_most) }
 }
 
 /// Empty lists are left out.
@@ -45,15 +64,17 @@ pub(crate) fn user(definition: &Definition) -> admin::MqttUser {
     let Some(user) = definition.mqtt_user() else { return shown };
     shown.password = user.passwords.as_ref().map(secrets::shown);
     match user.role.clone() {
-        Role::BackEnd(grants) => {
-            (shown.publish, shown.subscribe) = (grants.publish, grants.subscribe);
-            shown.deny = grants.deny;
+        Role::BackEnd(back_end) => {
+            let BackEnd { topics, patterns, accepts_any_filter, devices_in_topics } = *back_end;
+            (shown.publish, shown.subscribe) = (topics.publish, topics.subscribe);
+            shown.deny = topics.deny;
+            let TopicGrants { publish, subscribe, deny } = patterns;
+            let patterns = admin::TopicPatterns { publish, subscribe, deny };
+            shown.patterns = Some(patterns).filter(|it| *it != admin::TopicPatterns::default());
+            shown.accept_any_filter = accepts_any_filter;
+            shown.devices_in_topics = devices_in_topics.map(shared_login);
         }
-        Role::Fleet(fleet) => {
-            let create_at_most = Some(fleet.create_at_most);
-            shown.shared_by_devices =
-                Some(admin::SharedLogin { types: fleet.types, ids: fleet.ids, create_at_most });
-        }
+        Role::Fleet(fleet) => shown.shared_by_devices = Some(shared_login(fleet)),
     }
     shown
 }

@@ -27,7 +27,7 @@ use super::session::{Answer, End, Request, Session};
 use crate::close::CloseReason;
 use crate::context::ServerContext;
 use crate::metrics::Meters;
-use crate::packets::{self, Encoder, Reason, Reply};
+use crate::packets::{self, Encoder, Packet, Reason, Reply};
 use crate::session::Now;
 use crate::socket::{OUTPUT_BYTES_MAX, Socket, Stream, advance};
 use crate::status;
@@ -180,7 +180,9 @@ impl Connection {
             Event::Output(output) => self.deliver(output, now),
             Event::Downlink(downlink) => {
                 if let Some((mut outlet, output)) = self.outlet(now) {
+                    let before = output.len();
                     outlet.send_down(&downlink, output);
+                    outlet.subscriber.statistics().sent.add(1, 1, output.len() - before);
                 }
                 Ok(())
             }
@@ -204,12 +206,15 @@ impl Connection {
     /// Fills the buffer with the messages that are ready, so that they are sent with one system call.
     fn deliver(&mut self, first: Output, now: Now) -> Result<(), CloseReason> {
         let Some((mut outlet, output)) = self.outlet(now) else { return Ok(()) };
-        outlet.deliver(first, output)?;
-        while output.len() < OUTPUT_BYTES_MAX
-            && let Some(next) = outlet.subscriber.try_next()
-        {
-            outlet.deliver(next, output)?;
+        let (mut next, before, mut count, mut publishes) = (Some(first), output.len(), 0, 0);
+        while let Some(current) = next {
+            count += 1;
+            publishes += usize::from(matches!(current, Output::Publish(_)));
+            outlet.deliver(current, output)?;
+            next =
+                if output.len() < OUTPUT_BYTES_MAX { outlet.subscriber.try_next() } else { None };
         }
+        outlet.subscriber.statistics().sent.add(count, publishes, output.len() - before);
         Ok(())
     }
 
@@ -280,10 +285,13 @@ impl Connection {
         let mut outlet =
             Outlet { subscriber, role, encoder: self.encoder, meters: &self.shared.meters };
         let (input, mut parsed) = (self.socket.input(), 0);
+        let (mut count, mut publishes) = (0, 0);
         while session.wants_packets() && parsed < input.len() {
             match packets::decode(&input[parsed..], session.version()) {
                 Ok(Some((packet, length))) => {
                     parsed += length;
+                    count += 1;
+                    publishes += usize::from(matches!(packet, Packet::Publish { .. }));
                     if let Some(receipt) = session.handle_packet(packet, now) {
                         outlet.settle(receipt);
                     }
@@ -292,6 +300,7 @@ impl Connection {
                 Err(fault) => session.handle_fault(fault, now),
             }
         }
+        self.shared.feeds.statistics().received.add(count, publishes, parsed);
         self.socket.consume(parsed);
     }
 
@@ -322,7 +331,9 @@ impl Connection {
             self.shared.meters.ack_seconds.record(waited.as_secs_f64());
         }
         if let Some(output) = self.socket.output(now.instant) {
+            let before = output.len();
             self.encoder.reply(&answer.reply, output);
+            self.shared.feeds.statistics().sent.add(1, 0, output.len() - before);
         }
     }
 

@@ -33,6 +33,7 @@ pub(super) async fn answer(
 ) -> Option<Box<Connection>> {
     let greeting = decode_connect(socket.input())?;
     socket.consume(greeting.length);
+    shared.feeds.statistics().received.add(1, 0, greeting.length);
     let none = Properties::default();
     let properties = greeting.connect.as_ref().map_or(&none, |connect| &connect.properties);
     let encoder = Encoder::new(greeting.version, properties);

@@ -25,18 +25,18 @@ use crate::context::{ServerContext, counted};
 use crate::packets::{Connect, Version, decode_connect};
 use crate::socket::{Socket, Stream};
 
-/// Whether the input begins with a complete CONNECT that the broker answers.
-pub fn takes(input: &[u8], host_names: &[String]) -> bool {
+/// Whether the input begins with a complete CONNECT that the broker answers. `is_user` knows the names of MQTT users.
+pub fn takes(input: &[u8], host_names: &[String], is_user: impl Fn(&str) -> bool) -> bool {
     decode_connect(input).is_some_and(|greeting| match &greeting.connect {
-        Ok(connect) => !is_for_azure(connect, host_names),
+        Ok(connect) => !is_for_azure(connect, host_names, is_user),
         // Azure's dialect would blame the version.
         Err(_) => greeting.version != Version::V3_1_1,
     })
 }
 
 /// Whether the client means Azure's dialect, even if it has a mistake in its user name: that dialect's log line helps then.
-/// A slash alone does not tell, because tokens and the user names of AWS's SDKs can contain one.
-fn is_for_azure(connect: &Connect, host_names: &[String]) -> bool {
+/// A slash alone does not tell, because tokens, MQTT users and the user names of AWS's SDKs can contain one.
+fn is_for_azure(connect: &Connect, host_names: &[String], is_user: impl Fn(&str) -> bool) -> bool {
     let user = connect.user.as_deref().unwrap_or_default();
     let has_form = user.split_once('/').is_some_and(|(host, rest)| {
         is_own_host(host, host_names)
@@ -45,7 +45,8 @@ fn is_for_azure(connect: &Connect, host_names: &[String]) -> bool {
             || !connect.client_id.is_empty() && rest.trim_end_matches('/') == connect.client_id
     });
     let password = connect.password.as_deref().unwrap_or_default();
-    has_form || password.starts_with(b"SharedAccessSignature ")
+    password.starts_with(b"SharedAccessSignature ")
+        || has_form && (password.is_empty() || !is_user(user))
 }
 
 /// Continues a connection whose input [`takes`] has accepted. It gets a new task, so that the memory of the old one is freed.
@@ -72,6 +73,7 @@ mod tests {
 
     #[test]
     fn the_broker_takes_every_connect_that_does_not_mean_azures_dialect() {
+        let is_user = |name: &str| name == "hall/d";
         let token = "SharedAccessSignature sr=hub&sig=A&se=1";
         for (level, client_id, user, password, is_taken) in [
             (4, "d", "hub/d/?api-version=2021-04-12", token, false),
@@ -86,12 +88,20 @@ mod tests {
             (5, "", "d", "secret", true),
             (0x84, "bridge", "site", "secret", true),
             (4, "d", "?SDK=C&Version=core/1.1", "", true),
+            (4, "d", "hall/d", "secret", true),
+            (4, "d", "hall/d", token, false),
             (4, "", "dG9r/ZW4/", "", true),
         ] {
             let bytes = connect(level, client_id, user, password);
-            assert_eq!(takes(&bytes, &["hub".into()]), is_taken, "{level} {user}");
-            assert!(!takes(&bytes[..bytes.len() - 1], &["hub".into()]), "it is incomplete");
+            assert_eq!(takes(&bytes, &["hub".into()], is_user), is_taken, "{level} {user}");
+            assert!(
+                !takes(&bytes[..bytes.len() - 1], &["hub".into()], is_user),
+                "it is incomplete"
+            );
         }
-        assert!(takes(&connect(5, "\0", "d", "secret"), &[]), "version 5 is told what is wrong");
+        assert!(
+            takes(&connect(5, "\0", "d", "secret"), &[], is_user),
+            "version 5 is told what is wrong"
+        );
     }
 }

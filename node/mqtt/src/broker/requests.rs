@@ -10,7 +10,7 @@ use drover_cluster::sessions::back_off::patiently;
 use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::broker::Post;
 use drover_core::change::Refusal;
-use drover_edge::auth::broker::Rights;
+use drover_edge::auth::broker::{Readings, Rights};
 use drover_types::agent::{Agent, Marks, Verdict};
 use futures::future::BoxFuture;
 use tracing::debug;
@@ -108,6 +108,9 @@ impl BackEnd {
             let meaning = Meaning { is_denied, ..Meaning::default() };
             posts.push(catalog.posts(self.rights.sender(), false, publication, &meaning));
         }
+        if let Some(readings) = self.readings(publications, &reasons) {
+            Box::pin(self.shared.authenticator.store_readings(&self.rights, readings)).await?;
+        }
         let committed = self.commit(&posts.concat(), marks, 0, &reasons).await;
         match committed {
             Err(Error::Refused(Refusal::RetainedQuota { .. })) => {}
@@ -125,6 +128,11 @@ impl BackEnd {
             }
         }
         Ok(reasons)
+    }
+
+    fn readings(&self, publications: &[Publication], reasons: &[Reason]) -> Option<Readings> {
+        let permitted = publications.iter().zip(reasons).filter(|(_, it)| !it.is_failure());
+        Readings::among(&self.rights, permitted.map(|(sent, _)| sent))
     }
 
     async fn ask_hub(&self, publication: &Publication, marks: &Marks) -> Result<Outcome, Error> {

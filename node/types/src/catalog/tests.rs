@@ -170,3 +170,21 @@ fn a_definition_replaces_a_built_in_type_until_it_is_deleted() {
     assert!(!may(&replaced));
     assert!(may(&replaced.with_type("generic", None).expect("it can be deleted")));
 }
+
+#[test]
+fn a_topic_names_the_device_that_sends_on_it_and_not_the_one_that_it_commands() {
+    let catalog = Catalog::built_in();
+    for (name, topic, expected) in [
+        ("tasmota", "tele/plug/SENSOR", Some("plug")),
+        ("tasmota", "cmnd/plug/POWER", None),
+        ("tasmota", "boiler/level", None),
+        ("generic", "boiler/level", Some("boiler")),
+        ("generic", "boiler/set/pump", None),
+        ("generic", "tele/plug/SENSOR", None),
+        ("generic", "no id/level", None),
+    ] {
+        let kind = catalog.get(name).expect("it is built in");
+        let found = catalog.device_in_topic(&kind, topic);
+        assert_eq!(found.as_ref().map(DeviceId::as_str), expected, "{name} {topic}");
+    }
+}

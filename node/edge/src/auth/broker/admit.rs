@@ -216,7 +216,8 @@ impl Authenticator {
     ) -> Result<Admitted, Failure> {
         let random_id = || format!("auto-{:032x}", rand::random::<u128>());
         let assigned_id = hello.client_id.is_empty().then(random_id);
-        let id = DeviceId::client(&user.name, assigned_id.as_deref().unwrap_or(hello.client_id));
+        let client_id = assigned_id.as_deref().unwrap_or(hello.client_id);
+        let id = DeviceId::client(&user.name, client_id);
         peer.permit.prove(&Holder::device(&id)).map_err(Failure::NoPermit)?;
         let _place = if self.cluster.credentials(&id).await.map_err(Failure::Refused)?.is_none() {
             let count = async {
@@ -231,7 +232,7 @@ impl Authenticator {
             None
         };
         let (cluster, catalogs) = (self.cluster.clone(), Arc::clone(&self.catalogs));
-        let rights = Rights::of_back_end(cluster, catalogs, peer.address, id.clone(), &user.name);
+        let rights = Rights::of_back_end(cluster, catalogs, peer.address, &user.name, client_id);
         let proven = ProvenDevice { device: id, credentials: Etag::new(0) };
         let (session, deliveries) = self.join(hello, proven, &rights, None, Some(user)).await?;
         let revocation = Some(revocation::of_user(user, self.cluster.watch_trust()));

@@ -12,6 +12,7 @@ use drover_core::json::parse_object;
 use drover_types::Catalog;
 
 use super::identify::proof_of;
+use super::quotas::Quotas;
 use crate::auth::{Authenticator, Failure};
 
 /// Names the user that has created a device. Tags are indexed, so a count reads only these devices.
@@ -40,27 +41,37 @@ impl Authenticator {
         device_type: &str,
         id: &DeviceId,
     ) -> Result<DeviceProof, Failure> {
-        let barred = |reason| Failure::Denied(Denied::Barred(reason));
-        if !fleet.admits(id.as_str()) {
-            return Err(barred("the id fits none of the ids of the shared login"));
-        }
-        let shared = Authentication::Shared { user: user.to_owned() };
-        let known = self.cluster.credentials(id).await.map_err(Failure::Refused)?;
-        let device = if let Some(device) = known {
-            device
-        } else {
-            let limit = fleet.create_at_most as usize;
-            let place = self.fleet_sizes.take(user, limit, self.fleet_size(user)).await;
-            let _place = place.map_err(Failure::Refused)?.ok_or_else(|| {
-                barred("the shared login has created as many devices as createAtMost allows")
-            })?;
-            let tags = members([(DeviceType::TAG, text(device_type)), (USER_TAG, text(user))]);
-            self.create_member(id, shared.clone(), tags).await.map_err(Failure::Refused)?
-        };
-        if device.authentication != shared {
-            return Err(barred("the device has a credential of its own, not this shared login"));
+        let found = self.find_or_create(&self.fleet_sizes, (user, fleet), device_type, id).await;
+        let device = found.map_err(Failure::Refused)?.map_err(Failure::Denied)?;
+        if device.authentication != (Authentication::Shared { user: user.to_owned() }) {
+            let reason = "the device has a credential of its own, not this shared login";
+            return Err(Failure::Denied(Denied::Barred(reason)));
         }
         proof_of(&device)
+    }
+
+    /// The device of this id, whatever its credential. A new one is created within the limits of the user.
+    pub(super) async fn find_or_create(
+        &self,
+        sizes: &Quotas,
+        (user, fleet): (&str, &Fleet),
+        device_type: &str,
+        id: &DeviceId,
+    ) -> Result<Result<Device, Denied>, Error> {
+        if !fleet.admits(id.as_str()) {
+            return Ok(Err(Denied::Barred("the id fits none of the ids of the shared login")));
+        }
+        if let Some(device) = self.cluster.credentials(id).await? {
+            return Ok(Ok(device));
+        }
+        let limit = fleet.create_at_most as usize;
+        let Some(_place) = sizes.take(user, limit, self.fleet_size(user)).await? else {
+            let reason = "the shared login has created as many devices as createAtMost allows";
+            return Ok(Err(Denied::Barred(reason)));
+        };
+        let shared = Authentication::Shared { user: user.to_owned() };
+        let tags = members([(DeviceType::TAG, text(device_type)), (USER_TAG, text(user))]);
+        self.create_member(id, shared, tags).await.map(Ok)
     }
 
     async fn create_member(
@@ -81,7 +92,7 @@ impl Authenticator {
     }
 
     async fn fleet_size(&self, user: &str) -> Result<usize, Error> {
-        // The name of a user needs no escaping.
+        let user = user.replace('\\', r"\\").replace('\'', "''");
         let query =
             format!("SELECT COUNT() AS total FROM devices WHERE tags.{USER_TAG} = '{user}'");
         let rows = self.cluster.query(&query, None, 1).await?.rows;

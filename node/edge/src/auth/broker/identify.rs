@@ -14,7 +14,7 @@ use drover_core::access::ProvenDevice;
 use drover_core::definitions::{Definition, Role};
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::DeviceId;
-use drover_core::secret::Secrets;
+use drover_core::secret::{SecretHash, Secrets};
 use drover_types::Catalog;
 use tokio::time::{Instant, timeout};
 
@@ -132,7 +132,7 @@ impl Authenticator {
     ) -> Result<Option<DeviceId>, Error> {
         let Some(spec) = user.mqtt_user() else { return Ok(None) };
         // A generated password does not wait if it is right.
-        let is_chosen = |known: &&Secrets| known.all().any(|hash| hash.stretching.is_some());
+        let is_chosen = |known: &&Secrets| known.all().any(SecretHash::is_chosen);
         let Some(known) = spec.passwords.as_ref().filter(is_chosen) else { return Ok(None) };
         let catalog = self.catalogs.current(&self.cluster);
         let Some(id) = session_id(&catalog, &user.name, &spec.role, login) else { return Ok(None) };
@@ -262,7 +262,7 @@ impl<'a> Guess<'a> {
     /// Until a chosen password is checked, it fits unless its client has failed too often.
     fn may_fit(&self, known: &Secrets) -> bool {
         known.all().any(|hash| {
-            if hash.stretching.is_some() {
+            if hash.is_chosen() {
                 !self.attempts.is_suspect(self.address, &self.login.name(), Instant::now())
             } else {
                 secret::is_hash_of(hash, self.login.password)
@@ -315,7 +315,7 @@ impl Drop for Unanswered<'_> {
 mod tests {
     use std::sync::OnceLock;
 
-    use drover_core::definitions::{Fleet, TopicGrants};
+    use drover_core::definitions::Fleet;
     use futures::FutureExt as _;
 
     use super::*;
@@ -327,10 +327,9 @@ mod tests {
 
     #[test]
     fn the_login_of_a_user_can_hold_back_only_a_session_of_that_user() {
-        let grants = TopicGrants { publish: vec![], subscribe: vec![], deny: vec![] };
         let (types, ids) = (vec!["tasmota".to_owned()], vec!["plug*".to_owned()]);
         let (back_end, fleet) =
-            (Role::BackEnd(grants), Role::Fleet(Fleet { types, ids, create_at_most: 1 }));
+            (Role::BackEnd(Box::default()), Role::Fleet(Fleet { types, ids, create_at_most: 1 }));
         let (catalog, plug) = (Catalog::built_in(), DeviceId::encoded("plug7"));
         let client = DeviceId::client("home", "one");
         for (role, client_id, will_topic, expected) in [

@@ -56,11 +56,12 @@ impl Passwords {
         is_suspect: impl Fn() -> bool,
     ) -> Option<bool> {
         let hashes = known.into_iter().flat_map(Secrets::all).cloned();
-        let (mut slow, quick): (Vec<_>, Vec<_>) = hashes.partition(|it| it.stretching.is_some());
+        let (mut slow, quick): (Vec<_>, Vec<_>) = hashes.partition(SecretHash::is_chosen);
         if quick.iter().any(|hash| secret::is_hash_of(hash, password)) {
             return Some(true);
         }
-        if slow.is_empty() {
+        // An imported hash may be quick. A right password then ends the check early, and a wrong one does not.
+        if slow.iter().all(|hash| hash.stretching.is_none()) {
             slow.push(NO_PASSWORD);
         }
         let anywhere = digest(&slow, password);
@@ -113,7 +114,7 @@ impl Passwords {
 fn digest(hashes: &[SecretHash], password: &[u8]) -> Digest {
     let mut hasher = Sha256::new_with_prefix([hashes.len() as u8]);
     for hash in hashes {
-        hasher.update(hash.digest);
+        hasher.update(Sha256::digest(hash.to_text()));
     }
     hasher.chain_update(password).finalize().into()
 }
@@ -150,6 +151,17 @@ mod tests {
         assert_eq!(check(b"spring", HOME, false).await, None);
         let changed = Secrets { current: secret::hash("autumn"), former: None };
         assert_eq!(passwords.check(Some(&changed), b"winter", HOME, || false).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_imported_hash_is_checked_like_a_chosen_password_and_has_its_own_cache_entries() {
+        let text = "$6$xOpBWW8x0vdzmsuM$OHQLYwFRhUj4fSYMIiLHrkJ5I1/4o5m2p2gowXHxUmXI54mpLywJhDtwc74lGrnVwBInHCiwX7V4h9uD8EB3tw==";
+        let [known, other] = [text.to_owned(), text.replace("xOpB", "AAAA")]
+            .map(|text| Secrets { current: SecretHash::imported(&text), former: None });
+        let (passwords, began) = (Passwords::default(), Instant::now());
+        assert_eq!(passwords.check(Some(&known), b"winter", HOME, || true).await, Some(true));
+        assert!(began.elapsed() >= SUSPECT_PAUSE, "a guesser waits");
+        assert_eq!(passwords.check(Some(&other), b"winter", HOME, || false).await, Some(false));
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,12 +18,17 @@ const SHARES: usize = 16;
 
 /// By the name of the user. Only clients that have proved a user's password add an entry.
 #[derive(Debug, Default)]
-pub(in crate::auth) struct Quotas(parking_lot::Mutex<BTreeMap<String, Arc<Mutex<Quota>>>>);
+pub(in crate::auth) struct Quotas {
+    by_user: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<Quota>>>>,
+    /// How long a user that has reached its limit is refused without a new count.
+    full_for: Duration,
+}
 
 #[derive(Debug, Default)]
 struct Quota {
     /// Places that need no new count, and until when.
     share: Option<(usize, Instant)>,
+    full_until: Option<Instant>,
     /// Each [`Place`] holds a clone.
     pending: Arc<()>,
 }
@@ -35,6 +40,11 @@ pub(super) struct Place {
 }
 
 impl Quotas {
+    /// For room that single messages ask for. They come too often to count for each.
+    pub(in crate::auth) fn for_messages() -> Self {
+        Self { full_for: 5 * VALID_FOR, ..Self::default() }
+    }
+
     /// `None`: the user has reached the limit. `count` is awaited only if a new count is needed.
     pub(super) async fn take(
         &self,
@@ -42,8 +52,11 @@ impl Quotas {
         limit: usize,
         count: impl Future<Output = Result<usize, Error>>,
     ) -> Result<Option<Place>, Error> {
-        let quota = Arc::clone(self.0.lock().entry(user.to_owned()).or_default());
+        let quota = Arc::clone(self.by_user.lock().entry(user.to_owned()).or_default());
         let mut quota = quota.lock().await;
+        if quota.full_until.is_some_and(|until| Instant::now() < until) {
+            return Ok(None);
+        }
         let share = quota.share.filter(|(places, until)| *places > 0 && Instant::now() < *until);
         let (places, until) = if let Some(share) = share {
             share
@@ -53,6 +66,7 @@ impl Quotas {
             (free.div_ceil(SHARES), Instant::now() + VALID_FOR)
         };
         quota.share = Some((places.saturating_sub(1), until));
+        quota.full_until = (places == 0).then(|| Instant::now() + self.full_for);
         Ok((places > 0).then(|| Place { _pending: Arc::clone(&quota.pending) }))
     }
 }
@@ -79,5 +93,14 @@ mod tests {
         assert!(matches!(quotas.take("b", 1_000, stored()).await, Ok(Some(_))));
         places.pop();
         assert!(matches!(quotas.take("a", 1_000, stored()).await, Ok(Some(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn messages_beyond_the_limit_cause_no_count_for_a_while() {
+        let quotas = Quotas::for_messages();
+        assert!(matches!(quotas.take("a", 1, async { Ok(1) }).await, Ok(None)));
+        assert!(matches!(quotas.take("a", 1, async { Ok(0) }).await, Ok(None)));
+        tokio::time::advance(quotas.full_for).await;
+        assert!(matches!(quotas.take("a", 1, async { Ok(0) }).await, Ok(Some(_))));
     }
 }

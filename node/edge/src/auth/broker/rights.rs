@@ -9,8 +9,10 @@ use std::sync::Arc;
 use drover_cluster::{Cluster, Error};
 use drover_core::audit::{Actor, ActorKind, Protocol, Record};
 use drover_core::broker::isolation;
-use drover_core::broker::topic::has_wildcard;
-use drover_core::definitions::{Access, Definition, DeviceType, Role, TopicGrants, Trust};
+use drover_core::broker::topic::{has_wildcard, matches};
+use drover_core::definitions::{
+    Access, BackEnd, ClientNames, Definition, DeviceType, Role, TopicAction as Action, Trust,
+};
 use drover_core::ids::DeviceId;
 use drover_types::{Catalog, Catalogs, Class, Type};
 use futures::future::BoxFuture;
@@ -39,22 +41,16 @@ enum Holder {
     Device(Option<String>),
     BackEnd {
         user: String,
+        client_id: Box<str>,
         trust: watch::Receiver<Arc<Trust>>,
     },
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
-    Publish,
-    Subscribe,
-    Receive,
 }
 
 /// What permissions are read from.
 #[derive(Clone, Copy)]
 enum Grants<'a> {
     Device(&'a DeviceId, &'a Type),
-    BackEnd(&'a TopicGrants),
+    BackEnd(&'a BackEnd, ClientNames<'a>),
     /// The user or the type no longer exists.
     Gone,
 }
@@ -84,10 +80,11 @@ impl Rights {
         cluster: Cluster,
         catalogs: Arc<Catalogs>,
         address: IpAddr,
-        sender: DeviceId,
         user: &str,
+        client_id: &str,
     ) -> Self {
-        let holder = Holder::BackEnd { user: user.to_owned(), trust: cluster.watch_trust() };
+        let (sender, trust) = (DeviceId::client(user, client_id), cluster.watch_trust());
+        let holder = Holder::BackEnd { user: user.to_owned(), client_id: client_id.into(), trust };
         Self(Arc::new(Client { cluster, catalogs, address, sender, holder, is_isolated: false }))
     }
 
@@ -103,6 +100,12 @@ impl Rights {
     /// `None` for a device, also one of a fleet.
     pub fn user(&self) -> Option<&str> {
         if let Holder::BackEnd { user, .. } = &self.0.holder { Some(user) } else { None }
+    }
+
+    /// The user of a back end as it is now.
+    pub(super) fn user_definition(&self) -> Option<Arc<Definition>> {
+        let Holder::BackEnd { user, trust, .. } = &self.0.holder else { return None };
+        trust.borrow().mqtt_users.get(user).cloned()
     }
 
     /// A back end, as the audit log names it. `None` for a device.
@@ -132,9 +135,14 @@ impl Rights {
         self.check(Action::Publish, topic, "a publish on")
     }
 
-    /// Notes a denial. The filter may begin with `$share/GROUP/`.
+    /// Notes a missing grant, even if the user accepts any filter. The filter may begin with `$share/GROUP/`.
     pub fn may_subscribe(&self, filter: &str) -> bool {
-        self.check(Action::Subscribe, unshared(filter), "a subscription to")
+        let filter = unshared(filter);
+        self.check(Action::Subscribe, filter, "a subscription to")
+            || !is_of_hub(filter)
+                && self.decide(
+                    |grants, _| matches!(grants, Grants::BackEnd(it, _) if it.accepts_any_filter),
+                )
     }
 
     /// Completes when a change of types grants a filter to this device. `None`: it is granted now, or this is a back end.
@@ -153,13 +161,13 @@ impl Rights {
 
     /// Every delivery asks this. A back end needs no catalog, because a private message is never delivered.
     pub fn may_receive(&self, topic: &str) -> bool {
-        let Holder::BackEnd { user, trust } = &self.0.holder else {
+        let Holder::BackEnd { user, client_id, trust } = &self.0.holder else {
             return !self.is_isolated()
                 && self.decide(|grants, catalog| grants.allow(catalog, Action::Receive, topic));
         };
         let trust = trust.borrow();
-        let grants = trust.mqtt_users.get(user).map(|user| Grants::of_user(user));
-        matches!(grants, Some(Grants::BackEnd(grants)) if grants.to_receive(topic).is_granted())
+        let grants = trust.mqtt_users.get(user).map(|user| Grants::of_user(user, client_id));
+        matches!(grants, Some(Grants::BackEnd(it, names)) if it.access(Action::Receive, topic, names).is_granted())
     }
 
     pub(super) fn may_leave_will(&self, topic: &str) -> bool {
@@ -191,12 +199,15 @@ impl Rights {
         is_allowed
     }
 
-    /// The sessions of a user share one list of problems, because client ids are often random.
     fn note(&self, action: Action, topic: &str, what: &str) {
         let reason = self.decide(|grants, catalog| grants.objection(catalog, action, topic));
-        let text = format!("{what} {topic:.SHOWN_CHARACTERS_MAX$} was denied: {reason}");
+        self.note_problem(&format!("{what} {topic:.SHOWN_CHARACTERS_MAX$} was denied: {reason}"));
+    }
+
+    /// The sessions of a user share one list of problems, because client ids are often random.
+    pub(super) fn note_problem(&self, text: &str) {
         let user = self.user().map(|user| DeviceId::client(user, ""));
-        self.0.cluster.note_problem(user.as_ref().unwrap_or(self.sender()), self.0.address, &text);
+        self.0.cluster.note_problem(user.as_ref().unwrap_or(self.sender()), self.0.address, text);
     }
 
     fn decide<T>(&self, decide: impl FnOnce(Grants<'_>, &Catalog) -> T) -> T {
@@ -206,9 +217,10 @@ impl Rights {
                 let found = type_in_effect(&catalog, name.as_deref());
                 decide(Grants::of_device(self.sender(), found.as_deref()), &catalog)
             }
-            Holder::BackEnd { user, trust } => {
-                let user = trust.borrow().mqtt_users.get(user).cloned();
-                decide(user.as_deref().map_or(Grants::Gone, Grants::of_user), &catalog)
+            Holder::BackEnd { client_id, .. } => {
+                let user = self.user_definition();
+                let grants = user.as_deref().map(|user| Grants::of_user(user, client_id));
+                decide(grants.unwrap_or(Grants::Gone), &catalog)
             }
         }
     }
@@ -225,9 +237,11 @@ impl<'a> Grants<'a> {
         device_type.map_or(Self::Gone, |found| Self::Device(device, found))
     }
 
-    fn of_user(user: &'a Definition) -> Self {
+    fn of_user(user: &'a Definition, client_id: &'a str) -> Self {
         match user.mqtt_user().map(|user| &user.role) {
-            Some(Role::BackEnd(grants)) => Self::BackEnd(grants),
+            Some(Role::BackEnd(back_end)) => {
+                Self::BackEnd(back_end, ClientNames { user: &user.name, client_id })
+            }
             Some(Role::Fleet(_)) | None => Self::Gone,
         }
     }
@@ -239,8 +253,10 @@ impl<'a> Grants<'a> {
                 catalog.may_publish(kind, device, topic)
             }
             Self::Device(device, kind) => catalog.may_subscribe(kind, device, topic),
-            Self::BackEnd(grants) => {
-                access(grants, action, topic).is_granted() && !is_private(catalog, topic)
+            Self::BackEnd(back_end, names) => {
+                back_end.access(action, topic, names).is_granted()
+                    && !is_private(catalog, topic)
+                    && (action != Action::Publish || !is_statistic(topic))
             }
             Self::Gone => false,
         }
@@ -263,7 +279,10 @@ impl<'a> Grants<'a> {
                     format!("no topic of the type {} covers it", kind.name)
                 }
             },
-            Self::BackEnd(grants) => match access(grants, action, topic) {
+            Self::BackEnd(back_end, names) => match back_end.access(action, topic, names) {
+                Access::Granted(_) if is_statistic(topic) => {
+                    "only the hub publishes there".to_owned()
+                }
                 Access::Denied(filter) => format!("deny has {filter}"),
                 Access::NotGranted => format!("no filter in {} grants it", list(action)),
                 Access::Granted(_) => "it is private to each device and the hub".to_owned(),
@@ -278,7 +297,7 @@ impl<'a> Grants<'a> {
         }
         let grant = match self {
             Self::Device(_, kind) => Some(format!("the type {} grants it", kind.name)),
-            Self::BackEnd(grants) => match access(grants, action, topic) {
+            Self::BackEnd(back_end, names) => match back_end.access(action, topic, names) {
                 Access::Granted(filter) => Some(format!("{} has {filter}", list(action))),
                 Access::Denied(_) | Access::NotGranted => None,
             },
@@ -295,7 +314,7 @@ impl<'a> Grants<'a> {
 pub async fn explain(
     cluster: &Cluster,
     catalog: &Catalog,
-    name: &DeviceId,
+    (name, client_id): (&str, &str),
     topic: &str,
 ) -> Result<Explanation, Error> {
     let explained = |identity: String, grants: Grants<'_>| Explanation {
@@ -303,13 +322,17 @@ pub async fn explain(
         publish: grants.explain(catalog, Action::Publish, topic),
         subscribe: grants.explain(catalog, Action::Subscribe, unshared(topic)),
     };
-    if let Some(user) = cluster.trust().mqtt_users.get(name.as_str()) {
-        let grants @ Grants::BackEnd(_) = Grants::of_user(user) else {
+    if let Some(user) = cluster.trust().mqtt_users.get(name) {
+        let grants @ Grants::BackEnd(..) = Grants::of_user(user, client_id) else {
             let problem = "devices share this login: name one of them".to_owned();
             return Err(Error::Invalid { field: "user".to_owned(), problem });
         };
         return Ok(explained("a back end".to_owned(), grants));
     }
+    let name = &name.parse::<DeviceId>().map_err(|wrong| {
+        let problem = format!("no MQTT user has this name, and it is no device id: {wrong}");
+        Error::Invalid { field: "user".to_owned(), problem }
+    })?;
     cluster.device(name).await?;
     let (named, is_isolated) = cluster.topic_tags(name).await?;
     let found = type_in_effect(catalog, named.as_deref());
@@ -337,6 +360,11 @@ pub(super) fn is_of_hub(topic: &str) -> bool {
     topic.split('/').next() == Some("$drover")
 }
 
+/// As in mosquitto, clients may publish under `$SYS` only the state of a bridge.
+fn is_statistic(topic: &str) -> bool {
+    matches("$SYS/#", topic) && !matches("$SYS/broker/connection/+/state", topic)
+}
+
 fn is_private(catalog: &Catalog, filter: &str) -> bool {
     !is_of_hub(filter) && catalog.is_private(filter)
 }
@@ -344,14 +372,6 @@ fn is_private(catalog: &Catalog, filter: &str) -> bool {
 fn unshared(filter: &str) -> &str {
     let shared = filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
     shared.map_or(filter, |(_group, filter)| filter)
-}
-
-fn access<'a>(grants: &'a TopicGrants, action: Action, topic: &str) -> Access<'a> {
-    match action {
-        Action::Publish => grants.to_publish(topic),
-        Action::Subscribe => grants.to_subscribe(topic),
-        Action::Receive => grants.to_receive(topic),
-    }
 }
 
 /// The key of a user's definition that grants an action.

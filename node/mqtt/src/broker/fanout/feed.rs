@@ -29,6 +29,7 @@ use super::inbox::{Inbox, Pushed};
 use super::item::{self, Item};
 use super::matching;
 use super::retry::{PAUSE, patiently};
+use super::statistics::Statistics;
 use crate::metrics::{MQTT_CATCH_UPS, MQTT_SKIPPED};
 
 /// After this many deliveries a feed lets its subscribers run. Each then writes all its messages at once.
@@ -50,6 +51,7 @@ pub(super) struct Node {
     pub(super) allowances: Arc<Allowances>,
     pub(super) catch_ups: Pool,
     pub(super) calls: Pool,
+    pub(super) statistics: Statistics,
 }
 
 impl Feeds {
@@ -57,7 +59,12 @@ impl Feeds {
         let catch_ups = Pool::new("catch-up reads", CATCH_UPS_MAX).with_share(CATCH_UPS_MAX);
         let calls = Pool::new("MQTT method calls", CALLS_MAX);
         let (feeds, allowances) = Default::default();
-        Self(Arc::new(Node { cluster, catalogs, feeds, allowances, catch_ups, calls }))
+        let statistics = Statistics::new();
+        Self(Arc::new(Node { cluster, catalogs, feeds, allowances, catch_ups, calls, statistics }))
+    }
+
+    pub(crate) fn statistics(&self) -> &Statistics {
+        &self.0.statistics
     }
 }
 
@@ -202,7 +209,12 @@ impl Index {
 
 impl Readers {
     /// Offers the first of the messages before `end`, and returns the others.
-    fn offer<'a>(&self, messages: &'a [StoredMessage], end: Offset) -> &'a [StoredMessage] {
+    fn offer<'a>(
+        &self,
+        node: &Node,
+        messages: &'a [StoredMessage],
+        end: Offset,
+    ) -> &'a [StoredMessage] {
         let (mut rest, mut pushes, mut pushed) = (messages, 0, Pushed::default());
         let index = self.index.lock();
         while let Some((stored, others)) = rest.split_first().filter(|_| pushes < PUSHES_AT_ONCE) {
@@ -213,6 +225,7 @@ impl Readers {
         drop(index);
         if pushed.skipped + pushed.detached > 0 {
             counter!(MQTT_SKIPPED).increment(pushed.skipped);
+            node.statistics.note_dropped(pushed.skipped);
             counter!(MQTT_CATCH_UPS).increment(pushed.detached);
         }
         pushed.wakers.into_iter().for_each(Waker::wake);
@@ -226,10 +239,10 @@ async fn follow(node: Arc<Node>, readers: Arc<Readers>, mut catalog: Arc<Catalog
     loop {
         match follower.read().await {
             Ok((messages, end)) => {
-                let mut rest = readers.offer(&messages, end);
+                let mut rest = readers.offer(&node, &messages, end);
                 while !rest.is_empty() {
                     yield_now().await;
-                    rest = readers.offer(rest, end);
+                    rest = readers.offer(&node, rest, end);
                 }
             }
             Err(error) => {

@@ -126,6 +126,11 @@ impl Filter {
         self.plain().starts_with(HUB)
     }
 
+    /// Whether it asks for the node's statistics. A shared subscription gets none.
+    pub(super) fn is_sys(&self) -> bool {
+        self.text.starts_with("$SYS/")
+    }
+
     fn is_wide(&self) -> bool {
         self.key.is_none() && self.route != Route::Private
     }

@@ -10,6 +10,7 @@
 //! | `group` | the member's side of a shared subscription |
 //! | `allowance` | limits what the subscriptions of a user or a device cost |
 //! | `filter`, `matching`, `item` | filters, their search, and messages as subscribers share them |
+//! | `statistics` | `$SYS/broker/…` |
 //! | [`hub_topics`] | `$drover/devices/…` |
 
 mod allowance;
@@ -21,6 +22,7 @@ mod inbox;
 mod item;
 mod matching;
 mod retry;
+mod statistics;
 mod subscriber;
 mod track;
 mod window;

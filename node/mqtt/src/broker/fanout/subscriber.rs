@@ -29,6 +29,7 @@ use super::filter::{Filter, Filters, Route};
 use super::group::Groups;
 use super::inbox::Inbox;
 use super::item::Item;
+use super::statistics::{SampleReader, Statistics};
 use super::track::{Step, Track};
 use super::window::{Open, Window};
 
@@ -122,6 +123,8 @@ pub struct Subscriber {
     saver: Option<Box<Saver>>,
     resends: Option<Box<Resends>>,
     groups: Option<Box<Groups>>,
+    /// `None`: it has no filter under `$SYS`.
+    samples: Option<Box<SampleReader>>,
 }
 
 /// The result of looking for a message.
@@ -192,6 +195,10 @@ impl Subscriber {
         self.filters.all().iter().map(|filter| (&*filter.text, filter.options.qos))
     }
 
+    pub(crate) fn statistics(&self) -> &Statistics {
+        &self.node.statistics
+    }
+
     fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<Output, End>> {
         for _ in 0..STEPS_MAX {
             self.check_end()?;
@@ -244,6 +251,9 @@ impl Subscriber {
         {
             return Pulled::Nothing;
         }
+        if let Some(pulled) = self.pull_sample() {
+            return pulled;
+        }
         let sources = self.tracks.len() + 1;
         for _ in 0..sources {
             let source = usize::from(self.turn.0) % sources;
@@ -293,6 +303,22 @@ impl Subscriber {
             self.note_delivery();
         }
         Pulled::Delivery(delivery)
+    }
+
+    /// Takes a value of `$SYS`. Its QoS is 0, so it needs no packet id.
+    fn pull_sample(&mut self) -> Option<Pulled> {
+        let (new_filter, item) = self.samples.as_mut()?.take(&self.node.statistics)?;
+        let mut delivery = None;
+        if let Some(filter) = new_filter {
+            delivery = self.addressed_by(&filter, &item).map(|it| Delivery { retain: true, ..it });
+        } else {
+            self.filters.each_match(&item.publication.topic, |filter| {
+                if filter.is_sys() {
+                    delivery.get_or_insert_with(|| Delivery::new(&item)).add(filter.options);
+                }
+            });
+        }
+        Some(delivery.and_then(|it| self.permitted(it)).map_or(Pulled::Again, Pulled::Delivery))
     }
 
     fn pull_dispatched(&mut self) -> Pulled {
@@ -360,6 +386,7 @@ impl Subscriber {
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
+        self.node.statistics.note_disconnected(self.filters.all().len());
         for filter in self.filters.all() {
             self.tracks_of(filter).for_each(|track| track.feed.remove(filter, &self.inbox));
         }

@@ -45,6 +45,7 @@ impl Feeds {
         entries: &[(Box<str>, Bytes)],
     ) -> Result<Subscriber, Error> {
         let checkpoint = subscription::checkpoint(entries);
+        self.0.statistics.note_connected();
         let mut subscriber = Subscriber {
             node: Arc::clone(&self.0),
             allowance: self.0.allowances.of(session.device()),
@@ -62,6 +63,7 @@ impl Feeds {
             saver: (terms.expiry_s > 0).then(|| Box::new(Saver::new(&checkpoint))),
             resends: None,
             groups: None,
+            samples: None,
         };
         if !entries.is_empty() {
             Box::pin(subscriber.resume(entries, checkpoint)).await?;

@@ -19,6 +19,7 @@ use crate::broker::fanout::feed::Feed;
 use crate::broker::fanout::filter::{self, Filter, Reason, Route, plain_filter};
 use crate::broker::fanout::group::{Groups, ROOM_MAX};
 use crate::broker::fanout::retry::patiently;
+use crate::broker::fanout::statistics::SampleReader;
 use crate::broker::fanout::track::{Retained, Track};
 
 const READS_AT_ONCE: usize = 16;
@@ -71,12 +72,19 @@ impl Subscriber {
             let removed = self.filters.remove(text);
             answers.push(removed.is_some());
             let Some(filter) = removed else { continue };
+            self.node.statistics.note_unsubscribed();
+            if let Some(samples) = &mut self.samples {
+                samples.new_filters.remove(&filter.text);
+            }
             self.tracks_of(&filter).for_each(|track| track.feed.remove(&filter, &self.inbox));
             self.tracks.iter_mut().for_each(|track| track.remove_replay(text));
             self.note_filter(&filter.text);
             if let Some(groups) = &mut self.groups {
                 groups.quit(text).await;
             }
+        }
+        if self.samples.is_some() && !self.filters.all().iter().any(Filter::is_sys) {
+            self.samples = None;
         }
         self.tracks.retain(|track| {
             let is_read = self.filters.fed().any(|filter| filter.start(track.shard()).is_some());
@@ -115,6 +123,7 @@ impl Subscriber {
         let (text, shards) = (Arc::clone(&filter.text), filter.shards(count));
         self.allowance.spend(shards.len().max(1)).await;
         let (options, is_fed) = (filter.options, filter.route == Route::Feeds);
+        let is_sys = filter.is_sys();
         let has_retained = is_fed && !filter.is_hub() && !text.starts_with(SHARE);
         // A repeated subscription keeps its start, so that its messages are not interrupted.
         let is_new = self.filters.get_mut(&text).map(|old| old.options = options).is_none();
@@ -135,6 +144,9 @@ impl Subscriber {
         {
             if !is_new {
                 self.tracks.iter_mut().for_each(|track| track.remove_replay(&text));
+            }
+            if is_sys && let Some(samples) = &mut self.samples {
+                samples.new_filters.insert(Arc::clone(&text));
             }
             beginnings.with_retained.extend(starts);
         } else if is_fed && is_new {
@@ -224,6 +236,10 @@ impl Subscriber {
 
     pub(super) fn add_filter(&mut self, filter: Filter) {
         self.tracks_of(&filter).for_each(|track| track.feed.add(&filter, &self.inbox));
+        self.node.statistics.note_subscribed();
+        if filter.is_sys() && self.samples.is_none() {
+            self.samples = Some(Box::new(SampleReader::new(&self.node, &self.inbox)));
+        }
         self.filters.insert(filter);
     }
 
