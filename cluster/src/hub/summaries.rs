@@ -18,6 +18,9 @@ impl Cluster {
         loop {
             let within = SummaryWithin { scope: scope.clone(), read: read.clone() };
             let mut page = self.read_unscoped(shard, within).await?;
+            page.entries.retain(
+                |(_, entry)| !matches!(entry, Entry::Alarm(alarm) if scope.is_foreign(&alarm.rule)),
+            );
             // Such a page may end at a device outside the scope.
             if page.entries.is_empty() && page.next.is_some() {
                 read.place = page.next;

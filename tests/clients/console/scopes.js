@@ -17,11 +17,13 @@ module.exports = {
     for (const right of ['service-connect', 'registry-write']) await access.getByLabel(right).check();
     await access.button('Add').click();
     await access.getByRole('row', { name: 'shift' }).getByText(SCOPE).waitFor();
-    await access.at('/devices/z-south');
+    await access.at('/devices/z-south/manage');
     await access.button('Change customer').click();
     await access.getByLabel('Tag that names the customer').fill('site');
     await access.getByLabel('New customer').fill('east');
     await access.button('Move with a clean past').click();
+    await access.getByLabel('New customer').waitFor({ state: 'detached' });
+    await access.at('/devices/z-south');
     await access.getByText('site: east').first().waitFor();
     await access.close();
     say('seen access');

@@ -119,7 +119,7 @@ class Caller:
     def by_json(self, name, request):
         """Makes the same call with the JSON API, and returns its status and its text."""
         answer = web.post(f"{HTTPS}/api/v1/{name}", json=as_json(request), headers={"Authorization": f"Bearer {self.token}"}, timeout=PATIENCE_SECONDS)
-        return answer.status_code, answer.text
+        return answer.status_code, self.search((name, request), answer.text)
 
     def connect(self):
         """A connection to the SQL port. Only some tests have its driver."""
@@ -174,6 +174,7 @@ def hide_canaries():
         define("board", CANARY, {"title": CANARY, "tiles": [{"show": "alarms"}]}, caller)
     define("device-type", CANARY, {"readings": {"speed": {"label": CANARY}}})
     define("query", CANARY, {"query": f"SELECT deviceId FROM devices WHERE tags.note = '{CANARY}'"})
+    define("statement", CANARY, {"sql": f"SELECT '{CANARY}'"})
     define("route", CANARY, {"source": "telemetry", "url": f"http://localhost:1/{CANARY}", "enabled": False})
     retag("south-pump", note=CANARY)
     send("south-pump", note=CANARY)

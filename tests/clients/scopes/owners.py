@@ -71,6 +71,8 @@ def a_rule_reaches_only_its_own_devices():
     retag("o-other", site="north")
     until("the end of the former site's alarm", lambda: theirs not in alarms("o-other"))
     north.call("Alarms/ListAlarms", device_id="o-other", include_cleared=True)
+    status, text = north.outcome("Sql/QuerySql", {"statement": "SELECT rule, text FROM alarms"})
+    assert status == "OK" and rule in text and theirs not in text and "other-scope" not in text, text
     for shard in range(4):
         north.call("Messages/ReadStream", shard=shard, sources=["alarms"])
     assert "uses it" in north.outcome("Definitions/DeleteDefinition", {"kind": "geofence", "name": "yard"})[1]

@@ -17,8 +17,12 @@ STATEMENTS = [
     "SELECT count(*) FROM messages WHERE device = 'n-pump' AND @",
     "SELECT device, avg(value) FROM readings WHERE name = 'temperature' AND time > now() - interval '1 day' AND @ GROUP BY 1",
 ]
-OF_DEFINITIONS = {"assets": ("asset, label, tags", f"asset IN ({IDS})"), "asset_members": ("*", f"asset IN ({IDS}) AND member IN ({IDS})")}
-SHARED = ["geofences", "type_readings"]
+OF_DEFINITIONS = {
+    "assets": ("asset, label, tags", f"asset IN ({IDS})"),
+    "asset_members": ("*", f"asset IN ({IDS}) AND member IN ({IDS})"),
+    "geofences": ("*", "name = 'port'"),
+    "type_readings": ("*", "device_type = 'reefer'"),
+}
 # What the scope has of the truck.
 TRUCK = {
     "SELECT name, value FROM readings WHERE device LIKE 'truck%'": [("temperature", 55), ("temperature", 56)],
@@ -38,7 +42,7 @@ def rows(connection, statement):
 def main():
     with owner.connect() as hub, north.connect() as own:
         tables = rows(own, "SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'")
-        same(sorted(name for (name,) in tables), sorted([*COLUMNS, *OF_DEFINITIONS, *SHARED]), "tables that this test knows")
+        same(sorted(name for (name,) in tables), sorted([*COLUMNS, *OF_DEFINITIONS]), "tables that this test knows")
         for statement in STATEMENTS:
             expected = rows(hub, statement.replace("@", f"device IN ({IDS})"))
             assert expected, statement
@@ -46,8 +50,6 @@ def main():
         for table, (columns, condition) in OF_DEFINITIONS.items():
             expected = rows(hub, f"SELECT {columns} FROM {table} WHERE {condition}")
             same((len(expected), rows(own, f"SELECT {columns} FROM {table}")), (1, expected), table)
-        for table in SHARED:
-            same(rows(own, f"SELECT * FROM {table}"), rows(hub, f"SELECT * FROM {table}"), table)
         for statement, expected in TRUCK.items():
             same(rows(own, statement), expected, statement)
         assert "south" not in str(rows(own, "SELECT * FROM events"))

@@ -5,7 +5,7 @@ import time
 
 import psycopg
 
-from fleet import KEY, NORTH, SOUTH, WITH_KEY, Caller, create, define, drover, north, owner, retag, same, send, stamp, until
+from fleet import CIRCLE, KEY, NORTH, SOUTH, WITH_KEY, Caller, create, define, drover, north, owner, retag, same, send, stamp, until
 
 HOUR = {"from": stamp(-1800), "until": stamp(1800)}
 
@@ -75,6 +75,9 @@ def open_connections_follow(connection):
 define("asset", "n-hall", {"inputs": {"pumps": ["n-pump", "south-pump"]}})
 define("asset", "south-site", {"inputs": {"halls": ["n-hall"]}})
 retag("n-hall", site="north")
+define("geofence", "port", {**CIRCLE, "shared": True})
+define("device-type", "reefer", {"readings": {"speed": {"label": "Speed"}}})
+create(owner, "truck-typed", {**NORTH, "deviceType": "reefer"})
 with north.connect() as own:
     for step in (a_clean_past, open_connections_follow):
         print("step", step.__name__)

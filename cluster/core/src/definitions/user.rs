@@ -16,7 +16,7 @@ use super::{
 use crate::access::Permission;
 use crate::document::{Object, Value, Violation};
 use crate::documents::{members, text};
-use crate::meta::{MetaRefusal, is_legal_name};
+use crate::meta::{MetaRefusal, is_legal_name, split_key};
 use crate::named::named;
 
 /// With all their sessions, users take a fifth of the definitions that a cluster may have.
@@ -183,7 +183,7 @@ impl Define for User {
             stamp: members.text(Self::STAMP)?.map(str::to_owned),
         };
         members.end()?;
-        if user.start_board.as_deref().is_some_and(|board| !is_legal_name(board)) {
+        if user.start_board.as_deref().is_some_and(|board| !is_legal_name(split_key(board).0)) {
             return Err(violation("startBoard", "give the name of a board"));
         }
         if user.full_name != Self::legal_full_name(&user.full_name) {
@@ -313,7 +313,7 @@ mod tests {
         for (etag, document, stamp) in [
             (1, "{role:viewer}", "1"),
             (2, "{role:viewer,timeZone:UTC}", "1"),
-            (3, "{role:viewer,startBoard:trucks}", "1"),
+            (3, "{role:viewer,startBoard:trucks@1f0c9a42}", "1"),
             (4, "{role:viewer,disabled:true}", "4"),
             (5, "{role:viewer}", "5"),
             (6, "{role:operator,sessionStamp:forged}", "6"),

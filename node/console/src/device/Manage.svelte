@@ -1,4 +1,4 @@
-<!-- Imports readings, and deletes, undeletes or erases a device. It stays on the page after a deletion. -->
+<!-- Imports readings, changes the customer, and deletes, undeletes or erases a device. It stays on the page after a deletion. -->
 <script lang="ts">
   import Sheet from '../assets/Sheet.svelte';
   import ImportReadings from '../files/ImportReadings.svelte';
@@ -11,12 +11,13 @@
   import { ms, time } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
+  import CleanPast from './CleanPast.svelte';
 
   let { subject, isGone }: { subject: Subject; isGone: boolean } = $props();
   const ids = $derived({ deviceId: subject.id, moduleId: subject.module });
   const name = $derived(subject.module ? `${subject.id}/${subject.module}` : subject.id);
   const noun = $derived(subject.module ? 'module' : 'device');
-  let open = $state<'' | 'import' | 'delete' | 'erase'>('');
+  let open = $state<'' | 'import' | 'move' | 'delete' | 'erase'>('');
   let typed = $state('');
   let erased = $state.raw<EraseDeviceResponse>();
   let error = $state.raw<unknown>();
@@ -70,6 +71,11 @@
     <p>Add earlier readings from a CSV file.</p>
     <div><Act needs="registry-write" fleet press={() => (open = 'import')}>Import readings</Act></div>
     {#if open === 'import'}<ImportReadings device={name} {close} />{/if}
+    {#if !subject.module && !session.scope}
+      <p>Move the device to another customer, who does not see its past.</p>
+      <div><Act needs="service-connect" press={() => (open = 'move')}>Change customer</Act></div>
+      {#if open === 'move'}<CleanPast {subject} {close} />{/if}
+    {/if}
     <p>Deleting removes the {noun} and its twin. Its messages stay until retention or an erasure removes them.</p>
     <div><Act needs="registry-write" press={() => (open = 'delete')}>Delete {noun}</Act></div>
     {#if open === 'delete'}

@@ -24,7 +24,6 @@
     type Path,
   } from '../lib/twin';
   import Act from '../parts/Act.svelte';
-  import CleanPast from './CleanPast.svelte';
   import Whole from './Document.svelte';
   import Restore from './Restore.svelte';
   import Tags from './Tags.svelte';
@@ -47,7 +46,6 @@
   let sent = $state('');
   let isAdding = $state(false);
   let isRestoring = $state(false);
-  let isMoving = $state(false);
   let editing = $state<'' | 'desired' | 'tags' | 'tag fields'>('');
   let table = $state<HTMLElement>();
 
@@ -222,11 +220,6 @@
       {/if}
     </div>
     {#if isRestoring && subject.earlier}<Restore earlier={subject.earlier} close={() => (isRestoring = false)} />{/if}
-  {/if}
-  {#if isMoving}
-    <CleanPast {subject} close={() => (isMoving = false)} />
-  {:else if !subject.module && !session.scope && range.isLive && session.may('service-connect')}
-    <Act needs="service-connect" bare press={() => (isMoving = true)}>Change customer</Act>
   {/if}
 </section>
 

@@ -91,7 +91,7 @@
         /></label
       >
       <RightsFields bind:rights={draft.document} />
-      <PreferenceFields bind:preferences={draft.document} />
+      <PreferenceFields bind:preferences={draft.document} scope={draft.document.scope ?? ''} />
     </div>
     <ul class="mid">
       {#each ROLES as [role, does] (role)}<li><b>{role}</b> {does}</li>{/each}

@@ -5,10 +5,14 @@
   import { short } from '../lib/text';
   import type { Preferences } from './users';
 
-  let { preferences = $bindable() }: { preferences: Preferences } = $props();
+  /** `scope` is that of another user. The hub filters the list of a person with a scope itself. */
+  let { preferences = $bindable(), scope = '' }: { preferences: Preferences; scope?: string } = $props();
   const ZONES = [...new Set(['UTC', ...Intl.supportedValuesOf('timeZone')])];
   const id = $props.id();
   const all = loaded(() => boards.list());
+  const visible = $derived(
+    (all.value ?? []).filter((it) => !scope.trim() || it.shared || it.scope?.trim() === scope.trim()),
+  );
   const { startBoard } = $derived(preferences);
 </script>
 
@@ -28,9 +32,8 @@
   >Start board
   <select bind:value={() => startBoard ?? '', (name) => (preferences.startBoard = name)}>
     <option value="">The Overview</option>
-    {#each all.value ?? [] as { name, title } (name)}<option value={name}>{short(title || name, 40)}</option>{/each}
-    {#if startBoard && !all.value?.some(({ name }) => name === startBoard)}<option value={startBoard}
-        >{startBoard}</option
+    {#each visible as { name, title } (name)}<option value={name}>{short(title || name, 40)}</option>{/each}
+    {#if startBoard && !visible.some(({ name }) => name === startBoard)}<option value={startBoard}>{startBoard}</option
       >{/if}
   </select>
 </label>
