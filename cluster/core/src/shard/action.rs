@@ -84,6 +84,7 @@ pub struct RemoteAction {
     pub request: ActionRequest,
     /// The scope of the rule does not cover the receiver, which then counts as missing. The relay sets this when it sends the parcel.
     #[n(5)]
+    #[cbor(default)]
     pub is_outside: bool,
 }
 
