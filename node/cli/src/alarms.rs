@@ -21,14 +21,14 @@ const PAGE_SIZE: u32 = 1000;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// List the open alarms.
+    /// List the open alarms. For every earlier occurrence, use `drover sql "SELECT * FROM alarms"`.
     List {
         /// List only the alarms of this device.
         #[arg(default_value = "", hide_default_value = true)]
         device: String,
         #[arg(long, value_name = "MODULE", default_value = "", hide_default_value = true)]
         module: String,
-        /// Include alarms that were cleared in the last seven days.
+        /// Include the latest alarm of each rule and device if it was cleared in the last seven days.
         #[arg(long)]
         all: bool,
         /// List the alarms that were open at this time (2026-12-22T14:00:00Z), or this long ago (2h).

@@ -73,9 +73,9 @@ pub(crate) fn change(
 /// `now`: an alarm that is shelved until then or earlier is not shelved any more.
 pub(crate) fn handling(given: Option<Given>, now: LogTime) -> Result<Handling, Invalid> {
     Ok(match given {
-        Some(Given::Acknowledge(_)) => Handling::Acknowledge,
-        Some(Given::Deescalate(_)) => Handling::Deescalate,
-        Some(Given::Clear(_)) => Handling::Clear,
+        Some(Given::Acknowledge(true)) => Handling::Acknowledge,
+        Some(Given::Deescalate(true)) => Handling::Deescalate,
+        Some(Given::Clear(true)) => Handling::Clear,
         Some(Given::ShelveUntil(until)) => {
             let until = log_time("shelve_until", &until)?;
             Handling::Shelve { until: Some(until).filter(|until| *until > now) }
@@ -85,9 +85,9 @@ pub(crate) fn handling(given: Option<Given>, now: LogTime) -> Result<Handling, I
             return Err(Invalid::new("comment", "write something"));
         }
         Some(Given::Comment(text)) => Handling::Comment { text },
-        None => {
-            let problem =
-                "use one of acknowledge, deescalate, clear, shelve_until, assign, comment";
+        Some(Given::Acknowledge(false) | Given::Deescalate(false) | Given::Clear(false)) | None => {
+            let problem = "set acknowledge, deescalate or clear to true, \
+                or give shelve_until, assign or comment";
             return Err(Invalid::new("handling", problem));
         }
     })
@@ -152,4 +152,17 @@ fn past_alarm(PastAlarm { device, raised, cleared, text }: PastAlarm) -> admin::
     let (device_id, module_id) = names(&device);
     let (raised, cleared) = (Some(timestamp(raised)), cleared.map(timestamp));
     admin::PastAlarm { device_id, module_id, raised, cleared, text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn false_neither_acknowledges_nor_deescalates_nor_clears() {
+        for given in [Given::Acknowledge, Given::Deescalate, Given::Clear] {
+            let is_taken = |flag| handling(Some(given(flag)), LogTime::new(1)).is_ok();
+            assert_eq!([true, false].map(is_taken), [true, false]);
+        }
+    }
 }
