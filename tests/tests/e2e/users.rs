@@ -144,7 +144,17 @@ async fn users_set_their_own_preferences_and_stay_signed_in_and_apply_keeps_them
     let (code, text) = ada.runs("users preferences --time-zone Mars").await?;
     assert!(code != 0 && text.contains("there is no time zone Mars"), "{text}");
     run(&nodes, "users update ada --time-zone Mars").await.expect_err("there is no such zone");
+    let missing = ada.runs("users preferences --start-board trucks").await?;
+    assert!(missing.0 != 0 && missing.1.contains("there is no such board"), "{missing:?}");
+    nodes.drover(0, &["definitions", "put", "board", "trucks", r#"{"tiles":[]}"#]).await?;
+    assert_eq!(ada.runs("users preferences --start-board trucks").await?, missing);
+    run(&nodes, "users update ada --start-board trucks").await.expect_err("it is not shared");
+    let shared = r#"{"shared":true,"tiles":[]}"#;
+    nodes.drover(0, &["definitions", "put", "board", "trucks", shared]).await?;
     run(&nodes, "users update ada --start-board trucks").await?;
+    // A deleted start board prevents no other change of its user.
+    run(&nodes, "definitions delete board trucks").await?;
+    run(&nodes, "users update ada --time-zone Asia/Tokyo").await?;
     run(&nodes, &format!("apply -f {folder}")).await?;
     let (code, text) = ada.runs("whoami --json").await?;
     assert!(code == 0 && text.contains("Asia/Tokyo") && text.contains("trucks"), "{text}");

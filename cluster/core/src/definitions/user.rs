@@ -98,7 +98,7 @@ pub struct User {
     pub subject: String,
     /// An IANA name. `None`: the zone of the hub.
     pub time_zone: Option<String>,
-    /// The board that the console opens first. It need not exist.
+    /// The board that the console opens first. It may have been deleted since.
     pub start_board: Option<String>,
     /// See [`Definition::user_stamp`].
     stamp: Option<String>,

@@ -16,6 +16,7 @@ use super::{References, Writer, authority, logins, provisioning};
 use crate::origin::https_url;
 use crate::service::authorization::{Caller, denied};
 use crate::service::problem::Problem;
+use crate::users::preferences;
 
 impl Writer {
     /// `known`: the version that the document replaces. Only kinds with secrets or with state of the hub can rely on it.
@@ -34,7 +35,13 @@ impl Writer {
         let document = match kind {
             Kind::Authority => authority::prepare(caller, document, known, self.cluster.now_s())?,
             Kind::Policy => logins::policy(document, known),
-            Kind::User => logins::user(document, known).await?,
+            Kind::User => {
+                // A rehearsal has not stored the boards of its earlier changes.
+                if self.rehearsed.is_none() {
+                    preferences::check_board(&self.cluster, &document, stored)?;
+                }
+                logins::user(document, known).await?
+            }
             Kind::MqttUser => logins::mqtt_user(document, known)?,
             Kind::Enrollment | Kind::EnrollmentGroup | Kind::LinkedHub | Kind::Issuer => {
                 provisioning::prepare(self, (kind, name), document, known)?

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use drover_cluster::Cluster;
 use drover_cluster::wire::{Invalid, zones};
 use drover_core::change::Condition;
-use drover_core::definitions::{Kind, User};
+use drover_core::definitions::{Kind, Scope, User};
 use drover_core::document::{Object, Value};
 use drover_core::documents::text;
 use drover_core::refusal::Class;
@@ -39,6 +39,7 @@ pub async fn set(
         return Ok(());
     }
     check_zone(&document)?;
+    check_board(cluster, &document, Some(stored.content.document()))?;
     if CHANGES.add(&user.name) > CHANGES_MAX {
         let advice = "too many changes of preferences: wait for a minute";
         return Err(Problem::new(Class::Exhausted, "TOO_MANY_ATTEMPTS", advice));
@@ -52,4 +53,27 @@ pub async fn set(
 pub(crate) fn check_zone(user: &Object) -> Result<(), Invalid> {
     let problem = user.get("timeZone").and_then(Value::as_text).and_then(zones::problem);
     problem.map_or(Ok(()), |problem| Err(Invalid::new("timeZone", problem)))
+}
+
+/// Refuses a new start board that the user cannot open. A hidden board gets the same error as one that does not exist.
+///
+/// The stored one passes, so that a deleted board never prevents another change of its user.
+pub(crate) fn check_board(
+    cluster: &Cluster,
+    user: &Object,
+    stored: Option<&Object>,
+) -> Result<(), Invalid> {
+    const KEY: &str = "startBoard";
+    let new = user.get(KEY).filter(|given| Some(*given) != stored.and_then(|it| it.get(KEY)));
+    let Some(board) = new.and_then(Value::as_text) else { return Ok(()) };
+    let scope = user.get(Scope::KEY).and_then(Value::as_text).and_then(|it| Scope::parse(it).ok());
+    if cluster.within(scope.as_ref()).definition(Kind::Board, board).is_ok() {
+        return Ok(());
+    }
+    let problem = if scope.is_some() {
+        "there is no such board for this user: give one of the user's scope, or a shared one"
+    } else {
+        "there is no such board: create it first"
+    };
+    Err(Invalid::new(KEY, problem))
 }
