@@ -1,22 +1,35 @@
-// A scenario in which an administrator adds devices and readings from files, and then manages one of the devices.
+// Follows docs/guides/console-devices.md on an empty hub. It uploads the files of the guide, and uses only buttons and links that the guide names.
 'use strict';
 
 const assert = require('node:assert/strict');
+const fs = require('node:fs');
+const path = require('node:path');
 const { drover, inspect, say, signedIn } = require('./person');
 
-const csv = (...lines) => ({ name: 'a.csv', mimeType: 'text/csv', buffer: Buffer.from(lines.join('\r\n')) });
+const GUIDE = fs.readFileSync(path.join(__dirname, '../../../docs/guides/console-devices.md'), 'utf8');
+const [TRUCKS, READINGS] = [...GUIDE.matchAll(/```csv\n(.*?)\n```/gs)].map(([, text]) => text);
+
+const csv = (text) => ({ name: 'a.csv', mimeType: 'text/csv', buffer: Buffer.from(text.replaceAll('\n', '\r\n')) });
+
+function named(label) {
+  assert.ok(GUIDE.includes(`*${label}*`), `the guide does not name ${label}`);
+  return label;
+}
 
 module.exports = {
   async files(browser, given) {
     const page = await signedIn(browser, given, { bypassCSP: true });
+    const { button, link } = page;
+    Object.assign(page, { button: (label) => button(named(label)), link: (label) => link(named(label)) });
     const says = (text) => page.getByRole('status').filter({ hasText: text }).waitFor();
     const ids = () => drover(given, 'devices', 'list').map(({ deviceId }) => deviceId).sort();
 
-    await page.at('/devices?add=1');
+    await page.at('/devices');
+    await page.button('Add many').click();
     await page.button('From a CSV file').click();
-    await page.getByLabel('CSV file of devices').setInputFiles(csv('id;password;site', 'truck-1;first secret;north', 'truck-2;;south', 'truck-3'));
+    await page.getByLabel('CSV file of devices').setInputFiles(csv(TRUCKS));
     await says('Choose what the column site is.');
-    await page.getByLabel('Column site').selectOption('tag');
+    await page.getByLabel('Column site').selectOption({ label: named('A tag') });
     await says('0 devices added, 2 to add, 1 line refused.');
     await page.button('Add 2 devices').click();
     await says(/2 devices added.*Download the generated passwords/s);
@@ -24,10 +37,11 @@ module.exports = {
     await page.getByLabel('Search', { exact: true }).fill('tags.site = n');
     await page.locator(`datalist option[value="tags.site = 'north'"]`).waitFor({ state: 'attached' });
 
-    const ago = (hours) => new Date(Date.now() - hours * 3_600_000).toISOString();
+    let hours = 3;
+    const recent = READINGS.replace(/^\d[^;]+/gm, () => new Date(Date.now() - hours-- * 3_600_000).toISOString());
     await page.at('/devices/truck-1/manage');
     await page.button('Import readings').click();
-    await page.getByLabel('CSV or JSON lines').setInputFiles(csv('time;temperature;door', `${ago(3)};4,5;shut`, `${ago(2)};9;open`, 'noon;1;open'));
+    await page.getByLabel('CSV or JSON lines').setInputFiles(csv(recent));
     await page.button('Preview').click();
     await says(/3 lines read,\s+4 readings\s+found/);
     await page.getByText('Line 4: noon is no time').waitFor();
@@ -39,7 +53,7 @@ module.exports = {
 
     await page.link('Keys').click();
     await page.button('Replace the password').click();
-    await page.getByLabel('Keep the present one valid').check();
+    await page.getByLabel(named('Keep the present one valid, too')).check();
     await page.button('Replace').click();
     await says('Copy the new one now');
     await page.button('Revoke the former password').click();

@@ -31,6 +31,9 @@ async fn the_tutorial_works_as_written() -> Result<()> {
 #[tokio::test]
 async fn the_guide_for_two_customers_works_as_written() -> Result<()> {
     let transcript = follow("docs/guides/customers.md").await?;
-    assert!(transcript.contains("there is no device truck-11"), "{transcript}");
+    assert!(
+        transcript.contains("Birch: 0, you: 1") && !transcript.contains("acme,9"),
+        "{transcript}"
+    );
     Ok(())
 }

@@ -219,6 +219,7 @@ async fn a_person_undeletes_devices_and_a_route_in_the_console() -> Result<()> {
     person("undeletes", &given(&nodes)?)?.says("done").await.map(drop)
 }
 
+/// Follows `docs/guides/console-devices.md`.
 #[needs("chromium", "npm")]
 #[tokio::test]
 async fn a_person_adds_devices_and_readings_from_files_and_erases_one_in_the_console() -> Result<()>
