@@ -1,7 +1,7 @@
 //! The broker's store: the relay, wills, sessions, retained messages, children and hidden identities.
 
 use drover_core::broker::topic::key_of;
-use drover_core::broker::{Post, Retain, Terms, Ticket, isolation};
+use drover_core::broker::{NamedPart, Post, Retain, Terms, Ticket, isolation};
 use drover_core::change::Sender;
 use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{Etag, LogTime, SessionEpoch};
@@ -142,6 +142,45 @@ async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
     }
     until_clean(cluster).await;
     assert_eq!(publications(cluster, &key).await, messages(&sent));
+}
+
+/// The client repeats its message unless the session has the mark, so the telemetry must be stored if and only if the mark is.
+#[tokio::test(start_paused = true)]
+async fn the_telemetry_that_a_topic_gives_is_committed_with_its_publication_and_its_mark() {
+    let nodes = hub(1).await;
+    let (cluster, client) = (&nodes[0].cluster, DeviceId::client("user", "one"));
+    let device = key_apart(cluster, &client);
+    let spec = DeviceSpec {
+        status: Status::Enabled,
+        status_reason: None,
+        authentication: Authentication::Shared { user: "user".to_owned() },
+        tags: Object::new(),
+        desired: Object::new(),
+    };
+    let generation = cluster.create_device(device.clone(), spec).await.expect("created").generation;
+    let send = async |session: &Session| {
+        let part = |text| NamedPart {
+            device: device.clone(),
+            generation,
+            messages: vec![message(text)],
+            reported: Vec::new(),
+        };
+        let posts = vec![post(Some(&device), "1"), post(Some(&device), "2")];
+        let mark = vec![("q/7".into(), Some(Bytes::new()))];
+        session.publish_with_named(posts, mark, vec![part("a"), part("b")]).await
+    };
+    let terms = || Terms { expiry_s: 60, ..Terms::default() };
+    let (former, _queue) = join(cluster, &client, terms()).await;
+    let (session, _queue) = join(cluster, &client, terms()).await;
+    send(&former).await.expect_err("its connection was replaced");
+    assert!(session.entries().await.expect("entries").is_empty());
+    send(&session).await.expect("published");
+    assert_eq!(session.entries().await.expect("entries").len(), 1);
+    let ever = cluster.now().minus_ms(3_600_000)..cluster.now().plus_ms(3_600_000);
+    let found = cluster.history(&device, ever, None, 9, Sources::TELEMETRY).await.expect("a page");
+    let telemetry: Vec<_> = found.into_iter().map(|stored| stored.message).collect();
+    assert_eq!(telemetry, ["a", "b"].map(message));
+    assert_eq!(publications(cluster, &device).await, ["1", "2"].map(message));
 }
 
 /// The first connection ends after its request has run, and before the session has noted that.

@@ -265,6 +265,9 @@ async fn a_guesser_is_slowed_down_and_a_user_has_a_thousand_sessions() -> Result
     assert!(refusal(&nodes, &numbered(1_000)).await.contains("CONNACK 0x88"));
     assert!(drover(&nodes, "mqtt denials").await?.contains("1000 sessions"));
     assert!(connect(&nodes, &numbered(7)).await?.session_present);
+    let clean = Connect::new(5, "many", PASSWORD).id("1000");
+    let _clean = connect(&nodes, &clean).await.context("a clean session needs no place")?;
+    assert!(refusal(&nodes, &numbered(1_000)).await.contains("CONNACK 0x88"), "nor gives one");
     Ok(())
 }
 

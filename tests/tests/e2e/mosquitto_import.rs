@@ -268,3 +268,28 @@ async fn topics_name_devices_within_limits_and_sys_needs_a_grant() -> Result<()>
     assert_eq!(first.text(), "3");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_topic_writes_no_isolated_device_nor_one_of_a_deleted_user_and_creates_no_group()
+-> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let user = json!({"publish": ["#"], "devicesInTopics": {"types": ["generic"]}});
+    let mut former =
+        Client::connect(nodes.mqtt(0), &create_user(&nodes, "former", user.clone()).await?).await?;
+    let mut client =
+        Client::connect(nodes.mqtt(0), &create_user(&nodes, "user", user).await?).await?;
+    former.publish("orphan/level", "1").await?;
+    client.publish("isolated/level", "1").await?;
+    client.publish("orphan/level", "2").await?;
+    nodes.drover(0, &["mqtt", "users", "delete", "former"]).await?;
+    nodes.drover(0, &["twins", "patch", "isolated", "--tags", r#"{"mqttIsolated":true}"#]).await?;
+    for topic in ["orphan/level", "isolated/level", "@hub/level", "tank/level"] {
+        assert_eq!(client.send(Publish::new(topic, "3").qos(2)).await?, 0);
+    }
+    for (device, count) in [("orphan", 2), ("isolated", 1), ("tank", 1)] {
+        let history = nodes.drover(0, &["messages", "history", device, "--json"]).await?;
+        assert_eq!(history.lines().count(), count, "{history}");
+    }
+    assert_eq!(nodes.drover(0, &["devices", "list", "--json"]).await?.lines().count(), 3);
+    Ok(())
+}

@@ -19,7 +19,7 @@ mod tests;
 pub use post::{Post, Retain};
 pub use receipts::{Receipts, Ticket};
 pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};
-pub use relay::{Outbox, Parcel, RelayNumber, Relays};
+pub use relay::{NamedPart, Outbox, Parcel, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};
 pub(crate) use session::Absence;
 pub use session::{Entry, Login, SessionState, Terms};

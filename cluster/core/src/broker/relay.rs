@@ -9,9 +9,11 @@ use minicbor::{Decode, Encode};
 
 use super::post::Post;
 use super::retained::Account;
-use crate::ids::{DeviceId, LogTime, ShardId};
+use crate::ids::{DeviceId, GenerationId, LogTime, ShardId};
 use crate::refusal::Refusal;
 use crate::shard::action::RemoteAction;
+use crate::shard::packed_patch::PackedPatch;
+use crate::shard::payload::Message;
 
 /// Publishing is refused while this much waits for one home. Wills are always accepted.
 const OUTBOX_BYTES_MAX: u64 = 64 << 20;
@@ -37,7 +39,7 @@ impl RelayNumber {
     }
 }
 
-/// Consecutive publications of one sender for one key, or an action of a rule.
+/// Consecutive publications of one sender for one key, the telemetry that they give to its device, or an action of a rule.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Parcel {
     #[n(0)]
@@ -50,13 +52,38 @@ pub struct Parcel {
     /// A parcel with an action has no posts.
     #[n(3)]
     pub action: Option<Box<RemoteAction>>,
+    /// A parcel with this part has no posts.
+    #[n(4)]
+    pub named: Option<Box<NamedPart>>,
+}
+
+/// The telemetry and the patches of a device, from messages of a back end whose topics name it (decision 111).
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct NamedPart {
+    #[n(0)]
+    pub device: DeviceId,
+    /// A later device with the same id does not get it.
+    #[n(1)]
+    pub generation: GenerationId,
+    #[n(2)]
+    pub messages: Vec<Message>,
+    #[n(3)]
+    pub reported: Vec<PackedPatch>,
+}
+
+impl NamedPart {
+    pub fn bytes(&self) -> u64 {
+        let messages: u64 = self.messages.iter().map(|it| it.bytes() + POST_BYTES).sum();
+        messages + self.reported.iter().map(PackedPatch::bytes).sum::<u64>()
+    }
 }
 
 impl Parcel {
     /// What it counts in an outbox.
     pub fn bytes(&self) -> u64 {
         let posts: u64 = self.posts.iter().map(|post| post.message.bytes() + POST_BYTES).sum();
-        posts + self.action.as_deref().map_or(0, RemoteAction::bytes)
+        let named = self.named.as_deref().map_or(0, NamedPart::bytes);
+        posts + named + self.action.as_deref().map_or(0, RemoteAction::bytes)
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::change::{DeviceChange, Done, Message, Outcome, Refusal, Sender, StreamChange};
+use crate::device::{Authentication, DeviceSpec, Status};
 use crate::ids::{
     DeviceId, Etag, FamilyHash, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId,
 };
@@ -296,6 +297,7 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
             .into(),
         entries: Vec::new(),
         children: None,
+        named: None,
     };
     shard.apply(1, publish).expect("accepted");
     let reported = &shard.records[&shard.id].twin.as_ref().expect("a twin").reported;
@@ -304,10 +306,54 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
 }
 
 #[test]
+fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
+    let shared = || Authentication::Shared { user: "user".to_owned() };
+    for (generation, status, authentication, is_stored) in [
+        (1, Status::Enabled, shared(), true),
+        (2, Status::Enabled, shared(), false),
+        (1, Status::Disabled, shared(), false),
+        (1, Status::Enabled, spec().authentication, false),
+    ] {
+        let (mut shard, device) =
+            (Shard::of(DeviceId::client("user", "one")), topic::key_of("pump"));
+        let create = Create {
+            generation: GenerationId::new(generation),
+            spec: DeviceSpec { status, authentication, ..spec() },
+        };
+        apply_all(&mut shard.records, &mut shard.stream, &device, &create.into(), LogTime::new(0));
+        shard.join(0, true, Terms::default());
+        let part = NamedPart {
+            device: device.clone(),
+            generation: GenerationId::new(1),
+            messages: vec![post("reading").message],
+            reported: vec![PackedPatch::new(&object("{a:1}"))],
+        };
+        let publish = Publish {
+            sender: Sender::Session(shard.epoch),
+            shards: one_shard(),
+            posts: vec![Post { key: Some(device.clone()), ..post("publication") }],
+            reported: Vec::new(),
+            entries: Vec::new(),
+            children: None,
+            named: Some(vec![part]),
+        };
+        shard.apply(1, publish).expect("accepted");
+        assert_eq!(shard.appended.len(), 1 + usize::from(is_stored));
+        let twin = shard.records[&device].twin.as_ref().expect("a twin");
+        assert_eq!(twin.reported.properties == object("{a:1}"), is_stored);
+    }
+}
+
+#[test]
 fn a_home_drops_repeats_but_not_the_parcels_of_a_sender_that_was_restored() {
     let key = topic::key_of("all");
-    let parcel =
-        Parcel { account: Account::of(&key, false), key, posts: vec![post("a")], action: None };
+    let parcel = Parcel {
+        account: Account::of(&key, false),
+        key,
+        posts: vec![post("a")],
+        action: None,
+        named: None,
+    };
     let (mut sender, mut home) = (Relays::default(), Stream::default());
     let mut backup = sender.clone();
     let issue = |relays: &mut Relays, ms| relays.issue(ShardId::FIRST, &parcel, LogTime::new(ms));

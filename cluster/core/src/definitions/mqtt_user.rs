@@ -128,15 +128,18 @@ impl TopicGrants {
     ) -> Access<'_> {
         let fits = |filter: &str, test: fn(&str, &str) -> bool| match names {
             None => test(filter, topic),
-            Some(names) => names.fill(filter).is_some_and(|filled| test(&filled, topic)),
+            Some(names) => test(&names.fill(filter), topic),
         };
         if let Some(filter) = self.deny.iter().find(|filter| fits(filter, covers)) {
             return Access::Denied(filter);
         }
+        let grants = |filter: &str, test: fn(&str, &str) -> bool| {
+            fits(filter, test) && names.is_none_or(|names| names.may_grant(filter))
+        };
         let found = match action {
-            TopicAction::Publish => self.publish.iter().find(|filter| fits(filter, matches)),
-            TopicAction::Subscribe => self.subscribe.iter().find(|filter| fits(filter, overlaps)),
-            TopicAction::Receive => self.subscribe.iter().find(|filter| fits(filter, matches)),
+            TopicAction::Publish => self.publish.iter().find(|filter| grants(filter, matches)),
+            TopicAction::Subscribe => self.subscribe.iter().find(|filter| grants(filter, overlaps)),
+            TopicAction::Receive => self.subscribe.iter().find(|filter| grants(filter, matches)),
         };
         found.map_or(Access::NotGranted, |filter| Access::Granted(filter))
     }
@@ -163,10 +166,16 @@ impl ClientNames<'_> {
         fits(self.user) && fits(self.client_id)
     }
 
-    /// The filter of a pattern. `None`: a name would spell a first level with `$`, such as that of the hub's own topics.
-    fn fill(self, pattern: &str) -> Option<String> {
+    /// No grant lets a name spell a first level with `$`, such as that of the hub's own topics. A denial does.
+    fn may_grant(self, pattern: &str) -> bool {
+        let filled = self.fill(pattern);
+        !filled.starts_with('$') || filled.split('/').next() == pattern.split('/').next()
+    }
+
+    /// The filter of a pattern.
+    fn fill(self, pattern: &str) -> String {
         let mut parts = pattern.split('%');
-        let mut filled = parts.next()?.to_owned();
+        let mut filled = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             filled.extend(match (part.strip_prefix('u'), part.strip_prefix('c')) {
                 (Some(rest), _) => [self.user, rest],
@@ -174,8 +183,7 @@ impl ClientNames<'_> {
                 (None, None) => ["%", part],
             });
         }
-        let is_spelled_out = filled.split('/').next() == pattern.split('/').next();
-        (is_spelled_out || !filled.starts_with('$')).then_some(filled)
+        filled
     }
 }
 
@@ -347,7 +355,7 @@ mod tests {
     fn patterns_come_after_the_own_filters_and_no_name_widens_them() {
         let user = back_end(
             r#"{"publish":["a/open"],"deny":["a/shut"],"patterns":
-                {"publish":["%c/#","by/%u-%c/9%","$%c/#","$SYS/%c"],"deny":["+/open"]}}"#,
+                {"publish":["%c/#","by/%u-%c/9%","$%c/#","$SYS/%c","$x/#"],"deny":["+/open","%c/own"]}}"#,
         );
         for (name, client_id, topic, is_granted) in [
             ("ada", "a", "a/x", true),
@@ -362,6 +370,8 @@ mod tests {
             ("ada", "$drover", "$drover/devices/pump/send", false),
             ("ada", "drover", "$drover/devices/pump/send", false),
             ("ada", "a", "$SYS/a", true),
+            ("ada", "$x", "$x/other", true),
+            ("ada", "$x", "$x/own", false),
         ] {
             let access = user.access(Publish, topic, ClientNames { user: name, client_id });
             assert_eq!(access.is_granted(), is_granted, "{name} {client_id} {topic}");

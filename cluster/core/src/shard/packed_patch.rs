@@ -18,6 +18,10 @@ impl PackedPatch {
         Self(minicbor::to_vec(patch).expect("memory does not fail").into())
     }
 
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.len() as u64
+    }
+
     pub fn unpack(&self) -> Object {
         minicbor::decode(&self.0).expect("this process has encoded it")
     }

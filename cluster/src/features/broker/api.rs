@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_core::access::ProvenDevice;
-use drover_core::broker::{Account, Entry, Post, RelayNumber};
+use drover_core::broker::{Account, Entry, NamedPart, Post, RelayNumber};
 use drover_core::change::{Change, DeviceSpec, Refusal, Sender};
 use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
@@ -102,9 +102,25 @@ impl Session {
         entries: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<Offset, Error> {
         let writes = Writes { posts, reported: reported.iter().map(PackedPatch::new).collect() };
-        Ok(Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, Vec::new()))
+        Ok(Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, Vec::new(), None))
             .await?
             .first)
+    }
+
+    /// The same for a back end, in one change with what its posts say about the devices that their topics name.
+    /// Success: these parts have reached the shards of their devices, too.
+    pub async fn publish_with_named(
+        &self,
+        posts: Vec<Post>,
+        entries: Vec<(Box<str>, Option<Bytes>)>,
+        parts: Vec<NamedPart>,
+    ) -> Result<(), Error> {
+        let named =
+            if parts.is_empty() { None } else { Some(self.cluster.prepare_named(parts).await?) };
+        let writes = Writes { posts, reported: Vec::new() };
+        Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, Vec::new(), named))
+            .await
+            .map(drop)
     }
 
     /// The same, in one change with the telemetry and the patches of children.
@@ -117,7 +133,7 @@ impl Session {
         children: &[(Arc<Self>, Writes)],
     ) -> Result<Vec<DeviceId>, Error> {
         let children = children.iter().map(|(child, it)| (child.publisher(), it.clone())).collect();
-        Ok(Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, children))
+        Ok(Box::pin(self.cluster.publish_as(self.publisher(), writes, entries, children, None))
             .await?
             .refusing)
     }
@@ -131,6 +147,7 @@ impl Session {
             reported: Vec::new(),
             entries: vec![Entry::new(name.into(), Some(value))],
             children: None,
+            named: None,
         };
         let change = Change::Device(self.device.clone(), publish.into());
         let save = || self.cluster.change_with(self.shard, change, Urgency::NextTick);
@@ -179,7 +196,7 @@ impl Cluster {
     ) -> Result<Vec<DeviceId>, Error> {
         let children =
             children.iter().map(|(child, it)| (self.publisher(child), it.clone())).collect();
-        Ok(Box::pin(self.publish_as(self.publisher(proven), writes, Vec::new(), children))
+        Ok(Box::pin(self.publish_as(self.publisher(proven), writes, Vec::new(), children, None))
             .await?
             .refusing)
     }
@@ -197,12 +214,7 @@ impl Cluster {
         Publisher { device, rate_limit, session, .. }: Publisher<'_>,
         Writes { mut posts, mut reported }: Writes,
     ) -> Result<Writes, Error> {
-        reported.retain(|patch| {
-            let Err(refusal) = check_reported(&patch.unpack()) else { return true };
-            let reason = format!("a message was not reported to the twin: {refusal}");
-            self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), &reason);
-            false
-        });
+        self.drop_invalid_patches(device, &mut reported);
         if session.is_some_and(|it| it.is_isolated) {
             isolate(&mut posts);
         }
@@ -211,6 +223,41 @@ impl Cluster {
             posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message).collect();
         self.annotate(shard, device, session.map(|it| &it.mark), own).await?;
         Ok(Writes { posts, reported })
+    }
+
+    fn drop_invalid_patches(&self, device: &DeviceId, reported: &mut Vec<PackedPatch>) {
+        reported.retain(|patch| {
+            let Err(refusal) = check_reported(&patch.unpack()) else { return true };
+            let reason = format!("a message was not reported to the twin: {refusal}");
+            self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), &reason);
+            false
+        });
+    }
+
+    /// Joins the parts of each device, so that a repeated sample among them is found, and prepares them.
+    ///
+    /// The back end has paid for them. The rate of a device does not apply, because it would hold up all devices of a bridge.
+    fn prepare_named(&self, parts: Vec<NamedPart>) -> BoxFuture<'_, Result<Vec<NamedPart>, Error>> {
+        let mut joined = Vec::<NamedPart>::new();
+        for part in parts {
+            if let Some(known) = joined.iter_mut().find(|known| known.device == part.device) {
+                known.messages.extend(part.messages);
+                known.reported.extend(part.reported);
+            } else {
+                joined.push(part);
+            }
+        }
+        let parts: Vec<_> = joined.into_iter().map(|part| self.named_part(part)).collect();
+        Box::pin(try_join_all(parts))
+    }
+
+    fn named_part(&self, mut part: NamedPart) -> BoxFuture<'_, Result<NamedPart, Error>> {
+        Box::pin(async move {
+            self.drop_invalid_patches(&part.device, &mut part.reported);
+            let shard = self.shard_of(&part.device)?;
+            self.annotate(shard, &part.device, None, part.messages.iter_mut().collect()).await?;
+            Ok(part)
+        })
     }
 
     fn child_part<'a>(
@@ -242,6 +289,7 @@ impl Cluster {
         writes: Writes,
         entries: Vec<(Box<str>, Option<Bytes>)>,
         children: Vec<(Publisher<'_>, Writes)>,
+        named: Option<Vec<NamedPart>>,
     ) -> Result<Published, Error> {
         let Publisher { device, sender, is_gateway, session, .. } = publisher;
         let shards = self.shard_count()?;
@@ -250,7 +298,7 @@ impl Cluster {
         let children =
             if children.is_empty() { None } else { Some(self.child_parts(shard, children).await?) };
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
-        let publish = Publish { sender, shards, posts, reported, entries, children };
+        let publish = Publish { sender, shards, posts, reported, entries, children, named };
         let elsewhere = publish.claims(device).into_iter().filter(|(home, _)| *home != shard);
         let checks = elsewhere.map(|(home, claims)| {
             self.read(home, CheckQuota { account: Account::of(device, is_gateway), claims })

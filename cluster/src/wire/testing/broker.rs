@@ -1,12 +1,12 @@
 //! Generators of the broker's changes and records.
 
 use drover_core::broker::{
-    Account, Entry, Login, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained,
+    Account, Entry, Login, NamedPart, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained,
     SessionState, Terms, Ticket, Timer, Usage,
 };
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{
-    CutCount, Etag, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId,
+    CutCount, Etag, GenerationId, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId,
 };
 use drover_core::message::Source;
 use drover_core::operations::{
@@ -61,8 +61,22 @@ fn posts() -> BoxedStrategy<Vec<Post>> {
 }
 
 fn parcel() -> impl Strategy<Value = Parcel> {
-    (device_id(), account(), posts(), option::of(super::actions::remote()))
-        .prop_map(|(key, account, posts, action)| Parcel { key, account, posts, action })
+    let named = option::of(named_part().prop_map(Box::new));
+    (device_id(), account(), posts(), option::of(super::actions::remote()), named).prop_map(
+        |(key, account, posts, action, named)| Parcel { key, account, posts, action, named },
+    )
+}
+
+fn named_part() -> BoxedStrategy<NamedPart> {
+    let generation = any::<u64>().prop_map(GenerationId::new);
+    (device_id(), generation, vec(message(), 0..2), patches())
+        .prop_map(|(device, generation, messages, reported)| NamedPart {
+            device,
+            generation,
+            messages,
+            reported,
+        })
+        .boxed()
 }
 
 fn once() -> BoxedStrategy<DeviceChange> {
@@ -112,11 +126,12 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
         messages,
         reported,
     });
-    let children = option::of(vec(child, 1..2)).boxed();
+    let parts = (option::of(vec(child, 1..2)), option::of(vec(named_part(), 1..2))).boxed();
     prop_oneof![
-        (sender(), posts(), patches(), vec(entry, 0..2), children).prop_map(
-            |(sender, posts, reported, entries, children)| {
-                Publish { sender, shards: shards(), posts, reported, entries, children }.into()
+        (sender(), posts(), patches(), vec(entry, 0..2), parts).prop_map(
+            |(sender, posts, reported, entries, (children, named))| {
+                Publish { sender, shards: shards(), posts, reported, entries, children, named }
+                    .into()
             }
         ),
         once(),

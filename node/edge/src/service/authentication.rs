@@ -9,8 +9,8 @@ use drover_proto::admin::authentication::Kind;
 
 use super::secrets;
 
-/// The longest name of a definition.
-const USER_BYTES_MAX: usize = 64;
+/// The longest name of an MQTT user.
+const USER_BYTES_MAX: usize = 128;
 
 /// The given credentials, or generated keys if there are none.
 pub fn authentication_or_keys(

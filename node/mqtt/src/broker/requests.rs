@@ -8,7 +8,7 @@ use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_cluster::sessions::back_off::patiently;
 use drover_cluster::wire::publication::{Meaning, Publication};
-use drover_core::broker::Post;
+use drover_core::broker::{NamedPart, Post};
 use drover_core::change::Refusal;
 use drover_edge::auth::broker::{Readings, Rights};
 use drover_types::agent::{Agent, Marks, Verdict};
@@ -19,6 +19,9 @@ use super::fanout::{Options, Subscriber, hub_topics};
 use super::session::Outcome;
 use crate::context::ServerContext;
 use crate::packets::{Reason, Subscription};
+
+/// Decoded telemetry can be much larger than its packets. A batch is committed in parts with about this much of it.
+const PART_BYTES: u64 = 512 * 1024;
 
 /// A request that has ended.
 pub(super) enum Done {
@@ -78,6 +81,12 @@ pub(super) fn publish_of_device(
     })
 }
 
+/// What one message of a back end stores. It is committed with the message's mark, so QoS 2 repeats none of it.
+struct Prepared {
+    posts: Vec<Post>,
+    named: Option<NamedPart>,
+}
+
 /// Publishes for a back end.
 pub(super) struct BackEnd {
     pub(super) shared: Arc<ServerContext>,
@@ -101,38 +110,63 @@ impl BackEnd {
     }
 
     async fn post(&self, publications: &[Publication], marks: &Marks) -> Result<Outcome, Error> {
-        let (catalog, mut reasons, mut posts) = (self.rights.catalog(), Vec::new(), Vec::new());
+        let (catalog, authenticator) = (self.rights.catalog(), &self.shared.authenticator);
+        let mut reasons = Vec::with_capacity(publications.len());
         for publication in publications {
             let is_denied = !self.rights.may_publish(&publication.topic);
             reasons.push(if is_denied { Reason::PUBLISH_DENIED } else { Reason::SUCCESS });
-            let meaning = Meaning { is_denied, ..Meaning::default() };
-            posts.push(catalog.posts(self.rights.sender(), false, publication, &meaning));
         }
-        if let Some(readings) = self.readings(publications, &reasons) {
-            Box::pin(self.shared.authenticator.store_readings(&self.rights, readings)).await?;
+        let mut readings = Readings::among(&self.rights, &catalog, publications, |place| {
+            !reasons[place].is_failure()
+        });
+        if let Some(readings) = &mut readings {
+            Box::pin(authenticator.find_named(&self.rights, readings)).await?;
         }
-        let committed = self.commit(&posts.concat(), marks, 0, &reasons).await;
-        match committed {
+        let (mut part, mut first, mut bytes) = (Vec::with_capacity(publications.len()), 0, 0);
+        for (place, publication) in publications.iter().enumerate() {
+            if bytes >= PART_BYTES {
+                Box::pin(self.store(&part, marks, first, &mut reasons[first..place])).await?;
+                part.clear();
+                (first, bytes) = (place, 0);
+            }
+            let meaning = Meaning { is_denied: reasons[place].is_failure(), ..Meaning::default() };
+            let posts = catalog.posts(self.rights.sender(), false, publication, &meaning);
+            let mut named = None;
+            if let Some(readings) = &readings {
+                named = Box::pin(authenticator.read_named(&catalog, readings, place, publication))
+                    .await?;
+            }
+            bytes += named.as_ref().map_or(0, NamedPart::bytes);
+            part.push(Prepared { posts, named });
+        }
+        self.store(&part, marks, first, &mut reasons[first..]).await?;
+        Ok(reasons)
+    }
+
+    /// Commits a part of a batch like [`Self::commit`]. The messages beyond the quota are left out, and get that reason.
+    async fn store(
+        &self,
+        part: &[Prepared],
+        marks: &Marks,
+        first: usize,
+        reasons: &mut [Reason],
+    ) -> Result<(), Error> {
+        match self.commit(part, marks, first, reasons).await {
             Err(Error::Refused(Refusal::RetainedQuota { .. })) => {}
-            done => return done.map(|()| reasons),
+            done => return done,
         }
         // Only some of the messages may be beyond the quota. Marks are removed even if all are.
-        self.commit(&[], marks, 0, &[]).await?;
-        for (place, posts) in posts.iter().enumerate() {
-            let committed = self.commit(posts, marks, place, &reasons[place..=place]).await;
+        self.commit(&[], marks, first, &[]).await?;
+        for (index, one) in part.chunks(1).enumerate() {
+            let committed = self.commit(one, marks, first + index, &reasons[index..=index]).await;
             match committed {
                 Err(Error::Refused(Refusal::RetainedQuota { .. })) => {
-                    reasons[place] = Reason::OVER_QUOTA;
+                    reasons[index] = Reason::OVER_QUOTA;
                 }
                 done => done?,
             }
         }
-        Ok(reasons)
-    }
-
-    fn readings(&self, publications: &[Publication], reasons: &[Reason]) -> Option<Readings> {
-        let permitted = publications.iter().zip(reasons).filter(|(_, it)| !it.is_failure());
-        Readings::among(&self.rights, permitted.map(|(sent, _)| sent))
+        Ok(())
     }
 
     async fn ask_hub(&self, publication: &Publication, marks: &Marks) -> Result<Outcome, Error> {
@@ -165,18 +199,32 @@ impl BackEnd {
     /// Commits the part of a batch that begins at the place `first`. It has a reason for each of its messages.
     async fn commit(
         &self,
-        posts: &[Post],
+        part: &[Prepared],
         marks: &Marks,
         first: usize,
         reasons: &[Reason],
     ) -> Result<(), Error> {
         let entries =
             marks.entries(first..first + reasons.len(), |index| !reasons[index].is_failure());
-        if posts.is_empty() && entries.is_empty() {
+        if part.is_empty() && entries.is_empty() {
             return Ok(());
         }
-        let publish = || self.session.publish(posts.to_vec(), Vec::new(), entries.clone());
-        patiently(publish, || true).await.map(drop)
+        let mut named: Vec<_> = part.iter().filter_map(|it| it.named.clone()).collect();
+        loop {
+            let publish = || {
+                let posts = part.iter().flat_map(|it| &it.posts).cloned().collect();
+                self.session.publish_with_named(posts, entries.clone(), named.clone())
+            };
+            let published = patiently(publish, || true).await;
+            match published {
+                // The telemetry is too large. The client would repeat its messages for ever.
+                Err(error @ Error::Invalid { .. }) if !named.is_empty() => {
+                    self.rights.note_problem(&format!("messages gave no readings: {error}"));
+                    named.clear();
+                }
+                done => return done,
+            }
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 
-use drover_cluster::admission::{Holder, Pool};
+use drover_cluster::admission::{Holder, Lease, Pool};
 use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::{Publication, isolate};
 use drover_cluster::{Cluster, Error};
@@ -19,6 +19,7 @@ use super::claims;
 use super::hub::{in_time, together};
 use super::roster::{self, Refused, Roster};
 use super::uplink::{Reader, Tags, Uplink, Verdict, footprint};
+use crate::catalog::Catalog;
 use crate::catalogs::Catalogs;
 use crate::device_type::Type;
 use crate::dialects;
@@ -39,30 +40,10 @@ pub async fn ingest(
 ) -> Result<Verdict, Error> {
     let (catalog, device) = (catalogs.current(cluster), &proven.device);
     let reader = Reader { catalog: &catalog, decoders, now: cluster.now() };
-    let mut tags = Tags::default();
-    if device_type.needs_variables() {
-        tags = Tags::of(&cluster.twin(device).await?);
-    }
     let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
     let claimed = claims::look_up(cluster, &catalog, sender, one).await?;
-    let mut bytes = footprint(device_type, one);
-    // A compressed or encoded payload shows its size only when it is decoded. Then it waits again, without its values.
-    let (mut uplinks, _memory) = loop {
-        let memory = cluster.lease_json(|| Holder::device(device), bytes).await?;
-        let mut dialect = dialects::start(device_type, device);
-        let uplink = in_time(
-            cluster,
-            reader.decoders,
-            device,
-            pin!(reader.read(device_type, &tags, &mut dialect, publication.clone())),
-        )
-        .await?;
-        let actual = uplink.footprint();
-        if actual <= bytes + EXCESS_BYTES_MAX {
-            break ([uplink], memory);
-        }
-        bytes = actual.max(2 * bytes);
-    };
+    let (uplink, _memory) = decode(cluster, reader, device, device_type, &publication).await?;
+    let mut uplinks = [uplink];
     uplinks[0].claim(&claimed);
     let gateway = (device, Sender::Request(proven.credentials), &**device_type);
     let mut children = children(cluster, reader, gateway, &mut uplinks).await?;
@@ -79,6 +60,60 @@ pub async fn ingest(
         }
         children.retain(|(child, _)| !refusing.contains(&child.device));
         roster::mark_refusing(&mut uplinks, &refusing);
+    }
+}
+
+/// What a device stores of a back end's message whose topic names it. The sender of `publication` is that device.
+///
+/// This copy is neither delivered nor retained. It creates no children, because the limit of the back end's user counts none.
+pub async fn read_named(
+    cluster: &Cluster,
+    catalog: &Catalog,
+    decoders: &Decoders,
+    device_type: &Arc<Type>,
+    publication: &Publication,
+) -> Result<Writes, Error> {
+    let reader = Reader { catalog, decoders, now: cluster.now() };
+    let (mut uplink, _memory) =
+        decode(cluster, reader, &publication.sender, device_type, publication).await?;
+    if uplink.children().next().is_some() {
+        uplink.refuse("a device that a topic names has no children: give it its own login");
+    }
+    let mut writes = Writes::default();
+    uplink.write(catalog, &mut writes);
+    isolate(&mut writes.posts);
+    Ok(writes)
+}
+
+/// Keep the lease as long as the uplink.
+async fn decode(
+    cluster: &Cluster,
+    reader: Reader<'_>,
+    device: &DeviceId,
+    device_type: &Arc<Type>,
+    publication: &Publication,
+) -> Result<(Uplink, Option<Lease>), Error> {
+    let mut tags = Tags::default();
+    if device_type.needs_variables() {
+        tags = Tags::of(&cluster.twin(device).await?);
+    }
+    let mut bytes = footprint(device_type, std::slice::from_ref(publication));
+    // A compressed or encoded payload shows its size only when it is decoded. Then it waits again, without its values.
+    loop {
+        let memory = cluster.lease_json(|| Holder::device(device), bytes).await?;
+        let mut dialect = dialects::start(device_type, device);
+        let uplink = in_time(
+            cluster,
+            reader.decoders,
+            device,
+            pin!(reader.read(device_type, &tags, &mut dialect, publication.clone())),
+        )
+        .await?;
+        let actual = uplink.footprint();
+        if actual <= bytes + EXCESS_BYTES_MAX {
+            return Ok((uplink, memory));
+        }
+        bytes = actual.max(2 * bytes);
     }
 }
 

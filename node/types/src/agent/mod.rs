@@ -28,7 +28,7 @@ mod uplink;
 mod worker;
 
 pub use handle::{Agent, Next};
-pub use ingest::ingest;
+pub use ingest::{ingest, read_named};
 pub use marks::Marks;
 pub use queues::{Downlink, End, Token};
 pub use uplink::Verdict;

@@ -374,7 +374,7 @@ impl Cause<'_> {
         let action = RemoteAction { rule, origin, sender, shards, request, is_outside: false };
         let action = Some(Box::new(action));
         let account = Account::of(to, false);
-        let parcel = Parcel { key: to.clone(), account, posts: Vec::new(), action };
+        let parcel = Parcel { key: to.clone(), account, posts: Vec::new(), action, named: None };
         let home = ShardId::of(to, shards);
         let number = from.stream.relays().issue(home, &parcel, from.at);
         from.write_broker(BrokerWrite::Parcel(home, number, parcel));

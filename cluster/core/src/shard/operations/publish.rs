@@ -7,10 +7,10 @@ use minicbor::{Decode, Decoder, Encode};
 
 use super::{DeviceChange, Facts, Operation, RemoteAction, firmware, properties};
 use crate::broker::{
-    Account, BrokerRecords, BrokerWrite, Claim, Entry, Parcel, Post, RelayNumber, Retain, Retained,
-    Wakeup,
+    Account, BrokerRecords, BrokerWrite, Claim, Entry, NamedPart, Parcel, Post, RelayNumber,
+    Retain, Retained, Wakeup,
 };
-use crate::device::{Device, Sender};
+use crate::device::{Authentication, Device, Sender, Status};
 use crate::document::{self, Object};
 use crate::encoding::{self, Decoded, Input};
 use crate::ids::{DeviceId, Offset, ShardCount, ShardId};
@@ -40,6 +40,9 @@ pub struct Publish {
     /// What the posts say about the sender's children. All of it is stored with them, or nothing.
     #[n(5)]
     pub children: Option<Vec<ChildPart>>,
+    /// What the posts of a back end say about the devices that their topics name. It takes the relay, so it arrives exactly once.
+    #[n(6)]
+    pub named: Option<Vec<NamedPart>>,
 }
 
 /// The telemetry and the patches of one child, from messages of its gateway.
@@ -66,7 +69,8 @@ impl ChildPart {
         let Self { child, sender, messages, reported } = self.clone();
         let post = |message| Post { key: None, message, retain: None };
         let (posts, entries) = (messages.into_iter().map(post).collect(), Vec::new());
-        (child, Publish { sender, shards, posts, reported, entries, children: None }.into())
+        let (children, named) = (None, None);
+        (child, Publish { sender, shards, posts, reported, entries, children, named }.into())
     }
 }
 
@@ -142,7 +146,13 @@ impl Operation for Publish {
             let mut keys = self.posts.iter().filter_map(|post| post.key_for(id));
             keys.try_for_each(|key| relays.check_room(ShardId::of(&key, self.shards)))?;
         }
-        let parcels = subject.post(&self.posts, &account, self.shards);
+        let mut parcels = subject.post(&self.posts, &account, self.shards);
+        for part in self.named.iter().flatten() {
+            let (key, named) = (part.device.clone(), Some(Box::new(part.clone())));
+            let parcel =
+                Parcel { key, account: account.clone(), posts: Vec::new(), action: None, named };
+            subject.send_parcel(parcel, self.shards, &mut parcels);
+        }
         for patch in self.reported.iter().filter(|_| !id.is_client()) {
             report_if_new(subject, &patch.unpack());
         }
@@ -168,17 +178,37 @@ fn report_if_new(subject: &mut Subject<'_>, patch: &Object) {
     }
 }
 
+/// A device that was disabled, replaced or given a credential of its own meanwhile gets nothing (P5).
+fn store_named(subject: &mut Subject<'_>, part: &NamedPart) {
+    let is_accepted = subject.device().is_ok_and(|device| {
+        device.generation == part.generation
+            && device.status == Status::Enabled
+            && matches!(device.authentication, Authentication::Shared { .. })
+    });
+    if is_accepted {
+        subject.append(&part.messages);
+        for patch in &part.reported {
+            report_if_new(subject, &patch.unpack());
+        }
+    }
+}
+
 /// Appends publications at their home. It follows from other changes, and its key need not be a device.
 impl Operation for Parcel {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
-        self.action.as_deref().map_or(Facts::NONE, RemoteAction::facts)
+        let twin = self.named.as_ref().is_some_and(|part| !part.reported.is_empty());
+        self.action.as_deref().map_or(Facts { twin, ..Facts::NONE }, RemoteAction::facts)
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         if let Some(action) = &self.action {
             action.arrive(subject);
+            return Ok(());
+        }
+        if let Some(part) = &self.named {
+            store_named(subject, part);
             return Ok(());
         }
         let admitted = self.posts.iter().filter(|post| subject.admits(post, &self.account.name));
@@ -208,19 +238,29 @@ impl Subject<'_> {
                 self.append(&posts.iter().map(|post| post.message.clone()).collect::<Vec<_>>());
                 continue;
             };
-            let home = ShardId::of(&key, shards);
             let posts = posts.iter().map(|post| Post { key: None, ..post.clone() }).collect();
-            let parcel = Parcel { key, account: account.clone(), posts, action: None };
-            if home == ShardId::of(self.id, shards) {
-                self.follow(vec![(parcel.key.clone(), parcel.into())]);
-            } else {
-                let number = self.stream.relays().issue(home, &parcel, self.at);
-                self.write_broker(BrokerWrite::Parcel(home, number, parcel));
-                parcels.insert(home, number);
-            }
+            let parcel = Parcel { key, account: account.clone(), posts, action: None, named: None };
+            self.send_parcel(parcel, shards, &mut parcels);
         }
-        self.tell((!parcels.is_empty()).then_some(Effect::Wakeup(Wakeup::Relay)));
         parcels
+    }
+
+    /// Delivers a parcel in this entry if its home is this shard. Otherwise it goes into the outbox, and `last` gets its number.
+    fn send_parcel(
+        &mut self,
+        parcel: Parcel,
+        shards: ShardCount,
+        last: &mut BTreeMap<ShardId, RelayNumber>,
+    ) {
+        let home = ShardId::of(&parcel.key, shards);
+        if home == ShardId::of(self.id, shards) {
+            self.follow(vec![(parcel.key.clone(), parcel.into())]);
+        } else {
+            let number = self.stream.relays().issue(home, &parcel, self.at);
+            self.write_broker(BrokerWrite::Parcel(home, number, parcel));
+            self.tell(last.is_empty().then_some(Effect::Wakeup(Wakeup::Relay)));
+            last.insert(home, number);
+        }
     }
 
     /// Retains those posts that ask for it. Call it just before they are appended.

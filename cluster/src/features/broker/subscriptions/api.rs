@@ -148,7 +148,7 @@ impl Cluster {
             session: None,
         };
         let writes = Writes { posts, reported: Vec::new() };
-        Box::pin(self.publish_as(publisher, writes, Vec::new(), Vec::new())).await.map(drop)
+        Box::pin(self.publish_as(publisher, writes, Vec::new(), Vec::new(), None)).await.map(drop)
     }
 
     /// The lag of each of these sessions, in their order.

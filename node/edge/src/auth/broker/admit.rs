@@ -24,12 +24,13 @@ use tokio::time::sleep;
 
 use super::fleets;
 use super::identify::{Claimant, Login, Proved};
+use super::quotas::Place;
 use super::rights::{Rights, is_of_hub, type_in_effect};
 use crate::auth::{ATTEMPTS_MAX, Authenticator, Failure, OpenError, Revocation, revocation};
 use crate::logins;
 use crate::peer::Peer;
 
-/// The sessions of one back end, connected or stored.
+/// The persistent sessions of one back end. Others end with their connections, which have their own limit.
 const SESSIONS_MAX: u32 = 1_000;
 
 /// The content of a CONNECT.
@@ -219,15 +220,8 @@ impl Authenticator {
         let client_id = assigned_id.as_deref().unwrap_or(hello.client_id);
         let id = DeviceId::client(&user.name, client_id);
         peer.permit.prove(&Holder::device(&id)).map_err(Failure::NoPermit)?;
-        let _place = if self.cluster.credentials(&id).await.map_err(Failure::Refused)?.is_none() {
-            let count = async {
-                let (sessions, _) =
-                    self.cluster.clients(Some(&user.name), None, SESSIONS_MAX).await?;
-                Ok(sessions.len())
-            };
-            let place = self.session_counts.take(&user.name, SESSIONS_MAX as usize, count).await;
-            let full = Error::Busy { what: format!("the user's list of {SESSIONS_MAX} sessions") };
-            Some(place.and_then(|place| place.ok_or(full)).map_err(Failure::Refused)?)
+        let _place = if hello.expiry_s > 0 {
+            self.place_for_session(&user.name, &id).await.map_err(Failure::Refused)?
         } else {
             None
         };
@@ -241,6 +235,30 @@ impl Authenticator {
             self.cluster.record(Record::sign_in(actor, method));
         }
         Ok(Admitted { session, deliveries, revocation, assigned_id, rights, device_type: None })
+    }
+
+    /// Room for a persistent session. `None`: it is stored already.
+    async fn place_for_session(&self, user: &str, id: &DeviceId) -> Result<Option<Place>, Error> {
+        let known = self.cluster.credentials(id).await?.and_then(|it| it.presence.session);
+        if known.is_some_and(|session| session.expiry_s > 0) {
+            return Ok(None);
+        }
+        let count = self.count_persistent(user);
+        let place = self.session_counts.take(user, SESSIONS_MAX as usize, count).await?;
+        let full = || Error::Busy { what: format!("the user's list of {SESSIONS_MAX} sessions") };
+        place.map(Some).ok_or_else(full)
+    }
+
+    async fn count_persistent(&self, user: &str) -> Result<usize, Error> {
+        let (mut from, mut count) = (None, 0);
+        loop {
+            let (sessions, next) = self.cluster.clients(Some(user), from, SESSIONS_MAX).await?;
+            count += sessions.iter().filter(|session| session.expiry_s > 0).count();
+            if next.is_none() {
+                return Ok(count);
+            }
+            from = next;
+        }
     }
 
     async fn join(

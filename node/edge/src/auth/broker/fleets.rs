@@ -64,6 +64,10 @@ impl Authenticator {
         if let Some(device) = self.cluster.credentials(id).await? {
             return Ok(Ok(device));
         }
+        if id.as_str().starts_with('@') {
+            let reason = "an id that begins with @ would get the alarms of a group or of the hub";
+            return Ok(Err(Denied::Barred(reason)));
+        }
         let limit = fleet.create_at_most as usize;
         let Some(_place) = sizes.take(user, limit, self.fleet_size(user)).await? else {
             let reason = "the shared login has created as many devices as createAtMost allows";

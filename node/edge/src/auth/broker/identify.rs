@@ -54,10 +54,10 @@ pub(super) enum Proved {
 }
 
 impl Login<'_> {
-    /// The name under which failures are counted.
+    /// The name under which failures are counted. A login forgives them, so no device may share the name of another text.
     pub(super) fn name(&self) -> DeviceId {
         let name = if self.user.is_empty() { self.client_id } else { self.user };
-        name.parse().unwrap_or_else(|_| DeviceId::encoded(name))
+        name.parse().unwrap_or_else(|_| DeviceId::unowned(name))
     }
 }
 
@@ -323,6 +323,12 @@ mod tests {
     fn guess<'a>(attempts: &'a Attempts, host: u8, password: &'a str) -> Guess<'a> {
         let login = Login { user: "kettle", password: password.as_bytes(), ..Login::default() };
         Guess::new(attempts, IpAddr::from([10, 0, 0, host]), login)
+    }
+
+    #[test]
+    fn a_device_cannot_forgive_the_failures_of_a_user_whose_name_is_no_id() {
+        let [of_user, of_device] = ["a b", "a%20b"].map(|user| Login { user, ..Login::default() });
+        assert_ne!(of_user.name(), of_device.name());
     }
 
     #[test]

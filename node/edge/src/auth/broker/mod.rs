@@ -5,7 +5,7 @@
 //! | [`identify`] | finds out who a client is: by password, certificate or token |
 //! | [`passwords`] | checks passwords on a bounded pool, and slows down guessing |
 //! | [`fleets`] | finds or creates the device of a shared login |
-//! | [`readings`] | stores the messages of a back end as telemetry of the devices that their topics name |
+//! | [`readings`] | turns the messages of a back end into telemetry of the devices that their topics name |
 //! | [`quotas`] | limits the sessions of a user, and the devices that it creates |
 //! | [`admit`] | opens the session of a connection, and lets single requests in |
 //! | [`rights`] | decides about topics, and explains its decisions |

@@ -1,147 +1,167 @@
-//! Stores the messages of a back end as telemetry of the devices that their topics name (decision 111).
+//! Turns the messages of a back end into telemetry of the devices that their topics name (decision 111).
 //!
-//! The telemetry is a second copy, which no subscriber of the topic gets. The caller commits it before the publication, so an
-//! acknowledged message has both.
+//! The telemetry is a second copy, which no subscriber of the topic gets. The caller commits it together with the publication.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_base::credentials::{Denied, connectable};
 use drover_cluster::Error;
+use drover_cluster::features::broker::Writes;
 use drover_cluster::sessions::back_off::patiently;
 use drover_cluster::wire::publication::Publication;
-use drover_core::access::ProvenDevice;
-use drover_core::change::Refusal;
-use drover_core::definitions::{Definition, Fleet, Role};
-use drover_core::device::{Authentication, Device};
-use drover_core::ids::DeviceId;
-use drover_types::{Type, agent};
+use drover_core::broker::NamedPart;
+use drover_core::definitions::{Definition, Fleet, Role, Trust};
+use drover_core::device::Authentication;
+use drover_core::ids::{DeviceId, GenerationId};
+use drover_types::{Catalog, Type, agent};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, try_join_all};
 
 use super::rights::Rights;
-use crate::auth::{ATTEMPTS_MAX, Authenticator};
+use crate::auth::Authenticator;
 
 /// The messages of one batch whose topics name devices.
 #[derive(Debug)]
 pub struct Readings {
     user: Arc<Definition>,
-    by_device: BTreeMap<DeviceId, Vec<Reading>>,
+    /// By the place of a message in its batch: its device, and the first type of the user that has its topic.
+    named: BTreeMap<usize, (DeviceId, Arc<Type>)>,
+    /// The devices that accept them.
+    found: BTreeMap<DeviceId, Found>,
 }
 
 #[derive(Debug)]
-struct Reading {
-    /// The first type of the user that has the topic.
-    device_type: Arc<Type>,
-    /// Its sender is the device.
-    publication: Publication,
+struct Found {
+    generation: GenerationId,
+    type_tag: Option<String>,
 }
 
 impl Readings {
-    /// Selects from messages that the back end may publish. `None`: none of them names a device.
-    pub fn among<'a>(
+    /// Selects from the messages that the back end may publish. `None`: none of them names a device.
+    pub fn among(
         rights: &Rights,
-        permitted: impl Iterator<Item = &'a Publication>,
+        catalog: &Catalog,
+        batch: &[Publication],
+        is_permitted: impl Fn(usize) -> bool,
     ) -> Option<Self> {
         let user = rights.user_definition()?;
-        let fleet = devices_in_topics(&user)?;
-        let (catalog, mut by_device) = (rights.catalog(), BTreeMap::<_, Vec<_>>::new());
-        // An empty payload only deletes a retained message.
-        for sent in permitted.filter(|it| !it.payload.is_empty()) {
-            let mut types = fleet.types.iter().filter_map(|name| catalog.get(name));
-            let found =
-                types.find_map(|it| catalog.device_in_topic(&it, &sent.topic).zip(Some(it)));
-            if let Some((id, device_type)) = found.filter(|(id, _)| fleet.admits(id.as_str())) {
-                let publication = Publication { sender: id.clone(), ..sent.clone() };
-                by_device.entry(id).or_default().push(Reading { device_type, publication });
+        let (fleet, mut named) = (devices_in_topics(&user)?, BTreeMap::new());
+        for (place, sent) in batch.iter().enumerate() {
+            // An empty payload only deletes a retained message.
+            if is_permitted(place) && !sent.payload.is_empty() {
+                let mut types = fleet.types.iter().filter_map(|name| catalog.get(name));
+                let first =
+                    types.find_map(|it| catalog.device_in_topic(&it, &sent.topic).zip(Some(it)));
+                if let Some(device) = first.filter(|(id, _)| fleet.admits(id.as_str())) {
+                    named.insert(place, device);
+                }
             }
         }
-        (!by_device.is_empty()).then_some(Self { user, by_device })
+        (!named.is_empty()).then_some(Self { user, named, found: BTreeMap::new() })
     }
 }
 
 impl Authenticator {
-    /// Success: each reading is durable, or the reason why not is among the user's problems.
-    pub async fn store_readings(&self, rights: &Rights, readings: Readings) -> Result<(), Error> {
-        let Some(fleet) = devices_in_topics(&readings.user) else { return Ok(()) };
-        let (user, mut stores) = ((readings.user.name.as_str(), fleet), Vec::new());
-        for of_device in readings.by_device.values() {
-            stores.push(self.store_in_order(rights, user, of_device).boxed());
+    /// Finds or creates the devices. If one accepts no readings, the reason is among the user's problems.
+    pub async fn find_named(&self, rights: &Rights, readings: &mut Readings) -> Result<(), Error> {
+        let Readings { user, named, found } = readings;
+        let Some(fleet) = devices_in_topics(user) else { return Ok(()) };
+        let mut lookups = BTreeMap::new();
+        for (id, device_type) in named.values() {
+            let user = (user.name.as_str(), fleet);
+            lookups
+                .entry(id)
+                .or_insert_with(|| self.find_or_note(rights, user, &device_type.name, id).boxed());
         }
-        try_join_all(stores).await.map(drop)
-    }
-
-    async fn store_in_order(
-        &self,
-        rights: &Rights,
-        user: (&str, &Fleet),
-        readings: &[Reading],
-    ) -> Result<(), Error> {
-        for reading in readings {
-            let mut attempts = 1;
-            let problem = loop {
-                match patiently(|| self.store_reading(user, reading), || true).await {
-                    Ok(stored) => break stored.err().map(|denied| denied.to_string()),
-                    Err(Error::Refused(Refusal::CredentialsChanged)) if attempts < ATTEMPTS_MAX => {
-                        attempts += 1;
-                    }
-                    // The refusal is about the device, and must not end the connection.
-                    Err(error @ (Error::Refused(_) | Error::Invalid { .. })) => {
-                        break Some(error.to_string());
-                    }
-                    Err(error) => return Err(error),
-                }
-            };
-            if let Some(problem) = problem {
-                let device = &reading.publication.sender;
-                rights.note_problem(&format!("no readings for the device {device}: {problem}"));
-            }
-        }
+        let lookups: Vec<_> = lookups.into_values().collect();
+        found.extend(try_join_all(lookups).await?.into_iter().flatten());
         Ok(())
     }
 
-    fn store_reading<'a>(
-        &'a self,
-        user: (&'a str, &'a Fleet),
-        reading: &'a Reading,
-    ) -> BoxFuture<'a, Result<Result<(), Denied>, Error>> {
-        Box::pin(async move {
-            let Self { cluster, catalogs, decoders, .. } = self;
-            let (id, name) = (&reading.publication.sender, &reading.device_type.name);
-            let found =
-                Box::pin(self.find_or_create(&self.devices_in_topics, user, name, id)).await?;
-            let proven = match found.and_then(|device| self.prove_named(&device)) {
-                Ok(proven) => proven,
-                Err(denied) => return Ok(Err(denied)),
-            };
-            // The device's own type decides, if it has the topic.
-            let (tag, _) = cluster.topic_tags(id).await?;
-            let (catalog, publication) = (catalogs.current(cluster), reading.publication.clone());
-            let own = tag.and_then(|name| catalog.get(&name));
-            let own = own.filter(|kind| catalog.may_publish(kind, id, &publication.topic));
-            let kind = own.as_ref().unwrap_or(&reading.device_type);
-            // As for an isolated device, this copy is neither delivered nor retained.
-            let storing =
-                agent::ingest(cluster, catalogs, decoders, proven, kind, true, publication);
-            Box::pin(storing).await.map(|_| Ok(()))
-        })
+    /// Decodes the message at a place of its batch, after [`Self::find_named`]. `None`: it is no device's telemetry.
+    pub async fn read_named(
+        &self,
+        catalog: &Catalog,
+        readings: &Readings,
+        place: usize,
+        sent: &Publication,
+    ) -> Result<Option<NamedPart>, Error> {
+        let Some((id, of_user)) = readings.named.get(&place) else { return Ok(None) };
+        let Some(Found { generation, type_tag }) = readings.found.get(id) else { return Ok(None) };
+        // The device's own type decides, if it has the topic.
+        let own = type_tag.as_deref().and_then(|name| catalog.get(name));
+        let own = own.filter(|kind| catalog.may_publish(kind, id, &sent.topic));
+        let kind = own.as_ref().unwrap_or(of_user);
+        let publication = Publication { sender: id.clone(), ..sent.clone() };
+        let read = || {
+            agent::read_named(&self.cluster, catalog, &self.decoders, kind, &publication).boxed()
+        };
+        let Writes { posts, reported } = match patiently(read, || true).await {
+            // The device has just been deleted.
+            Err(Error::Refused(_)) => return Ok(None),
+            writes => writes?,
+        };
+        let messages = posts.into_iter().map(|post| post.message).collect();
+        Ok(Some(NamedPart { device: id.clone(), generation: *generation, messages, reported }))
     }
 
-    /// A device that can log in speaks for itself (P5).
-    fn prove_named(&self, device: &Device) -> Result<ProvenDevice, Denied> {
-        let can_log_in = if let Authentication::Shared { user } = &device.authentication {
-            let trust = self.cluster.trust();
-            let creator = trust.mqtt_users.get(user).and_then(|it| it.mqtt_user());
-            creator.is_some_and(|it| matches!(it.role, Role::Fleet(_)))
-        } else {
-            true
+    async fn find_or_note(
+        &self,
+        rights: &Rights,
+        user: (&str, &Fleet),
+        device_type: &str,
+        id: &DeviceId,
+    ) -> Result<Option<(DeviceId, Found)>, Error> {
+        let problem = match patiently(|| self.find_accepting(user, device_type, id), || true).await
+        {
+            Ok(Ok(found)) => return Ok(Some((id.clone(), found))),
+            Ok(Err(denied)) => denied.to_string(),
+            // The refusal is about the device, and must not end the connection.
+            Err(error @ (Error::Refused(_) | Error::Invalid { .. })) => error.to_string(),
+            Err(error) => return Err(error),
         };
-        if can_log_in {
-            return Err(Denied::Barred(
-                "no topic has created it, so it must send its own messages",
-            ));
-        }
-        Ok(ProvenDevice { device: device.id.clone(), credentials: connectable(Some(device))? })
+        rights.note_problem(&format!("no readings for the device {id}: {problem}"));
+        Ok(None)
+    }
+
+    fn find_accepting<'a>(
+        &'a self,
+        user: (&'a str, &'a Fleet),
+        device_type: &'a str,
+        id: &'a DeviceId,
+    ) -> BoxFuture<'a, Result<Result<Found, Denied>, Error>> {
+        Box::pin(async move {
+            let finding = self.find_or_create(&self.devices_in_topics, user, device_type, id);
+            let device = match Box::pin(finding).await? {
+                Ok(device) => device,
+                Err(denied) => return Ok(Err(denied)),
+            };
+            let (type_tag, is_isolated) = self.cluster.topic_tags(id).await?;
+            Ok(check_named(&device.authentication, is_isolated, &self.cluster.trust())
+                .and_then(|()| connectable(Some(&device)))
+                .map(|_| Found { generation: device.generation, type_tag }))
+        })
+    }
+}
+
+/// Only a device of a user whose topics name devices gets telemetry from them. All others speak for themselves (P5).
+///
+/// A scoped caller can create a device with any free id and any credential. That device is isolated, so the topics are not its own.
+fn check_named(
+    authentication: &Authentication,
+    is_isolated: bool,
+    trust: &Trust,
+) -> Result<(), Denied> {
+    let Authentication::Shared { user } = authentication else {
+        return Err(Denied::Barred("no topic has created it, so it must send its own messages"));
+    };
+    if is_isolated {
+        return Err(Denied::Barred("it is isolated, so it owns no topics"));
+    }
+    match trust.mqtt_users.get(user).and_then(|user| devices_in_topics(user)) {
+        Some(_) => Ok(()),
+        None => Err(Denied::Barred("its MQTT user is deleted, or has no devicesInTopics")),
     }
 }
 

@@ -205,7 +205,7 @@ impl Rights {
     }
 
     /// The sessions of a user share one list of problems, because client ids are often random.
-    pub(super) fn note_problem(&self, text: &str) {
+    pub fn note_problem(&self, text: &str) {
         let user = self.user().map(|user| DeviceId::client(user, ""));
         self.0.cluster.note_problem(user.as_ref().unwrap_or(self.sender()), self.0.address, text);
     }
