@@ -7,12 +7,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use drover_core::alarm::Alarm;
 use drover_core::definitions::{
     self, All, Change, Definition, DeletedRoute, DeviceType, Guard, Kind, Models, Ranking, Scope,
     Trust,
 };
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::meta::MetaRefusal;
+use drover_core::past_start::PastStart;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -95,6 +97,16 @@ impl Definitions {
     /// `None`: there is no such rule, or it has no scope.
     pub(crate) fn scope_of_rule(&self, name: &str) -> Option<Scope> {
         self.get(Kind::Rule, name)?.rule()?.scope.clone()
+    }
+
+    /// Whether an alarm comes from a rule that no scope may read.
+    pub(crate) fn is_private(&self, alarm: &Alarm) -> bool {
+        alarm.is_private(self.get(Kind::Rule, &alarm.rule).as_deref())
+    }
+
+    /// Like [`PastStart::show_alarm`], but it hides an earlier alarm of a private rule, which may have watched the former customer.
+    pub(crate) fn show_alarm(&self, start: PastStart, alarm: &mut Alarm) -> bool {
+        (alarm.raised >= start.at || !self.is_private(alarm)) && start.show_alarm(alarm)
     }
 
     /// All routes, and the deleted ones as they were. One that is deleted or undeleted meanwhile is not missed.

@@ -8,6 +8,7 @@ use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::DeviceId;
 use drover_core::operations::HandleAlarm;
+use drover_core::past_start::PastStart;
 
 use crate::consumers::twins::Records;
 use crate::error::Error;
@@ -34,7 +35,7 @@ impl Cluster {
             let visible = self.visible(scope, identities).await?;
             for (device, alarms) in &mut found {
                 let start = visible.get(&*device).map(|it| it.start);
-                alarms.retain(|_, alarm| start.is_some_and(|start| start.show_alarm(alarm)));
+                alarms.retain(|_, alarm| start.is_some_and(|start| self.shows_alarm(start, alarm)));
             }
         }
         Ok(self.alarm_page(found, next))
@@ -44,10 +45,8 @@ impl Cluster {
     ///
     /// A scoped caller does not see the alarms of groups, so its held alarms show who was told of their groups.
     pub async fn alarms_of(&self, device: &DeviceId) -> Result<AlarmPage, Error> {
-        let mut alarms = self.read(self.shard_of(device)?, GetAlarms(device.clone())).await?;
+        let mut alarms = self.shown_alarms(device).await?;
         if self.scope().is_some() {
-            let start = self.start_of(device).await?;
-            alarms.retain(|_, alarm| start.show_alarm(alarm));
             for alarm in alarms.values_mut().filter(|alarm| alarm.is_open()) {
                 let Some(group) = alarm.held_by() else { continue };
                 let told = self.unscoped().told_for(device, group, &alarm.rule).await?;
@@ -55,6 +54,20 @@ impl Cluster {
             }
         }
         Ok(self.alarm_page(vec![(device.clone(), alarms)], None))
+    }
+
+    async fn shown_alarms(&self, device: &DeviceId) -> Result<Alarms, Error> {
+        let mut alarms = self.read(self.shard_of(device)?, GetAlarms(device.clone())).await?;
+        let start = self.start_of(device).await?;
+        alarms.retain(|_, alarm| self.shows_alarm(start, alarm));
+        Ok(alarms)
+    }
+
+    fn shows_alarm(&self, start: PastStart, alarm: &mut Alarm) -> bool {
+        self.scope().is_none_or(|scope| {
+            !scope.is_foreign(&alarm.rule)
+                && self.shared.groups.definitions().show_alarm(start, alarm)
+        })
     }
 
     /// The open alarm of a group, if it has one. Linearizable.
@@ -110,8 +123,8 @@ impl Cluster {
             | Handling::Shelve { .. } => {}
         }
         let (rule, by) = (rule.to_owned(), by.to_owned());
-        if self.is_foreign(&rule) {
-            self.check_covered(device).await?;
+        if self.scope().is_some() && !Box::pin(self.shown_alarms(device)).await?.contains_key(&rule)
+        {
             return Err(Refusal::AlarmNotFound { device: device.clone(), rule }.into());
         }
         self.ask(device, HandleAlarm { rule, by, handling }).await
@@ -119,12 +132,10 @@ impl Cluster {
 
     fn alarm_page(&self, found: Vec<(DeviceId, Alarms)>, next: Option<PageStart>) -> AlarmPage {
         let each = |(device, alarms): (DeviceId, Alarms)| {
-            alarms.into_values().filter(move |alarm| !self.is_foreign(&alarm.rule)).map(
-                move |mut alarm| {
-                    self.ungroup(&mut alarm);
-                    (device.clone(), alarm)
-                },
-            )
+            alarms.into_values().map(move |mut alarm| {
+                self.redact(&mut alarm);
+                (device.clone(), alarm)
+            })
         };
         AlarmPage { alarms: found.into_iter().flat_map(each).collect(), next }
     }

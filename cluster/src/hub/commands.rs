@@ -55,6 +55,7 @@ impl Cluster {
     }
 
     /// Linearizable. Includes commands that have ended, as long as they are remembered. `limit`: 1 to 1000.
+    /// A scope does not get those of another scope's rules, so its page may be empty although others follow.
     pub async fn commands(
         &self,
         device: &DeviceId,
@@ -64,7 +65,11 @@ impl Cluster {
     ) -> Result<CommandPage, Error> {
         let read =
             ListCommands { device: device.clone(), after, limit: check_limit(limit)?, with_bodies };
-        self.read(self.shard_of(device)?, read).await
+        let mut page = self.read(self.shard_of(device)?, read).await?;
+        if let Some(scope) = self.scope() {
+            page.commands.retain(|(command, _)| !scope.is_foreign_command(command.id.as_str()));
+        }
+        Ok(page)
     }
 
     /// One command with its history, linearizable.

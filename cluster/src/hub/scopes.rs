@@ -156,11 +156,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether an alarm with this name comes from the rule of another scope than the handle's.
-    pub(super) fn is_foreign(&self, alarm: &str) -> bool {
-        self.scope().is_some_and(|scope| scope.is_foreign(alarm))
-    }
-
     /// Runs a read that is about one identity, and refuses all others.
     pub(super) async fn read_within<R: Listed>(
         &self,
@@ -220,43 +215,55 @@ impl Cluster {
         items: &mut Vec<StoredMessage>,
         visible: &BTreeMap<DeviceId, Visible>,
     ) {
-        items.retain_mut(|item| show(item, visible));
-        self.ungroup_stored(items);
+        items.retain_mut(|item| show(item, visible) && self.redact_stored(item));
     }
 
+    /// Removes from an alarm what may tell of other scopes.
+    ///
     /// The alarm of a group counts and names devices of any scope. So a scoped caller gets the held alarms instead, as if they
-    /// stood alone. The size of a digest counts other scopes, too. The alarm of another scope's rule loses its name and its texts.
-    pub(super) fn ungroup(&self, alarm: &mut Alarm) {
+    /// stood alone. The size of a digest counts other scopes, too, and the texts of a private rule may be about any customer.
+    pub(super) fn redact(&self, alarm: &mut Alarm) {
         if self.scope.is_none() {
             return;
         }
-        if self.is_foreign(&alarm.rule) {
-            *alarm = alarm.concealed();
+        if self.shared.groups.definitions().is_private(alarm) {
+            alarm.text.clone_from(&alarm.rule);
+            alarm.advice.clear();
         }
+        // They name targets, and the contacts of a former customer.
+        (alarm.pending_clear, alarm.all_clears) = (None, None);
         alarm.grouping = Grouping::Alone;
         for told in alarm.notices.iter_mut().flat_map(|notices| &mut notices.told) {
             told.among = told.among.min(1);
         }
     }
 
-    /// The same for the alarm in an event.
-    fn ungrouped(&self, mut event: Event) -> Event {
-        if let (Some(_), Event::AlarmChanged { alarm, .. }) = (self.scope(), &mut event) {
-            self.ungroup(Arc::make_mut(alarm));
+    /// The same for the alarm in an event. Returns whether the event is shown: that of another scope's rule is not.
+    fn redact_event(&self, event: &mut Event) -> bool {
+        let Some(scope) = self.scope() else { return true };
+        if let Event::AlarmChanged { alarm, .. } = event {
+            self.redact(Arc::make_mut(alarm));
+            !scope.is_foreign(&alarm.rule)
+        } else if let Event::RuleActed(action) = event {
+            !scope.is_foreign(&action.rule)
+        } else if let Event::CommandQueued { command, .. } | Event::CommandEnded { command, .. } =
+            event
+        {
+            !scope.is_foreign_command(command.as_str())
+        } else {
+            true
         }
-        event
     }
 
-    /// The same for stored events.
-    pub(super) fn ungroup_stored(&self, items: &mut [StoredMessage]) {
-        if self.scope.is_none() {
-            return;
+    /// The same for a stored item.
+    fn redact_stored(&self, item: &mut StoredMessage) -> bool {
+        if !matches!(item.source, Source::Alarms | Source::Commands) {
+            return true;
         }
-        for item in items.iter_mut().filter(|item| item.source == Source::Alarms) {
-            if let Ok(event) = record::decode::<Event>(item.message.0.clone()) {
-                item.message.0 = record::encode(&self.ungrouped(event));
-            }
-        }
+        let Ok(mut event) = record::decode::<Event>(item.message.0.clone()) else { return true };
+        let is_shown = self.redact_event(&mut event);
+        item.message.0 = record::encode(&event);
+        is_shown
     }
 }
 

@@ -28,9 +28,9 @@ impl Cluster {
             }
             for (_, entry) in &mut page.entries {
                 if let Entry::Alarm(alarm) = entry {
-                    self.ungroup(alarm);
-                    // They name contacts and other devices, and no column shows them.
-                    (alarm.notices, alarm.all_clears, alarm.pending_clear) = (None, None, None);
+                    self.redact(alarm);
+                    // They name contacts, and no column shows them.
+                    alarm.notices = None;
                 }
             }
             return Ok(page);

@@ -508,7 +508,8 @@ impl ReadSummary {
             ));
         }
         for mut alarm in rules::alarms(view.store, view.shard, &place.device)?.into_values() {
-            entries.extend(start.show_alarm(&mut alarm).then(|| entry(alarm)));
+            let is_shown = view.shared.groups.definitions().show_alarm(start, &mut alarm);
+            entries.extend(is_shown.then(|| entry(alarm)));
         }
         Ok((entries, None))
     }

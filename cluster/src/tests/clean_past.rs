@@ -13,6 +13,7 @@ use drover_proto::engine::Projection;
 
 use super::history::{sealing_soon, send, until_sealed};
 use super::*;
+use crate::features::notifications::own_messages;
 use crate::hub::commands::SendCommand;
 use crate::hub::streams::{Coverage, ReadLimits, SealedRead};
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
@@ -72,6 +73,8 @@ async fn a_scope_reads_no_sample_from_before_a_clean_past_and_the_operator_reads
         format!("[{},{}]", sample(before.minus_ms(1), 4_000), sample(cluster.now().plus_ms(1), 2));
     send(cluster, &truck, &[r#"{"t":1}"#.to_owned(), sample(before.minus_ms(2), 8_000), mixed])
         .await;
+    let mailed = own_messages(&*cluster.shared.storage, shard, &truck).expect("readable");
+    assert_eq!(mailed.iter().flat_map(samples).count(), 2, "the values of a notification");
 
     for is_sealed in [false, true] {
         if is_sealed {

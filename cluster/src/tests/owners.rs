@@ -2,9 +2,9 @@
 
 use drover_core::alarm::Handling;
 use drover_core::definitions::{ABSENT, Kind, Scope};
-use drover_core::ids::LogTime;
+use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
-use drover_core::message::Source;
+use drover_core::operations::Delete;
 
 use super::history::paused_clock;
 use super::*;
@@ -26,6 +26,10 @@ async fn give(cluster: &Cluster, device: &DeviceId, customer: u32) {
 
 /// Gives the first customer a user and a rule, and waits until that runs in the shard of `watched`. Returns the rule's name.
 async fn define(cluster: &Cluster, members: &str, watched: &DeviceId) -> String {
+    define_when(cluster, "t > 8", members, watched).await
+}
+
+async fn define_when(cluster: &Cluster, when: &str, members: &str, watched: &DeviceId) -> String {
     let owned = |text: &str| {
         let mut document = json(text);
         document.extend([scope(1).member()]);
@@ -35,7 +39,7 @@ async fn define(cluster: &Cluster, members: &str, watched: &DeviceId) -> String 
         .define(Kind::User, "ada", ABSENT, owned(r#"{"role":"engineer"}"#))
         .await
         .expect("a user");
-    let (name, rule) = (scope(1).qualified("warm"), format!(r#"{{"when":"t > 8",{members}}}"#));
+    let (name, rule) = (scope(1).qualified("warm"), format!(r#"{{"when":"{when}",{members}}}"#));
     let etag = cluster.define(Kind::Rule, &name, ABSENT, owned(&rule)).await.expect("a rule").etag;
     let saved = || storage::rules::saved(&*cluster.shared.storage, shard(cluster, watched));
     until("the rule runs", async || saved().expect("readable").rules.contains(&etag)).await;
@@ -72,7 +76,9 @@ async fn a_scoped_rule_follows_its_devices_and_stops_without_an_owner() {
     }
     give(cluster, &truck, 1).await;
     give(cluster, &other, 2).await;
-    let rule = define(cluster, r#""text":"secret""#, &truck).await;
+    let rule =
+        define(cluster, r#""text":"secret","command":"cool","onClear":{"command":"rest"}"#, &truck)
+            .await;
     send(cluster, &other, 9).await;
     send(cluster, &probe, 9).await;
     until("the module's alarm", async || !open_alarms(cluster, &probe).await.is_empty()).await;
@@ -87,7 +93,12 @@ async fn a_scoped_rule_follows_its_devices_and_stops_without_an_owner() {
     let comment = Handling::Comment { text: "mine".to_owned() };
     second.handle_alarm(&probe, &rule, "bob", comment).await.expect_err("another scope's");
     let ever = LogTime::new(0)..LogTime::new(u64::MAX);
-    let log = second.history(&probe, ever, None, 100, Sources::of(Source::Alarms)).await;
+    let first = CommandSequence::default();
+    for (handle, count) in [(cluster, 1), (&second, 0)] {
+        let page = handle.commands(&probe, first, 9, true).await.expect("a page");
+        assert_eq!(page.commands.len(), count);
+    }
+    let log = second.history(&probe, ever, None, 100, Sources::EVENTS).await;
     for item in log.expect("a log") {
         let stored = String::from_utf8_lossy(&item.message.0);
         assert!(!stored.contains("secret") && !stored.contains("warm"), "{stored}");
@@ -121,4 +132,68 @@ async fn a_target_that_has_left_the_scope_counts_as_missing() {
     assert!(is_on(cluster, &fan).await && open_alarms(cluster, &fan).await.is_empty());
     let controls = cluster.device(&fan).await.expect("a device").controls;
     assert!(controls.iter().flatten().all(|control| control.holders.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_rule_of_a_scope_replays_neither_a_hidden_past_nor_a_former_device() {
+    let clock = paused_clock();
+    let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, own) = (&nodes[0].cluster, id("own"));
+    let near = |name: &str| {
+        let mut all = (0..999).map(|number| id(&format!("{name}-{number}")));
+        all.find(|it| shard(cluster, it) == shard(cluster, &own)).expect("few shards")
+    };
+    let (moved, reused) = (near("moved"), near("reused"));
+    for device in [&moved, &reused, &own] {
+        create(cluster, device).await;
+        send(cluster, device, 9).await;
+    }
+    cluster.clean_past(&moved, Condition::Any, json(r#"{"customer":1}"#)).await.expect("moved");
+    cluster.ask(&reused, Delete::new(Condition::Any)).await.expect("deleted");
+    create(cluster, &reused).await;
+    for device in [&reused, &own] {
+        give(cluster, device, 1).await;
+    }
+    define_when(cluster, "max(t, '10m') > 8 AND t = 1", r#""text":"warm""#, &own).await;
+    for device in [&moved, &reused, &own] {
+        send(cluster, device, 1).await;
+    }
+    until("the alarm", async || !open_alarms(cluster, &own).await.is_empty()).await;
+    for device in [&moved, &reused] {
+        assert!(open_alarms(cluster, device).await.is_empty(), "{device}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scope_gets_no_text_of_a_private_rule_and_none_of_its_alarms_from_a_hidden_past() {
+    let clock = paused_clock();
+    let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    create(cluster, &truck).await;
+    give(cluster, &truck, 1).await;
+    for (name, members) in [
+        ("common", r#""text":"Warm","shared":true"#),
+        ("private", r#""text":"secret","advice":"secret""#),
+    ] {
+        let rule = json(&format!(r#"{{"when":"t > 8",{members}}}"#));
+        cluster.define(Kind::Rule, name, ABSENT, rule).await.expect("a rule");
+    }
+    define(cluster, r#""text":"Ours","advice":"ours""#, &truck).await;
+    send(cluster, &truck, 9).await;
+    until("the alarms", async || open_alarms(cluster, &truck).await.len() == 3).await;
+
+    let (first, second) = (cluster.within(Some(&scope(1))), cluster.within(Some(&scope(2))));
+    let shown = first.alarms_of(&truck).await.expect("alarms").alarms;
+    let texts: Vec<_> = shown.iter().map(|(_, it)| format!("{}/{}", it.text, it.advice)).collect();
+    assert_eq!(texts, ["Warm/", "private/", "Ours/ours"]);
+    let ever = LogTime::new(0)..LogTime::new(u64::MAX);
+    for item in first.history(&truck, ever, None, 100, Sources::EVENTS).await.expect("a log") {
+        assert!(!String::from_utf8_lossy(&item.message.0).contains("secret"));
+    }
+
+    sleep(Duration::from_millis(100)).await;
+    cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
+    assert_eq!(open_alarms(&second, &truck).await, ["common"]);
+    let comment = Handling::Comment { text: "mine".to_owned() };
+    second.handle_alarm(&truck, "private", "bob", comment).await.expect_err("it is hidden");
 }

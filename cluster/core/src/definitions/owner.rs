@@ -11,7 +11,7 @@
 use std::ops::Deref;
 
 use super::{Content, Definition, Existing, Kind, Members, Scope, Spec, violation};
-use crate::alarm::{Alarm, Note};
+use crate::alarm::Alarm;
 use crate::document::{Object, Value, Violation};
 use crate::ids::stable_hash;
 use crate::meta::{MetaRefusal, is_legal_name, split_key};
@@ -84,18 +84,19 @@ impl Scope {
     pub fn is_foreign(&self, alarm: &str) -> bool {
         scoped_rule(alarm).is_some_and(|rule| self.qualified(rule) != rule)
     }
+
+    /// The same for the id of a command. That of a rule's command begins with the rule's name and a dot.
+    pub fn is_foreign_command(&self, id: &str) -> bool {
+        let Some((plain, rest)) = id.split_once('@') else { return false };
+        rest.split_once('.').is_some_and(|(key, _)| self.is_foreign(&format!("{plain}@{key}")))
+    }
 }
 
 impl Alarm {
-    /// The alarm as other scopes see it in a device's log: without any name or text.
-    pub fn concealed(&self) -> Self {
-        let blank = |note: &Note| Note { at: note.at, by: String::new(), text: String::new() };
-        Self {
-            cause: self.cause,
-            is_active: self.is_active,
-            cleared: self.cleared.as_ref().map(blank),
-            ..Self::new("other-scope", self.origin, self.severity, self.raised)
-        }
+    /// Whether it comes from a rule that no scope may read. `rule`: the one that has its name now.
+    pub fn is_private(&self, rule: Option<&Definition>) -> bool {
+        is_legal_name(&self.rule)
+            && rule.is_none_or(|it| it.origin != self.origin || !it.is_shared())
     }
 }
 
@@ -240,6 +241,9 @@ mod tests {
         assert_eq!(found(2, "common"), Some(scope(2).qualified("common")));
         assert!(scope(2).is_foreign(&format!("{own}{FAILED_ACTION}")));
         assert!(!scope(1).is_foreign(&own) && !scope(1).is_foreign("private"));
+        let command = format!("{own}.17.1792886400000.clear");
+        assert_eq!([1, 2].map(|it| scope(it).is_foreign_command(&command)), [false, true]);
+        assert!(!scope(2).is_foreign_command("ada@example.com"));
         for customer in [0, 2] {
             put(&mut all, customer, Kind::Rule, &own, WARM).expect_err("another scope's key");
         }

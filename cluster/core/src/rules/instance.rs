@@ -244,6 +244,22 @@ impl Instance {
         self.schedule(version, at, is_replay);
     }
 
+    /// The device's past is hidden from `at` on. An active alarm stays, and so does the silence that has raised it.
+    pub(super) fn forget(&mut self, version: &Version, at: LogTime, is_replay: bool) {
+        let is_raised = self.is_raised();
+        let blanks = version.rule.conditions().flat_map(|condition| condition.begin(at));
+        for (state, blank) in self.states.iter_mut().zip(blanks) {
+            if !(is_raised && matches!(state, State::Seen(_) | State::Silent(_))) {
+                *state = blank;
+            }
+        }
+        (self.latest, self.lag_s, self.progress) = (LogTime::default(), 0, Progress::None);
+        if let Some(rare) = &mut self.rare {
+            (rare.trigger, rare.disorder) = (None, Disorder::default());
+        }
+        self.schedule(version, at, is_replay);
+    }
+
     /// What the device has sent until `at` is unknown, so no absence has lasted. An active alarm on silence is evidence, and stays.
     pub(super) fn restart_timers(&mut self, version: &Version, at: LogTime, is_replay: bool) {
         if !self.remembers() || self.is_raised() && version.rule.when.notices_silence() {

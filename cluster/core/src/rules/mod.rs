@@ -27,9 +27,10 @@ use self::instance::{Arrival, Instance, Progress};
 use self::version::Version;
 use crate::alarm::{Alarm, Alarms};
 use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Scope, TagsAbove, Zones};
-use crate::ids::{DeviceId, Etag, FamilyHash, LogTime, Offset};
+use crate::ids::{DeviceId, Etag, FamilyHash, GenerationId, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
+use crate::past_start::PastStart;
 use crate::query::fleet::{Attribute, Row};
 use crate::query::routing::Message;
 use crate::query::rule_condition::Condition;
@@ -84,6 +85,9 @@ struct Watched {
     has_unsaved: bool,
     /// Whether the engine has learnt of the samples before those that it has read.
     is_recalled: bool,
+    generation: GenerationId,
+    /// `None`: it hides no past from scopes.
+    start: Option<Box<PastStart>>,
 }
 
 /// A version of a rule that is on.
@@ -91,6 +95,8 @@ struct Watched {
 struct Active {
     definition: Arc<Definition>,
     version: Version,
+    /// Scopes can read the rule and its findings, so it must not see a hidden past (decision 109).
+    is_for_scopes: bool,
 }
 
 /// The stored state of a device that is new to the engine.
@@ -132,6 +138,7 @@ impl Active {
         let active = |(rule, share)| Self {
             definition: Arc::clone(&definition),
             version: Version::new(rule, share, zones),
+            is_for_scopes: definition.owner().is_some() || definition.is_shared(),
         };
         definition.rule().into_iter().flat_map(Rule::versions).map(active).collect()
     }
@@ -142,6 +149,11 @@ impl Active {
 
     fn rule(&self) -> &Arc<Rule> {
         &self.version.rule
+    }
+
+    /// Where the past of a device with this start begins for the rule.
+    fn start(&self, start: PastStart) -> PastStart {
+        if self.is_for_scopes { start } else { PastStart::default() }
     }
 
     /// An instance for a device, with its stored alarm and memory.
@@ -335,6 +347,16 @@ impl Engine {
         self.rules.iter().any(|active| active.rule().scope.is_some())
     }
 
+    /// Whether the start of a device's past matters to a rule.
+    pub fn needs_starts(&self) -> bool {
+        self.rules.iter().any(|active| active.is_for_scopes)
+    }
+
+    /// Whether an item with this generation is from a deleted device whose id another one has now.
+    pub fn is_former(&self, device: &DeviceId, generation: GenerationId) -> bool {
+        self.devices.get(device).is_some_and(|watched| watched.generation != generation)
+    }
+
     /// The modules and children of a device that the engine knows.
     pub fn known_below(&self, device: &DeviceId) -> Vec<DeviceId> {
         // Their ids begin with its own.
@@ -358,15 +380,17 @@ impl Engine {
         at: LogTime,
         cause: Offset,
     ) -> Vec<Decision> {
-        self.choose_below(device, row, &TagsAbove::new(), known, at, cause)
+        let start = row.map(|row| row.device.own_start()).unwrap_or_default();
+        self.choose_below(device, row, (&TagsAbove::new(), start), known, at, cause)
     }
 
     /// The same for any identity. The scope of a rule needs `above` to cover a module or a child.
+    /// The rules that scopes can read forget what was before `start`.
     pub fn choose_below(
         &mut self,
         device: &DeviceId,
         row: Option<Row<'_>>,
-        above: &TagsAbove,
+        (above, start): (&TagsAbove, PastStart),
         known: &Known,
         at: LogTime,
         cause: Offset,
@@ -378,7 +402,10 @@ impl Engine {
         let Some(row) = row else { return Vec::new() };
         let nothing = Known::default();
         let (is_known, known) = if former.is_some() { (true, &nothing) } else { (false, known) };
-        let mut watched = former.unwrap_or_else(|| Watched::new(&known.remembered));
+        let generation = row.device.generation;
+        let mut watched = former.unwrap_or_else(|| Watched::new(generation, &known.remembered));
+        watched.generation = generation;
+        watched.start = (!start.hides_nothing()).then(|| Box::new(start));
         let active = |alarm: &&Alarm| {
             (alarm.is_active || alarm.pending_clear.is_some()) && alarm.common().is_none()
         };
@@ -405,6 +432,8 @@ impl Engine {
             if concerns != Ok(true) {
                 continue;
             }
+            let start = active.start(start);
+            let at = if self.is_replay { at.max(start.at) } else { at };
             let mut instance = left.remove(&active.key()).flatten().unwrap_or_else(|| {
                 let instance = active.begin(place, device, known, at, self.is_replay);
                 // The next leader must know since when the rule concerns the device.
@@ -413,6 +442,12 @@ impl Engine {
                 watched.is_recalled = false;
                 instance
             });
+            // It has read only items from before the start, here or under a former leader.
+            if instance.progress != Progress::None && watched.through <= start.offset {
+                watched.has_unsaved |= instance.is_worth_saving();
+                self.needs_checkpoint |= instance.is_worth_saving();
+                instance.forget(&active.version, at, self.is_replay);
+            }
             instance.read_zone(active.rule(), row.twin);
             watched.sources = watched.sources.and(Sources::of(active.rule().source));
             instances.push(instance);
@@ -424,16 +459,7 @@ impl Engine {
         let is_raised =
             |instance: &Option<Instance>| instance.as_ref().is_none_or(Instance::is_unfinished);
         let left = left.into_iter().filter(|(_, instance)| is_raised(instance));
-        let clear = |((rule, origin), _): ((&str, Etag), _)| Decision {
-            device: device.clone(),
-            rule: rule.to_owned(),
-            origin,
-            at,
-            cause,
-            what: Transition::Withdraw,
-            trigger: None,
-        };
-        let decisions = left.map(clear).collect();
+        let decisions = left.map(|(key, _)| withdrawn(device, key, at, cause)).collect();
         watched.instances = instances.into();
         self.set_timer(device, None, watched.first_due());
         self.devices.insert(device.clone(), watched);
@@ -528,16 +554,17 @@ impl Engine {
         };
         let timed = Arrival { samples, received: at, offset: cause, is_replay: self.is_replay };
         let untimed = Arrival { samples: &whole, ..timed };
-        self.look(device, at, cause, cause.next(), |instance, version, through, steps| {
+        self.look(device, at, cause, cause.next(), |instance, version, (through, start), steps| {
             // Skip the items that the saved state already includes.
             let is_known = instance.progress == Progress::Restored && cause < through;
-            let is_wanted = version.rule.source == item.source && !is_known;
-            let arrival = if version.reads_samples { &timed } else { &untimed };
+            let is_wanted =
+                version.rule.source == item.source && !is_known && cause >= start.offset;
+            let arrival = if version.reads_samples { timed.since(start) } else { untimed };
             if is_wanted && version.checked.contains(&cause) {
-                instance.take_checked(version, arrival, steps);
+                instance.take_checked(version, &arrival, steps);
             } else if is_wanted {
                 instance.progress = Progress::Reading;
-                instance.take(version, arrival, steps);
+                instance.take(version, &arrival, steps);
             }
             is_wanted
         })
@@ -585,7 +612,8 @@ impl Engine {
         decisions
     }
 
-    /// Calls `look` for each instance of a device, with the offset up to which its saved state reaches. That then grows to `through`.
+    /// Calls `look` for each instance of a device, with the offset up to which its saved state reaches, and the start of its past.
+    /// That offset then grows to `through`.
     /// `look` returns whether the instance may have changed.
     fn look(
         &mut self,
@@ -593,17 +621,19 @@ impl Engine {
         at: LogTime,
         cause: Offset,
         through: Offset,
-        look: impl Fn(&mut Instance, &Version, Offset, &mut Steps) -> bool,
+        look: impl Fn(&mut Instance, &Version, (Offset, PastStart), &mut Steps) -> bool,
     ) -> Vec<Decision> {
         let Some(watched) = self.devices.get_mut(device) else { return Vec::new() };
         let due_before = watched.first_due();
         let (mut decisions, mut steps) = (Vec::new(), Steps::new(self.spare_bytes));
         steps.offset = cause;
+        let start = watched.start();
         for instance in &mut watched.instances {
             let active = &self.rules[instance.place()];
             let was_worth_saving = instance.is_worth_saving();
             let (was_blank, before) = (instance.is_blank(), instance.twin_states(&active.version));
-            if !look(instance, &active.version, watched.through, &mut steps) {
+            if !look(instance, &active.version, (watched.through, active.start(start)), &mut steps)
+            {
                 continue;
             }
             if was_blank || !instance.has_twin_states(&active.version, &before) {
@@ -664,15 +694,32 @@ impl Engine {
     }
 }
 
+/// The decision that the rule with this name and first etag does not concern a device any more.
+fn withdrawn(
+    device: &DeviceId,
+    (rule, origin): (&str, Etag),
+    at: LogTime,
+    cause: Offset,
+) -> Decision {
+    let (device, rule) = (device.clone(), rule.to_owned());
+    Decision { device, rule, origin, at, cause, what: Transition::Withdraw, trigger: None }
+}
+
 impl Watched {
-    fn new(remembered: &[Remembered]) -> Self {
+    fn new(generation: GenerationId, remembered: &[Remembered]) -> Self {
         Self {
             instances: Box::default(),
             sources: Sources::NONE,
             through: remembered.iter().map(|saved| saved.through).max().unwrap_or_default(),
             has_unsaved: false,
             is_recalled: false,
+            generation,
+            start: None,
         }
+    }
+
+    fn start(&self) -> PastStart {
+        self.start.as_deref().copied().unwrap_or_default()
     }
 
     fn first_due(&self) -> Option<LogTime> {

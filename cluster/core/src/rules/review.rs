@@ -10,9 +10,10 @@ use super::backtest::{Backtest, Backtester, SAME_TIME_MAX};
 use super::decision::spend;
 use super::timeline::{Stretch, is_late};
 use super::version::{Version, signals};
-use super::{Decision, Engine, Item, Transition};
+use super::{Decision, Engine, Item, Transition, Watched};
 use crate::definitions::Share;
 use crate::ids::{LogTime, Offset};
+use crate::past_start::PastStart;
 use crate::query::fleet::Row;
 use crate::query::rule_condition::Condition;
 use crate::query::signal::{Extract, Signal};
@@ -23,7 +24,7 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The review of the backlogs that have ended for some rules on one device at one time.
 #[derive(Debug)]
 pub struct Review<'e> {
-    backlogs: Vec<(Decision, &'e Version, Stretch)>,
+    backlogs: Vec<(Decision, &'e Version, PastStart, Stretch)>,
     signals: Vec<Signal>,
     samples: Vec<Arrived>,
     room_bytes: usize,
@@ -45,10 +46,13 @@ impl<'e> Review<'e> {
         let mut backlogs = Vec::new();
         decisions.retain(|decision| {
             let Transition::Backlog { place, stretch } = &decision.what else { return true };
-            backlogs.push((decision.clone(), &engine.rules[*place].version, **stretch));
+            let active = &engine.rules[*place];
+            let start =
+                engine.devices.get(&decision.device).map(Watched::start).unwrap_or_default();
+            backlogs.push((decision.clone(), &active.version, active.start(start), **stretch));
             false
         });
-        let signals = signals(backlogs.iter().map(|(_, version, _)| &*version.rule));
+        let signals = signals(backlogs.iter().map(|(_, version, ..)| &*version.rule));
         let spare_bytes = engine.spare_bytes;
         Self { backlogs, signals, samples: Vec::new(), room_bytes: BYTES_MAX, spare_bytes }
     }
@@ -77,8 +81,10 @@ impl<'e> Review<'e> {
     pub fn finish(mut self, row: Row<'_>) -> (Vec<Decision>, u64) {
         self.samples.sort_by_key(|sample| sample.offset);
         let (mut decisions, mut omitted) = (Vec::new(), 0);
-        for (decision, version, stretch) in self.backlogs {
-            let mut periods = alarms(version, &stretch, &self.samples, row);
+        for (decision, version, start, stretch) in self.backlogs {
+            let is_shown = |it: &&Arrived| !start.hides_sample(it.time, (it.offset, it.received));
+            let shown: Vec<_> = self.samples.iter().filter(is_shown).collect();
+            let mut periods = alarms(version, &stretch, &shown, row);
             let found = periods.len();
             // A period is small in the entry, but it becomes two events.
             let alarm_bytes = version.rule.ended_alarm_bytes();
@@ -102,7 +108,7 @@ impl<'e> Review<'e> {
 fn alarms(
     version: &Version,
     stretch: &Stretch,
-    all: &[Arrived],
+    all: &[&Arrived],
     row: Row<'_>,
 ) -> Vec<(LogTime, LogTime)> {
     let (backlog, known) = split(version, stretch, all);
@@ -128,12 +134,12 @@ fn alarms(
 fn split<'a>(
     version: &Version,
     stretch: &Stretch,
-    all: &'a [Arrived],
+    all: &[&'a Arrived],
 ) -> (Vec<&'a Arrived>, Vec<&'a Arrived>) {
     let ((first, _), (last, _), mut latest) = (stretch.first, stretch.last, stretch.latest);
     let is_read = |it: &&Arrived| it.offset <= last && version.is_touched(&it.values.with(None));
     let (mut backlog, known): (Vec<&Arrived>, Vec<_>) =
-        all.iter().filter(is_read).partition(|it| {
+        all.iter().copied().filter(is_read).partition(|it| {
             let is_behind = it.offset >= first && it.time < latest && it.time != it.received;
             latest = if it.offset >= first { latest.max(it.time) } else { latest };
             is_behind

@@ -1,6 +1,7 @@
 //! Tests of whole engines, with messages and times written as short text.
 
 mod backtests;
+mod clean_past;
 mod device_time;
 mod latest_values;
 mod on_clear;

@@ -7,6 +7,9 @@ use crate::ids::{CommandSequence, GenerationId, LogTime, Offset};
 use crate::readings::clock::AHEAD_MS_MAX;
 use crate::readings::rollup::HOUR_MS;
 
+/// Why the alarms of failed actions end when a past is cleaned.
+pub(crate) const CHANGED_CUSTOMER: &str = "the device has changed its customer";
+
 /// The moment at which a past was cleaned. The default hides nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 pub struct PastStart {
@@ -41,6 +44,11 @@ impl PastStart {
         self.offset.get().checked_sub(1).map(Offset::new)
     }
 
+    /// Whether the rules that scopes can read must ignore a sample. A clock that was set back must not blind them.
+    pub(crate) fn hides_sample(self, time: LogTime, (offset, received): (Offset, LogTime)) -> bool {
+        offset < self.offset || time < self.at && received >= self.at
+    }
+
     /// The start of a module or a child, whose device or gateway has the start `above`.
     pub fn below(self, above: Self) -> Self {
         if above.offset > self.offset {
@@ -62,7 +70,9 @@ impl PastStart {
 
     /// Whether an alarm is shown. One that has lasted beyond the start begins there, and loses all that tells of earlier times.
     pub fn show_alarm(self, alarm: &mut Alarm) -> bool {
-        if alarm.raised >= self.at {
+        // The change itself can raise and end the alarm of a failed action.
+        let is_ended_by_it = alarm.cleared.as_ref().is_some_and(|end| end.text == CHANGED_CUSTOMER);
+        if self.hides_nothing() || alarm.raised >= self.at && !is_ended_by_it {
             return true;
         }
         // An alarm with a reason was withdrawn, usually because its rule watches only the former scope.

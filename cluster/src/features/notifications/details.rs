@@ -9,16 +9,19 @@ use drover_core::alarm::notices::Details;
 use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, DeviceType, Kind, Rule};
 use drover_core::document::Value;
-use drover_core::ids::DeviceId;
+use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Sources, StoredMessage};
+use drover_core::past_start::Visible;
 use drover_core::query::fleet::Row;
 use drover_core::readings;
 
 use crate::consumers::twins::{Records, Twins};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::streams::retain_samples;
 use crate::shard::leader::ShardLeader;
 use crate::storage::stream::{self, PageLimit};
+use crate::storage::{self, Storage, state};
 use crate::wire::json::render_value;
 use crate::wire::message::samples;
 
@@ -87,9 +90,8 @@ impl Subjects {
         let rule = rule.as_deref().and_then(Definition::rule).filter(|rule| rule.reads_samples());
         if let Some(rule) = rule.filter(|_| alarm.common().is_none() && !alarm.is_recorded()) {
             // A missing file of history must not hold up a page.
-            let newest = leader
-                .read(|store, shard| stream::newest(store, shard, id, MESSAGES))
-                .unwrap_or_default();
+            let newest =
+                leader.read(|store, shard| own_messages(store, shard, id)).unwrap_or_default();
             let models = cluster.shared.groups.definitions().models();
             let name = Some(DeviceType::named_in(&twin.tags)).filter(|name| !name.is_empty());
             let name = name.or_else(|| models.type_with_id(device.model_id.as_deref()?));
@@ -99,6 +101,19 @@ impl Subjects {
         }
         details
     }
+}
+
+/// The newest messages without a hidden past or a former device, because the contact may be a new customer.
+pub(crate) fn own_messages(
+    store: &dyn Storage,
+    shard: ShardId,
+    id: &DeviceId,
+) -> Result<Vec<StoredMessage>, storage::Error> {
+    let mut newest = stream::newest(store, shard, id, MESSAGES)?;
+    let Some(device) = state::device(store, shard, id)? else { return Ok(Vec::new()) };
+    let (generation, start) = (device.generation, state::past_start(store, shard, &device)?);
+    retain_samples(&mut newest, &BTreeMap::from([(id.clone(), Visible { generation, start })]));
+    Ok(newest)
 }
 
 /// The readings of the rule's condition when the alarm was raised, or else the earliest ones after that.

@@ -14,4 +14,6 @@ mod groups;
 pub(super) mod hand_over;
 pub(super) mod reads;
 
+#[cfg(test)]
+pub(crate) use details::own_messages;
 pub use digest_queues::{MakeMessenger, Messenger};

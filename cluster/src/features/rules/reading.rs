@@ -10,6 +10,7 @@ use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::past_start::PastStart;
 use drover_core::query::fleet::Row;
 use drover_core::query::signal::Excerpt;
 use drover_core::rules::review::Review;
@@ -286,7 +287,9 @@ impl<'s> Reading<'s> {
             // A device that was disabled or deleted could not send.
             let since = at.max(device.status_updated);
             let (above, cause) = (self.tags_above(&device.id)?, self.live_from);
-            let decided = self.engine.choose_below(&device.id, row, &above, &nothing, since, cause);
+            let scoping = (&above, self.start_of(&device.id)?);
+            let decided =
+                self.engine.choose_below(&device.id, row, scoping, &nothing, since, cause);
             self.keep_excerpt(&device.id, version, row);
             self.decisions.extend(decided);
         }
@@ -506,7 +509,8 @@ impl<'s> Reading<'s> {
             self.engine.replay_choice(device, *source, *at, &self.saved.rules);
         }
         let needs = self.engine.needs(device, *source);
-        if !needs.any {
+        // A deleted device with the same id may have been in another scope.
+        if !needs.any || !self.is_live && self.engine.is_former(device, *generation) {
             return Ok(());
         }
         self.in_vain = 0;
@@ -567,7 +571,8 @@ impl<'s> Reading<'s> {
         };
         let row = row.as_ref().map(Records::row);
         let above = self.tags_above(device)?;
-        self.decisions.extend(self.engine.choose_below(device, row, &above, &known, at, cause));
+        let scoping = (&above, self.start_of(device)?);
+        self.decisions.extend(self.engine.choose_below(device, row, scoping, &known, at, cause));
         self.keep_excerpt(device, version, row);
         Ok(())
     }
@@ -580,6 +585,14 @@ impl<'s> Reading<'s> {
             tags.extend(twin.map(|twin| (above, Arc::clone(&twin.tags))));
         }
         Ok(tags)
+    }
+
+    /// Call it after the tags are read, because new ones are stored together with their start.
+    fn start_of(&self, id: &DeviceId) -> Result<PastStart, Error> {
+        let Self { storage, shard, .. } = *self;
+        let found =
+            if self.engine.needs_starts() { state::device(storage, shard, id)? } else { None };
+        found.map_or(Ok(PastStart::default()), |it| state::past_start(storage, shard, &it))
     }
 
     /// The group that holds the alarm which this decision raises.

@@ -92,13 +92,14 @@ impl Filter {
         for live in batch {
             match live {
                 Live::Messages(mut messages) => {
-                    messages.retain_mut(|message| show(message, &self.inside));
+                    messages.retain_mut(|message| {
+                        show(message, &self.inside) && self.cluster.redact_stored(message)
+                    });
                     passed.extend((!messages.is_empty()).then_some(Live::Messages(messages)));
                 }
                 Live::Event(mut happened) => {
                     if self.shows(&mut happened).await? {
-                        let event = self.cluster.ungrouped(happened.event);
-                        passed.push(Live::Event(Happened { event, ..happened }));
+                        passed.push(Live::Event(happened));
                     }
                 }
                 // The true number would count the items of other scopes.
@@ -110,11 +111,6 @@ impl Filter {
 
     async fn shows(&self, happened: &mut Happened) -> Result<bool, Error> {
         let Happened { device, at, event } = happened;
-        if let Event::AlarmChanged { alarm, .. } = &*event
-            && self.scope.is_foreign(&alarm.rule)
-        {
-            return Ok(false);
-        }
         if !self.wants.has(event.source()) {
             return Ok(false);
         }
@@ -125,7 +121,7 @@ impl Filter {
         // It has no offset. Of the events of the entry that has cleaned the past, only the change of tags follows the start.
         let is_later =
             start.hides_nothing() || *at > start.at || *at == start.at && may_move(event);
-        Ok(is_later && past::show_event(start, event))
+        Ok(is_later && past::show_event(start, event) && self.cluster.redact_event(event))
     }
 
     async fn look_up(&mut self, batch: &[Live]) -> Result<(), Error> {

@@ -62,9 +62,9 @@ impl Cluster {
         let mut found = Vec::new();
         loop {
             let mut page = self.read_unscoped(shard, read.clone()).await?;
-            let is_last = start.hides_nothing() || !limit.is_reached_by(&page);
+            let is_last = !limit.is_reached_by(&page);
             read.after = page.last().map(|last| last.offset);
-            page.retain_mut(|item| show(start, item));
+            page.retain_mut(|item| show(start, item) && self.redact_stored(item));
             found.append(&mut page);
             if is_last || limit.is_reached_by(&found) {
                 break;
@@ -73,12 +73,11 @@ impl Cluster {
         // The device may have left the scope before the read ran.
         self.check_covered(&read.device).await?;
         found.truncate(limit.messages);
-        self.ungroup_stored(&mut found);
         Ok(found)
     }
 }
 
-/// Whether an item follows the start. A message with one earlier sample does not. An alarm in it loses what tells of earlier times.
+/// Whether an item follows the start. A message with one earlier sample does not. An event in it loses what tells of earlier times.
 pub(super) fn show(start: PastStart, item: &mut StoredMessage) -> bool {
     if start.hides_nothing() {
         return true;
@@ -86,7 +85,7 @@ pub(super) fn show(start: PastStart, item: &mut StoredMessage) -> bool {
     if item.offset < start.offset {
         return false;
     }
-    if item.source == Source::Alarms {
+    if matches!(item.source, Source::Alarms | Source::Commands) {
         let Ok(mut event) = record::decode::<Event>(item.message.0.clone()) else { return false };
         let is_shown = show_event(start, &mut event);
         item.message.0 = record::encode(&event);
@@ -105,6 +104,10 @@ pub(super) fn show(start: PastStart, item: &mut StoredMessage) -> bool {
 
 /// Whether an event from after the start is shown.
 pub(super) fn show_event(start: PastStart, event: &mut Event) -> bool {
+    // A private rule also acts on samples of the hidden past.
+    if let Event::RuleActed(action) = event {
+        action.trigger.take_if(|it| it.time < start.at || it.offset < start.offset);
+    }
     let Event::AlarmChanged { alarm, .. } = event else { return true };
     start.show_alarm_event(Arc::make_mut(alarm))
 }

@@ -102,6 +102,16 @@ impl Shard {
         assert_eq!(self.engine.choose(&self.id, row, &known, at, Offset::default()), []);
     }
 
+    /// The device's past is cleaned at this second.
+    pub(super) fn clean_past(&mut self, at: i64) {
+        self.pass(at);
+        let offset = Offset::new(self.messages.len() as u64);
+        let start = PastStart { offset, at: time(at), ..PastStart::default() };
+        let device = self.records.get_mut(&self.id).and_then(|it| it.device.as_mut());
+        device.expect("a device").past_start = Some(Box::new(start));
+        self.choose(time(at));
+    }
+
     /// The device sends a body, which is received at this second.
     pub(super) fn send(&mut self, at: i64, body: &str) {
         self.pass(at);

@@ -15,6 +15,7 @@ use crate::event::Event;
 use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
 use crate::mailbox::Ending;
 use crate::message::Item;
+use crate::past_start::CHANGED_CUSTOMER;
 use crate::restore::Restore;
 use crate::shard::action::{
     ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, RemoteAction,
@@ -545,6 +546,12 @@ impl Raise {
         let has_targets = self.plan.as_ref().is_some_and(|plan| plan.targets.is_some());
         if !has_targets && is_asset(subject) {
             return Some(NOT_FOR_ASSETS.to_owned());
+        }
+        // The runner may have decided before the change, for the former customer.
+        let is_former = subject.device().is_ok_and(|it| alarm.cause < it.own_start().offset);
+        let has_scope = alarm.rule.contains('@');
+        if !has_targets && is_former && has_scope {
+            return Some(CHANGED_CUSTOMER.to_owned());
         }
         let reason = self.refusal.clone()?;
         if has_targets {

@@ -8,7 +8,7 @@ use crate::broker::{BrokerWrite, isolation};
 use crate::device::{Condition, check_etag};
 use crate::document::Object;
 use crate::ids::{DeviceId, ModuleId};
-use crate::past_start::PastStart;
+use crate::past_start::{CHANGED_CUSTOMER, PastStart};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 use crate::twin::{Twin, TwinUpdate};
@@ -43,6 +43,7 @@ impl Operation for CleanPast {
         // The events of these steps tell of the past, so they come before the start.
         subject.clean_broker()?;
         subject.mail(|mailbox| Ok(mailbox.purge(None, None)))?;
+        subject.report_lost_commands();
         subject.release_alarms()?;
         let offset = subject.stream.next;
         let device = subject.device_mut();
@@ -74,9 +75,15 @@ impl Subject<'_> {
     }
 
     /// An open alarm stays open, but the people of the former customer no longer look after it.
+    /// That of a failed action ends, because no condition would end it.
     fn release_alarms(&mut self) -> Result<(), Refusal> {
         let open: Vec<Alarm> = self.alarms()?.values().filter(|it| it.is_open()).cloned().collect();
         for mut alarm in open {
+            if !alarm.is_active {
+                let step = alarm.withdraw(CHANGED_CUSTOMER, self.stream.next, self.at);
+                self.store(step, alarm);
+                continue;
+            }
             let unassign =
                 (!alarm.assignee.is_empty()).then(|| Handling::Assign { to: String::new() });
             let unshelve = alarm.is_shelved(self.at).then_some(Handling::Shelve { until: None });

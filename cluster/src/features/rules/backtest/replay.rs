@@ -302,6 +302,8 @@ impl<'a> Replay<'a> {
             for device in &page.items {
                 // A device that was disabled could not send.
                 let at = at.max(device.status_updated);
+                // A hidden past is no silence.
+                let at = self.cluster.scope().map_or(at, |_| at.max(device.own_start().at));
                 self.meet(&device.id, at).await?;
                 for module in &device.modules {
                     let id = device.id.module(module);

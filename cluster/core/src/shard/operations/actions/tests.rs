@@ -13,8 +13,8 @@ use crate::ids::{GenerationId, NodeId};
 use crate::mailbox::Lock;
 use crate::message::Item;
 use crate::operations::{
-    CancelCommand, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore, HandleAlarm,
-    RunCommandTimers, SettleFetched, Verdict,
+    CancelCommand, CleanPast, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore,
+    HandleAlarm, RunCommandTimers, SettleFetched, Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
@@ -235,6 +235,31 @@ fn a_target_that_is_offline_for_a_week_keeps_the_last_patch_and_no_old_command()
     assert_eq!(station.log, ["stop", "start"].repeat(7));
     let twin = station.records[&id("pump")].twin.as_ref().expect("a twin");
     assert_eq!(twin.desired.properties, object("{speed:60}"));
+}
+
+#[test]
+fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_rule() {
+    let mut station = Station::new(1, "tank pump");
+    station.is_online = false;
+    station.raise("tank");
+    // The command expires in the same change.
+    station.at = station.at.plus_ms(60_000);
+    let (if_match, tags) = (Condition::Any, object("{customer:b}"));
+    station.apply("pump", CleanPast { if_match, tags, children: Vec::new() });
+    let Records { device, alarms, .. } = &station.records[&id("pump")];
+    let start = device.as_ref().expect("a device").own_start();
+    let mut failure = alarms.as_ref().expect("alarms")["full:@action"].clone();
+    assert!(!start.show_alarm(&mut failure));
+    assert_eq!(station.stream.next, start.offset.next(), "only the change of tags follows");
+
+    for (rule, cause, waiting) in
+        [("a@0000000a", Offset::default(), 0), ("b@0000000b", start.offset, 1)]
+    {
+        let verdict = Verdict::Raise(Box::new(Raise { plan: None, ..station.action() }));
+        station
+            .apply("pump", Decide { rule: rule.to_owned(), origin: Etag::new(2), cause, verdict });
+        assert_eq!(station.waiting(), waiting, "{rule}");
+    }
 }
 
 #[test]

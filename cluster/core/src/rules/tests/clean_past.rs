@@ -1,0 +1,63 @@
+//! A rule that scopes can read sees nothing from before a clean past. Times are seconds.
+
+use super::shard::{Shard, array, sample};
+use crate::alarm::Alarm;
+
+/// Further members of the rule, and whether it then sees the hidden past.
+const OWNERS: [(&str, bool); 2] = [("", true), (r#","shared":true"#, false)];
+
+fn shard(when: &str, owner: &str) -> Shard {
+    Shard::new(&format!(r#"{{"when":"{when}"{owner}}}"#), "{}")
+}
+
+#[test]
+fn a_window_loses_the_hidden_samples_even_under_a_new_leader() {
+    for (owner, sees_past) in OWNERS {
+        for (earlier, late) in [(9, 2), (2, 9)] {
+            for (saves, fails) in [(false, false), (false, true), (true, true)] {
+                let mut shard = shard("max(t, '10m') > 8 AND t = 1", owner);
+                shard.send(10, &sample(10, earlier));
+                if saves {
+                    shard.save();
+                }
+                shard.clean_past(20);
+                shard.send(25, &sample(15, late));
+                if fails {
+                    shard.fail_over();
+                }
+                shard.send(30, &sample(30, 1));
+                let case = format!("{owner} {earlier} {saves} {fails}");
+                assert_eq!(shard.alarm().is_some(), sees_past, "{case}");
+                shard.send(31, &sample(31, 9));
+                shard.send(32, &sample(32, 1));
+                assert!(shard.alarm().is_some_and(Alarm::is_open), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_backlog_from_the_hidden_past_records_no_alarm() {
+    for (owner, sees_past) in OWNERS {
+        let mut shard = shard("t > 8", owner);
+        shard.send(0, &sample(0, 1));
+        shard.clean_past(1_000);
+        shard.send(1_100, &sample(1_100, 1));
+        shard.send(1_101, &array([(100, 9), (200, 1), (1_010, 1)]));
+        shard.pass(2_000);
+        assert_eq!(shard.alarm().is_some(), sees_past, "{owner}");
+    }
+}
+
+#[test]
+fn an_alarm_lasts_across_a_clean_past() {
+    for when in ["t > 8 for '5s'", "missing(u, '5s')"] {
+        let mut shard = shard(when, OWNERS[1].0);
+        shard.send(1, r#"{"t":9,"u":1}"#);
+        shard.send(10, r#"{"t":9}"#);
+        shard.clean_past(20);
+        shard.send(21, r#"{"t":9}"#);
+        shard.pass(60);
+        assert!(shard.alarm().is_some_and(Alarm::is_open) && shard.actions() == 1, "{when}");
+    }
+}
