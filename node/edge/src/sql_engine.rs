@@ -80,6 +80,8 @@ pub struct SqlEngine {
     engines: Arc<Mutex<Engines>>,
     /// One identity at a time looks for room, so that none overtakes another.
     starts: Pool,
+    /// The same for identities with a scope. However many of them wait, the others do not wait behind them.
+    scoped_starts: Pool,
     crashes: Arc<Rates>,
     /// It has a weak reference for each engine that runs a query.
     busy: Arc<()>,
@@ -94,6 +96,7 @@ impl SqlEngine {
             readers,
             engines: Arc::new(Mutex::new(engines)),
             starts: Pool::new("starts of SQL engines", 1),
+            scoped_starts: Pool::new("starts of scoped SQL engines", 1),
             crashes: Arc::new(Rates::new("crashes of SQL engines", CRASHES)),
             busy: Arc::default(),
         }
@@ -119,8 +122,9 @@ impl SqlEngine {
                 if let Err(penalty) = this.crashes.try_spend(&key.holder, 0) {
                     sleep(penalty).await;
                 }
-                let _turn = this.starts.take(&key.holder, 1).await;
-                make_room(&this.engines, || this.try_start(&key).transpose()).await
+                let starts = if key.scope.is_some() { &this.scoped_starts } else { &this.starts };
+                let _turn = starts.take(&key.holder, 1).await;
+                make_room(&this.engines, &key, || this.try_start(&key).transpose()).await
             };
             let start = async {
                 tokio::select! {

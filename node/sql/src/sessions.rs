@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::admission::{ConnectionPermit, Guarded};
+use drover_cluster::admission::{ConnectionPermit, Guarded, Pool};
 use drover_edge::logins;
 use drover_edge::service::authorization::Caller;
 use drover_edge::sql_engine::SqlEngine;
@@ -35,6 +35,8 @@ pub struct Sessions {
     login_timeout: Duration,
     /// For one message, with the rows that it asks for.
     answer_timeout: Duration,
+    /// All scopes together get half of the port's connections, so that they cannot lock out the hub's operator.
+    scoped: Pool,
     next: AtomicI32,
     cancels: Mutex<ByKey>,
 }
@@ -48,10 +50,12 @@ impl Sessions {
         sql_engine: SqlEngine,
         login_timeout: Duration,
         query_time: Duration,
+        connections: usize,
     ) -> Self {
         let (next, cancels) = (AtomicI32::new(1), Mutex::default());
         let answer_timeout = query_time + READ_TIMEOUT;
-        Self { cluster, sql_engine, login_timeout, answer_timeout, next, cancels }
+        let scoped = Pool::new("scoped SQL connections", connections.div_ceil(2));
+        Self { cluster, sql_engine, login_timeout, answer_timeout, scoped, next, cancels }
     }
 
     /// A wrong secret cancels nothing, and the client learns nothing.
@@ -103,6 +107,8 @@ impl Sessions {
                 return Ok(());
             }
         };
+        let lease = caller.scope().map(|_| self.scoped.try_take(&caller.holder(), 1));
+        let _lease = lease.transpose().map_err(|refusal| fatal("53300", refusal.to_string()))?;
         logins::admit(&self.cluster, permit, &caller)
             .map_err(|refusal| fatal("53300", refusal.to_string()))?;
         let number = self.next.fetch_add(1, Ordering::Relaxed);

@@ -53,6 +53,7 @@ impl Sql {
     fn sessions(&self, cluster: &Cluster, config: &Config) -> Sessions {
         let login_timeout = config.limits.connect_timeout.as_duration();
         let query_time = config.sql.time.as_duration();
-        Sessions::new(cluster.clone(), self.engine.clone(), login_timeout, query_time)
+        let connections = config.sql.connections as usize;
+        Sessions::new(cluster.clone(), self.engine.clone(), login_timeout, query_time, connections)
     }
 }

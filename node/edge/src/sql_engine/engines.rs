@@ -3,6 +3,8 @@
 //! When `sql.engines` are running, the least recently used idle one makes room. Its connections resume at a new engine.
 //! If none is idle, engines are drained: their new statements wait until one of them has become idle.
 //! A session with a cursor or a savepoint may continue, but no longer renews its claim. So each wait ends.
+//!
+//! All scopes together leave one engine to the identities without a scope, unless there is only one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -79,13 +81,17 @@ pub(super) async fn keep_place<T>(
 }
 
 /// Repeats an attempt to start an engine, and drains more and more engines meanwhile, the oldest first.
-pub(super) async fn make_room<T>(engines: &Mutex<Engines>, attempt: impl Fn() -> Option<T>) -> T {
+pub(super) async fn make_room<T>(
+    engines: &Mutex<Engines>,
+    key: &EngineKey,
+    attempt: impl Fn() -> Option<T>,
+) -> T {
     let (waiter, mut drained_at) = (Arc::new(()), Instant::now());
     retry(|| {
         if drained_at.elapsed() >= DRAIN_INTERVAL {
             drained_at = Instant::now();
             let mut engines = engines.lock();
-            let serving = engines.running.values_mut().filter(|it| !it.is_draining());
+            let serving = engines.rivals(key).filter(|it| !it.is_draining());
             if let Some(oldest) = serving.min_by_key(|it| it.started_at) {
                 oldest.waiter = Arc::downgrade(&waiter);
             }
@@ -137,10 +143,10 @@ impl Engines {
         if let Some(claimed) = self.claim(key) {
             return Ok(Some(claimed));
         }
-        if self.running.len() >= self.capacity {
-            let idle = self.running.values();
-            let idle =
-                idle.filter(|it| !it.is_claimed() || it.claimed_at.elapsed() > self.claim_time);
+        if self.running.len() >= self.capacity || self.exceeds_share_of_scopes(key) {
+            let claim_time = self.claim_time;
+            let idle = self.rivals(key);
+            let idle = idle.filter(|it| !it.is_claimed() || it.claimed_at.elapsed() > claim_time);
             let Some(oldest) = idle.min_by_key(|it| (it.is_claimed(), it.claimed_at)) else {
                 return Ok(None);
             };
@@ -154,6 +160,18 @@ impl Engines {
             waiter: Weak::new(),
         };
         Ok(Some(self.running.entry(key.clone()).or_insert(new).claim()))
+    }
+
+    fn exceeds_share_of_scopes(&self, new: &EngineKey) -> bool {
+        let scoped = self.running.keys().filter(|it| it.scope.is_some()).count();
+        new.scope.is_some() && scoped >= self.capacity.saturating_sub(1).max(1)
+    }
+
+    /// The engines that may make room for an identity.
+    fn rivals(&mut self, new: &EngineKey) -> impl Iterator<Item = &mut Running> {
+        let takes_any = !self.exceeds_share_of_scopes(new);
+        let all = self.running.iter_mut();
+        all.filter(move |(key, _)| takes_any || key.scope.is_some()).map(|(_, running)| running)
     }
 }
 
@@ -206,7 +224,7 @@ mod tests {
         let waiting = async {
             sleep(Duration::from_millis(200)).await;
             assert!(start(&late).is_none());
-            timeout(3 * DRAIN_INTERVAL, make_room(&engines, || start(&late))).await
+            timeout(3 * DRAIN_INTERVAL, make_room(&engines, &late, || start(&late))).await
         };
         let ((), (), started) = tokio::join!(connection(10), connection(150), waiting);
         assert!(started.is_ok() && !oldest.has_ended());
@@ -231,7 +249,7 @@ mod tests {
             let attempt = async |number: u32| {
                 sleep(RESERVATION / 2 * number).await;
                 let (reply, started) = oneshot::channel();
-                let room = make_room(&engines, || start(&late));
+                let room = make_room(&engines, &late, || start(&late));
                 let waiting = async { timeout(DRAIN_INTERVAL / 2, started).await.is_ok() };
                 tokio::join!(keep_place(&engines, &late, reply, room), waiting).1
             };
@@ -260,10 +278,31 @@ mod tests {
         let waiting = async {
             sleep(5 * time).await;
             let began = Instant::now();
-            make_room(&engines, || start(&late)).await;
+            make_room(&engines, &late, || start(&late)).await;
             began.elapsed()
         };
         let ((), waited) = tokio::join!(fetching, waiting);
         assert!(process.has_ended() && (time..2 * time).contains(&waited), "{waited:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hundred_scopes_neither_take_nor_drain_the_last_engine() {
+        let engines = Mutex::new(Engines::new(4, Duration::from_mins(1)));
+        let start = |key: &EngineKey| {
+            engines.lock().claim_or_start(key, || Ok(Process::unconnected())).unwrap()
+        };
+        let customer = |number: u32| EngineKey { scope: Some(number.to_string()), ..user("c") };
+        let mut busy: Vec<_> = (0..100).filter_map(|number| start(&customer(number))).collect();
+        assert_eq!(busy.len(), 3);
+        let (operator, late) = (user("operator"), customer(100));
+        let (process, _) = start(&operator).unwrap();
+        let waiting = make_room(&engines, &late, || start(&late));
+        let meanwhile = async {
+            sleep(10 * DRAIN_INTERVAL).await;
+            assert!(give_way(&engines, &operator).now_or_never().is_some());
+            busy.pop();
+        };
+        tokio::join!(waiting, meanwhile);
+        assert!(!process.has_ended());
     }
 }
