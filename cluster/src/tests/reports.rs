@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::history::paused_clock;
 use super::*;
-use crate::features::reports::{Mailing, SendReport};
+use crate::features::reports::{Mailing, SendReport, Undelivered};
 
 const DAY_MS: u64 = 86_400_000;
 const USER: &str = r#"{"role":"viewer"}"#;
@@ -25,6 +25,8 @@ struct Server {
     is_down: AtomicBool,
     /// It takes the next mail, and never answers.
     hangs: AtomicBool,
+    /// It refuses all addresses but `c@d`.
+    is_choosy: AtomicBool,
 }
 
 async fn hub(count: u32) -> (Vec<Node>, Arc<Server>) {
@@ -35,9 +37,15 @@ async fn hub(count: u32) -> (Vec<Node>, Arc<Server>) {
         let server = Arc::clone(&server);
         let send: SendReport = Arc::new(move |mailing: Mailing| {
             if server.is_down.load(Ordering::Relaxed) {
-                return std::future::ready(Err("refused".to_owned())).boxed();
+                return std::future::ready(Err(Undelivered::from("refused".to_owned()))).boxed();
             }
+            let is_first = mailing.served.is_empty();
             server.mails.lock().push((index, mailing));
+            if server.is_choosy.load(Ordering::Relaxed) {
+                let served = is_first.then(|| "c@d".to_owned()).into_iter().collect();
+                let undelivered = Undelivered { problem: "e@f:\n550".to_owned(), served };
+                return std::future::ready(Err(undelivered)).boxed();
+            }
             if server.hangs.swap(false, Ordering::Relaxed) {
                 return std::future::pending().boxed();
             }
@@ -132,4 +140,45 @@ async fn a_wrong_clock_does_not_silence_a_report_and_a_deleted_user_stops_it() {
         let deleted = Box::pin(cluster.delete_definition(kind, "a", Condition::Any)).await;
         assert!(deleted.expect_err("in use").to_string().contains("a report needs it"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_address_repeats_no_mail_to_the_others() {
+    let (nodes, server) = Box::pin(hub(1)).await;
+    let cluster = &nodes[0].cluster;
+    server.is_choosy.store(true, Ordering::Relaxed);
+    let due = put_report(cluster, cluster.now().minus_ms(DAY_MS)).await;
+    until("a retry", async || server.mails.lock().len() >= 2).await;
+    assert!(state(cluster).done < due && state(cluster).problem == "e@f: 550");
+    server.is_choosy.store(false, Ordering::Relaxed);
+    until("the last address", async || state(cluster).done == due).await;
+    assert!(server.mails.lock()[1..].iter().all(|(_, it)| it.served == ["c@d"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_that_hangs_delays_no_report_of_another_user() {
+    let (nodes, server) = Box::pin(hub(1)).await;
+    let cluster = &nodes[0].cluster;
+    server.hangs.store(true, Ordering::Relaxed);
+    put_report(cluster, cluster.now().minus_ms(DAY_MS)).await;
+    until("the first mail", async || server.mails.lock().len() == 1).await;
+    let user = parse_object(USER.as_bytes()).expect("JSON");
+    let user = Box::pin(cluster.define(Kind::User, "b", Condition::Any, user)).await;
+    let other = ReportState { user_origin: user.expect("accepted").origin, ..state(cluster) };
+    let json = br#"{"statement":"a","user":"b","contact":"a"}"#;
+    let document = other.added_to(parse_object(json).expect("JSON"));
+    Box::pin(cluster.define(Kind::Report, "b", Condition::Any, document)).await.expect("accepted");
+    until("the other mail", async || server.mails.lock().len() >= 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_records_that_its_contact_takes_no_mail_any_more() {
+    const HOOK: &str =
+        r#"{"source":"alarms","url":"https://h/x","contact":{"type":"alertmanager"}}"#;
+    let (nodes, server) = Box::pin(hub(1)).await;
+    let cluster = &nodes[0].cluster;
+    server.is_down.store(true, Ordering::Relaxed);
+    put_report(cluster, cluster.now().minus_ms(DAY_MS)).await;
+    put(cluster, Kind::Route, HOOK).await;
+    until("the problem", async || state(cluster).problem.contains("not of the type mail")).await;
 }

@@ -51,6 +51,13 @@ async fn the_guide_mails_a_customer_the_hours_of_its_own_trucks() -> Result<()> 
     assert_eq!(rows, blocks(&guide, "csv")[0].lines().collect::<Vec<_>>());
     assert!(mail["html"].as_str().is_some_and(|html| html.contains(">740</td>")), "{mail}");
 
+    let two = r#"{"statement":"cold-chain","user":"alice","contact":"mail","enabled":false,
+        "to":["gone@example.com","bob@north.example"]}"#;
+    nodes.drover(0, &["definitions", "put", "report", "two", two]).await?;
+    let refused = run(&nodes, 0, "reports send two").await.expect_err("one is gone").to_string();
+    assert!(refused.contains("1 of 2 addresses have got it; gone@example.com"), "{refused}");
+    inbox.says_json("mail bob@north.example ").await?;
+
     // A tile makes the same call.
     let scope = "--permissions service-read --scope tags.customer='south'";
     run(&nodes, 0, &format!("policies put south {scope}")).await?;

@@ -96,7 +96,7 @@ impl Define for Report {
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         let route = all.get(Kind::Route, &self.contact).and_then(Definition::route);
         let has_mail = route.and_then(|it| it.contact.as_deref()).map(|it| it.channel);
-        // The hub must be able to record that the user is gone, and a person to disable the report.
+        // The hub must be able to record that the user is gone or the contact has another type, and a person to disable the report.
         let stored = all.get(Kind::Report, name).and_then(Definition::report);
         let is_known = stored.is_some_and(|stored| {
             stored.user == self.user && stored.state.user_origin == self.state.user_origin
@@ -104,7 +104,9 @@ impl Define for Report {
         let user = all.get(Kind::User, &self.user);
         let (path, missing) = if all.get(Kind::Statement, &self.statement).is_none() {
             ("statement", format!("statement {}", self.statement))
-        } else if has_mail != Some(Channel::Mail) {
+        } else if has_mail != Some(Channel::Mail)
+            && stored.is_none_or(|it| it.contact != self.contact)
+        {
             ("contact", format!("contact {} of the type mail", self.contact))
         } else if is_known || user.is_some_and(|user| user.origin == self.state.user_origin) {
             return check_room(all, Kind::Report, name, REPORTS_MAX);

@@ -53,7 +53,10 @@ impl Cluster {
             .and_then(|recipient| self.mailing(&definition, recipient, at.unwrap_or(now)));
         Ok(match mailing {
             // A mail client must not drop it as a repeat.
-            Ok(it) => self.deliver_report(Mailing { id: format!("{}-{now}", it.id), ..it }).await,
+            Ok(it) => {
+                let sent = self.deliver_report(Mailing { id: format!("{}-{now}", it.id), ..it });
+                sent.await.map_err(|it| it.problem)
+            }
             Err(problem) => Err(problem),
         })
     }

@@ -30,10 +30,28 @@ pub struct Mailing {
     pub skipped: usize,
     /// The contact, with the addresses of the report.
     pub route: Route,
+    /// The addresses that have got this mail in an earlier attempt.
+    pub served: Vec<String>,
 }
 
-/// Runs the statement and sends the mail, once. An error contains no secret of the contact.
-pub type SendReport = Arc<dyn Fn(Mailing) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+/// Why not all addresses have got a mail.
+#[derive(Debug)]
+pub struct Undelivered {
+    /// It contains no secret of the contact.
+    pub problem: String,
+    /// The addresses that have got it in this attempt.
+    pub served: Vec<String>,
+}
+
+impl From<String> for Undelivered {
+    fn from(problem: String) -> Self {
+        Self { problem, served: Vec::new() }
+    }
+}
+
+/// Runs the statement and sends the mail, once.
+pub type SendReport =
+    Arc<dyn Fn(Mailing) -> BoxFuture<'static, Result<(), Undelivered>> + Send + Sync>;
 
 pub(super) struct Sender {
     /// For users without a zone of their own.
@@ -52,7 +70,7 @@ pub(super) struct Recipient {
 }
 
 impl Cluster {
-    pub(super) async fn deliver_report(&self, mailing: Mailing) -> Result<(), String> {
+    pub(super) async fn deliver_report(&self, mailing: Mailing) -> Result<(), Undelivered> {
         let send = Arc::clone(&self.report_sender()?.send);
         send(mailing).await
     }
@@ -108,6 +126,7 @@ impl Cluster {
             local_time: local.strftime("%Y-%m-%d %H:%M").to_string(),
             skipped: 0,
             route,
+            served: Vec::new(),
         })
     }
 

@@ -7,4 +7,4 @@ mod due_times;
 mod mailing;
 mod tasks;
 
-pub use mailing::{Mailing, SendReport};
+pub use mailing::{Mailing, SendReport, Undelivered};

@@ -9,12 +9,12 @@ use drover_core::change::Condition;
 use drover_core::definitions::{Definition, Kind, Report, ReportState};
 use drover_core::ids::{Etag, LogTime};
 use futures::future::BoxFuture;
-use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
 use super::due_times;
-use super::mailing::{Mailing, Sender};
+use super::mailing::{Mailing, Sender, Undelivered};
+use crate::admission::{Holder, Pool};
 use crate::backoff::Backoff;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::supervisor::{LeaderTask, MetaLeader, Plan};
@@ -25,17 +25,22 @@ const RETRY_MIN: Duration = Duration::from_secs(5);
 /// Also how late a report is if the clock jumps past its due time.
 const PAUSE_MAX: Duration = Duration::from_mins(10);
 const PROBLEM_CHARACTERS_MAX: usize = 500;
+/// Many reports are due at the same minute, and each keeps its mail in memory.
+const RUNNING_MAX: usize = 3;
+/// How long a mail that some addresses have got is retried for the others. Greylisting usually takes five minutes.
+const REST_PATIENCE: Duration = Duration::from_mins(15);
+/// Begins a problem that stays until the next mail, so that the alarm shows the loss (P13).
+const MISSED: &str = "some addresses have not got the last mail";
 
 /// Runs each report that is enabled.
 pub(super) struct SendReports {
-    /// Reports run one at a time, because many are due at the same minute.
-    turn: Arc<Mutex<()>>,
+    turns: Pool,
     _sender: Arc<Sender>,
 }
 
 impl SendReports {
     pub(super) fn new(sender: Arc<Sender>) -> Self {
-        Self { turn: Arc::default(), _sender: sender }
+        Self { turns: Pool::new("reports", RUNNING_MAX).with_share(1), _sender: sender }
     }
 }
 
@@ -51,22 +56,47 @@ impl LeaderTask for SendReports {
     }
 
     fn run(&self, cluster: Cluster, leader: MetaLeader, key: Self::Key) -> BoxFuture<'static, ()> {
-        let (turn, (name, origin)) = (Arc::clone(&self.turn), key);
-        Box::pin(Runner { cluster, leader, turn, name, origin }.run())
+        let (turns, (name, origin)) = (self.turns.clone(), key);
+        Box::pin(Runner { cluster, leader, turns, name, origin, attempts: None }.run())
     }
 }
 
 struct Runner {
     cluster: Cluster,
     leader: MetaLeader,
-    turn: Arc<Mutex<()>>,
+    turns: Pool,
     name: String,
     origin: Etag,
+    attempts: Option<Attempts>,
+}
+
+/// The addresses that have got the mail of one due time. A new leader repeats it to them.
+struct Attempts {
+    due: LogTime,
+    served: Vec<String>,
+    since: Instant,
+}
+
+impl Attempts {
+    fn new(due: LogTime) -> Self {
+        Self { due, served: Vec::new(), since: Instant::now() }
+    }
+
+    fn step_after(&mut self, sent: Result<(), Undelivered>) -> Step {
+        let Err(Undelivered { problem, served }) = sent else {
+            return Step::Sent(self.due, String::new());
+        };
+        self.served.extend(served);
+        if self.served.is_empty() || self.since.elapsed() < REST_PATIENCE {
+            return Step::Failed(problem);
+        }
+        Step::Sent(self.due, format!("{MISSED}: {problem}"))
+    }
 }
 
 enum Step {
-    /// The mail of this due time was accepted.
-    Sent(LogTime),
+    /// The mail of this due time was accepted. The text says why some addresses have not got it; it is empty if all have.
+    Sent(LogTime, String),
     /// Nothing is due for this long.
     Idle(Duration),
     Failed(String),
@@ -76,7 +106,7 @@ enum Step {
 type Inputs = (Report, [Option<Etag>; 3]);
 
 impl Runner {
-    async fn run(self) {
+    async fn run(mut self) {
         let mut retries = Backoff::new(RETRY_MIN, PAUSE_MAX);
         loop {
             let inputs = self.inputs();
@@ -86,7 +116,7 @@ impl Runner {
             };
             self.record(&step).await;
             let pause = match step {
-                Step::Sent(_) => {
+                Step::Sent(..) => {
                     retries.reset();
                     continue;
                 }
@@ -100,8 +130,9 @@ impl Runner {
     }
 
     /// Sends the oldest mail that is owed. `None`: this task is about to be aborted, or the group has no majority.
-    async fn step(&self) -> Option<Step> {
-        let _turn = self.turn.lock().await;
+    async fn step(&mut self) -> Option<Step> {
+        let holder = holder(self.current()?.report()?);
+        let _turn = self.turns.take(&holder, 1).await;
         // After this barrier, the report and the user's rights are current.
         if !self.leader.still_leads().await {
             return None;
@@ -125,11 +156,21 @@ impl Runner {
             let pause = next.map(|next| Duration::from_millis(next.since_ms(now)));
             return Some(Step::Idle(pause.unwrap_or(PAUSE_MAX)));
         };
-        let sent = match self.cluster.mailing(&definition, recipient, at) {
-            Ok(mailing) => self.cluster.deliver_report(Mailing { skipped, ..mailing }).await,
-            Err(problem) => Err(problem),
-        };
-        Some(sent.map_or_else(Step::Failed, |()| Step::Sent(at)))
+        Some(match self.cluster.mailing(&definition, recipient, at) {
+            Ok(mailing) => self.deliver(Mailing { skipped, ..mailing }).await,
+            Err(problem) => Step::Failed(problem),
+        })
+    }
+
+    /// A retry goes only to the addresses that lack the mail.
+    async fn deliver(&mut self, mailing: Mailing) -> Step {
+        let due = mailing.at;
+        let earlier = self.attempts.take().filter(|it| it.due == due && !it.served.is_empty());
+        let mut attempts = earlier.unwrap_or_else(|| Attempts::new(due));
+        let mailing = Mailing { served: attempts.served.clone(), ..mailing };
+        let step = attempts.step_after(self.cluster.deliver_report(mailing).await);
+        self.attempts = Some(attempts);
+        step
     }
 
     /// Retries until the step is durable, because the next step would otherwise send the same mail.
@@ -186,6 +227,16 @@ impl Runner {
     }
 }
 
+/// The reports that fail share one turn, so that their retries do not delay the others.
+fn holder(report: &Report) -> Holder {
+    let problem = &report.state.problem;
+    if problem.is_empty() || problem.starts_with(MISSED) {
+        Holder::User(report.user.as_str().into())
+    } else {
+        Holder::Hub
+    }
+}
+
 /// A time that a wrong clock has recorded must not silence the report.
 fn done(state: &ReportState, now: LogTime) -> LogTime {
     if state.done > now.plus_ms(LogTime::AHEAD_MS_MAX) { now } else { state.done }
@@ -193,12 +244,37 @@ fn done(state: &ReportState, now: LogTime) -> LogTime {
 
 fn state_after(before: &ReportState, step: &Step, now: LogTime) -> ReportState {
     let mut state = ReportState { done: done(before, now), problem: String::new(), ..*before };
-    match step {
-        Step::Sent(at) => (state.done, state.sent) = (state.done.max(*at), Some(now)),
-        Step::Idle(_) => {}
-        Step::Failed(problem) => {
-            state.problem = problem.chars().take(PROBLEM_CHARACTERS_MAX).collect();
+    let problem = match step {
+        Step::Sent(at, problem) => {
+            (state.done, state.sent) = (state.done.max(*at), Some(now));
+            problem.as_str()
         }
-    }
+        Step::Idle(_) if before.problem.starts_with(MISSED) => before.problem.as_str(),
+        Step::Idle(_) => "",
+        Step::Failed(problem) => problem.as_str(),
+    };
+    // An error of SQL can quote what a device has sent.
+    let printable = problem.chars().map(|it| if it.is_control() { ' ' } else { it });
+    state.problem = printable.take(PROBLEM_CHARACTERS_MAX).collect();
     state
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_retries_for_a_refused_address_end_and_its_loss_stays_until_the_next_mail() {
+        let (due, now) = (LogTime::new(5), LogTime::new(9));
+        let (mut attempts, mut state) = (Attempts::new(due), ReportState::default());
+        for (served, done) in [(vec!["c@d".to_owned()], LogTime::default()), (Vec::new(), due)] {
+            let step = attempts.step_after(Err(Undelivered { problem: "550".to_owned(), served }));
+            state = state_after(&state, &step, now);
+            assert_eq!(state.done, done);
+            sleep(REST_PATIENCE).await;
+        }
+        state = state_after(&state, &Step::Idle(PAUSE_MAX), now);
+        assert_eq!(state.problem, format!("{MISSED}: 550"));
+        assert_eq!(state_after(&state, &Step::Sent(now, String::new()), now).problem, "");
+    }
 }

@@ -5,6 +5,7 @@ use std::slice;
 use std::time::Duration;
 
 use drover_cluster::consumers::SinkError;
+use drover_cluster::features::reports::Undelivered;
 use drover_core::alarm::notices::{News, Notice};
 use drover_core::definitions::{Contact, Route};
 use lettre::address::Envelope;
@@ -102,15 +103,45 @@ impl Mail {
         self.send_to_each(&mut partly, &bytes).await
     }
 
-    /// Sends one mail to all recipients. If the server refuses one of them, none gets it, so a retry repeats nothing.
+    /// Sends one mail to the recipients that are not in `earlier`. If the server refuses that, it sends to each by itself.
     pub(super) async fn send_parts(
         &self,
         id: &str,
         subject: String,
         content: MultiPart,
-    ) -> Result<(), SinkError> {
+        earlier: &[String],
+    ) -> Result<(), Undelivered> {
         let mail = self.headers(id, subject).multipart(content).map_err(|it| it.to_string())?;
-        self.transmit(mail.envelope().to(), &mail.formatted()).await
+        let mut left = mail.envelope().to().to_vec();
+        left.retain(|address| !earlier.contains(&address.to_string()));
+        if left.is_empty() {
+            return Ok(());
+        }
+        let bytes = mail.formatted();
+        match self.transmit(&left, &bytes).await {
+            Err(SinkError::Rejected(_) | SinkError::Failed(_)) if left.len() > 1 => {}
+            Err(error) if !earlier.is_empty() => {
+                return Err(format!("{}: {error}", left[0]).into());
+            }
+            sent => return sent.map_err(|error| error.to_string().into()),
+        }
+        let (mut served, mut problems) = (Vec::new(), Vec::new());
+        for address in &left {
+            let Err(error) = self.transmit(slice::from_ref(address), &bytes).await else {
+                served.push(address.to_string());
+                continue;
+            };
+            problems.push(format!("{address}: {error}"));
+            if matches!(error, SinkError::Unavailable(_)) {
+                break;
+            }
+        }
+        if problems.is_empty() {
+            return Ok(());
+        }
+        let (count, problems) = (served.len(), problems.join("; "));
+        let problem = format!("{count} of {} addresses have got it; {problems}", left.len());
+        Err(Undelivered { problem, served })
     }
 
     /// Skips a recipient that is refused for good, or that has been deferred for too long, if another one has got the mail.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_base::csv;
-use drover_cluster::features::reports::{Mailing, SendReport};
+use drover_cluster::features::reports::{Mailing, SendReport, Undelivered};
 use drover_core::document::Value;
 use drover_core::json::parse_value;
 use drover_edge::service::authorization::Caller;
@@ -33,15 +33,16 @@ pub fn reports(hub: &str, engine: SqlEngine) -> SendReport {
     Arc::new(move |mailing: Mailing| send(hub.clone(), engine.clone(), mailing).boxed())
 }
 
-async fn send(hub: String, engine: SqlEngine, mailing: Mailing) -> Result<(), String> {
+async fn send(hub: String, engine: SqlEngine, mailing: Mailing) -> Result<(), Undelivered> {
     let secrets = Secrets::of(&mailing.route);
-    let contact = mailing.route.contact.as_deref().ok_or("the route is not a contact")?;
+    let contact =
+        mailing.route.contact.as_deref().ok_or_else(|| "the route is not a contact".to_owned())?;
     let mail = Mail::new(&mailing.route, contact, &hub).map_err(|it| secrets.conceal(it))?;
     let table = query(&engine, &mailing).await?;
     let subject = format!("{}, {}", mailing.title, mailing.local_time);
     let content = table.into_content(&mailing)?;
-    let sent = Box::pin(mail.send_parts(&mailing.id, subject, content)).await;
-    sent.map_err(|error| secrets.conceal(error.to_string()))
+    let sent = Box::pin(mail.send_parts(&mailing.id, subject, content, &mailing.served)).await;
+    sent.map_err(|it| Undelivered { problem: secrets.conceal(it.problem), ..it })
 }
 
 async fn query(engine: &SqlEngine, mailing: &Mailing) -> Result<Table, String> {
