@@ -1,13 +1,14 @@
 //! The rule of a scope reaches only the devices that the scope covers at that moment.
 
 use drover_core::alarm::Handling;
-use drover_core::definitions::{ABSENT, Kind, Scope};
+use drover_core::definitions::{ABSENT, Kind, Route, Scope};
 use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
 use drover_core::operations::Delete;
 
 use super::history::paused_clock;
 use super::*;
+use crate::features::notifications::MakeMessenger;
 use crate::storage;
 use crate::wire::message::Content;
 
@@ -26,10 +27,6 @@ async fn give(cluster: &Cluster, device: &DeviceId, customer: u32) {
 
 /// Gives the first customer a user and a rule, and waits until that runs in the shard of `watched`. Returns the rule's name.
 async fn define(cluster: &Cluster, members: &str, watched: &DeviceId) -> String {
-    define_when(cluster, "t > 8", members, watched).await
-}
-
-async fn define_when(cluster: &Cluster, when: &str, members: &str, watched: &DeviceId) -> String {
     let owned = |text: &str| {
         let mut document = json(text);
         document.extend([scope(1).member()]);
@@ -39,7 +36,7 @@ async fn define_when(cluster: &Cluster, when: &str, members: &str, watched: &Dev
         .define(Kind::User, "ada", ABSENT, owned(r#"{"role":"engineer"}"#))
         .await
         .expect("a user");
-    let (name, rule) = (scope(1).qualified("warm"), format!(r#"{{"when":"{when}",{members}}}"#));
+    let (name, rule) = (scope(1).qualified("warm"), format!(r#"{{"when":"t > 8",{members}}}"#));
     let etag = cluster.define(Kind::Rule, &name, ABSENT, owned(&rule)).await.expect("a rule").etag;
     let saved = || storage::rules::saved(&*cluster.shared.storage, shard(cluster, watched));
     until("the rule runs", async || saved().expect("readable").rules.contains(&etag)).await;
@@ -135,7 +132,7 @@ async fn a_target_that_has_left_the_scope_counts_as_missing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_rule_of_a_scope_replays_neither_a_hidden_past_nor_a_former_device() {
+async fn a_new_shared_rule_replays_neither_a_hidden_past_nor_a_former_device() {
     let clock = paused_clock();
     let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
     let (cluster, own) = (&nodes[0].cluster, id("own"));
@@ -154,7 +151,8 @@ async fn a_new_rule_of_a_scope_replays_neither_a_hidden_past_nor_a_former_device
     for device in [&reused, &own] {
         give(cluster, device, 1).await;
     }
-    define_when(cluster, "max(t, '10m') > 8 AND t = 1", r#""text":"warm""#, &own).await;
+    put(cluster, Kind::Rule, "warm", r#"{"when":"max(t, '10m') > 8 AND t = 1","shared":true}"#)
+        .await;
     for device in [&moved, &reused, &own] {
         send(cluster, device, 1).await;
     }
@@ -196,4 +194,118 @@ async fn a_scope_gets_no_text_of_a_private_rule_and_none_of_its_alarms_from_a_hi
     assert_eq!(open_alarms(&second, &truck).await, ["common"]);
     let comment = Handling::Comment { text: "mine".to_owned() };
     second.handle_alarm(&truck, "private", "bob", comment).await.expect_err("it is hidden");
+}
+
+async fn hub_with_truck() -> (Vec<Node>, DeviceId) {
+    let (clock, truck) = (paused_clock(), id("truck"));
+    let (_, nodes) = start_whole(1, |config| {
+        config.clock = Arc::clone(&clock);
+        config.alarm_delay = Some(Duration::from_secs(4));
+    })
+    .await;
+    create(&nodes[0].cluster, &truck).await;
+    give(&nodes[0].cluster, &truck, 1).await;
+    (nodes, truck)
+}
+
+async fn put(cluster: &Cluster, kind: Kind, name: &str, document: &str) {
+    Box::pin(cluster.define(kind, name, ABSENT, json(document))).await.expect("accepted");
+}
+
+fn stored_alarms(cluster: &Cluster, device: &DeviceId) -> drover_core::alarm::Alarms {
+    storage::rules::alarms(&*cluster.shared.storage, shard(cluster, device), device)
+        .expect("readable")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_rule_of_a_scope_reads_no_history_and_counts_silence_from_its_start() {
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let cluster = &nodes[0].cluster;
+    let warm = define(cluster, r#""text":"warm""#, &truck).await;
+    sleep(Duration::from_secs(70)).await;
+    send(cluster, &truck, 9).await;
+    until("the alarm", async || stored_alarms(cluster, &truck).contains_key(&warm)).await;
+
+    let (name, began) = (scope(1).qualified("door"), cluster.now());
+    let door = r#"{"when":"missing(door, '5s')","scope":"tags.customer = 1"}"#;
+    put(cluster, Kind::Rule, &name, door).await;
+    until("the silence", async || stored_alarms(cluster, &truck).contains_key(&name)).await;
+    let alarms = stored_alarms(cluster, &truck);
+    assert!(alarms[&name].noticed() >= began.plus_ms(4_000) && alarms[&warm].is_open());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orphaned_rule_raises_an_alarm_of_the_hub_until_a_login_has_its_scope() {
+    let (nodes, _) = Box::pin(hub_with_truck()).await;
+    let (cluster, name) = (&nodes[0].cluster, scope(1).qualified("warm"));
+    put(cluster, Kind::Rule, &name, r#"{"when":"t > 8","scope":"tags.customer = 1"}"#).await;
+    let (own, alarm) = (drover_core::alarm::hub::id(), format!("rule-orphaned:{name}"));
+    let is_raised = || stored_alarms(cluster, &own).get(&alarm).is_some_and(|it| it.is_active);
+    until("the alarm", async || is_raised()).await;
+    put(cluster, Kind::User, "ada", r#"{"role":"viewer","scope":"tags.customer = 1"}"#).await;
+    until("the all-clear", async || !is_raised()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_contacts_of_the_next_customer_get_no_alarm_of_the_former_one() {
+    const CONTACT: &str = r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let cluster = &nodes[0].cluster;
+    let make: MakeMessenger = Arc::new(|_: &Route| Err("no server".to_owned()));
+    cluster.notify_contacts(make);
+    put(cluster, Kind::Route, "next", CONTACT).await;
+    let next = r#"{"devices":"tags.customer = 2","steps":[{"contacts":["next"]}]}"#;
+    put(cluster, Kind::Notification, "next", next).await;
+    // The steps of a device's alarms are taken in the order of their names.
+    put(cluster, Kind::Rule, "zone", r#"{"when":"t > 8"}"#).await;
+    let warm = define(cluster, r#""text":"secret""#, &truck).await;
+    send(cluster, &truck, 9).await;
+    until("both alarms", async || stored_alarms(cluster, &truck).len() == 2).await;
+
+    give(cluster, &truck, 2).await;
+    let is_called = |rule: &str| {
+        stored_alarms(cluster, &truck).get(rule).is_some_and(|it| !it.calls().is_empty())
+    };
+    until("the call for the operator's rule", async || is_called("zone")).await;
+    assert!(!is_called(&warm));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_outside_the_scope_gets_no_action() {
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let (cluster, other, fleet) = (&nodes[0].cluster, id("other"), id("fleet"));
+    create(cluster, &other).await;
+    give(cluster, &other, 2).await;
+    let sum = r#"{"every":"2s","staleAfter":"6s","readings":{"t":{"formula":"SUM(m.t)"}}}"#;
+    put(cluster, Kind::DeviceType, "sum", sum).await;
+    put(cluster, Kind::Asset, "fleet", r#"{"type":"sum","inputs":{"m":["truck","other"]}}"#).await;
+    cluster.until_asset_follows("fleet").await;
+    give(cluster, &fleet, 1).await;
+    let action = r#""devices":"isAsset","toInput":"m","desired":{"on":true}"#;
+    let failure = format!("{}:@action", define(cluster, action, &fleet).await);
+    until("the action and the failure", async || {
+        for member in [&truck, &other] {
+            send(cluster, member, 9).await;
+        }
+        sleep(Duration::from_secs(1)).await;
+        is_on(cluster, &truck).await && stored_alarms(cluster, &fleet).contains_key(&failure)
+    })
+    .await;
+    assert!(!is_on(cluster, &other).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_across_owners_warns_only_a_caller_who_may_read_its_rules() {
+    let (nodes, _) = Box::pin(hub_with_truck()).await;
+    let cluster = &nodes[0].cluster;
+    let there = r#"{"source":"twin-changes","when":"properties.desired.x = 1","desired":{"y":1}}"#;
+    put(cluster, Kind::Rule, "there", there).await;
+    put(cluster, Kind::User, "ada", r#"{"role":"viewer","scope":"tags.customer = 1"}"#).await;
+    let mut back =
+        json(r#"{"source":"twin-changes","when":"properties.desired.y = 1","desired":{"x":1}}"#);
+    back.extend([scope(1).member()]);
+    let warnings = cluster.target_warnings("back", &back).await.expect("checked");
+    assert!(warnings.concat().ends_with("back → there → back"), "{warnings:?}");
+    let scoped = cluster.within(Some(&scope(1)));
+    assert!(scoped.target_warnings("back", &back).await.expect("checked").is_empty());
 }

@@ -45,7 +45,7 @@ pub const TARGETS_MAX: usize = 32;
 const TARGET_BYTES_MAX: usize = 260;
 /// The most that a decision, a command, a group or a finding adds to a log entry for its ids and fixed texts.
 pub(crate) const PART_BYTES: usize = 400;
-/// How far the rule of a scope may look back. All rules of a shard wait while a changed one reads that period again.
+/// How far the rule of a scope may look back. The reviews of backlogs and the back-tests read that period.
 const SCOPED_REACH_MINUTES_MAX: u64 = 60;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -190,7 +190,8 @@ impl Define for Rule {
         let versions = |(name, rule): (_, _)| Self::versions(rule).map(move |(one, _)| (name, one));
         let mut enabled: Vec<_> = others().flat_map(versions).collect();
         self.check_sizes(enabled.iter().map(|(_, rule)| *rule))?;
-        // A scope must neither learn of the rules of others, nor block them. Budgets limit a loop across owners.
+        // A scope must neither learn of the rules of others, nor block them. A loop across owners has a budget:
+        // it includes a patch, because a rule that reads commands and causes them feeds itself.
         enabled.retain(|(_, rule)| rule.scope == self.scope);
         match self.versions().find_map(|(version, _)| version.circle(name, &enabled)) {
             None => Ok(()),
@@ -426,7 +427,7 @@ impl Rule {
     }
 
     /// The shortest way from this rule back to itself, with its name at both ends.
-    fn circle(&self, name: &str, others: &[(&str, &Self)]) -> Option<Vec<String>> {
+    pub fn circle(&self, name: &str, others: &[(&str, &Self)]) -> Option<Vec<String>> {
         let mut seen = BTreeSet::new();
         let mut ways = vec![(vec![name.to_owned()], self)];
         while !ways.is_empty() {

@@ -161,7 +161,11 @@ impl Instance {
 
     /// Whether it has an active alarm, or an `onClear` that waits.
     pub(super) fn is_unfinished(&self) -> bool {
-        self.is_raised() || self.rare.as_ref().is_some_and(|rare| rare.wait.is_some())
+        self.is_raised() || self.is_waiting()
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.rare.as_ref().is_some_and(|rare| rare.wait.is_some())
     }
 
     /// When to evaluate it again, even if no message comes.

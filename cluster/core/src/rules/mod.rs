@@ -338,6 +338,11 @@ impl Engine {
         self.timers.first().map(|(due, _)| *due)
     }
 
+    /// Whether the actions of a late or postponed alarm wait. A new engine begins that wait again. It looks at all devices.
+    pub fn has_waiting_actions(&self) -> bool {
+        self.devices.values().flat_map(|it| &it.instances).any(Instance::is_waiting)
+    }
+
     pub fn knows(&self, device: &DeviceId) -> bool {
         self.devices.contains_key(device)
     }

@@ -79,6 +79,11 @@ impl Inputs {
         Self { cluster, searches: Mutex::default() }
     }
 
+    /// A changed rule may name another input.
+    pub(super) fn forget_searches(&self) {
+        self.searches.lock().clear();
+    }
+
     /// Gives the changes of one run their targets, or the reason why they have none. Returns the decisions whose actions must wait.
     pub(super) async fn add_targets<'d>(
         &self,

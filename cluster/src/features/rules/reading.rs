@@ -8,7 +8,7 @@ use std::sync::Arc;
 use drover_core::definitions::{Definition, Scope, TagsAbove};
 use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
-use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::past_start::PastStart;
 use drover_core::query::fleet::Row;
@@ -86,6 +86,8 @@ pub(super) struct Reading<'s> {
     unmet: Option<Unmet>,
     /// The end of the last messages that were removed from files, as by an accepted gap, if it is still ahead.
     hole_end: Option<Offset>,
+    /// For all other rules, the time before the first item of the replay is a gap.
+    informed: Option<Vec<Etag>>,
     /// The accepted gaps on which the rules have not decided yet, the next one last.
     lost: Vec<Range<LogTime>>,
     /// That of the last step. Record it before the position is committed.
@@ -166,7 +168,7 @@ impl<'s> Reading<'s> {
         let has_new = engine.remembering().iter().any(|rule| !saved.rules.contains(rule));
         let known_until = if has_saved { saved.from } else { live_from };
         // A new rule that looks back a minute must not cost the week of another one.
-        let next = match engine.reach_ms(&saved.rules) {
+        let next = match engine.reach_ms(&rules.without_look_back(&saved.rules)) {
             0 => known_until,
             reach_ms => {
                 let since = outages.reach_back(noticed, reach_ms);
@@ -203,6 +205,7 @@ impl<'s> Reading<'s> {
             committed: live_from,
             committed_until: noticed,
             unsaved_bytes: 0,
+            informed: rules.informed(&saved.rules),
             saved,
             checked: None,
             has_new,
@@ -447,6 +450,9 @@ impl<'s> Reading<'s> {
 
     /// Fires the timers, and reviews the backlogs that have ended.
     fn advance(&mut self, at: LogTime, cause: Offset) -> Result<(), Error> {
+        if let Some(informed) = self.informed.take() {
+            self.engine.pass_gap(at, &informed);
+        }
         while let Some(lost) = self.lost.pop_if(|lost| lost.end <= at) {
             self.engine.pass_gap(lost.end, &[]);
         }
@@ -635,6 +641,11 @@ impl<'s> Reading<'s> {
     /// When time alone may have consequences.
     pub(super) fn due(&self) -> Option<LogTime> {
         self.engine.due()
+    }
+
+    /// See [`Engine::has_waiting_actions`].
+    pub(super) fn has_waiting_actions(&self) -> bool {
+        self.engine.has_waiting_actions()
     }
 
     pub(super) fn is_live(&self) -> bool {

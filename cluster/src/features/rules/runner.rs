@@ -1,9 +1,12 @@
-//! Runs the rules of one shard, until another node leads it or the rules change.
+//! Runs the rules of one shard, until another node leads it or a rule without a scope changes.
+//!
+//! After the change of a scope's rule, the runner itself restarts its reading, when its schedule allows that.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
-use drover_core::definitions::Kind;
+use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{LogTime, Offset};
 use drover_core::rules::{Decision, Transition};
 use drover_core::run::Run;
@@ -42,6 +45,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 pub(crate) struct Runner {
     pub(crate) leader: ShardLeader,
     pub(crate) rules: Rules,
+    /// It has changed if `rules` are outdated.
+    pub(super) newest: watch::Receiver<Vec<Arc<Definition>>>,
     pub(super) inputs: Inputs,
 }
 
@@ -49,12 +54,12 @@ pub(crate) struct Runner {
 enum Ended {
     /// There are no rules any more, and all of their alarms are cleared.
     Finished,
-    /// Another run was committed, perhaps one whose answer was lost: begin from what is committed.
+    /// Another run was committed, perhaps one whose answer was lost, or the rules have changed: begin from what is committed.
     Overtaken,
 }
 
 impl Runner {
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(mut self) {
         self.leader.shared.consumer_states.forget_skips(self.leader.shard, Kind::Rule);
         let mut backoff = BACKOFF;
         loop {
@@ -62,6 +67,11 @@ impl Runner {
             if self.leader.catch_up().await.is_err() {
                 sleep(backoff.next_delay()).await;
                 continue;
+            }
+            if self.is_outdated() {
+                self.rules.definitions.clone_from(&self.newest.borrow_and_update());
+                self.leader.shared.consumer_states.forget_skips(self.leader.shard, Kind::Rule);
+                self.inputs.forget_searches();
             }
             match self.read().await {
                 Ok(Ended::Finished) => return,
@@ -74,6 +84,20 @@ impl Runner {
                 }
             }
         }
+    }
+
+    fn is_outdated(&self) -> bool {
+        self.newest.has_changed().unwrap_or(false)
+    }
+
+    /// Whether the rule of a decision was disabled or deleted, or has lost its owner. The next reading withdraws its alarms.
+    fn has_stopped(&self, decision: &Decision) -> bool {
+        let is_on = |it: &Arc<Definition>| {
+            it.origin == decision.origin && it.rule().is_some_and(|rule| rule.is_enabled)
+        };
+        self.is_outdated()
+            && self.rules.definitions.iter().any(is_on)
+            && !self.newest.borrow().iter().any(is_on)
     }
 
     async fn read(&self) -> Result<Ended, storage::Error> {
@@ -101,9 +125,16 @@ impl Runner {
     /// Follows the stream from the committed position.
     async fn follow(&self, progress: RulesProgress) -> Result<Ended, storage::Error> {
         let (mut end, turns) = (self.leader.stream_end(), &self.rules.turns);
+        let (mut schedule, mut newest) = (Schedule::begin(), self.newest.clone());
         let mut reading = self.begin(progress).await?;
-        let mut schedule = Schedule::begin();
         loop {
+            if self.is_outdated()
+                && !reading.has_decided()
+                && schedule.may_restart(|| reading.has_waiting_actions())
+            {
+                self.rules.noted.lock().insert(self.leader.shard, reading.progress());
+                return Ok(Ended::Overtaken);
+            }
             reading.skip()?;
             let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
@@ -143,6 +174,7 @@ impl Runner {
                     Ok(()) => (false, false),
                     Err(_) => return Ok(Ended::Finished),
                 },
+                Ok(()) = newest.changed() => (false, false),
                 () = self.until_due(&reading) => (true, false),
                 () = schedule.until_next() => (false, true),
             };
@@ -251,12 +283,16 @@ impl Runner {
         if schedule.check_at.is_none() && reading.unsaved().is_some() {
             schedule.check_at = Some(next_check(shared.clock.now(), *shard));
         }
+        if schedule.live_at.is_none() && reading.is_live() {
+            schedule.live_at = Some(Instant::now());
+        }
         Ok(is_committed)
     }
 
     /// Commits decisions, or only the position. False: another run was committed before.
     async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
-        let Due { next, until, decisions: decided } = reading.take_due();
+        let Due { next, until, decisions: mut decided } = reading.take_due();
+        decided.retain(|decision| !self.has_stopped(decision));
         let commands = &self.leader.shared.config.commands;
         let mut check = ActionCheck::default();
         let mut changes = Vec::new();

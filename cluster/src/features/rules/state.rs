@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drover_core::definitions::{Definition, Geofences, Kind};
+use drover_core::definitions::{Definition, Geofences, Kind, Rule};
 use drover_core::ids::{Etag, ShardCount, ShardId};
 use drover_core::stream::RulesProgress;
 use parking_lot::Mutex;
@@ -104,9 +104,30 @@ impl Rules {
         rules.into_iter().any(|rule| rule.is_enabled)
     }
 
-    /// Tells whether a runner has these rules.
+    /// Tells whether a runner has these rules, apart from those of scopes.
     pub(crate) fn versions(&self) -> (Vec<Etag>, bool) {
-        (self.definitions.iter().map(|definition| definition.etag).collect(), self.is_halted)
+        (self.etags(|it| it.owner().is_none()), self.is_halted)
+    }
+
+    /// The rules for which a replay reads nothing before the checkpoint. Those of scopes never look back, because all others would wait (P6).
+    pub(super) fn without_look_back(&self, saved: &[Etag]) -> Vec<Etag> {
+        self.etags(|it| it.owner().is_some() || saved.contains(&it.etag))
+    }
+
+    /// The rules that lack no item from before a replay. `None`: all.
+    pub(super) fn informed(&self, saved: &[Etag]) -> Option<Vec<Etag>> {
+        let informed = self.etags(|it| {
+            let mut conditions =
+                it.rule().into_iter().flat_map(Rule::versions).flat_map(|it| it.0.conditions());
+            it.owner().is_none()
+                || saved.contains(&it.etag)
+                || conditions.all(|it| it.reach_ms() == 0)
+        });
+        (informed.len() < self.definitions.len()).then_some(informed)
+    }
+
+    fn etags(&self, is_wanted: impl Fn(&Definition) -> bool) -> Vec<Etag> {
+        self.definitions.iter().filter(|it| is_wanted(it)).map(|it| it.etag).collect()
     }
 }
 

@@ -1,10 +1,11 @@
 //! The targets of rules, as people see them: checks of a new rule, and the causes in a target's log.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::Refusal;
-use drover_core::definitions::{Kind, Rule};
+use drover_core::definitions::{Definition, Kind, Rule};
 use drover_core::device::Device;
 use drover_core::document::Object;
 use drover_core::event::Event;
@@ -29,7 +30,7 @@ const CAUSES_AT_ONCE: usize = 16;
 const CAUSES_WAIT: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Names the targets that do not exist, and the enabled rules that can undo the actions of this one.
+    /// Names the targets that do not exist, the enabled rules that can undo the actions of this one, and a loop across owners.
     pub async fn target_warnings(
         &self,
         name: &str,
@@ -54,6 +55,7 @@ impl Cluster {
         }
         let rule = self.with_members(rule, &mut reads).await?;
         let name = self.scope().map_or_else(|| name.to_owned(), |scope| scope.qualified(name));
+        warnings.extend(loop_across_owners(&rule, &name, &all));
         for other in all.iter().filter(|it| it.name != name) {
             for (version, _) in other.rule().into_iter().flat_map(Rule::versions) {
                 if overlap(&rule, version) {
@@ -156,6 +158,22 @@ impl Cluster {
         item.message.0 = record::encode(&Event::RuleActed(Box::new(shown)));
         Some(())
     }
+}
+
+/// A put refuses only the loops of one owner. `visible`: the rules that the caller may read. Two scopes seldom share a device, so a
+/// scope's rule is not compared with those of other scopes.
+fn loop_across_owners(rule: &Rule, name: &str, visible: &[Arc<Definition>]) -> Option<String> {
+    let mut others = Vec::new();
+    for other in visible.iter().filter(|it| it.name != name) {
+        let versions = other.rule().into_iter().flat_map(Rule::versions);
+        others.extend(versions.map(|(version, _)| (other.name.as_str(), version)));
+    }
+    others.retain(|(_, it)| rule.scope.is_none() || it.scope.is_none() || it.scope == rule.scope);
+    let path = rule.circle(name, &others)?.join(" → ");
+    others.retain(|(_, it)| it.scope == rule.scope);
+    rule.circle(name, &others).is_none().then(|| {
+        format!("rules of several owners can trigger each other, until their budgets end: {path}")
+    })
 }
 
 fn action(item: &StoredMessage) -> Option<ActionRecord> {

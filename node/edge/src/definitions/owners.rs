@@ -88,3 +88,36 @@ pub(super) fn count_change(caller: &Caller, kind: Kind) -> Result<(), Error> {
     let what = "your share of the changes of rules and geofences (two a minute)".to_owned();
     RULE_CHANGES.try_spend(&caller.holder(), 1).map_err(|_| Error::Busy { what })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use drover_core::definitions::{Content, Definition};
+    use drover_core::ids::{Etag, LogTime};
+    use drover_core::json::parse_object;
+
+    use super::*;
+    use crate::users::sessions::SignedIn;
+
+    fn user(name: &str, document: &str) -> Caller {
+        let (kind, etag, at) = (Kind::User, Etag::new(1), LogTime::default());
+        let content = Content::read(kind, parse_object(document.as_bytes()).unwrap()).unwrap();
+        let name = name.to_owned();
+        let user = Definition { kind, name, etag, origin: etag, created: at, changed: at, content };
+        Caller::User(Arc::new(SignedIn::without_session(&user).unwrap()))
+    }
+
+    #[test]
+    fn only_a_scoped_caller_has_a_rate_and_only_for_rules_and_geofences() {
+        let accepted = |caller: &Caller, kind: Kind| {
+            (0..50).filter(|_| count_change(caller, kind).is_ok()).count()
+        };
+        let scoped = r#"{"role":"engineer","scope":"tags.customer = 1"}"#;
+        let (ada, bob) = (user("ada", scoped), user("bob", scoped));
+        let kinds = [Kind::Board, Kind::Rule, Kind::Geofence];
+        assert_eq!(kinds.map(|kind| accepted(&ada, kind)), [50, 40, 0]);
+        assert_eq!(accepted(&bob, Kind::Geofence), 40);
+        assert_eq!(accepted(&user("eve", r#"{"role":"engineer"}"#), Kind::Rule), 50);
+    }
+}
