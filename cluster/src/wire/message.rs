@@ -33,12 +33,15 @@ pub type Property = (String, Option<String>);
 
 impl Content {
     /// The message as it will be stored.
-    pub fn encode(self) -> Message {
+    pub fn encode(mut self) -> Message {
+        let place = self.system.iter().rposition(|(name, _)| name == computed::PROPERTY);
+        let results = place.and_then(|place| self.system.remove(place).1).unwrap_or_default();
         let property = |(key, value): Property| record::Property { key, value };
         let message = record::Message {
             body: self.body,
             system: self.system.into_iter().map(property).collect(),
             application: self.application.into_iter().map(property).collect(),
+            computed: computed::pack(&results).into(),
         };
         Message(message.encode_to_vec().into())
     }
@@ -124,9 +127,15 @@ impl Content {
         let message = record::Message::decode(message.0)
             .map_err(|error| Invalid::new("message", error.to_string()))?;
         let property = |property: record::Property| (property.key, property.value);
+        let mut system: Vec<Property> = message.system.into_iter().map(property).collect();
+        if !message.computed.is_empty() {
+            let results = computed::unpack(&message.computed)
+                .ok_or_else(|| Invalid::new("message", "its results are not UTF-8"))?;
+            system.push((computed::PROPERTY.to_owned(), Some(results)));
+        }
         Ok(Self {
             body: message.body,
-            system: message.system.into_iter().map(property).collect(),
+            system,
             application: message.application.into_iter().map(property).collect(),
         })
     }
@@ -184,16 +193,14 @@ pub(crate) fn body_of(message: &Message) -> Bytes {
 ///
 /// Each replica searches each message for times. Results would slow the search down, and could pass for times.
 pub(crate) fn before_results(message: &[u8]) -> &[u8] {
-    /// The first byte of a system property.
-    const SYSTEM: u8 = (2 << 3) | 2;
+    /// The first byte of the field `computed`, which is the last one.
+    const COMPUTED: u8 = (4 << 3) | 2;
     let mut rest = message;
     while let Some((&tag, mut after)) = rest.split_first()
         && let Ok(length) = prost::decode_length_delimiter(&mut after)
-        && let Some((field, next)) = after.split_at_checked(length)
+        && let Some(next) = after.get(length..)
     {
-        if let (SYSTEM, [_, key_bytes, key @ ..]) = (tag, field)
-            && key.get(..usize::from(*key_bytes)) == Some(computed::PROPERTY.as_bytes())
-        {
+        if tag == COMPUTED {
             return &message[..message.len() - rest.len()];
         }
         rest = next;
@@ -211,7 +218,8 @@ pub(crate) fn count_properties(message: &[u8]) -> usize {
         #[prost(message, repeated, tag = "3")]
         application: Vec<()>,
     }
-    Outline::decode(message).map_or(0, |outline| outline.system.len() + outline.application.len())
+    let results = usize::from(before_results(message).len() < message.len());
+    Outline::decode(message).map_or(0, |it| it.system.len() + it.application.len() + results)
 }
 
 #[cfg(test)]
@@ -261,6 +269,18 @@ mod tests {
         assert_eq!(before_results(&sent), &sent[..]);
         content.system.push(property(computed::PROPERTY));
         assert_eq!(before_results(&content.encode().0), &sent[..]);
+    }
+
+    #[test]
+    fn three_results_are_stored_in_55_bytes_and_read_as_a_property() {
+        let text =
+            r#"[["fahrenheit","dewPoint","charge"],[70.88000000000001,10.24,58.333333333333336]]"#;
+        let system = vec![(computed::PROPERTY.to_owned(), Some(text.to_owned()))];
+        let content = Content { system, ..Content::default() };
+        let message = content.clone().encode();
+        assert!(message.0.len() <= 55, "{} bytes", message.0.len());
+        assert_eq!(count_properties(&message.0), 1);
+        assert_eq!(Content::decode(message), Ok(content));
     }
 
     #[test]

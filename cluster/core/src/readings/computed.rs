@@ -16,6 +16,14 @@ pub const PROPERTY: &str = "drover-computed";
 pub const BATCH_BYTES_MAX: usize = 384 * 1024;
 /// The usual length of a few results.
 const ROW_BYTES: usize = 96;
+/// The bytes that [`pack`] writes for the punctuation around names. UTF-8 has none of them.
+const PUNCTUATION: [(u8, &[u8]); 3] = [(0xfc, b"[[\""), (0xfd, b"\",\""), (0xfe, b"\"],[")];
+/// This byte begins a run of [`SYMBOLS`], two in a byte. The half byte [`RUN_END`] ends the run.
+const RUN: u8 = 0xff;
+const RUN_END: u8 = 0xf;
+/// Packing a shorter run would save nothing.
+const RUN_SYMBOLS_MIN: usize = 5;
+const SYMBOLS: &[u8] = b"0123456789,-.[]";
 
 /// The value of [`PROPERTY`], or `None` if it would change no sample. Also returns how many samples had no room for their results.
 pub fn encode(
@@ -119,6 +127,81 @@ pub fn add(property: &str, samples: &mut [Sample]) {
                 // A sample keeps a member, and so its place among the marks of repeats.
                 *only = Value::Null;
             }
+        }
+    }
+}
+
+/// The stored form of [`PROPERTY`]. It is never longer than the text, and [`unpack`] restores any text exactly.
+pub fn pack(property: &str) -> Vec<u8> {
+    let (mut packed, mut rest) = (Vec::with_capacity(property.len()), property.as_bytes());
+    while let Some(&first) = rest.first() {
+        let length = rest.iter().copied().map_while(half_byte).count();
+        if length >= RUN_SYMBOLS_MIN {
+            let (run, after) = rest.split_at(length);
+            let half = |at: usize| run.get(at).copied().and_then(half_byte).unwrap_or(RUN_END);
+            packed.push(RUN);
+            packed.extend((0..=length / 2).map(|at| (half(2 * at) << 4) | half(2 * at + 1)));
+            rest = after;
+        } else {
+            let found = PUNCTUATION.iter().find(|(_, text)| rest.starts_with(text));
+            let (byte, taken) = found.map_or((first, 1), |(code, text)| (*code, text.len()));
+            packed.push(byte);
+            rest = &rest[taken..];
+        }
+    }
+    packed
+}
+
+/// The place of a byte in [`SYMBOLS`].
+fn half_byte(byte: u8) -> Option<u8> {
+    match byte {
+        b'0'..=b'9' => Some(byte - b'0'),
+        b','..=b'.' => Some(byte - b',' + 10),
+        b'[' => Some(13),
+        b']' => Some(14),
+        _ => None,
+    }
+}
+
+/// An upper bound of the commas that [`pack`] has put into runs.
+pub fn packed_commas(packed: &[u8]) -> usize {
+    let halves = packed.iter().copied().flat_map(|pair| [pair >> 4_u8, pair & 0xf]);
+    halves.filter(|half| Some(*half) == half_byte(b',')).count()
+}
+
+/// `None`: the bytes are not from [`pack`].
+pub fn unpack(packed: &[u8]) -> Option<String> {
+    let (mut property, mut bytes) =
+        (Vec::<u8>::with_capacity(2 * packed.len()), packed.iter().copied());
+    while let Some(byte) = bytes.next() {
+        if byte == RUN {
+            let halves = bytes.by_ref().flat_map(|pair| [pair >> 4_u8, pair & 0xf]);
+            property.extend(halves.map_while(|half| SYMBOLS.get(usize::from(half)).copied()));
+        } else if let Some((_, text)) = PUNCTUATION.iter().find(|(code, _)| *code == byte) {
+            property.extend_from_slice(text);
+        } else {
+            property.push(byte);
+        }
+    }
+    String::from_utf8(property).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn packing_loses_nothing_and_adds_nothing(
+            text in r#"([-0-9,.\[\]]{1,9}|\[\["|","|"\],\[|.){0,12}"#,
+        ) {
+            let packed = pack(&text);
+            prop_assert!(packed.len() <= text.len());
+            let plain = packed.split(|byte| *byte == b',' || *byte >= 0xfc).count();
+            prop_assert!(plain + packed_commas(&packed) > text.matches(',').count());
+            prop_assert_eq!(unpack(&packed), Some(text));
         }
     }
 }

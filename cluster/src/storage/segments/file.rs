@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use drover_core::ids::LogTime;
 use drover_core::message::StoredMessage;
+use drover_core::readings::computed;
 use drover_core::readings::samples::Sample;
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
 use parquet::errors::ParquetError;
@@ -16,7 +17,7 @@ use super::schema::{self, Form};
 use super::shapes::{Known, Shaper};
 use super::{deltas, index};
 use crate::storage::files::blocks;
-use crate::wire::message::{Content, Property, count_properties};
+use crate::wire::message::{Content, Property, before_results, count_properties};
 use crate::wire::notifications;
 
 /// Limit of the [`parts`] of one file. Writing takes more than 100 bytes of memory for each.
@@ -30,7 +31,8 @@ const VALUES_PER_PART: usize = 4;
 pub(crate) fn parts(message: &[u8]) -> usize {
     let objects = message.iter().filter(|byte| **byte == b'{').count();
     let values = message.iter().filter(|byte| **byte == b',').count();
-    count_properties(message).max(objects).max(values / VALUES_PER_PART)
+    let results = computed::packed_commas(&message[before_results(message).len()..]);
+    count_properties(message).max(objects).max((values + results) / VALUES_PER_PART)
 }
 
 /// A file, and where its parts are.
