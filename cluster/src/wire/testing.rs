@@ -24,8 +24,8 @@ use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{
-    CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId, NodeId, Offset,
-    SessionEpoch, ShardCount, Version,
+    CommandSequence, CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId, NodeId,
+    Offset, SessionEpoch, ShardCount, Version,
 };
 use drover_core::message::{Source, Sources};
 use drover_core::operations::{
@@ -34,6 +34,7 @@ use drover_core::operations::{
     Update, UpdateTwin,
 };
 use drover_core::outages::{Outage, Outages};
+use drover_core::past_start::PastStart;
 use drover_core::readings::horizons::Horizons;
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
@@ -465,6 +466,10 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             imported: (at % 2 == 0).then(|| Offset::new(at)),
             controls: (at % 3 == 0).then(|| vec![actions::control(at)]),
             asset: (at % 3 == 0).then(|| asset_progress(at)),
+            past_start: (at % 5 == 0).then(|| {
+                let (offset, last_command) = (Offset::new(etag), CommandSequence::new(generation));
+                Box::new(PastStart { offset, at: LogTime::new(at), last_command })
+            }),
             registration,
         }
     })
