@@ -268,7 +268,7 @@ impl HubArguments {
             ));
         };
         let host = connection.host_name.clone();
-        let of_host = [endpoint_of(&host)];
+        let of_host = [endpoint_of(&self.with_port_of_profile(&host))];
         let endpoints = if self.endpoints.is_empty() { &of_host[..] } else { &self.endpoints };
         let (policy, key) = (policy.clone(), connection.key.clone());
         self.connect(endpoints, Credential::Policy { host, policy, key })
@@ -298,7 +298,7 @@ impl HubArguments {
         if endpoints.is_empty() {
             let advice = "name the hub, such as --endpoint https://hub.example:7443";
             let known = self.connection_string().map_err(|_| Failure::Usage(advice.to_owned()))?;
-            endpoints.push(endpoint_of(&known.host_name));
+            endpoints.push(endpoint_of(&self.with_port_of_profile(&known.host_name)));
         }
         let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
         let (ca, profile) = (self.ca.clone().map(absolute), self.profile().map(absolute));
@@ -412,10 +412,16 @@ impl HubArguments {
 
     fn is_of_profile(&self) -> bool {
         let Some(given) = &self.connection_string else { return true };
-        let host =
-            |text: &str| text.trim().parse().ok().map(|read: ConnectionString| read.host_name);
+        let given = host_in(given).map(|host| self.with_port_of_profile(&host));
         let saved = self.saved_connection_string().ok();
-        saved.is_none_or(|saved| host(&saved) == host(given))
+        saved.is_none_or(|saved| host_in(&saved) == given)
+    }
+
+    /// `drover policies connection-string` prints no port. If `--profile` has the same host, its port is meant.
+    fn with_port_of_profile(&self, host: &str) -> String {
+        let saved = self.profile.as_ref().and_then(|_| self.saved_connection_string().ok());
+        let of_profile = saved.as_deref().and_then(host_in);
+        of_profile.filter(|it| without_port(it) == host).unwrap_or_else(|| host.to_owned())
     }
 
     fn connect(&self, endpoints: &[String], credential: Credential) -> Result<Client, Failure> {
@@ -445,6 +451,10 @@ impl HubArguments {
         }
         Ok(to)
     }
+}
+
+fn host_in(connection_string: &str) -> Option<String> {
+    connection_string.trim().parse().ok().map(|read: ConnectionString| read.host_name)
 }
 
 /// The URL of the API for a host name.
@@ -482,5 +492,26 @@ mod tests {
     fn a_host_name_is_an_endpoint_at_the_usual_port_unless_it_has_one() {
         assert_eq!(endpoint_of("hub.example"), "https://hub.example:7443");
         assert_eq!(endpoint_of("localhost:7453"), "https://localhost:7453");
+    }
+
+    #[test]
+    fn a_connection_string_without_a_port_gets_the_port_and_the_ca_of_the_given_profile() {
+        const KEY: &str = "SharedAccessKeyName=p;SharedAccessKey=MDEyMzQ1Njc4OWFiY2RlZg==";
+        let folder = tempfile::tempdir().expect("it can be created");
+        let saved = format!("HostName=localhost:7453;{KEY}");
+        for (name, text) in [("admin.connection", saved.as_str()), ("ca.pem", "")] {
+            std::fs::write(folder.path().join(name), text).expect("it can be written");
+        }
+        for (host, meant, has_ca) in [
+            ("localhost", "localhost:7453", true),
+            ("localhost:7463", "localhost:7463", false),
+            ("hub.example", "hub.example", false),
+        ] {
+            let connection_string = Some(format!("HostName={host};{KEY}"));
+            let options =
+                HubArguments { connection_string, ..HubArguments::of_profile(folder.path()) };
+            assert_eq!(options.with_port_of_profile(host), meant);
+            assert_eq!(options.ca_file().is_some(), has_ca, "{host}");
+        }
     }
 }
