@@ -197,10 +197,13 @@ impl Catalog {
     /// The device of this type whose message a topic carries. `None` also for a topic that brings commands to it.
     pub fn device_in_topic(&self, kind: &Type, topic: &str) -> Option<DeviceId> {
         let Class::Owned(device) = self.classify(topic) else { return None };
-        let mut down = kind.down.values().filter_map(|row| row.topic.as_ref());
-        let is_up = kind.up.iter().any(|row| row.topic.read(topic).is_some())
-            && !down.any(|template| template.read(topic).is_some());
-        (is_up && self.may_publish(kind, &device, topic)).then_some(device)
+        (is_up(kind, topic) && self.may_publish(kind, &device, topic)).then_some(device)
+    }
+
+    /// The level in the place of the device, if it is no device id. The topic then names no device of this type.
+    pub fn invalid_id_in_topic(&self, kind: &Type, topic: &str) -> Option<String> {
+        let Home::Owned(level) = self.homes.of(topic) else { return None };
+        (key_of(&level).as_str() != level && is_up(kind, topic)).then(|| level.into_owned())
     }
 
     fn permits(&self, kind: &Type, common: &[Template], device: &DeviceId, filter: &str) -> bool {
@@ -216,6 +219,13 @@ impl Catalog {
             Home::Owned(_) | Home::Other(_) | Home::Wide => false,
         }
     }
+}
+
+/// Whether devices of this type send on the topic, and get no commands on it.
+fn is_up(kind: &Type, topic: &str) -> bool {
+    let mut down = kind.down.values().filter_map(|row| row.topic.as_ref());
+    kind.up.iter().any(|row| row.topic.read(topic).is_some())
+        && !down.any(|template| template.read(topic).is_some())
 }
 
 fn decoding_codecs(document: &Object) -> BTreeSet<&str> {

@@ -254,11 +254,13 @@ async fn topics_name_devices_within_limits_and_sys_needs_a_grant() -> Result<()>
         client.send(Publish::new(topic, "71.5").retained()).await?;
         assert_eq!(client.receive().await?.topic, topic, "one copy is delivered");
     }
+    client.send(Publish::new("Living room/humidity", "40")).await?;
     assert!(nodes.drover(0, &["readings", "tank"]).await?.contains("71.5"));
     assert!(!nodes.drover(0, &["readings", "own"]).await.unwrap_or_default().contains("71.5"));
     assert_eq!(nodes.drover(0, &["devices", "list", "--json"]).await?.lines().count(), 2);
     let denials = nodes.drover(0, &["mqtt", "denials"]).await?;
     assert!(denials.contains("device own") && denials.contains("createAtMost"), "{denials}");
+    assert!(denials.contains(r#"no readings for "Living room""#), "{denials}");
 
     assert_eq!(own.subscribe("$SYS/#", 0).await?, 0x87);
     assert_eq!(client.send(Publish::new("$SYS/broker/uptime", "forged")).await?, 0x87);

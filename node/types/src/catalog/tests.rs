@@ -188,3 +188,19 @@ fn a_topic_names_the_device_that_sends_on_it_and_not_the_one_that_it_commands() 
         assert_eq!(found.as_ref().map(DeviceId::as_str), expected, "{name} {topic}");
     }
 }
+
+#[test]
+fn a_level_that_is_no_id_is_found_only_in_the_topics_on_which_devices_send() {
+    let catalog = Catalog::built_in();
+    for (name, topic, expected) in [
+        ("tasmota", "tele/Living room/SENSOR", Some("Living room")),
+        ("tasmota", "tele/hall~plug/SENSOR", Some("hall~plug")),
+        ("tasmota", "tele/plug/SENSOR", None),
+        ("tasmota", "cmnd/Living room/POWER", None),
+        ("generic", "no id/level", Some("no id")),
+    ] {
+        let kind = catalog.get(name).expect("it is built in");
+        let found = catalog.invalid_id_in_topic(&kind, topic);
+        assert_eq!(found.as_deref(), expected, "{name} {topic}");
+    }
+}

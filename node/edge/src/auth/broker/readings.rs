@@ -50,11 +50,17 @@ impl Readings {
         for (place, sent) in batch.iter().enumerate() {
             // An empty payload only deletes a retained message.
             if is_permitted(place) && !sent.payload.is_empty() {
-                let mut types = fleet.types.iter().filter_map(|name| catalog.get(name));
+                let types = || fleet.types.iter().filter_map(|name| catalog.get(name));
                 let first =
-                    types.find_map(|it| catalog.device_in_topic(&it, &sent.topic).zip(Some(it)));
+                    types().find_map(|it| catalog.device_in_topic(&it, &sent.topic).zip(Some(it)));
                 if let Some(device) = first.filter(|(id, _)| fleet.admits(id.as_str())) {
                     named.insert(place, device);
+                } else if let Some(level) =
+                    types().find_map(|it| catalog.invalid_id_in_topic(&it, &sent.topic))
+                {
+                    rights.note_problem(&format!(
+                        "no readings for {level:?}: it is no device id: use ASCII letters, digits, - . _"
+                    ));
                 }
             }
         }
