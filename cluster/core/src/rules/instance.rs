@@ -133,6 +133,17 @@ impl Instance {
         fresh
     }
 
+    /// A replay has found that the rule concerns the device only from `at` on. A waiting `onClear` stays, because it comes from
+    /// the committed alarm.
+    pub(super) fn replay_from(&mut self, version: &Version, at: LogTime) {
+        let wait = self.rare.as_ref().and_then(|rare| rare.wait);
+        *self = self.fresh(&version.rule, at);
+        if wait.is_some() {
+            self.rare().wait = wait;
+        }
+        self.schedule(version, at, true);
+    }
+
     pub(super) fn read_zone(&mut self, rule: &Rule, twin: &Twin) {
         self.set_zone(rule.schedule.as_ref().and_then(|schedule| schedule.zone_of(twin)));
     }

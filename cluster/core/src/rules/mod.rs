@@ -491,8 +491,7 @@ impl Engine {
             if (active.rule().devices.is_some() || active.rule().scope.is_some())
                 && saved.contains(&active.definition.etag)
             {
-                *instance = instance.fresh(active.rule(), at);
-                instance.schedule(&active.version, at, true);
+                instance.replay_from(&active.version, at);
                 watched.has_unsaved |= instance.is_worth_saving();
             }
         }

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 use super::backtest::{Backtest, Backtester};
 use super::*;
-use crate::alarm::Severity;
+use crate::alarm::{PendingClear, Severity};
 use crate::definitions::{All, Change, Kind, Share, admit_and_apply};
 use crate::device::{Condition, Device};
 use crate::document::{Object, Value};
@@ -240,6 +240,35 @@ fn a_replay_skips_the_checked_messages_of_a_device_that_got_its_tag_later() {
     assert_eq!(next.all("1 {t:9}, 60 {t:9}, 90 {t:9}"), ". . .");
     assert_eq!(next.engine.go_live(&saved.rules, Offset::new(3)), []);
     assert_eq!(next.at("200"), "+200");
+}
+
+#[test]
+fn a_replay_keeps_a_waiting_on_clear() {
+    let mut alarm = crate::alarm::tests::alarm("warm", Etag::new(1));
+    alarm.is_active = false;
+    alarm.pending_clear = Some(Box::new(PendingClear { targets: None, is_held: true }));
+    let mut known = Known::default();
+    known.alarms.insert("warm".to_owned(), alarm);
+    let check = Some((Offset::new(1), LogTime::new(1_000)));
+    for (when, checked) in [("t > 8", None), ("t > 8 for '100s'", check)] {
+        let members = [
+            ("when", when),
+            ("devices", "tags.kind = 'truck'"),
+            ("command", "stop"),
+            ("onClear", "{command:start}"),
+        ];
+        let saved = Saved { rules: vec![Etag::new(1)], checked, ..Saved::default() };
+        let mut next = Test::new(&members, true);
+        next.engine.set_checked(&saved);
+        assert_eq!(next.choose("{kind:truck}", &known), ".");
+        if checked.is_none() {
+            let truck = records("truck", "{}").0.id;
+            next.engine.replay_choice(&truck, Source::Connections, LogTime::new(0), &saved.rules);
+        }
+        assert_eq!(next.at("1 {t:4}"), ".");
+        assert_eq!(next.engine.go_live(&saved.rules, Offset::new(1)), []);
+        assert_eq!(next.at("60"), "<11", "{when}");
+    }
 }
 
 #[test]

@@ -88,8 +88,7 @@ impl Instance {
         if self.is_blank() {
             // The rule did not concern the device then.
             if !self.is_raised() {
-                *self = self.fresh(&version.rule, version.checked_at);
-                self.schedule(version, version.checked_at, true);
+                self.replay_from(version, version.checked_at);
             }
             return;
         }
