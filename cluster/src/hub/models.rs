@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 
 use drover_core::broker::{Parcel, RelayNumber};
 use drover_core::change::{Change, DeviceChange, Refusal, TwinUpdate};
-use drover_core::definitions::{DeviceType, Kind, Model, Models};
+use drover_core::definitions::{DeviceType, Kind, Model, Models, Rule};
 use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::json::parse_value;
@@ -176,6 +176,24 @@ impl Cluster {
         let models = self.shared.groups.definitions().models();
         let Some(model) = present.and_then(|name| models.get(&name)) else { return Ok(()) };
         Ok(model.check_command(Some(call.name.as_str()), &value(&call.payload))?)
+    }
+
+    /// Why the type of a target would refuse an action of a rule. It ignores the caller's scope.
+    pub(crate) async fn refused_action(
+        &self,
+        rule: &Rule,
+        target: &DeviceId,
+    ) -> Result<Option<Refusal>, Error> {
+        if !self.shared.groups.has_schemas() {
+            return Ok(None);
+        }
+        let shard = self.shard_of(target)?;
+        let present = self.read_unscoped(shard, GetDeviceType(target.clone())).await?;
+        let models = self.shared.groups.definitions().models();
+        let Some(model) = present.and_then(|name| models.get(&name)) else { return Ok(None) };
+        let patches = rule.patches().map(|patch| model.check_desired(patch));
+        let commands = rule.commands().map(|body| model.check_command(None, body));
+        Ok(patches.chain(commands).find_map(Result::err))
     }
 
     /// Why the device's type refuses configurations that target it. The twin shows which ones are left, so no reason is stored.

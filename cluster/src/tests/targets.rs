@@ -119,6 +119,9 @@ async fn the_model_of_a_target_holds_in_any_shard_and_across_a_split() {
     let document = json(&format!(
         r#"{{"when":"level > 90","to":["{near}","{far}"],"desired":{{"speed":0}},"onClear":{{"desired":{{"speed":601}}}}}}"#
     ));
+    let warnings = cluster.target_warnings("full", &document).await.expect("checked");
+    let refusal = "would refuse an action: desired.speed: 601 is above the maximum 600";
+    assert!(matches!(&warnings[..], [only] if only.ends_with(refusal)), "{warnings:?}");
     let etag = cluster.define(Kind::Rule, "full", ABSENT, document).await.expect("a rule").etag;
     let saved = || storage::rules::saved(&*cluster.shared.storage, home).expect("readable");
     until("the rule runs", async || saved().rules.contains(&etag)).await;

@@ -30,7 +30,7 @@ const CAUSES_AT_ONCE: usize = 16;
 const CAUSES_WAIT: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Names the targets that do not exist, the enabled rules that can undo the actions of this one, and a loop across owners.
+    /// Names the targets that do not exist or would refuse an action, the enabled rules that can undo the actions of this one, and a loop across owners.
     pub async fn target_warnings(
         &self,
         name: &str,
@@ -56,6 +56,7 @@ impl Cluster {
         let rule = self.with_members(rule, &mut reads).await?;
         let name = self.scope().map_or_else(|| name.to_owned(), |scope| scope.qualified(name));
         warnings.extend(loop_across_owners(&rule, &name, &all));
+        warnings.extend(Box::pin(self.refusing_target(&rule)).await?);
         for other in all.iter().filter(|it| it.name != name) {
             for (version, _) in other.rule().into_iter().flat_map(Rule::versions) {
                 if overlap(&rule, version) {
@@ -96,6 +97,19 @@ impl Cluster {
             }
         }
         Ok(warnings)
+    }
+
+    /// A warning about the first target in the caller's scope whose type would refuse an action.
+    async fn refusing_target(&self, rule: &Rule) -> Result<Option<String>, Error> {
+        for target in rule.to.iter().take(COMPARED_MAX) {
+            if self.device_with_twin(target).await?.is_none() {
+                continue;
+            }
+            if let Some(refusal) = self.refused_action(rule, target).await? {
+                return Ok(Some(format!("{target} would refuse an action: {refusal}")));
+            }
+        }
+        Ok(None)
     }
 
     fn assets_with(&self, input: &str) -> Vec<DeviceId> {
