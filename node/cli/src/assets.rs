@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
-use drover_proto::admin::{Asset, ListAssetsRequest};
+use drover_proto::admin::{Asset, ListAssetsRequest, Reading};
+use prost_types::Timestamp;
 use serde_json::Value;
 
 use super::client::Client;
@@ -102,9 +103,15 @@ fn tree(all: &[Asset]) -> Table {
     table
 }
 
+/// The value at the last computed time. The newest reading is older than that during a gap.
+fn present<'a>(asset: &Asset, reading: &'a Reading) -> &'a str {
+    let order = |time: Option<Timestamp>| time.map(|it| (it.seconds, it.nanos));
+    if order(reading.time) < order(asset.computed_until) { "-" } else { &reading.value }
+}
+
 fn cells(asset: &Asset, depth: usize) -> [String; 5] {
     let readings: Vec<_> =
-        asset.readings.iter().map(|it| format!("{}={}", it.name, it.value)).collect();
+        asset.readings.iter().map(|it| format!("{}={}", it.name, present(asset, it))).collect();
     let mut state = asset.problems.clone();
     if asset.lag_seconds > 5 {
         state.push(format!("{} s behind", asset.lag_seconds));
@@ -120,4 +127,26 @@ fn cells(asset: &Asset, depth: usize) -> [String; 5] {
         readings.join(" "),
         state.join("; "),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reading_with_a_gap_shows_no_value() {
+        let at = |seconds| Timestamp { seconds, nanos: 0 };
+        let reading = |name: &str, seconds| Reading {
+            name: name.to_owned(),
+            time: Some(at(seconds)),
+            value: "2".to_owned(),
+            ..Reading::default()
+        };
+        let asset = Asset {
+            readings: vec![reading("count", 20), reading("power", 10)],
+            computed_until: Some(at(20)),
+            ..Asset::default()
+        };
+        assert_eq!(cells(&asset, 0)[3], "count=2 power=-");
+    }
 }
