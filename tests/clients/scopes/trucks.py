@@ -77,7 +77,7 @@ define("asset", "south-site", {"inputs": {"halls": ["n-hall"]}})
 retag("n-hall", site="north")
 define("geofence", "port", {**CIRCLE, "shared": True})
 define("device-type", "reefer", {"readings": {"speed": {"label": "Speed"}}})
-create(owner, "truck-typed", {**NORTH, "deviceType": "reefer"})
+create(owner, "n-reefer", {**NORTH, "deviceType": "reefer"})
 with north.connect() as own:
     for step in (a_clean_past, open_connections_follow):
         print("step", step.__name__)

@@ -69,7 +69,7 @@ pub(super) fn names_a_tag(path: &[Segment]) -> bool {
 }
 
 impl Part {
-    pub(super) fn property(path: &[Segment]) -> Result<Self, String> {
+    fn property(path: &[Segment]) -> Result<Self, String> {
         let names: Option<Vec<_>> = path.iter().map(Segment::member).collect();
         let name =
             names.ok_or("an application property has no items: for the body, write $body")?;
@@ -87,6 +87,12 @@ impl Name for Part {
             return Self::property(path);
         }
         let rest = &path[1..];
+        if first.eq_ignore_ascii_case("$properties") {
+            let property = rest.first().and_then(Segment::member);
+            let is_plain = property.is_some_and(|name| !name.starts_with('$'));
+            let problem = "name an application property, such as $properties.level";
+            return if is_plain { Self::property(rest) } else { Err(problem.into()) };
+        }
         if first.eq_ignore_ascii_case("$body") {
             return Ok(Self::Body(rest.to_vec()));
         }
@@ -209,7 +215,7 @@ mod tests {
         for (text, is_tag) in [
             ("tags.site = 'north'", true),
             ("$twin.tags.site = 'north'", true),
-            ("[[tags.site]] = 'north'", false),
+            ("$properties.tags.site = 'north'", false),
         ] {
             let condition = Condition::parse(text).expect(text);
             let found = (condition.needs_twin, condition.holds(&message));

@@ -61,12 +61,6 @@ impl Name for Signal {
 
 fn part(path: &[Segment]) -> Result<Part, String> {
     let first = path.first().and_then(Segment::member).unwrap_or_default();
-    if first.eq_ignore_ascii_case("$properties") {
-        let property = path.get(1).and_then(Segment::member);
-        let is_plain = property.is_some_and(|name| !name.starts_with('$'));
-        let problem = "name an application property, such as $properties.level";
-        return if is_plain { Part::property(&path[1..]) } else { Err(problem.into()) };
-    }
     if first.starts_with('$') || names_a_tag(path) {
         Part::resolve(path)
     } else {
