@@ -112,9 +112,9 @@
   p {
     color: var(--ink2);
   }
-  @media (max-width: 1250px) {
+  @container (max-width: 680px) {
     li {
-      grid-template-columns: 20px minmax(0, 1fr) 112px 68px 124px;
+      grid-template-columns: 20px minmax(0, 1fr) auto auto auto;
     }
     .course {
       display: none;

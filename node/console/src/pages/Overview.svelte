@@ -238,6 +238,7 @@
     gap: 40px;
   }
   .urgent {
+    container-type: inline-size;
     margin: -2px 0 18px;
   }
   .away {
@@ -289,7 +290,7 @@
   dd {
     margin: 0;
   }
-  @media (max-width: 1100px) {
+  @media (max-width: 1250px) {
     .split {
       grid-template-columns: minmax(0, 1fr);
     }
@@ -298,8 +299,10 @@
     .trends {
       grid-template-columns: minmax(0, 1fr);
     }
-    li {
+    .away li {
       grid-template-columns: 14px minmax(0, 1fr);
+      row-gap: 2px;
+      padding-block: 8px;
     }
     li > :last-child {
       grid-column: 2;

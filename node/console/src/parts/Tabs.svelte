@@ -56,5 +56,12 @@
       min-height: 40px;
       padding: 0 12px;
     }
+    ul:not([hidden]) {
+      column-gap: 12px;
+    }
+    li a,
+    b {
+      font-size: 13px;
+    }
   }
 </style>
