@@ -144,12 +144,13 @@ impl Cluster {
             // A deleted rule covers nothing.
             let scope = self.shared.groups.definitions().scope_of_rule(&rule);
             let covered = match &scope {
-                Some(scope) => self.covered(scope, receivers).await?,
+                Some(scope) => self.visible(scope, receivers).await?,
                 None => BTreeMap::new(),
             };
             for (_, Parcel { key, action, .. }) in &mut *parcels {
                 if let Some(action) = action.as_mut().filter(|it| it.rule == rule) {
                     action.is_outside = !covered.contains_key(&*key);
+                    action.checked_start = covered.get(&*key).map(|it| it.start.offset);
                 }
             }
         }

@@ -86,6 +86,9 @@ pub struct RemoteAction {
     #[n(5)]
     #[cbor(default)]
     pub is_outside: bool,
+    /// Where the receiver's past began when the relay found it inside the scope. `None`: the rule has no scope, or `is_outside`.
+    #[n(6)]
+    pub checked_start: Option<Offset>,
 }
 
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]

@@ -80,7 +80,15 @@ pub(super) fn remote() -> BoxedStrategy<Box<RemoteAction>> {
     ];
     let parts = (".{0,3}", any::<u64>().prop_map(Etag::new), device_id(), request, any::<bool>());
     let remote = parts.prop_map(|(rule, origin, sender, request, is_outside)| {
-        Box::new(RemoteAction { rule, origin, sender, shards: shards(), request, is_outside })
+        Box::new(RemoteAction {
+            rule,
+            origin,
+            sender,
+            shards: shards(),
+            request,
+            is_outside,
+            checked_start: None,
+        })
     });
     remote.boxed()
 }

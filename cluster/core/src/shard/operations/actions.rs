@@ -201,14 +201,18 @@ impl RemoteAction {
     pub(super) fn arrive(&self, subject: &mut Subject<'_>) {
         let cause = Cause { rule: &self.rule, origin: self.origin };
         let exists = subject.device().is_ok();
-        if self.is_outside
+        // A clean past has overtaken the relay's check of the scope. A hold still counts, because the scope may still cover the device.
+        let start = subject.device().map(Device::own_start).unwrap_or_default();
+        let is_stale = self.checked_start.is_some_and(|checked| checked < start.offset);
+        let is_outside = self.is_outside || (is_stale && self.action().is_some());
+        if is_outside
             && exists
             && matches!(self.request, ActionRequest::Clear(_) | ActionRequest::Release)
         {
             // The target may return to the scope, and must not be held then.
             cause.control(subject, |control, _| control.release(self.holder()).is_ok());
         }
-        if self.is_outside || !exists {
+        if is_outside || !exists {
             if self.action().is_some() {
                 cause.send(&self.sender, self.shards, ActionRequest::Missing, subject);
             }
@@ -372,7 +376,15 @@ impl Cause<'_> {
         from: &mut Subject<'_>,
     ) {
         let (rule, origin, sender) = (self.rule.to_owned(), self.origin, from.id.clone());
-        let action = RemoteAction { rule, origin, sender, shards, request, is_outside: false };
+        let action = RemoteAction {
+            rule,
+            origin,
+            sender,
+            shards,
+            request,
+            is_outside: false,
+            checked_start: None,
+        };
         let action = Some(Box::new(action));
         let account = Account::of(to, false);
         let parcel = Parcel { key: to.clone(), account, posts: Vec::new(), action, named: None };
@@ -616,7 +628,13 @@ impl Raise {
     }
 
     /// Runs `onClear`, which `self` carries, on the devices that the raise holds and that the rule still names.
-    pub(super) fn act_on_clear(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
+    /// `decided`: the cause of the decision.
+    pub(super) fn act_on_clear(
+        &self,
+        decided: Offset,
+        alarm: &mut Alarm,
+        subject: &mut Subject<'_>,
+    ) {
         let Some(mut pending) = alarm.pending_clear.take() else { return };
         // Other sources may not have renewed their holds yet.
         let is_renewing =
@@ -638,8 +656,13 @@ impl Raise {
             return cause.release(held, None, subject);
         };
         let discards = subject.stream.restore().is_some_and(|it| it.discards_until.is_some());
+        // The runner tests the scope again at the start's own item. A timer that fires before that item has the same cause.
+        let start = subject.device().map(Device::own_start).unwrap_or_default();
+        let is_former = !start.hides_nothing() && decided <= start.offset;
         let obstacle = if self.is_halted {
             Some("automatic commands are stopped")
+        } else if is_former && held.is_none() && alarm.rule.contains('@') {
+            Some(CHANGED_CUSTOMER)
         } else if pending.is_held && discards {
             Some("discarded when the hub was resumed")
         } else {

@@ -258,7 +258,7 @@ impl Decide {
         let pending = |known: Option<Alarm>| known.filter(|it| it.pending_clear.is_some());
         if let Verdict::ActOnClear(raise) = &self.verdict {
             let mut alarm = pending(known)?;
-            raise.act_on_clear(&mut alarm, subject);
+            raise.act_on_clear(self.cause, &mut alarm, subject);
             Some((None, alarm))
         } else if let Verdict::Withdraw(reason) = &self.verdict {
             let mut alarm = pending(known)?;

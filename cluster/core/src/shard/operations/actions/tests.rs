@@ -263,6 +263,44 @@ fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_
 }
 
 #[test]
+fn a_clean_past_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
+    let decide = |station: &mut Station, cause: Offset, verdict: Verdict| {
+        let (rule, origin) = ("a@0000000a".to_owned(), Etag::new(2));
+        station.apply("pump", Decide { rule, origin, cause, verdict });
+    };
+    for is_overtaken in [true, false] {
+        let mut station = Station::new(4096, "tank pump");
+        let [stop, start] = [station.action(), station.action()].map(|mut action| {
+            action.plan.as_mut().expect("a plan").targets = None;
+            Box::new(action)
+        });
+        decide(&mut station, Offset::default(), Verdict::Raise(stop));
+        station.raise("tank");
+        station.relay();
+        station.clear("tank");
+        station.raise("tank");
+        let (if_match, tags) = (Condition::Any, object("{customer:b}"));
+        station.apply("pump", CleanPast { if_match, tags, children: Vec::new() });
+        let mark = station.records[&id("pump")].device.as_ref().expect("a device").own_start();
+
+        let (checked, cause) = if is_overtaken {
+            (Offset::default(), mark.offset)
+        } else {
+            (mark.offset, mark.offset.next())
+        };
+        for (_, parcel) in &mut station.outbox {
+            parcel.action.as_mut().expect("an action").checked_start = Some(checked);
+        }
+        station.relay();
+        decide(&mut station, cause, Verdict::Clear);
+        decide(&mut station, cause, Verdict::ActOnClear(start));
+        let expected =
+            if is_overtaken { "stop, start refused" } else { "stop, start, stop, start" };
+        assert_eq!(station.log.join(", "), expected);
+    }
+}
+
+#[test]
 fn a_command_that_expires_in_the_mailbox_raises_an_alarm_unless_it_was_withdrawn() {
     let mut station = Station::new(1, "tank pump");
     station.is_online = false;
