@@ -4,7 +4,7 @@ use drover_core::broker::topic::key_of;
 use drover_core::broker::{NamedPart, Post, Retain, Terms, Ticket, isolation};
 use drover_core::change::Sender;
 use drover_core::definitions::{Kind, Scope};
-use drover_core::ids::{Etag, LogTime, SessionEpoch};
+use drover_core::ids::{Etag, FamilyHash, LogTime, SessionEpoch};
 use drover_core::json::FOOTPRINT_MAX;
 use drover_core::operations::{Delete, HubRequest, Once};
 
@@ -116,6 +116,28 @@ async fn the_home_of_a_topic_drops_the_later_of_two_claims() {
         publish(&session, vec![claim]).await.expect("published");
     }
     assert_eq!(publications(cluster, &key).await, ["1", "2", "3"].map(message));
+}
+
+/// A retained message waits for the check of its quota, and any other for its arrival.
+#[tokio::test(start_paused = true)]
+async fn a_device_that_waits_for_the_home_of_a_topic_gets_a_hold() {
+    let (_pipes, switches) = switches_in_memory(1);
+    let (nodes, members) = start_apart(switches, |_| {}).await;
+    initialize_in(&nodes, members, SHARDS).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump-7"));
+    create(cluster, &pump).await;
+    let (session, _queue) = join(cluster, &pump, Terms::default()).await;
+    let (key, groups) = (key_apart(cluster, &pump), &cluster.shared.groups);
+    let home = groups.group_of(shard(cluster, &key));
+    groups.get(home).expect("a replica").condemn("it is damaged".to_owned());
+    until("the home is down", async || groups.problems().contains_key(&home)).await;
+    let holds = || cluster.shared.flow_control.unheard_in(shard(cluster, &pump));
+    for sent in [post(Some(&key), "1"), retaining(Some(&key), "key/t", "2")] {
+        until("there is no hold", async || holds().is_empty()).await;
+        let waited = timeout(Duration::from_secs(3), publish(&session, vec![sent])).await;
+        assert!(!matches!(waited, Ok(Ok(()))), "the home is down");
+        assert!(holds().contains(&Some(FamilyHash::of(&pump))), "{waited:?}");
+    }
 }
 
 /// The leader stops before it has trimmed its outbox, so the next one sends the same parcels again.

@@ -19,7 +19,7 @@ use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::{BoxFuture, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::reads::{
     AwaitParcel, CheckQuota, CountRetained, FindRetainers, GetHint, ListChildren, ListClients,
@@ -29,6 +29,7 @@ use crate::error::{Error, unexpected};
 use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::session::Session;
 use crate::reads::claims::{Claimed, LoginClaim};
+use crate::sessions::flow_control::UNHEARD_WAIT;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::shard::serve::serving;
 use crate::wire::publication::isolate;
@@ -303,7 +304,10 @@ impl Cluster {
         let checks = elsewhere.map(|(home, claims)| {
             self.read(home, CheckQuota { account: Account::of(device, is_gateway), claims })
         });
-        try_join_all(checks.collect::<Vec<_>>()).await?;
+        let checks: Vec<_> = checks.collect();
+        if !checks.is_empty() {
+            self.wait_for_homes(device, Box::pin(try_join_all(checks))).await?;
+        }
         // The message of a back end may be a command, so it never waits.
         let answer = if device.is_client() || publish.posts.is_empty() {
             self.with_permit(shard, device, || self.ask(device, publish)).await
@@ -313,6 +317,7 @@ impl Cluster {
         };
         let published = match answer {
             Err(Error::Refused(Refusal::OutboxFull { home })) => {
+                self.note_unheard(device);
                 return Err(Error::Busy { what: format!("the outbox for shard {home}") });
             }
             published => published?,
@@ -320,10 +325,29 @@ impl Cluster {
         if !published.parcels.is_empty() {
             let parcels = published.parcels.clone();
             let waits = parcels.into_iter().map(|(home, last)| self.arrival(shard, home, last));
-            let waits = try_join_all(waits.collect::<Vec<_>>());
+            let waits: Vec<_> = waits.collect();
+            let waits = self.wait_for_homes(device, Box::pin(try_join_all(waits)));
             timeout_at(self.deadline(), waits).await.map_err(|_| Error::Timeout)??;
         }
         Ok(published)
+    }
+
+    /// A slow or unavailable home holds back the sender, whose own shard keeps running its timers (P12).
+    async fn wait_for_homes(
+        &self,
+        sender: &DeviceId,
+        mut answers: BoxFuture<'_, Result<Vec<()>, Error>>,
+    ) -> Result<(), Error> {
+        loop {
+            if let Ok(answer) = timeout(UNHEARD_WAIT, &mut answers).await {
+                if answer.as_ref().is_err_and(Error::is_retryable) {
+                    self.note_unheard(sender);
+                }
+                return answer.map(drop);
+            }
+            // The shard must learn of the wait before it ends, because a timer may expire meanwhile.
+            self.note_unheard(sender);
+        }
     }
 
     /// Waits until a home has committed a parcel. The parcel will arrive in any case, so no error may say that nothing changed.
