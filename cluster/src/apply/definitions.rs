@@ -109,6 +109,11 @@ impl Definitions {
         (alarm.raised >= start.at || !self.is_private(alarm)) && start.show_alarm(alarm)
     }
 
+    /// The same for [`PastStart::show_alarm_event`].
+    pub(crate) fn show_alarm_event(&self, start: PastStart, alarm: &mut Alarm) -> bool {
+        (alarm.raised >= start.at || !self.is_private(alarm)) && start.show_alarm_event(alarm)
+    }
+
     /// All routes, and the deleted ones as they were. One that is deleted or undeleted meanwhile is not missed.
     pub(crate) fn routes_with_deleted(&self) -> Vec<Arc<Definition>> {
         let all = self.shared.by_name.read();

@@ -216,7 +216,7 @@ impl Cluster {
         items: &mut Vec<StoredMessage>,
         visible: &BTreeMap<DeviceId, Visible>,
     ) {
-        items.retain_mut(|item| show(item, visible) && self.redact_stored(item));
+        items.retain_mut(|item| self.show_visible(item, visible));
     }
 
     /// Removes from an alarm what may tell of other scopes.
@@ -266,11 +266,16 @@ impl Cluster {
         item.message.0 = record::encode(&event);
         is_shown
     }
-}
 
-/// Whether a scope sees an item. It may change the item, as [`past::show`] does.
-fn show(item: &mut StoredMessage, visible: &BTreeMap<DeviceId, Visible>) -> bool {
-    own(item, visible).is_some_and(|own| past::show(own.start, item))
+    /// Whether the scope sees an item. The item loses what the scope may not see.
+    fn show_visible(
+        &self,
+        item: &mut StoredMessage,
+        visible: &BTreeMap<DeviceId, Visible>,
+    ) -> bool {
+        own(item, visible).is_some_and(|own| self.show_stored(own.start, item))
+            && self.redact_stored(item)
+    }
 }
 
 /// What the scope sees of an item's device. A publication is stored under its topic, not its sender.

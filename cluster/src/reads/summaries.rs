@@ -496,7 +496,8 @@ impl ReadSummary {
             let event: Event = decoded("an event", record::decode(stored.message.0.clone()))?;
             if let Event::AlarmChanged { alarm, .. } = event {
                 let mut alarm = Alarm::clone(&alarm);
-                entries.extend(start.show_alarm_event(&mut alarm).then(|| entry(alarm)));
+                let is_shown = view.shared.groups.definitions().show_alarm_event(start, &mut alarm);
+                entries.extend(is_shown.then(|| entry(alarm)));
             } else if matches!(event, Event::Deleted(_)) {
                 entries.push(Entry::Deleted(stored.at));
             }

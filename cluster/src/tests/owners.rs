@@ -194,6 +194,14 @@ async fn a_scope_gets_no_text_of_a_private_rule_and_none_of_its_alarms_from_a_hi
     assert_eq!(open_alarms(&second, &truck).await, ["common"]);
     let comment = Handling::Comment { text: "mine".to_owned() };
     second.handle_alarm(&truck, "private", "bob", comment).await.expect_err("it is hidden");
+
+    send(cluster, &truck, 1).await;
+    let private = "private".to_owned();
+    until("the clear", async || !open_alarms(cluster, &truck).await.contains(&private)).await;
+    let ever = LogTime::new(0)..LogTime::new(u64::MAX);
+    for item in second.history(&truck, ever, None, 100, Sources::EVENTS).await.expect("a log") {
+        assert!(!String::from_utf8_lossy(&item.message.0).contains("private"));
+    }
 }
 
 async fn hub_with_truck() -> (Vec<Node>, DeviceId) {

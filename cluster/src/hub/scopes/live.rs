@@ -16,7 +16,6 @@ use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{past, show};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::sessions::LiveReader;
@@ -92,9 +91,7 @@ impl Filter {
         for live in batch {
             match live {
                 Live::Messages(mut messages) => {
-                    messages.retain_mut(|message| {
-                        show(message, &self.inside) && self.cluster.redact_stored(message)
-                    });
+                    messages.retain_mut(|message| self.cluster.show_visible(message, &self.inside));
                     passed.extend((!messages.is_empty()).then_some(Live::Messages(messages)));
                 }
                 Live::Event(mut happened) => {
@@ -121,7 +118,7 @@ impl Filter {
         // It has no offset. Of the events of the entry that has cleaned the past, only the change of tags follows the start.
         let is_later =
             start.hides_nothing() || *at > start.at || *at == start.at && may_move(event);
-        Ok(is_later && past::show_event(start, event) && self.cluster.redact_event(event))
+        Ok(is_later && self.cluster.show_event(start, event) && self.cluster.redact_event(event))
     }
 
     async fn look_up(&mut self, batch: &[Live]) -> Result<(), Error> {

@@ -64,7 +64,7 @@ impl Cluster {
             let mut page = self.read_unscoped(shard, read.clone()).await?;
             let is_last = !limit.is_reached_by(&page);
             read.after = page.last().map(|last| last.offset);
-            page.retain_mut(|item| show(start, item) && self.redact_stored(item));
+            page.retain_mut(|item| self.show_stored(start, item) && self.redact_stored(item));
             found.append(&mut page);
             if is_last || limit.is_reached_by(&found) {
                 break;
@@ -75,21 +75,39 @@ impl Cluster {
         found.truncate(limit.messages);
         Ok(found)
     }
+
+    /// Whether an item follows the start. An event in it loses what tells of earlier times.
+    pub(super) fn show_stored(&self, start: PastStart, item: &mut StoredMessage) -> bool {
+        if !follows(start, item) {
+            return false;
+        }
+        if start.hides_nothing() || !matches!(item.source, Source::Alarms | Source::Commands) {
+            return true;
+        }
+        let Ok(mut event) = record::decode::<Event>(item.message.0.clone()) else { return false };
+        let is_shown = self.show_event(start, &mut event);
+        item.message.0 = record::encode(&event);
+        is_shown
+    }
+
+    /// Whether an event from after the start is shown.
+    pub(super) fn show_event(&self, start: PastStart, event: &mut Event) -> bool {
+        // A private rule also acts on samples of the hidden past.
+        if let Event::RuleActed(action) = event {
+            action.trigger.take_if(|it| it.time < start.at || it.offset < start.offset);
+        }
+        let Event::AlarmChanged { alarm, .. } = event else { return true };
+        self.shared.groups.definitions().show_alarm_event(start, Arc::make_mut(alarm))
+    }
 }
 
-/// Whether an item follows the start. A message with one earlier sample does not. An event in it loses what tells of earlier times.
-pub(super) fn show(start: PastStart, item: &mut StoredMessage) -> bool {
+/// Whether an item was stored after the start. A message with one earlier sample counts as earlier.
+pub(super) fn follows(start: PastStart, item: &StoredMessage) -> bool {
     if start.hides_nothing() {
         return true;
     }
     if item.offset < start.offset {
         return false;
-    }
-    if matches!(item.source, Source::Alarms | Source::Commands) {
-        let Ok(mut event) = record::decode::<Event>(item.message.0.clone()) else { return false };
-        let is_shown = show_event(start, &mut event);
-        item.message.0 = record::encode(&event);
-        return is_shown;
     }
     let is_long_after =
         item.source == Source::Telemetry && item.at >= start.at.plus_ms(BEHIND_MS_MAX);
@@ -100,14 +118,4 @@ pub(super) fn show(start: PastStart, item: &mut StoredMessage) -> bool {
     Content::decode(item.message.clone()).is_ok_and(|content| {
         content.samples_as_sent(item.at, item.source).iter().all(|sample| sample.time >= start.at)
     })
-}
-
-/// Whether an event from after the start is shown.
-pub(super) fn show_event(start: PastStart, event: &mut Event) -> bool {
-    // A private rule also acts on samples of the hidden past.
-    if let Event::RuleActed(action) = event {
-        action.trigger.take_if(|it| it.time < start.at || it.offset < start.offset);
-    }
-    let Event::AlarmChanged { alarm, .. } = event else { return true };
-    start.show_alarm_event(Arc::make_mut(alarm))
 }

@@ -87,7 +87,7 @@ impl Cluster {
 pub fn retain_samples(items: &mut Vec<StoredMessage>, visible: &BTreeMap<DeviceId, Visible>) {
     items.retain_mut(|item| {
         let found = own(item, visible).filter(|_| item.source.has_samples());
-        found.is_some_and(|it| past::show(it.start, item) || keep_later(it.start, item))
+        found.is_some_and(|it| past::follows(it.start, item) || keep_later(it.start, item))
     });
 }
 
