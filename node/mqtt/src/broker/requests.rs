@@ -153,9 +153,10 @@ impl BackEnd {
     ) -> Result<(), Error> {
         match self.commit(part, marks, first, reasons).await {
             Err(Error::Refused(Refusal::RetainedQuota { .. })) => {}
+            Err(Error::Invalid { .. }) if part.iter().any(|it| it.named.is_some()) => {}
             done => return done,
         }
-        // Only some of the messages may be beyond the quota. Marks are removed even if all are.
+        // Only some of the messages may be beyond the quota or have invalid telemetry. Marks are removed even if all are refused.
         self.commit(&[], marks, first, &[]).await?;
         for (index, one) in part.chunks(1).enumerate() {
             let committed = self.commit(one, marks, first + index, &reasons[index..=index]).await;
@@ -217,9 +218,9 @@ impl BackEnd {
             };
             let published = patiently(publish, || true).await;
             match published {
-                // The telemetry is too large. The client would repeat its messages for ever.
-                Err(error @ Error::Invalid { .. }) if !named.is_empty() => {
-                    self.rights.note_problem(&format!("messages gave no readings: {error}"));
+                // The telemetry of this one message is too large. The client would repeat the message for ever.
+                Err(error @ Error::Invalid { .. }) if part.len() == 1 && !named.is_empty() => {
+                    self.rights.note_problem(&format!("a message gave no readings: {error}"));
                     named.clear();
                 }
                 done => return done,
