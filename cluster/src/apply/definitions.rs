@@ -106,12 +106,12 @@ impl Definitions {
 
     /// Like [`PastStart::show_alarm`], but it hides an earlier alarm of a private rule, which may have watched the former customer.
     pub(crate) fn show_alarm(&self, start: PastStart, alarm: &mut Alarm) -> bool {
-        (alarm.raised >= start.at || !self.is_private(alarm)) && start.show_alarm(alarm)
+        (start.shows_whole(alarm) || !self.is_private(alarm)) && start.show_alarm(alarm)
     }
 
     /// The same for [`PastStart::show_alarm_event`].
     pub(crate) fn show_alarm_event(&self, start: PastStart, alarm: &mut Alarm) -> bool {
-        (alarm.raised >= start.at || !self.is_private(alarm)) && start.show_alarm_event(alarm)
+        (start.shows_whole(alarm) || !self.is_private(alarm)) && start.show_alarm_event(alarm)
     }
 
     /// All routes, and the deleted ones as they were. One that is deleted or undeleted meanwhile is not missed.

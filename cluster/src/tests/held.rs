@@ -48,6 +48,7 @@ fn run_of_rules(device: &DeviceId, desired: Object) -> Run {
         at_most: Budget { count: 1, per_ms: 1_000 },
         is_halted: false,
         plan: None,
+        is_at_start: None,
         group: None,
     };
     let (rule, verdict) = ("rule".to_owned(), Verdict::Raise(Box::new(raise)));

@@ -108,6 +108,7 @@ impl Story {
             group: None,
             is_halted: false,
             plan: None,
+            is_at_start: None,
         })));
     }
 

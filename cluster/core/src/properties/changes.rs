@@ -323,6 +323,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         at_most: Budget { count: 1, per_ms: 10 },
         is_halted: false,
         plan: None,
+        is_at_start: None,
         group: None,
     };
     let verdicts = vec![

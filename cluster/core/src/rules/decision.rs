@@ -22,6 +22,8 @@ pub struct Decision {
     pub at: LogTime,
     /// The item that led to it, or the next one, if time did.
     pub cause: Offset,
+    /// The first item after a clean past has led to it. A timer that fires before that item has the same `cause`.
+    pub is_at_start: bool,
     pub what: Transition,
     /// Only for rules with targets. `None`: silence has caused it, or the sample was lost with a former leader.
     pub trigger: Option<Box<Trigger>>,

@@ -185,7 +185,16 @@ impl Active {
     ) -> Decision {
         let Definition { name, origin, .. } = &*self.definition;
         let (device, rule) = (device.clone(), name.clone());
-        Decision { device, rule, origin: *origin, at, cause, what, trigger: None }
+        Decision {
+            device,
+            rule,
+            origin: *origin,
+            at,
+            cause,
+            is_at_start: false,
+            what,
+            trigger: None,
+        }
     }
 }
 
@@ -632,6 +641,7 @@ impl Engine {
         let (mut decisions, mut steps) = (Vec::new(), Steps::new(self.spare_bytes));
         steps.offset = cause;
         let start = watched.start();
+        let is_at_start = !start.hides_nothing() && cause == start.offset && through > cause;
         for instance in &mut watched.instances {
             let active = &self.rules[instance.place()];
             let was_worth_saving = instance.is_worth_saving();
@@ -647,6 +657,7 @@ impl Engine {
             let trigger = steps.trigger.take();
             if !steps.is_empty() {
                 let decision = |what| Decision {
+                    is_at_start,
                     trigger: trigger.clone(),
                     ..active.decision(device, at, cause, what)
                 };
@@ -706,7 +717,16 @@ fn withdrawn(
     cause: Offset,
 ) -> Decision {
     let (device, rule) = (device.clone(), rule.to_owned());
-    Decision { device, rule, origin, at, cause, what: Transition::Withdraw, trigger: None }
+    Decision {
+        device,
+        rule,
+        origin,
+        at,
+        cause,
+        is_at_start: false,
+        what: Transition::Withdraw,
+        trigger: None,
+    }
 }
 
 impl Watched {

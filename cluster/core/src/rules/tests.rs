@@ -115,6 +115,23 @@ fn show(decisions: &[Decision]) -> String {
 const NOTHING: &Known = &Known { alarms: Alarms::new(), remembered: Vec::new() };
 
 #[test]
+fn a_decision_tells_the_first_item_after_a_clean_past_from_a_timer_before_it() {
+    for (when, events, is_at_start) in
+        [("t > 8", ["0 {t:1}", "9 {t:9}"], true), ("t > 8 for '5s'", ["0 {t:9}", "9"], false)]
+    {
+        let mut test = Test::new(&[("when", when)], false);
+        let (mut device, twin) = records("truck", "{}");
+        let start = PastStart { offset: Offset::new(1), ..PastStart::default() };
+        device.past_start = Some(Box::new(start));
+        let row = Some(Row { device: &device, twin: &twin });
+        test.engine.choose(&device.id, row, NOTHING, LogTime::new(0), Offset::new(0));
+        assert_eq!(test.at(events[0]), ".");
+        let decided = test.decide(events[1]);
+        assert_eq!((decided[0].cause, decided[0].is_at_start), (start.offset, is_at_start));
+    }
+}
+
+#[test]
 fn a_rule_raises_an_alarm_once_until_its_condition_has_ended() {
     for (until, expected) in [("", ". +1 . . -4 +5"), ("t < 6", ". +1 . . . .")] {
         let members = [("when", "t > 8"), ("until", until)];

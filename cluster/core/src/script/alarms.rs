@@ -59,6 +59,7 @@ impl Command<'_> {
             at_most: Budget { count: self.field("most").unwrap_or(9) as u32, per_ms: 1000 },
             is_halted: self.says("halted"),
             plan: None,
+            is_at_start: None,
             group: None,
         }
     }

@@ -86,6 +86,9 @@ pub struct Alarm {
     /// The rule's next alarm inherits it. Events leave it out.
     #[n(21)]
     pub pending_clear: Option<Box<PendingClear>>,
+    /// `Some`: its rule has decided before a clean past. `raised` can be later than that.
+    #[n(22)]
+    pub is_former: Option<bool>,
 }
 
 /// A raise has acted or holds its targets, and `onClear` has not followed yet.
@@ -345,6 +348,7 @@ impl Alarm {
             notices: None,
             all_clears: None,
             pending_clear: None,
+            is_former: None,
         }
     }
 

@@ -68,11 +68,14 @@ impl PastStart {
         LogTime::new(self.unmixed_from().get().next_multiple_of(HOUR_MS))
     }
 
+    /// Whether an alarm has nothing of the hidden past.
+    pub fn shows_whole(self, alarm: &Alarm) -> bool {
+        self.hides_nothing() || alarm.raised >= self.at && alarm.is_former.is_none()
+    }
+
     /// Whether an alarm is shown. One that has lasted beyond the start begins there, and loses all that tells of earlier times.
     pub fn show_alarm(self, alarm: &mut Alarm) -> bool {
-        // The change itself can raise and end the alarm of a failed action.
-        let is_ended_by_it = alarm.cleared.as_ref().is_some_and(|end| end.text == CHANGED_CUSTOMER);
-        if self.hides_nothing() || alarm.raised >= self.at && !is_ended_by_it {
+        if self.shows_whole(alarm) {
             return true;
         }
         // An alarm with a reason was withdrawn, usually because its rule watches only the former scope.
@@ -91,7 +94,7 @@ impl PastStart {
     /// The same for the alarm in an event. An earlier alarm has only the event of its end: late samples may still end it before
     /// the start.
     pub fn show_alarm_event(self, alarm: &mut Alarm) -> bool {
-        (alarm.raised >= self.at || !alarm.is_open()) && self.show_alarm(alarm)
+        (self.shows_whole(alarm) || !alarm.is_open()) && self.show_alarm(alarm)
     }
 }
 

@@ -37,6 +37,7 @@ pub(super) fn decide(
         is_halted: rules.is_halted,
         group: group.clone(),
         plan: None,
+        is_at_start: decision.is_at_start.then_some(true),
     };
     let acting = |rule: &Rule, text: &str, body: Option<&Value>, desired: Option<&Object>| {
         let plan =
@@ -205,6 +206,7 @@ mod tests {
                 origin: Etag::new(LARGE),
                 at: LogTime::new(LARGE),
                 cause: Offset::new(LARGE),
+                is_at_start: false,
                 what: Transition::Raise { rule, text: String::new(), timing: Timing::Now },
                 trigger: None,
             };

@@ -120,6 +120,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             all_clears: shelved_until.map(|at| vec![("shift".to_owned(), at)]),
             notices: notices.map(Box::new),
             pending_clear: shelved_until.map(|_| Box::new(actions::pending_clear(is_active))),
+            is_former: None,
         }
     })
 }
@@ -154,6 +155,7 @@ fn raise() -> impl Strategy<Value = Raise> {
                 plan,
             )| Raise {
                 plan,
+                is_at_start: None,
                 refusal,
                 severity,
                 text,

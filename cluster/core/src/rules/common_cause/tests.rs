@@ -71,6 +71,7 @@ impl Site {
             at_most: Budget { count: 1, per_ms: 1 },
             is_halted: false,
             plan: None,
+            is_at_start: None,
             group: Some(id(NORTH)),
         };
         let told = self.decide(devices, Verdict::Raise(Box::new(raise)));

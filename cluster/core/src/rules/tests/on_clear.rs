@@ -60,6 +60,7 @@ fn a_postponed_on_clear_is_decided_again_unless_its_alarm_has_returned() {
             origin: Etag::new(1),
             at,
             cause,
+            is_at_start: false,
             what: Transition::ActOnClear(Arc::clone(&rule)),
             trigger: None,
         };
@@ -95,6 +96,7 @@ fn a_postponed_action_is_decided_again_unless_its_alarm_has_ended() {
             origin: Etag::new(1),
             at,
             cause,
+            is_at_start: false,
             what: Transition::Deescalate,
             trigger: None,
         };

@@ -285,6 +285,7 @@ fn verdict(what: Transition) -> Verdict {
             desired: rule.desired.clone().filter(|_| acts),
             at_most: rule.at_most,
             is_halted: false,
+            is_at_start: None,
             plan: rule.on_clear.is_some().then(|| {
                 Box::new(crate::operations::ActionPlan {
                     targets: None,

@@ -559,10 +559,8 @@ impl Raise {
         if !has_targets && is_asset(subject) {
             return Some(NOT_FOR_ASSETS.to_owned());
         }
-        // The runner may have decided before the change, for the former customer.
-        let is_former = subject.device().is_ok_and(|it| alarm.cause < it.own_start().offset);
         let has_scope = alarm.rule.contains('@');
-        if !has_targets && is_former && has_scope {
+        if !has_targets && alarm.is_former.is_some() && has_scope {
             return Some(CHANGED_CUSTOMER.to_owned());
         }
         let reason = self.refusal.clone()?;

@@ -147,6 +147,9 @@ pub struct Raise {
     /// `None`: the rule has neither `to` nor `onClear`.
     #[n(9)]
     pub plan: Option<Box<ActionPlan>>,
+    /// `Some`: the change of tags that follows a clean past has caused it, and not a timer before that change.
+    #[n(10)]
+    pub is_at_start: Option<bool>,
 }
 
 /// A person does something with an alarm.
@@ -300,8 +303,11 @@ impl Decide {
         let (Verdict::Raise(raise) | Verdict::RaiseLate(raise, ..)) = &self.verdict else {
             return None;
         };
-        subject.device().ok()?;
+        // The runner may have decided before a clean past, for the former customer.
+        let start = subject.device().ok()?.own_start();
+        let first = if raise.is_at_start.is_some() { start.offset } else { start.offset.next() };
         let mut alarm = Alarm {
+            is_former: (!start.hides_nothing() && self.cause < first).then_some(true),
             text: raise.text.clone(),
             advice: raise.advice.clone(),
             grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),

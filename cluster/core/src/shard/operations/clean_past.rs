@@ -45,6 +45,11 @@ impl Operation for CleanPast {
         subject.mail(|mailbox| Ok(mailbox.purge(None, None)))?;
         subject.report_lost_commands();
         subject.release_alarms()?;
+        if !subject.alarms()?.is_empty() {
+            for alarm in subject.alarms_mut().values_mut() {
+                alarm.is_former = Some(true);
+            }
+        }
         let offset = subject.stream.next;
         let device = subject.device_mut();
         device.past_start =

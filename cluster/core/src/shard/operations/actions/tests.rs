@@ -162,6 +162,7 @@ impl Station {
             group: None,
             refusal: None,
             plan: Some(Box::new(plan)),
+            is_at_start: None,
         }
     }
 
@@ -252,13 +253,23 @@ fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_
     assert!(!start.show_alarm(&mut failure));
     assert_eq!(station.stream.next, start.offset.next(), "only the change of tags follows");
 
-    for (rule, cause, waiting) in
-        [("a@0000000a", Offset::default(), 0), ("b@0000000b", start.offset, 1)]
-    {
-        let verdict = Verdict::Raise(Box::new(Raise { plan: None, ..station.action() }));
+    for (rule, cause, is_at_start, is_former) in [
+        ("a@0000000a", Offset::default(), None, true),
+        // A timer has fired just before the change of tags.
+        ("b@0000000a", start.offset, None, true),
+        ("c@0000000b", start.offset, Some(true), false),
+        ("d@0000000b", start.offset.next(), None, false),
+    ] {
+        let text = "Warm: 9.5".to_owned();
+        let raise = Raise { plan: None, is_at_start, text, ..station.action() };
+        let verdict = Verdict::Raise(Box::new(raise));
         station
             .apply("pump", Decide { rule: rule.to_owned(), origin: Etag::new(2), cause, verdict });
-        assert_eq!(station.waiting(), waiting, "{rule}");
+        assert_eq!(station.waiting(), u32::from(!is_former), "{rule}");
+        let mut alarm = station.records[&id("pump")].alarms.as_ref().expect("alarms")[rule].clone();
+        assert_eq!(alarm.response == Response::Done, !is_former, "{rule}");
+        assert!(start.show_alarm(&mut alarm));
+        assert_eq!(alarm.text, if is_former { rule } else { "Warm: 9.5" });
     }
 }
 
