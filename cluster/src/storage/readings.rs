@@ -179,8 +179,11 @@ impl<'a> Subject<'a> {
         let Self { storage, shard, device, .. } = *self;
         let mut messages = between_cuts(storage, shard, |view| {
             let mut messages = self.unsealed(view)?;
-            // The last message tells the state of the clock, which rollups do not know.
-            if !messages.iter().any(|stored| stored.source == Source::Telemetry) {
+            if self.start.ahead.is_some() {
+                // The scope may have to do without rollups for years.
+                messages.extend(stream::newest(storage, shard, device, NEWEST)?);
+            } else if !messages.iter().any(|stored| stored.source == Source::Telemetry) {
+                // The last message tells the state of the clock, which rollups do not know.
                 let limit = PageLimit { messages: 1, ..NEWEST };
                 messages.extend(stream::newest(storage, shard, device, limit)?);
             }

@@ -468,7 +468,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             asset: (at % 3 == 0).then(|| asset_progress(at)),
             past_start: (at % 5 == 0).then(|| {
                 let (offset, last_command) = (Offset::new(etag), CommandSequence::new(generation));
-                Box::new(PastStart { offset, at: LogTime::new(at), last_command })
+                Box::new(PastStart { offset, at: LogTime::new(at), last_command, ahead: None })
             }),
             registration,
         }
@@ -562,6 +562,7 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 }),
                 trimmed_at: (at % 2 == 0).then(|| LogTime::new(at)),
                 indexed: Some(Offset::new(at)),
+                set_back_from: None,
                 assets: Some(drover_core::assets::AssetCounts { runs: at, identities: cuts }),
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {

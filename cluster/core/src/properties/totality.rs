@@ -41,6 +41,7 @@ fn any_stream() -> impl Strategy<Value = Stream> {
             trimmed_at: None,
             indexed: None,
             assets: None,
+            set_back_from: None,
             device_count,
             disabled_count,
             retired,

@@ -22,6 +22,9 @@ pub struct PastStart {
     /// The last command that is hidden.
     #[n(2)]
     pub last_command: CommandSequence,
+    /// The latest stamp that a hidden item can have, if that is after `at`. The cluster's time has been set back then.
+    #[n(3)]
+    pub ahead: Option<LogTime>,
 }
 
 /// The part of an id's history that a scope sees.
@@ -60,7 +63,8 @@ impl PastStart {
 
     /// No hidden message has a sample from this time on. The clock of a device may be ahead.
     pub fn unmixed_from(self) -> LogTime {
-        if self.hides_nothing() { LogTime::default() } else { self.at.plus_ms(AHEAD_MS_MAX + 1) }
+        let latest = self.ahead.unwrap_or(self.at);
+        if self.hides_nothing() { LogTime::default() } else { latest.plus_ms(AHEAD_MS_MAX + 1) }
     }
 
     /// The first hour whose rollups have no hidden sample. Earlier hours must be read from messages.
@@ -78,11 +82,12 @@ impl PastStart {
         if self.shows_whole(alarm) {
             return true;
         }
+        let from = self.ahead.map_or(self.at, LogTime::next);
         // An alarm with a reason was withdrawn, usually because its rule watches only the former scope.
-        if alarm.cleared.as_ref().is_some_and(|end| end.at < self.at || !end.text.is_empty()) {
+        if alarm.cleared.as_ref().is_some_and(|end| end.at < from || !end.text.is_empty()) {
             return false;
         }
-        let is_later = |note: &Note| note.at >= self.at;
+        let is_later = |note: &Note| note.at >= from;
         alarm.comments.retain(is_later);
         alarm.acknowledged = alarm.acknowledged.take().filter(is_later);
         // The text has the values that the rule has found.

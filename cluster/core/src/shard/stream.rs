@@ -89,6 +89,9 @@ pub struct Stream {
     /// `None`: the shard has never had an asset.
     #[n(21)]
     pub assets: Option<AssetCounts>,
+    /// The latest time from which the log was set back. Rollups outlast `regressions`, so retention leaves it.
+    #[n(22)]
+    pub set_back_from: Option<LogTime>,
 }
 
 /// How far a stream is sealed.
@@ -130,6 +133,9 @@ impl Stream {
     pub fn advance(&mut self, stamp: LogTime) -> LogTime {
         let at = self.at.followed_by(stamp);
         self.regressions.follow(self.next, self.at, at);
+        if at < self.at {
+            self.set_back_from = self.set_back_from.max(Some(self.at));
+        }
         if let Some(outages) = &mut self.outages {
             outages.follow(self.at, at);
         }

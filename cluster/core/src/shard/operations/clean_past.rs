@@ -51,9 +51,10 @@ impl Operation for CleanPast {
             }
         }
         let offset = subject.stream.next;
+        let ahead = subject.stream.set_back_from.filter(|from| *from > at);
         let device = subject.device_mut();
         device.past_start =
-            Some(Box::new(PastStart { offset, at, last_command: device.mailbox.last }));
+            Some(Box::new(PastStart { offset, at, last_command: device.mailbox.last, ahead }));
 
         let same = Self { if_match: Condition::Any, tags: Object::new(), children: Vec::new() };
         let below = modules.into_iter().chain(self.children.iter().cloned());

@@ -274,6 +274,27 @@ fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_
 }
 
 #[test]
+fn a_clean_past_hides_the_rollups_and_alarms_that_a_wrong_clock_has_stamped_with_later_times() {
+    let mut station = Station::new(1, "pump");
+    let wrong = EARLIEST.plus_ms(365 * 24 * 3_600_000);
+    station.at = wrong;
+    let raise = Raise { plan: None, command: None, ..station.action() };
+    station.decide("pump", Verdict::Raise(Box::new(raise)));
+    station.decide("pump", Verdict::Clear);
+    station.at = EARLIEST;
+    station.apply("pump", RunCommandTimers);
+    station.stream.regressions.forget_before(station.stream.next);
+
+    let (if_match, tags) = (Condition::Any, object("{customer:b}"));
+    station.apply("pump", CleanPast { if_match, tags, children: Vec::new() });
+    let Records { device, alarms, .. } = &station.records[&id("pump")];
+    let start = device.as_ref().expect("a device").own_start();
+    assert_eq!(start.at, EARLIEST);
+    assert!(start.unmixed_from() > wrong && start.rollups_from() > wrong);
+    assert!(!start.show_alarm(&mut alarms.as_ref().expect("alarms")["full"].clone()));
+}
+
+#[test]
 fn a_clean_past_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
     let decide = |station: &mut Station, cause: Offset, verdict: Verdict| {
         let (rule, origin) = ("a@0000000a".to_owned(), Etag::new(2));
