@@ -65,6 +65,17 @@ impl Cluster {
         self.scope().map_or(Ok(()), |scope| Err(scope.refusal().into()))
     }
 
+    /// The tags that the scopes of users and policies name, sorted. A handle with a scope gets none.
+    pub fn scope_tags(&self) -> Vec<String> {
+        if self.scope.is_some() {
+            return Vec::new();
+        }
+        let held = self.shared.groups.definitions().held_scopes();
+        let scopes = held.iter().filter_map(|text| Scope::parse(text).ok());
+        let tags: BTreeSet<_> = scopes.flat_map(|scope| scope.tags()).collect();
+        tags.into_iter().collect()
+    }
+
     /// Those of the identities that exist and that the scope covers, with their generations. Linearizable.
     pub async fn covered(
         &self,

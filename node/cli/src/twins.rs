@@ -1,7 +1,10 @@
 //! `drover twins`: shows and changes the tags and properties of a twin.
 
 use clap::{Args, Subcommand};
-use drover_proto::admin::{CleanPastRequest, GetTwinRequest, Twin, UpdateTwinRequest};
+use drover_core::json::parse_object;
+use drover_proto::admin::{
+    CleanPastRequest, GetHubRequest, GetTwinRequest, Twin, UpdateTwinRequest,
+};
 
 use super::Failure;
 use super::client::Client;
@@ -103,6 +106,7 @@ impl Change {
     async fn checked(self, client: &Client) -> Result<UpdateTwinRequest, Failure> {
         let request = self.request()?;
         super::types::warn_of_unknown(client, &request.tags).await;
+        warn_of_move(client, &request).await;
         Ok(request)
     }
 
@@ -115,6 +119,21 @@ impl Change {
             tags: section(self.tags)?,
             desired: section(self.desired)?,
         })
+    }
+}
+
+/// Warns if a scope names one of the written tags. The tags of a module decide no scope.
+async fn warn_of_move(client: &Client, request: &UpdateTwinRequest) {
+    let tags = parse_object(request.tags.as_bytes()).unwrap_or_default();
+    if tags.is_empty() || !request.module_id.is_empty() {
+        return;
+    }
+    let Ok(hub) = client.call(GetHubRequest {}).await else { return };
+    if let Some(tag) = hub.scope_tags.iter().find(|tag| tags.contains_key(tag.as_str())) {
+        eprintln!(
+            "warning: a scope names the tag {tag}, and a device that enters a scope brings its whole history. To hide that, run: drover twins clean-past {}",
+            request.device_id
+        );
     }
 }
 

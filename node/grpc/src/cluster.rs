@@ -34,7 +34,7 @@ impl ClusterMethods for Service {
         }))
     }
 
-    async fn get_hub(&self, _: Request<GetHubRequest>) -> Reply<Hub> {
+    async fn get_hub(&self, request: Request<GetHubRequest>) -> Reply<Hub> {
         let Ports { https, mqtts, mqtt, amqps } = self.ports;
         let port = |port: Option<u16>| port.unwrap_or_default().into();
         let host_names = self.host_names.clone();
@@ -45,6 +45,7 @@ impl ClusterMethods for Service {
             mqtts_port,
             amqps_port,
             mqtt_port: port(mqtt),
+            scope_tags: self.cluster.within(caller(&request).scope()).scope_tags(),
             held: self.cluster.is_held(),
             shard_count: shard_count(&self.cluster)?.get(),
         }))

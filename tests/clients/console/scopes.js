@@ -17,6 +17,10 @@ module.exports = {
     for (const right of ['service-connect', 'registry-write']) await access.getByLabel(right).check();
     await access.button('Add').click();
     await access.getByRole('row', { name: 'shift' }).getByText(SCOPE).waitFor();
+    await access.at('/devices/z-south');
+    await access.button('Edit tags').click();
+    await access.getByRole('form', { name: 'Tags' }).locator('input').first().fill('site.hall');
+    await access.getByText('brings its whole history').waitFor();
     await access.at('/devices/z-south/manage');
     await access.button('Change customer').click();
     await access.getByLabel('Tag that names the customer').fill('site');

@@ -17,6 +17,9 @@ def alarms(caller):
 def a_clean_past(connection):
     create(owner, "truck", SOUTH)
     owner.call("Modules/CreateModule", device_id="truck", module_id="door", authentication=WITH_KEY)
+    for tags, warns in [(SOUTH, True), ({"color": "red"}, False)]:
+        same("twins clean-past truck" in drover("twins", "patch", "truck", "--tags", json.dumps(tags)).stderr, warns, tags)
+    same(["site" in it.call("Cluster/GetHub").scope_tags for it in (owner, north)], [True, False])
     then, old_ms = stamp(0.002), int(time.time() * 1000) - 5000
     send("truck", temperature=77, south=1, latitude=7, longitude=7)
     send("truck/door", south=1)

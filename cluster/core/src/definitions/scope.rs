@@ -3,6 +3,7 @@
 //! A scope names only tags and `deviceId`, because a device can change neither. This file says which identities a scope covers.
 //! The cluster's handle enforces it (decision 67).
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -125,6 +126,19 @@ impl Scope {
         })
     }
 
+    /// The tags that the scope names. For `tags.site.hall`, that is `site`.
+    pub fn tags(&self) -> BTreeSet<String> {
+        let found = RefCell::new(BTreeSet::new());
+        self.0.condition.names(&|fact| {
+            if let Fact::Tag(path) = fact {
+                let first = path.first().and_then(Segment::member);
+                found.borrow_mut().extend(first.map(str::to_owned));
+            }
+            false
+        });
+        found.into_inner()
+    }
+
     /// The member of a document that [`Self::take`] reads.
     pub fn member(&self) -> (String, Value) {
         (Self::KEY.to_owned(), Value::Text(self.text().to_owned()))
@@ -190,6 +204,12 @@ mod tests {
         let keys = FLEET.iter().map(|(key, _)| *key).chain(["missing", "n1~missing"]);
         let id = |key| DeviceId::from_key(key).expect("a legal key");
         keys.filter(|key| scope.covers(&id(*key), tags_of) == Ok(true)).collect()
+    }
+
+    #[test]
+    fn a_scope_lists_the_outermost_names_of_its_tags() {
+        let text = "tags.site.hall = 1 OR deviceId = 'a' OR NOT IS_DEFINED(tags.customer)";
+        assert_eq!(Vec::from_iter(Scope::parse(text).expect(text).tags()), ["customer", "site"]);
     }
 
     #[test]

@@ -9,6 +9,7 @@
   import { difference, isObject, parse, type Document, type Json } from '../lib/twin';
   import Act from '../parts/Act.svelte';
   import Editor from '../parts/Editor.svelte';
+  import MoveNote from './MoveNote.svelte';
 
   interface Props {
     subject: Subject;
@@ -54,6 +55,7 @@
 </script>
 
 <Editor bind:text language="json" label={section === 'tags' ? 'Tags' : 'Desired properties'} />
+{#if section === 'tags'}<MoveNote {subject} changed={Object.keys(changed ?? {})} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 <div class="row">
   <span class="grow cut mid" role="status"

@@ -1,0 +1,17 @@
+<!-- Warns that a change of tags can show the history of a device to another scope. -->
+<script lang="ts">
+  import type { Subject } from '../lib/device.svelte';
+  import { hub } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+
+  let { subject, changed }: { subject: Subject; changed: string[] } = $props();
+  const about = loaded((signal) => (subject.module ? undefined : hub.cluster.getHub({}, { signal })));
+  const tag = $derived(about.value?.scopeTags.find((name) => changed.includes(name)));
+</script>
+
+{#if tag}
+  <p class="note" role="status">
+    A scope names the tag <code>{tag}</code>. A device that enters a scope brings its whole history. To hide that, use
+    <b>Change customer</b> on the tab Manage instead.
+  </p>
+{/if}
