@@ -95,10 +95,10 @@ async function welcomesAViewer(owner, page, given) {
   await page.answer('^Trucks');
   assert.deepEqual([await page.title(), await page.evaluate(() => window.hacked)], ['Trucks, Polar Freight', undefined]);
   assert.ok(!(await addresses(page)).includes('/cluster'));
-  for (const address of ['/', '/devices/pump-1', '/devices/pump-1/keys', '/devices/pump-1/modules']) {
+  for (const address of ['/', '/devices/pump-1', '/devices/pump-1/keys', '/devices/pump-1/modules', '/messages/0:999999']) {
     await page.visit(address);
     await page.settled();
-    assert.doesNotMatch(await page.locator('body').innerText(), /\b(nodes?|keys|modules?)\b/i, address);
+    assert.doesNotMatch(await page.locator('body').innerText(), /\b(nodes?|shards?|keys|modules?)\b/i, address);
     say(`seen ${address}`);
   }
   await page.link('Ada Byron').click();

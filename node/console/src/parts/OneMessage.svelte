@@ -8,6 +8,7 @@
   import { loaded } from '../lib/loaded.svelte';
   import { fact, trouble } from '../lib/publication';
   import { device } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
   import { body, bytes, counted, indented, short } from '../lib/text';
   import { time } from '../lib/time.svelte';
   import Head from './Head.svelte';
@@ -49,8 +50,8 @@
     {#if item}Received at {time(item.at, 'exact')}{#if topic}{' '}on <code>{short(topic)}</code>{/if}, {bytes(
         item.message.body.length,
       )}. {#if !isPublication}<a class="btn bare" href={device(item.message.deviceId)}>Open device</a>{/if}
-    {:else if isMissing}Retention deletes old messages. <code>drover cluster status --shards</code> shows the oldest retained
-      offset.{/if}
+    {:else if isMissing}Retention deletes old messages.
+      {#if !session.isViewer}<code>drover cluster status --shards</code> shows the oldest retained offset.{/if}{/if}
   {/snippet}
   {#snippet actions()}<Paste line label="Copy as command" text="drover messages trace {shard}/{offset}" /><button
       type="button"
@@ -82,7 +83,7 @@
   <p class="row near">
     {#if offset > 0n}<a class="btn" href="/messages/{shard}:{offset - 1n}">Previous</a>{/if}
     <a class="btn" href="/messages/{shard}:{offset + 1n}">Next</a>
-    <span class="dim">Shard {shard}, offset {offset}</span>
+    {#if !session.isViewer}<span class="dim">Shard {shard}, offset {offset}</span>{/if}
   </p>
 {/if}
 
