@@ -26,6 +26,7 @@ mod members;
 mod methods;
 mod models;
 mod modules;
+mod named_devices;
 mod network;
 mod overload;
 mod owners;

@@ -122,12 +122,14 @@ fn heartbeat_answer(shared: &Shared, from: NodeId) -> HeartbeatAnswer {
     let disk = shared.peers.disks().spaces.lock().get(&node).copied();
     let locks_out = shared.state::<Lockouts>().is_total(node);
     let unheard = shared.flow_control.unheard();
+    let held_users = shared.flow_control.held_users();
     HeartbeatAnswer {
         wanted,
         clock: Some(shared.clock.wall()),
         disk,
         locks_out: locks_out.then_some(true),
         unheard: (!unheard.is_empty()).then_some(unheard),
+        held_users: (!held_users.is_empty()).then_some(held_users),
     }
 }
 

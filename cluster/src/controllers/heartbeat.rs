@@ -72,7 +72,8 @@ async fn say(shared: &Shared, node: NodeId, deadline: Duration) {
         shared.liveness.note_contact(node);
         shared.liveness.has_asked(node, answer.wanted);
         shared.peers.disks().spaces.lock().extend(answer.disk.map(|disk| (node, disk)));
-        shared.state::<Lockouts>().note(node, answer.locks_out == Some(true), answer.unheard);
+        let is_total = answer.locks_out == Some(true);
+        shared.state::<Lockouts>().note(node, is_total, answer.unheard, answer.held_users);
         if let Some(clock) = answer.clock {
             shared.clock.note_reading(node, clock, asked);
         }

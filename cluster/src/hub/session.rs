@@ -560,6 +560,16 @@ impl Cluster {
         }
     }
 
+    /// Reports that this node holds back an authenticated back end. Returns its user, if the topics of that user name devices.
+    ///
+    /// It is apart from [`Self::note_unheard`], which a stranger's login can cause.
+    pub(crate) fn note_held_user(&self, session: &DeviceId) -> Option<String> {
+        let (user, _) = session.client_names()?;
+        self.trust().mqtt_users.get(&user)?.devices_in_topics()?;
+        self.shared.flow_control.note_held_user(user.clone());
+        Some(user)
+    }
+
     /// Fails if the group has answered no request for the length of a deadline.
     fn wait_for_turn<'a>(
         &'a self,
@@ -580,6 +590,7 @@ impl Cluster {
                 if arrived.elapsed() >= UNHEARD_WAIT {
                     shared.flow_control.note_overload();
                     self.note_unheard(device);
+                    self.note_held_user(device);
                 }
                 if let Ok(turn) = entered {
                     return turn.ok_or(Error::NoLeader { group });

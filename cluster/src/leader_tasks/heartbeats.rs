@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use tokio::time::sleep;
 use tracing::debug;
 
+use super::named_devices::NamedDevices;
 use super::overdue_assets::Overdue;
 use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
@@ -65,10 +66,10 @@ impl LeaderTask for SendHeartbeats {
     fn run(&self, cluster: Cluster, leader: ShardLeader, need: Need) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut failures = leader.shared.liveness.failures();
-            let mut overdue = Overdue::default();
+            let (mut overdue, mut named) = (Overdue::default(), NamedDevices::default());
             loop {
                 let seen = leader.shared.liveness.failures();
-                match due(&cluster, &leader, need, &mut overdue) {
+                match due(&cluster, &leader, need, &mut overdue, &mut named) {
                     Ok(Due::Never) if need == Need::None => return,
                     Ok(Due::Never) => failures = seen,
                     Ok(Due::Within(wait_ms)) if seen == failures => {
@@ -116,6 +117,7 @@ fn due(
     leader: &ShardLeader,
     need: Need,
     overdue: &mut Overdue,
+    named: &mut NamedDevices,
 ) -> Result<Due, storage::Error> {
     let stream = state::stream(leader.storage(), leader.shard)?;
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
@@ -125,6 +127,9 @@ fn due(
     unheard.extend(leader.shared.flow_control.unheard_in(leader.shard));
     if stream.assets.is_some_and(|it| it.identities > 0) {
         unheard.extend(overdue.families(cluster, leader.shard, now)?.into_iter().map(Some));
+    }
+    if need == Need::All {
+        unheard.extend(named.held_families(cluster, leader.shard)?.into_iter().map(Some));
     }
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if unheard.contains(&None) => Due::LockedOut,

@@ -91,6 +91,8 @@ pub(crate) struct FlowControl {
     by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 4]>>,
     overloads: Mutex<Option<Overloads>>,
     waiting: Mutex<BTreeMap<ShardId, Waiting>>,
+    /// When this node last held back each MQTT user whose topics name devices.
+    users: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl FlowControl {
@@ -116,6 +118,16 @@ impl FlowControl {
 
     pub(crate) fn unheard_in(&self, shard: ShardId) -> BTreeSet<Option<FamilyHash>> {
         self.waiting.lock().get_mut(&shard).map(Waiting::recent).unwrap_or_default()
+    }
+
+    pub(crate) fn note_held_user(&self, user: String) {
+        self.users.lock().insert(user, Instant::now());
+    }
+
+    pub(crate) fn held_users(&self) -> BTreeSet<String> {
+        let mut users = self.users.lock();
+        users.retain(|_, at| at.elapsed() < OVERLOAD_HOLD);
+        users.keys().cloned().collect()
     }
 
     pub(crate) fn note_overload(&self) {

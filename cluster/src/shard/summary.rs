@@ -33,14 +33,21 @@ struct Lockout {
     /// Devices refuse the node's expired certificate. They may belong to any shard.
     is_total: bool,
     shards: Option<Unheard>,
+    users: Option<BTreeSet<String>>,
 }
 
 impl Lockouts {
     /// Many reports, so that a busy node stays listed and a dead one does not.
     const AGE_MAX: Duration = Duration::from_mins(1);
 
-    pub(crate) fn note(&self, node: NodeId, is_total: bool, shards: Option<Unheard>) {
-        self.0.lock().insert(node, Lockout { at: Instant::now(), is_total, shards });
+    pub(crate) fn note(
+        &self,
+        node: NodeId,
+        is_total: bool,
+        shards: Option<Unheard>,
+        users: Option<BTreeSet<String>>,
+    ) {
+        self.0.lock().insert(node, Lockout { at: Instant::now(), is_total, shards, users });
     }
 
     pub(crate) fn is_total(&self, node: NodeId) -> bool {
@@ -57,6 +64,13 @@ impl Lockouts {
             all.extend(report.shards.iter().filter_map(|it| it.get(&shard)).flatten().copied());
         }
         all
+    }
+
+    /// The MQTT users that other nodes hold back.
+    pub(crate) fn held_users(&self) -> BTreeSet<String> {
+        let nodes = self.0.lock();
+        let recent = nodes.values().filter(|it| it.at.elapsed() < Self::AGE_MAX);
+        recent.filter_map(|it| it.users.as_ref()).flatten().cloned().collect()
     }
 }
 

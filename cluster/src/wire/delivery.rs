@@ -85,6 +85,9 @@ pub struct HeartbeatAnswer {
     /// Absent if it is empty.
     #[n(4)]
     pub unheard: Option<Unheard>,
+    /// The MQTT users that it holds back, if their topics name devices. Absent if it is empty.
+    #[n(5)]
+    pub held_users: Option<BTreeSet<String>>,
 }
 
 /// The free space of a node's disk.

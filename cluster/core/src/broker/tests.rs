@@ -341,6 +341,8 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
         assert_eq!(shard.appended.len(), 1 + usize::from(is_stored));
         let twin = shard.records[&device].twin.as_ref().expect("a twin");
         assert_eq!(twin.reported.properties == object("{a:1}"), is_stored);
+        let presence = &shard.records[&device].device.as_ref().expect("a device").presence;
+        assert_eq!(presence.publishers, is_stored.then(|| vec!["~user".to_owned()]));
     }
 }
 

@@ -229,6 +229,14 @@ impl Definition {
         if let Spec::MqttUser(user) = self.content.spec() { Some(user) } else { None }
     }
 
+    /// `None`: it is not a back end whose topics name devices.
+    pub fn devices_in_topics(&self) -> Option<&Fleet> {
+        match &self.mqtt_user()?.role {
+            Role::BackEnd(back_end) => back_end.devices_in_topics.as_ref(),
+            Role::Fleet(_) => None,
+        }
+    }
+
     /// What a session stores about this user.
     pub fn login(&self) -> Login {
         Login {

@@ -73,6 +73,7 @@ fn any_records() -> impl Strategy<Value = Records> {
                 interrupted: None,
                 session: None,
                 gateway: None,
+                publishers: None,
             };
             let mut twin = Twin::new(Etag::new(twin_etag), &tags, &own, LogTime::new(1))
                 .expect("legal content");

@@ -47,6 +47,9 @@ pub struct Presence {
     /// When the hub lost the live connection through no fault of the device.
     #[n(9)]
     pub interrupted: Option<LogTime>,
+    /// The accounts of the back ends whose topics have given it telemetry, oldest first. Their holds excuse its silence (P12).
+    #[n(10)]
+    pub publishers: Option<Vec<String>>,
 }
 
 /// The device's subscriptions, with the granted quality of service.

@@ -21,6 +21,7 @@ use futures::future::{BoxFuture, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::holds::InRelay;
 use super::reads::{
     AwaitParcel, CheckQuota, CountRetained, FindRetainers, GetHint, ListChildren, ListClients,
     ReadEntries, ReadRetained, RetainedPage,
@@ -299,6 +300,7 @@ impl Cluster {
         let children =
             if children.is_empty() { None } else { Some(self.child_parts(shard, children).await?) };
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
+        let devices: Vec<_> = named.iter().flatten().map(|part| part.device.clone()).collect();
         let publish = Publish { sender, shards, posts, reported, entries, children, named };
         let elsewhere = publish.claims(device).into_iter().filter(|(home, _)| *home != shard);
         let checks = elsewhere.map(|(home, claims)| {
@@ -323,11 +325,14 @@ impl Cluster {
             published => published?,
         };
         if !published.parcels.is_empty() {
+            let mut in_relay =
+                InRelay { cluster: self, from: shard, parcels: &published.parcels, devices };
             let parcels = published.parcels.clone();
             let waits = parcels.into_iter().map(|(home, last)| self.arrival(shard, home, last));
             let waits: Vec<_> = waits.collect();
             let waits = self.wait_for_homes(device, Box::pin(try_join_all(waits)));
             timeout_at(self.deadline(), waits).await.map_err(|_| Error::Timeout)??;
+            in_relay.devices.clear();
         }
         Ok(published)
     }

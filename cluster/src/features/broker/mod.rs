@@ -2,6 +2,7 @@
 
 mod api;
 mod erasure;
+mod holds;
 mod logins;
 mod open_requests;
 pub(crate) mod reads;
@@ -18,4 +19,5 @@ use crate::hub::cluster::Cluster;
 pub(super) fn start(cluster: &Cluster) {
     cluster.supervise(tasks::RunBroker);
     cluster.supervise(logins::RevokeLogins::default());
+    cluster.spawn(holds::continue_holds(cluster.detached()));
 }

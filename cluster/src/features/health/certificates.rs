@@ -47,7 +47,7 @@ impl Cluster {
 
     /// Says whether devices refuse an expired certificate of this node. While they do, all shards have an outage.
     pub fn report_lockout(&self, is_locked_out: bool) {
-        self.shared.state::<Lockouts>().note(self.shared.config.node, is_locked_out, None);
+        self.shared.state::<Lockouts>().note(self.shared.config.node, is_locked_out, None, None);
     }
 }
 

@@ -12,6 +12,7 @@ use drover_core::broker::{NamedPart, Post};
 use drover_core::change::Refusal;
 use drover_edge::auth::broker::{Readings, Rights};
 use drover_types::agent::{Agent, Marks, Verdict};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tracing::debug;
 
@@ -97,15 +98,15 @@ pub(super) struct BackEnd {
 
 impl BackEnd {
     pub(super) async fn publish(self, publications: Vec<Publication>, marks: Marks) -> Done {
-        let holder = Holder::device(self.session.device());
-        let limits = self.shared.cluster.back_ends();
+        let (cluster, id) = (&self.shared.cluster, self.session.device());
+        let (holder, limits) = (Holder::device(id), cluster.back_ends());
         let bytes: usize = publications.iter().map(|it| it.topic.len() + it.payload.len()).sum();
         limits.pace(&holder, publications.len() + bytes / METERED_BYTES).await;
         // Otherwise the sessions of one user could fill the queues that devices need.
-        let _room = limits.bodies.take(&holder, bytes).await;
+        let _room = cluster.excusing(id, limits.bodies.take(&holder, bytes).map(Ok).boxed()).await;
         Done::Published(match &publications[..] {
             [only] if hub_topics::is_hub_topic(&only.topic) => self.ask_hub(only, &marks).await,
-            all => self.post(all, &marks).await,
+            all => cluster.excusing(id, self.post(all, &marks).boxed()).await,
         })
     }
 

@@ -239,12 +239,14 @@ impl Authenticator {
 
     /// Room for a persistent session. `None`: it is stored already.
     async fn place_for_session(&self, user: &str, id: &DeviceId) -> Result<Option<Place>, Error> {
-        let known = self.cluster.credentials(id).await?.and_then(|it| it.presence.session);
+        let known = self.cluster.excusing(id, self.cluster.credentials(id).boxed()).await?;
+        let known = known.and_then(|it| it.presence.session);
         if known.is_some_and(|session| session.expiry_s > 0) {
             return Ok(None);
         }
         let count = self.count_persistent(user);
-        let place = self.session_counts.take(user, SESSIONS_MAX as usize, count).await?;
+        let taking = self.session_counts.take(user, SESSIONS_MAX as usize, count);
+        let place = self.cluster.excusing(id, taking.boxed()).await?;
         let full = || Error::Busy { what: format!("the user's list of {SESSIONS_MAX} sessions") };
         place.map(Some).ok_or_else(full)
     }
@@ -291,7 +293,9 @@ impl Authenticator {
             terms: Some(terms),
             deliveries: sender,
         };
-        Ok((self.cluster.open_session(request).await.map_err(Failure::Refused)?, deliveries))
+        let opening = self.cluster.open_session(request).boxed();
+        let session = self.cluster.excusing(rights.sender(), opening).await;
+        Ok((session.map_err(Failure::Refused)?, deliveries))
     }
 
     /// A will is checked and decoded at login, because apply publishes it. A denied one is dropped.

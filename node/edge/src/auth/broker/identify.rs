@@ -26,6 +26,8 @@ use crate::peer::Peer;
 
 /// A device is held back each time that the check of its password has waited this long, as in flow control.
 const HOLD_AFTER: Duration = Duration::from_secs(2);
+/// The wait for the session of a user whose topics name devices. The report of a hold must fit into the rest of ten seconds.
+const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
 /// The credentials of a client. Those that it has not sent are empty.
 #[derive(Clone, Copy, Default)]
@@ -152,8 +154,13 @@ impl Authenticator {
         let proved = match claimant {
             Claimant::User(user) => {
                 let known = user.mqtt_user().and_then(|user| user.passwords.as_ref());
-                let session = self.claimed_session(peer, login, user).await;
-                let id = session.map_err(Failure::Unchecked)?;
+                let session = Box::pin(self.claimed_session(peer, login, user));
+                let id = if user.devices_in_topics().is_some() {
+                    // Only a proved login excuses these devices, so the check must not depend on the session's shard (P12).
+                    timeout(LOOKUP_MAX, session).await.ok().and_then(Result::ok).flatten()
+                } else {
+                    session.await.map_err(Failure::Unchecked)?
+                };
                 self.check_password(peer, login, id.as_ref(), known, Denied::WrongPassword).await?;
                 Proved::User(Arc::clone(user))
             }

@@ -11,7 +11,7 @@ use drover_cluster::features::broker::Writes;
 use drover_cluster::sessions::back_off::patiently;
 use drover_cluster::wire::publication::Publication;
 use drover_core::broker::NamedPart;
-use drover_core::definitions::{Definition, Fleet, Role, Trust};
+use drover_core::definitions::{Definition, Fleet, Trust};
 use drover_core::device::Authentication;
 use drover_core::ids::{DeviceId, GenerationId};
 use drover_types::{Catalog, Type, agent};
@@ -46,7 +46,7 @@ impl Readings {
         is_permitted: impl Fn(usize) -> bool,
     ) -> Option<Self> {
         let user = rights.user_definition()?;
-        let (fleet, mut named) = (devices_in_topics(&user)?, BTreeMap::new());
+        let (fleet, mut named) = (user.devices_in_topics()?, BTreeMap::new());
         for (place, sent) in batch.iter().enumerate() {
             // An empty payload only deletes a retained message.
             if is_permitted(place) && !sent.payload.is_empty() {
@@ -72,7 +72,7 @@ impl Authenticator {
     /// Finds or creates the devices. If one accepts no readings, the reason is among the user's problems.
     pub async fn find_named(&self, rights: &Rights, readings: &mut Readings) -> Result<(), Error> {
         let Readings { user, named, found } = readings;
-        let Some(fleet) = devices_in_topics(user) else { return Ok(()) };
+        let Some(fleet) = user.devices_in_topics() else { return Ok(()) };
         let mut lookups = BTreeMap::new();
         for (id, device_type) in named.values() {
             let user = (user.name.as_str(), fleet);
@@ -165,15 +165,8 @@ fn check_named(
     if is_isolated {
         return Err(Denied::Barred("it is isolated, so it owns no topics"));
     }
-    match trust.mqtt_users.get(user).and_then(|user| devices_in_topics(user)) {
+    match trust.mqtt_users.get(user).and_then(|user| user.devices_in_topics()) {
         Some(_) => Ok(()),
         None => Err(Denied::Barred("its MQTT user is deleted, or has no devicesInTopics")),
-    }
-}
-
-fn devices_in_topics(user: &Definition) -> Option<&Fleet> {
-    match &user.mqtt_user()?.role {
-        Role::BackEnd(back_end) => back_end.devices_in_topics.as_ref(),
-        Role::Fleet(_) => None,
     }
 }
