@@ -51,6 +51,20 @@ async fn the_guide_mails_a_customer_the_hours_of_its_own_trucks() -> Result<()> 
     assert_eq!(rows, blocks(&guide, "csv")[0].lines().collect::<Vec<_>>());
     assert!(mail["html"].as_str().is_some_and(|html| html.contains(">740</td>")), "{mail}");
 
+    // In these zones, the month begins in the middle of an hour of UTC.
+    for (zone, offset) in [("Australia/Adelaide", "+10:30"), ("Asia/Kolkata", "+05:30")] {
+        let file = nodes.folder().join("early.csv");
+        fs::write(
+            &file,
+            format!("time,device,temperature\n2026-01-01T00:10:00{offset},truck-2,12\n"),
+        )?;
+        nodes.drover(0, &["import", "readings", &file.to_string_lossy()]).await?;
+        run(&nodes, 0, &format!("users update alice --time-zone {zone}")).await?;
+        run(&nodes, 0, &format!("reports send north --at 2026-02-01T06:00:00{offset}")).await?;
+        let mail = inbox.says_json("mail alice@north.example ").await?;
+        assert_eq!(csv(&mail)?[2], "truck-2,2026-01,1,743", "{zone}");
+    }
+
     let two = r#"{"statement":"cold-chain","user":"alice","contact":"mail","enabled":false,
         "to":["gone@example.com","bob@north.example"]}"#;
     nodes.drover(0, &["definitions", "put", "report", "two", two]).await?;
