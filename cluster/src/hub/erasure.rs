@@ -50,6 +50,8 @@ impl Cluster {
         if spares_topics {
             sources = Sources::SAMPLES.and(Sources::EVENTS);
             bytes += Box::pin(self.erase_own_publications(device)).await?;
+        } else if let Some(key) = device.key_of_decoded() {
+            bytes += Box::pin(self.erase_all(shard, BTreeSet::from([key]), sources)).await?;
         } else if let Some(level) = level_of(device)
             && Box::pin(self.erasure_spares_topics(&level)).await?
         {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drover_core::broker::topic::key_of;
+use drover_core::broker::topic::{covers, key_of};
 use drover_core::definitions::{Kind, violation};
 use drover_core::document::{Object, Value, Violation};
 use drover_core::ids::{DeviceId, Etag};
@@ -195,15 +195,29 @@ impl Catalog {
     }
 
     /// The device of this type whose message a topic carries. `None` also for a topic that brings commands to it.
-    pub fn device_in_topic(&self, kind: &Type, topic: &str) -> Option<DeviceId> {
-        let Class::Owned(device) = self.classify(topic) else { return None };
-        (is_up(kind, topic) && self.may_publish(kind, &device, topic)).then_some(device)
+    ///
+    /// A level that is no id is encoded like the name of a child. The error is a level that can have no device of its own.
+    pub fn device_in_topic(&self, kind: &Type, topic: &str) -> Option<Result<DeviceId, String>> {
+        let Home::Owned(level) = self.homes.of(topic) else { return None };
+        if !is_up(kind, topic) || !self.is_own(kind, topic) {
+            return None;
+        }
+        let key = key_of(&level);
+        let device = if key.as_str() == level {
+            // The level `a%20b` must not name the device of `a b`. An id of two levels has encoded parts, and is no level itself.
+            let is_taken = key.key_of_decoded().is_some() && topic.split('/').any(|it| it == level);
+            (!is_taken).then_some(key)
+        } else {
+            Some(DeviceId::encoded(&level)).filter(|id| id.key_of_decoded().is_some())
+        };
+        Some(device.ok_or_else(|| level.into_owned()))
     }
 
-    /// The level in the place of the device, if it is no device id. The topic then names no device of this type.
-    pub fn invalid_id_in_topic(&self, kind: &Type, topic: &str) -> Option<String> {
-        let Home::Owned(level) = self.homes.of(topic) else { return None };
-        (key_of(&level).as_str() != level && is_up(kind, topic)).then(|| level.into_owned())
+    /// Whether a topic fits one of the type's own templates, with any device in it.
+    pub fn is_own(&self, kind: &Type, topic: &str) -> bool {
+        // A device that is called `tele` gets nothing from `{device}/#`.
+        let is_reserved = self.homes.is_reserved(topic);
+        kind.own.iter().any(|it| it.root().is_some() == is_reserved && covers(it.filter(), topic))
     }
 
     fn permits(&self, kind: &Type, common: &[Template], device: &DeviceId, filter: &str) -> bool {
@@ -211,12 +225,8 @@ impl Catalog {
         match self.homes.of(filter) {
             Home::Private => kind.private.iter().any(allows),
             Home::Common(_) => common.iter().any(allows),
-            Home::Owned(id) if id == device.as_str() => {
-                // A device that is called `tele` gets nothing from `{device}/#`.
-                let is_reserved = self.homes.is_reserved(filter);
-                kind.own.iter().filter(|it| it.root().is_some() == is_reserved).any(allows)
-            }
-            Home::Owned(_) | Home::Other(_) | Home::Wide => false,
+            Home::Owned(id) => id == device.as_str() && self.is_own(kind, filter),
+            Home::Other(_) | Home::Wide => false,
         }
     }
 }

@@ -254,13 +254,13 @@ async fn topics_name_devices_within_limits_and_sys_needs_a_grant() -> Result<()>
         client.send(Publish::new(topic, "71.5").retained()).await?;
         assert_eq!(client.receive().await?.topic, topic, "one copy is delivered");
     }
-    client.send(Publish::new("Living room/humidity", "40")).await?;
+    client.send(Publish::new("Living%20room/humidity", "40")).await?;
     assert!(nodes.drover(0, &["readings", "tank"]).await?.contains("71.5"));
     assert!(!nodes.drover(0, &["readings", "own"]).await.unwrap_or_default().contains("71.5"));
     assert_eq!(nodes.drover(0, &["devices", "list", "--json"]).await?.lines().count(), 2);
     let denials = nodes.drover(0, &["mqtt", "denials"]).await?;
     assert!(denials.contains("device own") && denials.contains("createAtMost"), "{denials}");
-    assert!(denials.contains(r#"no readings for "Living room""#), "{denials}");
+    assert!(denials.contains(r#"no readings for "Living%20room""#), "{denials}");
 
     assert_eq!(own.subscribe("$SYS/#", 0).await?, 0x87);
     assert_eq!(client.send(Publish::new("$SYS/broker/uptime", "forged")).await?, 0x87);
@@ -268,6 +268,26 @@ async fn topics_name_devices_within_limits_and_sys_needs_a_grant() -> Result<()>
     let first = client.receive().await?;
     assert_eq!((first.topic.as_str(), first.qos), ("$SYS/broker/retained messages/count", 0));
     assert_eq!(first.text(), "3");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_name_with_a_space_is_delivered_gets_readings_and_is_erased_with_its_topics() -> Result<()>
+{
+    let nodes = Nodes::start(1).await?;
+    let user =
+        json!({"publish": ["#"], "subscribe": ["#"], "devicesInTopics": {"types": ["generic"]}});
+    let mut client =
+        Client::connect(nodes.mqtt(0), &create_user(&nodes, "user", user).await?).await?;
+    client.subscribe("+/level", 1).await?;
+    for topic in ["Living room/level", "tank/level"] {
+        client.send(Publish::new(topic, "71.5").retained()).await?;
+        assert_eq!(client.receive().await?.topic, topic, "one copy is delivered");
+    }
+    assert!(nodes.drover(0, &["readings", "Living%20room"]).await?.contains("71.5"));
+    nodes.drover(0, &["devices", "erase", "Living%20room"]).await?;
+    let retained = nodes.drover(0, &["mqtt", "retained", "#"]).await?;
+    assert!(retained.contains("tank/level") && !retained.contains("Living"), "{retained}");
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::{
     DEVICE_ID_CHARACTERS_MAX, DeviceId, InvalidId, check_id, is_id_character, stable_hash,
 };
+use crate::broker::topic::key_of;
 
 const JOINER: char = '~';
 /// Stands for the empty text. No other text is encoded as this.
@@ -72,6 +73,15 @@ impl DeviceId {
             write!(id, "%%{:016x}", stable_hash(text.bytes())).expect("writing to memory");
         }
         Self(id.into())
+    }
+
+    /// The key of the topics whose level is no id, if this id is the encoded level: `~a%20b` for `a%20b`.
+    ///
+    /// `None` also for the empty level and for one that was cut, so each key stands for exactly one level.
+    pub fn key_of_decoded(&self) -> Option<Self> {
+        let level = unescape(&self.0);
+        let key = key_of(&level);
+        (!level.is_empty() && key.0.strip_prefix(JOINER) == Some(self.as_str())).then_some(key)
     }
 
     /// The part of the id that chooses the shard.

@@ -48,6 +48,8 @@ pub(super) struct Reader<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) decoders: &'a Decoders,
     pub(super) now: LogTime,
+    /// A back end has sent the message, so its grants have decided about the topic.
+    pub(super) is_named: bool,
 }
 
 pub(super) struct Uplink {
@@ -112,7 +114,7 @@ impl Reader<'_> {
         let mut uplink =
             Uplink { publication, meaning, shares, answers, replaces: None, is_split: false };
         let Publication { sender, topic, payload, .. } = &uplink.publication;
-        if !self.catalog.may_publish(kind, sender, topic) {
+        if !self.is_named && !self.catalog.may_publish(kind, sender, topic) {
             uplink.meaning.is_denied = true;
             return uplink;
         }

@@ -181,26 +181,35 @@ fn a_topic_names_the_device_that_sends_on_it_and_not_the_one_that_it_commands() 
         ("generic", "boiler/level", Some("boiler")),
         ("generic", "boiler/set/pump", None),
         ("generic", "tele/plug/SENSOR", None),
-        ("generic", "no id/level", None),
     ] {
         let kind = catalog.get(name).expect("it is built in");
         let found = catalog.device_in_topic(&kind, topic);
-        assert_eq!(found.as_ref().map(DeviceId::as_str), expected, "{name} {topic}");
+        assert_eq!(found, expected.map(|it| Ok(id(it))), "{name} {topic}");
     }
 }
 
 #[test]
-fn a_level_that_is_no_id_is_found_only_in_the_topics_on_which_devices_send() {
-    let catalog = Catalog::built_in();
-    for (name, topic, expected) in [
-        ("tasmota", "tele/Living room/SENSOR", Some("Living room")),
-        ("tasmota", "tele/hall~plug/SENSOR", Some("hall~plug")),
-        ("tasmota", "tele/plug/SENSOR", None),
-        ("tasmota", "cmnd/Living room/POWER", None),
-        ("generic", "no id/level", Some("no id")),
+fn a_level_that_is_no_id_is_encoded_and_no_two_levels_name_one_device() {
+    let (catalog, long) = (catalog(), " ".repeat(43));
+    let kind = catalog.get("tasmota").expect("it is built in");
+    for (level, expected) in [
+        ("Living room", Some("Living%20room")),
+        ("Living%20room", None),
+        ("Living%2520room", Some("Living%2520room")),
+        ("Küche", Some("K%C3%BCche")),
+        ("hall~plug", Some("hall%7Eplug")),
+        ("50%", Some("50%")),
+        ("50% ", Some("50%25%20")),
+        ("", None),
+        (long.as_str(), None),
     ] {
-        let kind = catalog.get(name).expect("it is built in");
-        let found = catalog.invalid_id_in_topic(&kind, topic);
-        assert_eq!(found.as_deref(), expected, "{name} {topic}");
+        let topic = format!("tele/{level}/SENSOR");
+        let found = catalog.device_in_topic(&kind, &topic).expect("devices send on it");
+        assert_eq!(found, expected.map(id).ok_or_else(|| level.to_owned()));
+        if let Ok(device) = found {
+            let key = device.key_of_decoded().unwrap_or(device);
+            assert_eq!(catalog.classify(&topic), Class::Owned(key), "an erasure finds the topic");
+        }
     }
+    assert!(!catalog.may_publish(&kind, &id("Living%20room"), "tele/Living room/SENSOR"));
 }

@@ -50,17 +50,15 @@ impl Readings {
         for (place, sent) in batch.iter().enumerate() {
             // An empty payload only deletes a retained message.
             if is_permitted(place) && !sent.payload.is_empty() {
-                let types = || fleet.types.iter().filter_map(|name| catalog.get(name));
-                let first =
-                    types().find_map(|it| catalog.device_in_topic(&it, &sent.topic).zip(Some(it)));
-                if let Some(device) = first.filter(|(id, _)| fleet.admits(id.as_str())) {
-                    named.insert(place, device);
-                } else if let Some(level) =
-                    types().find_map(|it| catalog.invalid_id_in_topic(&it, &sent.topic))
-                {
-                    rights.note_problem(&format!(
-                        "no readings for {level:?}: it is no device id: use ASCII letters, digits, - . _"
-                    ));
+                let mut types = fleet.types.iter().filter_map(|name| catalog.get(name));
+                match types.find_map(|it| catalog.device_in_topic(&it, &sent.topic).zip(Some(it))) {
+                    Some((Ok(id), kind)) if fleet.admits(id.as_str()) => {
+                        named.insert(place, (id, kind));
+                    }
+                    Some((Err(level), _)) => rights.note_problem(&format!(
+                        "no readings for {level:?}: use a short name that is not empty and has no %"
+                    )),
+                    Some((Ok(_), _)) | None => {}
                 }
             }
         }
@@ -97,7 +95,7 @@ impl Authenticator {
         let Some(Found { generation, type_tag }) = readings.found.get(id) else { return Ok(None) };
         // The device's own type decides, if it has the topic.
         let own = type_tag.as_deref().and_then(|name| catalog.get(name));
-        let own = own.filter(|kind| catalog.may_publish(kind, id, &sent.topic));
+        let own = own.filter(|kind| catalog.is_own(kind, &sent.topic));
         let kind = own.as_ref().unwrap_or(of_user);
         let publication = Publication { sender: id.clone(), ..sent.clone() };
         let read = || {
