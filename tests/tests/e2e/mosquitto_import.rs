@@ -218,7 +218,13 @@ async fn the_guide_leads_from_an_empty_hub_to_charts_of_unchanged_clients() -> R
     let mut ada =
         Client::connect(nodes.mqtt(0), &Connect::new(5, "ada@example.com", PASSWORD)).await?;
     let again = "drover import mosquitto /etc/mosquitto/mosquitto.conf";
-    assert!(run(again, &nodes, folder.path()).await?.contains("0 created, 2 replaced"));
+    let list = ["definitions", "list", "mqtt-user", "--json"];
+    let before = nodes.drover(0, &list).await?;
+    assert!(run(again, &nodes, folder.path()).await?.contains("0 replaced, 2 unchanged"));
+    assert_eq!(nodes.drover(0, &list).await?, before);
+    // The new salt changes only the hash.
+    add_password(&folder.path().join("greenhouse.passwd"), "sensors", "sha512").await?;
+    assert!(run(again, &nodes, folder.path()).await?.contains("1 replaced, 1 unchanged"));
     ada.ping().await.context("a repeated import ends no connection")?;
     let wrong = Client::connect(nodes.mqtt(0), &Connect::new(5, "sensors", "summer")).await;
     assert!(wrong.is_err_and(|error| error.to_string().contains("CONNACK 0x87")));
@@ -230,8 +236,7 @@ async fn the_guide_leads_from_an_empty_hub_to_charts_of_unchanged_clients() -> R
             run(&format!("drover {noun} create x --password {hash}"), &nodes, folder.path()).await;
         assert!(refused.is_err_and(|error| error.to_string().contains("hash of a password")));
     }
-    let shown = nodes.drover(0, &["definitions", "list", "mqtt-user", "--json"]).await?
-        + &nodes.drover(0, &["audit", "--json"]).await?;
+    let shown = nodes.drover(0, &list).await? + &nodes.drover(0, &["audit", "--json"]).await?;
     assert!(!shown.contains("$7$"), "{shown}");
     Ok(())
 }

@@ -56,6 +56,7 @@ struct Report {
     refused: RefCell<Vec<String>>,
     created: Cell<usize>,
     replaced: Cell<usize>,
+    unchanged: Cell<usize>,
 }
 
 /// The documents of the hub's users, by name.
@@ -68,7 +69,8 @@ impl Report {
 
     fn summary(&self) -> String {
         let (created, replaced) = (self.created.get(), self.replaced.get());
-        format!("{created} created, {replaced} replaced, {} refused", self.refused.borrow().len())
+        let (unchanged, refused) = (self.unchanged.get(), self.refused.borrow().len());
+        format!("{created} created, {replaced} replaced, {unchanged} unchanged, {refused} refused")
     }
 
     fn print(&self, title: &str, out: &mut Output<'_>) -> Result<(), Failure> {
@@ -99,15 +101,16 @@ pub(super) async fn call(
     let logins = conf::read(&given.file, given.listener, &mut report)?;
     let users = users::read(&logins, given.plain_passwords, &mut report)?;
     let devices = devices_in_topics(&given.devices)?;
-    let (client, mut stored) = (connection.client()?, Stored::new());
+    let (client, mut stored, mut etags) = (connection.client()?, Stored::new(), BTreeMap::new());
     for known in definitions::all(&client, Kind::MqttUser.name()).await? {
+        etags.insert(known.name.clone(), known.etag);
         stored.insert(known.name, parse_object(known.document.as_bytes()).unwrap_or_default());
     }
     let users = plan(users, &stored, devices.as_ref(), &mut report);
     if !given.dry_run {
         given.devices.create_types(&client).await?;
     }
-    let sending = send(users, &stored, (!given.dry_run).then_some(&client), &report);
+    let sending = send(users, &etags, (!given.dry_run).then_some(&client), &report);
     progress::show(|| report.summary(), sending).await.inspect_err(|_| {
         eprintln!(
             "drover: the import broke off with {}: the same command completes it",
@@ -189,17 +192,22 @@ fn plan(
 }
 
 /// One after the other, because the hub checks each new user against all others. Without a client, it only counts.
+///
+/// With its etag, a user that is as before keeps its version.
 async fn send(
     users: Vec<(String, User)>,
-    stored: &Stored,
+    etags: &BTreeMap<String, String>,
     client: Option<&Client>,
     report: &Report,
 ) -> Result<(), Failure> {
     for (name, User { mut document, secret }) in users {
+        let etag = etags.get(&name).cloned().unwrap_or_default();
+        let mut count = if etag.is_empty() { &report.created } else { &report.replaced };
         if let Some(client) = client {
             document.extend(secret.map(|(key, secret)| (key.to_owned(), text(secret))));
             let (kind, document) = (Kind::MqttUser.name(), render_object(&document));
-            match definitions::put(client, kind, name.clone(), document, String::new()).await {
+            match definitions::put(client, kind, name.clone(), document, etag.clone()).await {
+                Ok(after) if after.etag == etag => count = &report.unchanged,
                 Ok(_) => {}
                 Err(Failure::Call(status)) if status.code() == Code::InvalidArgument => {
                     report.refuse(&name, status.message());
@@ -208,7 +216,6 @@ async fn send(
                 Err(failure) => return Err(failure),
             }
         }
-        let count = if stored.contains_key(&name) { &report.replaced } else { &report.created };
         count.update(|count| count + 1);
     }
     Ok(())
