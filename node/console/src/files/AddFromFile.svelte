@@ -8,6 +8,7 @@
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
   import { decoded, flawOf, linesOf, plan, roleOf, type Line, type Planned, type Role } from './devices';
+  import './panel.css';
 
   let { close }: { close: () => void } = $props();
   const AT_ONCE = 100,
@@ -84,7 +85,7 @@
     ]);
 </script>
 
-<section class="panel" aria-label="Add devices from a file">
+<section class="panel from-file" aria-label="Add devices from a file">
   <label class="field"
     >CSV file of devices <input
       type="file"
@@ -151,26 +152,3 @@
     <button type="button" class="btn" disabled={isBusy} onclick={close}>Close</button>
   </div>
 </section>
-
-<style>
-  section {
-    flex: none;
-    display: grid;
-    grid-template-columns: minmax(0, 1fr);
-    gap: 12px;
-    margin-bottom: 16px;
-    overflow-wrap: anywhere;
-  }
-  .fields {
-    display: grid;
-    grid-template-columns: repeat(auto-fill, minmax(200px, 1fr));
-    gap: 12px;
-  }
-  .scroll {
-    max-height: 240px;
-    overflow-y: auto;
-  }
-  .row {
-    flex-wrap: wrap;
-  }
-</style>

@@ -8,6 +8,7 @@
   import { capital, count, counted, short } from '../lib/text';
   import { clock, MINUTE, time } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
+  import './panel.css';
 
   let { device = '', close }: { device?: string; close: () => void } = $props();
   const BYTES_MAX = 4 * 1024 * 1024;
@@ -96,7 +97,7 @@
   }
 </script>
 
-<section class="panel" aria-label="Import readings">
+<section class="panel from-file" aria-label="Import readings">
   <div class="fields">
     <label class="field"
       >CSV or JSON lines <input
@@ -179,26 +180,3 @@
     <button type="button" class="btn" onclick={close}>Close</button>
   </div>
 </section>
-
-<style>
-  section {
-    flex: none;
-    display: grid;
-    grid-template-columns: minmax(0, 1fr);
-    gap: 12px;
-    margin-bottom: 16px;
-    overflow-wrap: anywhere;
-  }
-  .fields {
-    display: grid;
-    grid-template-columns: repeat(auto-fill, minmax(200px, 1fr));
-    gap: 12px;
-  }
-  .scroll {
-    max-height: 240px;
-    overflow-y: auto;
-  }
-  .row {
-    flex-wrap: wrap;
-  }
-</style>
