@@ -2,7 +2,7 @@
 
 from fleet import OWN, north, owner, same
 
-IDS = ", ".join(f"'{it}'" for it in [*OWN, "n-pump/ai", "n-hall"])
+IDS = ", ".join(f"'{it}'" for it in [*OWN, "n-pump/ai", "n-hall", "n-reefer"])
 # A scope does not see which group holds an alarm.
 COLUMNS = {
     **dict.fromkeys("commands devices latest messages modules readings readings_hourly".split(), "*"),
