@@ -10,7 +10,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result};
 use drover_chaos::ports;
-use drover_tests::clients::broker::{Client, Connect, Publish, create_device, create_user};
+use drover_tests::clients::broker::{Client, Connect, Kind, Publish, create_device, create_user};
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, programs, until_ok};
 use futures::future::try_join_all;
@@ -318,5 +318,38 @@ async fn a_topic_writes_no_isolated_device_nor_one_of_a_deleted_user_and_creates
         assert_eq!(history.lines().count(), count, "{history}");
     }
     assert_eq!(nodes.drover(0, &["devices", "list", "--json"]).await?.lines().count(), 3);
+    Ok(())
+}
+
+/// The results of formulas make each small message about 370 KiB of telemetry. Twelve of them do not fit into one change.
+#[tokio::test]
+async fn a_batch_whose_telemetry_is_too_large_for_one_change_loses_none_of_it() -> Result<()> {
+    const TANKS: u16 = 24;
+    let nodes = Nodes::start(1).await?;
+    let formula = format!("IF(t > 0, '{}', undefined)", "x".repeat(128));
+    let readings: BTreeMap<_, _> =
+        (0..32_u8).map(|number| (format!("f{number}"), json!({ "formula": formula }))).collect();
+    let tank = json!({
+        "own": ["tanks/{device}"], "up": [{"topic": "tanks/{device}"}], "readings": readings,
+    });
+    nodes.drover(0, &["types", "put", "tank", &tank.to_string()]).await?;
+    let user = json!({"publish": ["tanks/#"], "devicesInTopics": {"types": ["tank"]}});
+    let mut client =
+        Client::connect(nodes.mqtt(0), &create_user(&nodes, "bridge", user).await?).await?;
+
+    // The hub batches the messages of one write.
+    let (samples, mut packets) = (json!(vec![json!({"t": 1}); 90]).to_string(), Vec::<u8>::new());
+    for id in 1..=TANKS {
+        packets.extend(Publish { id, ..Publish::new(&format!("tanks/t{id}"), &samples) }.encode(5));
+    }
+    client.write(&packets).await?;
+    for _ in 0..TANKS {
+        assert_eq!(client.expect(Kind::Puback).await?.code(), 0);
+    }
+    for id in 1..=TANKS {
+        let history =
+            nodes.drover(0, &["messages", "history", &format!("t{id}"), "--json"]).await?;
+        assert_eq!(history.lines().count(), 1, "the telemetry of t{id}");
+    }
     Ok(())
 }
