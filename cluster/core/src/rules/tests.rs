@@ -117,7 +117,7 @@ const NOTHING: &Known = &Known { alarms: Alarms::new(), remembered: Vec::new() }
 #[test]
 fn a_decision_tells_the_first_item_after_a_clean_past_from_a_timer_before_it() {
     for (when, events, is_at_start) in
-        [("t > 8", ["0 {t:1}", "9 {t:9}"], true), ("t > 8 for '5s'", ["0 {t:9}", "9"], false)]
+        [("t > 8", ["0 {t:1}", "9 {t:9}"], true), ("t > 8 for '5s'", ["0 {t:9}", "60"], false)]
     {
         let mut test = Test::new(&[("when", when)], false);
         let (mut device, twin) = records("truck", "{}");
