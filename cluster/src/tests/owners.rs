@@ -204,6 +204,23 @@ async fn a_scope_gets_no_text_of_a_private_rule_and_none_of_its_alarms_from_a_hi
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_scope_sees_the_alarm_that_a_private_rule_raises_on_the_change_of_customer() {
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let cluster = &nodes[0].cluster;
+    let rule = r#"{"source":"twin-changes","when":"$properties.opType = 'updateTwin'",
+        "devices":"tags.customer = 2"}"#;
+    let defining = Box::pin(cluster.define(Kind::Rule, "moved", ABSENT, json(rule)));
+    let etag = defining.await.expect("a rule").etag;
+    let saved = || storage::rules::saved(&*cluster.shared.storage, shard(cluster, &truck));
+    until("the rule runs", async || saved().expect("readable").rules.contains(&etag)).await;
+
+    cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
+    until("the alarm", async || !open_alarms(cluster, &truck).await.is_empty()).await;
+    let second = cluster.within(Some(&scope(2)));
+    assert_eq!(open_alarms(&second, &truck).await, ["moved"]);
+}
+
 async fn hub_with_truck() -> (Vec<Node>, DeviceId) {
     let (clock, truck) = (paused_clock(), id("truck"));
     let (_, nodes) = start_whole(1, |config| {

@@ -577,7 +577,9 @@ impl<'s> Reading<'s> {
         };
         let row = row.as_ref().map(Records::row);
         let above = self.tags_above(device)?;
-        let scoping = (&above, self.start_of(device)?);
+        // Even without rules that need the start, a raise must say whether the mark's own change has caused it.
+        let own = row.map(|row| row.device.own_start()).unwrap_or_default();
+        let scoping = (&above, own.below(self.start_of(device)?));
         self.decisions.extend(self.engine.choose_below(device, row, scoping, &known, at, cause));
         self.keep_excerpt(device, version, row);
         Ok(())
