@@ -47,10 +47,11 @@ module.exports = {
     await page.getByText('Line 4: noon is no time').waitFor();
     await page.button('Import').click();
     await says(/4 readings\s+stored/);
-    await page.at('/devices/truck-1');
+    await page.link('door').click();
     await page.getByRole('img', { name: /^Door: states open.*shut/ }).waitFor();
     const found = await inspect(page, 'states');
 
+    await page.at('/devices/truck-1');
     await page.link('Keys').click();
     await page.button('Replace the password').click();
     await page.getByLabel(named('Keep the present one valid, too')).check();
