@@ -50,7 +50,7 @@ test: ## run the checks and the quick tests; needs no root, and no more system p
 	@tests=$$(NEXTEST_LOG=warn $(LINTED) nextest list --workspace --profile extended --cargo-quiet --message-format oneline) && \
 		echo "$$tests" | .ci/left-out
 
-test-extended: ## run the other tests of CI: third-party servers, the browser, faults, planted mistakes
+test-extended: ## run the other tests of CI: third-party servers, the browser, faults
 	@.ci/stages clients build extended-suite
 
 test-all: test test-extended ## both, then large clients, long runs, the book and the packages
@@ -90,6 +90,7 @@ fixture: build clients ## store a data folder and a backup of the latest feature
 	KEEP_FIXTURE=1 $(NEXTEST) --test e2e --ignore-default-filter fixtures::on_demand::
 
 long-runs: build clients
+	$(NEXTEST) -E 'test(/::needs_.*minutes/)'
 	$(CHAOS) sim --seeds 200
 	$(CHAOS) grow --nodes 50
 	$(CHAOS) grow --nodes 50 --shards 128

@@ -28,6 +28,7 @@ static DECLARED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
 /// | `file:PATH` | this file |
 /// | `fuse`, `namespaces` | the right to mount with FUSE, or to create user, mount and network namespaces |
 /// | `time` | a long run that is not the main path of a feature |
+/// | `minutes` | several minutes of the whole machine, so only `make test-all` runs it |
 /// | `cores` | the whole machine, because the test measures time or creates load |
 /// | any other | this program, or `libfaketime` |
 pub fn unless(needs: &[&'static str]) -> bool {
@@ -43,7 +44,7 @@ pub fn assert_declared(kind: &str) {
 
 fn obstacle(need: &str) -> Option<String> {
     let is_installed = match need.split_once(':').unwrap_or((need, "")) {
-        ("time" | "cores", _) => true,
+        ("time" | "minutes" | "cores", _) => true,
         ("fuse", _) => return disk::obstacle(),
         ("namespaces", _) => {
             let mount = ["-Urmn", "mount", "-t", "tmpfs", "probe", "/tmp"];

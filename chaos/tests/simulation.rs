@@ -1,4 +1,4 @@
-//! Runs the simulation in CI: seeds that have failed before, some new ones, one seed twice, and planted mistakes.
+//! Runs the simulation: seeds that have failed before, some new ones, one seed twice, and planted mistakes.
 
 #![expect(clippy::print_stdout, reason = "what a run has counted is a part of its result")]
 
@@ -66,7 +66,7 @@ async fn a_seed_replays_to_the_same_trace() {
     assert_ne!(verdicts[0].trace, verdicts[2].trace, "the trace does not tell runs apart");
 }
 
-#[needs("time")]
+#[needs("minutes")]
 #[tokio::test]
 async fn every_planted_mistake_is_found() {
     stream::iter(Mutation::ALL).for_each_concurrent(JOBS, find).await;

@@ -39,7 +39,7 @@ fn rollup_bytes(path: &Path) -> u64 {
     fs::read_dir(path).into_iter().flatten().flatten().map(|it| rollup_bytes(&it.path())).sum()
 }
 
-#[needs("cores")]
+#[needs("cores", "minutes")]
 #[tokio::test]
 async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memory_and_disk()
 -> Result<()> {
