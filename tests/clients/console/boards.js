@@ -148,6 +148,7 @@ async function prints(page, given) {
   assert.ok((await hidden()) > 1_000);
   await page.emulateMedia({ media: 'print' });
   assert.ok((await hidden()) < 2);
+  assert.match(await page.locator('.paper').innerText(), /^\d+ \w+ \d{4} [\d:]+ to \d+ \w+ \d{4} [\d:]+, /);
   assert.deepEqual([await page.getByRole('navigation').count(), await page.getByRole('button').count()], [0, 0]);
   await page.emulateMedia({ media: 'screen' });
 }

@@ -102,7 +102,7 @@
       >{/if}
   {/snippet}
 </Head>
-<p class="paper dim">{time(range.start, 'exact')} to {time(range.end, 'exact')}, {clock.utc ? 'UTC' : clock.zone}</p>
+<p class="paper dim">{time(range.start, 'dated')} to {time(range.end, 'dated')}, {clock.utc ? 'UTC' : clock.zone}</p>
 {#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if draft}

@@ -226,7 +226,7 @@ function zoneOffset(zone: string, at: number): number {
   return offset;
 }
 
-export type Form = 'hm' | 'hms' | 'day' | 'weekday' | 'full' | 'exact';
+export type Form = 'hm' | 'hms' | 'day' | 'weekday' | 'full' | 'exact' | 'dated';
 
 /** Writes a time. `full` leaves out the date of today, and the year if it is this year. */
 export function time(at: number, form: Form = 'full'): string {
@@ -236,7 +236,8 @@ export function time(at: number, form: Form = 'full'): string {
   const hm = `${two(local.getUTCHours())}:${two(local.getUTCMinutes())}`,
     hms = `${hm}:${two(local.getUTCSeconds())}`;
   const isThisYear = local.getUTCFullYear() === today.getUTCFullYear();
-  const day = `${local.getUTCDate()} ${MONTHS[local.getUTCMonth()]}${isThisYear ? '' : ` ${local.getUTCFullYear()}`}`;
+  const year = isThisYear && form !== 'dated' ? '' : ` ${local.getUTCFullYear()}`;
+  const day = `${local.getUTCDate()} ${MONTHS[local.getUTCMonth()]}${year}`;
   const isToday =
     isThisYear && local.getUTCMonth() === today.getUTCMonth() && local.getUTCDate() === today.getUTCDate();
   switch (form) {
@@ -252,6 +253,8 @@ export function time(at: number, form: Form = 'full'): string {
       return isToday ? hm : `${day} ${hm}`;
     case 'exact':
       return isToday ? hms : `${day} ${hms}`;
+    case 'dated':
+      return `${day} ${hms}`;
   }
 }
 
