@@ -101,6 +101,8 @@ async function welcomesAViewer(owner, page, given) {
     assert.doesNotMatch(await page.locator('body').innerText(), /\b(nodes?|shards?|keys|modules?)\b/i, address);
     say(`seen ${address}`);
   }
+  await page.visit('/devices/pump-1');
+  await page.getByText('Read-only. Requires the role operator.').waitFor();
   await page.link('Ada Byron').click();
   await page.getByLabel('Time zone').fill('Asia/Kathmandu');
   await page.button('Save preferences').click();

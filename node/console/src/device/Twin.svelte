@@ -214,7 +214,9 @@
       {:else}
         <span class="grow dim" role="status"
           >{sent ||
-            (canEdit ? 'Edit a value on the left, then send your changes.' : session.lacks('service-connect'))}</span
+            (canEdit
+              ? 'Edit a value on the left, then send your changes.'
+              : `Read-only. ${session.lacks('service-operate')}`)}</span
         >
         {#if canEdit}<button type="button" class="btn bare" onclick={() => (isAdding = true)}>Add a value</button>{/if}
       {/if}
