@@ -86,7 +86,9 @@
               {members.enabled === false
                 ? 'Disabled'
                 : members.state?.problem ||
-                  (members.state?.sent ? `Last sent at ${time(Date.parse(members.state.sent))}` : 'Not sent yet')}
+                  (members.state?.sent
+                    ? `Last scheduled mail at ${time(Date.parse(members.state.sent))}`
+                    : 'No scheduled mail yet')}
             </p>
             <p role="status">{short(sent[name] ?? '', 500)}</p>
           </div>
