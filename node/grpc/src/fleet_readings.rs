@@ -155,7 +155,7 @@ async fn latest(
     }
     let names = request.names.into_iter().map(|asked| Ok((listed_name("names", &asked)?, asked)));
     let names = &names.collect::<Result<Vec<_>, Status>>()?;
-    let columns = "deviceId, connectionState, tags";
+    let columns = "deviceId, connectionState, wasConnected, tags";
     let (found, truncated) = find(cluster, columns, &request.devices, LISTED_MAX).await?;
     let rows = stream::iter(found).map(|(device, row)| async move {
         let newest = cluster.newest_readings(&device).await.map_err(status::of)?;

@@ -48,6 +48,10 @@ module.exports = {
     await page.link('Children').click();
     await page.link('top').click();
     await page.answer('^Level was 3 at boiler~top');
+    await page.visit('/');
+    await page.answer('^No open alarms. \\d devices? ha(s|ve) sent without a connection.$');
+    await page.visit('/devices');
+    await page.answer('None is offline.$');
     assert.deepEqual([...found, ...page.errors], []);
   },
 };

@@ -20,6 +20,7 @@ const TOLD: [&str; 8] = [
     "properties",
 ];
 const ACTIVITY: &str = "lastActivityTime";
+const WAS_CONNECTED: &str = "wasConnected";
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct PastRow(pub Object);
@@ -50,6 +51,13 @@ impl PastRow {
         Self(present).with_firmware()
     }
 
+    /// Adds whether the device had ever had a connection, which `SELECT *` leaves out.
+    #[must_use]
+    pub fn with_was_connected(mut self, was_connected: bool) -> Self {
+        self.0.insert(WAS_CONNECTED.to_owned(), Value::Bool(was_connected));
+        self
+    }
+
     /// Of a device whose events were read. If it was disconnected, the end of its connection counts as its last activity.
     pub fn told(device: &DeviceId, then: &PastState) -> Self {
         let Self(mut row) = Self::unknown(device);
@@ -63,6 +71,7 @@ impl PastRow {
         if let Some(connection) = &then.connection {
             let state = if connection.is_connected { "Connected" } else { "Disconnected" };
             set("connectionState", text(state));
+            set(WAS_CONNECTED, Value::Bool(connection.is_connected || connection.since.is_some()));
             if let Some(ended) = connection.since.filter(|_| !connection.is_connected) {
                 set(ACTIVITY, text(iso_time(ended)));
             }
@@ -115,6 +124,7 @@ impl Selectable for PastRow {
     fn whole(&self) -> Object {
         let mut row = self.0.clone();
         row.remove(firmware::NAME);
+        row.remove(WAS_CONNECTED);
         row
     }
 }

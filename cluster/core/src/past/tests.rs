@@ -129,7 +129,7 @@ impl Story {
 #[test]
 fn a_query_of_the_past_finds_what_it_would_have_found_then() {
     let text = "SELECT deviceId, status, connectionState, version, tags, properties.desired.rate, \
-                properties.reported.$version FROM devices WHERE tags.site = 'north'";
+                properties.reported.$version, wasConnected FROM devices WHERE tags.site = 'north'";
     let query = Query::parse(text).expect("a statement");
     let mut story = Story::new();
     story.write(TwinUpdate::Merge, "{site:north}", "{rate:1}");
@@ -139,7 +139,9 @@ fn a_query_of_the_past_finds_what_it_would_have_found_then() {
     for (second, state) in (1..).zip(&story.states) {
         let Now { device, twin, .. } = state.as_ref().expect("it existed");
         let (live, then) = (Row { device, twin }, story.told(second, 0).expect("it existed"));
-        for row in [PastRow::told(&pump(), &then), PastRow::unchanged(live.document(), then.at)] {
+        let unchanged = PastRow::unchanged(live.document(), then.at)
+            .with_was_connected(device.presence.changed.is_some());
+        for row in [PastRow::told(&pump(), &then), unchanged] {
             assert_eq!(query.takes(&row), Ok((2..=4).contains(&second)));
             assert_eq!(query.project(&row), query.project(&live), "second {second}");
             assert!(!row.0.contains_key("etag"), "events do not tell it");

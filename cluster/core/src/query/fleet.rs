@@ -52,6 +52,8 @@ enum Fact {
     Firmware,
     /// Whether there is a last activity. Groups can use it, unlike the time. `SELECT *` leaves it out, too.
     WasActive,
+    /// Whether it has ever had a connection. `SELECT *` leaves it out, too.
+    WasConnected,
     /// A query finds assets only if its condition names this. `SELECT *` leaves it out, too.
     IsAsset,
 }
@@ -79,6 +81,7 @@ const FACTS: &[(&str, Fact)] = &[
     ("configurations", Fact::Configurations),
     (firmware::NAME, Fact::Firmware),
     ("wasActive", Fact::WasActive),
+    ("wasConnected", Fact::WasConnected),
     ("isAsset", Fact::IsAsset),
 ];
 
@@ -188,7 +191,7 @@ impl Attribute {
         first.is_some_and(|key| key.starts_with('$'))
             || self.is_of_campaigns()
             || matches!(self.fact, Fact::Etag | Fact::Version | Fact::Configurations)
-            || matches!(self.fact, Fact::ConnectionState | Fact::CommandCount)
+            || matches!(self.fact, Fact::ConnectionState | Fact::WasConnected | Fact::CommandCount)
             || self.is_activity()
     }
 
@@ -290,8 +293,9 @@ impl<'a> Row<'a> {
     /// The whole twin with what is known of the identity, as `SELECT *` gives it.
     pub fn document(&self) -> Object {
         let mut document = documents::twin(&self.device.id, self.twin);
-        let is_of_azure =
-            |fact: Fact| !matches!(fact, Fact::Firmware | Fact::WasActive | Fact::IsAsset);
+        let is_of_azure = |fact: Fact| {
+            !matches!(fact, Fact::Firmware | Fact::WasActive | Fact::WasConnected | Fact::IsAsset)
+        };
         for (name, fact) in FACTS.iter().filter(|(_, fact)| is_of_azure(*fact)) {
             let is_missing = !document.contains_key(*name);
             if let Some(value) = is_missing.then(|| self.value(&(*fact).into())).flatten() {
@@ -343,6 +347,7 @@ impl<'a> Row<'a> {
                 None => text(NEVER),
             },
             Fact::WasActive => Value::Bool(device.presence.active.is_some()),
+            Fact::WasConnected => Value::Bool(device.presence.changed.is_some()),
             Fact::IsAsset => Value::Bool(device.asset.is_some()),
             Fact::CommandCount => Value::Integer(device.mailbox.waiting.into()),
             Fact::AuthenticationType => text(device.authentication.name()),
@@ -447,7 +452,7 @@ mod tests {
             "properties.reported.fw IN ['1.2.3'] AND properties.reported.load = 0.5",
             "properties.desired.$metadata.rate.$lastUpdated < '2024-01-01T00:00:00.001Z'",
             "properties.desired.$metadata.rate.$lastUpdatedVersion = 1",
-            "status = 'enabled' AND connectionState = 'Disconnected'",
+            "status = 'enabled' AND connectionState = 'Disconnected' AND NOT wasConnected",
             "statusUpdateTime < '2024-01-01T00:00:00Z' AND cloudToDeviceMessageCount = 0",
             "authenticationType = 'sas' AND x509Thumbprint.primaryThumbprint = null",
             "capabilities.iotEdge = false AND IS_OBJECT(properties.reported) AND IS_OBJECT(tags)",

@@ -202,6 +202,7 @@ mod tests {
             ("deviceId", either, Nothing, Activity::Time),
             ("deviceId", "lastActivityTime != '2026-01-01T00:00:00Z'", Nothing, Activity::Time),
             ("wasActive", "true", Nothing, Activity::Ever),
+            ("COUNT()", "IS_DEFINED(wasConnected) AND wasConnected", Nothing, Activity::Nothing),
             ("lastActivityTime", "true", Nothing, Activity::Nothing),
             ("deviceId", "NOT wasActive OR tags.a = 1", Tags(vec!["a"]), Activity::Ever),
             ("tags", "true", Whole, Activity::Nothing),

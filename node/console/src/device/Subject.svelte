@@ -135,7 +135,11 @@
               ? 'It is connected.'
               : 'It is connected, and has sent no reading yet.'
           : since === undefined
-            ? 'It has never connected.'
+            ? heard === undefined
+              ? 'It has never connected.'
+              : main
+                ? ''
+                : `It was last seen at ${time(heard)}.`
             : `It has been offline since ${time(since)}.`;
     const beyond = main && excess(numberOf(main.value), meaning);
     return main
@@ -183,8 +187,13 @@
       {:else if subject.identity.connected}has been connected{session.isViewer
           ? ''
           : ` to node ${subject.identity.connectedNode.split('.')[0]}`} since
-        {time(ms(subject.identity.connectionStateUpdated) ?? 0)}{:else}is not connected{/if}{#if heard !== undefined && range.isLive && !asset}{' '}and
-        was last seen <Age at={heard} ago />{/if}
+        {time(
+          ms(subject.identity.connectionStateUpdated) ?? 0,
+        )}{:else if heard !== undefined && !subject.identity.connectionStateUpdated}has no connection of its own{:else}is
+        not connected{/if}{#if heard !== undefined && range.isLive && !asset}{' '}and was last seen <Age
+          at={heard}
+          ago
+        />{/if}
       {#if gateway}<a class="btn bare" href={device(gateway, 'children')}>Gateway {short(gateway, 30)}</a>{/if}
       {#if typeName}<OfType deviceType={typeName} device={id} />{/if}
       {#if !module && !session.scope}<OfDevice {id} />{/if}

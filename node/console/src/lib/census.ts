@@ -1,7 +1,7 @@
 // The fleet by area, for the Overview. A small one is read device by device; a large one is counted by the hub.
 
 import { ask } from './ask';
-import { groupings, isOffline, OFFLINE, type Row } from './fleet';
+import { groupings, isConnectionless, isOffline, OFFLINE, type Row } from './fleet';
 import { segment, statement } from './query';
 import { display } from './text';
 import { range } from './time.svelte';
@@ -13,12 +13,15 @@ const SAMPLE = 400,
   PAGE = 1_000;
 /** The page waits no longer for the sample, in ms. */
 const HEAD_START_MAX = 250;
-const COLUMNS = 'deviceId, connectionState, lastActivityTime, tags, cloudToDeviceMessageCount AS commands';
+const COLUMNS =
+  'deviceId, connectionState, wasConnected, lastActivityTime, tags, cloudToDeviceMessageCount AS commands';
 
 interface Counts {
   total: number;
   connected: number;
   offline: number;
+  /** Devices that have sent, but never had a connection. The past does not know all of them. */
+  connectionless: number;
   /** Commands that wait. The past does not know them. */
   commands: number;
 }
@@ -41,10 +44,11 @@ export interface Census extends Counts {
 }
 
 type Counted = Row & { commands?: number };
-type Group = { name?: unknown; connectionState?: string; wasActive?: boolean; n: number; commands?: number };
+type Group = Counted & { name?: unknown; wasActive?: boolean; n: number };
 
 /** Squares that stand for several devices. */
 const SOME_CONNECTED: Row = { deviceId: '', connectionState: 'Connected' },
+  SOME_CONNECTIONLESS: Row = { deviceId: '', wasConnected: false, lastActivityTime: '' },
   NONE_CONNECTED: Row = { deviceId: '' };
 
 export const areaOf = ({ tags }: Row, tag: string): string => display(tags?.[tag] ?? '');
@@ -98,37 +102,30 @@ const countOne = (row: Counted, tag: string): Area => ({
   total: 1,
   connected: Number(row.connectionState === 'Connected'),
   offline: Number(isOffline(row)),
+  connectionless: Number(isConnectionless(row)),
   commands: row.commands ?? 0,
 });
 
 async function countAtHub(tag: string, signal: AbortSignal): Promise<Area[]> {
+  // The past does not know `wasActive`.
   const path = `tags.${segment(tag)}`,
-    isLive = !range.at;
-  const groups = async (by: string, where = '') =>
-    (
-      await ask<Group>(
-        statement(
-          `${tag && `${path} AS name, `}${by}, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`,
-          where,
-          `GROUP BY ${tag && `${path}, `}${by}`,
-        ),
-        signal,
-      )
-    ).rows;
-  const partOf = ({ name = '', connectionState, wasActive, n, commands = 0 }: Group): Area => ({
+    by = `connectionState, wasConnected${range.at ? '' : ', wasActive'}`;
+  const { rows } = await ask<Group>(
+    statement(
+      `${tag && `${path} AS name, `}${by}, COUNT() AS n, SUM(cloudToDeviceMessageCount) AS commands`,
+      '',
+      `GROUP BY ${tag && `${path}, `}${by}`,
+    ),
+    signal,
+  );
+  return rows.map(({ name = '', wasActive, n, commands = 0, ...row }) => ({
     name: display(name),
     total: n,
-    connected: connectionState === 'Connected' ? n : 0,
-    offline: connectionState !== 'Connected' && wasActive ? n : 0,
+    connected: row.connectionState === 'Connected' ? n : 0,
+    offline: isOffline(row) ? n : 0,
+    connectionless: wasActive && !row.wasConnected ? n : 0,
     commands,
-  });
-  if (isLive) return (await groups('connectionState, wasActive')).map(partOf);
-  // The past does not know `wasActive`, so it needs a second scan.
-  const [all, away] = await Promise.all([groups('connectionState'), groups('connectionState', OFFLINE)]);
-  return [
-    ...all.map(partOf),
-    ...away.map(({ name = '', n }) => ({ name: display(name), total: 0, connected: 0, offline: n, commands: 0 })),
-  ];
+  }));
 }
 
 /** A page of the offline devices of a large fleet. Finding them takes another scan, which the counts do not wait for. */
@@ -137,7 +134,13 @@ export const offlineRows = async (signal: AbortSignal): Promise<Row[]> =>
 
 function sum(parts: Counts[]): Counts {
   const of = (key: keyof Counts) => parts.reduce((all, part) => all + part[key], 0);
-  return { total: of('total'), connected: of('connected'), offline: of('offline'), commands: of('commands') };
+  return {
+    total: of('total'),
+    connected: of('connected'),
+    offline: of('offline'),
+    connectionless: of('connectionless'),
+    commands: of('commands'),
+  };
 }
 
 /**
@@ -148,7 +151,11 @@ export function squares({ rows, tag, per }: Census, area: Area, alarmed: Row[]):
   const isHere = (row: Row) => areaOf(row, tag) === area.name;
   if (per === 1) return rows.filter(isHere);
   const all = Array.from({ length: Math.ceil(area.total / per) }, (_, i) =>
-    i * per < area.connected ? SOME_CONNECTED : NONE_CONNECTED,
+    i * per < area.connected
+      ? SOME_CONNECTED
+      : i * per < area.connected + area.connectionless
+        ? SOME_CONNECTIONLESS
+        : NONE_CONNECTED,
   );
   const hash = (id: string) =>
     [...id].reduce((sum, character) => Math.imul(sum ^ character.charCodeAt(0), 16_777_619) >>> 0, 2_166_136_261);

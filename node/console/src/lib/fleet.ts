@@ -6,6 +6,8 @@ export interface Row {
   deviceId: string;
   /** Absent if the past does not tell. */
   connectionState?: string;
+  /** Whether it has ever had a connection. */
+  wasConnected?: boolean;
   /** The version of its firmware, as campaigns see it. */
   running?: string;
   /** The reported property, for a device that follows no convention. */
@@ -16,9 +18,13 @@ export interface Row {
 
 /** The last activity of a device that has never been active. */
 export const NEVER = '0001-01-01T00:00:00Z';
-export const OFFLINE = `connectionState = 'Disconnected' AND IS_DEFINED(lastActivityTime) AND lastActivityTime != '${NEVER}'`;
-export const isOffline = ({ connectionState, lastActivityTime }: Row): boolean =>
-  connectionState === 'Disconnected' && (lastActivityTime ?? NEVER) !== NEVER;
+/** Offline is a device that had a connection and lost it. `IS_DEFINED` lets `NOT` find the devices whose past is not known. */
+export const OFFLINE = "connectionState = 'Disconnected' AND IS_DEFINED(wasConnected) AND wasConnected";
+export const isOffline = ({ connectionState, wasConnected }: Row): boolean =>
+  connectionState === 'Disconnected' && wasConnected === true;
+/** It sends without a connection of its own: over HTTPS, or on a topic that names it. */
+export const isConnectionless = ({ wasConnected, lastActivityTime }: Row): boolean =>
+  wasConnected === false && (lastActivityTime ?? NEVER) !== NEVER;
 
 /** Tags that name a device, best first. */
 const NAMES = ['name', 'displayName', 'title', 'description', 'label'];

@@ -11,7 +11,7 @@ import { clock, range } from './time.svelte';
 
 const PAGE = 200;
 const COLUMNS =
-  'deviceId, connectionState, lastActivityTime, tags, firmware.version AS running, properties.reported.firmware';
+  'deviceId, connectionState, wasConnected, lastActivityTime, tags, firmware.version AS running, properties.reported.firmware';
 /** Devices with alarms that come first. So many long ids fit into a query. */
 const URGENT_MAX = 40;
 const byName = new Intl.Collator('en', { numeric: true }).compare;
@@ -139,7 +139,7 @@ export class List {
     const lastActivityTime = new Date(clock.read()).toISOString();
     if (this.rows.some((row) => row.deviceId === deviceId))
       this.rows = this.rows.map((row) =>
-        row.deviceId === deviceId ? { ...row, connectionState, lastActivityTime } : row,
+        row.deviceId === deviceId ? { ...row, connectionState, wasConnected: true, lastActivityTime } : row,
       );
   }
 }

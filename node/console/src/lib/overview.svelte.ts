@@ -4,7 +4,7 @@ import { untrack } from 'svelte';
 import type { ClusterStatus } from '../gen/drover/admin/v1/cluster_pb';
 import { DeviceEventKind } from '../gen/drover/admin/v1/devices_pb';
 import { census, DRAWN_MAX, offlineRows, type Census } from './census';
-import { isOffline, type Row } from './fleet';
+import { isConnectionless, NEVER, type Row } from './fleet';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { loaded } from './loaded.svelte';
@@ -23,7 +23,7 @@ const RATE_STEP = 10 * SECOND;
 
 /** The main reading of some devices, until somebody chooses what to watch. */
 async function chooseTrends(rows: Row[], signal: AbortSignal): Promise<Watched[]> {
-  const active = rows.filter((row) => row.connectionState === 'Connected' || isOffline(row));
+  const active = rows.filter((row) => row.wasConnected || isConnectionless(row));
   const apart = active
     .filter((_, i) => i % Math.max(1, Math.floor(active.length / (2 * TRENDS))) === 0)
     .slice(0, 2 * TRENDS);
@@ -63,6 +63,10 @@ export class Overview {
       : counted;
   });
   #isLarge = $derived((this.census?.total ?? 0) > DRAWN_MAX);
+  /** The first message of a device without a connection has no event. */
+  #unheard = $derived(
+    new Set(this.census?.rows.filter((row) => row.lastActivityTime === NEVER).map((row) => row.deviceId)),
+  );
   #isChosen = $state(false);
   #trends = loaded((signal) => (this.census && !this.#isChosen ? chooseTrends(this.census.rows, signal) : undefined));
   /** A minute after the last news the rate is zero, and is not asked for again. A large fleet always has news. */
@@ -90,6 +94,7 @@ export class Overview {
               if (cluster) this.status = cluster;
               if (events.length || senders.length) this.#heard = clock.now;
               if (events.some(({ kind }) => kind !== DeviceEventKind.TWIN_CHANGED)) this.changed();
+              if (senders.some((id) => this.#unheard.has(id))) this.changed();
             },
           ),
     );

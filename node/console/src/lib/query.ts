@@ -13,6 +13,7 @@ const KNOWN = new Set(
     'connectionState',
     'lastActivityTime',
     'wasActive',
+    'wasConnected',
     'cloudToDeviceMessageCount',
     'tags',
     'properties',

@@ -197,7 +197,7 @@
                   : isOffline(row)
                     ? 'offline'
                     : row.connectionState
-                      ? 'not connected'
+                      ? 'never connected'
                       : 'unknown'}</span
               >
             </span>

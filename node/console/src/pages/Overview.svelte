@@ -49,11 +49,16 @@
     new Map([...alarmed, ...(fleet?.rows ?? [])].map(({ deviceId, tags }) => [deviceId, nameOf(tags)])),
   );
   /** Devices that have ever been heard. Before the first one, the page is the first step. */
-  const active = $derived(fleet && fleet.connected + fleet.offline);
+  const active = $derived(fleet && fleet.connected + fleet.offline + fleet.connectionless);
   const isNew = $derived(range.isLive && active === 0 && !session.scope);
   const drawn = $derived(fleet ? fleet.total / fleet.per : 0);
   const pitch = $derived(drawn > 1_500 ? 5 : drawn > 300 ? 9 : drawn > 80 ? 16 : 22);
 
+  const connectionless = $derived(
+    range.isLive && fleet?.connectionless
+      ? `${counted(fleet.connectionless, 'device')} ${verb(fleet.connectionless, 'has', 'have')} sent without a connection.`
+      : '',
+  );
   const answer = $derived.by(() => {
     if (cluster && !cluster.isWell) return cluster.answer;
     const [worst] = alarms.waiting,
@@ -66,11 +71,13 @@
     if (isNew) return 'The hub is ready. No device has sent anything yet.';
     const { connected, offline } = fleet,
       open = alarms.all.length;
-    if (!active)
-      return range.isLive ? 'No device of your scope has sent anything yet.' : `No device was connected${when}.`;
+    if (!active && range.isLive) return 'No device of your scope has sent anything yet.';
+    const state = connected
+      ? `${counted(connected, 'device')} ${be(connected)} connected. ${connectionless}`.trim()
+      : connectionless || `No device ${be(1)} offline.`;
     if (offline)
-      return `${counted(offline, 'device')} ${be(offline)} offline${when}, ${count(connected)} ${be(connected)} connected.`;
-    return `${open ? `${counted(open, 'alarm')} ${be(open)} acknowledged or shelved` : 'No open alarms'}${when}. ${counted(connected, 'device')} ${be(connected)} connected.`;
+      return `${counted(offline, 'device')} ${be(offline)} offline${when}${connected || !fleet.connectionless ? `, ${count(connected)} ${be(connected)} connected` : ''}. ${connectionless}`.trim();
+    return `${open ? `${counted(open, 'alarm')} ${be(open)} acknowledged or shelved` : 'No open alarms'}${when}. ${state}`;
   });
   const search = (name: string) =>
     !fleet?.tag
@@ -97,8 +104,8 @@
   {#snippet detail()}
     {#if alarms.waiting.length && fleet}{alarms.waiting.length > 1
         ? `${counted(alarms.waiting.length - 1, 'more alarm')} ${range.isLive ? verb(alarms.waiting.length - 1, 'needs', 'need') : 'needed'} attention. `
-        : ''}{count(fleet.connected)} of {counted(fleet.total, 'device')}
-      {be(fleet.connected)} connected.{' '}{/if}{cluster?.isWell
+        : ''}{#if fleet.connected || fleet.offline}{count(fleet.connected)} of {counted(fleet.total, 'device')}
+        {be(fleet.connected)} connected.{' '}{/if}{connectionless && `${connectionless} `}{/if}{cluster?.isWell
       ? alarms.waiting.length
         ? 'The cluster is healthy.'
         : cluster.answer
@@ -144,9 +151,10 @@
                   </p>{/if}
               </div>
               <span class="mid"
-                >offline, last seen {#if range.isLive}<Age at={Date.parse(row.lastActivityTime ?? '')} ago />{:else}at {time(
-                    Date.parse(row.lastActivityTime ?? ''),
-                  )}{/if}</span
+                >offline{#if row.lastActivityTime}, last seen {#if range.isLive}<Age
+                      at={Date.parse(row.lastActivityTime)}
+                      ago
+                    />{:else}at {time(Date.parse(row.lastActivityTime))}{/if}{/if}</span
               >
             </li>
           {/each}

@@ -1,5 +1,6 @@
 <!-- Find anything: devices, pages and actions. -->
 <script lang="ts">
+  import { isOffline, type Row } from '../lib/fleet';
   import { hub } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
   import { condition, statement } from '../lib/query';
@@ -46,17 +47,20 @@
     chosen = 0;
     if (!isOpen || !session.may('service-read')) return;
     const stop = new AbortController();
-    const item = (row: string): Item => {
-      const { deviceId, connectionState } = JSON.parse(row) as Record<string, string>;
+    const item = (json: string): Item => {
+      const row = JSON.parse(json) as Row;
       return {
-        text: deviceId ?? '',
-        hint: connectionState === 'Connected' ? 'device' : 'device, offline',
-        run: () => route.go(device(deviceId ?? '')),
+        text: row.deviceId,
+        hint: isOffline(row) ? 'device, offline' : 'device',
+        run: () => route.go(device(row.deviceId)),
       };
     };
     // While somebody types, only the last text is looked for.
     const wait = setTimeout(() => {
-      const query = statement(`TOP ${DEVICES} deviceId, connectionState`, condition(search.replace(/[=<>()]/g, '')));
+      const query = statement(
+        `TOP ${DEVICES} deviceId, connectionState, wasConnected`,
+        condition(search.replace(/[=<>()]/g, '')),
+      );
       hub.queries.queryDevices({ query }, { signal: stop.signal }).then(
         ({ rows }) => (devices = rows.map(item)),
         () => undefined,

@@ -3,7 +3,7 @@
   import { title as alarmTitle, type Alarm } from '../lib/alarm';
   import { drawAlarm } from '../lib/alarm-shape';
   import type { Area } from '../lib/census';
-  import { isOffline, nameOf, type Row } from '../lib/fleet';
+  import { isConnectionless, isOffline, nameOf, type Row } from '../lib/fleet';
   import { live } from '../lib/live.svelte';
   import { device, route } from '../lib/route.svelte';
   import { count } from '../lib/text';
@@ -101,7 +101,7 @@
     };
     const alarmed = new Set([...wrong.keys()].map((id) => places.get(id)));
     const kindOf = all.map((row, i) =>
-      alarmed.has(i) ? -1 : row.connectionState === 'Connected' ? 0 : isOffline(row) ? 1 : 2,
+      alarmed.has(i) ? -1 : row.connectionState === 'Connected' || isConnectionless(row) ? 0 : isOffline(row) ? 1 : 2,
     );
     for (let first = 0, end = 1; first < all.length; end++) {
       const kind = kindOf[first] ?? -1;
@@ -112,7 +112,7 @@
     for (const [id, at] of heard) {
       const i = places.get(id) ?? -1;
       context.globalAlpha = Math.max(0, 1 - Math.max(0, now - at) / FADES);
-      if (kindOf[i] === 0) fill(3, i, 1);
+      if (kindOf[i] === 0 || kindOf[i] === 2) fill(3, i, 1);
     }
     context.globalAlpha = 1;
   }

@@ -30,8 +30,11 @@
     const identity = ids.moduleId
       ? hub.modules.getModule(ids, options)
       : hub.devices.getDevice({ id: ids.deviceId }, options);
-    const [{ connected }, twin] = await Promise.all([identity, hub.twins.getTwin(ids, { signal })]);
-    return { connected, twin };
+    const [{ connected, connectionStateUpdated }, twin] = await Promise.all([
+      identity,
+      hub.twins.getTwin(ids, { signal }),
+    ]);
+    return { connected, connectionStateUpdated, twin };
   });
   let asked = 0;
   $effect(() =>
@@ -58,7 +61,7 @@
     return given.length ? pick(...given) : undefined;
   };
   const now = $derived(twin && standing(twin, [tile.property, tile.reported ?? tile.property]));
-  const isOffline = $derived(known.value?.connected === false);
+  const isOffline = $derived(known.value?.connected === false && known.value.connectionStateUpdated !== undefined);
   const heading = $derived(
     tile.label ||
       `${schema.label || meaningOf(tile.property, new Map()).label}, ${nameOf(parse(twin?.tags)) || ids.deviceId}`,

@@ -3,7 +3,7 @@
   import { stateOf } from '../../lib/alarm';
   import { alarms } from '../../lib/alarms.svelte';
   import type { TableTile, TileProps } from '../../lib/boards';
-  import { nameOf, type Row } from '../../lib/fleet';
+  import { isOffline, nameOf, type Row } from '../../lib/fleet';
   import { hub } from '../../lib/hub.svelte';
   import { modelOf } from '../../lib/model';
   import { listed } from '../../lib/condition';
@@ -26,7 +26,8 @@
         const { devices, truncated } = await hub.readings.listLatestReadings(request, { signal });
         const rows = await Promise.all(
           devices.map(async ({ deviceId: id, row, readings }) => {
-            const { tags, connectionState } = JSON.parse(row) as Row,
+            const state = JSON.parse(row) as Row,
+              { tags } = state,
               meanings = (await modelOf(id, JSON.stringify(tags)))?.meanings;
             const at = Math.max(0, ...readings.map((reading) => ms(reading.time) ?? 0));
             const cells = names.map((name) => {
@@ -35,7 +36,7 @@
                 found && { json: found.value, at: ms(found.time) ?? 0, ...meaningOf(listed(name), new Map(), meanings) }
               );
             });
-            return { id, name: nameOf(tags) || id, isOffline: connectionState !== 'Connected', at, cells };
+            return { id, name: nameOf(tags) || id, state, at, cells };
           }),
         );
         return { rows, truncated };
@@ -100,14 +101,14 @@
           ></thead
         >
         <tbody>
-          {#each rows as { id, name, isOffline, at, cells } (id)}
+          {#each rows as { id, name, state, at, cells } (id)}
             {@const alarm = worst.get(id)}
             <tr>
               <td class="device"
                 ><span class="row">
                   <span class="state"
                     >{#if alarm}<Mark severity={alarm.severity} state={stateOf(alarm)} size={13} />{:else}<i
-                        class={isOffline ? 'off' : 'on'}
+                        class={isOffline(state) ? 'off' : state.wasConnected ? 'on' : 'new'}
                       ></i>{/if}</span
                   >
                   <a class="cut" href={device(id)} title={id}>{short(name, 80)}</a>
@@ -128,7 +129,7 @@
                 </td>
               {/each}
               <td class="num dim"
-                >{[isOffline && 'offline', at && length(clock.now - at)].filter(Boolean).join(', ')}</td
+                >{[isOffline(state) && 'offline', at && length(clock.now - at)].filter(Boolean).join(', ')}</td
               >
             </tr>
           {/each}
