@@ -41,6 +41,9 @@ module.exports = {
     const recent = READINGS.replace(/^\d[^;]+/gm, () => new Date(Date.now() - hours-- * 3_600_000).toISOString());
     await page.at('/devices/truck-1/manage');
     await page.button('Import readings').click();
+    await page.getByLabel('CSV or JSON lines').setInputFiles(csv('time,device,door\n2024-01-01T00:00:00Z,truck-1,open\n'));
+    await page.button('Preview').click();
+    await page.getByText('has the devices: empty the field “Device”').waitFor();
     await page.getByLabel('CSV or JSON lines').setInputFiles(csv(recent));
     await page.button('Preview').click();
     await says(/3 lines read,\s+4 readings\s+found/);

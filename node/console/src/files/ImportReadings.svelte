@@ -68,9 +68,11 @@
           : 'Enter the lines before the header as a number.',
   );
   const inWords = (text: string) =>
-    text.replace(/--([a-z-]+)/g, (flag, name: string) =>
-      Object.hasOwn(LABELS, name) ? `“${LABELS[name as Option]}”` : flag,
-    );
+    text
+      .replace(/remove (?=--device\b)/, 'empty the field ')
+      .replace(/--([a-z-]+)/g, (flag, name: string) =>
+        Object.hasOwn(LABELS, name) ? `“${LABELS[name as Option]}”` : flag,
+      );
   function chartOf(id: string, reading: string, first: bigint, last: bigint): string {
     const [device = '', module] = id.split('/'),
       iso = (at: number) => new Date(at).toISOString();
