@@ -210,10 +210,9 @@ async fn a_scope_sees_the_alarm_that_a_private_rule_raises_on_the_change_of_cust
     let cluster = &nodes[0].cluster;
     let rule = r#"{"source":"twin-changes","when":"$properties.opType = 'updateTwin'",
         "devices":"tags.customer = 2"}"#;
-    let defining = Box::pin(cluster.define(Kind::Rule, "moved", ABSENT, json(rule)));
-    let etag = defining.await.expect("a rule").etag;
-    let saved = || storage::rules::saved(&*cluster.shared.storage, shard(cluster, &truck));
-    until("the rule runs", async || saved().expect("readable").rules.contains(&etag)).await;
+    put(cluster, Kind::Rule, "moved", rule).await;
+    let stream = || storage::state::stream(&*cluster.shared.storage, shard(cluster, &truck));
+    until("the rule runs", async || stream().expect("readable").rules.next.is_some()).await;
 
     cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
     until("the alarm", async || !open_alarms(cluster, &truck).await.is_empty()).await;
