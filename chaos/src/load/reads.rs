@@ -75,6 +75,7 @@ async fn body(stream: &mut BufReader<TlsStream<TcpStream>>) -> anyhow::Result<Ve
         ensure!(stream.read_line(&mut head).await? > 0, "the hub has closed the connection");
     }
     ensure!(head.starts_with("HTTP/1.1 200 "), "the hub has answered {head:?}");
+    head.make_ascii_lowercase();
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.context("the answer has no length")?.parse()?];
     stream.read_exact(&mut body).await?;
