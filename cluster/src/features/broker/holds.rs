@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use drover_core::broker::RelayNumber;
 use drover_core::ids::{DeviceId, ShardId};
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -21,19 +22,18 @@ use crate::sessions::flow_control::UNHEARD_WAIT;
 /// The pause before each check of the obstacles. A usual relay takes less.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The shard of a session, and the home of a parcel. If they are the same, that shard must answer.
-type Way = (ShardId, ShardId);
-
-struct Obstacle {
-    /// The first parcel that was missed. Later ones do not replace it, or one sender could prolong the holds of others.
-    number: RelayNumber,
-    /// Devices, and one hidden identity for each user.
-    held: BTreeSet<DeviceId>,
+#[derive(Default)]
+struct Held {
+    /// The users that have failed, by the shard of their session. That shard must answer.
+    users: BTreeMap<ShardId, BTreeSet<String>>,
+    /// The devices whose telemetry is in the relay, by the shard of the session and their home. The parcel must arrive.
+    /// It is the first one that was missed. Later ones do not replace it, or one sender could prolong the holds of others.
+    devices: BTreeMap<(ShardId, ShardId), (RelayNumber, BTreeSet<DeviceId>)>,
 }
 
 #[derive(Default)]
 struct Obstacles {
-    by_way: Mutex<BTreeMap<Way, Obstacle>>,
+    held: Mutex<Held>,
     added: Notify,
 }
 
@@ -51,7 +51,11 @@ impl Drop for InRelay<'_> {
             if let Ok(home) = self.cluster.shard_of(&device)
                 && let Some(number) = self.parcels.get(&home)
             {
-                self.cluster.hold_until_clear((self.from, home), *number, device);
+                self.cluster.hold_until_clear(|held| {
+                    let (_, devices) =
+                        held.devices.entry((self.from, home)).or_insert((*number, BTreeSet::new()));
+                    devices.insert(device);
+                });
             }
         }
     }
@@ -75,16 +79,16 @@ impl Cluster {
             && let Some(user) = self.note_held_user(session)
             && let Ok(shard) = self.shard_of(session)
         {
-            let of_user = DeviceId::client(&user, "");
-            self.hold_until_clear((shard, shard), RelayNumber::default(), of_user);
+            self.hold_until_clear(|held| {
+                held.users.entry(shard).or_default().insert(user);
+            });
         }
         answer
     }
 
-    fn hold_until_clear(&self, way: Way, number: RelayNumber, id: DeviceId) {
+    fn hold_until_clear(&self, add: impl FnOnce(&mut Held)) {
         let obstacles = self.shared.state::<Obstacles>();
-        let new = Obstacle { number, held: BTreeSet::new() };
-        obstacles.by_way.lock().entry(way).or_insert(new).held.insert(id);
+        add(&mut obstacles.held.lock());
         obstacles.added.notify_one();
     }
 }
@@ -94,8 +98,14 @@ pub(super) async fn continue_holds(cluster: Cluster) {
     let obstacles = cluster.shared.state::<Obstacles>();
     loop {
         let mut checks = Vec::new();
-        for (way, obstacle) in &*obstacles.by_way.lock() {
-            checks.push(check(&cluster, &obstacles, *way, obstacle.number));
+        {
+            let held = obstacles.held.lock();
+            for shard in held.users.keys() {
+                checks.push(check_shard(&cluster, &obstacles, *shard).boxed());
+            }
+            for (way, (number, _)) in &held.devices {
+                checks.push(check_parcel(&cluster, &obstacles, *way, *number).boxed());
+            }
         }
         if checks.is_empty() {
             obstacles.added.notified().await;
@@ -106,20 +116,35 @@ pub(super) async fn continue_holds(cluster: Cluster) {
     }
 }
 
-async fn check(cluster: &Cluster, obstacles: &Obstacles, way: Way, number: RelayNumber) {
+async fn check_shard(cluster: &Cluster, obstacles: &Obstacles, shard: ShardId) {
+    // Any read would do, because only the fact of an answer counts.
+    let any = AwaitParcel { from: shard, number: RelayNumber::default(), wait_ms: 0 };
+    let answer = timeout(UNHEARD_WAIT, cluster.read(shard, any)).await;
+    let mut held = obstacles.held.lock();
+    if matches!(answer, Ok(Ok(_))) {
+        held.users.remove(&shard);
+    } else if let Some(users) = held.users.get(&shard) {
+        for user in users {
+            cluster.shared.flow_control.note_held_user(user.clone());
+        }
+    }
+}
+
+async fn check_parcel(
+    cluster: &Cluster,
+    obstacles: &Obstacles,
+    way: (ShardId, ShardId),
+    number: RelayNumber,
+) {
     let (from, home) = way;
     let reading = cluster.read(home, AwaitParcel { from, number, wait_ms: 0 });
     let answer = timeout(UNHEARD_WAIT, reading).await;
-    let mut by_way = obstacles.by_way.lock();
-    if matches!(answer, Ok(Ok(has_arrived)) if has_arrived || from == home) {
-        by_way.remove(&way);
-    } else if let Some(obstacle) = by_way.get(&way) {
-        for id in &obstacle.held {
-            if id.is_client() {
-                cluster.note_held_user(id);
-            } else {
-                cluster.note_unheard(id);
-            }
+    let mut held = obstacles.held.lock();
+    if matches!(answer, Ok(Ok(true))) {
+        held.devices.remove(&way);
+    } else if let Some((_, devices)) = held.devices.get(&way) {
+        for device in devices {
+            cluster.note_unheard(device);
         }
     }
 }
