@@ -68,8 +68,14 @@ impl LeaderTask for SendHeartbeats {
             let mut failures = leader.shared.liveness.failures();
             let (mut overdue, mut named) = (Overdue::default(), NamedDevices::default());
             loop {
+                let held = if need == Need::All {
+                    named.held_families(&cluster, leader.shard).await
+                } else {
+                    Ok(Vec::new())
+                };
                 let seen = leader.shared.liveness.failures();
-                match due(&cluster, &leader, need, &mut overdue, &mut named) {
+                let next = held.and_then(|held| due(&cluster, &leader, need, &mut overdue, held));
+                match next {
                     Ok(Due::Never) if need == Need::None => return,
                     Ok(Due::Never) => failures = seen,
                     Ok(Due::Within(wait_ms)) if seen == failures => {
@@ -117,7 +123,7 @@ fn due(
     leader: &ShardLeader,
     need: Need,
     overdue: &mut Overdue,
-    named: &mut NamedDevices,
+    named: Vec<FamilyHash>,
 ) -> Result<Due, storage::Error> {
     let stream = state::stream(leader.storage(), leader.shard)?;
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
@@ -128,9 +134,7 @@ fn due(
     if stream.assets.is_some_and(|it| it.identities > 0) {
         unheard.extend(overdue.families(cluster, leader.shard, now)?.into_iter().map(Some));
     }
-    if need == Need::All {
-        unheard.extend(named.held_families(cluster, leader.shard)?.into_iter().map(Some));
-    }
+    unheard.extend(named.into_iter().map(Some));
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if unheard.contains(&None) => Due::LockedOut,
         (true, _) if !unheard.is_empty() => Due::Holding(unheard.into_iter().flatten().collect()),

@@ -2,7 +2,7 @@
 
 use std::future::{pending, ready};
 
-use drover_core::broker::{NamedPart, Terms};
+use drover_core::broker::{NamedPart, Terms, Wakeup};
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
 use drover_core::ids::FamilyHash;
@@ -86,6 +86,22 @@ async fn a_back_end_that_waits_at_any_node_excuses_only_the_devices_that_it_publ
             assert_eq!(due > began.plus_ms(30_000), is_excused, "{name}: {outages:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_device_and_a_new_publisher_each_ask_for_a_new_scan() {
+    let (_pipes, nodes) = with_groups_apart().await;
+    let (cluster, barn) = (&nodes[0].cluster, id("barn"));
+    let watch = || cluster.shared.wakeups.watch(Wakeup::Publishers, shard(cluster, &barn));
+    let changes = watch();
+    let part = create_named(cluster, "other", barn.clone()).await;
+    until("the new device is reported", async || changes.has_changed().expect("open")).await;
+
+    let (session, _queue) =
+        join(cluster, &DeviceId::client("bridge", "one"), Terms::default()).await;
+    let changes = watch();
+    session.publish_with_named(Vec::new(), Vec::new(), vec![part]).await.expect("stored");
+    until("the new publisher is reported", async || changes.has_changed().expect("open")).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -65,4 +65,6 @@ pub enum Timer {
 pub enum Wakeup {
     Relay,
     Timers,
+    /// The users that publish for a device may have changed (decision 111).
+    Publishers,
 }

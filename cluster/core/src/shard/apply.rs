@@ -8,9 +8,9 @@
 use std::sync::Arc;
 
 use crate::broker::{BrokerWrite, Wakeup, isolation};
-use crate::device::Device;
+use crate::device::{Authentication, Device};
 use crate::document::Object;
-use crate::ids::{DeviceId, LogTime};
+use crate::ids::{DeviceId, Etag, LogTime};
 use crate::mailbox::Needs;
 use crate::operations::{Activity, DeviceChange, Mail, needs_gateway, spare_asset};
 use crate::query::index::Retagged;
@@ -52,6 +52,7 @@ pub fn apply_device(
     let tags_before = records.twin.as_ref().map(|twin| Arc::clone(&twin.tags));
     let mut subject = Subject::new(device, records, stream, at);
     let before = subject.device().ok().map(|device| device.presence.session_due());
+    let shared_before = shared_etag(&subject);
     let done = match admit(&subject, change).and_then(|()| change.apply(&mut subject)) {
         Ok(done) => done,
         Err(refusal) => return Applied::new(Err(refusal)),
@@ -66,6 +67,9 @@ pub fn apply_device(
     if is_activity(change.facts().activity, &subject.applied.effects) && subject.device().is_ok() {
         subject.device_mut().presence.active = Some(at);
     }
+    if shared_etag(&subject) != shared_before {
+        subject.tell([Effect::Wakeup(Wakeup::Publishers)]);
+    }
     if subject.stream.broker.is_some() {
         if let Some(tags) = &tags_before {
             subject.revoke_former_rights(tags);
@@ -79,6 +83,12 @@ pub fn apply_device(
         retagged: Retagged::between(tags_before.as_ref(), tags),
         ..applied
     }
+}
+
+/// The etag of the identity, if it belongs to an MQTT user.
+fn shared_etag(subject: &Subject<'_>) -> Option<Etag> {
+    let device = subject.device().ok()?;
+    matches!(device.authentication, Authentication::Shared { .. }).then_some(device.etag)
 }
 
 /// Keeps other changes from hidden identities, and fences a child by the connection of its gateway.

@@ -57,6 +57,8 @@ impl LeaderTask for RunBroker {
         match key {
             Wakeup::Relay => relay_all(cluster, leader, woken).boxed(),
             Wakeup::Timers => run_timers(cluster, leader, woken).boxed(),
+            // The task of the heartbeats watches it.
+            Wakeup::Publishers => async {}.boxed(),
         }
     }
 }

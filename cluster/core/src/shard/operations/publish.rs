@@ -208,6 +208,7 @@ fn note_publisher(subject: &mut Subject<'_>, account: &Account) {
         names.remove(0);
     }
     names.push(account.name.clone());
+    subject.tell([Effect::Wakeup(Wakeup::Publishers)]);
 }
 
 /// Appends publications at their home. It follows from other changes, and its key need not be a device.
