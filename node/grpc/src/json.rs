@@ -10,8 +10,10 @@ mod response;
 
 use std::convert::Infallible;
 
+use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
+use axum::routing::any;
 use drover_base::credentials::{OMIT_SECRETS, session};
 use drover_base::json_api::{self, Method, PREFIX};
 use drover_cluster::admission::Holder;
@@ -35,8 +37,16 @@ const POLICY_SCHEME: &str = "SharedAccessSignature ";
 const HOW_TO_AUTHENTICATE: &str = "send `authorization: Bearer TOKEN`, with a token from `drover policies token` or from \
      SignIn/SignInWithPassword";
 
-/// Answers every path below [`PREFIX`].
-pub(super) async fn answer(State(services): State<Services>, request: Request) -> Response {
+/// Answers every path below [`PREFIX`]. Each request must carry its [`Peer`](drover_edge::peer::Peer).
+pub fn json_routes(mut services: Services) -> Router {
+    services.routes = services.routes.prepare();
+    Router::new()
+        .route(PREFIX, any(answer))
+        .route(&format!("{PREFIX}{{*method}}"), any(answer))
+        .with_state(services)
+}
+
+async fn answer(State(services): State<Services>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let input = Input::new(&parts, body);
     let mut response = route(services, Request::from_parts(parts, ()), input.clone()).await;

@@ -120,6 +120,7 @@ use tonic_reflection::server::Builder as Reflection;
 
 pub use auth::BootstrapToken;
 pub use browser::browser;
+pub use json::json_routes;
 pub use listener::Tls;
 pub use service::Ports;
 

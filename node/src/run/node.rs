@@ -106,8 +106,7 @@ impl RunningNode {
         };
         let limits = grpc_limits(&config.limits, ports.api);
         let services = grpc::Services::new(api, limits, stop.clone());
-        let pages = console::routes(sessions, grpc::browser(services.clone()), config.node.number);
-        let pages = cors::allow(&config.api.origins, pages);
+        let (pages, json) = api_routes(sessions, &services, config);
         let others =
             service::routes(back_ends, server::registrations(mqtt.authenticator()).merge(pages));
         let downloads = threads::start(Purpose::Downloads)?;
@@ -115,7 +114,7 @@ impl RunningNode {
         let firmware = firmware::routes(&cluster, mqtt.authenticator(), config, &downloads);
         let subprotocols = [&[mqtt.websocket()][..], &amqp.websockets()].concat();
         let websockets = websocket::routes(subprotocols, &config.api.origins);
-        let all = websockets.merge(requests).merge(firmware.clone()).merge(others);
+        let all = websockets.merge(requests).merge(firmware.clone()).merge(others).merge(json);
         devices.spawn(serve_http(sockets.firmware, None, firmware, &mqtt, config, &stop));
         let (tls, all) = (Some(certificates.server.clone()), all.merge(landing_page(config)));
         let https = devices.spawn(serve_http(sockets.https, tls, all, &mqtt, config, &stop));
@@ -301,6 +300,17 @@ fn https_routes(
     let uploads = files.clone().map(|files| files as Arc<dyn Uploads>);
     let (cluster, authenticator) = (cluster.clone(), mqtt.authenticator());
     Ok((devices::routes(devices::Server { cluster, authenticator, files }), uploads))
+}
+
+/// The console with gRPC-web, and the JSON API. The first router of the port has the latter, so its calls pass no fallback.
+fn api_routes(
+    sessions: console::Sessions,
+    services: &grpc::Services,
+    config: &Config,
+) -> (Router, Router) {
+    let [web, json] = [grpc::browser(services.clone()), grpc::json_routes(services.clone())]
+        .map(|api| console::with_api_headers(api, config.node.number));
+    (console::routes(sessions, web), cors::allow(&config.api.origins, json))
 }
 
 fn landing_page(config: &Config) -> Router {

@@ -113,11 +113,14 @@ async fn a_twin_is_written_and_read_and_a_misspelt_condition_changes_nothing() -
     assert_eq!(problem["detail"], "if_match: there is no such field: did you mean ifMatch?");
     assert_eq!(post(&mut owner, "Twins/PatchTwin?ifMatch=1", stop).await?.status, 400);
     assert_eq!(post(&mut owner, "Twins/PatchTwins", stop).await?.status, 404);
+    assert_eq!(post(&mut owner, "", stop).await?.status, 404);
     let by_get = owner.ask("GET /api/v1/Devices/DeleteDevice?id=a%231%3F%25", &[], b"").await?;
     assert_eq!((by_get.status, by_get.header("allow")), (405, Some("POST")));
 
     let twin = owner.ask("GET /api/v1/Twins/GetTwin?deviceId=a%231%3F%25", &[], b"").await?;
     assert_eq!(twin.header("cache-control"), Some("no-store"));
+    assert_eq!(twin.header("x-accel-buffering"), Some("no"));
+    assert!(twin.header("drover-node").is_some());
     let text = String::from_utf8(twin.body)?;
     assert!(text.contains(r#""properties":{"speed":1.50}"#), "{text}");
     Ok(())

@@ -17,8 +17,8 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use drover_base::config::Map;
-use drover_base::json_api;
 use tower::ServiceExt as _;
+use tower::util::MapResponseLayer;
 
 pub use files::page;
 pub use session::Sessions;
@@ -27,17 +27,17 @@ pub use session::Sessions;
 const API: &str = "/drover.admin.v1.";
 /// The number of the node that answers.
 const NODE: HeaderName = HeaderName::from_static("drover-node");
+const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 #[derive(Clone)]
 struct Console {
     sessions: Sessions,
     api: Router,
-    node: HeaderValue,
 }
 
-/// The console with its session. `api`: the public API as gRPC-web and as JSON.
-pub fn routes(sessions: Sessions, api: Router, node: u32) -> Router {
-    let console = Console { sessions: sessions.clone(), api, node: node.into() };
+/// The console with its session. `api`: the public API as gRPC-web.
+pub fn routes(sessions: Sessions, api: Router) -> Router {
+    let console = Console { sessions: sessions.clone(), api };
     Router::new()
         .merge(single_sign_on::routes(sessions.cluster.clone()))
         .merge(branding::routes(sessions.cluster.clone()))
@@ -48,18 +48,25 @@ pub fn routes(sessions: Sessions, api: Router, node: u32) -> Router {
 }
 
 async fn answer(State(console): State<Console>, mut request: Request) -> Response {
-    if request.uri().path().starts_with(API) {
-        if let Err(problem) = console.sessions.authorize(&mut request) {
-            return session::refuse(StatusCode::FORBIDDEN, problem);
-        }
-    } else if !request.uri().path().starts_with(json_api::PREFIX) {
+    if !request.uri().path().starts_with(API) {
         return page_of(&request, &console.sessions.map);
     }
-    let mut response = console.api.oneshot(request).await.into_response();
-    response.headers_mut().insert(NODE, console.node);
-    // Otherwise nginx holds back the messages of a stream until its buffer is full.
-    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-    response
+    if let Err(problem) = console.sessions.authorize(&mut request) {
+        return session::refuse(StatusCode::FORBIDDEN, problem);
+    }
+    console.api.oneshot(request).await.into_response()
+}
+
+/// Adds the headers that each answer of the API has on the HTTPS port, as gRPC-web and as JSON.
+pub fn with_api_headers(api: Router, node: u32) -> Router {
+    let node = HeaderValue::from(node);
+    api.layer(MapResponseLayer::new(move |mut response: Response| {
+        let headers = response.headers_mut();
+        headers.insert(NODE, node.clone());
+        // Otherwise nginx holds back the messages of a stream until its buffer is full.
+        headers.insert(BUFFERING, HeaderValue::from_static("no"));
+        response
+    }))
 }
 
 /// The console reads the address by itself. Programs that ask for something that does not exist are told so.

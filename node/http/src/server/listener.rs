@@ -77,6 +77,8 @@ pub async fn serve(
     }
     let tasks = TaskTracker::new();
     let tls = tls.map(|(tls, other)| (offering(&tls, &other), other));
+    // Otherwise axum builds the service of a handler without state anew for each request.
+    let routes = routes.with_state(());
     let shared = Arc::new(Shared { tls, routes, limits, stop });
     limiter
         .accept_each(&listener, &shared.stop, |arrival| {
