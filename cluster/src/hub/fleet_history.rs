@@ -132,19 +132,13 @@ impl Cluster {
     }
 
     async fn add_present(&self, past: &mut PastFleet, shard: ShardId) -> Result<(), Error> {
-        // In this order, a device that first connects during the read is not missed.
-        for (all, was_connected) in [
-            ("SELECT * FROM devices WHERE NOT wasConnected", false),
-            ("SELECT * FROM devices WHERE wasConnected", true),
-            ("SELECT * FROM devices.modules WHERE NOT wasConnected", false),
-            ("SELECT * FROM devices.modules WHERE wasConnected", true),
-        ] {
+        for all in ["devices", "devices.modules"].map(PastRow::statement) {
             let mut after = None;
             loop {
-                let page = self.query_shard(all, shard, after, PAGE).await?;
+                let page = self.query_shard(&all, shard, after, PAGE).await?;
                 for Found { device, row } in page.rows {
                     let row = PastRow::unchanged(parsed(shard, &row).await?, past.at);
-                    past.insert(shard, device, &row.with_was_connected(was_connected))?;
+                    past.insert(shard, device, &row)?;
                 }
                 after = page.next;
                 if after.is_none() {

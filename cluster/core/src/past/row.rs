@@ -9,7 +9,7 @@ use crate::ids::{DeviceId, LogTime, Version};
 use crate::query::fleet::Attribute;
 use crate::query::{Datum, Scope, Selectable, firmware};
 
-const TOLD: [&str; 8] = [
+const TOLD: [&str; 9] = [
     "deviceId",
     "moduleId",
     "status",
@@ -18,6 +18,7 @@ const TOLD: [&str; 8] = [
     "version",
     "tags",
     "properties",
+    WAS_CONNECTED,
 ];
 const ACTIVITY: &str = "lastActivityTime";
 const WAS_CONNECTED: &str = "wasConnected";
@@ -34,7 +35,12 @@ impl PastRow {
         Self(row)
     }
 
-    /// Of a device without events since `at`, from its present row of `SELECT *`.
+    /// The statement that reads the present rows of `devices` or `devices.modules`. `SELECT *` would leave out `wasConnected`.
+    pub fn statement(collection: &str) -> String {
+        format!("SELECT {}, {ACTIVITY} FROM {collection}", TOLD.join(", "))
+    }
+
+    /// Of a device without events since `at`, from its present row of [`Self::statement`].
     pub fn unchanged(mut present: Object, at: LogTime) -> Self {
         // Telemetry is activity without an event. Times in ISO 8601 are ordered like their texts.
         let is_older = |time: &Value| matches!(time, Value::Text(time) if *time <= iso_time(at));
@@ -49,13 +55,6 @@ impl PastRow {
             }
         }
         Self(present).with_firmware()
-    }
-
-    /// Adds whether the device had ever had a connection, which `SELECT *` leaves out.
-    #[must_use]
-    pub fn with_was_connected(mut self, was_connected: bool) -> Self {
-        self.0.insert(WAS_CONNECTED.to_owned(), Value::Bool(was_connected));
-        self
     }
 
     /// Of a device whose events were read. If it was disconnected, the end of its connection counts as its last activity.

@@ -130,7 +130,9 @@ impl Story {
 fn a_query_of_the_past_finds_what_it_would_have_found_then() {
     let text = "SELECT deviceId, status, connectionState, version, tags, properties.desired.rate, \
                 properties.reported.$version, wasConnected FROM devices WHERE tags.site = 'north'";
-    let query = Query::parse(text).expect("a statement");
+    let [query, present, all] =
+        [text, PastRow::statement("devices").as_str(), "SELECT * FROM devices"]
+            .map(|text| Query::parse(text).expect("a statement"));
     let mut story = Story::new();
     story.write(TwinUpdate::Merge, "{site:north}", "{rate:1}");
     story.connect();
@@ -139,8 +141,10 @@ fn a_query_of_the_past_finds_what_it_would_have_found_then() {
     for (second, state) in (1..).zip(&story.states) {
         let Now { device, twin, .. } = state.as_ref().expect("it existed");
         let (live, then) = (Row { device, twin }, story.told(second, 0).expect("it existed"));
-        let unchanged = PastRow::unchanged(live.document(), then.at)
-            .with_was_connected(device.presence.changed.is_some());
+        let read = crate::json::parse_object(present.project(&live).as_bytes()).expect("a row");
+        let unchanged = PastRow::unchanged(read, then.at);
+        let of_document = PastRow::unchanged(live.document(), then.at);
+        assert_eq!(all.project(&unchanged), all.project(&of_document));
         for row in [PastRow::told(&pump(), &then), unchanged] {
             assert_eq!(query.takes(&row), Ok((2..=4).contains(&second)));
             assert_eq!(query.project(&row), query.project(&live), "second {second}");
