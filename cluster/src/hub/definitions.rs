@@ -65,9 +65,9 @@ impl Cluster {
             let current =
                 if if_match == ABSENT { None } else { Some(self.at_etag(kind, name, etag).await?) };
             let document = change(current.clone()).await?;
-            // Only the hub can compare a user's hashes. For other kinds, a new version is also the signal to retry.
-            let same =
-                current.filter(|it| kind == Kind::MqttUser && *it.content.document() == document);
+            let same = current.filter(|it| {
+                kind.properties().skips_unchanged && *it.content.document() == document
+            });
             if let Some(same) = same {
                 return Ok(same);
             }

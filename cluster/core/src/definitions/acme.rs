@@ -17,6 +17,7 @@ impl Define for Acme {
         hub_fields: &[],
         secrets: &[("*", Secret::Given)],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: None,
     };
 

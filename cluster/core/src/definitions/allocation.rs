@@ -110,6 +110,7 @@ impl Define for LinkedHub {
         hub_fields: &[],
         secrets: &[("connectionString", Secret::Given)],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(0),
     };
 

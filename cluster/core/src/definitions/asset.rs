@@ -147,6 +147,7 @@ impl Define for Asset {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(2),
     };
 

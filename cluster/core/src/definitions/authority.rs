@@ -73,6 +73,7 @@ impl Define for Authority {
         hub_fields: &[Self::CODE],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(0),
     };
 

@@ -46,6 +46,7 @@ impl Define for Board {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(3),
     };
 

@@ -262,6 +262,7 @@ impl Define for Campaign {
         hub_fields: &["state"],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: None,
     };
 

@@ -42,6 +42,7 @@ impl Define for Codec {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(0),
     };
 

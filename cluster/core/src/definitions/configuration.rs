@@ -91,6 +91,7 @@ impl Define for Configuration {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(2),
     };
 

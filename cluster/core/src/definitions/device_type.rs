@@ -116,6 +116,7 @@ impl Define for DeviceType {
         hub_fields: &[],
         secrets: &[("settings.downlinks.key", Secret::Given)],
         secrets_sent_to: &["settings.downlinks.url"],
+        skips_unchanged: false,
         file_rank: Some(1),
     };
 

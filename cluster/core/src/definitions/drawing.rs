@@ -63,6 +63,7 @@ impl Define for Drawing {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(1),
     };
 

@@ -173,6 +173,7 @@ impl Define for Enrollment {
             ("customAllocationDefinition.webhookUrl", Secret::Url),
         ],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(1),
     };
 

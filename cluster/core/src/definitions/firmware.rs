@@ -274,6 +274,7 @@ impl Define for Firmware {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: None,
     };
 

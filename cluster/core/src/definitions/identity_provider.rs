@@ -67,6 +67,7 @@ impl Define for IdentityProvider {
         hub_fields: &[],
         secrets: &[("clientSecret", Secret::Given)],
         secrets_sent_to: &["issuer"],
+        skips_unchanged: false,
         file_rank: Some(4),
     };
 

@@ -35,6 +35,7 @@ impl Define for Issuer {
         hub_fields: &[],
         secrets: &[("key", Secret::Given)],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(0),
     };
 

@@ -175,6 +175,7 @@ impl Define for Job {
         hub_fields: &["end", "cancelled"],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: None,
     };
 

@@ -255,6 +255,7 @@ impl Define for MqttUser {
         hub_fields: &[],
         secrets: &[(Self::HASHES, Secret::Hash)],
         secrets_sent_to: &[],
+        skips_unchanged: true,
         file_rank: Some(2),
     };
 

@@ -54,6 +54,7 @@ impl Define for Notification {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(3),
     };
 

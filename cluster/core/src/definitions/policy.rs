@@ -53,6 +53,7 @@ impl Define for Policy {
         hub_fields: &[],
         secrets: &[("primaryKey", Secret::Key), ("secondaryKey", Secret::Key)],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(4),
     };
 

@@ -17,6 +17,9 @@ pub struct Properties {
     pub secrets: &'static [(&'static str, Secret)],
     /// The members that say where the hub sends the secrets.
     pub secrets_sent_to: &'static [&'static str],
+    /// Whether a conditional put of the stored document makes no new version. It is for hashes, which only the hub can compare.
+    /// For other kinds, a new version is also the signal to retry.
+    pub skips_unchanged: bool,
     /// The order of `drover apply`: a definition refers only to kinds of a lower rank. `None`: the kind has no files, because
     /// the hub writes it, or because a put starts or stops work.
     pub file_rank: Option<u8>,

@@ -67,6 +67,7 @@ impl Define for Report {
         hub_fields: &["state"],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(5),
     };
 

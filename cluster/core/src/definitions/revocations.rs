@@ -56,6 +56,7 @@ impl Define for Revocations {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: None,
     };
 

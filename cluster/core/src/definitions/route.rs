@@ -134,6 +134,7 @@ impl Define for Route {
         hub_fields: &[],
         secrets: &[("url", Secret::Url), ("password", Secret::Given), ("headers.*", Secret::Given)],
         secrets_sent_to: &["url"],
+        skips_unchanged: false,
         file_rank: Some(2),
     };
 

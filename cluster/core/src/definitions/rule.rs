@@ -127,6 +127,7 @@ impl Define for Rule {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(3),
     };
 

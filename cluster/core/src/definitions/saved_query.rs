@@ -22,6 +22,7 @@ impl Define for SavedQuery {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(2),
     };
 

@@ -46,6 +46,7 @@ impl Define for Session {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: None,
     };
 

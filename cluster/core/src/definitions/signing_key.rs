@@ -43,6 +43,7 @@ impl Define for SigningKey {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(0),
     };
 

@@ -34,6 +34,7 @@ impl Define for Statement {
         hub_fields: &[],
         secrets: &[],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(2),
     };
 

@@ -90,6 +90,7 @@ impl Define for Transfer {
         hub_fields: &[],
         secrets: &[("input", Secret::SecretUrl), ("output", Secret::SecretUrl)],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: None,
     };
 

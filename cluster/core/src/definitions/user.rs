@@ -166,6 +166,7 @@ impl Define for User {
         hub_fields: &[],
         secrets: &[(Self::HASH, Secret::Hash), (Self::STAMP, Secret::Hash)],
         secrets_sent_to: &[],
+        skips_unchanged: false,
         file_rank: Some(4),
     };
 
