@@ -39,7 +39,7 @@ pub async fn ingest(
     publication: Publication,
 ) -> Result<Verdict, Error> {
     let (catalog, device) = (catalogs.current(cluster), &proven.device);
-    let reader = Reader { catalog: &catalog, decoders, now: cluster.now(), is_named: false };
+    let reader = Reader::new(&catalog, decoders, cluster.now());
     let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
     let claimed = claims::look_up(cluster, &catalog, sender, one).await?;
     let (uplink, _memory) = decode(cluster, reader, device, device_type, &publication).await?;
@@ -73,7 +73,7 @@ pub async fn read_named(
     device_type: &Arc<Type>,
     publication: &Publication,
 ) -> Result<Writes, Error> {
-    let reader = Reader { catalog, decoders, now: cluster.now(), is_named: true };
+    let reader = Reader { is_named: true, ..Reader::new(catalog, decoders, cluster.now()) };
     let (mut uplink, _memory) =
         decode(cluster, reader, &publication.sender, device_type, publication).await?;
     if uplink.children().next().is_some() {

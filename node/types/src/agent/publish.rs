@@ -72,8 +72,7 @@ impl Worker {
                 tokio::task::yield_now().await;
                 turn = Instant::now();
             }
-            let reader =
-                Reader { catalog: &catalog, decoders: &self.hub.decoders, now, is_named: false };
+            let reader = Reader::new(&catalog, &self.hub.decoders, now);
             let mut uplink = in_time(
                 &self.hub.cluster,
                 reader.decoders,
@@ -105,12 +104,7 @@ impl Worker {
             let page = patiently(|| cluster.retained(shard, &topic, None)).await?;
             let content = page.messages.into_iter().find_map(|it| Content::decode(it.message).ok());
             if let Some(stored) = content.and_then(|content| Publication::read(&content, device)) {
-                let reader = Reader {
-                    catalog: &catalog,
-                    decoders: &hub.decoders,
-                    now: cluster.now(),
-                    is_named: false,
-                };
+                let reader = Reader::new(&catalog, &hub.decoders, cluster.now());
                 let publication = Publication { sender: device.clone(), ..stored };
                 let uplink = reader.read(kind, &own.tags, dialect, publication).await;
                 let mut wanted = roster::wanted(&[uplink], |_| false);
@@ -241,8 +235,7 @@ impl Worker {
             let admitted = family.roster.admit(cluster, gateway, &wanted, &mut refused).await?;
             family.connect(hub, (&own.session, dialect), &admitted, &mut refused).await?;
         }
-        let reader =
-            Reader { catalog, decoders: &hub.decoders, now: cluster.now(), is_named: false };
+        let reader = Reader::new(catalog, &hub.decoders, cluster.now());
         for Uplink { shares, publication, .. } in &mut *uplinks {
             for share in shares {
                 let Some(name) = share.child.as_deref() else { continue };

@@ -102,7 +102,12 @@ impl Share {
     }
 }
 
-impl Reader<'_> {
+impl<'r> Reader<'r> {
+    /// For messages that a device has sent itself.
+    pub(super) fn new(catalog: &'r Catalog, decoders: &'r Decoders, now: LogTime) -> Self {
+        Self { catalog, decoders, now, is_named: false }
+    }
+
     pub(super) async fn read(
         self,
         kind: &Type,
