@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{
     DEVICE_ID_CHARACTERS_MAX, DeviceId, InvalidId, check_id, is_id_character, stable_hash,
 };
-use crate::broker::topic::key_of;
+use crate::broker::topic::{check_topic, key_of};
 
 const JOINER: char = '~';
 /// Stands for the empty text. No other text is encoded as this.
@@ -77,11 +77,11 @@ impl DeviceId {
 
     /// The key of the topics whose level is no id, if this id is the encoded level: `~a%20b` for `a%20b`.
     ///
-    /// `None` also for the empty level and for one that was cut, so each key stands for exactly one level.
+    /// `None` also for a text that is empty, was cut or cannot be a level, so each key stands for exactly one level.
     pub fn key_of_decoded(&self) -> Option<Self> {
-        let level = unescape(&self.0);
-        let key = key_of(&level);
-        (!level.is_empty() && key.0.strip_prefix(JOINER) == Some(self.as_str())).then_some(key)
+        let level = self.0.contains('%').then(|| unescape(&self.0))?;
+        let (key, is_level) = (key_of(&level), !level.contains('/') && check_topic(&level).is_ok());
+        (is_level && key.0.strip_prefix(JOINER) == Some(self.as_str())).then_some(key)
     }
 
     /// The part of the id that chooses the shard.

@@ -196,6 +196,8 @@ fn a_level_that_is_no_id_is_encoded_and_no_two_levels_name_one_device() {
         ("Living room", Some("Living%20room")),
         ("Living%20room", None),
         ("Living%2520room", Some("Living%2520room")),
+        ("a%2Fb", Some("a%2Fb")),
+        ("a%0Ab", Some("a%0Ab")),
         ("Küche", Some("K%C3%BCche")),
         ("hall~plug", Some("hall%7Eplug")),
         ("50%", Some("50%")),
