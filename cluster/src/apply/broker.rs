@@ -67,7 +67,7 @@ pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> R
         BrokerWrite::Retain(topic, _)
             if is_planted(Mutation::RetainedStays) && ledger.retained(&topic)?.is_some() => {}
         BrokerWrite::Retain(topic, retained) => retain(ledger, &topic, retained)?,
-        BrokerWrite::DropRetained => drop_retained(ledger, id)?,
+        BrokerWrite::DropRetained(key) => drop_retained(ledger, &key)?,
         BrokerWrite::Parcel(home, number, parcel) => {
             ledger.set(Name::Parcel(home, number), Some(record::encode(&parcel)));
         }

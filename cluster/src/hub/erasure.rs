@@ -3,16 +3,19 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
-use drover_core::broker::isolation;
 use drover_core::broker::topic::key_of;
+use drover_core::broker::{USER_TAG, isolation};
 use drover_core::change::Refusal;
+use drover_core::document::Object;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::reads::deletions::GetDeletions;
 use crate::reads::devices::GetCredentials;
 use crate::reads::history::{GetFormer, ListRemembered, PlanErasure};
 pub use crate::storage::former::Former;
@@ -27,6 +30,10 @@ const EVENTS_AT_ONCE: u32 = 100;
 /// The id `NAME` for the key `~NAME`. The topics below that level are stored under the id, unless a type reserves them.
 fn level_of(key: &DeviceId) -> Option<DeviceId> {
     key.as_str().strip_prefix('~').filter(|name| !name.contains('%'))?.parse().ok()
+}
+
+fn can_own_topics(id: &DeviceId) -> bool {
+    !id.is_module() && key_of(id.as_str()) == *id
 }
 
 /// The result of [`Cluster::erase`].
@@ -50,7 +57,7 @@ impl Cluster {
         if spares_topics {
             sources = Sources::SAMPLES.and(Sources::EVENTS);
             bytes += Box::pin(self.erase_own_publications(device)).await?;
-        } else if let Some(key) = device.key_of_decoded() {
+        } else if let Some(key) = Box::pin(self.key_of_named_topics(device)).await? {
             bytes += Box::pin(self.erase_all(shard, BTreeSet::from([key]), sources)).await?;
         } else if let Some(level) = level_of(device)
             && Box::pin(self.erasure_spares_topics(&level)).await?
@@ -72,26 +79,45 @@ impl Cluster {
     /// Whether the publications of others under this id stay. They go only with a device that is known to have owned its topics.
     async fn erasure_spares_topics(&self, device: &DeviceId) -> Result<bool, Error> {
         self.check_unscoped()?;
-        if let Some(twin) = self.last_twin(device).await? {
-            return Ok(isolation::is_set(&twin.tags));
+        let tags = Box::pin(self.last_tags(device)).await?;
+        Ok(tags.map_or_else(|| can_own_topics(device), |tags| isolation::is_set(&tags)))
+    }
+
+    /// The key `~a%20b`, if the topics with the level `a b` may have named the device `a%20b`.
+    async fn key_of_named_topics(&self, id: &DeviceId) -> Result<Option<DeviceId>, Error> {
+        let Some(key) = id.key_of_decoded() else { return Ok(None) };
+        let shard = self.shard_of(id)?;
+        let present = self.read(shard, GetCredentials(id.clone())).await?;
+        let deletions = self.read(shard, GetDeletions { id: id.clone(), scope: None }).await?;
+        if present.is_none() && deletions.is_empty() {
+            let tags = Box::pin(self.last_tags(id)).await?;
+            return Ok(tags.is_some_and(|tags| tags.contains_key(USER_TAG)).then_some(key));
         }
-        if device.is_module() || key_of(device.as_str()) != *device {
-            return Ok(false);
+        let former = deletions.iter().find_map(|it| it.device.key_of_named_topics());
+        Ok(former.or_else(|| present?.key_of_named_topics()))
+    }
+
+    async fn last_tags(&self, device: &DeviceId) -> Result<Option<Arc<Object>>, Error> {
+        if let Some(twin) = self.last_twin(device).await? {
+            return Ok(Some(twin.tags));
+        }
+        if !can_own_topics(device) {
+            return Ok(None);
         }
         // The event of a deletion outlasts the time for an undelete, and the earlier steps of an erasure.
-        let (mut spares, mut after) = (true, None);
+        let (mut tags, mut after) = (None, None);
         loop {
             let ever = LogTime::new(0)..LogTime::new(u64::MAX);
             let page = self
                 .history(device, ever, after, EVENTS_AT_ONCE, Sources::of(Source::Lifecycle))
                 .await?;
             if page.is_empty() {
-                return Ok(spares);
+                return Ok(tags);
             }
             for stored in page {
                 after = Some(stored.offset);
                 if let Ok(Event::Deleted(twin)) = record::decode::<Event>(stored.message.0) {
-                    spares = isolation::is_set(&twin.tags);
+                    tags = Some(Arc::clone(&twin.tags));
                 }
             }
         }

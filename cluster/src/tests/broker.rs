@@ -405,6 +405,31 @@ async fn a_clean_past_ends_the_session_of_a_device_and_removes_its_retained_mess
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_topics_of_an_encoded_level_go_only_with_a_device_that_they_can_name() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let (back_end, _queue) = join(&cluster, &DeviceId::client("home", "1"), Terms::default()).await;
+    let shared = Authentication::Shared { user: "home".to_owned() };
+    for (level, authentication, left) in [("a b", Authentication::None, 1), ("c d", shared, 0)] {
+        let (device, key) = (DeviceId::encoded(level), key_of(level));
+        let spec = DeviceSpec {
+            status: Status::Enabled,
+            status_reason: None,
+            authentication,
+            tags: Object::new(),
+            desired: Object::new(),
+        };
+        cluster.create_device(device.clone(), spec).await.expect("created");
+        publish(&back_end, vec![retaining(Some(&key), level, "1")]).await.expect("stored");
+        cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
+        assert_eq!(retained(&cluster, &key, level).await.len(), left, "{level}");
+        assert_eq!(publications(&cluster, &key).await.len(), 1);
+        cluster.erase(&device).await.expect("erased");
+        assert_eq!(retained(&cluster, &key, level).await.len(), left, "{level}");
+        assert_eq!(publications(&cluster, &key).await.len(), left, "{level}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn erasing_an_isolated_device_leaves_the_publications_of_others() {
     let Node { cluster, .. } = hub(1).await.remove(0);
     let (device, home) = (id("orders"), DeviceId::client("home", "1"));

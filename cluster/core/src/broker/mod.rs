@@ -24,3 +24,6 @@ pub use retained::{Account, Claim, Holdings, Retained, Usage};
 pub(crate) use session::Absence;
 pub use session::{Entry, Login, SessionState, Terms};
 pub use text::Text;
+
+/// The tag that names the MQTT user that has created a device.
+pub const USER_TAG: &str = "mqttUser";

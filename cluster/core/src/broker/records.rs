@@ -31,8 +31,8 @@ pub struct BrokerRecords {
 pub enum BrokerWrite {
     /// Replaces the retained message of a topic. A message beyond its quota only deletes the former one.
     Retain(String, Option<Retained>),
-    /// Deletes the retained messages whose key is the identity.
-    DropRetained,
+    /// Deletes the retained messages with this key.
+    DropRetained(DeviceId),
     Parcel(ShardId, RelayNumber, Parcel),
     Entry(Entry),
     /// Replaces the receipts of a back end's session.

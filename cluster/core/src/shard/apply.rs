@@ -53,6 +53,7 @@ pub fn apply_device(
     let mut subject = Subject::new(device, records, stream, at);
     let before = subject.device().ok().map(|device| device.presence.session_due());
     let shared_before = shared_etag(&subject);
+    let named = subject.device().ok().and_then(Device::key_of_named_topics);
     let done = match admit(&subject, change).and_then(|()| change.apply(&mut subject)) {
         Ok(done) => done,
         Err(refusal) => return Applied::new(Err(refusal)),
@@ -74,7 +75,13 @@ pub fn apply_device(
         if let Some(tags) = &tags_before {
             subject.revoke_former_rights(tags);
         }
-        tidy_broker(&mut subject, before.is_some(), before.flatten(), tags_before.as_deref());
+        tidy_broker(
+            &mut subject,
+            before.is_some(),
+            before.flatten(),
+            tags_before.as_deref(),
+            named,
+        );
     }
     let applied = subject.applied;
     let tags = records.twin.as_ref().map(|twin| &twin.tags);
@@ -112,6 +119,7 @@ fn tidy_broker(
     existed: bool,
     due_before: Option<LogTime>,
     tags_before: Option<&Object>,
+    named: Option<DeviceId>,
 ) {
     let due = subject.device().ok().and_then(|device| device.presence.session_due());
     if due != due_before {
@@ -122,7 +130,7 @@ fn tidy_broker(
         subject.write_broker(BrokerWrite::DropSession);
         // The messages under the id of an isolated device belong to others.
         if !tags_before.is_some_and(isolation::is_set) {
-            subject.write_broker(BrokerWrite::DropRetained);
+            subject.drop_retained(named);
         }
     }
 }

@@ -75,9 +75,17 @@ impl Subject<'_> {
         // The messages under the id of an isolated device or of an asset belong to others.
         let has_topics = self.device()?.asset.is_none() && !isolation::is_set(&self.twin().tags);
         if has_topics && self.stream.broker.is_some() {
-            self.write_broker(BrokerWrite::DropRetained);
+            let named = self.device()?.key_of_named_topics();
+            self.drop_retained(named);
         }
         Ok(())
+    }
+
+    /// Deletes the retained messages under the id, and under the key of the topics that have `named` the device.
+    pub(crate) fn drop_retained(&mut self, named: Option<DeviceId>) {
+        for key in named.into_iter().chain([self.id.clone()]) {
+            self.write_broker(BrokerWrite::DropRetained(key));
+        }
     }
 
     /// An open alarm stays open, but the people of the former customer no longer look after it.

@@ -2,6 +2,7 @@
 
 use drover_base::credentials::{Denied, DeviceProof};
 use drover_cluster::Error;
+use drover_core::broker::USER_TAG;
 use drover_core::change::{DeviceSpec, Refusal};
 use drover_core::definitions::{DeviceType, Fleet};
 use drover_core::device::{Authentication, Device, Status};
@@ -14,9 +15,6 @@ use drover_types::Catalog;
 use super::identify::proof_of;
 use super::quotas::Quotas;
 use crate::auth::{Authenticator, Failure};
-
-/// Names the user that has created a device. Tags are indexed, so a count reads only these devices.
-const USER_TAG: &str = "mqttUser";
 
 /// The type and the id of a client: from the topic of its will, or else the first type and its client id.
 pub(super) fn member<'a>(
