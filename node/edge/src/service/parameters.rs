@@ -3,7 +3,7 @@
 use drover_base::user_input;
 use drover_cluster::wire::Invalid;
 use drover_core::change::Condition;
-use drover_core::ids::{DeviceId, Etag};
+use drover_core::ids::{DeviceId, Etag, InvalidId};
 use drover_core::provisioning::RegistrationId;
 
 /// The most results that a page may have.
@@ -14,7 +14,19 @@ const STATUS_REASON_CHARACTERS_MAX: usize = 128;
 
 /// Blanks around the id are removed: no id contains any, so they come from copying.
 pub fn device_id(field: &str, id: &str) -> Result<DeviceId, Invalid> {
-    user_input::trimmed(id).parse().map_err(|problem| Invalid::new(field, problem))
+    let id = user_input::trimmed(id);
+    id.parse().map_err(|problem: InvalidId| {
+        let parts: Vec<_> = id.split('~').map(|part| DeviceId::encoded(part).to_string()).collect();
+        let is_name =
+            matches!(problem, InvalidId::Character { character } if !"/~".contains(character));
+        let Some(encoded) = parts.join("~").parse::<DeviceId>().ok().filter(|_| is_name) else {
+            return Invalid::new(field, problem);
+        };
+        Invalid::new(
+            field,
+            format!("{problem}. If a topic or a gateway has named the device, its id is {encoded}"),
+        )
+    })
 }
 
 pub fn registration_id(id: &str) -> Result<RegistrationId, Invalid> {
@@ -82,6 +94,14 @@ pub fn check_unreserved(id: &DeviceId) -> Result<(), Invalid> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_name_is_shown_as_the_id_that_it_becomes() {
+        let problem = |name: &str| device_id("id", name).expect_err("it is no id").problem;
+        assert!(problem("Living room").ends_with("its id is Living%20room"));
+        assert!(problem("hall~Boiler 1").ends_with("its id is hall~Boiler%201"));
+        assert!(!problem("pump/ai").contains("its id is"));
+    }
 
     #[test]
     fn an_etag_is_taken_back_as_it_was_given_quoted_or_not() {
