@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 
 use crate::alarm::{Alarm, Note};
 use crate::ids::{CommandSequence, GenerationId, LogTime, Offset};
-use crate::readings::clock::AHEAD_MS_MAX;
+use crate::readings::clock::{AHEAD_MS_MAX, LATE_MS};
 use crate::readings::rollup::HOUR_MS;
 
 /// Why the alarms of failed actions end when a past is cleaned.
@@ -47,9 +47,12 @@ impl PastStart {
         self.offset.get().checked_sub(1).map(Offset::new)
     }
 
-    /// Whether the rules that scopes can read must ignore a sample. A clock that was set back must not blind them.
+    /// Whether the rules that scopes can read must ignore a sample.
+    ///
+    /// A clock that was set back to before the start must not blind them. But a late sample may then be from before the change.
     pub(crate) fn hides_sample(self, time: LogTime, (offset, received): (Offset, LogTime)) -> bool {
-        offset < self.offset || time < self.at && received >= self.at
+        let may_be_former = received >= self.at || received.since_ms(time) > LATE_MS;
+        offset < self.offset || time < self.at && may_be_former
     }
 
     /// The start of a module or a child, whose device or gateway has the start `above`.
@@ -118,6 +121,13 @@ mod tests {
         assert_eq!(PastStart::default().rollups_from().get(), 0);
         assert_eq!(start(HOUR_MS - AHEAD_MS_MAX - 1).rollups_from().get(), HOUR_MS);
         assert_eq!(start(HOUR_MS - AHEAD_MS_MAX).rollups_from().get(), 2 * HOUR_MS);
+    }
+
+    #[test]
+    fn after_the_time_was_set_back_to_before_the_start_rules_ignore_only_late_samples() {
+        let (start, now) = (start(9 * HOUR_MS), LogTime::new(HOUR_MS));
+        assert!(!start.hides_sample(now.minus_ms(LATE_MS), (Offset::new(8), now)));
+        assert!(start.hides_sample(now.minus_ms(LATE_MS + 1), (Offset::new(8), now)));
     }
 
     #[test]
