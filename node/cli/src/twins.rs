@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use drover_core::json::parse_object;
+use drover_core::twin::TwinUpdate;
 use drover_proto::admin::{
     CleanPastRequest, GetHubRequest, GetTwinRequest, Twin, UpdateTwinRequest,
 };
@@ -66,10 +67,14 @@ pub(super) async fn call(
             twins.get_twin(client.request(request)).await?
         }
         Command::Patch(change) => {
-            twins.patch_twin(client.request(change.checked(client).await?)).await?
+            twins
+                .patch_twin(client.request(change.checked(client, TwinUpdate::Merge).await?))
+                .await?
         }
         Command::Replace(change) => {
-            twins.replace_twin(client.request(change.checked(client).await?)).await?
+            twins
+                .replace_twin(client.request(change.checked(client, TwinUpdate::Replace).await?))
+                .await?
         }
         Command::CleanPast { id, tags, if_match } => {
             let request = CleanPastRequest { device_id: id, tags: section(tags)?, if_match };
@@ -103,10 +108,14 @@ fn section(argument: Option<String>) -> Result<String, Failure> {
 }
 
 impl Change {
-    async fn checked(self, client: &Client) -> Result<UpdateTwinRequest, Failure> {
+    async fn checked(
+        self,
+        client: &Client,
+        mode: TwinUpdate,
+    ) -> Result<UpdateTwinRequest, Failure> {
         let request = self.request()?;
         super::types::warn_of_unknown(client, &request.tags).await;
-        warn_of_move(client, &request).await;
+        warn_of_move(client, &request, mode).await;
         Ok(request)
     }
 
@@ -122,9 +131,15 @@ impl Change {
     }
 }
 
-/// Warns if a scope names one of the written tags. The tags of a module decide no scope.
-async fn warn_of_move(client: &Client, request: &UpdateTwinRequest) {
-    let tags = parse_object(request.tags.as_bytes()).unwrap_or_default();
+/// Warns if a scope names a tag that is written or dropped. The tags of a module decide no scope.
+async fn warn_of_move(client: &Client, request: &UpdateTwinRequest, mode: TwinUpdate) {
+    let mut tags = parse_object(request.tags.as_bytes()).unwrap_or_default();
+    let get = GetTwinRequest { device_id: request.device_id.clone(), module_id: String::new() };
+    if mode == TwinUpdate::Replace
+        && let Ok(twin) = client.call(get).await
+    {
+        tags.extend(parse_object(twin.tags.as_bytes()).unwrap_or_default());
+    }
     if tags.is_empty() || !request.module_id.is_empty() {
         return;
     }

@@ -17,6 +17,7 @@ def alarms(caller):
 def a_clean_past(connection):
     create(owner, "truck", SOUTH)
     owner.call("Modules/CreateModule", device_id="truck", module_id="door", authentication=WITH_KEY)
+    assert "twins clean-past truck" in drover("twins", "replace", "truck", "--tags", "{}").stderr
     for tags, warns in [(SOUTH, True), ({"color": "red"}, False)]:
         same("twins clean-past truck" in drover("twins", "patch", "truck", "--tags", json.dumps(tags)).stderr, warns, tags)
     same(["site" in it.call("Cluster/GetHub").scope_tags for it in (owner, north)], [True, False])
