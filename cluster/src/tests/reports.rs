@@ -105,6 +105,14 @@ async fn after_an_outage_the_last_seven_reports_wait_for_the_server_and_go_in_or
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_report_is_among_the_work_that_a_restore_holds() {
+    let (nodes, _server) = Box::pin(hub(1)).await;
+    let cluster = &nodes[0].cluster;
+    put_report(cluster, cluster.now()).await;
+    assert!(cluster.unfinished_work().iter().map(|it| it.kind).eq([Kind::Report]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_repeats_an_unconfirmed_report_once_with_the_same_id() {
     let (nodes, server) = Box::pin(hub(3)).await;
     server.hangs.store(true, Ordering::Relaxed);

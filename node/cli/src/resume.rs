@@ -85,14 +85,15 @@ fn show(held: &ListHeldResponse, out: &mut Output<'_>) -> Result<(), Failure> {
         }
         out.table(&table)?;
     }
-    let [campaigns, rules] =
-        ["campaign", "rule"].map(|kind| held.work.iter().filter(|it| it.kind == kind).count());
+    let [campaigns, reports, rules] = ["campaign", "report", "rule"]
+        .map(|kind| held.work.iter().filter(|it| it.kind == kind).count());
     out.line(&format!(
-        "Held since {}: {}, {}, {}, {}{}",
+        "Held since {}: {}, {}, {}, {}, {}{}",
         json::time_text(since),
         counted(held.commands.len() as u64, "command"),
-        counted((held.work.len() - campaigns - rules) as u64, "job"),
+        counted((held.work.len() - campaigns - reports - rules) as u64, "job"),
         counted(campaigns as u64, "campaign"),
+        counted(reports as u64, "report"),
         if publications.partial { "at least " } else { "" },
         counted(publications.count, "MQTT publication"),
     ))?;

@@ -22,14 +22,15 @@ pub enum HeldCommands {
 }
 
 impl Cluster {
-    /// The jobs, transfers and campaigns that have not ended.
+    /// The jobs, transfers and campaigns that have not ended, and the reports that are enabled.
     pub fn unfinished_work(&self) -> Vec<Arc<Definition>> {
         let is_open = |it: &Arc<Definition>| {
             it.job().is_some_and(|job| job.end.is_none() && !job.must_stop(self.now()))
                 || it.transfer().is_some_and(|transfer| transfer.status.is_active())
                 || it.campaign().is_some_and(|campaign| !campaign.state.status.has_ended())
+                || it.report().is_some_and(|report| report.is_enabled)
         };
-        let kinds = [Kind::Job, Kind::Transfer, Kind::Campaign].into_iter();
+        let kinds = [Kind::Job, Kind::Transfer, Kind::Campaign, Kind::Report].into_iter();
         kinds.flat_map(|kind| self.all_definitions(kind)).filter(is_open).collect()
     }
 
