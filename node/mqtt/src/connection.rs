@@ -6,7 +6,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use drover_base::client_log::{self, Who};
 use drover_cluster::Error;
@@ -32,7 +32,7 @@ use super::context::ServerContext;
 use super::login::Refused;
 use super::metrics::Meters;
 use super::session::{Claim, Fault, Now, Opened, Outcome, Outgoing, Request, Session};
-use super::socket::{Socket, Stream, advance};
+use super::socket::{SLOW_LOGIN, Socket, Stream, advance};
 use super::status::close_reason;
 
 /// An answer from the cluster.
@@ -231,10 +231,12 @@ impl<S: Stream> Connection<S> {
         {
             return Poll::Ready(if is_open { Event::Moved } else { Event::HungUp });
         }
-        if !self.is_stopping
-            && !self.session.is_opening()
-            && self.stop.as_mut().poll(context).is_ready()
-        {
+        // Only the cluster or the client ends a login.
+        if let Some(since) = self.session.opening_since() {
+            ready!(poll_deadline(self.timer.as_mut(), since + SLOW_LOGIN, context));
+            return self.socket.poll_given_up(context).map(|()| Event::HungUp);
+        }
+        if !self.is_stopping && self.stop.as_mut().poll(context).is_ready() {
             return Poll::Ready(Event::Stop);
         }
         self.poll_time(context).map(|()| Event::Time)

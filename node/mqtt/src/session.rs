@@ -249,9 +249,9 @@ impl Session {
         matches!(&self.phase, Phase::Live(live) if live.has_batch())
     }
 
-    /// Whether the cluster is opening the session. The connection is kept until the cluster has answered.
-    pub fn is_opening(&self) -> bool {
-        matches!(self.phase, Phase::Opening(_))
+    /// When the CONNECT arrived, while the cluster is opening the session.
+    pub fn opening_since(&self) -> Option<Instant> {
+        matches!(self.phase, Phase::Opening(_)).then_some(self.last_contact)
     }
 
     /// Why the connection has ended, if it has. Packets from [`Session::poll_reply`] must still be sent.

@@ -26,6 +26,12 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// Time for a client to read the last packets and close its side.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
+/// How long a login waits before its socket is watched. A client may close its sending side at once, and still read the CONNACK.
+pub(crate) const SLOW_LOGIN: Duration = Duration::from_secs(1);
+
+/// The first byte of a DISCONNECT.
+const DISCONNECT: u8 = 0xe0;
+
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into());
 }
@@ -106,6 +112,17 @@ impl<S: Stream> Socket<S> {
             }
             Poll::Ready(is_open)
         })
+    }
+
+    /// Ready when a client has given up its login. It may have connected again since, so that login must not open a session.
+    ///
+    /// A client that has sent other packets behind its CONNECT keeps its login, so that they are processed (MQTT 3.1.1, section 3.1.4).
+    pub(crate) fn poll_given_up(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let has_hung_up = self.input.is_empty() && !ready!(self.poll_read(context));
+        if has_hung_up || self.input.first() == Some(&DISCONNECT) {
+            return Poll::Ready(());
+        }
+        Poll::Pending
     }
 
     /// Ready when the output has become empty: the stream has taken it, or has failed. Pending without output.

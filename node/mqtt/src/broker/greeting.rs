@@ -1,6 +1,7 @@
 //! Answers a CONNECT: logs the client in, opens or resumes its session, and creates its connection.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use drover_base::client_log::{self, Who};
@@ -13,6 +14,7 @@ use drover_edge::auth::broker::{Admitted, Hello};
 use drover_edge::origin::FROM_ROUTE;
 use drover_edge::peer::Peer;
 use drover_types::agent::Agent;
+use tokio::time::sleep;
 use tracing::debug;
 
 use super::connection::{Client, Connection};
@@ -23,7 +25,7 @@ use crate::close::CloseReason;
 use crate::context::ServerContext;
 use crate::metrics::Meters;
 use crate::packets::{Connect, Encoder, Properties, Reason, Reply, Version, decode_connect};
-use crate::socket::{Socket, Stream};
+use crate::socket::{SLOW_LOGIN, Socket, Stream};
 
 /// Takes the CONNECT from the socket's input. `None`: the client was refused, and its socket is closed.
 pub(super) async fn answer(
@@ -46,6 +48,10 @@ pub(super) async fn answer(
         let admitted = shared.authenticator.admit(&peer, hello).await.map_err(refusal)?;
         open(&connect, admitted, &shared).await
     };
+    let given_up = async {
+        sleep(SLOW_LOGIN).await;
+        poll_fn(|context| socket.poll_given_up(context)).await;
+    };
     let opened = tokio::select! {
         biased;
         () = peer.permit.replaced() => {
@@ -53,6 +59,10 @@ pub(super) async fn answer(
             return None;
         }
         opened = opening => opened,
+        () = given_up => {
+            Meters::closed(CloseReason::Lost);
+            return None;
+        }
     };
     match opened {
         Ok(client) => {
