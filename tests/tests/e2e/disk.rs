@@ -131,7 +131,7 @@ async fn a_flipped_bit_in_a_table_stops_that_replica_reports_it_and_is_never_ser
 #[tokio::test]
 async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
     let mut nodes = Nodes::start(3).await?;
-    let Stored { shard, sent, .. } = store_messages(&mut nodes, 3).await?;
+    let Stored { shard, sent, places, .. } = store_messages(&mut nodes, 3).await?;
     let admin = nodes.admin(1)?;
     let back_up = async || {
         let folder = tempfile::tempdir()?;
@@ -139,26 +139,21 @@ async fn a_backup_that_finds_a_flipped_bit_stops_that_replica() -> Result<()> {
         nodes.drover(1, &["cluster", "backup", "create", &target]).await
     };
     // A backup reads at the leader, which may change at any time. If it has, the bit is flipped back for the next try.
-    let mut flipped = middle(&sent).to_vec();
-    flipped[0] ^= FLIPPED_BIT;
-    let damaged = Cell::new(None);
-    let data = |node: u32| nodes.data(node as usize - 1);
+    let damaged = Cell::new(None::<u32>);
+    let flip_at = |node: u32| flip(&places[node as usize - 1]);
     let damage_the_leader = async || {
         let status = admin.cluster.clone().get_status(GetStatusRequest {}).await?.into_inner();
         let leader =
             status.shards.iter().find(|it| it.shard == Some(shard)).and_then(|it| it.leader);
         let stopped = stopped_replicas(&admin).await?;
-        if let Some(node) = damaged.get() {
-            if !stopped.is_empty() {
-                return Ok((node, stopped));
-            }
-            flip_a_bit_of(&flipped, &data(node), "sst")?;
+        if let Some(node) = damaged.get().filter(|_| !stopped.is_empty()) {
+            return Ok((node, stopped));
         }
         let leader = leader.context("no leader")?;
-        ensure!(
-            flip_a_bit_of(middle(&sent), &data(leader), "sst")? > 0,
-            "the message is in no table"
-        );
+        if let Some(node) = damaged.take() {
+            flip_at(node)?;
+        }
+        flip_at(leader)?;
         damaged.set(Some(leader));
         bail!("the last backup: {:?}", back_up().await)
     };
@@ -177,6 +172,8 @@ struct Stored {
     /// The first shard of the device's group.
     shard: u32,
     sent: Vec<Vec<u8>>,
+    /// For each restarted node, the table that has one of the messages, and the position in it.
+    places: Vec<(PathBuf, u64)>,
 }
 
 /// Afterwards the first `restarted` nodes have the messages in tables that they have not read yet.
@@ -201,12 +198,17 @@ async fn store_messages(nodes: &mut Nodes, restarted: usize) -> Result<Stored> {
         nodes.restart(node)?;
         nodes.until_ready().await;
     }
-    Ok(Stored { device, shard, sent })
+    let mut places = Vec::new();
+    for node in 0..restarted {
+        let find = async || final_table(middle(&sent), &nodes.data(node));
+        places.push(until_ok("the compaction after the start", find).await);
+    }
+    Ok(Stored { device, shard, sent, places })
 }
 
 async fn flip_a_stored_bit(mut nodes: Nodes) -> Result<()> {
-    let Stored { mut device, shard, sent } = store_messages(&mut nodes, 1).await?;
-    assert!(flip_a_bit_of(middle(&sent), &nodes.data(0), "sst")? > 0, "the message is in a table");
+    let Stored { mut device, shard, sent, places } = store_messages(&mut nodes, 1).await?;
+    flip(&places[0])?;
     let admin = nodes.admin(1)?;
 
     // Reading the stream through this node finds the damage, and the other nodes answer.
@@ -311,46 +313,46 @@ fn middle(sent: &[Vec<u8>]) -> &[u8] {
 
 const FLIPPED_BIT: u8 = 0b0001_0000;
 
-/// Flips a bit of `content` in each file with this extension that contains it. Returns the number of such files.
-fn flip_a_bit_of(content: &[u8], folder: &Path, ending: &str) -> Result<usize> {
-    let mut damaged = 0;
-    for file in files(folder, ending)? {
+/// The table of the stream that has `content`, and the position in it. Fails until the compaction after a start has written it.
+///
+/// A start flushes RocksDB's log into tables, and compacts them while the node serves. That compaction would undo a flip, or find
+/// it and end the node. It writes the last level, which alone has zstd, and RocksDB leaves that table alone afterwards.
+/// The table of the Raft log may have the content, too. It stays intact, because a backup may cause its compaction.
+fn final_table(content: &[u8], folder: &Path) -> Result<(PathBuf, u64)> {
+    let find = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).position(|it| it == part);
+    let mut found = Vec::new();
+    for file in files(folder, "sst") {
         let bytes = fs::read(&file)?;
-        let Some(position) = bytes.windows(content.len()).position(|window| window == content)
-        else {
-            continue;
-        };
-        // Change the file in place, because the node has it open.
-        let flipped = [bytes[position] ^ FLIPPED_BIT];
-        fs::OpenOptions::new().write(true).open(file)?.write_all_at(&flipped, position as u64)?;
-        damaged += 1;
+        // These are the ends of the properties `rocksdb.column.family.name` and `rocksdb.compression`, with their values.
+        if let (Some(position), Some(_)) = (find(&bytes, content), find(&bytes, b"namestream")) {
+            ensure!(find(&bytes, b"essionZSTD").is_some(), "{} is not compacted", file.display());
+            found.push((file, position as u64));
+        }
     }
-    Ok(damaged)
+    ensure!(found.len() == 1, "the message is in these tables of the stream: {found:?}");
+    Ok(found.remove(0))
+}
+
+/// Flips a bit, or flips it back. The file is changed in place, because the node has it open.
+fn flip((file, position): &(PathBuf, u64)) -> Result<()> {
+    let (file, mut byte) = (fs::OpenOptions::new().read(true).write(true).open(file)?, [0]);
+    file.read_exact_at(&mut byte, *position)?;
+    Ok(file.write_all_at(&[byte[0] ^ FLIPPED_BIT], *position)?)
 }
 
 /// The largest file in a tree with this extension: the one with the data.
 fn largest(folder: &Path, ending: &str) -> Result<PathBuf> {
-    let files = files(folder, ending)?;
+    let files = files(folder, ending);
     let length = |path: &PathBuf| path.metadata().map_or(0, |metadata| metadata.len());
     let largest = files.into_iter().max_by_key(length);
     largest.with_context(|| format!("no .{ending} file below {}", folder.display()))
 }
 
 /// All files in a tree with this extension.
-fn files(folder: &Path, ending: &str) -> Result<Vec<PathBuf>> {
-    let mut folders = vec![folder.to_owned()];
-    let mut found = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder)? {
-            let path = entry?.path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == ending) {
-                found.push(path);
-            }
-        }
-    }
-    Ok(found)
+fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
+    let mut all = crate::history::files_in(folder);
+    all.retain(|path| path.extension().is_some_and(|extension| extension == ending));
+    all
 }
 
 fn flip_a_bit_in_the_middle(file: &Path) -> Result<()> {
