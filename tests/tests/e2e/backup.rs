@@ -1,6 +1,7 @@
 //! Tests backups: one of a running cluster can be restored into clusters of other sizes, and an incomplete one is refused.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -417,13 +418,21 @@ async fn a_backup_into_a_full_disk_fails_with_the_reason_and_is_no_backup() -> R
 
 /// All files and folders in a tree that users other than the owner can read, write or enter.
 fn open_to_others(path: &Path) -> Result<Vec<PathBuf>> {
-    let metadata = path.symlink_metadata()?;
+    let metadata = match path.symlink_metadata() {
+        // A running node deletes files at any time.
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        other => other?,
+    };
     let mut open = Vec::new();
     if metadata.permissions().mode() & 0o077 != 0 {
         open.push(path.to_owned());
     }
     if metadata.is_dir() {
-        for entry in fs::read_dir(path)? {
+        let entries = match fs::read_dir(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(open),
+            other => other?,
+        };
+        for entry in entries {
             open.extend(open_to_others(&entry?.path())?);
         }
     }
@@ -440,6 +449,7 @@ async fn a_backup_and_the_data_of_a_node_are_for_their_owner_only() -> Result<()
     ensure!(made.status.success(), "{made:?}");
     assert!(folder.join("backups").exists());
     assert_eq!(open_to_others(&location.path().join("backups"))?, Vec::<PathBuf>::new());
+    assert!(nodes.data(0).exists());
     assert_eq!(open_to_others(&nodes.data(0))?, Vec::<PathBuf>::new());
     Ok(())
 }
