@@ -6,7 +6,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { drover, launch, person, say, signIn } = require('./console/person');
+const { drover, launch, PATIENCE, person, say, signIn, within } = require('./console/person');
 
 const scenarios = {
   ...require('./console/any-device'),
@@ -355,8 +355,13 @@ async function main() {
   try {
     await scenarios[name](browser, JSON.parse(text));
     say('done');
+  } catch (error) {
+    // It is printed first, because a browser that hangs may not close.
+    console.error(error);
+    process.exitCode = 1;
   } finally {
-    await browser.close();
+    await within('the browser to close', browser.close(), PATIENCE);
+    if (process.exitCode) process.exit();
   }
 }
 

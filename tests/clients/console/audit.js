@@ -4,7 +4,7 @@
 
 const assert = require('node:assert/strict');
 const { execFileSync } = require('node:child_process');
-const { drover, eachPage, inspect, PATIENCE, say, signedIn } = require('./person');
+const { DEADLINE, drover, eachPage, inspect, PATIENCE, say, signedIn } = require('./person');
 
 const MARKUP = "<img src=x onerror='window.hacked=1'>";
 
@@ -15,7 +15,7 @@ async function looks(page, given) {
   assert.match(JSON.stringify(drover(given, 'enrollments', 'put', 'line-1', '--group')), /"primaryKey":"[\w+/=]{20,}"/);
   drover(given, 'definitions', 'put', 'board', 'shift', { tiles: [{ show: 'switch', device: 'pump-1', property: 'run' }] });
   await eachPage(page, () => {}, { board: '/boards/shift', device: '/devices/pump-1', keys: '/devices/pump-1/keys', module: '/devices/pump-1?module=filter' });
-  for (const words of [['devices', 'list'], ['modules', 'list', 'pump-1'], ['policies', 'list']]) execFileSync(given.program, [...words, ...given.hub]);
+  for (const words of [['devices', 'list'], ['modules', 'list', 'pump-1'], ['policies', 'list']]) execFileSync(given.program, [...words, ...given.hub], { timeout: DEADLINE });
   await page.at('/devices/pump-2/keys');
   await page.button('Show keys').click();
   await page.button('Copy key').first().waitFor();

@@ -9,6 +9,8 @@ const { chromium } = require('playwright-core');
 
 const CHROMIUM = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome'].find(fs.existsSync);
 const PATIENCE = 30_000;
+/** For waits that Playwright does not limit. It is shorter than the patience of the test, which cannot say what hangs. */
+const DEADLINE = 3 * PATIENCE;
 const DESK = { width: 1440, height: 900 };
 const PHONE = { width: 320, height: 900 };
 const WALL = { width: 1920, height: 1080 };
@@ -18,9 +20,19 @@ const STREAM = 'Views/Follow';
 
 const say = (what) => console.log(what);
 
+/** Fails if `promise` is still pending at the deadline. `what` is a text, or a function that finds it then. */
+function within(what, promise, ms = DEADLINE) {
+  const error = new Error();
+  let timer;
+  const late = new Promise((done) => (timer = setTimeout(done, ms).unref())).then(async () => {
+    throw new Error(`waited ${ms} ms for ${typeof what === 'function' ? await what() : what}`, { cause: error });
+  });
+  return Promise.race([promise, late]).finally(() => clearTimeout(timer));
+}
+
 function launch(...flags) {
   assert.ok(CHROMIUM, 'there is no Chromium: make clients installs it');
-  return chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox', ...flags] });
+  return chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox', ...flags], timeout: DEADLINE });
 }
 
 /** Runs in the page: notes each call in `window.calls`, with whether it is answered and whether the page has ended it. */
@@ -44,12 +56,42 @@ async function settle() {
   }
 }
 
+/** The requests for scripts that the page's document waits for, and how often they have changed. */
+function watchScripts(page) {
+  const scripts = { pending: new Set(), changes: 0 };
+  const end = (request) => scripts.pending.delete(request) && scripts.changes++;
+  let isLeaving = false;
+  page.on('request', (request) => {
+    if (request.resourceType() === 'script') scripts.pending.add(request);
+    isLeaving ||= request.isNavigationRequest() && request.frame() === page.mainFrame();
+  });
+  page.on('response', (response) => end(response.request()));
+  page.on('requestfailed', end);
+  // Playwright ends a request only if Chromium reports its end. Those of a document that is gone must not count.
+  page.on('framenavigated', (frame) => {
+    if (!isLeaving || frame !== page.mainFrame()) return;
+    isLeaving = false;
+    scripts.pending.clear();
+  });
+  return scripts;
+}
+
+/** Runs in the page: says why `settle` goes on. */
+async function unsettled() {
+  const calls = window.calls.filter(({ isAnswered }) => !isAnswered).map(({ name }) => name);
+  const editors = [...document.querySelectorAll('[data-editor]')].filter(({ shadowRoot }) => !shadowRoot).length;
+  const draws = await new Promise((done) => (requestAnimationFrame(() => done(true)), setTimeout(done, 5_000, false)));
+  return `unanswered calls: [${calls}], editors that load: ${editors}, draws frames: ${draws}`;
+}
+
 /** A person with a browser of their own. `page.errors` has what the page reports as errors, and its requests to other hosts. */
 async function person(browser, { url, shots }, options = {}) {
-  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: DESK, reducedMotion: 'reduce', ...options });
+  const context = await within('a new context', browser.newContext({ ignoreHTTPSErrors: true, viewport: DESK, reducedMotion: 'reduce', ...options }));
   context.setDefaultTimeout(PATIENCE);
   await context.addInitScript(noteCalls);
-  const page = await context.newPage();
+  const page = await within('a new page', context.newPage());
+  const evaluate = page.evaluate.bind(page);
+  page.evaluate = (code, ...rest) => within(`${page.url()} to run ${String(code).slice(0, 200)}`, evaluate(code, ...rest));
   page.errors = [];
   page.on('pageerror', (error) => page.errors.push(error.stack));
   page.on('console', (message) => message.text().includes('Content Security Policy') && page.errors.push(message.text()));
@@ -61,15 +103,15 @@ async function person(browser, { url, shots }, options = {}) {
     });
   };
   // Code that is loaded on demand may make further calls.
-  const scripts = new Set();
-  page.on('request', (request) => request.resourceType() === 'script' && scripts.add(request));
-  page.settled = async () => {
-    await page.answer('\\w');
-    do {
-      await Promise.all([...scripts].map((request) => scripts.delete(request) && request.response().catch(() => undefined)));
-      await page.evaluate(settle);
-    } while (scripts.size);
+  const scripts = watchScripts(page);
+  const untilQuiet = async () => {
+    for (let before = -1; scripts.pending.size || before !== scripts.changes; await evaluate(settle)) before = scripts.changes;
   };
+  const awaited = async () => {
+    const inPage = await within('the page to run any code', evaluate(unsettled), PATIENCE).catch(String);
+    return `${page.url()} to settle. Unanswered scripts: [${[...scripts.pending].map((request) => request.url())}], ${inPage}`;
+  };
+  page.settled = () => page.answer('\\w').then(() => within(awaited, untilQuiet()));
   page.button = (name) => page.getByRole('button', { name, exact: true });
   page.link = (name) => page.getByRole('link', { name, exact: true });
   /** Opens a page as a person does: its entry of the menu, then its tab. The tabs of other entries exist, but are hidden. */
@@ -156,10 +198,10 @@ async function inspectAt(page, name, size) {
 /** Runs the command line, and returns its lines of JSON. */
 function drover({ program, hub }, ...words) {
   const texts = words.map((word) => (typeof word === 'string' ? word : JSON.stringify(word)));
-  return execFileSync(program, [...texts, '--json', ...hub], { encoding: 'utf8', stdio: 'pipe' }).split('\n').filter(Boolean).map((line) => JSON.parse(line));
+  return execFileSync(program, [...texts, '--json', ...hub], { encoding: 'utf8', stdio: 'pipe', timeout: DEADLINE }).split('\n').filter(Boolean).map((line) => JSON.parse(line));
 }
 
 /** The KB of all files that the page has loaded, as they were sent. */
 const loadedKb = (page) => page.evaluate(() => performance.getEntries().reduce((sum, { initiatorType, encodedBodySize = 0 }) => sum + (initiatorType === 'fetch' ? 0 : encodedBodySize), 0) / 1_000);
 
-module.exports = { addresses, DESK, drover, eachPage, inspect, inspectAt, launch, loadedKb, MENU, overflow, PATIENCE, person, say, signedIn, signIn, signInWithPassword, STREAM, TABS, WALL };
+module.exports = { addresses, DEADLINE, DESK, drover, eachPage, inspect, inspectAt, launch, loadedKb, MENU, overflow, PATIENCE, person, say, signedIn, signIn, signInWithPassword, STREAM, TABS, WALL, within };

@@ -10,7 +10,7 @@ const path = require('node:path');
 const { setTimeout: pause } = require('node:timers/promises');
 const { promisify } = require('node:util');
 const mqtt = require('mqtt');
-const { PATIENCE, say, signedIn } = require('./person');
+const { DEADLINE, PATIENCE, say, signedIn, within: inTime } = require('./person');
 
 const SECOND = 1_000, HOUR = 3_600 * SECOND;
 const STALE_S = 5;
@@ -48,11 +48,11 @@ class Device {
 
   async subscribe() {
     await once(this.client, 'connect', { signal: AbortSignal.timeout(PATIENCE) });
-    await new Promise((done, fail) => this.client.subscribe(`${this.id}/set/#`, { qos: 1 }, (error) => (error ? fail(error) : done())));
+    await inTime(`the SUBACK of ${this.id}`, promisify(this.client.subscribe).call(this.client, `${this.id}/set/#`, { qos: 1 }));
   }
 
   publish(topic, body) {
-    return new Promise((done, fail) => this.client.publish(`${this.id}/${topic}`, JSON.stringify(body), { qos: 1 }, (error) => (error ? fail(error) : done())));
+    return inTime(`the PUBACK of ${this.id}/${topic}`, promisify(this.client.publish).call(this.client, `${this.id}/${topic}`, JSON.stringify(body), { qos: 1 }));
   }
 
   async measure(changes) {
@@ -110,7 +110,7 @@ async function picture(page, name, shown) {
 
 /** Runs the command line, and returns its lines of JSON. The devices must go on measuring meanwhile, or they would count as missing. */
 async function drover({ program, hub }, ...words) {
-  const { stdout } = await promisify(execFile)(program, [...words, '--json', ...hub]);
+  const { stdout } = await promisify(execFile)(program, [...words, '--json', ...hub], { timeout: DEADLINE });
   return stdout.split('\n').filter(Boolean).map((line) => JSON.parse(line));
 }
 
