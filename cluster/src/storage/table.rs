@@ -10,6 +10,8 @@ pub(super) enum Tuning {
     Plain,
     /// It is often asked for keys that do not exist, so it gets a Bloom filter.
     Filtered,
+    /// Its records stay until they are sealed. Each compaction rewrites them all, so it uses only the fast compression.
+    Unsealed,
     /// Its records are short-lived or compressed already.
     Uncompressed,
 }
@@ -54,9 +56,9 @@ tables! {
     /// Twins by device id.
     Twin = 3, "twin", Filtered;
     /// Chunks of telemetry, and the records of segments, by first offset.
-    Stream = 4, "stream", Plain;
+    Stream = 4, "stream", Unsealed;
     /// Where a device's unsealed messages are in the stream, by device, time and offset.
-    History = 5, "history", Plain;
+    History = 5, "history", Unsealed;
     /// Commands and their bodies by device, the times when mailboxes are due, and feedback by offset. Each new command looks for its
     /// id here.
     Mailbox = 6, "mailbox", Filtered;

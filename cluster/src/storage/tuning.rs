@@ -123,11 +123,13 @@ fn with_insert_hints(mut options: Options, table: Table) -> Options {
 /// Options for the files of a table, including the files of a received snapshot.
 pub(super) fn file(table: Table) -> Options {
     let mut options = Options::default();
-    if table.tuning() == Tuning::Uncompressed {
-        options.set_compression_type(DBCompressionType::None);
-    } else {
-        options.set_compression_type(DBCompressionType::Lz4);
-        options.set_bottommost_compression_type(DBCompressionType::Zstd);
+    match table.tuning() {
+        Tuning::Uncompressed => options.set_compression_type(DBCompressionType::None),
+        Tuning::Unsealed => options.set_compression_type(DBCompressionType::Lz4),
+        Tuning::Plain | Tuning::Filtered => {
+            options.set_compression_type(DBCompressionType::Lz4);
+            options.set_bottommost_compression_type(DBCompressionType::Zstd);
+        }
     }
     options
 }

@@ -316,16 +316,18 @@ const FLIPPED_BIT: u8 = 0b0001_0000;
 /// The table of the stream that has `content`, and the position in it. Fails until the compaction after a start has written it.
 ///
 /// A start flushes RocksDB's log into tables, and compacts them while the node serves. That compaction would undo a flip, or find
-/// it and end the node. It writes the last level, which alone has zstd, and RocksDB leaves that table alone afterwards.
+/// it and end the node. It writes the last level, and RocksDB leaves that table alone afterwards.
 /// The table of the Raft log may have the content, too. It stays intact, because a backup may cause its compaction.
 fn final_table(content: &[u8], folder: &Path) -> Result<(PathBuf, u64)> {
     let find = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).position(|it| it == part);
     let mut found = Vec::new();
     for file in files(folder, "sst") {
         let bytes = fs::read(&file)?;
-        // These are the ends of the properties `rocksdb.column.family.name` and `rocksdb.compression`, with their values.
+        // These are ends of the table's properties, with their values. Only a compaction notes a time for the file, and none for its keys.
         if let (Some(position), Some(_)) = (find(&bytes, content), find(&bytes, b"namestream")) {
-            ensure!(find(&bytes, b"essionZSTD").is_some(), "{} is not compacted", file.display());
+            let marks = [&b"le.creation.time"[..], b"oldest.key.time\0"];
+            let is_compacted = marks.iter().all(|mark| find(&bytes, mark).is_some());
+            ensure!(is_compacted, "{} is not compacted", file.display());
             found.push((file, position as u64));
         }
     }
