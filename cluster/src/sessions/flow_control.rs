@@ -21,9 +21,9 @@ use crate::error::Error;
 use crate::wire::delivery::Unheard;
 
 /// Initial size of a window, and its bounds: enough for some batches, and few enough that even a slow machine answers them all
-/// well within a deadline.
+/// well within a deadline. Other work can make all answers slow, and a tiny window would then starve this node's devices.
 const START: usize = 256;
-const MIN: usize = 16;
+const MIN: usize = 64;
 const MAX: usize = 4096;
 /// While answers come within this time and requests wait, each answer makes the window larger by one. That doubles it within one
 /// response time, until the response time has doubled, too.
