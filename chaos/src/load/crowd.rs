@@ -1,13 +1,14 @@
 //! Devices whose rate changes during a run, and that can all reconnect at once.
 //!
 //! A device sends on schedule, until its window is full. It then falls behind, and discards that backlog when the rate changes.
+//! The devices have their own thread. Otherwise the calls that probe the hub would wait in this process, behind thousands of connects.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::request::{Kind, Requests};
@@ -21,7 +22,17 @@ pub const WINDOW: u16 = 16;
 /// The running devices. Dropping this stops them.
 pub struct Crowd {
     shared: Arc<Shared>,
-    _devices: JoinSet<()>,
+    /// `None` only while it is dropped.
+    thread: Option<Runtime>,
+}
+
+impl Drop for Crowd {
+    fn drop(&mut self) {
+        // A task must not wait for the end of a runtime.
+        if let Some(thread) = self.thread.take() {
+            thread.shutdown_background();
+        }
+    }
 }
 
 struct Shared {
@@ -37,7 +48,6 @@ struct Shared {
 impl Crowd {
     /// Returns once the first `count` devices of the fleet are connected.
     pub async fn start(fleet: &Fleet, count: usize, every: Duration) -> anyhow::Result<Self> {
-        let (links, _) = idle::connect(fleet, 0..count).await?;
         let shared = Arc::new(Shared {
             fleet: fleet.clone(),
             every: watch::Sender::new(every),
@@ -46,11 +56,11 @@ impl Crowd {
             lost: AtomicU64::new(0),
             offline: AtomicU64::new(0),
         });
-        let mut devices = JoinSet::new();
-        for (number, link) in links {
-            devices.spawn(Arc::clone(&shared).run(number, link));
-        }
-        Ok(Self { shared, _devices: devices })
+        let thread = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let started = thread.spawn(Arc::clone(&shared).start(count));
+        let crowd = Self { shared, thread: Some(thread) };
+        started.await??;
+        Ok(crowd)
     }
 
     pub fn send_every(&self, every: Duration) {
@@ -78,6 +88,13 @@ impl Crowd {
 }
 
 impl Shared {
+    async fn start(self: Arc<Self>, count: usize) -> anyhow::Result<()> {
+        for (number, link) in idle::connect(&self.fleet, 0..count).await?.0 {
+            tokio::spawn(Arc::clone(&self).run(number, link));
+        }
+        Ok(())
+    }
+
     async fn run(self: Arc<Self>, number: usize, mut link: Link) {
         loop {
             let mut reconnect = self.reconnect.subscribe();
