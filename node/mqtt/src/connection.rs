@@ -16,7 +16,7 @@ use drover_cluster::sessions::Turn;
 use drover_core::delivery::Delivery;
 use drover_core::ids::CallId;
 use drover_core::method::CallReport;
-use drover_edge::auth::{Authenticated, OpenError, Revocation};
+use drover_edge::auth::{Authenticated, OpenError, Revocation, SLOW_LOGIN};
 use drover_edge::peer::Peer;
 use futures::future::join_all;
 use tokio::sync::mpsc;
@@ -32,7 +32,7 @@ use super::context::ServerContext;
 use super::login::Refused;
 use super::metrics::Meters;
 use super::session::{Claim, Fault, Now, Opened, Outcome, Outgoing, Request, Session};
-use super::socket::{SLOW_LOGIN, Socket, Stream, advance};
+use super::socket::{Socket, Stream, advance};
 use super::status::close_reason;
 
 /// An answer from the cluster.

@@ -26,9 +26,6 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// Time for a client to read the last packets and close its side.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
-/// How long a login waits before its socket is watched. A client may close its sending side at once, and still read the CONNACK.
-pub(crate) const SLOW_LOGIN: Duration = Duration::from_secs(1);
-
 /// The first byte of a DISCONNECT.
 const DISCONNECT: u8 = 0xe0;
 
@@ -206,7 +203,41 @@ pub(crate) fn advance<C>(
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+    use tokio::io::{DuplexStream, duplex};
+
     use super::*;
+
+    fn has_given_up(socket: &mut Socket<DuplexStream>) -> bool {
+        poll_fn(|context| socket.poll_given_up(context)).now_or_never().is_some()
+    }
+
+    #[tokio::test]
+    async fn a_client_gives_up_its_login_by_hanging_up_or_with_a_disconnect() {
+        for sends_disconnect in [false, true] {
+            let (mut client, stream) = duplex(64);
+            let mut socket = Socket::new(stream, Instant::now());
+            assert!(!has_given_up(&mut socket));
+            if sends_disconnect {
+                client.write_all(&[DISCONNECT, 0]).await.expect("it has room");
+            } else {
+                drop(client);
+            }
+            assert!(has_given_up(&mut socket));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_has_published_behind_its_connect_keeps_its_login() {
+        let publish = [0x30, 3, 0, 1, b't'];
+        let (mut client, stream) = duplex(64);
+        let mut socket = Socket::new(stream, Instant::now());
+        client.write_all(&publish).await.expect("it has room");
+        drop(client);
+        assert!(!has_given_up(&mut socket));
+        assert!(!has_given_up(&mut socket), "the end of the stream stays unread");
+        assert_eq!(socket.input(), publish);
+    }
 
     /// Numbers of pings and of their replies.
     struct Flood {

@@ -1,8 +1,13 @@
 //! Tests takeover: a device has one live connection, and a new one ends the old one on any node (P4).
 
 use anyhow::Result;
+use drover_chaos::http::metric;
 use drover_tests::clients::Device;
+use drover_tests::clients::broker::Connect;
 use drover_tests::nodes::Nodes;
+use drover_tests::until;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 #[tokio::test]
 async fn a_new_connection_ends_the_old_one_on_the_same_node() -> Result<()> {
@@ -30,6 +35,26 @@ async fn ends_the_old_one(nodes: &Nodes, old: usize, new: usize) -> Result<()> {
     let bodies: Vec<_> =
         nodes.admin(new)?.messages_of(&id).await?.into_iter().map(|message| message.body).collect();
     assert_eq!(bodies, [b"from the first".to_vec(), b"from the second".to_vec()]);
+    Ok(())
+}
+
+/// The logins are slow because their refusals are delayed after the first failure.
+#[tokio::test]
+async fn a_slow_login_gets_no_answer_when_its_client_has_hung_up() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[("limits.login_failures", "1")]).await?;
+    let of_azure = Connect::new(4, "localhost/robot", "wrong").id("robot");
+    for login in [of_azure, Connect::new(5, "unknown-token", "")] {
+        let hang_up = async || {
+            let mut socket = TcpStream::connect(nodes.mqtt(0)).await?;
+            socket.write_all(&login.encode()).await?;
+            socket.shutdown().await?;
+            socket.read_to_end(&mut Vec::new()).await
+        };
+        until("an end without a CONNACK", hang_up, |read| matches!(read, Ok(0))).await;
+    }
+    let page = nodes.get(0, "/metrics").await?;
+    let lost = metric(&page, r#"drover_mqtt_closes_total{reason="lost"}"#).unwrap_or_default();
+    assert!(lost >= 2.0, "{page}");
     Ok(())
 }
 

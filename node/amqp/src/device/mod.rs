@@ -13,10 +13,12 @@ use std::sync::Arc;
 
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::ids::DeviceId;
+use drover_edge::auth::SLOW_LOGIN;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 use tracing::debug;
 
 use self::session::{Device, Outlet, ended};
@@ -46,19 +48,29 @@ pub(crate) fn too_many_links() -> Error {
 /// Runs until the device's session has ended. `inbox` brings its further links, and is closed when it takes no more.
 pub(crate) async fn serve(
     id: &DeviceId,
-    first: Box<Arrival>,
+    mut first: Box<Arrival>,
     mut inbox: mpsc::Receiver<Box<Arrival>>,
 ) {
     let client = Arc::clone(&first.link.client);
-    // Boxed, like all that is not needed while a device is idle.
-    let (device, mut deliveries, _permit) =
-        match Box::pin(Device::open(&client, id, &first.attach)).await {
-            Ok(opened) => opened,
-            Err(error) => {
+    let (device, mut deliveries, _permit) = loop {
+        // Boxed, like all that is not needed while a device is idle.
+        let opened = tokio::select! {
+            biased;
+            opened = Box::pin(Device::open(&client, id, &first.attach)) => Some(opened),
+            () = Box::pin(given_up(&first.link)) => None,
+        };
+        match opened {
+            Some(Ok(opened)) => break opened,
+            Some(Err(error)) => {
                 first.link.fail(&error);
                 return refuse_waiting(&mut inbox, &error);
             }
-        };
+            None => {
+                let Some(next) = next_attached(&mut inbox) else { return };
+                first = next;
+            }
+        }
+    };
     let _session = client.open_session();
     {
         let mut tasks = FuturesUnordered::from_iter([attach(&device, *first)]);
@@ -71,6 +83,16 @@ pub(crate) async fn serve(
     if let Err(error) = Box::pin(device.close(deliveries)).await {
         debug!(device = %id, %error, "a session was not closed in order: the next connection replaces it");
     }
+}
+
+/// Completes when a client has given up its login. It may have connected again since, so that login must not open a session.
+async fn given_up(link: &Link) {
+    sleep(SLOW_LOGIN).await;
+    link.detached().await;
+}
+
+fn next_attached(inbox: &mut mpsc::Receiver<Box<Arrival>>) -> Option<Box<Arrival>> {
+    std::iter::from_fn(|| inbox.try_recv().ok()).find(|arrival| !arrival.link.is_detached())
 }
 
 async fn run<'a>(

@@ -19,6 +19,7 @@ mod revocation;
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
@@ -45,6 +46,9 @@ use drover_base::credentials::{self, Denied, DeviceProof, Presented, Registry};
 /// How often a connect is tried when the identity changes between the check and the commit. A second conflict means
 /// that somebody keeps changing this device.
 const ATTEMPTS_MAX: usize = 2;
+
+/// How long a login waits before its client can give it up. A client may close its sending side at once, and still read the answer.
+pub const SLOW_LOGIN: Duration = Duration::from_secs(1);
 
 /// Opens the sessions of all devices of a node, for every protocol.
 pub struct Authenticator {
@@ -265,6 +269,8 @@ enum Failure {
     Refused(Error),
     /// The credential was right, but the port has no free slot.
     NoPermit(admission::Refusal),
+    /// The credential was right, but the client has hung up.
+    GivenUp,
 }
 
 impl From<Failure> for Refused {
@@ -277,6 +283,7 @@ impl From<Failure> for Refused {
             Failure::Unchecked(error) => (false, open_error(&error), error.to_string()),
             Failure::Refused(error) => (true, open_error(&error), error.to_string()),
             Failure::NoPermit(refusal) => (true, OpenError::Unavailable, refusal.to_string()),
+            Failure::GivenUp => (true, OpenError::Unavailable, "the client has hung up".to_owned()),
         };
         Self { error, reason, is_proved }
     }

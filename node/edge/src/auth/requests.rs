@@ -166,9 +166,10 @@ impl Authenticator {
             Failure::Denied(Denied::UnknownDevice) if is_by_policy(token) => RequestError::Unknown,
             Failure::Denied(_) => RequestError::Denied,
             Failure::NoPermit(admission::Refusal::Crowded) => RequestError::Crowded,
-            Failure::Unchecked(_) | Failure::Refused(_) | Failure::NoPermit(_) => {
-                RequestError::Unavailable
-            }
+            Failure::Unchecked(_)
+            | Failure::Refused(_)
+            | Failure::NoPermit(_)
+            | Failure::GivenUp => RequestError::Unavailable,
         };
         let refused = Refused::from(failure);
         client_log::refused(peer.address, refused.who(device), None, &refused.reason);

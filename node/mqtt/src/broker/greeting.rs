@@ -1,7 +1,7 @@
 //! Answers a CONNECT: logs the client in, opens or resumes its session, and creates its connection.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
 
 use drover_base::client_log::{self, Who};
@@ -9,12 +9,13 @@ use drover_cluster::Error;
 use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_core::ids::DeviceId;
-use drover_edge::auth::OpenError;
 use drover_edge::auth::broker::{Admitted, Hello};
+use drover_edge::auth::{OpenError, SLOW_LOGIN};
 use drover_edge::origin::FROM_ROUTE;
 use drover_edge::peer::Peer;
 use drover_types::agent::Agent;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::connection::{Client, Connection};
@@ -25,7 +26,7 @@ use crate::close::CloseReason;
 use crate::context::ServerContext;
 use crate::metrics::Meters;
 use crate::packets::{Connect, Encoder, Properties, Reason, Reply, Version, decode_connect};
-use crate::socket::{SLOW_LOGIN, Socket, Stream};
+use crate::socket::{Socket, Stream};
 
 /// Takes the CONNECT from the socket's input. `None`: the client was refused, and its socket is closed.
 pub(super) async fn answer(
@@ -39,18 +40,21 @@ pub(super) async fn answer(
     let none = Properties::default();
     let properties = greeting.connect.as_ref().map_or(&none, |connect| &connect.properties);
     let encoder = Encoder::new(greeting.version, properties);
+    let given_up = CancellationToken::new();
     let opening = async {
         let logged = |reason: &Reason| {
             client_log::refused(peer.address, Who::Unknown, reason.return_code(), reason);
         };
         let connect = greeting.connect.inspect_err(logged)?;
-        let hello = hello(&connect, &shared).inspect_err(logged)?;
+        let hello = hello(&connect, &given_up, &shared).inspect_err(logged)?;
         let admitted = shared.authenticator.admit(&peer, hello).await.map_err(refusal)?;
         open(&connect, admitted, &shared).await
     };
-    let given_up = async {
+    let watching = async {
         sleep(SLOW_LOGIN).await;
         poll_fn(|context| socket.poll_given_up(context)).await;
+        given_up.cancel();
+        pending().await
     };
     let opened = tokio::select! {
         biased;
@@ -59,15 +63,16 @@ pub(super) async fn answer(
             return None;
         }
         opened = opening => opened,
-        () = given_up => {
-            Meters::closed(CloseReason::Lost);
-            return None;
-        }
+        never = watching => never,
     };
     match opened {
         Ok(client) => {
             peer.certificates = None;
             Some(Box::new(Connection::new(socket, peer, encoder, client, shared)))
+        }
+        Err(_) if given_up.is_cancelled() => {
+            Meters::closed(CloseReason::Lost);
+            None
         }
         Err(reason) => {
             Meters::closed(CloseReason::ConnectRefused);
@@ -80,7 +85,11 @@ pub(super) async fn answer(
 }
 
 /// What the login needs. Fails if the CONNECT is refused whatever its credential.
-fn hello<'a>(connect: &'a Connect, shared: &ServerContext) -> Result<Hello<'a>, Reason> {
+fn hello<'a>(
+    connect: &'a Connect,
+    given_up: &'a CancellationToken,
+    shared: &ServerContext,
+) -> Result<Hello<'a>, Reason> {
     if connect.properties.has_authentication {
         return Err(Reason::AUTHENTICATION);
     }
@@ -100,6 +109,7 @@ fn hello<'a>(connect: &'a Connect, shared: &ServerContext) -> Result<Hello<'a>, 
         will: will.transpose()?,
         will_delay_s: connect.will.as_ref().map_or(0, |will| will.properties.will_delay_s),
         expiry_s: expiry_s(connect, shared),
+        given_up,
     })
 }
 

@@ -21,6 +21,7 @@ use futures::FutureExt as _;
 use futures::future::select_all;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use super::fleets;
 use super::identify::{Claimant, Login, Proved};
@@ -44,6 +45,9 @@ pub struct Hello<'a> {
     pub will: Option<Publication>,
     pub will_delay_s: u32,
     pub expiry_s: u32,
+    /// Keeps the session from opening. The password is still checked: a dropped check counts as a failure, and caches nothing
+    /// for the client's next attempt.
+    pub given_up: &'a CancellationToken,
 }
 
 /// A session whose epoch is committed.
@@ -294,7 +298,8 @@ impl Authenticator {
             deliveries: sender,
         };
         let opening = self.cluster.open_session(request).boxed();
-        let session = self.cluster.excusing(rights.sender(), opening).await;
+        let opening = self.cluster.excusing(rights.sender(), opening);
+        let session = hello.given_up.run_until_cancelled(opening).await.ok_or(Failure::GivenUp)?;
         Ok((session.map_err(Failure::Refused)?, deliveries))
     }
 
