@@ -50,7 +50,7 @@ async fn a_slow_login_gets_no_answer_when_its_client_has_hung_up() -> Result<()>
             socket.shutdown().await?;
             socket.read_to_end(&mut Vec::new()).await
         };
-        until("an end without a CONNACK", hang_up, |read| matches!(read, Ok(0))).await;
+        until("an end without a CONNACK", hang_up, |read| matches!(read, Ok(0))).await?;
     }
     let page = nodes.get(0, "/metrics").await?;
     let lost = metric(&page, r#"drover_mqtt_closes_total{reason="lost"}"#).unwrap_or_default();
