@@ -5,14 +5,15 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use drover_proto::admin::{ListAlarmsRequest, QueryDevicesRequest, SendCommandRequest};
+use drover_proto::admin::{ListAlarmsRequest, SendCommandRequest};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::figures::System;
+use super::figures::{System, median};
 use super::hub::{SHARDS, start, until_spread};
 use super::{Row, Sitting, soak};
 use crate::fleet::Fleet;
+use crate::load::browser::Browser;
 use crate::load::crowd::{Crowd, WINDOW};
 use crate::load::paced::Paced;
 use crate::load::{Kind, closed};
@@ -26,6 +27,11 @@ pub(super) const COMMANDS: &str = "surge: % of commands that failed";
 pub(super) const QUERIES: &str = "surge: % of the console's queries that failed";
 pub(super) const ALARMS: &str = "surge: devices with a false alarm";
 pub(super) const RECOVERY: &str = "surge: s until normal";
+/// The median and the longest time of the console's queries, on a kept connection and on a new one.
+const DELAYS: [[&str; 2]; 2] = [
+    ["console, kept connection, p50 ms", "console, kept connection, max ms"],
+    ["console, new connection, p50 ms", "console, new connection, max ms"],
+];
 
 const DEVICES: usize = 10_000;
 const BYSTANDERS: usize = 100;
@@ -36,6 +42,7 @@ const OFFERED_TIMES: f64 = 3.0;
 const NORMAL: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 const RECOVERY_MAX: Duration = Duration::from_mins(2);
+const SIGN_IN_MAX: Duration = Duration::from_secs(30);
 const RULE: &str = "silent";
 
 pub(super) async fn all(sitting: &mut Sitting) {
@@ -74,6 +81,7 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
     bystanders.add(&few, 0..BYSTANDERS, SECOND);
     let (alarms, terms) = (alarmed(&nodes).await?, status::terms(&nodes.admin().status().await?));
 
+    let browsers = timeout(SIGN_IN_MAX, Browser::at_each(&nodes)).await??;
     let length = options.duration() * LENGTH_TIMES;
     let surge = async {
         let begun = Instant::now();
@@ -85,11 +93,12 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
         crowd.send_every(NORMAL);
         (crowd.take_acked() as f64 / begun.elapsed().as_secs_f64(), Instant::now())
     };
-    let ((rate, ended), [commands, queries]) = tokio::join!(surge, probe(&nodes, &few, length));
+    let ((rate, ended), probed) = tokio::join!(surge, probe(&nodes, browsers, &few, length));
     let meanwhile = bystanders.take();
     add(KEPT, rate / best);
-    add(COMMANDS, commands);
-    add(QUERIES, queries);
+    for (metric, value) in probed {
+        add(metric, value);
+    }
     add("bystanders, p99 ms meanwhile", meanwhile.report(length).p99_ms);
 
     let (mut lost, mut is_normal) = (meanwhile.lost, false);
@@ -110,18 +119,26 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
     nodes.check_alive()
 }
 
-/// Sends commands and counts the devices as the console does, at each node in turn. Returns the percentages that failed.
-async fn probe(nodes: &Nodes, bystanders: &Fleet, length: Duration) -> [f64; 2] {
-    let (begun, mut backends) = (Instant::now(), nodes.admin().backends());
+/// Sends commands as a back end does and counts the devices as the console does, at each node in turn. Returns the figures.
+async fn probe(
+    nodes: &Nodes,
+    mut browsers: Vec<Browser>,
+    bystanders: &Fleet,
+    length: Duration,
+) -> Vec<(&'static str, f64)> {
+    let (begun, mut delays) = (Instant::now(), [Vec::<f64>::new(), Vec::new()]);
     let (mut calls, mut failed) = (0_usize, [0_u32; 2]);
     while begun.elapsed() < length {
         let (node, device_id) = (calls % nodes.count(), bystanders.id(calls % BYSTANDERS));
         let command = SendCommandRequest { device_id, body: "on".into(), ..Default::default() };
-        let query = "SELECT COUNT() AS n FROM devices".to_owned();
-        let query = QueryDevicesRequest { query, ..Default::default() };
+        let browser = &mut browsers[node];
+        if calls % 2 == 1 {
+            browser.disconnect();
+        }
+        let is_new = !browser.is_connected();
         let ((sent, sent_in), (counted, counted_in), ()) = tokio::join!(
             timed(nodes.admin().send_command(node, command)),
-            timed(timeout(PATIENCE, backends[node].queries.query_devices(query))),
+            timed(timeout(PATIENCE, browser.count_devices())),
             sleep(2 * SECOND),
         );
         let at = begun.elapsed();
@@ -129,13 +146,20 @@ async fn probe(nodes: &Nodes, bystanders: &Fleet, length: Duration) -> [f64; 2] 
             tracing::warn!(node, ?at, took = ?sent_in, ?error, "a command has failed");
             failed[0] += 1;
         }
-        if !matches!(counted, Ok(Ok(_))) {
-            tracing::warn!(node, ?at, took = ?counted_in, error = ?counted, "a query has failed");
+        if !matches!(counted, Ok(Ok(()))) {
+            tracing::warn!(node, ?at, is_new, took = ?counted_in, error = ?counted, "a query has failed");
             failed[1] += 1;
         }
+        delays[usize::from(is_new)].push(counted_in.as_secs_f64() * 1e3);
         calls += 1;
     }
-    failed.map(|failed| 100.0 * f64::from(failed) / calls as f64)
+    let [commands, queries] = failed.map(|failed| 100.0 * f64::from(failed) / calls as f64);
+    let mut figures = vec![(COMMANDS, commands), (QUERIES, queries)];
+    for ([p50, max], times) in DELAYS.into_iter().zip(delays) {
+        figures.extend(median(&times).map(|ms| (p50, ms)));
+        figures.extend(times.into_iter().reduce(f64::max).map(|ms| (max, ms)));
+    }
+    figures
 }
 
 async fn timed<T>(call: impl Future<Output = T>) -> (T, Duration) {

@@ -4,12 +4,13 @@
 //! measures latency at a fixed rate, counted from when a message should have been sent. [`idle`] only connects, and [`herd`]
 //! reconnects. [`amqp`] uses AMQP, [`https`] sends single requests, and [`downloads`] fetches files. [`commands`] and [`methods`] act as back ends for
 //! [`recipients`]. [`steady`] keeps sending while the cluster changes, and [`paced`] is a large fleet that sends
-//! now and then. [`crowd`] changes its rate. [`subscribers`] count what a broker delivers.
+//! now and then. [`crowd`] changes its rate. [`subscribers`] count what a broker delivers. [`browser`] calls as the console does.
 //!
 //! The generator runs on one thread, beside the nodes that it measures. Downloads have a second one.
 
 pub mod amqp;
 mod binary;
+pub mod browser;
 pub mod closed;
 pub mod commands;
 pub mod crowd;

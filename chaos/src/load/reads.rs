@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use drover_proto::admin::GetTwinRequest;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_rustls::client::TlsStream;
 
 use crate::fleet::Fleet;
+use crate::http::answer;
 use crate::nodes::backend::Backend;
 use crate::nodes::{HOST, Nodes};
 
@@ -53,7 +54,7 @@ impl Caller {
             Self::Json(stream, request) => {
                 stream.write_all(request.as_bytes()).await?;
                 stream.flush().await?;
-                serde_json::from_slice::<Value>(&body(stream).await?)?;
+                serde_json::from_slice::<Value>(&answer(stream).await?.1)?;
             }
         }
         Ok(())
@@ -67,19 +68,6 @@ impl Caller {
         }
         Ok(reads)
     }
-}
-
-async fn body(stream: &mut BufReader<TlsStream<TcpStream>>) -> anyhow::Result<Vec<u8>> {
-    let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") {
-        ensure!(stream.read_line(&mut head).await? > 0, "the hub has closed the connection");
-    }
-    ensure!(head.starts_with("HTTP/1.1 200 "), "the hub has answered {head:?}");
-    head.make_ascii_lowercase();
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-    let mut body = vec![0; length.context("the answer has no length")?.parse()?];
-    stream.read_exact(&mut body).await?;
-    Ok(body)
 }
 
 /// The reads per second of all callers together.
