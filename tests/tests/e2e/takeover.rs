@@ -1,7 +1,13 @@
 //! Tests takeover: a device has one live connection, and a new one ends the old one on any node (P4).
 
 use anyhow::Result;
+use drover_chaos::amqp::codec::Item::{Bool, Uint};
+use drover_chaos::amqp::codec::{code, put_frame};
+use drover_chaos::amqp::connection::Event;
+use drover_chaos::amqp::hub as amqp;
+use drover_chaos::fleet::Fleet;
 use drover_chaos::http::metric;
+use drover_chaos::nodes::HOST;
 use drover_tests::clients::Device;
 use drover_tests::clients::broker::Connect;
 use drover_tests::nodes::Nodes;
@@ -55,6 +61,31 @@ async fn a_slow_login_gets_no_answer_when_its_client_has_hung_up() -> Result<()>
     let page = nodes.get(0, "/metrics").await?;
     let lost = metric(&page, r#"drover_mqtt_closes_total{reason="lost"}"#).unwrap_or_default();
     assert!(lost >= 2.0, "{page}");
+    Ok(())
+}
+
+/// The logins are slow for the same reason. If the first one continued, its refusal would end the second link, too.
+#[tokio::test]
+async fn a_slow_amqp_login_ends_with_its_link_and_the_next_link_logs_in_anew() -> Result<()> {
+    let nodes = Nodes::start_with(1, &[("limits.login_failures", "1")]).await?;
+    let key = nodes.admin(0)?.create_device("robot").await?;
+    let fleet = Fleet::hub(Vec::new(), HOST, "robot", &key).with_tls(nodes.tls()?);
+    let mut connection = amqp::devices(&fleet, [0], nodes.amqps(0)).await?;
+    nodes.drover(0, &["devices", "disable", "robot"]).await?;
+    let slow_logins = async || {
+        let page = nodes.get(0, "/metrics").await?;
+        anyhow::Ok(metric(&page, "drover_mqtt_slowed_refusals_total").unwrap_or_default())
+    };
+    let attach_twice = async || {
+        let before = slow_logins().await?;
+        let first = amqp::attach_telemetry(&mut connection, "robot");
+        put_frame(&mut connection.out, code::DETACH, &[Uint(first as u32), Bool(true)], &[]);
+        let second = amqp::attach_telemetry(&mut connection, "robot");
+        while !matches!(connection.next().await?, Event::Detached(link, _) if link == second) {}
+        anyhow::Ok(slow_logins().await? - before)
+    };
+    let is_one_each = |logins: &Result<f64>| logins.as_ref().is_ok_and(|count| *count >= 2.0);
+    until("a login for each link", attach_twice, is_one_each).await?;
     Ok(())
 }
 
