@@ -1,7 +1,8 @@
 //! Chooses the ports of a development hub, and checks that they are free.
 
-use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use drover_base::config::{Listen, Listeners};
@@ -14,6 +15,9 @@ use super::welcome::program;
 const PORTS: u16 = 7;
 /// Distance between the usual ports of two nodes.
 const USUAL_DISTANCE: u16 = 10;
+/// Linux keeps a closed connection in TIME-WAIT for a minute.
+const WAIT_S_MAX: u32 = 70;
+const SECOND: Duration = Duration::from_secs(1);
 
 /// Which ports a hub uses. All are on loopback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +70,7 @@ impl Ports {
                 if bound.iter().any(|(other, _)| *other == address) {
                     bail!("two listeners use port {port}: give each its own port in its node.toml");
                 }
-                match TcpListener::bind(address) {
+                match bind_when_released(address, || std::thread::sleep(SECOND)) {
                     Ok(listener) => bound.push((address, listener)),
                     Err(problem) => {
                         let advice = self.advice(port, problem.kind());
@@ -99,6 +103,32 @@ impl Ports {
     }
 }
 
+/// Waits if a port is in use although nothing listens there. `pause` takes a second.
+///
+/// All listeners set `SO_REUSEADDR`, so the connections that a stopped hub has accepted are no obstacle. But the system may have
+/// given the port to an outgoing connection. That blocks it until the end of TIME-WAIT, whatever options a listener sets.
+fn bind_when_released(address: SocketAddr, mut pause: impl FnMut()) -> io::Result<TcpListener> {
+    let has_no_listener = || {
+        TcpStream::connect_timeout(&address, SECOND)
+            .is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused)
+    };
+    for waited_s in 0..WAIT_S_MAX {
+        let bound = TcpListener::bind(address);
+        let is_in_use = bound.as_ref().is_err_and(|it| it.kind() == ErrorKind::AddrInUse);
+        if !is_in_use || !has_no_listener() {
+            return bound;
+        }
+        if waited_s == 0 {
+            eprintln!(
+                "Waiting up to a minute: an outgoing connection has used port {}. Ports below 32768 avoid this.",
+                address.port()
+            );
+        }
+        pause();
+    }
+    TcpListener::bind(address)
+}
+
 fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
@@ -117,5 +147,24 @@ mod tests {
         let mut dev = crate::commands::dev::Arguments::augment_args(clap::Command::new("dev"));
         let help = dev.render_help().to_string();
         assert!(help.contains("eight a node"), "{help}");
+    }
+
+    #[test]
+    fn a_port_without_a_listener_is_awaited_and_that_of_a_stopped_hub_is_free() {
+        let at_once = |address: SocketAddr| bind_when_released(address, || panic!("it has waited"));
+        let hub = at_once(loopback(0)).expect("a free port");
+        let address = hub.local_addr().expect("an address");
+        let client = TcpStream::connect(address).expect("it listens");
+        let (accepted, _) = hub.accept().expect("a connection");
+        at_once(address).expect_err("the hub listens there");
+        drop((accepted, client, hub));
+        at_once(address).expect("TIME-WAIT of an accepted connection is no obstacle");
+
+        // Like an outgoing connection, it has its port without `SO_REUSEADDR`.
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(loopback(0)).expect("a free port");
+        let address = socket.local_addr().expect("an address");
+        let mut outgoing = Some(socket);
+        bind_when_released(address, || drop(outgoing.take())).expect("the port is released");
     }
 }
