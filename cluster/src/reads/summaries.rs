@@ -267,8 +267,8 @@ impl ReadSummary {
         let Some(before) = visible()?.filter(|_| place.from != DONE) else {
             return Ok((Vec::new(), None));
         };
-        let (from, is_rolled) = (place.from.max(before.start.at), place.unrolled.is_none());
-        let (mut entries, next) = self.step(view, Place { from, ..place }, before.start)?;
+        let is_rolled = place.unrolled.is_none();
+        let (mut entries, next) = self.step(view, place, before.start)?;
         // The device may have left the scope during the step.
         if !entries.is_empty() && visible()? != Some(before) {
             return Ok((Vec::new(), None));
@@ -339,7 +339,7 @@ impl ReadSummary {
         let ((.., end), _) =
             rollups::fold_while(store, shard, device, &times, order, DAYS_AT_ONCE, measure)?;
         times.end = times.end.min(end.unwrap_or(times.end));
-        let subject = Subject::new(store, shard, &place.device)?;
+        let subject = Subject::new(store, shard, &place.device)?.since(start);
         let add = |days: &mut Vec<(LogTime, Day)>,
                    rollups::Stored { midnight, generation, mut day }| {
             day.retain(|name| self.wants(name));
@@ -404,7 +404,7 @@ impl ReadSummary {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
         }
-        let (entries, last) = self.days(&wanted.times, &messages);
+        let (entries, last) = self.days(&wanted.times, &messages, start);
         if state::stream(view.store, view.shard)?.cuts != CutCount::default() {
             let losses = Subject::new(view.store, view.shard, &place.device)?.losses()?;
             let mut lost = losses.in_rollups(&wanted.times);
@@ -440,11 +440,15 @@ impl ReadSummary {
         &self,
         times: &Range<LogTime>,
         messages: &[StoredMessage],
+        start: PastStart,
     ) -> (Vec<Entry>, Option<Offset>) {
         let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
         for message in messages {
             let _turn = parsing_turn(message);
-            for sample in samples(message).iter().filter(|sample| times.contains(&sample.time)) {
+            let all = samples(message);
+            for sample in
+                all.iter().filter(|it| times.contains(&it.time) && !start.hides(message, it))
+            {
                 let midnight = LogTime::new(sample.time.get() / DAY_MS * DAY_MS);
                 let day = days.entry(midnight).or_insert_with(|| {
                     let day = OpenDay::after(Admitted::default());

@@ -63,9 +63,7 @@ impl Subject<'_> {
         progress: Option<Progress>,
     ) -> Result<ReadingsPage, Error> {
         let name = readings::written(chart.path);
-        let times = chart.times.start.max(self.start.at)..chart.times.end;
-        let chart = &Chart { times, ..chart.clone() };
-        between_cuts(self.storage, self.shard, |view| {
+        let mut found = between_cuts(self.storage, self.shard, |view| {
             let (mut buckets, mut page) = (Buckets::default(), ReadingsPage::default());
             let mut progress = progress.unwrap_or_default();
             if after.is_none() {
@@ -101,7 +99,10 @@ impl Subject<'_> {
             }
             page.kept_from = page.kept_from.max(lost_until(progress)?);
             Ok(ReadingsPage { buckets: buckets.into_vec(), ..page })
-        })
+        })?;
+        // What retention has removed of a hidden past is no loss.
+        found.kept_from.take_if(|from| *from <= self.start.at);
+        Ok(found)
     }
 
     /// The buckets from rollups, and what they cover. `None`: rollups cannot answer.

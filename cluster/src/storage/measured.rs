@@ -40,6 +40,8 @@ pub(super) struct Run {
     pub(super) record: record::HistoryRun,
     /// In a segment: the generation of the device, if all items have the same.
     pub(super) generation: Option<u64>,
+    /// In a segment: the earliest time that a sample states, if that is before its bounds.
+    stated_ms: Option<u64>,
 }
 
 /// The messages of a run.
@@ -52,14 +54,14 @@ pub(super) enum Opened<'a> {
 impl Run {
     pub(super) fn of(record: record::HistoryRun) -> Self {
         let (at, first) = place(&record);
-        Self { at, first, record, generation: None }
+        Self { at, first, record, generation: None, stated_ms: None }
     }
 
     fn sealed(run: &record::SegmentRun) -> Self {
         let record::SegmentRun { count, bytes, source, measured, generation, .. } = *run;
         let (at_ms, first) = (run.first_at_ms, run.first_offset);
         let record = record::HistoryRun { chunk: 0, count, bytes, source, measured, at_ms, first };
-        Self { generation, ..Self::of(record) }
+        Self { generation, stated_ms: run.stated_ms, ..Self::of(record) }
     }
 
     pub(super) fn source(&self) -> Source {
@@ -73,6 +75,11 @@ impl Run {
             earliest_ms: self.at.minus_ms(LATE_MS).get(),
             latest_ms: self.at.get().saturating_add(AHEAD_MS_MAX),
         })
+    }
+
+    /// No sample of a sealed run states an earlier time.
+    pub(super) fn earliest_stated(&self) -> LogTime {
+        LogTime::new(self.stated_ms.unwrap_or(self.measured().earliest_ms))
     }
 
     /// Opens the run of a chunk from an offset on. `None`: it has none, or is left over from a sealing.

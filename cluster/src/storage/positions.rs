@@ -113,7 +113,7 @@ fn newest(subject: &Subject<'_>, view: &View, search: Search<'_>) -> Result<Opti
 fn rolled_up(subject: &Subject<'_>, search: Search<'_>) -> Result<Option<Fix>, Error> {
     let Subject { storage, shard, device, .. } = *subject;
     let days = rollups::some(storage, shard, device, &EVER, Order::Descending, DAYS_MAX)?;
-    Ok(days.iter().filter(|stored| subject.has(stored.generation)).find_map(|stored| {
+    let last = |stored: &rollups::Stored| -> Option<Fix> {
         let mut by_time = BTreeMap::<LogTime, BTreeMap<String, Value>>::new();
         for name in stored.day.names().filter(|name| search.wants(name)) {
             let hours = stored.day.hours(name).unwrap_or_default();
@@ -124,5 +124,10 @@ fn rolled_up(subject: &Subject<'_>, search: Search<'_>) -> Result<Option<Fix>, E
         }
         let unmixed = by_time.range(subject.start.unmixed_from()..);
         unmixed.rev().find_map(|(at, values)| Some((*at, search.among(values)?)))
+    };
+    // The hidden samples of a day have their own record.
+    Ok(days.chunk_by(|one, next| one.midnight == next.midnight).find_map(|records| {
+        let own = records.iter().filter(|stored| subject.has(stored.generation));
+        own.filter_map(last).max_by_key(|(at, _)| *at)
     }))
 }

@@ -70,13 +70,17 @@ impl<'a> Subject<'a> {
         Self { start, ..self }
     }
 
+    /// Whether a message or a day of rollups with this generation counts.
     pub(crate) fn has(&self, generation: GenerationId) -> bool {
-        self.generation.is_none_or(|own| own == generation)
+        self.generation.is_none_or(|own| {
+            own == generation || self.start.hides_nothing() && rollups::hidden(own) == generation
+        })
     }
 
-    /// Whether all rows of a sealed run are known to be this device's.
+    /// Whether all rows of a sealed run are known to be this device's, and not hidden.
     pub(super) fn owns(&self, run: &Run) -> bool {
         self.generation.is_none_or(|own| run.generation == Some(own.get()))
+            && !self.start.may_hide(run.earliest_stated())
     }
 
     pub(super) fn runs(
@@ -104,7 +108,8 @@ impl<'a> Subject<'a> {
         let later = messages.iter().filter(|stored| stored.offset >= self.start.offset);
         for stored in later.filter(|stored| self.has(stored.generation)) {
             let _turn = parsing_turn(stored);
-            for sample in samples(stored).iter().filter(|sample| sample.time >= self.start.at) {
+            for sample in samples(stored).iter().filter(|sample| !self.start.hides(stored, sample))
+            {
                 look(stored, sample);
             }
         }
@@ -123,7 +128,6 @@ impl<'a> Subject<'a> {
     ) -> Result<ReadingsPage, Error> {
         let (column, place) =
             (readings::written(path), |reading: &Reading| (reading.at, reading.offset));
-        let times = times.start.max(self.start.at)..times.end;
         between_cuts(self.storage, self.shard, |view| {
             let (mut page, mut end, mut bytes) = (ReadingsPage::default(), times.end, 0);
             for source in SOURCES {

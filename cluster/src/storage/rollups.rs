@@ -10,6 +10,7 @@ use bytes::Bytes;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
+use drover_core::past_start::PastStart;
 use drover_core::readings::horizons::{Horizons, Weigh, sender};
 use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use drover_core::readings::samples::Sample;
@@ -20,7 +21,7 @@ use prost::Message as _;
 use super::files::{self, Checked, blocks};
 use super::scan::{for_each, id_in};
 use super::segments::encoded::Encoded;
-use super::state::decoded;
+use super::state::{self, decoded};
 use super::stream::between_cuts;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
 use crate::wire::history::{FileKind, FileName};
@@ -44,6 +45,13 @@ pub struct Stored {
     pub midnight: LogTime,
     pub generation: GenerationId,
     pub day: Day,
+}
+
+/// The generation under which rollups have the postdated samples that a device hides from scopes (decision 109).
+///
+/// Generations are random, so no other device has it.
+pub(super) fn hidden(generation: GenerationId) -> GenerationId {
+    GenerationId::new(!generation.get())
 }
 
 pub(super) fn day_of(time: LogTime) -> u32 {
@@ -487,6 +495,8 @@ pub(super) struct Roller<'a> {
     earlier: Vec<Rollups>,
     horizons: Horizons,
     device: Option<DeviceId>,
+    /// Where the past of that device begins. It is read only for a postdated sample.
+    start: Option<(GenerationId, PastStart)>,
     /// Days of that device.
     open: BTreeMap<Place, (OpenDay, EarlierNames)>,
     open_bytes: usize,
@@ -515,6 +525,7 @@ impl<'a> Roller<'a> {
             earlier,
             horizons: horizons(storage, shard)?,
             device: None,
+            start: None,
             open: BTreeMap::new(),
             open_bytes: 0,
             closed: BTreeSet::new(),
@@ -531,9 +542,16 @@ impl<'a> Roller<'a> {
         if self.device.as_ref() != Some(&stored.device) {
             self.close_days();
             self.closed.clear();
-            self.device = Some(stored.device.clone());
+            (self.device, self.start) = (Some(stored.device.clone()), None);
         }
-        let place = (day_of(sample.time), stored.generation.get());
+        let generation = match self.generation_of(stored, sample) {
+            Ok(generation) => generation,
+            Err(error) => {
+                self.failure = Some(error);
+                return;
+            }
+        };
+        let place = (day_of(sample.time), generation.get());
         let is_open = self.open.contains_key(&place);
         if !is_open {
             if place.0 < self.horizons.day(&stored.device) {
@@ -550,6 +568,29 @@ impl<'a> Roller<'a> {
             self.closed.extend(self.open.keys().copied().zip(self.done.len()..));
             self.close_days();
         }
+    }
+
+    /// The hour of a postdated sample cannot tell its customer, so a hidden one gets a record of its own.
+    fn generation_of(
+        &mut self,
+        stored: &StoredMessage,
+        sample: &Sample,
+    ) -> Result<GenerationId, Error> {
+        let generation = stored.generation;
+        if sample.postdated_from().is_none() {
+            return Ok(generation);
+        }
+        if self.start.is_none_or(|(known, _)| known != generation) {
+            let device = state::device(self.storage, self.shard, &stored.device)?;
+            let start = match device.filter(|it| it.generation == generation) {
+                Some(device) => state::past_start(self.storage, self.shard, &device)?,
+                // An undelete may bring a mark back.
+                None => PastStart { offset: Offset::new(u64::MAX), ..PastStart::default() },
+            };
+            self.start = Some((generation, start));
+        }
+        let is_hidden = self.start.is_some_and(|(_, start)| start.hides(stored, sample));
+        Ok(if is_hidden { hidden(generation) } else { generation })
     }
 
     fn open_day(&self, device: &DeviceId, place: Place) -> (OpenDay, EarlierNames) {

@@ -11,7 +11,8 @@ use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, number};
 use drover_proto::engine::Projection;
 
-use super::history::{sealing_soon, send, until_sealed};
+use super::clock::{Clocks, NOTICED};
+use super::history::{sealing_soon, sealing_with, send, until_sealed};
 use super::*;
 use crate::features::notifications::own_messages;
 use crate::hub::commands::SendCommand;
@@ -94,6 +95,58 @@ async fn a_scope_reads_no_sample_from_before_a_clean_past_and_the_operator_reads
     }
     let then = scoped.past(&truck, before).await;
     assert!(matches!(then, Err(Error::Refused(Refusal::DeviceAbsentThen { .. }))), "{then:?}");
+}
+
+/// The values from 1,000 on are the former customer's.
+#[tokio::test(start_paused = true)]
+async fn a_wrong_clock_after_a_clean_past_shows_no_former_sample_and_hides_no_new_one() {
+    const LONG_MS: u64 = 100 * 24 * HOUR_MS;
+    let hours_ms = (3 * HOUR_MS).cast_signed();
+    for ahead_ms in [0, hours_ms, LONG_MS.cast_signed(), -120_000, -hours_ms] {
+        let clocks = Clocks::new(1);
+        let nodes = sealing_with(1, |config| clocks.give(config)).await;
+        let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+        let (shard, scoped) = (shard(cluster, &truck), cluster.within(Some(&scope_b())));
+        create(cluster, &truck).await;
+        let before = clocks.now().minus_ms(20_000);
+        cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+        until_sealed(&nodes, shard).await;
+        clocks.set_all(ahead_ms);
+        sleep(NOTICED).await;
+        let bodies = [
+            sample(before, 1_000),
+            sample(before.minus_ms(LONG_MS), 2_000),
+            sample(clocks.now(), 1),
+            sample(LogTime::new(17), 2),
+            r#"{"t":4}"#.to_owned(),
+        ];
+        send(cluster, &truck, &bodies).await;
+        for is_sealed in [false, true] {
+            if is_sealed {
+                until_sealed(&nodes, shard).await;
+            }
+            let case = format!("{ahead_ms}, sealed: {is_sealed}");
+            let shown = |sums: [f64; 3]| sums.map(|sum| sum.to_string());
+            assert_eq!(shown(sums(&scoped, &truck).await), ["7"; 3], "{case}");
+            assert_eq!(shown(sums(cluster, &truck).await), ["3007"; 3], "{case}");
+            let newest = scoped.newest_readings(&truck).await.expect("readings");
+            let newest = newest.iter().find(|it| it.name == "t").and_then(|it| number(&it.value));
+            assert!(newest.is_some_and(|value| value < 5.0), "{case}");
+            let history = scoped.history(&truck, EVER, None, 10, Sources::TELEMETRY).await;
+            assert_eq!(history.expect("a page").len(), 3, "{case}");
+        }
+        let projection = Projection { all_readings: true, ..Projection::default() };
+        let read = SealedRead {
+            shard,
+            device: Some((&truck, Source::Telemetry)),
+            offsets: Offset::default()..Offset::new(u64::MAX),
+            sources: Sources::SAMPLES,
+            measured: EVER,
+            projection: &projection,
+        };
+        let columns = scoped.filter_sealed(&Coverage::new(&scope_b()), &read).await;
+        assert!(columns.expect("an answer").is_none(), "SQL must read the messages: {ahead_ms}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

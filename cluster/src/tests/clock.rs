@@ -18,11 +18,11 @@ const YEARS_MS: i64 = 10 * 365 * 24 * 3_600_000;
 /// The right time at the start of each test.
 const BEGIN: LogTime = LogTime::new(1_797_000_000_000);
 /// Longer than a node takes to compare clocks, and longer than a lone node takes to believe a jump.
-const NOTICED: Duration = Duration::from_secs(35);
+pub(super) const NOTICED: Duration = Duration::from_secs(35);
 
 /// The wall clocks of all nodes in a test. They follow tokio's clock until one is set.
 #[derive(Debug, Clone)]
-struct Clocks {
+pub(super) struct Clocks {
     started: Instant,
     ahead_ms: Arc<[AtomicI64]>,
 }
@@ -32,12 +32,12 @@ struct Clocks {
 struct WallClock(Clocks, usize);
 
 impl Clocks {
-    fn new(count: u32) -> Self {
+    pub(super) fn new(count: u32) -> Self {
         let ahead_ms = (0..count).map(|_| AtomicI64::new(0)).collect();
         Self { started: Instant::now(), ahead_ms }
     }
 
-    fn give(&self, config: &mut Config) {
+    pub(super) fn give(&self, config: &mut Config) {
         config.clock = Arc::new(WallClock(self.clone(), config.node.number() as usize - 1));
     }
 
@@ -45,12 +45,12 @@ impl Clocks {
         self.ahead_ms[node].store(ahead_ms, Ordering::Relaxed);
     }
 
-    fn set_all(&self, ahead_ms: i64) {
+    pub(super) fn set_all(&self, ahead_ms: i64) {
         (0..self.ahead_ms.len()).for_each(|node| self.set(node, ahead_ms));
     }
 
     /// The right time.
-    fn now(&self) -> LogTime {
+    pub(super) fn now(&self) -> LogTime {
         BEGIN.plus_ms(self.started.elapsed().as_millis() as u64)
     }
 }

@@ -47,7 +47,7 @@ pub(super) async fn sealing_soon(count: u32, bytes_max: Option<u64>) -> Vec<Node
     sealing_with(count, |config| config.retention.bytes_max = bytes_max).await
 }
 
-async fn sealing_with(count: u32, configure: impl Fn(&mut Config)) -> Vec<Node> {
+pub(super) async fn sealing_with(count: u32, configure: impl Fn(&mut Config)) -> Vec<Node> {
     let clock = paused_clock();
     start_in_memory_with(count, |config| {
         config.clock = Arc::clone(&clock);

@@ -37,8 +37,10 @@ pub(crate) fn with_item<T>(
         if is_read { content.samples_with_repeats(stored.at, stored.source) } else { Vec::new() };
     samples.sort_by_key(|sample| sample.time);
     let whole = (is_read && samples.is_empty()).then(|| utf8_body(&content)).flatten();
+    let has_none = body != Body::Unread && samples.is_empty();
+    let stated = has_none.then(|| content.stated_outside(stored.at, stored.source)).flatten();
     Some(with_content(stored, &content, whole, twin, |message| {
-        look(Item { source: stored.source, message, samples: &samples })
+        look(Item { source: stored.source, message, samples: &samples, stated })
     }))
 }
 

@@ -85,6 +85,11 @@ impl Content {
         all
     }
 
+    /// Like [`Sample::stated`], for a message without samples.
+    pub(crate) fn stated_outside(&self, received: LogTime, source: Source) -> Option<LogTime> {
+        samples::stated_outside(&self.envelope(received, source))
+    }
+
     /// Adds the results of formulas to telemetry. Returns how many samples had no room for them.
     pub(crate) fn add_results(
         &mut self,

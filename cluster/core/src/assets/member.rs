@@ -214,22 +214,22 @@ impl Member {
         }
         self.next = stored.offset.next();
         let paths = || self.load.wanted.readings.iter().map(|(_, path)| path);
-        let wanted =
-            samples.iter().filter(|it| paths().any(|path| find(&it.values, path).is_some()));
+        let start = self.past_start;
+        let shown = || samples.iter().filter(move |it| !start.hides(stored, it));
+        let wanted = shown().filter(|it| paths().any(|path| find(&it.values, path).is_some()));
         let newest = wanted.map(|sample| sample.time).max();
-        let is_own =
-            self.generation == Some(stored.generation) && stored.offset >= self.past_start.offset;
+        let is_own = self.generation == Some(stored.generation);
         let Some(newest) = newest.filter(|_| is_own) else { return };
         let has_clock = stored.source == Source::Telemetry && !self.is_asset;
         let shift_ms = if has_clock { self.shift_ms(newest, stored.at) } else { 0 };
         let (Load { wanted, times, .. }, received) = (&self.load, stored.at);
         let mut late: Option<(LogTime, LogTime)> = None;
         // A clock that stands still makes an unchanged value look like a repeat.
-        for sample in samples.iter().filter(|it| shift_ms > 0 || !it.is_repeat) {
+        for sample in shown().filter(|it| shift_ms > 0 || !it.is_repeat) {
             let time = sample.time.plus_ms(shift_ms);
             for ((name, path), points) in wanted.readings.iter().zip(&mut self.series) {
                 let Some(value) = find(&sample.values, path) else { continue };
-                if !(self.past_start.at..times.end).contains(&time)
+                if time >= times.end
                     || value_footprint(value) > VALUE_BYTES_MAX
                     || !is_in_range(kind, name, value)
                 {

@@ -62,7 +62,8 @@ fn parse(stored: &StoredMessage) -> Vec<Sample> {
 
 fn send(member: &mut Member, time: LogTime, at: LogTime, value: i64) {
     let values = Value::Object([("p".to_owned(), Value::Integer(value))].into());
-    let sample = Sample { time, source: TimeSource::Body, claimed: None, values, is_repeat: false };
+    let (source, stated) = (TimeSource::Body, Some(time));
+    let sample = Sample { time, source, claimed: None, stated, values, is_repeat: false };
     member.take(&message("meter", at, ""), &[sample], None);
 }
 
@@ -93,6 +94,16 @@ fn a_member_keeps_one_value_for_each_time_that_is_computed() {
     assert_eq!(member.points(), 6);
     member.load.times.start = START.plus_ms(1_000);
     assert!(member.is_complete(), "no earlier message matters");
+}
+
+#[test]
+fn a_hidden_backlog_does_not_pass_for_a_wrong_clock() {
+    let mut member = member();
+    member.past_start = PastStart { offset: Offset::new(1), at: START, ..PastStart::default() };
+    for ms in (0..=9).map(|step| step * 10_000) {
+        send(&mut member, START.minus_ms(3_600_000).plus_ms(ms), START.plus_ms(ms), 1);
+    }
+    assert_eq!(member.points(), 0);
 }
 
 #[test]

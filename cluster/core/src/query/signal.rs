@@ -164,6 +164,8 @@ pub struct Cached<'a, 'm> {
     message: &'a Message<'m>,
     values: Option<&'a Value>,
     pub(crate) is_repeat: bool,
+    /// See [`Sample::stated`].
+    pub(crate) stated: Option<LogTime>,
     found: [Cell<Option<(Key, Found)>>; CACHED],
     position: OnceCell<Option<String>>,
 }
@@ -175,12 +177,14 @@ impl<'a, 'm> Cached<'a, 'm> {
     }
 
     fn of(message: &'a Message<'m>, values: Option<&'a Value>, is_repeat: bool) -> Self {
-        Self { message, values, is_repeat, found: Default::default(), position: OnceCell::new() }
+        let (found, position) = (Default::default(), OnceCell::new());
+        Self { message, values, is_repeat, stated: None, found, position }
     }
 
     /// A sample with its time.
     pub(crate) fn timed(message: &'a Message<'m>, sample: &'a Sample) -> (LogTime, Self) {
-        (sample.time, Self::of(message, Some(&sample.values), sample.is_repeat))
+        let cached = Self::of(message, Some(&sample.values), sample.is_repeat);
+        (sample.time, Self { stated: sample.stated, ..cached })
     }
 
     fn position(&self) -> Datum<'_> {

@@ -8,6 +8,7 @@ use super::{NAME_BYTES_MAX, is_reading, lenient, number};
 use crate::document::{Object, Value};
 use crate::ids::LogTime;
 use crate::query::Segment;
+use crate::restore::EARLIEST;
 
 /// Members that hold a time, in the order of preference. Case does not count.
 const TIME_KEYS: [&str; 3] = ["ts", "time", "timestamp"];
@@ -25,10 +26,21 @@ pub struct Sample {
     pub source: TimeSource,
     /// The time that the device gave, even if it is not plausible.
     pub claimed: Option<LogTime>,
+    /// The time that decides its customer (decision 109): the earliest one that was read for it, plausible or not.
+    ///
+    /// `None`: the device has no clock. It gives no time, its type ignores times, or its clock was never set.
+    pub stated: Option<LogTime>,
     /// An object with at least one member. The member that gave the time is not in it.
     pub values: Value,
     /// The device has sent it before. Only rules see such samples.
     pub is_repeat: bool,
+}
+
+impl Sample {
+    /// The time that it states, if the hub has given it a later one. Its `time` then cannot tell its customer.
+    pub fn postdated_from(&self) -> Option<LogTime> {
+        self.stated.filter(|stated| *stated < self.time)
+    }
 }
 
 /// Where the time of a sample comes from.
@@ -114,6 +126,12 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
     reader.samples
 }
 
+/// Like [`Sample::stated`], for a message without samples.
+pub fn stated_outside(envelope: &Envelope<'_>) -> Option<LogTime> {
+    let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
+    Reader { envelope, layout, samples: Vec::new() }.outer_time().stated
+}
+
 /// Whether a member with this key may hold a time, in a body without a layout.
 pub(crate) fn is_time_key(key: &str) -> bool {
     TIME_KEYS.iter().any(|name| key.eq_ignore_ascii_case(name))
@@ -124,6 +142,7 @@ struct Timed {
     time: LogTime,
     source: TimeSource,
     claimed: Option<LogTime>,
+    stated: Option<LogTime>,
 }
 
 /// Whether a sample is one of several. That decides which time a local time means when it occurs twice.
@@ -143,10 +162,17 @@ impl Reader<'_> {
     /// The time of samples that have none in the body.
     fn outer_time(&self) -> Timed {
         let claimed = self.envelope.created.and_then(clock::rfc_3339);
-        match claimed.filter(|time| self.is_trusted(*time)) {
-            Some(time) => Timed { time, source: TimeSource::CreationTime, claimed },
-            None => Timed { time: self.envelope.received, source: TimeSource::Received, claimed },
-        }
+        let stated = claimed.filter(|time| self.is_of_set_clock(*time));
+        let (time, source) = match claimed.filter(|time| self.is_trusted(*time)) {
+            Some(time) => (time, TimeSource::CreationTime),
+            None => (self.envelope.received, TimeSource::Received),
+        };
+        Timed { time, source, claimed, stated }
+    }
+
+    /// No hub is older than [`EARLIEST`]. An earlier time that is not plausible is an uptime, or the default of a clock.
+    fn is_of_set_clock(&self, time: LogTime) -> bool {
+        self.is_trusted(time) || self.layout.time != TimeField::Received && time >= EARLIEST
     }
 
     fn is_trusted(&self, time: LogTime) -> bool {
@@ -174,6 +200,7 @@ impl Reader<'_> {
             && let Value::Object(values) = &mut last.values
         {
             values.append(&mut body);
+            last.stated = earliest(last.stated, timed.stated);
         }
         self.push(body, timed);
     }
@@ -258,6 +285,7 @@ impl Reader<'_> {
             && !values.contains_key(&name)
         {
             values.insert(name, value);
+            last.stated = earliest(last.stated, timed.stated);
         } else {
             self.push([(name, value)].into(), timed);
         }
@@ -289,25 +317,29 @@ impl Reader<'_> {
         let members =
             typed.into_iter().chain(time_members(object).map(|(key, it)| (Some(key), it)));
         let times = members.filter_map(|(key, value)| Some((key, self.time(value, place)?)));
-        let mut first = None;
+        let (mut first, mut stated) = (None, None);
         let found = times
-            .inspect(|(_, time)| first = first.or(Some(*time)))
+            .inspect(|(_, time)| {
+                first = first.or(Some(*time));
+                stated = earliest(stated, self.is_of_set_clock(*time).then_some(*time));
+            })
             .find(|(_, time)| self.is_trusted(*time));
         let timed = match found.map(|(key, time)| (key.cloned(), time)) {
             Some((Some(key), time)) => {
                 object.remove(&key);
-                Timed { time, source: TimeSource::Body, claimed: Some(time) }
+                Timed { time, source: TimeSource::Body, claimed: Some(time), stated }
             }
             Some((None, time)) => {
                 if let TimeField::At(path) = &self.layout.time {
                     take(object, path);
                 }
-                Timed { time, source: TimeSource::DeviceType, claimed: Some(time) }
+                Timed { time, source: TimeSource::DeviceType, claimed: Some(time), stated }
             }
-            None if outer.source == TimeSource::Received => {
-                Timed { claimed: first.or(outer.claimed), ..outer }
+            None => {
+                let claimed =
+                    first.filter(|_| outer.source == TimeSource::Received).or(outer.claimed);
+                Timed { claimed, stated: earliest(stated, outer.stated), ..outer }
             }
-            None => outer,
         };
         if matches!(object.get(VALUES), Some(Value::Object(_)))
             && let Some(Value::Object(mut values)) = object.remove(VALUES)
@@ -335,12 +367,16 @@ impl Reader<'_> {
         })
     }
 
-    fn push(&mut self, values: Object, Timed { time, source, claimed }: Timed) {
+    fn push(&mut self, values: Object, Timed { time, source, claimed, stated }: Timed) {
         if !values.is_empty() {
             let values = Value::Object(values);
-            self.samples.push(Sample { time, source, claimed, values, is_repeat: false });
+            self.samples.push(Sample { time, source, claimed, stated, values, is_repeat: false });
         }
     }
+}
+
+fn earliest(one: Option<LogTime>, other: Option<LogTime>) -> Option<LogTime> {
+    one.into_iter().chain(other).min()
 }
 
 /// The members that may hold a time, in the order of preference.

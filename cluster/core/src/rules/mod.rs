@@ -113,6 +113,8 @@ pub struct Item<'a, 'm> {
     pub message: &'a Message<'m>,
     /// Oldest first.
     pub samples: &'a [Sample],
+    /// Like [`Sample::stated`], if it has no samples.
+    pub stated: Option<LogTime>,
 }
 
 impl<'a, 'm> Item<'a, 'm> {
@@ -524,14 +526,18 @@ impl Engine {
 
     /// The parts that the rules of the device read of items from this source.
     pub fn needs(&self, device: &DeviceId, source: Source) -> Needs {
-        let instances = self.devices.get(device).into_iter().flat_map(|it| &it.instances);
-        let versions = instances.map(|instance| &self.rules[instance.place()].version);
-        versions.filter(|version| version.rule.source == source).fold(
+        let Some(watched) = self.devices.get(device) else { return Needs::default() };
+        // Only its samples tell whether a message is from a hidden past.
+        let may_be_hidden = watched.start.is_some() && source.has_samples();
+        let rules = watched.instances.iter().map(|instance| &self.rules[instance.place()]);
+        rules.filter(|active| active.rule().source == source).fold(
             Needs::default(),
-            |all, Version { needs, .. }| Needs {
+            |all, active| Needs {
                 any: true,
-                body: all.body || needs.body,
-                twin: all.twin || needs.twin,
+                body: all.body
+                    || active.version.needs.body
+                    || may_be_hidden && active.is_for_scopes,
+                twin: all.twin || active.version.needs.twin,
             },
         )
     }
@@ -572,7 +578,17 @@ impl Engine {
             let is_known = instance.progress == Progress::Restored && cause < through;
             let is_wanted =
                 version.rule.source == item.source && !is_known && cause >= start.offset;
-            let arrival = if version.reads_samples { timed.since(start) } else { untimed };
+            let hides = |stated: Option<LogTime>| start.hides_stated(stated, (cause, at));
+            let has_hidden = !start.hides_nothing()
+                && (hides(item.stated) || item.samples.iter().any(|it| hides(it.stated)));
+            let mut shown = Vec::new();
+            // A rule that reads no samples cannot take a part of a message.
+            if has_hidden && version.reads_samples {
+                let later = item.samples.iter().filter(|it| !hides(it.stated));
+                shown.extend(later.map(|it| Cached::timed(item.message, it)));
+            }
+            let all = if version.reads_samples { timed } else { untimed };
+            let arrival = if has_hidden { Arrival { samples: &shown, ..all } } else { all };
             if is_wanted && version.checked.contains(&cause) {
                 instance.take_checked(version, &arrival, steps);
             } else if is_wanted {

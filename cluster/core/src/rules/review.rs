@@ -37,6 +37,7 @@ struct Arrived {
     offset: Offset,
     received: LogTime,
     time: LogTime,
+    stated: Option<LogTime>,
     values: Extract,
 }
 
@@ -72,7 +73,8 @@ impl<'e> Review<'e> {
         item.samples(received).all(|(time, sample)| {
             let values = Extract::of(&self.signals, &sample);
             let has_room = spend(&mut self.room_bytes, values.bytes());
-            self.samples.extend(has_room.then_some(Arrived { offset, received, time, values }));
+            let arrived = Arrived { offset, received, time, stated: sample.stated, values };
+            self.samples.extend(has_room.then_some(arrived));
             has_room
         })
     }
@@ -82,7 +84,7 @@ impl<'e> Review<'e> {
         self.samples.sort_by_key(|sample| sample.offset);
         let (mut decisions, mut omitted) = (Vec::new(), 0);
         for (decision, version, start, stretch) in self.backlogs {
-            let is_shown = |it: &&Arrived| !start.hides_sample(it.time, (it.offset, it.received));
+            let is_shown = |it: &&Arrived| !start.hides_stated(it.stated, (it.offset, it.received));
             let shown: Vec<_> = self.samples.iter().filter(is_shown).collect();
             let mut periods = alarms(version, &stretch, &shown, row);
             let found = periods.len();

@@ -86,7 +86,8 @@ impl Test {
         let mut decisions = self.engine.advance(at, cause);
         if let Some(message) = message {
             self.next += 1;
-            let item = Item { source: Source::Telemetry, message: &message, samples: &[] };
+            let item =
+                Item { source: Source::Telemetry, message: &message, samples: &[], stated: None };
             let truck = "truck".parse().expect("a legal id");
             decisions.extend(self.engine.take(&truck, item, at, cause));
         }

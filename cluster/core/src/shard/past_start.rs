@@ -4,8 +4,10 @@ use minicbor::{Decode, Encode};
 
 use crate::alarm::{Alarm, Note};
 use crate::ids::{CommandSequence, GenerationId, LogTime, Offset};
-use crate::readings::clock::{AHEAD_MS_MAX, LATE_MS};
+use crate::message::StoredMessage;
+use crate::readings::clock::AHEAD_MS_MAX;
 use crate::readings::rollup::HOUR_MS;
+use crate::readings::samples::Sample;
 
 /// Why the alarms of failed actions end when a past is cleaned.
 pub(crate) const CHANGED_CUSTOMER: &str = "the device has changed its customer";
@@ -16,7 +18,7 @@ pub struct PastStart {
     /// Earlier items of the stream are hidden.
     #[n(0)]
     pub offset: Offset,
-    /// Earlier samples are hidden, even if they arrive later.
+    /// Samples that state an earlier time are hidden, even if they arrive later.
     #[n(1)]
     pub at: LogTime,
     /// The last command that is hidden.
@@ -47,12 +49,33 @@ impl PastStart {
         self.offset.get().checked_sub(1).map(Offset::new)
     }
 
-    /// Whether the rules that scopes can read must ignore a sample.
-    ///
-    /// A clock that was set back to before the start must not blind them. But a late sample may then be from before the change.
-    pub(crate) fn hides_sample(self, time: LogTime, (offset, received): (Offset, LogTime)) -> bool {
-        let may_be_former = received >= self.at || received.since_ms(time) > LATE_MS;
-        offset < self.offset || time < self.at && may_be_former
+    /// Whether a sample of a message is hidden.
+    pub fn hides(self, stored: &StoredMessage, sample: &Sample) -> bool {
+        self.hides_stated(sample.stated, (stored.offset, stored.at))
+    }
+
+    /// The same by the time that it states. A sample without one is taken when it arrives, so its offset decides.
+    pub fn hides_stated(
+        self,
+        stated: Option<LogTime>,
+        (offset, received): (Offset, LogTime),
+    ) -> bool {
+        let is_former = |stated: LogTime| {
+            // If either clock has gone back to the time before a regression, `at` may have been too early.
+            let is_confirmed = received < self.latest() && stated <= received.plus_ms(AHEAD_MS_MAX);
+            stated < self.at || !is_confirmed && self.may_hide(stated)
+        };
+        offset < self.offset || stated.is_some_and(is_former)
+    }
+
+    /// Whether a sample that arrives after the start may be hidden, if it states this time or a later one.
+    pub fn may_hide(self, stated: LogTime) -> bool {
+        stated < self.latest()
+    }
+
+    /// The latest time that the cluster has had up to the start.
+    fn latest(self) -> LogTime {
+        self.ahead.unwrap_or(self.at)
     }
 
     /// The start of a module or a child, whose device or gateway has the start `above`.
@@ -64,10 +87,13 @@ impl PastStart {
         }
     }
 
-    /// No hidden message has a sample from this time on. The clock of a device may be ahead.
+    /// No hidden sample has this time or a later one, unless it is postdated. The clock of a device may be ahead.
     pub fn unmixed_from(self) -> LogTime {
-        let latest = self.ahead.unwrap_or(self.at);
-        if self.hides_nothing() { LogTime::default() } else { latest.plus_ms(AHEAD_MS_MAX + 1) }
+        if self.hides_nothing() {
+            LogTime::default()
+        } else {
+            self.latest().plus_ms(AHEAD_MS_MAX + 1)
+        }
     }
 
     /// The first hour whose rollups have no hidden sample. Earlier hours must be read from messages.
@@ -111,6 +137,12 @@ mod tests {
     use super::*;
     use crate::alarm::{Handling, Severity};
     use crate::ids::Etag;
+    use crate::readings::layout::{Layout, TimeField};
+    use crate::readings::samples::{self, Envelope};
+
+    /// The right time of the change of customer.
+    const CHANGE: u64 = 1_800_000_000_000;
+    const LONG_MS: u64 = 100 * 24 * HOUR_MS;
 
     fn start(at_ms: u64) -> PastStart {
         PastStart { offset: Offset::new(7), at: LogTime::new(at_ms), ..PastStart::default() }
@@ -123,11 +155,62 @@ mod tests {
         assert_eq!(start(HOUR_MS - AHEAD_MS_MAX).rollups_from().get(), 2 * HOUR_MS);
     }
 
+    /// Whether each sample of a message after the start is hidden.
+    fn hidden(start: PastStart, body: &str, envelope: &Envelope<'_>) -> Vec<bool> {
+        let stored = (start.offset, envelope.received);
+        let all = samples::of(body.as_bytes(), envelope);
+        all.iter().map(|sample| start.hides_stated(sample.stated, stored)).collect()
+    }
+
+    fn received(at_ms: u64) -> Envelope<'static> {
+        Envelope { received: LogTime::new(at_ms), ..Envelope::default() }
+    }
+
     #[test]
-    fn after_the_time_was_set_back_to_before_the_start_rules_ignore_only_late_samples() {
-        let (start, now) = (start(9 * HOUR_MS), LogTime::new(HOUR_MS));
-        assert!(!start.hides_sample(now.minus_ms(LATE_MS), (Offset::new(8), now)));
-        assert!(start.hides_sample(now.minus_ms(LATE_MS + 1), (Offset::new(8), now)));
+    fn the_stated_time_decides_the_customer_whatever_the_time_of_the_cluster_is() {
+        // The time of the mark, the time from which the cluster was set back before it, and the time of the arrival.
+        for (case, at, ahead, now) in [
+            ("right", CHANGE, None, CHANGE + 1_000),
+            ("ahead later", CHANGE, None, CHANGE + LONG_MS),
+            ("a little behind later", CHANGE, None, CHANGE - 2),
+            ("behind later", CHANGE, None, CHANGE - LONG_MS),
+            ("ahead earlier", CHANGE, Some(CHANGE + LONG_MS), CHANGE + 1_000),
+            ("behind at the mark", CHANGE - HOUR_MS, Some(CHANGE), CHANGE - HOUR_MS + 1_000),
+            ("behind at the mark, corrected", CHANGE - HOUR_MS, Some(CHANGE), CHANGE + 1_000),
+        ] {
+            let start = PastStart { ahead: ahead.map(LogTime::new), ..start(at) };
+            for (ts, is_hidden) in [
+                (CHANGE - LONG_MS, true),
+                (CHANGE - 1, true),
+                (CHANGE + 1, false),
+                // These clocks were never set: they count from 1970 or from 2000.
+                (17, false),
+                (946_684_800_000, false),
+            ] {
+                let found = hidden(start, &format!(r#"{{"ts":{ts},"t":1}}"#), &received(now));
+                assert_eq!(found, [is_hidden], "{case}: {ts}");
+            }
+            assert_eq!(hidden(start, r#"{"t":1}"#, &received(now)), [false], "{case}");
+        }
+    }
+
+    #[test]
+    fn another_time_in_its_message_does_not_reveal_a_former_sample() {
+        let (start, old, now) = (start(CHANGE), CHANGE - LONG_MS, CHANGE + 1_000);
+        for body in [
+            format!(r#"{{"ts":17,"time":{old},"t":1}}"#),
+            format!(r#"{{"ts":{old},"time":{now},"t":1}}"#),
+            format!(r#"{{"ts":{now},"log":[{{"ts":{old},"t":1}}]}}"#),
+        ] {
+            assert_eq!(hidden(start, &body, &received(now)), [true], "{body}");
+        }
+        let created = Envelope { created: Some("2026-01-01T00:00:00Z"), ..received(now) };
+        assert_eq!(hidden(start, r#"{"t":1}"#, &created), [true]);
+        assert!(start.hides_stated(samples::stated_outside(&created), (start.offset, start.at)));
+
+        let layout = Layout { time: TimeField::Received, ..Layout::default() }.encode();
+        let without_clock = Envelope { layout: Some(&layout), ..created };
+        assert_eq!(hidden(start, &format!(r#"{{"ts":{old},"t":1}}"#), &without_clock), [false]);
     }
 
     #[test]

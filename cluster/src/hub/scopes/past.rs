@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_core::change::{Condition, Refusal};
-use drover_core::definitions::DeviceType;
+use drover_core::definitions::{DeviceType, Kind};
 use drover_core::document::Object;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Source, StoredMessage};
 use drover_core::operations::CleanPast;
 use drover_core::past_start::PastStart;
-use drover_core::readings::clock::BEHIND_MS_MAX;
 use drover_core::twin::Twin;
 use futures::future::BoxFuture;
 
@@ -92,9 +91,15 @@ impl Cluster {
 
     /// Whether an event from after the start is shown.
     pub(super) fn show_event(&self, start: PastStart, event: &mut Event) -> bool {
-        // A private rule also acts on samples of the hidden past.
-        if let Event::RuleActed(action) = event {
-            action.trigger.take_if(|it| it.time < start.at || it.offset < start.offset);
+        if let Event::RuleActed(action) = event
+            && !start.hides_nothing()
+        {
+            // A private rule also acts on hidden samples, and a trigger lacks the time that its sample states.
+            let rule = self.shared.groups.definitions().get(Kind::Rule, &action.rule);
+            let is_private = rule.is_none_or(|it| it.owner().is_none() && !it.is_shared());
+            action
+                .trigger
+                .take_if(|it| is_private || it.time < start.at || it.offset < start.offset);
         }
         let Event::AlarmChanged { alarm, .. } = event else { return true };
         self.shared.groups.definitions().show_alarm_event(start, Arc::make_mut(alarm))
@@ -109,13 +114,16 @@ pub(super) fn follows(start: PastStart, item: &StoredMessage) -> bool {
     if item.offset < start.offset {
         return false;
     }
-    let is_long_after =
-        item.source == Source::Telemetry && item.at >= start.at.plus_ms(BEHIND_MS_MAX);
-    if is_long_after || !item.source.has_samples() {
+    if !item.source.has_samples() {
         return true;
     }
     let _turn = parsing_turn(item);
     Content::decode(item.message.clone()).is_ok_and(|content| {
-        content.samples_as_sent(item.at, item.source).iter().all(|sample| sample.time >= start.at)
+        let all = content.samples_as_sent(item.at, item.source);
+        if all.is_empty() {
+            let stated = content.stated_outside(item.at, item.source);
+            return !start.hides_stated(stated, (item.offset, item.at));
+        }
+        !all.iter().any(|sample| start.hides(item, sample))
     })
 }

@@ -97,7 +97,7 @@ fn keep_later(start: PastStart, item: &mut StoredMessage) -> bool {
         return false;
     }
     let (_turn, mut later) = (parsing_turn(item), Vec::new());
-    for sample in samples(item).iter().filter(|sample| sample.time >= start.at) {
+    for sample in samples(item).iter().filter(|sample| !start.hides(item, sample)) {
         later.push(format!(
             r#"{{"ts":{},"values":{}}}"#,
             sample.time,

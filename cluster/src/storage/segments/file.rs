@@ -1,9 +1,10 @@
 //! Writes messages into a Parquet file: one row for each sample, and at least one for each item.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use drover_core::ids::LogTime;
+use drover_core::ids::{LogTime, Offset};
 use drover_core::message::StoredMessage;
 use drover_core::readings::computed;
 use drover_core::readings::samples::Sample;
@@ -77,8 +78,8 @@ pub(super) fn write_as(
     let rows: Vec<_> = table.items.iter().map(|item| item.rows.clone()).collect();
     let mut directory = 0..0;
     if form == Form::Segment {
-        let (index, place) =
-            blocks::encode(&index::of(messages, &rows, &table.times), file.bytes_written());
+        let runs = index::of(messages, &rows, &table.times, &table.postdated);
+        let (index, place) = blocks::encode(&runs, file.bytes_written());
         file.write_all(&index)?;
         directory = place;
         for fact in table.readings.metadata(&decimals) {
@@ -101,6 +102,7 @@ struct Table<'a> {
     form: Form,
     items: Vec<Item<'a>>,
     times: Vec<LogTime>,
+    postdated: BTreeMap<Offset, LogTime>,
     readings: Readings,
 }
 
@@ -109,6 +111,7 @@ type RowGroup<'a, 'b> = SerializedRowGroupWriter<'a, &'b mut Vec<u8>>;
 impl<'a> Table<'a> {
     fn of(form: Form, messages: &'a [StoredMessage], look: Look<'_>) -> Self {
         let (mut times, mut readings) = (Vec::with_capacity(messages.len()), Collector::default());
+        let mut postdated = BTreeMap::<Offset, LogTime>::new();
         let item = |stored: &'a StoredMessage| {
             let is_shown = form == Form::Archive || stored.source.has_samples();
             let content = is_shown.then(|| notifications::content(stored).ok()).flatten();
@@ -117,6 +120,10 @@ impl<'a> Table<'a> {
             for sample in content.samples(stored.at, stored.source) {
                 readings.add(times.len(), &sample.values);
                 times.push(sample.time);
+                if let Some(stated) = sample.postdated_from() {
+                    let earliest = postdated.entry(stored.offset).or_insert(stated);
+                    *earliest = stated.min(*earliest);
+                }
                 look(stored, &sample);
             }
             times.resize(times.len().max(first + 1), stored.at);
@@ -129,7 +136,7 @@ impl<'a> Table<'a> {
             Item { stored, content, encoded, rows: first..times.len() }
         };
         let items = messages.iter().map(item).collect();
-        Self { form, items, times, readings: readings.finish() }
+        Self { form, items, times, postdated, readings: readings.finish() }
     }
 
     /// The item of each row.

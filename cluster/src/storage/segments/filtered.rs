@@ -56,7 +56,7 @@ struct DeviceRun {
     rows: Range<usize>,
     /// Bounds of its offsets.
     offsets: Range<Offset>,
-    /// No sample is older.
+    /// No sample states an earlier time.
     earliest: LogTime,
     /// `None`: its items are of several.
     generation: Option<u64>,
@@ -110,7 +110,7 @@ fn of_stream<'a>(
                         .map_err(|it| corrupt(read.shard, it))?,
                     rows: index::rows(&run),
                     offsets: first..first.plus(run.offsets),
-                    earliest: LogTime::new(measured.earliest_ms),
+                    earliest: LogTime::new(run.stated_ms.unwrap_or(measured.earliest_ms)),
                     generation: run.generation,
                 });
             }
@@ -143,7 +143,7 @@ fn of_device<'a>(
                 device: device.clone(),
                 rows,
                 offsets: run.first..segment.end(),
-                earliest: LogTime::new(run.measured().earliest_ms),
+                earliest: run.earliest_stated(),
                 generation: run.generation,
             };
             all.push(Listed { segment, readings, runs: vec![run] });
@@ -207,7 +207,7 @@ impl Listed<'_> {
             if run.offsets.end <= start.offset || run.generation? != generation.get() {
                 continue;
             }
-            if run.offsets.start < start.offset || run.earliest < start.at {
+            if run.offsets.start < start.offset || start.may_hide(run.earliest) {
                 return None;
             }
             rows.push((&run.device, run.rows.clone()));

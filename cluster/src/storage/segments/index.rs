@@ -1,6 +1,6 @@
 //! The index by device: a segment's file lists the rows of each device and source, between its last page and its footer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -24,10 +24,13 @@ pub(super) fn runs_in(messages: &[StoredMessage]) -> impl Iterator<Item = &[Stor
 }
 
 /// The index of a file. `rows` has the rows of each message, and `times` the time of each row.
+///
+/// `postdated`: for each message with postdated samples, the earliest time that they state.
 pub(super) fn of(
     messages: &[StoredMessage],
     mut rows: &[Range<usize>],
     times: &[LogTime],
+    postdated: &BTreeMap<Offset, LogTime>,
 ) -> Vec<record::Pair> {
     let pair = |messages: &[StoredMessage]| {
         let (own, rest) = rows.split_at(messages.len());
@@ -35,6 +38,9 @@ pub(super) fn of(
         let (first, last) = (&messages[0], &messages[messages.len() - 1]);
         let stamps = messages.iter().map(|stored| stored.at.get());
         let is_one_device = messages.iter().all(|stored| stored.generation == first.generation);
+        let bounds = measured(messages, own, times);
+        let stated = messages.iter().filter_map(|stored| postdated.get(&stored.offset)).min();
+        let stated_ms = stated.copied().map(LogTime::get);
         let run = SegmentRun {
             device: String::new(),
             source: source_to_record(first.source).into(),
@@ -45,8 +51,9 @@ pub(super) fn of(
             row: own[0].start as u64,
             count: own.iter().map(|rows| rows.len() as u64).sum(),
             bytes: messages.iter().map(|stored| stored.message.bytes()).sum(),
-            measured: measured(messages, own, times),
+            measured: bounds,
             generation: is_one_device.then_some(first.generation.get()),
+            stated_ms: stated_ms.filter(|ms| bounds.is_some_and(|it| *ms < it.earliest_ms)),
         };
         record::Pair {
             key: first.device.as_str().to_owned().into(),

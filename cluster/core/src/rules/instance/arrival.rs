@@ -5,7 +5,6 @@
 
 use super::{Instance, Phase, Progress};
 use crate::ids::{LogTime, Offset};
-use crate::past_start::PastStart;
 use crate::query::Scope;
 use crate::query::rule_condition::Condition;
 use crate::query::signal::{Cached, Signal};
@@ -22,16 +21,6 @@ pub(in crate::rules) struct Arrival<'a, 'm> {
     pub(in crate::rules) received: LogTime,
     pub(in crate::rules) offset: Offset,
     pub(in crate::rules) is_replay: bool,
-}
-
-impl Arrival<'_, '_> {
-    /// Leaves out the samples of a hidden past.
-    #[inline]
-    pub(in crate::rules) fn since(self, start: PastStart) -> Self {
-        let stored = (self.offset, self.received);
-        let last = self.samples.iter().rposition(|(time, _)| start.hides_sample(*time, stored));
-        Self { samples: &self.samples[last.map_or(0, |last| last + 1)..], ..self }
-    }
 }
 
 impl Instance {

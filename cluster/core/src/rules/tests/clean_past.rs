@@ -50,6 +50,25 @@ fn a_backlog_from_the_hidden_past_records_no_alarm() {
 }
 
 #[test]
+fn a_wrong_time_of_the_cluster_shows_no_hidden_sample_and_hides_no_new_one() {
+    const LONG: i64 = 100 * 86_400;
+    for (owner, sees_past) in OWNERS {
+        for now in [995, -3_600, LONG] {
+            for new in [sample(1_001, 9), r#"{"t":9}"#.to_owned(), r#"{"ts":17,"t":9}"#.to_owned()]
+            {
+                let mut shard = shard("t > 8", owner);
+                shard.send(0, r#"{"u":1}"#);
+                shard.clean_past(1_000);
+                shard.send(now, &sample(990, 9));
+                assert_eq!(shard.alarm().is_some(), sees_past, "{owner} {now}");
+                shard.send(now + 1, &format!("[{new},{}]", sample(-LONG, 9)));
+                assert!(shard.alarm().is_some(), "{owner} {now} {new}");
+            }
+        }
+    }
+}
+
+#[test]
 fn an_alarm_lasts_across_a_clean_past() {
     for when in ["t > 8 for '5s'", "missing(u, '5s')"] {
         let mut shard = shard(when, OWNERS[1].0);

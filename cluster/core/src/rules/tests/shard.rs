@@ -271,7 +271,7 @@ fn with_item<T>(
     let system = &|_| Datum::Undefined;
     let twin = twin.as_ref().map(Row::scope);
     let message = &Message { properties: BTreeMap::new(), system, body: None, twin };
-    look(Item { source: Source::Telemetry, message, samples })
+    look(Item { source: Source::Telemetry, message, samples, stated: None })
 }
 
 fn verdict(what: Transition) -> Verdict {

@@ -420,8 +420,12 @@ impl History for Device {
             let message = &Message { properties, system, body: None, twin: None };
             let (source, values) = (TimeSource::Received, body.clone());
             let is_repeat = last.replace((at, body)) == Some((at, body));
-            let samples = &[Sample { time: *at, source, claimed: None, values, is_repeat }];
-            look(*at, crate::rules::Item { source: Source::Telemetry, message, samples });
+            let samples =
+                &[Sample { time: *at, source, claimed: None, stated: None, values, is_repeat }];
+            look(
+                *at,
+                crate::rules::Item { source: Source::Telemetry, message, samples, stated: None },
+            );
         }
         Ok(messages.next().is_some())
     }
