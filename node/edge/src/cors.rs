@@ -21,15 +21,14 @@ use serde_json::json;
 use crate::origin::{NOT_LISTED, is_from_here, listed};
 use crate::peer::Peer;
 
-/// Adds CORS to the paths of the JSON API among `routes`.
+/// Adds CORS to the routes of the JSON API.
 pub fn allow(origins: &[String], routes: Router) -> Router {
-    routes.layer(from_fn_with_state(Arc::<[String]>::from(origins), check))
+    routes.route_layer(from_fn_with_state(Arc::<[String]>::from(origins), check))
 }
 
 async fn check(State(origins): State<Arc<[String]>>, request: Request, next: Next) -> Response {
-    let (path, headers) = (request.uri().path(), request.headers());
-    if !path.starts_with(json_api::PREFIX) || !headers.contains_key(ORIGIN) || is_from_here(headers)
-    {
+    let headers = request.headers();
+    if !headers.contains_key(ORIGIN) || is_from_here(headers) {
         return next.run(request).await;
     }
     let Some(origin) = listed(&origins, headers).cloned() else { return refuse(&request) };
