@@ -55,7 +55,13 @@
       cause={subject.causes.get(command.messageId)}
       name={subject.names.get(command.messageId)}
     />{/if}
-{:else}<p class="empty"><None>No recent commands. Press C to send one.</None></p>{/each}
+{:else}<p class="empty">
+    <None
+      >{subject.isNamedByTopics
+        ? 'This device gets no commands. Publish on its topics instead.'
+        : 'No recent commands. Press C to send one.'}</None
+    >
+  </p>{/each}
 
 <style>
   .head {

@@ -146,7 +146,10 @@
     >{/if}
   {#if range.isLive && subject.newest.clock}<Clock clock={subject.newest.clock} measured={ms(reading?.time)} />{/if}
 </div>
-{#if subject.newest.model && !subject.module && !isAsset}<Controls {subject} model={subject.newest.model} />{/if}
+{#if subject.newest.model && !subject.module && !isAsset && !subject.isNamedByTopics}<Controls
+    {subject}
+    model={subject.newest.model}
+  />{/if}
 <div class="two">
   {#if subject.twin}<Twin {subject} />{:else}<div></div>{/if}
   <section hidden={isAsset}>
@@ -157,11 +160,14 @@
           >All {count(subject.commands.length)}</a
         >{/if}
     </div>
+    {#if subject.isNamedByTopics}<p class="dim">
+        This device has no connection of its own, so it gets no commands. Publish on its topics instead.
+      </p>{/if}
     {#each subject.commands?.slice(0, COMMANDS) ?? [] as command (command.sequence)}<CommandRow
         {command}
         cause={subject.causes.get(command.messageId)}
         name={subject.names.get(command.messageId)}
-      />{:else}{#if subject.commands}<p class="dim">No recent commands.</p>{/if}{/each}
+      />{:else}{#if subject.commands && !subject.isNamedByTopics}<p class="dim">No recent commands.</p>{/if}{/each}
   </section>
 </div>
 

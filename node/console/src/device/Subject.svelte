@@ -171,7 +171,13 @@
     }
     subject.changed();
   }
-  $effect(() => keys.add({ key: 'c', does: 'send a command', press: () => (open = asset ? '' : 'send') }));
+  $effect(() =>
+    keys.add({
+      key: 'c',
+      does: 'send a command',
+      press: () => (open = asset || subject.isNamedByTopics ? '' : 'send'),
+    }),
+  );
 </script>
 
 <Head {answer}>
@@ -211,8 +217,10 @@
       {#if !module}<Act needs="registry-write" press={toggle}
           >{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act
         >{/if}
-      <Act needs="service-operate" press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act>
-      <Act needs="service-operate" go press={() => (open = open === 'send' ? '' : 'send')}>Send command</Act>
+      {#if !subject.isNamedByTopics}
+        <Act needs="service-operate" press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act>
+        <Act needs="service-operate" go press={() => (open = open === 'send' ? '' : 'send')}>Send command</Act>
+      {/if}
     {/if}
   {/snippet}
 </Head>

@@ -113,6 +113,11 @@ export class Subject {
       ? earlier && { ...earlier, connected: earlier.connected ?? false, etag: '', authentication: now?.authentication }
       : now;
   }
+  /** Topics of a shared login name it. It never connects, so it gets no commands, methods or settings. */
+  get isNamedByTopics(): boolean {
+    const now = this.#identity.value;
+    return now?.authentication?.kind.case === 'shared' && !now.connectionStateUpdated;
+  }
   get twin(): Twin | undefined {
     return range.at ? this.earlier?.twin : this.#twin.value;
   }
