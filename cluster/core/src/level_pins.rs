@@ -18,7 +18,8 @@ use crate::testing::object;
 use crate::twin;
 
 /// The code of apply, and of the parsers and decoders that it calls.
-const WITH_LIMITS: [&str; 13] = [
+const WITH_LIMITS: [&str; 14] = [
+    "broker/own_topics.rs",
     "broker/relay.rs",
     "broker/retained.rs",
     "definitions",

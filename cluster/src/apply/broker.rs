@@ -3,7 +3,7 @@
 //! A retained message has up to four records, which change together: itself, its place under its key, its account and its timer.
 
 use bytes::Bytes;
-use drover_core::broker::{BrokerRecords, BrokerWrite, Parcel, Retained, Timer, Usage};
+use drover_core::broker::{BrokerRecords, BrokerWrite, OwnTopics, Parcel, Retained, Timer, Usage};
 use drover_core::change::DeviceChange;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
@@ -67,7 +67,7 @@ pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> R
         BrokerWrite::Retain(topic, _)
             if is_planted(Mutation::RetainedStays) && ledger.retained(&topic)?.is_some() => {}
         BrokerWrite::Retain(topic, retained) => retain(ledger, &topic, retained)?,
-        BrokerWrite::DropRetained(key) => drop_retained(ledger, &key)?,
+        BrokerWrite::DropRetained(topics) => drop_own(ledger, id, &topics)?,
         BrokerWrite::Parcel(home, number, parcel) => {
             ledger.set(Name::Parcel(home, number), Some(record::encode(&parcel)));
         }
@@ -91,7 +91,20 @@ pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> R
 
 /// Deletes the retained messages under a key.
 pub(super) fn drop_retained(ledger: &mut Ledger, key: &DeviceId) -> Result<(), Error> {
-    ledger.take_topics(key)?.iter().try_for_each(|topic| retain(ledger, topic, None))
+    ledger.retained_under(key)?.iter().try_for_each(|topic| retain(ledger, topic, None))
+}
+
+fn drop_own(ledger: &mut Ledger, device: &DeviceId, topics: &OwnTopics) -> Result<(), Error> {
+    for key in OwnTopics::keys(device) {
+        for topic in ledger.retained_under(&key)? {
+            if topics.has(&topic)
+                || ledger.retained(&topic)?.is_some_and(|it| it.account.name == device.family())
+            {
+                retain(ledger, &topic, None)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Replaces or deletes the retained messages that have data of an erased child.

@@ -2,8 +2,10 @@
 
 use std::net::Ipv4Addr;
 
+use drover_core::broker::OwnTopics;
 use drover_core::change::Message;
 use drover_core::definitions::{DeviceType, Kind};
+use drover_core::device::{Authentication, Device};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::message::Source;
@@ -31,6 +33,34 @@ impl Cluster {
     pub async fn topic_tags(&self, device: &DeviceId) -> Result<(Option<String>, bool), Error> {
         let shard = self.shard_of(device)?;
         self.with_permit(shard, device, || self.read(shard, GetTopicTags(device.clone()))).await
+    }
+
+    /// The topics that a device remembers, and those of its present type. `None`: it owns no topics, or does not exist.
+    pub async fn own_topics(&self, device: Option<&Device>) -> Result<Option<OwnTopics>, Error> {
+        let Some(device) = device.filter(|it| !it.id.is_module() && it.asset.is_none()) else {
+            return Ok(None);
+        };
+        let (id, unscoped) = (&device.id, self.unscoped());
+        let name = match Box::pin(unscoped.topic_tags(id)).await {
+            Ok((_, true)) | Err(Error::Refused(_)) => return Ok(None),
+            tags => tags?.0.unwrap_or_default(),
+        };
+        let mut topics = device.presence.topics.clone();
+        // The type does not say whether its topics spell the id or a decoded level. The first login or message has brought them.
+        if matches!(device.authentication, Authentication::Shared { .. }) {
+            return Ok(topics);
+        }
+        let of_type = |name: &str| {
+            let defined = self.shared.groups.definitions().get(Kind::DeviceType, name);
+            OwnTopics::of_type(name, defined.as_ref().map(|it| it.content.document()), id.as_str())
+        };
+        let mut present = of_type(&name);
+        // The deletion of a type gives its devices no further topics before their next login.
+        if present.is_none() && (name.is_empty() || topics.is_none()) {
+            present = of_type(DeviceType::GENERIC);
+        }
+        topics.get_or_insert_default().add(&present.unwrap_or_default());
+        Ok(topics)
     }
 
     /// Adds the layout of the device's type and the results of its formulas to its messages, if it has any.

@@ -3,19 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
+use drover_core::broker::OwnTopics;
 use drover_core::broker::topic::key_of;
-use drover_core::broker::{USER_TAG, isolation};
 use drover_core::change::Refusal;
-use drover_core::document::Object;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::reads::deletions::GetDeletions;
 use crate::reads::devices::GetCredentials;
 use crate::reads::history::{GetFormer, ListRemembered, PlanErasure};
 pub use crate::storage::former::Former;
@@ -29,7 +26,8 @@ const EVENTS_AT_ONCE: u32 = 100;
 
 /// The id `NAME` for the key `~NAME`. The topics below that level are stored under the id, unless a type reserves them.
 fn level_of(key: &DeviceId) -> Option<DeviceId> {
-    key.as_str().strip_prefix('~').filter(|name| !name.contains('%'))?.parse().ok()
+    let level = key.as_str().strip_prefix('~')?.replace("%25", "%");
+    level.parse().ok().filter(|_| DeviceId::unowned(&level) == *key)
 }
 
 fn can_own_topics(id: &DeviceId) -> bool {
@@ -37,12 +35,12 @@ fn can_own_topics(id: &DeviceId) -> bool {
 }
 
 /// The result of [`Cluster::erase`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Erased {
     /// The size of the erased items.
     pub bytes: u64,
-    /// Whether the publications of others under the id have stayed.
-    pub spares_topics: bool,
+    /// The keys whose erasure would remove the messages that have stayed, because their topics were never those of the device.
+    pub spared: Vec<DeviceId>,
 }
 
 impl Cluster {
@@ -51,18 +49,25 @@ impl Cluster {
     ///
     /// Success: durable on a majority. Each replica then removes the data from its disk (`controllers::scrub`).
     pub async fn erase(&self, device: &DeviceId) -> Result<Erased, Error> {
+        self.check_unscoped()?;
         let (shard, mut bytes) = (self.shard_of(device)?, 0);
-        let mut sources = Sources::ALL;
-        let spares_topics = Box::pin(self.erasure_spares_topics(device)).await?;
-        if spares_topics {
-            sources = Sources::SAMPLES.and(Sources::EVENTS);
-            bytes += Box::pin(self.erase_own_publications(device)).await?;
-        } else if let Some(key) = Box::pin(self.key_of_named_topics(device)).await? {
-            bytes += Box::pin(self.erase_all(shard, BTreeSet::from([key]), sources)).await?;
-        } else if let Some(level) = level_of(device)
-            && Box::pin(self.erasure_spares_topics(&level)).await?
+        let (mut sources, mut spared) = (Sources::ALL, Vec::new());
+        if let Some(level) = level_of(device) {
+            let topics = Box::pin(self.topics_ever(&level)).await?;
+            bytes += Box::pin(self.erase_other_publications(&level, &topics)).await?;
+        } else if can_own_topics(device)
+            && self.stream_state(shard).await?.has_broker != Some(false)
         {
-            bytes += Box::pin(self.erase_all_publications(&level)).await?;
+            sources = Sources::SAMPLES.and(Sources::EVENTS);
+            let topics = Box::pin(self.topics_ever(device)).await?;
+            for key in OwnTopics::keys(device) {
+                let (erased, has_spared) =
+                    Box::pin(self.erase_own_publications(&key, &topics)).await?;
+                bytes += erased;
+                if has_spared {
+                    spared.push(if key == *device { DeviceId::unowned(key.as_str()) } else { key });
+                }
+            }
         }
         let (mut devices, mut after) = (BTreeSet::from([device.clone()]), None);
         loop {
@@ -70,54 +75,33 @@ impl Cluster {
                 .extend(self.read(shard, ListRemembered { device: device.clone(), after }).await?);
             after = devices.last().cloned();
             if after.is_none() {
-                return Ok(Erased { bytes, spares_topics });
+                return Ok(Erased { bytes, spared });
             }
             bytes += self.erase_all(shard, std::mem::take(&mut devices), sources).await?;
         }
     }
 
-    /// Whether the publications of others under this id stay. They go only with a device that is known to have owned its topics.
-    async fn erasure_spares_topics(&self, device: &DeviceId) -> Result<bool, Error> {
-        self.check_unscoped()?;
-        let tags = Box::pin(self.last_tags(device)).await?;
-        Ok(tags.map_or_else(|| can_own_topics(device), |tags| isolation::is_set(&tags)))
-    }
-
-    /// The key `~a%20b`, if the topics with the level `a b` may have named the device `a%20b`.
-    async fn key_of_named_topics(&self, id: &DeviceId) -> Result<Option<DeviceId>, Error> {
-        let Some(key) = id.key_of_decoded() else { return Ok(None) };
-        let shard = self.shard_of(id)?;
-        let present = self.read(shard, GetCredentials(id.clone())).await?;
-        let deletions = self.read(shard, GetDeletions { id: id.clone(), scope: None }).await?;
-        if present.is_none() && deletions.is_empty() {
-            let tags = Box::pin(self.last_tags(id)).await?;
-            return Ok(tags.is_some_and(|tags| tags.contains_key(USER_TAG)).then_some(key));
-        }
-        let former = deletions.iter().find_map(|it| it.device.key_of_named_topics());
-        Ok(former.or_else(|| present?.key_of_named_topics()))
-    }
-
-    async fn last_tags(&self, device: &DeviceId) -> Result<Option<Arc<Object>>, Error> {
-        if let Some(twin) = self.last_twin(device).await? {
-            return Ok(Some(twin.tags));
-        }
-        if !can_own_topics(device) {
-            return Ok(None);
-        }
+    /// The topics of the device, and of the deleted devices with its id.
+    async fn topics_ever(&self, device: &DeviceId) -> Result<OwnTopics, Error> {
+        let present = self.read(self.shard_of(device)?, GetCredentials(device.clone())).await?;
+        let present = Box::pin(self.own_topics(present.as_ref())).await?;
         // The event of a deletion outlasts the time for an undelete, and the earlier steps of an erasure.
-        let (mut tags, mut after) = (None, None);
+        let (mut topics, mut after) = (OwnTopics::default(), None);
         loop {
             let ever = LogTime::new(0)..LogTime::new(u64::MAX);
             let page = self
                 .history(device, ever, after, EVENTS_AT_ONCE, Sources::of(Source::Lifecycle))
                 .await?;
             if page.is_empty() {
-                return Ok(tags);
+                topics.add(&present.unwrap_or_default());
+                return Ok(topics);
             }
             for stored in page {
                 after = Some(stored.offset);
-                if let Ok(Event::Deleted(twin)) = record::decode::<Event>(stored.message.0) {
-                    tags = Some(Arc::clone(&twin.tags));
+                if let Ok(Event::Deleted(twin)) = record::decode::<Event>(stored.message.0)
+                    && let Some(last) = &twin.last_topics
+                {
+                    topics.add(last);
                 }
             }
         }

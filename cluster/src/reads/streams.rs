@@ -98,6 +98,9 @@ pub struct StreamState {
     pub restore: Option<Restore>,
     #[n(12)]
     pub cuts: CutCount,
+    /// Whether the shard has ever served the broker.
+    #[n(13)]
+    pub has_broker: Option<bool>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -117,6 +120,7 @@ impl Read for GetStreamState {
             erased,
             cuts,
             restored,
+            broker,
             ..
         } = state::stream(view.store, view.shard)?;
         Ok(StreamState {
@@ -131,6 +135,7 @@ impl Read for GetStreamState {
             repeated: regressions.repeated(),
             erased,
             cuts,
+            has_broker: Some(broker.is_some()),
             restore: restored.as_ref().map(|it| it.last),
             jumps: restored.map(|it| it.offsets).unwrap_or_default(),
         })

@@ -117,16 +117,21 @@ impl Ledger {
         found.map(decode).transpose()
     }
 
-    /// Deletes the records of a range one by one, because many range deletions slow RocksDB down. Returns them.
-    fn take(&mut self, range: Range<Vec<u8>>) -> Result<Vec<Record>, Error> {
+    fn find(&self, range: Range<Vec<u8>>) -> Result<Vec<Record>, Error> {
         let mut found = BTreeMap::new();
         scan::for_each(&*self.storage, TABLE, range.clone(), |(key, value)| {
             found.insert(key.to_vec(), Some(value));
             Ok(())
         })?;
         found.extend(self.unstored.range(range).map(|(key, value)| (key.clone(), value.clone())));
-        self.unstored.extend(found.keys().map(|key| (key.clone(), None)));
         Ok(found.into_iter().filter_map(|(key, value)| Some((key.into(), value?))).collect())
+    }
+
+    /// Deletes the records of a range one by one, because many range deletions slow RocksDB down. Returns them.
+    fn take(&mut self, range: Range<Vec<u8>>) -> Result<Vec<Record>, Error> {
+        let found = self.find(range)?;
+        self.unstored.extend(found.iter().map(|(key, _)| (key.to_vec(), None)));
+        Ok(found)
     }
 
     /// Deletes the will and the entries of a session.
@@ -134,11 +139,11 @@ impl Ledger {
         self.take(self.key(Name::Will(id))..self.bound(Name::Entry(id, ""), END)).map(drop)
     }
 
-    /// Deletes the list of a key's retained messages, and returns their topics.
-    pub(crate) fn take_topics(&mut self, key: &DeviceId) -> Result<Vec<String>, Error> {
+    /// The topics of a key's retained messages.
+    pub(crate) fn retained_under(&self, key: &DeviceId) -> Result<Vec<String>, Error> {
         let first = Name::RetainedUnder(key, "");
         let start = self.key(first);
-        let found = self.take(start.clone()..self.bound(first, END))?;
+        let found = self.find(start.clone()..self.bound(first, END))?;
         Ok(found.iter().map(|(key, _)| text(&key[start.len()..])).collect())
     }
 

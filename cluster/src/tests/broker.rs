@@ -1,12 +1,12 @@
 //! The broker's store: the relay, wills, sessions, retained messages, children and hidden identities.
 
 use drover_core::broker::topic::key_of;
-use drover_core::broker::{NamedPart, Post, Retain, Terms, Ticket, isolation};
+use drover_core::broker::{NamedPart, OwnTopics, Post, Retain, Terms, Ticket, isolation};
 use drover_core::change::Sender;
-use drover_core::definitions::{Kind, Scope};
+use drover_core::definitions::{DeviceType, Kind, Scope};
 use drover_core::ids::{Etag, FamilyHash, LogTime, SessionEpoch};
 use drover_core::json::FOOTPRINT_MAX;
-use drover_core::operations::{Delete, HubRequest, Once};
+use drover_core::operations::{Delete, ForgetDeletions, HubRequest, Once};
 
 use super::history::{sealing_soon, until_sealed};
 use super::*;
@@ -186,6 +186,7 @@ async fn the_telemetry_that_a_topic_gives_is_committed_with_its_publication_and_
             generation,
             messages: vec![message(text)],
             reported: Vec::new(),
+            topics: None,
         };
         let posts = vec![post(Some(&device), "1"), post(Some(&device), "2")];
         let mark = vec![("q/7".into(), Some(Bytes::new()))];
@@ -404,28 +405,93 @@ async fn a_clean_past_ends_the_session_of_a_device_and_removes_its_retained_mess
     assert_eq!(publications(&cluster, &truck).await, [message("Oslo")]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_topics_of_an_encoded_level_go_only_with_a_device_that_they_can_name() {
-    let Node { cluster, .. } = hub(1).await.remove(0);
-    let (back_end, _queue) = join(&cluster, &DeviceId::client("home", "1"), Terms::default()).await;
+/// Creates a device with the tag of a type. With a template, a topic of that form names it.
+async fn create_owner(
+    cluster: &Cluster,
+    back_end: &Session,
+    device: &DeviceId,
+    tag: &str,
+    template: Option<&str>,
+) {
     let shared = Authentication::Shared { user: "home".to_owned() };
-    for (level, authentication, left) in [("a b", Authentication::None, 1), ("c d", shared, 0)] {
-        let (device, key) = (DeviceId::encoded(level), key_of(level));
-        let spec = DeviceSpec {
-            status: Status::Enabled,
-            status_reason: None,
-            authentication,
-            tags: Object::new(),
-            desired: Object::new(),
+    let spec = DeviceSpec {
+        status: Status::Enabled,
+        status_reason: None,
+        authentication: if template.is_some() { shared } else { Authentication::None },
+        tags: [(DeviceType::TAG.to_owned(), Value::Text(tag.to_owned()))].into(),
+        desired: Object::new(),
+    };
+    let generation = cluster.create_device(device.clone(), spec).await.expect("created").generation;
+    if let Some(template) = template {
+        let part = NamedPart {
+            device: device.clone(),
+            generation,
+            messages: vec![message("reading")],
+            reported: Vec::new(),
+            topics: Some(OwnTopics::of_templates([template], &device.naming_level())),
         };
-        cluster.create_device(device.clone(), spec).await.expect("created");
-        publish(&back_end, vec![retaining(Some(&key), level, "1")]).await.expect("stored");
-        cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
-        assert_eq!(retained(&cluster, &key, level).await.len(), left, "{level}");
-        assert_eq!(publications(&cluster, &key).await.len(), 1);
-        cluster.erase(&device).await.expect("erased");
-        assert_eq!(retained(&cluster, &key, level).await.len(), left, "{level}");
-        assert_eq!(publications(&cluster, &key).await.len(), left, "{level}");
+        back_end.publish_with_named(Vec::new(), Vec::new(), vec![part]).await.expect("named");
+    }
+}
+
+/// No type `gone` exists. The erasure comes when the hub has forgotten the deleted device.
+#[tokio::test(start_paused = true)]
+async fn a_clean_past_a_deletion_and_an_erasure_take_only_the_topics_of_the_device() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let sender = DeviceId::client("home", "1");
+    let (back_end, _queue) = join(&cluster, &sender, Terms::default()).await;
+    for (level, tag, template, own) in [
+        ("a", "", None, "a/t"),
+        ("b", "tasmota", None, "tele/b/t"),
+        ("c", "gone", Some("{device}/t"), "c/t"),
+        ("d", "generic", Some("z/{device}/t"), "z/d/t"),
+        ("e f", "generic", Some("{device}/#"), "e f/t"),
+        ("g h", "gone", Some("z/{device}/#"), "z/g h/t"),
+        ("i j", "", None, "i%20j/t"),
+    ] {
+        let device = DeviceId::encoded(level);
+        Box::pin(create_owner(&cluster, &back_end, &device, tag, template)).await;
+        let mut all = BTreeMap::new();
+        for name in [level, device.as_str()] {
+            for root in ["", "z/", "tele/"] {
+                let topic = format!("{root}{name}/t");
+                let sent =
+                    Publication { retain: true, ..Publication::new(sender.clone(), &topic, "1") };
+                all.insert(topic, sent.post(Some(key_of(name)), &Meaning::default(), true));
+            }
+        }
+        let others: Vec<_> = all.keys().filter(|topic| *topic != own).cloned().collect();
+        let send =
+            async || publish(&back_end, all.values().cloned().collect()).await.expect("sent");
+        let count = async || {
+            let mut count = 0;
+            for key in OwnTopics::keys(&device) {
+                count += publications(&cluster, &key).await.len();
+            }
+            count
+        };
+
+        send().await;
+        cluster.clean_past(&device, Condition::Any, Object::new()).await.expect("cleaned");
+        assert_eq!(retained(&cluster, &device, "#").await, others, "the clean past of {device}");
+
+        send().await;
+        let found = cluster.credentials(&device).await.expect("an answer");
+        let topics = cluster.own_topics(found.as_ref()).await.expect("an answer");
+        let delete = Delete { topics, ..Delete::new(Condition::Any) };
+        cluster.ask(&device, delete).await.expect("deleted");
+        assert_eq!(retained(&cluster, &device, "#").await, others, "the deletion of {device}");
+
+        send().await;
+        cluster.ask(&device, ForgetDeletions::ALL).await.expect("forgotten");
+        let erased = Box::pin(cluster.erase(&device)).await.expect("erased");
+        assert_eq!(retained(&cluster, &device, "#").await, others, "the erasure of {device}");
+        assert_eq!(count().await, 3 * others.len(), "{device}");
+
+        for key in &erased.spared {
+            Box::pin(cluster.erase(key)).await.expect("erased");
+        }
+        assert_eq!((retained(&cluster, &device, "#").await.len(), count().await), (0, 0));
     }
 }
 

@@ -30,7 +30,13 @@ async fn create_named(cluster: &Cluster, user: &str, device: DeviceId) -> NamedP
         desired: Object::new(),
     };
     let generation = cluster.create_device(device.clone(), spec).await.expect("created").generation;
-    NamedPart { device, generation, messages: vec![message("a")], reported: Vec::new() }
+    NamedPart {
+        device,
+        generation,
+        messages: vec![message("a")],
+        reported: Vec::new(),
+        topics: None,
+    }
 }
 
 /// One node with a group for each shard, and the user `bridge`.

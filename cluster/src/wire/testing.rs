@@ -398,7 +398,7 @@ fn configure() -> impl Strategy<Value = Configure> {
 
 pub(crate) fn change() -> impl Strategy<Value = Change> {
     let delete = (condition(), any::<Option<String>>()).prop_map(|(if_match, group)| {
-        DeviceChange::Delete(Delete { if_match, group, cause: None })
+        DeviceChange::Delete(Delete { if_match, group, cause: None, topics: None })
     });
     let of_device = prop_oneof![
         create().prop_map(DeviceChange::Create),
@@ -435,6 +435,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             has_will: connected_since.is_some(),
             interrupted: connected_since,
             publishers: epoch.is_multiple_of(5).then(|| vec!["~user".to_owned()]),
+            topics: broker::topics(epoch),
             session: broker::session(epoch),
             gateway: epoch.is_multiple_of(3).then(|| SessionEpoch::new(epoch / 3)),
             epoch: SessionEpoch::new(epoch),
@@ -511,6 +512,7 @@ pub(crate) fn twin() -> impl Strategy<Value = Twin> {
             },
             updates,
             jumps: (etag % 2 == 0).then(|| Box::new([etag, version, 9].map(jumps))),
+            last_topics: broker::topics(etag),
         },
     )
 }

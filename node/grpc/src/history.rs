@@ -99,9 +99,9 @@ impl History for Service {
         };
         let exists = self.cluster.credentials(&device).await.map_err(status::of)?.is_some();
         let mut out_of_reach = self.out_of_reach().map_err(status::of)?;
-        if erased.spares_topics {
-            out_of_reach.push(format!("messages of other clients on the topics of {device}: erase '~{device}' to remove them"));
-        }
+        out_of_reach.extend(erased.spared.iter().map(|key| {
+            format!("messages of other clients on topics that {device} has not owned: erase '{key}' to remove them")
+        }));
         if let Some(gateway) = device.gateway() {
             out_of_reach
                 .push(format!("values that you have set up {gateway} to report as its own"));

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drover_core::broker::OwnTopics;
 use drover_core::broker::topic::has_wildcard;
 use drover_core::definitions::{Members, violation};
 use drover_core::document::{Object, Value, Violation};
@@ -159,6 +160,11 @@ impl Type {
     /// The templates of its own topics, then of the private ones.
     pub fn topics(&self) -> impl Iterator<Item = &Template> {
         self.own.iter().chain(&self.private)
+    }
+
+    /// The topics of the device that has this level in the place of `{device}`.
+    pub fn own_topics(&self, level: &str) -> OwnTopics {
+        OwnTopics::of_templates(self.own.iter().map(Template::text), level)
     }
 
     /// The templates of the topics with the log lines of a gateway.

@@ -203,6 +203,10 @@ impl Template {
             && self.place.is_none_or(|it| it.id(filter).is_some_and(|id| id == device.as_str()))
     }
 
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
     pub(crate) fn filter(&self) -> &str {
         &self.filter
     }

@@ -290,9 +290,21 @@ async fn a_name_with_a_space_is_delivered_gets_readings_and_is_erased_with_its_t
         assert_eq!(client.receive().await?.topic, topic, "one copy is delivered");
     }
     assert!(nodes.drover(0, &["readings", "Living%20room"]).await?.contains("71.5"));
-    nodes.drover(0, &["devices", "erase", "Living%20room"]).await?;
+    // These topics have the key of a device, but none of its types has them.
+    Client::connect(nodes.mqtt(0), &create_device(&nodes, "plug", "tasmota").await?).await?;
+    let others = ["Living%20room/door", "tele/Living room/LWT", "tele/tank/LWT", "plug/door"];
+    for topic in others.into_iter().chain(["cmnd/plug/POWER"]) {
+        client.send(Publish::new(topic, "1").retained()).await?;
+    }
+    nodes.drover(0, &["twins", "patch", "plug", "--tags", r#"{"deviceType":"gone"}"#]).await?;
+    for device in ["tank", "plug"] {
+        nodes.drover(0, &["devices", "delete", device]).await?;
+    }
+    let said = nodes.drover(0, &["devices", "erase", "Living%20room"]).await?;
+    assert!(said.contains("erase '~Living%20room'"), "{said}");
     let retained = nodes.drover(0, &["mqtt", "retained", "#"]).await?;
-    assert!(retained.contains("tank/level") && !retained.contains("Living"), "{retained}");
+    assert!(others.iter().all(|topic| retained.contains(topic)), "{retained}");
+    assert!(!retained.contains("/level") && !retained.contains("cmnd"), "{retained}");
     Ok(())
 }
 

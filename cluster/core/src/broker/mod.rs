@@ -4,6 +4,7 @@
 //! The operations are in `shard/operations/publish.rs` and `sessions.rs`, and in `shard/shard_operations/broker.rs`.
 
 pub mod isolation;
+mod own_topics;
 mod post;
 mod receipts;
 mod records;
@@ -16,6 +17,7 @@ pub mod topic;
 #[cfg(test)]
 mod tests;
 
+pub use own_topics::OwnTopics;
 pub use post::{Post, Retain};
 pub use receipts::{Receipts, Ticket};
 pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};

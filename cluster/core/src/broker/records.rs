@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+use super::own_topics::OwnTopics;
 use super::post::Post;
 use super::receipts::Receipts;
 use super::relay::{Parcel, RelayNumber};
@@ -31,8 +32,8 @@ pub struct BrokerRecords {
 pub enum BrokerWrite {
     /// Replaces the retained message of a topic. A message beyond its quota only deletes the former one.
     Retain(String, Option<Retained>),
-    /// Deletes the retained messages with this key.
-    DropRetained(DeviceId),
+    /// Deletes the retained messages under the identity's keys that it has sent, or that are on these topics.
+    DropRetained(OwnTopics),
     Parcel(ShardId, RelayNumber, Parcel),
     Entry(Entry),
     /// Replaces the receipts of a back end's session.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+use super::own_topics::OwnTopics;
 use super::post::Post;
 use super::retained::Account;
 use crate::ids::{DeviceId, GenerationId, LogTime, ShardId};
@@ -69,12 +70,16 @@ pub struct NamedPart {
     pub messages: Vec<Message>,
     #[n(3)]
     pub reported: Vec<PackedPatch>,
+    /// The topics of the type that has named it. `None`: the device remembers them already.
+    #[n(4)]
+    pub topics: Option<OwnTopics>,
 }
 
 impl NamedPart {
     pub fn bytes(&self) -> u64 {
         let messages: u64 = self.messages.iter().map(|it| it.bytes() + POST_BYTES).sum();
-        messages + self.reported.iter().map(PackedPatch::bytes).sum::<u64>()
+        let topics = self.topics.as_ref().map_or(0, OwnTopics::bytes);
+        messages + topics + self.reported.iter().map(PackedPatch::bytes).sum::<u64>()
     }
 }
 

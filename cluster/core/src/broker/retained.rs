@@ -17,7 +17,7 @@ const LARGE_QUOTA_BYTES: u64 = 64 << 20;
 /// The retained message of a topic, at the topic's home.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Retained {
-    /// The device or key under which it was appended. Deleting or erasing that device removes it.
+    /// The device or key under which it was appended.
     #[n(0)]
     pub key: DeviceId,
     #[n(1)]

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+use super::own_topics::OwnTopics;
 use super::post::Post;
 use crate::ids::{Etag, LogTime, ShardCount};
 use crate::outages::{DeviceOutages, REPORT_MS_MAX};
@@ -33,6 +34,9 @@ pub struct Terms {
     /// The device is [isolated](super::isolation). It is checked together with the type.
     #[n(6)]
     pub is_isolated: bool,
+    /// The topics that the type of a device gives to it.
+    #[n(7)]
+    pub topics: Option<OwnTopics>,
 }
 
 /// The version of an MQTT user with which a session was opened.

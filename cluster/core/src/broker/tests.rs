@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::change::{DeviceChange, Done, Message, Outcome, Refusal, Sender, StreamChange};
-use crate::device::{Authentication, DeviceSpec, Status};
+use crate::device::{Authentication, Condition, DeviceSpec, Status};
+use crate::document::Object;
 use crate::ids::{
     DeviceId, Etag, FamilyHash, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId,
 };
 use crate::message::Item;
 use crate::operations::{
-    Connect, Connected, Create, Disconnect, EndConnection, Interrupt, Join, Leave, Publish,
-    RevokeLogin, RunSessionTimer, UpdateTwin,
+    CleanPast, Connect, Connected, Create, Delete, Disconnect, EndConnection, Interrupt, Join,
+    Leave, Publish, RevokeLogin, RunSessionTimer, UpdateTwin,
 };
 use crate::shard::packed_patch::PackedPatch;
 use crate::shard::{Records, Stream};
@@ -308,6 +309,7 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
 #[test]
 fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
     let shared = || Authentication::Shared { user: "user".to_owned() };
+    let topics = OwnTopics::of_templates(["z/{device}/t"], "pump");
     for (generation, status, authentication, is_stored) in [
         (1, Status::Enabled, shared(), true),
         (2, Status::Enabled, shared(), false),
@@ -327,6 +329,7 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
             generation: GenerationId::new(1),
             messages: vec![post("reading").message],
             reported: vec![PackedPatch::new(&object("{a:1}"))],
+            topics: Some(topics.clone()),
         };
         let publish = Publish {
             sender: Sender::Session(shard.epoch),
@@ -343,6 +346,48 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
         assert_eq!(twin.reported.properties == object("{a:1}"), is_stored);
         let presence = &shard.records[&device].device.as_ref().expect("a device").presence;
         assert_eq!(presence.publishers, is_stored.then(|| vec!["~user".to_owned()]));
+        assert_eq!(presence.topics.as_ref(), is_stored.then_some(&topics));
+    }
+}
+
+#[test]
+fn a_deletion_and_a_clean_past_drop_the_topics_of_present_and_former_types() {
+    let of = |template: &str| OwnTopics::of_templates([template], "pump");
+    let all = ["pump/t", "pump/x", "tele/pump/t", "z/pump/t"];
+    let (generic, tele, narrow) = ("{device}/#", "tele/{device}/#", "{device}/t");
+    // The types of the device's logins, and its type at the end.
+    for (logins, present, is_isolated, expected) in [
+        (&[][..], None, false, &[][..]),
+        (&[], Some(generic), false, &["pump/t", "pump/x"]),
+        (&[], Some(tele), false, &["tele/pump/t"]),
+        (&[tele], None, false, &["tele/pump/t"]),
+        (&[narrow], Some(narrow), false, &["pump/t"]),
+        (&[narrow, tele], Some("z/{device}/t"), false, &["pump/t", "tele/pump/t", "z/pump/t"]),
+        (&[generic], Some(generic), true, &[]),
+    ] {
+        let (if_match, topics) = (Condition::Any, present.map(of));
+        let delete = Delete { topics: topics.clone(), ..Delete::new(if_match) };
+        let clean = CleanPast { if_match, tags: Object::new(), children: Vec::new(), topics };
+        for change in [DeviceChange::from(delete), DeviceChange::from(clean)] {
+            let mut shard = Shard::of(topic::key_of("pump"));
+            shard.join(0, true, Terms::default());
+            for template in logins {
+                shard.join(0, true, Terms { topics: Some(of(template)), ..Terms::default() });
+            }
+            if is_isolated {
+                let mut tags = Object::new();
+                isolation::set(&mut tags);
+                shard.apply(0, UpdateTwin::merge(Some(tags), None)).expect("isolated");
+            }
+            let Shard { id, records, stream, .. } = &mut shard;
+            let applied = apply_all(records, stream, id, &change, LogTime::new(1));
+            let is_dropped = |topic: &&str| {
+                let mut writes = applied[0].1.broker.iter();
+                writes.any(|it| matches!(it, BrokerWrite::DropRetained(own) if own.has(topic)))
+            };
+            let found: Vec<_> = all.into_iter().filter(is_dropped).collect();
+            assert_eq!(found, expected, "{logins:?}, then {change:?}");
+        }
     }
 }
 

@@ -84,6 +84,11 @@ impl DeviceId {
         (is_level && key.0.strip_prefix(JOINER) == Some(self.as_str())).then_some(key)
     }
 
+    /// The level by which a topic names this device: `a b` for `a%20b`.
+    pub fn naming_level(&self) -> String {
+        if self.key_of_decoded().is_some() { unescape(&self.0) } else { self.to_string() }
+    }
+
     /// The part of the id that chooses the shard.
     pub(super) fn placed_by(&self) -> &str {
         // Retained messages stay in their shard when a type reserves their first level.

@@ -74,6 +74,7 @@ fn any_records() -> impl Strategy<Value = Records> {
                 session: None,
                 gateway: None,
                 publishers: None,
+                topics: None,
             };
             let mut twin = Twin::new(Etag::new(twin_etag), &tags, &own, LogTime::new(1))
                 .expect("legal content");

@@ -7,9 +7,8 @@
 
 use std::sync::Arc;
 
-use crate::broker::{BrokerWrite, Wakeup, isolation};
+use crate::broker::{BrokerWrite, Wakeup};
 use crate::device::{Authentication, Device};
-use crate::document::Object;
 use crate::ids::{DeviceId, Etag, LogTime};
 use crate::mailbox::Needs;
 use crate::operations::{Activity, DeviceChange, Mail, needs_gateway, spare_asset};
@@ -51,9 +50,8 @@ pub fn apply_device(
     let is_awaited = moves_mail && records.device.as_ref().is_some_and(Device::has_awaited_command);
     let tags_before = records.twin.as_ref().map(|twin| Arc::clone(&twin.tags));
     let mut subject = Subject::new(device, records, stream, at);
-    let before = subject.device().ok().map(|device| device.presence.session_due());
+    let due_before = session_due(&subject);
     let shared_before = shared_etag(&subject);
-    let named = subject.device().ok().and_then(Device::key_of_named_topics);
     let done = match admit(&subject, change).and_then(|()| change.apply(&mut subject)) {
         Ok(done) => done,
         Err(refusal) => return Applied::new(Err(refusal)),
@@ -75,13 +73,7 @@ pub fn apply_device(
         if let Some(tags) = &tags_before {
             subject.revoke_former_rights(tags);
         }
-        tidy_broker(
-            &mut subject,
-            before.is_some(),
-            before.flatten(),
-            tags_before.as_deref(),
-            named,
-        );
+        move_session_timer(&mut subject, due_before);
     }
     let applied = subject.applied;
     let tags = records.twin.as_ref().map(|twin| &twin.tags);
@@ -113,25 +105,15 @@ fn admit(subject: &Subject<'_>, change: &DeviceChange) -> Result<(), Refusal> {
     }
 }
 
-/// Moves the timer of the identity's session, and removes the broker's records of a deleted device.
-fn tidy_broker(
-    subject: &mut Subject<'_>,
-    existed: bool,
-    due_before: Option<LogTime>,
-    tags_before: Option<&Object>,
-    named: Option<DeviceId>,
-) {
-    let due = subject.device().ok().and_then(|device| device.presence.session_due());
+fn session_due(subject: &Subject<'_>) -> Option<LogTime> {
+    subject.device().ok()?.presence.session_due()
+}
+
+fn move_session_timer(subject: &mut Subject<'_>, due_before: Option<LogTime>) {
+    let due = session_due(subject);
     if due != due_before {
         subject.write_broker(BrokerWrite::Timer(due_before, due));
         subject.tell(due.map(|_| Effect::Wakeup(Wakeup::Timers)));
-    }
-    if existed && subject.device().is_err() && !subject.id.is_client() {
-        subject.write_broker(BrokerWrite::DropSession);
-        // The messages under the id of an isolated device belong to others.
-        if !tags_before.is_some_and(isolation::is_set) {
-            subject.drop_retained(named);
-        }
     }
 }
 
@@ -152,6 +134,7 @@ mod tests {
     use crate::device::Condition;
     use crate::device::Sender;
     use crate::device::{Channel, Qos};
+    use crate::document::Object;
     use crate::ids::{Etag, GenerationId, SessionEpoch};
     use crate::mailbox::Commands;
     use crate::operations::{

@@ -241,16 +241,6 @@ impl Sender {
 }
 
 impl Device {
-    /// The key of its topics, if its id is the encoded form of their level. A device that no topic can name owns no such topics.
-    pub fn key_of_named_topics(&self) -> Option<DeviceId> {
-        let is_shared = matches!(self.authentication, Authentication::Shared { .. });
-        if is_shared || self.presence.publishers.is_some() {
-            self.id.key_of_decoded()
-        } else {
-            None
-        }
-    }
-
     /// A new identity. `retired` is not lower than any etag or epoch of a former device of this id.
     pub(crate) fn new(
         id: DeviceId,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use crate::broker::SessionState;
+use crate::broker::{OwnTopics, SessionState};
 use crate::ids::{LogTime, NodeId, SessionEpoch};
 use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
@@ -50,6 +50,9 @@ pub struct Presence {
     /// The accounts of the back ends whose topics have given it telemetry, oldest first. Their holds excuse its silence (P12).
     #[n(10)]
     pub publishers: Option<Vec<String>>,
+    /// The topics of the types with which it has logged in to the broker, or which have named it. They outlast those types.
+    #[n(11)]
+    pub topics: Option<OwnTopics>,
 }
 
 /// The device's subscriptions, with the granted quality of service.

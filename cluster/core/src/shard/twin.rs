@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Decoder, Encode};
 
+use crate::broker::OwnTopics;
 use crate::document::{self, JSON_FACTOR, Object, Value, Violation};
 use crate::encoding::{self, Decoded};
 use crate::firmware::action::Updates;
@@ -44,6 +45,9 @@ pub struct Twin {
     /// The versions that restores have skipped: of the whole twin, of the desired and of the reported properties.
     #[n(7)]
     pub jumps: Option<Box<[Jumps; 3]>>,
+    /// Only in the event of a deletion: the topics of the device. An erasure needs them after the device's records have expired.
+    #[n(8)]
+    pub last_topics: Option<OwnTopics>,
 }
 
 /// The configurations whose conditions hold for a twin.
@@ -202,6 +206,7 @@ impl Twin {
             configured: Configured::default(),
             updates: None,
             jumps: None,
+            last_topics: None,
         })
     }
 

@@ -245,6 +245,9 @@ impl Cluster {
             if let Some(known) = joined.iter_mut().find(|known| known.device == part.device) {
                 known.messages.extend(part.messages);
                 known.reported.extend(part.reported);
+                if let Some(topics) = part.topics {
+                    known.topics.get_or_insert_default().add(&topics);
+                }
             } else {
                 joined.push(part);
             }

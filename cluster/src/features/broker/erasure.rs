@@ -1,9 +1,10 @@
 //! Erases the data of a child from the messages of its gateway: in streams, and among retained messages.
-//! The same search finds the messages of an isolated device among those of others.
+//! The same search finds the publications on the topics of a device among the others of its key.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use drover_core::broker::OwnTopics;
 use drover_core::change::Refusal;
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
@@ -48,6 +49,7 @@ impl Cluster {
             target: Target::Child(&mentions),
             unrecorded: Some(child.clone()),
             bytes: 0,
+            has_spared: false,
         };
         for key in keys {
             let before = walk.bytes;
@@ -62,25 +64,36 @@ impl Cluster {
         Ok(walk.bytes)
     }
 
-    /// Erases the messages that a device retained before its isolation, and the rests of its messages about erased children.
-    pub(crate) async fn erase_own_publications(&self, device: &DeviceId) -> Result<u64, Error> {
-        self.erase_publications(device, Target::Own).await
+    /// Erases the publications and retained messages under a key that its device has sent, or that are on its topics.
+    /// Returns their size, and whether others have stayed.
+    pub(crate) async fn erase_own_publications(
+        &self,
+        key: &DeviceId,
+        topics: &OwnTopics,
+    ) -> Result<(u64, bool), Error> {
+        self.erase_publications(key, Target::Own(topics)).await
     }
 
-    pub(crate) async fn erase_all_publications(&self, key: &DeviceId) -> Result<u64, Error> {
-        self.erase_publications(key, Target::All).await
+    /// Erases those that [`Self::erase_own_publications`] leaves.
+    pub(crate) async fn erase_other_publications(
+        &self,
+        key: &DeviceId,
+        topics: &OwnTopics,
+    ) -> Result<u64, Error> {
+        Ok(self.erase_publications(key, Target::Others(topics)).await?.0)
     }
 
     async fn erase_publications(
         &self,
-        device: &DeviceId,
+        key: &DeviceId,
         target: Target<'_>,
-    ) -> Result<u64, Error> {
-        let mut walk = Walk { cluster: self, target, unrecorded: None, bytes: 0 };
-        walk.stream(device, Source::Publications).await?;
-        walk.retained(device).await?;
-        walk.hidden(device).await?;
-        Ok(walk.bytes)
+    ) -> Result<(u64, bool), Error> {
+        let mut walk =
+            Walk { cluster: self, target, unrecorded: None, bytes: 0, has_spared: false };
+        walk.stream(key, Source::Publications).await?;
+        walk.retained(key).await?;
+        walk.hidden(key).await?;
+        Ok((walk.bytes, walk.has_spared))
     }
 
     /// A sibling may have had an alias before or after the child, or have a longer one that begins with it.
@@ -146,9 +159,10 @@ fn continues(page: &[StoredMessage], end: Offset) -> Option<Offset> {
 #[derive(Clone, Copy)]
 enum Target<'a> {
     Child(&'a Mentions),
-    /// The messages that the key's device has sent.
-    Own,
-    All,
+    /// The messages that the key's device has sent, and those on its topics.
+    Own(&'a OwnTopics),
+    /// The other messages of the key.
+    Others(&'a OwnTopics),
 }
 
 struct Walk<'a> {
@@ -157,18 +171,21 @@ struct Walk<'a> {
     /// The child, until a step has named it in the audit log.
     unrecorded: Option<DeviceId>,
     bytes: u64,
+    /// Whether a message of a key has stayed.
+    has_spared: bool,
 }
 
 impl Walk<'_> {
     fn left_of(&self, key: &DeviceId, content: &Content, at: LogTime) -> Left {
+        let is_own = |topics: &OwnTopics| {
+            Publication::read_any(content, key)
+                .is_some_and(|it| it.sender == *key || topics.has(&it.topic))
+        };
         match self.target {
             Target::Child(mentions) => mentions.left_of(key, content, at),
-            Target::Own
-                if Publication::read_any(content, key).is_none_or(|it| it.sender != *key) =>
-            {
-                Left::All
-            }
-            Target::Own | Target::All => Left::Nothing,
+            Target::Own(topics) if is_own(topics) => Left::Nothing,
+            Target::Others(topics) if !is_own(topics) => Left::Nothing,
+            Target::Own(_) | Target::Others(_) => Left::All,
         }
     }
 
@@ -179,6 +196,7 @@ impl Walk<'_> {
             let cuts = cluster.stream_state(shard).await?.cuts;
             let page = cluster.history(key, EVER, after, PAGE, Sources::of(source)).await?;
             let step = at_length(|| self.with_items(EraseItems::new(cuts, key, source), &page));
+            self.has_spared |= step.items.len() < page.len();
             if step.items.is_empty() || self.commit(shard, step, &mut attempt).await? {
                 after = continues(&page, end);
                 if after.is_none() {
@@ -209,6 +227,8 @@ impl Walk<'_> {
             let page = cluster.retained(shard, "#", after.as_deref()).await?;
             let step = EraseItems::new(cuts, key, Source::Publications);
             let step = at_length(|| self.with_retained(step, &page.messages));
+            let of_key = page.messages.iter().filter(|it| it.key == *key).count();
+            self.has_spared |= step.retained.len() < of_key;
             if step.retained.is_empty() || self.commit(shard, step, &mut attempt).await? {
                 after = page.next;
                 if after.is_none() {

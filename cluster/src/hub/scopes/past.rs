@@ -35,7 +35,9 @@ impl Cluster {
             return Err(Error::Invalid { field: "tags".to_owned(), problem });
         }
         let children = if device.is_child() { Vec::new() } else { self.children(device).await? };
-        self.ask(device, CleanPast { if_match, tags, children }).await
+        let found = Box::pin(self.credentials(device)).await?;
+        let topics = Box::pin(self.own_topics(found.as_ref())).await?;
+        self.ask(device, CleanPast { if_match, tags, children, topics }).await
     }
 
     /// Where the past of an identity begins for this handle. One outside the scope is not found.

@@ -1,8 +1,8 @@
 //! Generators of the broker's changes and records.
 
 use drover_core::broker::{
-    Account, Entry, Login, NamedPart, Outbox, Parcel, Post, RelayNumber, Relays, Retain, Retained,
-    SessionState, Terms, Ticket, Timer, Usage,
+    Account, Entry, Login, NamedPart, Outbox, OwnTopics, Parcel, Post, RelayNumber, Relays, Retain,
+    Retained, SessionState, Terms, Ticket, Timer, Usage,
 };
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{
@@ -48,6 +48,10 @@ fn login(seed: u64) -> Login {
     Login { origin: Etag::new(seed / 3), etag: Etag::new(seed / 2), digest: !seed }
 }
 
+pub(super) fn topics(seed: u64) -> Option<OwnTopics> {
+    seed.is_multiple_of(5).then(|| OwnTopics::of_templates(["z/{device}/#"], "a b"))
+}
+
 fn posts() -> BoxedStrategy<Vec<Post>> {
     let retain = (".{0,4}", time(), any::<bool>(), option::of(".{0,4}"));
     let retain = retain.prop_map(|(topic, expires, is_empty, replaces)| Retain {
@@ -75,6 +79,7 @@ fn named_part() -> BoxedStrategy<NamedPart> {
             generation,
             messages,
             reported,
+            topics: topics(generation.get()),
         })
         .boxed()
 }
@@ -115,6 +120,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
                 login,
                 device_type,
                 is_isolated: !is_gateway,
+                topics: seed.and_then(topics),
             },
             shards: shards(),
         })

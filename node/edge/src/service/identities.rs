@@ -20,7 +20,8 @@ pub async fn delete(cluster: &Cluster, id: &DeviceId, if_match: Condition) -> Re
     let group =
         if groups.is_empty() { None } else { group_of(&cluster.device(id).await?, &groups) };
     let former = cluster.credentials(id).await?;
-    cluster.ask(id, Delete { if_match, group, cause: None }).await?;
+    let topics = Box::pin(cluster.own_topics(former.as_ref())).await?;
+    cluster.ask(id, Delete { if_match, group, cause: None, topics }).await?;
     forget_tokens(cluster, former.as_ref(), &[]).await;
     Ok(())
 }

@@ -507,6 +507,7 @@ fn twin() -> Twin {
         configured: Configured::default(),
         updates: None,
         jumps: None,
+        last_topics: None,
     }
 }
 

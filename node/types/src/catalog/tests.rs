@@ -1,5 +1,6 @@
 //! Classes, permissions and conflicts, with the built-in types and a few others.
 
+use drover_core::broker::OwnTopics;
 use drover_core::broker::topic::matches;
 use drover_core::definitions::DeviceType;
 use drover_core::json::parse_object;
@@ -162,6 +163,21 @@ fn the_core_knows_which_types_have_common_topics() {
     }
 }
 
+/// A deletion relies on the core, too.
+#[test]
+fn the_core_knows_the_own_topics_of_each_type() {
+    let replaced = with(&catalog(), "shelly", r#"{"private": ["log"]}"#).expect("it is valid");
+    let labels = with(&replaced, "labels", "{}").expect("it is valid");
+    for catalog in [Catalog::built_in(), labels] {
+        for kind in catalog.types() {
+            let defined = catalog.defined.iter().find(|(name, _)| *name == kind.name);
+            let known = OwnTopics::of_type(&kind.name, defined.map(|(_, it)| &**it), "pump");
+            let expected = catalog.get_with_topics(&kind.name).map(|it| it.own_topics("pump"));
+            assert_eq!(known, expected, "{}", kind.name);
+        }
+    }
+}
+
 #[test]
 fn a_definition_replaces_a_built_in_type_until_it_is_deleted() {
     let replaced = with(&Catalog::built_in(), "generic", "{}").expect("it is valid");
@@ -209,6 +225,7 @@ fn a_level_that_is_no_id_is_encoded_and_no_two_levels_name_one_device() {
         let found = catalog.device_in_topic(&kind, &topic).expect("devices send on it");
         assert_eq!(found, expected.map(id).ok_or_else(|| level.to_owned()));
         if let Ok(device) = found {
+            assert!(kind.own_topics(&device.naming_level()).has(&topic), "{topic}");
             let key = device.key_of_decoded().unwrap_or(device);
             assert_eq!(catalog.classify(&topic), Class::Owned(key), "an erasure finds the topic");
         }

@@ -51,6 +51,7 @@ fn twin(desired: Json, reported: Json) -> Twin {
         configured: Configured::default(),
         updates: None,
         jumps: None,
+        last_topics: None,
     }
 }
 

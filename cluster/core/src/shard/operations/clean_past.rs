@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 
 use super::{EndConnection, Facts, Mail, Operation, UpdateTwin};
 use crate::alarm::{Alarm, Handling};
-use crate::broker::{BrokerWrite, isolation};
+use crate::broker::OwnTopics;
 use crate::device::{Condition, check_etag};
 use crate::document::Object;
 use crate::ids::{DeviceId, ModuleId};
@@ -23,6 +23,9 @@ pub struct CleanPast {
     pub tags: Object,
     #[n(2)]
     pub children: Vec<DeviceId>,
+    /// As in [`Delete`](super::Delete).
+    #[n(3)]
+    pub topics: Option<OwnTopics>,
 }
 
 impl Operation for CleanPast {
@@ -41,7 +44,7 @@ impl Operation for CleanPast {
         trial.update(TwinUpdate::Merge, Some(&self.tags), None, at)?;
 
         // The events of these steps tell of the past, so they come before the start.
-        subject.clean_broker()?;
+        subject.clean_broker(self.topics.as_ref())?;
         subject.mail(|mailbox| Ok(mailbox.purge(None, None)))?;
         subject.report_lost_commands();
         subject.release_alarms()?;
@@ -56,7 +59,8 @@ impl Operation for CleanPast {
         device.past_start =
             Some(Box::new(PastStart { offset, at, last_command: device.mailbox.last, ahead }));
 
-        let same = Self { if_match: Condition::Any, tags: Object::new(), children: Vec::new() };
+        let (tags, children) = (Object::new(), Vec::new());
+        let same = Self { if_match: Condition::Any, tags, children, topics: None };
         let below = modules.into_iter().chain(self.children.iter().cloned());
         subject.follow(below.map(|id| (id, same.clone().into())).collect());
         // Even without new tags, this event tells live readers and views of the past to look at the device again.
@@ -66,26 +70,14 @@ impl Operation for CleanPast {
 
 impl Subject<'_> {
     /// The new customer can log in as the device, and would get its retained messages and those that wait in its session.
-    fn clean_broker(&mut self) -> Result<(), Refusal> {
+    fn clean_broker(&mut self, topics: Option<&OwnTopics>) -> Result<(), Refusal> {
         if self.device()?.presence.session.is_some() {
             EndConnection.apply(self)?;
             self.device_mut().presence.drop_will();
             self.end_broker_session();
         }
-        // The messages under the id of an isolated device or of an asset belong to others.
-        let has_topics = self.device()?.asset.is_none() && !isolation::is_set(&self.twin().tags);
-        if has_topics && self.stream.broker.is_some() {
-            let named = self.device()?.key_of_named_topics();
-            self.drop_retained(named);
-        }
+        self.drop_retained(topics);
         Ok(())
-    }
-
-    /// Deletes the retained messages under the id, and under the key of the topics that have `named` the device.
-    pub(crate) fn drop_retained(&mut self, named: Option<DeviceId>) {
-        for key in named.into_iter().chain([self.id.clone()]) {
-            self.write_broker(BrokerWrite::DropRetained(key));
-        }
     }
 
     /// An open alarm stays open, but the people of the former customer no longer look after it.

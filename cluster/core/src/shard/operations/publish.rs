@@ -7,8 +7,8 @@ use minicbor::{Decode, Decoder, Encode};
 
 use super::{DeviceChange, Facts, Operation, RemoteAction, firmware, properties};
 use crate::broker::{
-    Account, BrokerRecords, BrokerWrite, Claim, Entry, NamedPart, Parcel, Post, RelayNumber,
-    Retain, Retained, Wakeup,
+    Account, BrokerRecords, BrokerWrite, Claim, Entry, NamedPart, OwnTopics, Parcel, Post,
+    RelayNumber, Retain, Retained, Wakeup, isolation,
 };
 use crate::device::{Authentication, Device, Sender, Status};
 use crate::document::{self, Object};
@@ -190,6 +190,7 @@ fn store_named(subject: &mut Subject<'_>, part: &NamedPart, account: &Account) {
     });
     if is_accepted {
         note_publisher(subject, account);
+        subject.remember_topics(part.topics.as_ref());
         subject.append(&part.messages);
         for patch in &part.reported {
             report_if_new(subject, &patch.unpack());
@@ -242,6 +243,27 @@ impl Operation for Parcel {
 }
 
 impl Subject<'_> {
+    pub(super) fn remember_topics(&mut self, topics: Option<&OwnTopics>) {
+        if let Some(topics) = topics {
+            self.device_mut().presence.topics.get_or_insert_default().add(topics);
+        }
+    }
+
+    /// Deletes the retained messages of the device: those that it has sent, and those on its remembered or `given` topics.
+    /// Returns these topics, unless the shard has never served the broker.
+    pub(super) fn drop_retained(&mut self, given: Option<&OwnTopics>) -> Option<OwnTopics> {
+        let device = self.device().ok().filter(|_| self.stream.broker.is_some())?;
+        let mut topics = OwnTopics::default();
+        // The topics of an isolated device belong to others.
+        if !isolation::is_set(&self.twin().tags) {
+            for more in device.presence.topics.iter().chain(given) {
+                topics.add(more);
+            }
+        }
+        self.write_broker(BrokerWrite::DropRetained(topics.clone()));
+        Some(topics)
+    }
+
     /// Stores posts, or sends them on. Returns the last parcel for each home in another shard.
     pub(super) fn post(
         &mut self,

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::{Facts, Mail, Operation};
 use crate::alarm::{Alarms, hub};
+use crate::broker::{BrokerWrite, OwnTopics};
 use crate::deletion::{self, Deletion, DeletionStamp};
 use crate::device::{Authentication, Condition, Device, DeviceSpec, Revoked, Status, check_etag};
 use crate::event::Event;
@@ -54,6 +55,9 @@ pub struct Delete {
     /// `None`: a back end has asked for it.
     #[n(2)]
     pub cause: Option<DeleteCause>,
+    /// The topics that the device's type gives to it now. Apply adds those that the device remembers.
+    #[n(3)]
+    pub topics: Option<OwnTopics>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -69,11 +73,11 @@ pub enum DeleteCause {
 
 impl Delete {
     pub const fn new(if_match: Condition) -> Self {
-        Self { if_match, group: None, cause: None }
+        Self { if_match, group: None, cause: None, topics: None }
     }
 
     pub(crate) const fn because(cause: DeleteCause) -> Self {
-        Self { if_match: Condition::Any, group: None, cause: Some(cause) }
+        Self { if_match: Condition::Any, group: None, cause: Some(cause), topics: None }
     }
 
     fn keep(&self, subject: &mut Subject<'_>, device: Device, has_revoked: bool) {
@@ -231,7 +235,8 @@ impl Operation for Delete {
         let twin = subject.twin().clone();
         subject.stream.retire(&device, &twin);
         subject.end_sessions(former);
-        subject.notify(Event::Deleted(Arc::new(twin)));
+        let last_topics = subject.drop_retained(self.topics.as_ref());
+        subject.notify(Event::Deleted(Arc::new(Twin { last_topics, ..twin })));
         let cause = self.cause.unwrap_or(DeleteCause::Device(device.generation));
         subject.follow(module::deleted_with(&device, cause));
         if let Some(module) = module::name(id) {
@@ -255,6 +260,9 @@ impl Operation for Delete {
         if let Some(mut registration) = registration {
             registration.revoke();
             subject.set_remote(Some(*registration));
+        }
+        if subject.stream.broker.is_some() {
+            subject.write_broker(BrokerWrite::DropSession);
         }
         subject.register(None);
         Ok(())

@@ -76,6 +76,7 @@ impl Operation for Box<Join> {
             postponed: None,
         };
         subject.device_mut().presence.session = Some(session);
+        subject.remember_topics(terms.topics.as_ref());
         subject.stream.relays();
         if had_will || !will.is_empty() {
             subject.write_broker(BrokerWrite::Will(will.clone()));

@@ -287,6 +287,9 @@ impl Authenticator {
             login: user.map(|user| user.login()),
             device_type: rights.type_tag(),
             is_isolated: rights.is_isolated(),
+            topics: device_type
+                .filter(|_| !rights.is_isolated())
+                .map(|it| it.own_topics(rights.sender().as_str())),
         };
         let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
         let request = OpenSession {

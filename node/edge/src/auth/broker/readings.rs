@@ -10,7 +10,7 @@ use drover_cluster::Error;
 use drover_cluster::features::broker::Writes;
 use drover_cluster::sessions::back_off::patiently;
 use drover_cluster::wire::publication::Publication;
-use drover_core::broker::NamedPart;
+use drover_core::broker::{NamedPart, OwnTopics};
 use drover_core::definitions::{Definition, Fleet, Trust};
 use drover_core::device::Authentication;
 use drover_core::ids::{DeviceId, GenerationId};
@@ -35,6 +35,7 @@ pub struct Readings {
 struct Found {
     generation: GenerationId,
     type_tag: Option<String>,
+    remembered: OwnTopics,
 }
 
 impl Readings {
@@ -56,7 +57,7 @@ impl Readings {
                         named.insert(place, (id, kind));
                     }
                     Some((Err(level), _)) => rights.note_problem(&format!(
-                        "no readings for {level:?}: use a short name that is not empty and has no %"
+                        "no readings for {level:?}: use a name that is short, not empty, and not the percent-encoded form of another name"
                     )),
                     Some((Ok(_), _)) | None => {}
                 }
@@ -92,7 +93,9 @@ impl Authenticator {
         sent: &Publication,
     ) -> Result<Option<NamedPart>, Error> {
         let Some((id, of_user)) = readings.named.get(&place) else { return Ok(None) };
-        let Some(Found { generation, type_tag }) = readings.found.get(id) else { return Ok(None) };
+        let Some(Found { generation, type_tag, remembered }) = readings.found.get(id) else {
+            return Ok(None);
+        };
         // The device's own type decides, if it has the topic.
         let own = type_tag.as_deref().and_then(|name| catalog.get(name));
         let own = own.filter(|kind| catalog.is_own(kind, &sent.topic));
@@ -107,7 +110,15 @@ impl Authenticator {
             writes => writes?,
         };
         let messages = posts.into_iter().map(|post| post.message).collect();
-        Ok(Some(NamedPart { device: id.clone(), generation: *generation, messages, reported }))
+        let topics =
+            Some(kind.own_topics(&id.naming_level())).filter(|it| !remembered.includes(it));
+        Ok(Some(NamedPart {
+            device: id.clone(),
+            generation: *generation,
+            messages,
+            reported,
+            topics,
+        }))
     }
 
     async fn find_or_note(
@@ -142,9 +153,10 @@ impl Authenticator {
                 Err(denied) => return Ok(Err(denied)),
             };
             let (type_tag, is_isolated) = self.cluster.topic_tags(id).await?;
+            let remembered = device.presence.topics.clone().unwrap_or_default();
             Ok(check_named(&device.authentication, is_isolated, &self.cluster.trust())
                 .and_then(|()| connectable(Some(&device)))
-                .map(|_| Found { generation: device.generation, type_tag }))
+                .map(|_| Found { generation: device.generation, type_tag, remembered }))
         })
     }
 }

@@ -246,7 +246,7 @@ fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_
     // The command expires in the same change.
     station.at = station.at.plus_ms(60_000);
     let (if_match, tags) = (Condition::Any, object("{customer:b}"));
-    station.apply("pump", CleanPast { if_match, tags, children: Vec::new() });
+    station.apply("pump", CleanPast { if_match, tags, children: Vec::new(), topics: None });
     let Records { device, alarms, .. } = &station.records[&id("pump")];
     let start = device.as_ref().expect("a device").own_start();
     let mut failure = alarms.as_ref().expect("alarms")["full:@action"].clone();
@@ -286,7 +286,7 @@ fn a_clean_past_hides_the_rollups_and_alarms_that_a_wrong_clock_has_stamped_with
     station.stream.regressions.forget_before(station.stream.next);
 
     let (if_match, tags) = (Condition::Any, object("{customer:b}"));
-    station.apply("pump", CleanPast { if_match, tags, children: Vec::new() });
+    station.apply("pump", CleanPast { if_match, tags, children: Vec::new(), topics: None });
     let Records { device, alarms, .. } = &station.records[&id("pump")];
     let start = device.as_ref().expect("a device").own_start();
     assert_eq!(start.at, EARLIEST);
@@ -312,7 +312,7 @@ fn a_clean_past_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
         station.clear("tank");
         station.raise("tank");
         let (if_match, tags) = (Condition::Any, object("{customer:b}"));
-        station.apply("pump", CleanPast { if_match, tags, children: Vec::new() });
+        station.apply("pump", CleanPast { if_match, tags, children: Vec::new(), topics: None });
         let mark = station.records[&id("pump")].device.as_ref().expect("a device").own_start();
 
         let (checked, cause) = if is_overtaken {
