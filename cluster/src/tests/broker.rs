@@ -496,6 +496,23 @@ async fn a_clean_past_a_deletion_and_an_erasure_take_only_the_topics_of_the_devi
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_erasure_finds_the_retained_messages_that_no_wildcard_matches() {
+    let Node { cluster, .. } = hub(1).await.remove(0);
+    let (device, sender) = (id("pump"), DeviceId::client("home", "1"));
+    let (back_end, _queue) = join(&cluster, &sender, Terms::default()).await;
+    Box::pin(create_owner(&cluster, &back_end, &device, "acme", Some("$acme/{device}/t"))).await;
+    for topic in ["$acme/pump/other", "$acme/pump/t"] {
+        let sent = Publication { retain: true, ..Publication::new(sender.clone(), topic, "1") };
+        let post = sent.post(Some(device.clone()), &Meaning::default(), true);
+        publish(&back_end, vec![post]).await.expect("published");
+    }
+    Box::pin(cluster.erase(&device)).await.expect("erased");
+    assert_eq!(retained(&cluster, &device, "$acme/#").await, ["$acme/pump/other"]);
+    Box::pin(cluster.erase(&DeviceId::unowned("pump"))).await.expect("erased");
+    assert!(retained(&cluster, &device, "$acme/#").await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn erasing_an_isolated_device_leaves_the_publications_of_others() {
     let Node { cluster, .. } = hub(1).await.remove(0);
     let (device, home) = (id("orders"), DeviceId::client("home", "1"));

@@ -382,8 +382,8 @@ impl Cluster {
         filter: &str,
         after: Option<&str>,
     ) -> Result<RetainedPage, Error> {
-        let read = ReadRetained { filter: filter.to_owned(), after: after.map(str::to_owned) };
-        self.read(shard, read).await
+        let (filter, after) = (filter.to_owned(), after.map(str::to_owned));
+        self.read(shard, ReadRetained { filter, after, key: None }).await
     }
 
     /// The number of retained messages in all shards.

@@ -11,7 +11,7 @@ use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::shard_operations::EraseItems;
 
-use super::reads::RetainedMessage;
+use super::reads::{ReadRetained, RetainedMessage};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::erasure::ATTEMPTS_MAX;
@@ -224,11 +224,12 @@ impl Walk<'_> {
         let (mut after, mut attempt) = (None::<String>, 1);
         loop {
             let cuts = cluster.stream_state(shard).await?.cuts;
-            let page = cluster.retained(shard, "#", after.as_deref()).await?;
+            let (filter, of_key) = ("#".to_owned(), Some(key.clone()));
+            let read = ReadRetained { filter, after: after.clone(), key: of_key };
+            let page = cluster.read(shard, read).await?;
             let step = EraseItems::new(cuts, key, Source::Publications);
             let step = at_length(|| self.with_retained(step, &page.messages));
-            let of_key = page.messages.iter().filter(|it| it.key == *key).count();
-            self.has_spared |= step.retained.len() < of_key;
+            self.has_spared |= step.retained.len() < page.messages.len();
             if step.retained.is_empty() || self.commit(shard, step, &mut attempt).await? {
                 after = page.next;
                 if after.is_none() {

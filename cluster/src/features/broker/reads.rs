@@ -58,6 +58,9 @@ pub(crate) struct ReadRetained {
     pub(crate) filter: String,
     #[n(1)]
     pub(crate) after: Option<String>,
+    /// For an erasure: all messages of this key. The filter `#` alone would miss the topics that begin with `$`.
+    #[n(2)]
+    pub(crate) key: Option<DeviceId>,
 }
 
 impl Read for ReadRetained {
@@ -80,9 +83,13 @@ impl Read for ReadRetained {
             (found.len() * 100 / PAGE.records).max(bytes as usize * 100 / PAGE.bytes);
         let now = view.shared.clock.now();
         let messages = found.into_iter().filter_map(|(topic, it)| {
-            let is_wanted = topic::matches(filter, &topic)
-                && it.expires.is_none_or(|at| at > now)
-                && !is_discarded(&stream, &it);
+            let is_wanted = if let Some(key) = &self.key {
+                it.key == *key
+            } else {
+                topic::matches(filter, &topic)
+                    && it.expires.is_none_or(|at| at > now)
+                    && !is_discarded(&stream, &it)
+            };
             let is_held = is_held(&stream, &it);
             let (key, offset, message) = (it.key, it.offset, it.message);
             is_wanted.then_some(RetainedMessage { topic, key, offset, message, is_held })
