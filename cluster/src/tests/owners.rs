@@ -12,6 +12,9 @@ use crate::features::notifications::MakeMessenger;
 use crate::storage;
 use crate::wire::message::Content;
 
+const CONTACT: &str =
+    r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
+
 fn json(text: &str) -> Object {
     parse_object(text.as_bytes()).expect("JSON")
 }
@@ -272,7 +275,6 @@ async fn an_orphaned_rule_raises_an_alarm_of_the_hub_until_a_login_has_its_scope
 
 #[tokio::test(start_paused = true)]
 async fn the_contacts_of_the_next_customer_get_no_alarm_of_the_former_one() {
-    const CONTACT: &str = r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
     let (nodes, truck) = Box::pin(hub_with_truck()).await;
     let cluster = &nodes[0].cluster;
     let make: MakeMessenger = Arc::new(|_: &Route| Err("no server".to_owned()));
@@ -292,6 +294,31 @@ async fn the_contacts_of_the_next_customer_get_no_alarm_of_the_former_one() {
     };
     until("the call for the operator's rule", async || is_called("zone")).await;
     assert!(!is_called(&warm));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_contacts_of_a_scope_get_no_alarm_that_a_clean_past_hides() {
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let cluster = &nodes[0].cluster;
+    let make: MakeMessenger = Arc::new(|_: &Route| Err("no server".to_owned()));
+    cluster.notify_contacts(make);
+    put(cluster, Kind::Route, "mail", CONTACT).await;
+    put(cluster, Kind::User, "bob", r#"{"role":"viewer","scope":"tags.customer = 2"}"#).await;
+    for (name, devices) in [("next", "tags.customer = 2"), ("staff", "tags.customer > 1")] {
+        let document = format!(r#"{{"devices":"{devices}","steps":[{{"contacts":["mail"]}}]}}"#);
+        put(cluster, Kind::Notification, name, &document).await;
+    }
+    put(cluster, Kind::Rule, "zone", r#"{"when":"t > 8"}"#).await;
+    // The end of this rule's alarm causes a review of the truck's alarms.
+    define(cluster, r#""text":"secret""#, &truck).await;
+    send(cluster, &truck, 9).await;
+    until("both alarms", async || stored_alarms(cluster, &truck).len() == 2).await;
+
+    cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
+    let calls = || stored_alarms(cluster, &truck)["zone"].calls().to_vec();
+    until("a call for the operator's rule", async || !calls().is_empty()).await;
+    let called: Vec<_> = calls().into_iter().map(|call| call.notification).collect();
+    assert_eq!(called, ["staff"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -114,6 +114,11 @@ impl Notification {
         self.is_enabled && self.steps.iter().any(|step| step.after_ms > 0)
     }
 
+    /// The text of its condition on devices.
+    pub fn condition(&self) -> Option<&str> {
+        self.devices.as_ref().map(|devices| devices.text().trim())
+    }
+
     fn contacts(&self) -> impl Iterator<Item = &String> {
         self.steps.iter().flat_map(|step| &step.contacts)
     }

@@ -197,6 +197,11 @@ impl Caller {
             }
             let subjects = Subjects::read(&self.cluster, &self.leader, device, alarm).await?;
             due.retain(|(notification, _)| notification.selects(subjects.rows()));
+            if self.is_in_hidden_past(device, alarm)? {
+                // A notification for the devices of a scope calls the people of that scope.
+                let scopes = self.cluster.shared.groups.definitions().held_scopes();
+                due.retain(|(it, _)| it.condition().is_none_or(|text| !scopes.contains(text)));
+            }
             if due.is_empty() {
                 timers.push(now.plus_ms(RECHECK_MS));
                 continue;
@@ -216,6 +221,16 @@ impl Caller {
             return Ok(true);
         };
         Ok(!self.leader.read(|store, shard| state::is_covered(store, shard, &scope, device))?)
+    }
+
+    /// Whether a clean past hides the alarm from scopes.
+    fn is_in_hidden_past(&self, id: &DeviceId, alarm: &Alarm) -> Result<bool, Error> {
+        let Some(device) = self.leader.read(|store, shard| state::device(store, shard, id))? else {
+            return Ok(false);
+        };
+        let start = self.leader.read(|store, shard| state::past_start(store, shard, &device))?;
+        let mut shown = alarm.clone();
+        Ok(!self.cluster.shared.groups.definitions().show_alarm(start, &mut shown))
     }
 
     pub(super) fn outages(&self, now: LogTime) -> Result<Outages, Error> {
