@@ -39,6 +39,17 @@ async function stalls(browser, given) {
     assert.doesNotMatch(await said(), /no data|no reading|none pending|no recent/i, address);
     say(`seen ${address}`);
   }
+  // An empty answer for one range says nothing about the next one.
+  for (const [address, text, span] of [['/commands', 'No command was sent', '7d'], ['/devices/pump-1/messages', 'No messages between', '30d']]) {
+    const none = page.locator('main').getByText(text);
+    stalled = /^$/;
+    await page.at(address);
+    await none.waitFor();
+    stalled = /\.Messages\//;
+    await page.getByLabel('Range').selectOption(span);
+    await none.waitFor({ state: 'detached' });
+    say(`seen ${address}`);
+  }
   assert.deepEqual(page.errors, []);
   await page.context().close();
 }

@@ -8,6 +8,7 @@
   import { count } from '../lib/text';
   import { clock, MINUTE, range, SECOND, stamp, time } from '../lib/time.svelte';
   import MessageRow from '../parts/MessageRow.svelte';
+  import None from '../parts/None.svelte';
   import Problem from '../parts/Problem.svelte';
   import Refusals from '../parts/Refusals.svelte';
 
@@ -64,8 +65,10 @@
   {#each items as item (item.key)}<MessageRow {item} />{/each}
   {#if asked.value}
     <p class="dim end">
-      {#if !items.length}{isTelemetry ? 'No messages' : 'No events'} between {time(range.start)} and {time(range.end)}.
-        Choose a longer range above.
+      {#if !items.length}<None
+          >{isTelemetry ? 'No messages' : 'No events'} between {time(range.start)} and {time(range.end)}. Choose a
+          longer range above.</None
+        >
       {:else}Showing {count(items.length)} since {time(items.at(-1)?.at ?? 0, 'exact')}. Move the time range to see
         earlier entries.{/if}
     </p>

@@ -3,7 +3,7 @@
   import { audit, CATEGORIES } from '../audit/audit';
   import Records from '../audit/Records.svelte';
   import type { AuditRecord } from '../gen/drover/admin/v1/audit_pb';
-  import { loaded } from '../lib/loaded.svelte';
+  import { loaded, loading } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { counted, verb } from '../lib/text';
   import { clock, ms, range, stamp, time } from '../lib/time.svelte';
@@ -39,6 +39,7 @@
     if (!page.value) return page.error ? 'The audit log could not be loaded.' : '';
     const { records, next } = page.value,
       [last] = records;
+    if (!last && loading.isOn) return '';
     if (!last) return `No ${before ? 'older ' : ''}records match${isWhole ? '' : ' in this time range'}.`;
     const matching = before
       ? `${counted(records.length, 'older record')}.`

@@ -1,6 +1,7 @@
 <!-- What was asked of devices, and how it ended; and one command to many devices. -->
 <script lang="ts">
   import { Calls, type Call } from '../lib/calls.svelte';
+  import { loading } from '../lib/loaded.svelte';
   import { quoted } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
   import { count, counted, verb } from '../lib/text';
@@ -37,6 +38,7 @@
       .join(', ');
   const answer = $derived.by(() => {
     if (!calls.isRead) return calls.error ? 'The commands could not be loaded.' : '';
+    if (loading.isOn && !calls.all.length) return '';
     if (chosen) return call ? `${call.name}: ${outcome(call)}.` : 'This batch is not in the selected range.';
     const all = calls.all.reduce((sum, { commands }) => sum + commands.length, 0);
     if (!all) return 'No command was sent in the selected range.';

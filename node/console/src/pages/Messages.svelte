@@ -2,7 +2,7 @@
 <script lang="ts">
   import { entry, type Entry } from '../lib/events';
   import { live } from '../lib/live.svelte';
-  import { loaded } from '../lib/loaded.svelte';
+  import { loaded, loading } from '../lib/loaded.svelte';
   import { keys } from '../lib/keys.svelte';
   import { route } from '../lib/route.svelte';
   import { Streams } from '../lib/streams.svelte';
@@ -80,6 +80,7 @@
   const from = $derived(device ? `from ${device}` : 'from all devices');
   const answer = $derived.by(() => {
     if (!before.value && !fresh.length) return before.error ? 'The messages could not be loaded.' : '';
+    if (loading.isOn && !items.length) return '';
     if (!range.isLive)
       return items.length
         ? `${counted(items.length, 'message')} ${from} arrived before ${time(range.end)}.`

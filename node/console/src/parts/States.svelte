@@ -3,7 +3,7 @@
   import { untrack } from 'svelte';
 
   import { tables } from '../lib/keys.svelte';
-  import { loaded } from '../lib/loaded.svelte';
+  import { loaded, loading } from '../lib/loaded.svelte';
   import { course, type Series, type Source } from '../lib/series.svelte';
   import { spells, stateName, type Spell } from '../lib/states';
   import { list, short } from '../lib/text';
@@ -90,7 +90,7 @@
       ? `states ${list(names.map(stateName), FILLS)}`
       : all.length
         ? 'several states'
-        : series.isLoaded
+        : series.isLoaded && !loading.isOn
           ? 'no readings'
           : 'loading'}"
   >

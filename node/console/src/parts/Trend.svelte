@@ -9,6 +9,7 @@
   import { digits, number, short } from '../lib/text';
   import { edge, MINUTE, range, time } from '../lib/time.svelte';
   import Chart from './Chart.svelte';
+  import None from './None.svelte';
   import Problem from './Problem.svelte';
   import Spark from './Spark.svelte';
 
@@ -70,7 +71,7 @@
           from={until - range.span}
           {until}
         />
-      {:else if series.isLoaded}<p class="dim">No readings in this range</p>{/if}
+      {:else if series.isLoaded}<p class="dim"><None>No readings in this range</None></p>{/if}
     </div>
   {:else if isState}
     {#await import('./States.svelte') then { default: States }}<States

@@ -7,6 +7,7 @@
   import { counted, number } from '../../lib/text';
   import { clock, DAY, HOUR, MINUTE, ms, range, stamp, time } from '../../lib/time.svelte';
   import Csv from '../../parts/Csv.svelte';
+  import None from '../../parts/None.svelte';
   import Problem from '../../parts/Problem.svelte';
   import Heading from '../Heading.svelte';
   import { polled } from '../rota.svelte';
@@ -171,13 +172,13 @@
       </div>
     {:else if !summary.error}
       <p class="dim" role="status">
-        {!summary.value
-          ? 'Adding up…'
-          : silent
-            ? 'No device has sent this reading in this range.'
-            : owners
-              ? 'No device here has this counter.'
-              : 'No device matches.'}
+        {#if !summary.value}Adding up…{:else}<None
+            >{silent
+              ? 'No device has sent this reading in this range.'
+              : owners
+                ? 'No device here has this counter.'
+                : 'No device matches.'}</None
+          >{/if}
       </p>
     {/if}
   </div>

@@ -6,6 +6,7 @@
   import { counted, digits, number } from '../../lib/text';
   import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, time } from '../../lib/time.svelte';
   import Chart from '../../parts/Chart.svelte';
+  import None from '../../parts/None.svelte';
   import Problem from '../../parts/Problem.svelte';
   import Heading from '../Heading.svelte';
   import { polled } from '../rota.svelte';
@@ -75,9 +76,9 @@
       devices
         ? `${last.count} of `
         : ''}{counted(devices, 'device')}{isOld ? ` at ${time(last.start)}` : ''}. The line is their mean.
-    {:else if summary.value}{sample.value === ''
-        ? 'No device matches.'
-        : 'No device has sent this reading in this range.'}{/if}
+    {:else if summary.value}<None
+        >{sample.value === '' ? 'No device matches.' : 'No device has sent this reading in this range.'}</None
+      >{/if}
   </p>
   <Problem error={summary.error} />
   <Chart

@@ -12,6 +12,7 @@
   import { range, SECOND, time } from '../../lib/time.svelte';
   import Age from '../../parts/Age.svelte';
   import Mark from '../../parts/Mark.svelte';
+  import None from '../../parts/None.svelte';
   import Problem from '../../parts/Problem.svelte';
   import Heading from '../Heading.svelte';
   import { markers, MARKERS_MAX, type Marker } from '../map/positions';
@@ -111,7 +112,7 @@
       <button type="button" class="btn" aria-label="Show all devices" onclick={() => viewport?.showAll()}>all</button>
     </div>
     {#if found.value && !shown.length && !isEditing}<p class="none mid">
-        {found.value.length ? 'No positions in this range.' : 'No matching device has a position.'}
+        <None>{found.value.length ? 'No positions in this range.' : 'No matching device has a position.'}</None>
       </p>{/if}
     {#if isFailing || (session.map.tiles && session.map.attribution)}<p class="credit">
         {isFailing ? 'The tile server does not answer.' : session.map.attribution}
