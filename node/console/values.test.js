@@ -197,6 +197,7 @@ test('the form of tags sends only what has changed, and keeps the types of value
   assert.deepEqual(JSON.parse(tagPatch(before, after)), { site: 'South', line: 2, hall: null, place: null });
   assert.equal(tagPatch([before[1]], [{ name: 'hall.west', text: '4' }]), '{"hall":{"west":4}}');
   assert.equal(tagPatch([before[3]], [{ name: 'place', text: 'Dock' }]), '{"place":"Dock"}');
+  assert.equal(tagPatch([], [{ name: 'tags.customer', text: 'Birch' }]), '{"customer":"Birch"}');
   assert.throws(() => tagPatch(before, [...before, { name: 'place', text: 'Dock' }]), /used twice/);
 });
 

@@ -36,6 +36,9 @@ module.exports = {
     assert.deepEqual(drover(given, 'twins', 'get', 'truck-2')[0].tags, { site: 'south' });
     await page.getByLabel('Search', { exact: true }).fill('tags.site = n');
     await page.locator(`datalist option[value="tags.site = 'north'"]`).waitFor({ state: 'attached' });
+    await page.keyboard.press('Control+k');
+    await page.keyboard.type("tags.site = 'south'");
+    await page.getByRole('dialog').getByRole('option', { name: /truck-2/ }).waitFor();
 
     let hours = 3;
     const recent = READINGS.replace(/^\d[^;]+/gm, () => new Date(Date.now() - hours-- * 3_600_000).toISOString());

@@ -5,7 +5,7 @@
   import Sheet from '../assets/Sheet.svelte';
   import type { Subject } from '../lib/device.svelte';
   import { hub } from '../lib/hub.svelte';
-  import { tagPatch, tagRows, type TagRow } from '../lib/tags';
+  import { tagName, tagPatch, tagRows, type TagRow } from '../lib/tags';
   import { parse } from '../lib/twin';
   import TagFields from '../parts/TagFields.svelte';
   import MoveNote from './MoveNote.svelte';
@@ -16,7 +16,7 @@
   const without = (all: TagRow[], others: TagRow[]) =>
     all.filter(({ name, text }) => !others.some((other) => other.name === name && other.text === text));
   const changed = $derived(
-    [...without(rows, before), ...without(before, rows)].map(({ name }) => name.trim().split('.')[0] ?? ''),
+    [...without(rows, before), ...without(before, rows)].map(({ name }) => tagName(name).split('.')[0] ?? ''),
   );
 
   async function save() {

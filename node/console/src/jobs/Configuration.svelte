@@ -3,6 +3,7 @@
   import { untrack } from 'svelte';
 
   import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
+  import { completeTags } from '../lib/completion';
   import { hub } from '../lib/hub.svelte';
   import { notJson, target, withMember } from '../lib/jobs.svelte';
   import { loaded } from '../lib/loaded.svelte';
@@ -117,6 +118,7 @@
           >Query (leave empty to remove) <input
             class="mono"
             bind:value={metric[1]}
+            use:completeTags
             spellcheck="false"
             placeholder="SELECT deviceId FROM devices WHERE …"
           /></label

@@ -87,7 +87,7 @@ export function edit(
   { text, language: wanted, line, hint, label, names, run, changed }: Options,
 ): EditorView {
   const complete = (context: CompletionContext): CompletionResult | null => {
-    const word = context.matchBefore(wanted === 'sql' ? /\w+/ : /\[\[[^\]]*|[\w.$-]+/);
+    const word = context.matchBefore(wanted === 'sql' ? /\btags\.[\w.]*|\w+/ : /\[\[[^\]]*|[\w.$-]+/);
     if (!word && !context.explicit) return null;
     const options = [
       ...names().map((name) => ({ label: name, type: 'property' })),

@@ -15,6 +15,9 @@ export const tagRows = (tags: Document, prefix = ''): TagRow[] =>
     return [{ name: prefix + key, text: isBare ? value : show(value) }];
   });
 
+/** The name in a field for a tag. A person may write it as in a condition. */
+export const tagName = (text: string): string => text.trim().replace(/^tags\./, '');
+
 /** The merge patch from one list of rows to another. It ignores empty rows, and throws if a row is incomplete or repeats a name. */
 export function tagPatch(before: TagRow[], after: TagRow[]): string {
   const rows = after.filter(({ name, text }) => name.trim() || text.trim());
@@ -24,7 +27,7 @@ export function tagPatch(before: TagRow[], after: TagRow[]): string {
   const edit = (name: string, text: string) => edits.set(name, { path: name.split('.'), text });
   for (const row of rows) {
     const old = before.find(({ name }) => name === row.name),
-      name = old?.name ?? row.name.trim();
+      name = old?.name ?? tagName(row.name);
     if (!name || !row.text.trim()) throw new Error('each tag needs a name and a value');
     if (names.some((other) => isBelow(name, other) || isBelow(other, name)))
       throw new Error(`the name ${name} is used twice`);

@@ -39,9 +39,10 @@
 
   /** Each condition can name a tag. */
   async function askForTags() {
-    if (language !== 'query' || isAsked) return;
+    if (!['query', 'sql'].includes(language) || isAsked) return;
     isAsked = true;
-    tags = [...(await knownTags()).keys()];
+    // SQL quotes other names in its own way.
+    tags = [...(await knownTags()).keys()].filter((name) => language === 'query' || /^[\w.]+$/.test(name));
   }
 
   import('../lib/editor').then(

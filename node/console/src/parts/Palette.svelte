@@ -59,11 +59,11 @@
     const wait = setTimeout(() => {
       const query = statement(
         `TOP ${DEVICES} deviceId, connectionState, wasConnected`,
-        condition(search.replace(/[=<>()]/g, '')),
+        condition(/\btags\./.test(search) ? search : search.replace(/[=<>()]/g, '')),
       );
       hub.queries.queryDevices({ query }, { signal: stop.signal }).then(
         ({ rows }) => (devices = rows.map(item)),
-        () => undefined,
+        () => stop.signal.aborted || (devices = []),
       );
     }, 80);
     return () => {

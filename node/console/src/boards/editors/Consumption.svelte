@@ -1,6 +1,7 @@
 <!-- The devices, the counter, the bars and the groups of a consumption. -->
 <script lang="ts">
   import type { ConsumptionTile, EditorProps } from '../../lib/boards';
+  import { tagName } from '../../lib/tags';
   import Devices from './Devices.svelte';
   import Reading from './Reading.svelte';
 
@@ -31,7 +32,7 @@
     <label class="field"
       >Tag <input
         class="mono"
-        bind:value={() => tile.by?.slice(TAGS.length) ?? '', (tag) => (tile.by = TAGS + tag)}
+        bind:value={() => tile.by?.slice(TAGS.length) ?? '', (tag) => (tile.by = TAGS + tagName(tag))}
         required
         spellcheck="false"
         autocomplete="off"
