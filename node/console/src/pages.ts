@@ -33,6 +33,8 @@ export interface Section {
 const always = () => true;
 /** Whether the address names one thing, such as a rule. */
 const hasName = () => route.parts.length > 1;
+/** These parts of a device have no past. */
+const PRESENT_PARTS = ['keys', 'children', 'manage'];
 
 /** At most nine, by what people come to do. */
 export const SECTIONS: Section[] = [
@@ -116,7 +118,7 @@ export const SECTIONS: Section[] = [
         letter: 'D',
         needs: 'service-read',
         scoped: true,
-        ribbon: () => hasName() || !route.query.has('new'),
+        ribbon: () => (hasName() ? !PRESENT_PARTS.includes(route.parts[2] ?? '') : !route.query.has('new')),
         manual: 'guides/console.html#searches',
         load: () => import('./pages/Devices.svelte'),
       },

@@ -255,8 +255,7 @@
     {subject}
     {isGone}
   />{/if}
-{#if range.at && part === 'keys'}<p class="note past">These are the current keys. The hub keeps no key history.</p>
-{:else if subject.earlier?.unknown.length}<p class="note past">
+{#if subject.earlier?.unknown.length}<p class="note past">
     No longer retained: {short(subject.earlier.unknown.join(', '))}.
   </p>{/if}
 
