@@ -411,7 +411,8 @@ impl ReadSummary {
             if first == Offset::default() {
                 lost = lost.max(partly_deleted(&entries, &losses));
             }
-            if let Some(until) = lost {
+            // What retention has removed of a hidden past is no loss.
+            if let Some(until) = lost.filter(|until| *until > start.at) {
                 return Ok((vec![Entry::Incomplete(until)], None));
             }
             if losses.since(cuts, from, &wanted.times).is_some() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_core::definitions::Kind;
+use drover_core::definitions::{Kind, Scope};
 use drover_core::documents::{members, text};
 use drover_core::ids::{FamilyHash, LogTime};
 use drover_core::json::{parse_object, render_value};
@@ -557,6 +557,12 @@ async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_refused()
     }
     let entries = all_hours(cluster, &pump).await;
     assert!(matches!(entries[..], [Entry::Incomplete(_)]), "{entries:?}");
+
+    let tags = parse_object(br#"{"customer":1}"#).expect("it is JSON");
+    Box::pin(cluster.clean_past(&pump, Condition::Any, tags)).await.expect("moved");
+    let scoped = cluster.within(Some(&Scope::parse("tags.customer = 1").expect("a legal scope")));
+    let entries = all_hours(&scoped, &pump).await;
+    assert!(entries.is_empty(), "a loss in the hidden past concerns no scope: {entries:?}");
 }
 
 #[tokio::test(start_paused = true)]
