@@ -585,11 +585,14 @@ impl<'a> Roller<'a> {
             let start = match device.filter(|it| it.generation == generation) {
                 Some(device) => state::past_start(self.storage, self.shard, &device)?,
                 // An undelete may bring a mark back.
-                None => PastStart { offset: Offset::new(u64::MAX), ..PastStart::default() },
+                None => PastStart { at: LogTime::new(u64::MAX), ..PastStart::default() },
             };
             self.start = Some((generation, start));
         }
-        let is_hidden = self.start.is_some_and(|(_, start)| start.hides(stored, sample));
+        // Scopes read no rollups from before a mark. So a later mark must not change the file, which a replica may make again (H2).
+        let is_hidden = self
+            .start
+            .is_some_and(|(_, start)| stored.offset >= start.offset && start.hides(stored, sample));
         Ok(if is_hidden { hidden(generation) } else { generation })
     }
 

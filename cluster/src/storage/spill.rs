@@ -84,6 +84,8 @@ fn write(storage: &dyn Storage, shard: ShardId, spill: &record::Spill) -> Result
 }
 
 /// Makes a file again from what it has replaced. `None`: this node lacks a part of that, or a cut has changed it since.
+///
+/// Rollups with postdated samples also differ if their device was deleted or has had its mark replaced since (decision 109).
 pub(crate) fn rebuild(storage: &dyn Storage, name: &FileName) -> Option<Bytes> {
     let (files, shard, offsets) = (storage.files(), name.shard, name.offsets());
     let mut spills: Vec<_> = files.list(shard).ok()?.into_iter().map(|it| it.name).collect();

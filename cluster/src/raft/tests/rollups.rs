@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
-use drover_core::change::{Change, DeviceChange, Sender};
+use drover_core::change::{Change, Condition, DeviceChange, Sender};
+use drover_core::document::Object;
 use drover_core::ids::{DeviceId, Etag, LogTime, ShardId};
 use drover_core::message::Sources;
-use drover_core::operations::Telemetry;
+use drover_core::operations::{CleanPast, Telemetry};
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS, NAMES_MAX};
 use drover_core::shard_operations::{Replace, Retain};
@@ -113,6 +114,25 @@ proptest! {
         replica.rewrite(Sealing::default(), LogTime::default());
         prop_assert_eq!(&charts(&replica), &before);
     }
+}
+
+#[test]
+fn a_mark_does_not_change_the_rollups_of_earlier_messages() {
+    let mut replica = replica();
+    // The oldest samples are not plausible.
+    let shape = Shape { days: 100, key: "k".to_owned(), element: "1", elements: 1 };
+    send(&mut replica, "room", &shape);
+    let job = plan::roll_up(&replica.storage, ShardId::FIRST, &Sealing::default());
+    let job = job.expect("readable").expect("there are chunks");
+    let write = |replica: &Replica| {
+        let written = crate::storage::segments::seal::write(&replica.storage, &job);
+        written.expect("written").expect("current")
+    };
+    let before = write(&replica);
+    let (if_match, tags) = (Condition::Any, Object::new());
+    let clean = CleanPast { if_match, tags, children: Vec::new(), topics: None };
+    block_on(replica.apply(Change::Device(id("room"), clean.into())));
+    assert_eq!(write(&replica), before);
 }
 
 #[test]
