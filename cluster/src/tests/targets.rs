@@ -96,6 +96,37 @@ async fn a_tank_stops_and_starts_a_pump_once_each_across_a_failover() {
     .await;
 }
 
+/// The rules whose actions show their triggering values, sorted.
+async fn triggered(cluster: &Cluster, tank: &DeviceId) -> Vec<String> {
+    let all = actions(cluster, tank).await.into_iter();
+    let mut rules: Vec<_> = all.filter(|it| it.trigger.is_some()).map(|it| it.rule).collect();
+    rules.sort_unstable();
+    rules
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_clean_past_a_scope_gets_no_triggering_values_of_a_private_rule() {
+    let clock = paused_clock();
+    let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, tank, pump) = (&nodes[0].cluster, id("tank"), id("pump"));
+    create(cluster, &tank).await;
+    create(cluster, &pump).await;
+    let tags = parse_object(br#"{"site":1}"#).expect("JSON");
+    Box::pin(cluster.clean_past(&tank, Condition::Any, tags)).await.expect("moved");
+    let home = shard(cluster, &tank);
+    let saved = || storage::rules::saved(&*cluster.shared.storage, home).expect("readable");
+    for (name, is_shared) in [("common", true), ("private", false)] {
+        let mut document = rule(&pump);
+        document.insert("shared".to_owned(), Value::Bool(is_shared));
+        let etag = cluster.define(Kind::Rule, name, ABSENT, document).await.expect("a rule").etag;
+        until("the rule runs", async || saved().rules.contains(&etag)).await;
+    }
+    send(cluster, &tank, 93).await;
+    until("the actions", async || triggered(cluster, &tank).await == ["common", "private"]).await;
+    let scoped = cluster.within(Some(&Scope::parse("tags.site = 1").expect("a legal scope")));
+    assert_eq!(triggered(&scoped, &tank).await, ["common"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_model_of_a_target_holds_in_any_shard_and_across_a_split() {
     let clock = paused_clock();

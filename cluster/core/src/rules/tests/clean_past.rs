@@ -1,7 +1,13 @@
 //! A rule that scopes can read sees nothing from before a clean past. Times are seconds.
 
-use super::shard::{Shard, array, sample};
+use super::shard::{Shard, array, sample, time};
 use crate::alarm::Alarm;
+use crate::ids::{DeviceId, Offset};
+use crate::message::Source;
+use crate::query::Datum;
+use crate::query::routing::Message;
+use crate::readings::samples::{self, Envelope};
+use crate::rules::Item;
 
 /// Further members of the rule, and whether it then sees the hidden past.
 const OWNERS: [(&str, bool); 2] = [("", true), (r#","shared":true"#, false)];
@@ -64,6 +70,31 @@ fn a_wrong_time_of_the_cluster_shows_no_hidden_sample_and_hides_no_new_one() {
                 shard.send(now + 1, &format!("[{new},{}]", sample(-LONG, 9)));
                 assert!(shard.alarm().is_some(), "{owner} {now} {new}");
             }
+        }
+    }
+}
+
+#[test]
+fn a_rule_that_reads_only_properties_skips_a_message_with_a_hidden_time() {
+    let truck: DeviceId = "truck".parse().expect("a legal id");
+    let properties = [("level".to_owned(), "high".to_owned())].into();
+    let system = &|_| Datum::Undefined;
+    let message = &Message { properties, system, body: None, twin: None };
+    let envelope = Envelope { received: time(1_001), ..Envelope::default() };
+    let mixed = samples::of(array([(990, 1), (1_001, 1)]).as_bytes(), &envelope);
+    for (owner, sees_past) in OWNERS {
+        for (part, stated, is_hidden) in
+            [(0..2, None, true), (1..2, None, false), (0..0, Some(time(990)), true)]
+        {
+            let mut shard = shard("$properties.level = 'high'", owner);
+            shard.send(0, r#"{"u":1}"#);
+            shard.clean_past(1_000);
+            shard.pass(1_001);
+            assert_eq!(shard.engine.needs(&truck, Source::Telemetry).body, !sees_past);
+            let case = format!("{owner} {part:?}");
+            let item = Item { source: Source::Telemetry, message, samples: &mixed[part], stated };
+            let decided = shard.engine.take(&truck, item, time(1_001), Offset::new(1));
+            assert_eq!(decided.is_empty(), is_hidden && !sees_past, "{case}");
         }
     }
 }
