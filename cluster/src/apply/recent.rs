@@ -29,6 +29,7 @@ pub(crate) struct Recent(Arc<Mutex<State>>);
 pub(crate) struct Recorder {
     recent: Recent,
     outages_key: Vec<u8>,
+    holds_key: Vec<u8>,
     history_version: u64,
 }
 
@@ -48,6 +49,7 @@ struct State {
     /// The number of the batch that is not stored yet. A version is the number of the last batch that made a change.
     batch: u64,
     outages_version: u64,
+    holds_version: u64,
     twin_versions: [u64; BUCKETS],
     /// The last chunks of the stream, without a gap.
     chunks: VecDeque<Arc<Chunk>>,
@@ -64,6 +66,12 @@ impl Recent {
     pub(crate) fn twin_version(&self, device: &DeviceId) -> Option<u64> {
         let state = self.0.lock();
         Some(state.twin_versions[bucket(device.as_str())]).filter(|it| *it < state.batch)
+    }
+
+    /// The same for the holds.
+    pub(crate) fn holds_version(&self) -> Option<u64> {
+        let state = self.0.lock();
+        Some(state.holds_version).filter(|it| *it < state.batch)
     }
 
     /// The result of [`stream::read`], if its chunks are here.
@@ -90,12 +98,14 @@ impl Recorder {
             head: None,
             batch: 0,
             outages_version: 0,
+            holds_version: 0,
             twin_versions: [0; BUCKETS],
             chunks: VecDeque::new(),
             wanted: 0,
         };
         let recent = Recent(Arc::new(Mutex::new(state)));
-        Self { recent, outages_key: keys::outages(shard), history_version: 0 }
+        let (outages_key, holds_key) = (keys::outages(shard), keys::holds(shard));
+        Self { recent, outages_key, holds_key, history_version: 0 }
     }
 
     pub(crate) fn recent(&self) -> Recent {
@@ -129,6 +139,8 @@ impl Recorder {
                         state.twin_versions[bucket(device)] = state.batch;
                     } else if *table == Table::Group && *key == self.outages_key {
                         state.outages_version = state.batch;
+                    } else if *table == Table::Group && *key == self.holds_key {
+                        (state.outages_version, state.holds_version) = (state.batch, state.batch);
                     }
                 }
                 Write::DeleteRange { table: Table::Twin, .. } => {
@@ -154,7 +166,7 @@ impl Recorder {
     /// Forgets everything, because the stored records are replaced.
     pub(crate) fn clear(&self) {
         let state = &mut *self.recent.0.lock();
-        (state.head, state.outages_version) = (None, state.batch);
+        (state.head, state.outages_version, state.holds_version) = (None, state.batch, state.batch);
         state.twin_versions.fill(state.batch);
         state.chunks.clear();
     }
@@ -193,8 +205,13 @@ mod tests {
         recorder.storing(&[Write::set(Table::Group, keys::outages(SHARD), None)]);
         recorder.stored(&stream);
         assert_eq!(versions(), [Some(1), Some(0), Some(2)]);
+        assert_eq!(recent.holds_version(), Some(0));
+        recorder.storing(&[Write::set(Table::Group, keys::holds(SHARD), None)]);
+        assert_eq!(recent.holds_version(), None);
+        recorder.stored(&stream);
+        assert_eq!((versions()[2], recent.holds_version()), (Some(3), Some(3)));
         drop(recorder);
-        assert_eq!(versions(), [None; 3]);
+        assert_eq!((versions(), recent.holds_version()), ([None; 3], None));
     }
 
     #[test]

@@ -105,7 +105,7 @@ impl ShardState {
         self.recorder.clear();
         self.records = WorkingSet::new(Arc::clone(&self.storage), self.shard);
         self.stream = state::stream_with_outages(&*self.storage, self.shard)?;
-        self.outage_lists = state::outage_lists(&*self.storage, self.shard)?.unwrap_or_default();
+        self.outage_lists = self.stream.outages().clone();
         self.index.load(&*self.storage, &self.stream)?;
         self.source_ends.load(self.stream.next);
         self.audit.load(&*self.storage)?;

@@ -3,6 +3,8 @@
 //! Both are hints and no proofs, so Raft's safety does not depend on them. A replica waits until the leader's lease must have run
 //! out, and then asks for pre-votes, which are refused by every replica that still has contact with the leader. Without the hint
 //! it would wait for a random election time-out on top of the lease.
+//!
+//! A starved node does the opposite. It lets a leader be silent for longer than the time-out, unless the connection breaks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,6 +31,7 @@ pub(crate) async fn watch(groups: Groups) {
     let mut losses = groups.peers().losses();
     let mut hints = BTreeMap::new();
     let mut looks = interval_aligned(LOOK_INTERVAL);
+    let mut slack = Duration::ZERO;
     loop {
         tokio::select! {
             lost = losses.recv() => match lost {
@@ -41,7 +44,11 @@ pub(crate) async fn watch(groups: Groups) {
                 Err(RecvError::Closed) => return,
             },
             _ = looks.tick() => {
-                for (node, silence) in fallen_silent(&groups, &mut hints) {
+                let before = std::mem::replace(&mut slack, groups.timer_delay().slack());
+                if !(before + slack).is_zero() {
+                    postpone_elections(&groups, slack);
+                }
+                for (node, silence) in fallen_silent(&groups, &mut hints, slack) {
                     stand_for_groups_of(&groups, node, silence);
                 }
             }
@@ -49,14 +56,26 @@ pub(crate) async fn watch(groups: Groups) {
     }
 }
 
-/// Nodes that have been silent for a lease, and for how long. Each is reported once per silence, and not if its connection broke
+/// Turns the election time-out off in each group whose leader still has time, and on in all others.
+fn postpone_elections(groups: &Groups, slack: Duration) {
+    for group in groups.watch().borrow().values() {
+        let lease = Duration::from_millis(groups.timing(group.id()).election_max_ms);
+        let waits = !slack.is_zero()
+            && group.leadership().borrow().leader.is_some()
+            && group.leader_silence().is_some_and(|silence| silence < lease + slack);
+        group.raft().runtime_config().elect(!waits);
+    }
+}
+
+/// Nodes that have been silent for a lease and the slack, and for how long. Each is reported once per silence, and not if its connection broke
 /// meanwhile: a second candidacy would disturb the first.
 fn fallen_silent(
     groups: &Groups,
     hints: &mut BTreeMap<NodeId, Instant>,
+    slack: Duration,
 ) -> Vec<(NodeId, Duration)> {
     let lease = Duration::from_millis(groups.timing(GroupId::Meta).election_max_ms);
-    let mut silent = groups.peers().silent(lease);
+    let mut silent = groups.peers().silent(lease + slack);
     silent.retain(|(node, silence)| hints.get(node).is_none_or(|hint| hint.elapsed() > *silence));
     for (node, _) in &silent {
         hints.insert(*node, Instant::now());
@@ -71,6 +90,7 @@ fn stand_for_groups_of(groups: &Groups, lost: NodeId, since: Duration) {
         if leadership.leader != Some(lost) {
             continue;
         }
+        group.set_led_at(None);
         let Some(turn) = turn(groups, group, lost) else { continue };
         let lease = Duration::from_millis(groups.timing(group.id()).election_max_ms);
         let delay = (lease + MARGIN).saturating_sub(since) + STAGGER * turn;

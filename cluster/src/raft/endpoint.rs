@@ -32,6 +32,9 @@ impl Replica for Endpoint {
     }
 
     fn answer(&self, message: Body) -> BoxFuture<'static, Body> {
+        if matches!(message, Body::AppendEntries(_)) {
+            self.group.set_led_at(Some(tokio::time::Instant::now()));
+        }
         let (raft, has_readers) = (self.group.raft().clone(), self.group.has_tail_readers());
         Box::pin(
             async move { answer(raft, message, has_readers).await.unwrap_or_else(Body::Failure) },

@@ -7,6 +7,8 @@
 //! lease. Only answers on this node's own connection count: a peer whose messages arrive, but which does not get ours, is of no
 //! use.
 //!
+//! A starved node adds its [slack](crate::timer_delay::TimerDelay::slack) to each of these times.
+//!
 //! The result does not affect Raft: entries that were proposed may still be committed, and elections do not depend on it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,10 +47,11 @@ pub(crate) async fn watch(groups: Groups, published: watch::Sender<Arc<Unreachab
         let lease = lease(&groups, GroupId::Meta);
         let silences = awake.look(groups.peers().unanswered());
         probe(groups.peers(), &silences, lease, &mut probes);
-        detector.look(&silences, lease * SILENT_LEASES);
+        let slack = groups.timer_delay().slack();
+        detector.look(&silences, lease * SILENT_LEASES + slack);
         let running = Arc::clone(&groups.watch().borrow());
         let cut_off =
-            running.values().filter(|group| is_cut_off(&groups, group, &detector, &awake));
+            running.values().filter(|group| is_cut_off(&groups, group, &detector, &awake, slack));
         let now =
             Unreachable { groups: cut_off.map(Group::id).collect(), nodes: detector.suspects() };
         published.send_if_modified(|before| {
@@ -88,7 +91,13 @@ fn probe(
     }
 }
 
-fn is_cut_off(groups: &Groups, group: &Group, detector: &FailureDetector, awake: &Awake) -> bool {
+fn is_cut_off(
+    groups: &Groups,
+    group: &Group,
+    detector: &FailureDetector,
+    awake: &Awake,
+    slack: Duration,
+) -> bool {
     // This mutant lets a leader serve without a check of its leadership, so this check must not help it.
     if is_planted(Mutation::ReadWithoutBarrier) {
         return false;
@@ -97,9 +106,9 @@ fn is_cut_off(groups: &Groups, group: &Group, detector: &FailureDetector, awake:
     let leader = group.leadership().borrow().leader;
     if leader == Some(me) {
         let silence = group.quorum_silence().map(|silence| silence.min(awake.since.elapsed()));
-        return silence.is_some_and(|silence| silence > lease + PATIENCE);
+        return silence.is_some_and(|silence| silence > lease + PATIENCE + slack);
     }
-    detector.is_in_vain(me, leader, &group.voters(), lease * ELECTION_LEASES)
+    detector.is_in_vain(me, leader, &group.voters(), lease * ELECTION_LEASES + slack)
 }
 
 /// After a stall of this node, all last answers are long ago, and that is not the fault of the others. So silence counts only

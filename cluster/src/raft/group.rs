@@ -18,6 +18,7 @@ use openraft::raft::ClientWriteResult;
 use openraft::{ChangeMembers, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, oneshot, watch};
+use tokio::time::Instant;
 
 use super::load::Meter;
 use super::position::Position;
@@ -60,6 +61,8 @@ struct Inner {
     under_way: RwLock<()>,
     /// The last entry that [`Group::propose_in_term`] has committed. openraft reports it as applied only a moment later.
     written: Mutex<Option<LogId>>,
+    /// When the last append or heartbeat of a leader arrived. `None`: its connection has broken since, or there was none.
+    led_at: Mutex<Option<Instant>>,
     /// Why it stopped.
     problem: OnceLock<String>,
 }
@@ -146,6 +149,7 @@ impl Group {
             meter: Meter::default(),
             under_way: RwLock::default(),
             written: Mutex::default(),
+            led_at: Mutex::default(),
             problem: OnceLock::new(),
         });
         let group = Self { inner };
@@ -338,6 +342,15 @@ impl Group {
         let is_alone = now.membership_config.membership().voter_ids().count() <= 1;
         let confirmed = now.last_quorum_acked.filter(|_| !is_alone)?;
         Some(confirmed.elapsed())
+    }
+
+    /// On a follower: how long ago it last heard from a leader. `None`: it has no connection with one.
+    pub(super) fn leader_silence(&self) -> Option<Duration> {
+        self.inner.led_at.lock().map(|at| at.elapsed())
+    }
+
+    pub(super) fn set_led_at(&self, at: Option<Instant>) {
+        *self.inner.led_at.lock() = at;
     }
 
     /// The sets of voters, each of which decides by majority: two while the voters change.

@@ -34,6 +34,7 @@ use crate::apply::definitions::Definitions;
 use crate::metrics;
 use crate::peers::Peers;
 use crate::storage::{self, Storage, spill};
+use crate::timer_delay::TimerDelay;
 
 /// The meta group has at most this many voters: five survive two failures, and more only make each write slower.
 const META_VOTERS_MAX: usize = 5;
@@ -111,6 +112,7 @@ struct Inner {
     running: watch::Sender<Arc<BTreeMap<GroupId, Group>>>,
     problems: Mutex<BTreeMap<GroupId, String>>,
     fsync_latency: Arc<FsyncLatency>,
+    timer_delay: Arc<TimerDelay>,
     /// Tells when the tasks of a group no longer use its records.
     users: Mutex<BTreeMap<GroupId, Users>>,
     /// Replicas whose predecessors on this node are known to be removed.
@@ -150,6 +152,7 @@ impl Groups {
             running: watch::channel(Arc::new(BTreeMap::new())).0,
             problems: Mutex::new(BTreeMap::new()),
             fsync_latency: Arc::default(),
+            timer_delay: Arc::default(),
             users: Mutex::new(BTreeMap::new()),
             left: Mutex::new(BTreeSet::new()),
             meta: OnceLock::new(),
@@ -273,6 +276,10 @@ impl Groups {
     /// longer.
     pub fn sync_wait(&self) -> Duration {
         self.inner.fsync_latency.wait()
+    }
+
+    pub(crate) fn timer_delay(&self) -> &Arc<TimerDelay> {
+        &self.inner.timer_delay
     }
 
     /// Has a value once the store has failed: this process must end.

@@ -118,6 +118,10 @@ pub fn outages(shard: ShardId) -> Vec<u8> {
     with(shard, &[&[1, 0]])
 }
 
+pub fn holds(shard: ShardId) -> Vec<u8> {
+    with(shard, &[&[1, 1]])
+}
+
 pub fn meta() -> Vec<u8> {
     of_meta(&[&[2]])
 }

@@ -76,7 +76,7 @@ pub use fence::check_format;
 pub use files::Files;
 pub use identity::identify;
 pub use table::Table;
-pub use tuning::{OPEN_FILES_MAX, Settings};
+pub use tuning::{OPEN_FILES_MAX, Settings, start_compaction_thread};
 
 use std::fmt;
 use std::ops::Range;

@@ -11,7 +11,7 @@ use drover_core::device::Device;
 use drover_core::ids::{DeviceId, GroupId, ShardId};
 use drover_core::meta::Meta;
 use drover_core::module::MODULES_MAX;
-use drover_core::outages::Outages;
+use drover_core::outages::{Holds, Outages};
 use drover_core::past_start::{PastStart, Visible};
 use drover_core::stream::Stream;
 use drover_core::twin::Twin;
@@ -147,23 +147,31 @@ pub fn stream(storage: &dyn Storage, shard: ShardId) -> Result<Stream, Error> {
 
 /// The same with the lists, for apply and for timers on absence.
 pub(crate) fn stream_with_outages(storage: &dyn Storage, shard: ShardId) -> Result<Stream, Error> {
+    stream_with_holds(storage, shard, || holds(storage, shard))
+}
+
+/// The same for a caller that may have the present holds already.
+pub(crate) fn stream_with_holds(
+    storage: &dyn Storage,
+    shard: ShardId,
+    holds: impl FnOnce() -> Result<Option<Holds>, Error>,
+) -> Result<Stream, Error> {
     let mut stream = stream(storage, shard)?;
     // The lists are read last, so that none of the outages before the stream's time is missing.
-    if let Some(outages) = &mut stream.outages
-        && let Some(mut lists) = outage_lists(storage, shard)?
-    {
-        outages.swap_lists(&mut lists);
+    if let Some(outages) = &mut stream.outages {
+        let record = storage.get(Table::Group, &keys::outages(shard))?;
+        let lists = record.map(|record| decoded("the outages", wire::record::decode(record)));
+        let lists: Outages = lists.transpose()?.unwrap_or_default();
+        outages.swap_lists(&mut Outages { holds: holds()?, ..lists });
     }
     Ok(stream)
 }
 
-/// `None` if they are empty.
-pub(crate) fn outage_lists(
-    storage: &dyn Storage,
-    shard: ShardId,
-) -> Result<Option<Outages>, Error> {
-    let record = storage.get(Table::Group, &keys::outages(shard))?;
-    record.map(|record| decoded("the outages", wire::record::decode(record))).transpose()
+/// They have a record of their own. It can be large, and during a lockout each log entry changes the other lists.
+pub(crate) fn holds(storage: &dyn Storage, shard: ShardId) -> Result<Option<Holds>, Error> {
+    let record = storage.get(Table::Group, &keys::holds(shard))?;
+    let lists = record.map(|record| decoded::<Outages>("the holds", wire::record::decode(record)));
+    Ok(lists.transpose()?.and_then(|it| it.holds))
 }
 
 /// Writes the state of a stream, and its lists of outages if they differ from `stored`. The stream is unchanged on return.
@@ -179,14 +187,20 @@ pub(crate) fn write_stream(
     }
     let value = wire::record::encode(&*stream);
     writes.push(Write::Put { table: Table::Group, key: keys::stream(shard), value });
-    if lists == *stored {
-        // Holds that share their memory are compared at once. After a load they do not.
-        stored.holds.clone_from(&lists.holds);
-    } else {
+    let mut write = |key, lists: Outages| {
         let value = (lists != *Outages::none()).then(|| wire::record::encode(&lists));
-        writes.push(Write::set(Table::Group, keys::outages(shard), value));
-        stored.clone_from(&lists);
+        writes.push(Write::set(Table::Group, key, value));
+    };
+    if (&lists.periods, &lists.lost) != (&stored.periods, &stored.lost) {
+        write(keys::outages(shard), Outages { holds: None, ..lists.clone() });
+        stored.periods.clone_from(&lists.periods);
+        stored.lost.clone_from(&lists.lost);
     }
+    if lists.holds != stored.holds {
+        write(keys::holds(shard), Outages { holds: lists.holds.clone(), ..Outages::default() });
+    }
+    // Holds that share their memory are compared at once.
+    stored.holds.clone_from(&lists.holds);
     if let Some(outages) = &mut stream.outages {
         outages.swap_lists(&mut lists);
     }
@@ -210,7 +224,9 @@ pub fn applied(storage: &dyn Storage, group: GroupId) -> Result<Option<Bytes>, E
 
 #[cfg(test)]
 mod tests {
-    use drover_core::ids::LogTime;
+    use std::collections::BTreeMap;
+
+    use drover_core::ids::{FamilyHash, LogTime};
 
     use super::*;
     use crate::storage::{RocksStorage, Settings, conformance};
@@ -232,6 +248,26 @@ mod tests {
             conformance::write(&store, writes);
             assert_eq!(stream_with_outages(&store, shard), Ok(expected));
             assert!(stream(&store, shard).is_ok_and(|it| it.outages().periods.is_empty()));
+        }
+    }
+
+    #[test]
+    fn an_outage_that_grows_does_not_write_the_holds_again() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
+        let (shard, mut stored) = (ShardId::FIRST, Outages::default());
+        let until = |end| vec![(LogTime::new(0)..LogTime::new(end)).into()];
+        for (outage_end, families, is_written) in [(1, 900, true), (2, 900, false), (2, 0, false)] {
+            let ids = (0..families).map(|it| DeviceId::from_key(&format!("d{it}")).expect("an id"));
+            let holds: BTreeMap<_, _> = ids.map(|id| (FamilyHash::of(&id), until(1))).collect();
+            let holds = (families > 0).then(|| holds.into());
+            let outages = Some(Outages { periods: until(outage_end), holds, ..Outages::default() });
+            let (expected, mut writes) = (Stream { outages, ..Stream::default() }, Vec::new());
+            write_stream(shard, &mut expected.clone(), &mut stored, &mut writes);
+            let is_large = |it: &Write| matches!(it, Write::Put { value, .. } if value.len() > 100);
+            assert_eq!(writes.iter().any(is_large), is_written);
+            conformance::write(&store, writes);
+            assert_eq!(stream_with_outages(&store, shard), Ok(expected));
         }
     }
 }

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
-    DBRecoveryMode, LogLevel, Options, ReadOptions, WriteBufferManager, WriteOptions,
+    DBRecoveryMode, Env, LogLevel, Options, ReadOptions, WriteBufferManager, WriteOptions,
 };
 
-use super::MasterKey;
+use super::db::of_rocksdb;
 use super::table::{Table, Tuning};
+use super::{Error, MasterKey};
 
 /// The folder and the resources of a store.
 #[derive(Debug, Clone)]
@@ -48,6 +49,14 @@ const STREAM_FLUSHES_PER_COMPACTION: i32 = 8;
 /// Limit of one file of RocksDB's own diagnostic log.
 const INFO_LOG_BYTES_MAX: usize = 8 << 20;
 const INFO_LOGS_MAX: usize = 4;
+
+/// Starts the thread that compacts all stores of this process. It inherits the niceness of the caller.
+///
+/// Call it before a store is opened, which would otherwise start that thread.
+pub fn start_compaction_thread() -> Result<(), Error> {
+    Env::new().map_err(|error| of_rocksdb(&error))?.set_low_priority_background_threads(1);
+    Ok(())
+}
 
 pub(super) fn database(settings: &Settings) -> Options {
     let mut options = Options::default();

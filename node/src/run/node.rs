@@ -166,6 +166,7 @@ async fn start_cluster(
     limiter: ConnectionLimiter,
     devices: &Handle,
 ) -> Result<(Cluster, Arc<Certificates>), Error> {
+    threads::start_compactions()?;
     let storage = crate::store::open(config).await?;
     let key_file = config.storage.key_file.clone();
     tokio::spawn(crate::store::keep_encrypted(Arc::downgrade(&storage), key_file));

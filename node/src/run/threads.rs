@@ -3,6 +3,7 @@
 //! So heartbeats and votes never queue behind device sockets or queries. Under overload the cluster's threads have priority:
 //! devices wait, queries wait even longer, and leaders are not lost.
 
+use drover_cluster::storage::start_compaction_thread;
 use rustix::process::setpriority_process;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::debug;
@@ -44,14 +45,16 @@ impl Purpose {
         }
     }
 
-    /// The niceness of the threads (`nice(2)`). With 10, a thread of the cluster gets about ten times as much processor time, with 12
+    /// The niceness of the threads (`nice(2)`). With 5, a thread of the cluster gets about three times as much processor time, with 12
     /// about fifteen times.
+    ///
+    /// The devices' threads also write the acknowledgements. With 10, a busy cluster left them too little time for that.
     ///
     /// All threads share the locks of the allocator and the store, so the cluster may have to wait until such a thread runs again.
     /// With 19, that outlasted a leader's lease on a full machine (`docs/decisions/0031`).
     fn niceness(self) -> i32 {
         match self {
-            Self::Devices => 10,
+            Self::Devices => 5,
             Self::Downloads => 11,
             Self::Background | Self::SqlClients | Self::SqlReads(_) => 12,
         }
@@ -85,6 +88,15 @@ pub(super) fn start(purpose: Purpose) -> Result<Handle, Error> {
     Ok(keep_until_exit(runtime))
 }
 
+/// Starts the store's thread for compactions, with the niceness of the devices' threads. So their load cannot outrun it.
+pub(super) fn start_compactions() -> Result<(), Error> {
+    let starter = std::thread::spawn(|| {
+        give_way(Purpose::Devices.niceness());
+        start_compaction_thread().map_err(|error| Error::Storage(error.to_string()))
+    });
+    starter.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 /// Tokio's shutdown does not wait for a task that is in `block_in_place`, and that task then panics at its next timer. So a node
 /// stops its tasks, and never shuts a runtime down.
 pub(super) fn keep_until_exit(runtime: Runtime) -> Handle {
@@ -102,12 +114,33 @@ fn give_way(niceness: i32) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::DirEntry;
     use std::time::Duration;
 
-    use drover_cluster::storage::at_length;
+    use drover_cluster::storage::{RocksStorage, Settings, at_length};
+    use rustix::process::{Pid, getpriority_process};
     use tokio::sync::oneshot;
 
-    use super::{Purpose, start};
+    use super::{Purpose, start, start_compactions};
+
+    #[test]
+    fn a_store_compacts_at_a_lower_priority_and_flushes_at_the_normal_one() {
+        let normal = getpriority_process(None).unwrap();
+        start_compactions().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let _store = RocksStorage::open(Settings::new(folder.path().to_owned())).unwrap();
+        let niceness_of = |name: &str| -> Vec<i32> {
+            let threads = std::fs::read_dir("/proc/self/task").unwrap().map(Result::unwrap);
+            let name_of = |it: &DirEntry| std::fs::read_to_string(it.path().join("comm"));
+            threads
+                .filter(|it| name_of(it).is_ok_and(|found| found.trim() == name))
+                .map(|it| Pid::from_raw(it.file_name().to_str().unwrap().parse().unwrap()))
+                .map(|thread| getpriority_process(thread).unwrap())
+                .collect()
+        };
+        assert!(matches!(niceness_of("rocksdb:low")[..], [niceness] if niceness >= 5));
+        assert_eq!(niceness_of("rocksdb:high"), [normal]);
+    }
 
     #[tokio::test]
     async fn a_task_that_is_blocked_while_its_node_stops_can_still_use_a_timer() {

@@ -10,6 +10,7 @@ use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::outages::Holds;
 use drover_core::past_start::PastStart;
 use drover_core::query::fleet::Row;
 use drover_core::query::signal::Excerpt;
@@ -59,6 +60,8 @@ pub(super) struct Reading<'s> {
     excerpt_room: ExcerptRoom,
     /// The version of the outages that the engine has.
     outages_version: Option<u64>,
+    /// The holds among them, with [`Recent::holds_version`].
+    holds: (Option<u64>, Option<Holds>),
     /// The number of runs that are committed.
     pub(super) runs: u64,
     /// The next item to read.
@@ -197,6 +200,7 @@ impl<'s> Reading<'s> {
             excerpts: BTreeMap::new(),
             excerpt_room: rules.excerpt_room.clone(),
             outages_version: None,
+            holds: (None, None),
             runs: progress.runs,
             next,
             live_from,
@@ -348,7 +352,14 @@ impl<'s> Reading<'s> {
         {
             return Ok((head.next, head.at));
         }
-        let stored = state::stream_with_outages(self.storage, self.shard)?;
+        let Self { storage, shard, recent, .. } = *self;
+        let stored = state::stream_with_holds(storage, shard, || {
+            let version = recent.holds_version();
+            if version.is_none() || version != self.holds.0 {
+                self.holds = (version, state::holds(storage, shard)?);
+            }
+            Ok(self.holds.1.clone())
+        })?;
         self.engine.set_outages(stored.outages());
         self.outages_version = head.map(|head| head.outages_version).or(self.outages_version);
         Ok((stored.next, stored.at))
