@@ -50,7 +50,9 @@ impl Cluster {
             for alarm in alarms.values_mut().filter(|alarm| alarm.is_open()) {
                 let Some(group) = alarm.held_by() else { continue };
                 let told = self.unscoped().told_for(device, group, &alarm.rule).await?;
-                alarm.notices.get_or_insert_default().told = told;
+                let all = &mut alarm.notices.get_or_insert_default().told;
+                all.extend(told);
+                all.sort_by_key(|told| told.at);
             }
         }
         Ok(self.alarm_page(vec![(device.clone(), alarms)], None))
@@ -61,6 +63,16 @@ impl Cluster {
         let start = self.start_of(device).await?;
         alarms.retain(|_, alarm| self.shows_alarm(start, alarm));
         Ok(alarms)
+    }
+
+    /// An alarm as this handle returns it. `None`: it is hidden. `start`: that of its device, which the scope must cover.
+    pub(crate) fn shown_alarm(&self, start: PastStart, alarm: &Alarm) -> Option<Alarm> {
+        let mut shown = alarm.clone();
+        if !self.shows_alarm(start, &mut shown) {
+            return None;
+        }
+        self.redact(&mut shown);
+        Some(shown)
     }
 
     fn shows_alarm(&self, start: PastStart, alarm: &mut Alarm) -> bool {

@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// The same with the starts of their pasts.
-    pub(super) async fn visible(
+    pub(crate) async fn visible(
         &self,
         scope: &Scope,
         identities: BTreeSet<DeviceId>,
@@ -241,6 +241,10 @@ impl Cluster {
         if self.shared.groups.definitions().is_private(alarm) {
             alarm.text.clone_from(&alarm.rule);
             alarm.advice.clear();
+            // Their names come from the rule's condition.
+            if let Some(notices) = &mut alarm.notices {
+                notices.details.values.clear();
+            }
         }
         // They name targets, and the contacts of a former customer.
         (alarm.pending_clear, alarm.all_clears) = (None, None);

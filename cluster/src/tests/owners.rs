@@ -1,14 +1,18 @@
 //! The rule of a scope reaches only the devices that the scope covers at that moment.
 
 use drover_core::alarm::Handling;
+use drover_core::alarm::notices::Notice;
 use drover_core::definitions::{ABSENT, Kind, Route, Scope};
 use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
 use drover_core::operations::Delete;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::history::paused_clock;
 use super::*;
-use crate::features::notifications::MakeMessenger;
+use crate::consumers::{MakeSink, SinkError};
+use crate::features::notifications::{MakeMessenger, Messenger};
 use crate::storage;
 use crate::wire::message::Content;
 
@@ -296,29 +300,104 @@ async fn the_contacts_of_the_next_customer_get_no_alarm_of_the_former_one() {
     assert!(!is_called(&warm));
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_contacts_of_a_scope_get_no_alarm_that_a_clean_past_hides() {
-    let (nodes, truck) = Box::pin(hub_with_truck()).await;
-    let cluster = &nodes[0].cluster;
-    let make: MakeMessenger = Arc::new(|_: &Route| Err("no server".to_owned()));
-    cluster.notify_contacts(make);
-    put(cluster, Kind::Route, "mail", CONTACT).await;
-    put(cluster, Kind::User, "bob", r#"{"role":"viewer","scope":"tags.customer = 2"}"#).await;
-    for (name, devices) in [("next", "tags.customer = 2"), ("staff", "tags.customer > 1")] {
-        let document = format!(r#"{{"devices":"{devices}","steps":[{{"contacts":["mail"]}}]}}"#);
+/// Keeps the notices of one contact.
+#[derive(Clone, Default)]
+struct Inbox(Arc<Mutex<Vec<Notice>>>);
+
+impl Messenger for Inbox {
+    fn send<'a>(&'a self, all: &'a [Notice], _: LogTime) -> BoxFuture<'a, Result<(), SinkError>> {
+        self.0.lock().extend_from_slice(all);
+        Box::pin(std::future::ready(Ok(())))
+    }
+}
+
+impl Inbox {
+    fn lines(&self) -> Vec<String> {
+        let line = |Notice { device, news, alarm }: &Notice| {
+            format!("{} {device} {}: {}/{}", news.name(), alarm.rule, alarm.text, alarm.advice)
+        };
+        let mut lines: Vec<_> = self.0.lock().iter().map(line).collect();
+        lines.sort();
+        lines.dedup();
+        lines
+    }
+}
+
+/// The inboxes of two scopes. The first overlaps that of the first customer, and the second is that of the second customer.
+async fn scoped_inboxes(cluster: &Cluster) -> [Inbox; 2] {
+    let inboxes = [Inbox::default(), Inbox::default()];
+    let known = inboxes.clone();
+    let sinks: MakeSink = Arc::new(|_: &Route| Err("no server".to_owned()));
+    let messengers: MakeMessenger = Arc::new(move |route: &Route| {
+        let inbox = known[usize::from(route.url.contains("next"))].clone();
+        Ok(Box::new(inbox) as Box<dyn Messenger>)
+    });
+    cluster.follow_routes("hub", sinks);
+    cluster.notify_contacts(messengers);
+    for (name, scope) in [("first", "tags.customer < 2"), ("next", "tags.customer = 2")] {
+        put(cluster, Kind::Route, name, &CONTACT.replace("//m", &format!("//{name}"))).await;
+        let document = format!(r#"{{"scope":"{scope}","steps":[{{"contacts":["{name}"]}}]}}"#);
         put(cluster, Kind::Notification, name, &document).await;
     }
-    put(cluster, Kind::Rule, "zone", r#"{"when":"t > 8"}"#).await;
-    // The end of this rule's alarm causes a review of the truck's alarms.
-    define(cluster, r#""text":"secret""#, &truck).await;
-    send(cluster, &truck, 9).await;
-    until("both alarms", async || stored_alarms(cluster, &truck).len() == 2).await;
+    inboxes
+}
 
+#[tokio::test(start_paused = true)]
+async fn a_notification_with_a_scope_tells_only_what_that_scope_can_read() {
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let cluster = &nodes[0].cluster;
+    let [first, next] = Box::pin(scoped_inboxes(cluster)).await;
+    let near = (0..999).map(|number| id(&format!("other-{number}")));
+    let near = near.filter(|it| shard(cluster, it) == shard(cluster, &truck));
+    let mut site: Vec<_> = near.take(2).collect();
+    for other in &site {
+        Box::pin(create(cluster, other)).await;
+        Box::pin(give(cluster, other, 3)).await;
+    }
+    site.push(truck.clone());
+    for device in &site {
+        let tags = UpdateTwin::merge(Some(json(r#"{"site":"north"}"#)), None);
+        cluster.ask(device, tags).await.expect("tagged");
+    }
+    for (name, members) in [
+        ("common", r#""text":"Warm","advice":"Cool","shared":true"#),
+        ("private", r#""text":"secret","advice":"secret""#),
+        ("site", r#""text":"Site","shared":true,"group":{"by":"tags.site"}"#),
+    ] {
+        put(cluster, Kind::Rule, name, &format!(r#"{{"when":"t > 8",{members}}}"#)).await;
+    }
+    // The rule of another scope. The end of its alarm causes a review of the truck's alarms.
+    Box::pin(define(cluster, r#""text":"secret""#, &truck)).await;
+    for device in &site {
+        Box::pin(send(cluster, device, 9)).await;
+    }
+    let group = id("@site=north");
+    until("the group's alarm", async || !stored_alarms(cluster, &group).is_empty()).await;
+    until("the first messages", async || first.lines().len() >= 3).await;
+
+    let moved = cluster.now();
     cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
-    let calls = || stored_alarms(cluster, &truck)["zone"].calls().to_vec();
-    until("a call for the operator's rule", async || !calls().is_empty()).await;
-    let called: Vec<_> = calls().into_iter().map(|call| call.notification).collect();
-    assert_eq!(called, ["staff"]);
+    let is_told = || stored_alarms(cluster, &truck)["site"].told().len() >= 2;
+    until("the record of the next customer's message", async || is_told()).await;
+    // The calls keep the scope for the remaining messages.
+    cluster.delete_definition(Kind::Notification, "next", Condition::Any).await.expect("deleted");
+    Box::pin(send(cluster, &truck, 1)).await;
+    until("the all-clears", async || next.lines().len() >= 4).await;
+
+    let shared = "raised truck common: Warm/Cool";
+    let (private, held) = ("raised truck private: private/", "raised truck site: Site/");
+    assert_eq!(first.lines(), [shared, private, held]);
+    let after_the_clean_past = [
+        "cleared truck common: common/Cool",
+        "cleared truck site: site/",
+        "raised truck common: common/Cool",
+        "raised truck site: site/",
+    ];
+    assert_eq!(next.lines(), after_the_clean_past);
+    let has_values =
+        |it: &Notice| it.alarm.notices.as_ref().is_some_and(|it| !it.details.values.is_empty());
+    assert!(!first.0.lock().iter().any(|it| it.alarm.rule == "private" && has_values(it)));
+    assert!(next.0.lock().iter().all(|it| it.alarm.raised >= moved && !has_values(it)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -52,6 +52,9 @@ pub(super) struct Put {
     /// Report only the alarms of these devices, such as "tags.site = 'north'".
     #[arg(long, alias = "for", value_name = "CONDITION")]
     devices: Option<String>,
+    /// Tell the contacts only what a login with this scope can read, such as "tags.customer = 'acme'".
+    #[arg(long, value_name = "CONDITION")]
+    scope: Option<String>,
     /// Store the notification, but report nothing.
     #[arg(long, hide = true)]
     disabled: bool,
@@ -116,6 +119,7 @@ impl Put {
             "severity": self.severity,
             "rules": Some(&self.rules).filter(|rules| !rules.is_empty()),
             "devices": self.devices,
+            "scope": self.scope,
             "steps": steps,
             "enabled": self.disabled.then_some(false),
         }))
@@ -132,13 +136,15 @@ fn list(all: &[Definition], out: &mut Output<'_>) -> Result<(), Failure> {
         after => format!("after {after}: {}", names(&step["contacts"])),
     };
     let printed = |it: &Definition| definitions::shown_as(KIND, it);
-    let columns = ["NOTIFICATION", "ENABLED", "FROM SEVERITY", "RULES", "DEVICES", "CONTACTS"];
+    let columns =
+        ["NOTIFICATION", "ENABLED", "FROM SEVERITY", "RULES", "DEVICES", "SCOPE", "CONTACTS"];
     out.list(all, printed, &columns, |definition, table| {
         let it = document(definition);
         let steps: Vec<_> = it["steps"].as_array().into_iter().flatten().map(step).collect();
         let (enabled, severity) =
             (if is_enabled(&it) { "yes" } else { "no" }, text(&it, "severity"));
         let (rules, steps) = (names(&it["rules"]), steps.join("; "));
-        table.row([&definition.name, enabled, severity, &rules, text(&it, "devices"), &steps]);
+        let (devices, scope) = (text(&it, "devices"), text(&it, "scope"));
+        table.row([&definition.name, enabled, severity, &rules, devices, scope, &steps]);
     })
 }

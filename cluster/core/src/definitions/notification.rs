@@ -6,8 +6,8 @@
 //! ```
 
 use super::{
-    Define, Definition, Existing, Kind, Members, Properties, Spec, WrittenBy, check_room, owner,
-    rule, violation,
+    Define, Definition, Existing, Kind, Members, Properties, Scope, Spec, WrittenBy, check_room,
+    owner, rule, violation,
 };
 use crate::access::Permission;
 use crate::alarm::notices::Call;
@@ -35,6 +35,8 @@ pub struct Notification {
     rules: Vec<String>,
     /// `None`: all devices.
     devices: Option<Target>,
+    /// Its contacts get only what a login with this scope can read. The scope does not own the notification.
+    pub scope: Option<Scope>,
     steps: Vec<Stage>,
     pub is_enabled: bool,
 }
@@ -71,6 +73,7 @@ impl Define for Notification {
             severity: rule::severity("severity", members.text("severity")?.unwrap_or("low"))?,
             rules: members.texts("rules")?,
             devices: devices.map_err(|wrong| violation("devices", wrong.to_string()))?,
+            scope: members.text(Scope::KEY)?.map(Scope::parse).transpose()?,
             steps: steps.iter().enumerate().map(step).collect::<Result<_, _>>()?,
             is_enabled: members.flag("enabled", true)?,
         };
@@ -114,25 +117,21 @@ impl Notification {
         self.is_enabled && self.steps.iter().any(|step| step.after_ms > 0)
     }
 
-    /// The text of its condition on devices.
-    pub fn condition(&self) -> Option<&str> {
-        self.devices.as_ref().map(|devices| devices.text().trim())
-    }
-
     fn contacts(&self) -> impl Iterator<Item = &String> {
         self.steps.iter().flat_map(|step| &step.contacts)
     }
 
     /// Whether it is for the alarms of this rule. `@hub` names all alarms of the hub, and `@hub:CHECK` those of one check.
     ///
-    /// A notification that names neither rules nor devices leaves out the rules of scopes, so that no scope can page the hub's operator.
+    /// A notification without rules, devices and a scope leaves out the rules of scopes, so that no scope can page the hub's operator.
     pub fn reports(&self, rule: &str) -> bool {
         let rule = rule.strip_suffix(FAILED_ACTION).unwrap_or(rule);
         let names_it = |name: &String| match hub::check_of(rule) {
             None => name == rule,
             Some(check) => name == hub::ID || name.split_once(':') == Some((hub::ID, check)),
         };
-        let takes_any = self.devices.is_some() || owner::scoped_rule(rule).is_none();
+        let takes_any =
+            self.devices.is_some() || self.scope.is_some() || owner::scoped_rule(rule).is_none();
         self.rules.is_empty() && takes_any || self.rules.iter().any(names_it)
     }
 
@@ -169,10 +168,13 @@ impl Definition {
     }
 
     /// The next step of this notification for an alarm, with the time at which it is due. The caller must also ask
-    /// [`Notification::selects`].
+    /// [`Notification::selects`], and whether the scope can read the alarm.
     pub fn next_call(&self, alarm: &Alarm, now: LogTime, outages: &Outages) -> Option<Call> {
         let it = self.notification().filter(|it| it.is_enabled && alarm.is_unattended())?;
-        if alarm.severity < it.severity || !it.reports(&alarm.rule) {
+        // The alarm of a group stands for those that it holds. A scope sees only the held ones.
+        let is_replaced =
+            if it.scope.is_some() { alarm.common().is_some() } else { alarm.held_by().is_some() };
+        if is_replaced || alarm.severity < it.severity || !it.reports(&alarm.rule) {
             return None;
         }
         let last = alarm.last_call(&self.name);
@@ -193,7 +195,8 @@ impl Definition {
         let due = if is_wrong { now } else { outages.escalation_deadline(since, *after_ms) };
         let at = due.max(alarm.shelved_until.unwrap_or_default());
         let (notification, contacts) = (self.name.clone(), contacts.clone());
-        Some(Call { notification, step, contacts, at, is_lapsed: false })
+        let scope = it.scope.as_ref().map(|scope| scope.text().to_owned());
+        Some(Call { notification, step, contacts, at, is_lapsed: false, scope })
     }
 }
 
@@ -232,6 +235,7 @@ mod tests {
         for (members, is_reported) in [
             ("", false),
             (r#""devices":"tags.customer = 1","#, true),
+            (r#""scope":"tags.customer = 1","#, true),
             (r#""rules":["warm@0123abcd"],"#, true),
         ] {
             let json = format!(r#"{{{members}"steps":[{{"contacts":["shift"]}}]}}"#);

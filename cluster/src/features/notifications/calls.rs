@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drover_core::alarm::notices::Call;
 use drover_core::alarm::{Alarm, Alarms};
-use drover_core::definitions::{Definition, Kind, owner};
+use drover_core::definitions::{Definition, Kind, Scope, owner};
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::message::{Source, Sources};
 use drover_core::operations::Notify;
@@ -159,7 +159,8 @@ impl Caller {
         if !waiting.is_empty() {
             let subjects = Subjects::of_device(&self.leader, device)?;
             for (place, definition) in self.notifications.iter().enumerate() {
-                let Some(notification) = definition.notification() else { continue };
+                let unscoped = definition.notification().filter(|it| it.scope.is_none());
+                let Some(notification) = unscoped else { continue };
                 let mut reported =
                     waiting.iter().filter(|(it, _)| notification.reports(&it.rule)).peekable();
                 if reported.peek().is_some() && notification.selects(subjects.rows()) {
@@ -196,17 +197,18 @@ impl Caller {
                 continue;
             }
             let subjects = Subjects::read(&self.cluster, &self.leader, device, alarm).await?;
-            due.retain(|(notification, _)| notification.selects(subjects.rows()));
-            if self.is_in_hidden_past(device, alarm)? {
-                // A notification for the devices of a scope calls the people of that scope.
-                let scopes = self.cluster.shared.groups.definitions().held_scopes();
-                due.retain(|(it, _)| it.condition().is_none_or(|text| !scopes.contains(text)));
+            let mut calls = Vec::new();
+            for (notification, call) in due {
+                if notification.selects(subjects.rows())
+                    && self.can_read(notification.scope.as_ref(), device, alarm)?
+                {
+                    calls.push(call);
+                }
             }
-            if due.is_empty() {
+            if calls.is_empty() {
                 timers.push(now.plus_ms(RECHECK_MS));
                 continue;
             }
-            let calls = due.into_iter().map(|(_, call)| call).collect();
             self.notify(device, alarm, &subjects, calls).await?;
             // If the log's time is still before the end of a shelf, the change has no effect and no event.
             timers.push(now.plus_ms(RETRY_MS));
@@ -223,14 +225,12 @@ impl Caller {
         Ok(!self.leader.read(|store, shard| state::is_covered(store, shard, &scope, device))?)
     }
 
-    /// Whether a clean past hides the alarm from scopes.
-    fn is_in_hidden_past(&self, id: &DeviceId, alarm: &Alarm) -> Result<bool, Error> {
-        let Some(device) = self.leader.read(|store, shard| state::device(store, shard, id))? else {
-            return Ok(false);
-        };
-        let start = self.leader.read(|store, shard| state::past_start(store, shard, &device))?;
-        let mut shown = alarm.clone();
-        Ok(!self.cluster.shared.groups.definitions().show_alarm(start, &mut shown))
+    /// Whether a login with this scope can read the alarm.
+    fn can_read(&self, scope: Option<&Scope>, id: &DeviceId, alarm: &Alarm) -> Result<bool, Error> {
+        let Some(scope) = scope else { return Ok(true) };
+        let visible = self.leader.read(|store, shard| state::visible(store, shard, scope, id))?;
+        let handle = self.cluster.within(Some(scope));
+        Ok(visible.is_some_and(|it| handle.shown_alarm(it.start, alarm).is_some()))
     }
 
     pub(super) fn outages(&self, now: LogTime) -> Result<Outages, Error> {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use super::digest_queues::{DigestQueue, DigestQueues, Messenger, Offer};
+use super::scopes::shown_to;
 use crate::backoff::Backoff;
 use crate::consumers::SinkError;
 use crate::hub::cluster::Cluster;
@@ -125,6 +126,8 @@ async fn refresh(cluster: &Cluster, name: &str, messenger: &dyn Messenger) -> Re
         });
         let notices: Vec<_> =
             open.map(|(device, alarm)| Notice { device, news: News::Raised, alarm }).collect();
+        let shown = shown_to(cluster, name, notices).await.map_err(|error| error.to_string())?;
+        let notices: Vec<_> = shown.into_iter().map(|(_, notice)| notice).collect();
         if !notices.is_empty() {
             messenger.send(&notices, now).await.map_err(|error| error.to_string())?;
         }

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::reads::HandOver;
+use super::scopes::shown_to;
 use crate::consumers::outlet::Outlet;
 use crate::consumers::{Batch, MakeSink, Routed, Sink, SinkError};
 use crate::hub::cluster::Cluster;
@@ -54,13 +55,18 @@ impl Sink for ContactSink {
     fn take<'a>(&'a self, events: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             let notices = at_length(|| self.notices(events)).map_err(|error| error.to_string())?;
+            let shown = shown_to(&self.cluster, &self.contact, notices).await;
+            let shown = shown.map_err(|error| error.to_string())?;
+            let (raised, notices): (Vec<_>, Vec<_>) = shown.into_iter().unzip();
             let first = events.first().filter(|_| !notices.is_empty());
             let first = first.ok_or(SinkError::Obsolete)?;
             let (contact, wait_ms) = (self.contact.clone(), self.cluster.bounded_wait(u32::MAX));
             let batch = HandOver { contact, shard: first.stored.shard, notices, wait_ms };
             let among = self.deliver(&batch).await?;
-            for some in batch.notices.chunks(RECORDS_AT_ONCE) {
-                let records: Vec<_> = some.iter().map(|it| self.record(it, among)).collect();
+            let sent: Vec<_> = raised.into_iter().zip(batch.notices).collect();
+            for some in sent.chunks(RECORDS_AT_ONCE) {
+                let records: Vec<_> =
+                    some.iter().map(|(raised, it)| self.record(it, *raised, among)).collect();
                 join_all(records).await;
             }
             Ok(())
@@ -109,7 +115,7 @@ impl ContactSink {
         }
     }
 
-    async fn record(&self, notice: &Notice, among: u32) {
+    async fn record(&self, notice: &Notice, raised: LogTime, among: u32) {
         let Notice { device, news, alarm } = notice;
         let told = Told {
             contact: self.contact.clone(),
@@ -118,7 +124,7 @@ impl ContactSink {
             at: LogTime::default(),
             among: if notice.is_urgent() { among } else { 0 },
         };
-        let change = Box::new(RecordTold { rule: alarm.rule.clone(), raised: alarm.raised, told });
+        let change = Box::new(RecordTold { rule: alarm.rule.clone(), raised, told });
         while let Err(error) = self.cluster.ask(device, change.clone()).await {
             debug!(%device, %error, "a message to a contact will be recorded later");
             sleep(RETRY).await;

@@ -4,6 +4,8 @@
 //!   For the alarm of a group, [`groups`] takes them at the shards of its devices.
 //! - The consumer of the contact's route reads these events. Its sink is in [`hand_over`].
 //! - [`digests`], at the leader of the first shard, joins the batches of all shards and sends the message.
+//!
+//! If a notification has a scope, [`scopes`] limits its messages to what that scope can read.
 
 mod api;
 mod calls;
@@ -13,6 +15,7 @@ mod digests;
 mod groups;
 pub(super) mod hand_over;
 pub(super) mod reads;
+mod scopes;
 
 #[cfg(test)]
 pub(crate) use details::own_messages;

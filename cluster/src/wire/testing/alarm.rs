@@ -67,7 +67,8 @@ fn notices() -> BoxedStrategy<Notices> {
         .prop_map(|(name, (step, is_lapsed), at, told)| {
             let pairs = vec![(name.clone(), told.contact.clone())];
             let contacts = vec![told.contact.clone()];
-            let calls = vec![Call { notification: name, step, contacts, at, is_lapsed }];
+            let scope = is_lapsed.then(|| name.clone());
+            let calls = vec![Call { notification: name, step, contacts, at, is_lapsed, scope }];
             let details = Details { values: pairs.clone(), tags: pairs };
             Notices { details, calls, told: vec![told] }
         })

@@ -14,7 +14,8 @@
     before = base?.terms;
   let severity = $state(before?.severity ?? 'low'),
     rules = $state(before?.rules?.join(', ') ?? ''),
-    devices = $state(before?.devices ?? '');
+    devices = $state(before?.devices ?? ''),
+    scope = $state(before?.scope ?? '');
   let enabled = $state(before?.enabled !== false);
   const steps = $state(
     (before?.steps ?? [{ contacts: [] }]).map(({ after = '', contacts }) => ({ after, contacts: [...contacts] })),
@@ -25,6 +26,7 @@
       severity,
       rules: rules.trim() ? listOf(rules) : undefined,
       devices: devices.trim() || undefined,
+      scope: scope.trim() || undefined,
       enabled: enabled && undefined,
       steps: steps.map(({ after, contacts }) => ({ after: after.trim() || undefined, contacts })),
     };
@@ -57,6 +59,15 @@
       bind:value={devices}
       use:completeTags
       placeholder="all, or: tags.site = 'north'"
+      spellcheck="false"
+    /></label
+  >
+  <label class="field"
+    >Scope <input
+      class="mono"
+      bind:value={scope}
+      use:completeTags
+      placeholder="none, or: tags.customer = 'acme'"
       spellcheck="false"
     /></label
   >

@@ -79,6 +79,7 @@ export interface Terms {
   severity?: string;
   rules?: string[];
   devices?: string;
+  scope?: string;
   steps: Step[];
   enabled?: boolean;
 }
@@ -109,8 +110,8 @@ export function split(type: Type, url: string, password: string): { url: string;
 }
 
 /** Which alarms a notification reports. */
-export const selection = ({ severity = 'low', rules = [], devices }: Terms): string =>
-  `${{ low: 'All alarms', critical: 'Critical alarms' }[severity] ?? `Alarms that are ${severity} or worse`}${rules.length ? ` of ${rules.join(', ')}` : ''}${devices ? ` where ${devices}` : ''}`;
+export const selection = ({ severity = 'low', rules = [], devices, scope }: Terms): string =>
+  `${{ low: 'All alarms', critical: 'Critical alarms' }[severity] ?? `Alarms that are ${severity} or worse`}${rules.length ? ` of ${rules.join(', ')}` : ''}${devices ? ` where ${devices}` : ''}${scope ? ` in the scope ${scope}` : ''}`;
 
 export const chain = ({ steps }: Terms): string =>
   steps.map(({ after, contacts }) => `${after ? `after ${after} ` : ''}${contacts.join(' and ')}`).join(', then ');

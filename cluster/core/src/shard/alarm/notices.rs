@@ -51,6 +51,9 @@ pub struct Call {
     /// The alarm was shelved afterwards. Then the notification starts again with its first step.
     #[n(4)]
     pub is_lapsed: bool,
+    /// The text of the notification's scope. It limits later messages, even if the notification is deleted.
+    #[n(5)]
+    pub scope: Option<String>,
 }
 
 /// A message that the system of a contact has accepted.
@@ -154,10 +157,10 @@ impl Alarm {
         self.calls().iter().rfind(|call| call.notification == notification && !call.is_lapsed)
     }
 
-    /// False if a person has acknowledged or cleared it, or if the alarm of its group stands for it.
+    /// False if a person has acknowledged or cleared it.
     pub(crate) fn is_unattended(&self) -> bool {
         let is_cleared_by_hand = self.cleared.as_ref().is_some_and(|note| !note.by.is_empty());
-        self.acknowledged.is_none() && !is_cleared_by_hand && self.held_by().is_none()
+        self.acknowledged.is_none() && !is_cleared_by_hand
     }
 
     /// What a contact has not been told yet. Of a shelved alarm, it learns only the end.

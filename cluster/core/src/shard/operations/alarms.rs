@@ -212,9 +212,11 @@ impl Decide {
             return self.after_end(known, subject);
         };
         let is_held = alarm.held_by().is_some();
+        // The contacts of a scope are called for held alarms, and need their events.
+        let has_events = !is_held || !alarm.calls().is_empty();
         let step = match &self.verdict {
-            Verdict::Escalate(severity) => Some(alarm.escalate(*severity)?).filter(|_| !is_held),
-            Verdict::Deescalate => Some(alarm.deescalate(subject.at)?).filter(|_| !is_held),
+            Verdict::Escalate(severity) => Some(alarm.escalate(*severity)?).filter(|_| has_events),
+            Verdict::Deescalate => Some(alarm.deescalate(subject.at)?).filter(|_| has_events),
             Verdict::Clear => alarm.end(self.cause, subject.at),
             Verdict::Withdraw(reason) => {
                 subject.forgo_on_clear(&mut alarm, reason != NO_LONGER_APPLIES);
