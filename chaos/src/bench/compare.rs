@@ -207,7 +207,7 @@ impl Target {
         if let Some(shape) = shape(system) {
             let mut setup = NodeSetup::default();
             if seals {
-                // Sealing does not pause once it is a span behind, so it cannot put its work off until the run has ended.
+                // Sealing stops pausing once it is a span behind. It can still lag on full cores, so the row reports the share that was sealed.
                 setup = setup
                     .with("DROVER_STORAGE__SEAL_AFTER", "1s")
                     .with("DROVER_STORAGE__SEGMENT_SPAN", "15s");
