@@ -147,6 +147,12 @@ async fn a_leader_does_not_take_its_own_stall_for_the_loss_of_its_quorum() {
     let cluster = &nodes[0].cluster;
     let own = shard(cluster, &led_here(&nodes[0]).await);
     let groups = &cluster.shared.groups;
+    // Otherwise one stall makes a new node count as starved, and its slack would hide the fault.
+    for node in &nodes {
+        for _ in 0..100 {
+            node.cluster.shared.timer_delay.add(Duration::ZERO);
+        }
+    }
     advance(Duration::from_millis(1_200)).await;
     let cut_off = groups.until_cut_off(groups.group_of(own));
     assert!(timeout(Duration::from_millis(500), cut_off).await.is_err());
