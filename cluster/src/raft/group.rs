@@ -202,7 +202,7 @@ impl Group {
         let Ok(_under_way) = self.inner.under_way.try_read() else {
             return Err(Error::NotLeader { leader: None });
         };
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         self.inner.meter.count(entry.len());
         let response = write(Proposal(entry)).await?;
         metrics::proposed(started.elapsed());
@@ -442,7 +442,7 @@ impl Group {
         let raft = &self.inner.raft;
         // openraft sends no heartbeat to a replica that has answered more recently than this.
         let recent = Duration::from_millis(raft.config().heartbeat_min_interval.unwrap_or(0));
-        let asked = tokio::time::Instant::now();
+        let asked = Instant::now();
         raft.trigger().heartbeat().await.map_err(|fatal| self.stopped(&fatal))?;
         let mut metrics = raft.metrics();
         let answered = async {
