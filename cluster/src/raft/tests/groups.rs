@@ -39,7 +39,6 @@ fn what_is_proposed_at_the_leader_is_applied_at_every_replica() {
 #[test]
 fn starved_nodes_wait_longer_for_a_silent_leader_and_still_replace_it() {
     let cluster = Cluster::start(1, None);
-    propose(&cluster, GroupId::Meta, 1);
     let leader = cluster.leader_of(GroupId::Meta);
     all_have_applied(&cluster, GroupId::Meta, leader.group(GroupId::Meta).progress().applied_index);
     for node in cluster.nodes.values() {
