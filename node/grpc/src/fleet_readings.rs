@@ -106,7 +106,7 @@ async fn summarize(
         .buffered(DEVICES_AT_ONCE);
     let (mut buckets, mut devices, mut kept_from) = (BTreeMap::new(), 0, None);
     while let Some(summary) = summaries.try_next().await.map_err(status::of)? {
-        devices += u32::from(add_device(&mut buckets, &summary.buckets));
+        devices += u32::from(add_device(&mut buckets, &summary.buckets, cluster.now()));
         kept_from = summary.kept_from.max(kept_from);
     }
     let (buckets, messages_kept_from) =
@@ -117,8 +117,12 @@ async fn summarize(
 /// Adds the buckets of one device, which cover the period without gaps. Returns whether the device has numbers.
 ///
 /// Devices send at different moments. So each keeps its last value for up to twice its usual interval, or else the mean of a short
-/// bucket would depend on which devices happened to send in it.
-fn add_device(fleet: &mut BTreeMap<LogTime, FleetBucket>, buckets: &[Bucket]) -> bool {
+/// bucket would depend on which devices happened to send in it. No value is kept for a bucket that begins after `now`.
+fn add_device(
+    fleet: &mut BTreeMap<LogTime, FleetBucket>,
+    buckets: &[Bucket],
+    now: LogTime,
+) -> bool {
     let filled: Vec<_> = (0..buckets.len()).filter(|at| buckets[*at].numbers.count > 0).collect();
     let mut intervals: Vec<_> = filled.windows(2).map(|pair| pair[1] - pair[0]).collect();
     intervals.sort_unstable();
@@ -133,7 +137,8 @@ fn add_device(fleet: &mut BTreeMap<LogTime, FleetBucket>, buckets: &[Bucket]) ->
             held = Some((place + 2 * usual, last));
             Some([mean, least, greatest])
         } else {
-            held.filter(|(until, _)| place < *until).map(|(_, last)| [last; 3])
+            held.filter(|(until, _)| place < *until && bucket.start <= now)
+                .map(|(_, last)| [last; 3])
         };
         let Some([mean, least, greatest]) = figures else { continue };
         let start = Some(convert::timestamp(bucket.start));
@@ -216,7 +221,7 @@ mod tests {
 
     use super::*;
 
-    /// Each bucket of 10 ms as `devices: least mean greatest`, for devices with these times and values.
+    /// Each bucket of 10 ms as `devices: least mean greatest`, for devices with these times and values. The present is 85.
     fn summary(devices: &[&[(u64, f64)]]) -> Vec<String> {
         let (grid, mut fleet) = (Grid::new(10).expect("not zero"), BTreeMap::new());
         for samples in devices {
@@ -224,7 +229,8 @@ mod tests {
             for (at, value) in *samples {
                 buckets.add(grid, LogTime::new(*at), &readings::shortest(*value));
             }
-            add_device(&mut fleet, &buckets.with_gaps(grid, &(LogTime::new(0)..LogTime::new(90))));
+            let all = buckets.with_gaps(grid, &(LogTime::new(0)..LogTime::new(200)));
+            add_device(&mut fleet, &all, LogTime::new(85));
         }
         let shown = |FleetBucket { devices, least, mean, greatest, .. }| {
             format!("{devices}: {least:?} {mean:?} {greatest:?}")
@@ -239,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_counts_between_its_readings_but_not_once_it_is_silent() {
+    fn a_device_counts_between_its_readings_but_not_once_it_is_silent_or_in_the_future() {
         let steady = [(10, 4.0), (30, 4.0), (50, 4.0), (70, 4.0)];
         let mut expected = vec!["1: 2.0 2.0 2.0"];
         expected.extend(["2: 2.0 3.0 4.0"; 5]);
