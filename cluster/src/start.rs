@@ -96,7 +96,6 @@ impl Cluster {
             liveness: Arc::new(Liveness::new(started)),
             moments: Arc::default(),
             search_turn: Arc::default(),
-            timer_delay: Arc::clone(groups.timer_delay()),
             limiter: RequestLimiter::new(limits.node_requests_max, limits.node_bytes_max),
             back_ends: BackEnds::new(limits.back_end_requests, limits.node_bytes_max),
             rate_limits: RateLimits::new(
@@ -145,8 +144,9 @@ fn start_tasks(cluster: &Cluster) {
     cluster.spawn(heartbeat::measure_delay(shared()));
     cluster.spawn(seal::run(shared()));
     cluster.spawn(Arc::clone(&cluster.shared.history).maintain());
-    cluster
-        .spawn(Arc::clone(&cluster.shared.history).scrub(Arc::clone(&cluster.shared.timer_delay)));
+    cluster.spawn(
+        Arc::clone(&cluster.shared.history).scrub(Arc::clone(cluster.shared.groups.timer_delay())),
+    );
     cluster.spawn(scrub::run(shared()));
     cluster.spawn(drain::run(shared()));
     cluster.spawn(full_disks::run(shared()));

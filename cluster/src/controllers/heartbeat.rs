@@ -31,7 +31,7 @@ pub(crate) async fn measure_delay(shared: Arc<Shared>) {
         let pause = sleep_aligned(INTERVAL);
         let due = pause.deadline();
         pause.await;
-        shared.timer_delay.add(due.elapsed());
+        shared.groups.timer_delay().add(due.elapsed());
     }
 }
 

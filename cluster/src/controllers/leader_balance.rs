@@ -33,6 +33,8 @@ const STALL_TIMES: u64 = 8;
 const CORES_FULL_DELAY_MS: u64 = 5;
 /// How long a node that has stalled leads nothing: leaders that come and go would be worse than a slow one.
 const STALL_REMEMBERED: Duration = Duration::from_mins(1);
+/// How long late timers of one node excuse those of the others. It covers a hand-over and the scans of the new leader.
+const LATE_REMEMBERED: Duration = Duration::from_mins(5);
 /// A group is split if it is busy in so many looks in a row. Groups never merge, so a burst must not split one.
 const BUSY_LOOKS: u32 = 6;
 /// Load moves no leader until the cluster was calm and uneven in one look for every so many devices, up to a limit.
@@ -57,9 +59,37 @@ impl Calm {
     }
 }
 
+/// When each node was last seen to stall, and to have late timers.
+#[derive(Debug, Default)]
+struct Stalls {
+    stalled: BTreeMap<NodeId, Instant>,
+    late: BTreeMap<NodeId, Instant>,
+}
+
+impl Stalls {
+    /// Takes each node's sync time and timer delay in milliseconds. Answers the nodes that should lead nothing.
+    ///
+    /// If several nodes have had late timers, the load is the cause. It would follow the leadership, so their CPUs do not count.
+    fn look(&mut self, syncs: Vec<(u64, NodeId)>, delays: Vec<(u64, NodeId)>) -> BTreeSet<NodeId> {
+        let now = Instant::now();
+        let late = delays.iter().filter(|(delay_ms, _)| *delay_ms >= DELAY_MS_MIN);
+        self.late.extend(late.map(|(_, node)| (*node, now)));
+        self.late.retain(|_, seen| now.duration_since(*seen) < LATE_REMEMBERED);
+        let cpus = if self.late.len() == 1 { stalling(delays, DELAY_MS_MIN) } else { Vec::new() };
+        let disks = stalling(syncs, SYNC_MS_MIN).into_iter().map(|stall| ("disk", stall));
+        for (what, (wait_ms, node)) in disks.chain(cpus.into_iter().map(|stall| ("CPU", stall))) {
+            if self.stalled.insert(node, now).is_none() {
+                warn!(%node, what, wait_ms, "a node stalls: other nodes lead its shards until it has recovered");
+            }
+        }
+        self.stalled.retain(|_, seen| now.duration_since(*seen) < STALL_REMEMBERED);
+        self.stalled.keys().copied().collect()
+    }
+}
+
 /// Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster) {
-    let (mut stalled, mut busy) = (BTreeMap::new(), BTreeMap::new());
+    let (mut stalls, mut busy) = (Stalls::default(), BTreeMap::new());
     let mut calm = Calm::default();
     loop {
         sleep(cluster.shared.config.limits.balance_interval).await;
@@ -67,7 +97,7 @@ pub(crate) async fn run(cluster: Cluster) {
             busy.clear();
             continue;
         };
-        if let Err(error) = look(&cluster, &group, &mut stalled, &mut busy, &mut calm).await {
+        if let Err(error) = look(&cluster, &group, &mut stalls, &mut busy, &mut calm).await {
             debug!(%error, "cannot balance the leaders now");
         }
     }
@@ -76,25 +106,15 @@ pub(crate) async fn run(cluster: Cluster) {
 async fn look(
     cluster: &Cluster,
     group: &Group,
-    stalled: &mut BTreeMap<NodeId, Instant>,
+    stalls: &mut Stalls,
     busy: &mut BTreeMap<ShardId, u32>,
     calm: &mut Calm,
 ) -> Result<(), Error> {
     let status = cluster.status().await?;
-    let now = Instant::now();
     let reachable = || status.nodes.iter().filter(|node| node.reachable);
     let syncs = reachable().map(|node| (node.summary.sync_ms, node.node)).collect();
-    let disks = stalling(syncs, SYNC_MS_MIN).into_iter().map(|stall| ("disk", stall));
     let delays = reachable().map(|node| (node.summary.delay_ms, node.node)).collect();
-    let cpus = stalling(delays, DELAY_MS_MIN).into_iter().map(|stall| ("CPU", stall));
-    for (what, (wait_ms, node)) in disks.chain(cpus) {
-        if stalled.insert(node, now).is_none() {
-            warn!(%node, what, wait_ms, "a node stalls: other nodes lead its shards until it has recovered");
-        }
-    }
-    stalled.retain(|_, seen| now.duration_since(*seen) < STALL_REMEMBERED);
-    let loads =
-        loads(&status, stalled.keys().copied().chain(full_disks(cluster, &status)).collect());
+    let loads = loads(&status, &stalls.look(syncs, delays) | &full_disks(cluster, &status));
     let Some(meta) = cluster.meta() else { return Ok(()) };
     let mut placement = moves::preferences(&meta, Some(&without_noise(&loads)));
     let strained: BTreeSet<_> =
@@ -214,6 +234,20 @@ mod tests {
         let planned = Placement::from([(ShardId::FIRST, vec![node(1), node(2), node(3)])]);
         let held = [1, 2, 3, 4].map(|number| burdens(&planned, &[node(number)].into()));
         assert_eq!(held, [true, true, true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_timers_that_follow_the_leadership_are_no_stall() {
+        let mut stalls = Stalls::default();
+        let mut look = |delays: [u64; 3]| -> Vec<u32> {
+            let delays = delays.into_iter().zip((1..).map(|number| NodeId::new(number, 0)));
+            stalls.look(Vec::new(), delays.collect()).iter().map(|node| node.number()).collect()
+        };
+        assert_eq!(look([90, 3, 3]), [1]);
+        tokio::time::advance(STALL_REMEMBERED).await;
+        assert_eq!(look([3, 90, 3]), [0; 0], "the successor");
+        tokio::time::advance(LATE_REMEMBERED).await;
+        assert_eq!(look([3, 3, 90]), [3]);
     }
 
     #[test]

@@ -6,8 +6,8 @@
 //! caller decides. Reads are repeated after any loss. One deadline covers all attempts.
 //!
 //! The router does not wait for nodes that cannot answer. A request is given up when this node's replica learns of another
-//! leader, or when the node is silent for too long (`raft/failure_detector`). The message of a quiet device outlasts the first of these,
-//! so that a short stall of its leader does not end its connection. A silent node gets no new requests until the next
+//! leader, or when the node is silent for too long (`raft/failure_detector`). The message of a quiet device is given up
+//! only if the silence lasts, so that a short stall of its leader does not end its connection. A silent node gets no new requests until the next
 //! contact. If this node itself cannot reach the group, requests fail at once, so that callers can try another node.
 //!
 //! A request is addressed to a shard. Its group is looked up for each attempt, because a split may have moved the shard.
@@ -260,7 +260,8 @@ impl Router {
         let (mut backoff, mut restarts) = (BACKOFF, 0);
         for attempt in 0.. {
             let local = self.local(to);
-            if self.is_unreachable(to, local.as_ref()) {
+            let is_patient = || is_quiet(request, on_held) && !self.slack().is_zero();
+            if self.is_unreachable(to, local.as_ref()) && !is_patient() {
                 break;
             }
             let target = self.choose(to, local.as_ref(), attempt);
@@ -351,10 +352,8 @@ impl Router {
         on_held: Option<OnHeld<'_>>,
     ) -> Error {
         sleep_until(deadline.min(Instant::now() + LATE)).await;
-        // Only the message of a quiet sender takes the commit delay. Nothing waits behind it.
-        let is_quiet = on_held.is_some() && matches!(request, Request::DelayedChange { .. });
         // Boxed, so that other requests need no room for it.
-        let mut in_vain = Box::pin(self.in_vain(to, local, asked, is_quiet));
+        let mut in_vain = Box::pin(self.in_vain(to, local, asked, is_quiet(request, on_held)));
         let committed =
             || local.filter(|_| on_held.is_some()).map(|it| it.progress().committed_index);
         let patience = deadline.saturating_duration_since(Instant::now());
@@ -384,32 +383,51 @@ impl Router {
         Error::LeaderLost { group: to }
     }
 
+    /// Completes when no answer can be expected. A quiet sender goes on waiting if the contact returns soon.
     async fn in_vain(&self, to: GroupId, local: Option<&Group>, asked: Target, is_quiet: bool) {
         let group = local.map_or_else(|| self.group_of(to), Group::id);
-        let Target::Node(node) = asked else {
-            return self.groups.until_cut_off(group).await;
-        };
-        tokio::select! {
-            () = self.groups.until_cut_off(group) => {}
-            () = self.groups.until_silent(node) => {}
-            () = self.deposed(local, node, is_quiet) => {}
+        let peer = if let Target::Node(node) = asked { Some(node) } else { None };
+        loop {
+            let grace = tokio::select! {
+                biased;
+                () = self.groups.until_cut_off(group) => self.slack(),
+                () = self.lost(local, peer, is_quiet) => LAST_WORD_MAX,
+            };
+            if !is_quiet || grace.is_zero() {
+                return;
+            }
+            tokio::time::sleep(grace).await;
+            if self.groups.is_cut_off(group) || peer.is_some_and(|it| self.groups.is_silent(it)) {
+                return;
+            }
         }
     }
 
-    /// Completes when this node's replica knows a leader other than `node`, and `node` has had time for a last answer: it can no
-    /// longer commit the request.
-    async fn deposed(&self, local: Option<&Group>, node: NodeId, is_quiet: bool) {
-        let Some(group) = local else { return std::future::pending().await };
-        let mut leadership = group.leadership();
-        let is_other = |now: &Leadership| now.leader.is_some_and(|leader| leader != node);
-        if leadership.wait_for(is_other).await.is_err() {
-            return std::future::pending().await;
+    /// Completes when `peer` is silent, or when this node's replica knows another leader.
+    async fn lost(&self, local: Option<&Group>, peer: Option<NodeId>, is_quiet: bool) {
+        let Some(node) = peer else { return std::future::pending().await };
+        let deposed = async {
+            let Some(group) = local else { return std::future::pending().await };
+            let mut leadership = group.leadership();
+            let is_other = |now: &Leadership| now.leader.is_some_and(|leader| leader != node);
+            if leadership.wait_for(is_other).await.is_err() {
+                return std::future::pending().await;
+            }
+            // A leader that has handed over still answers. Even a busy sender waits for that.
+            let election = Duration::from_millis(self.groups.timing(group.id()).election_min_ms);
+            if !is_quiet && self.peers.silence(node).is_some_and(|silence| silence < election) {
+                tokio::time::sleep(LAST_WORD_MAX).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.groups.until_silent(node) => {}
+            () = deposed => {}
         }
-        // A leader that was replaced for its silence answers only if it has just stalled. A busy sender does not wait for that.
-        let election = Duration::from_millis(self.groups.timing(group.id()).election_min_ms);
-        if is_quiet || self.peers.silence(node).is_some_and(|silence| silence < election) {
-            tokio::time::sleep(LAST_WORD_MAX).await;
-        }
+    }
+
+    fn slack(&self) -> Duration {
+        self.groups.timer_delay().slack()
     }
 
     fn learn(&self, to: GroupId, leader: Option<NodeId>) {
@@ -481,6 +499,11 @@ impl Entry {
             Urgency::Released | Urgency::NextTick => Request::DelayedChange { urgency, change },
         }
     }
+}
+
+/// Only the message of a quiet sender takes the commit delay. Nothing waits behind it.
+fn is_quiet(request: &Request, on_held: Option<OnHeld<'_>>) -> bool {
+    on_held.is_some() && matches!(request, Request::DelayedChange { .. })
 }
 
 /// Whether a change only records progress, so that it can travel with telemetry.

@@ -36,7 +36,6 @@ use crate::shard::router::Router;
 use crate::shard::states::States;
 use crate::shard::wakeups::Wakeups;
 use crate::storage::Storage;
-use crate::timer_delay::TimerDelay;
 use crate::wire::delivery::DiskSpace;
 use crate::wire::request::{Failure, Occupancy, Response};
 
@@ -61,7 +60,6 @@ pub(crate) struct Shared {
     pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) moments: Arc<Moments>,
-    pub(crate) timer_delay: Arc<TimerDelay>,
     pub(crate) live: LiveHub,
     /// Problems and delays of consumers of this node's shards.
     pub(crate) consumer_states: ConsumerStates,

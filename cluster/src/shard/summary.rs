@@ -108,7 +108,7 @@ pub(crate) fn summary(shared: &Shared) -> NodeSummary {
         history,
         problems: problems.chain(shared.clock.error_ms().map(clock_problem)).collect(),
         sync_ms: millis(shared.groups.sync_wait()),
-        delay_ms: millis(shared.timer_delay.get()),
+        delay_ms: millis(shared.groups.timer_delay().get()),
         receiving: shared.peers.receiving(),
         artifacts: shared.artifacts.complete(),
         encryption: shared.storage.encryption(),

@@ -620,7 +620,7 @@ async fn the_scrubber_gives_way_on_a_starved_node_and_still_ends_its_pass() {
     let healthy = time_to_scrub(cluster).await;
     // So many that the node's own measurements hardly lower the mean.
     for _ in 0..10_000 {
-        cluster.shared.timer_delay.add(Duration::from_millis(200));
+        cluster.shared.groups.timer_delay().add(Duration::from_millis(200));
     }
     let starved = time_to_scrub(cluster).await;
     assert!(starved > healthy + Duration::from_millis(400), "{healthy:?}, then {starved:?}");

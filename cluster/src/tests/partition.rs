@@ -142,6 +142,35 @@ async fn the_message_of_a_quiet_device_outlasts_a_short_stall_of_its_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_message_of_a_quiet_device_is_given_up_only_if_its_leader_stays_silent() {
+    for returns in [true, false] {
+        let nodes = start_in_memory(5).await;
+        let home = &nodes[0].cluster;
+        let (device, leader) = held_elsewhere(&nodes[0]).await;
+        let (session, _queue) = open(home, &device).await;
+        session.append(vec![message("before")]).await.expect("stored");
+
+        let (sender, messages) = (Sender::Session(session.epoch()), vec![message("during")]);
+        let change = Change::Device(device.clone(), Telemetry { sender, messages }.into());
+        let (switch, begin) = (&node(&nodes, leader).switch, Instant::now());
+        switch.set_silent(true);
+        let during = home.change_with(shard(home, &device), change, Urgency::Released);
+        let (stored, ()) = tokio::join!(during, async {
+            home.shared.groups.until_silent(leader).await;
+            sleep(Duration::from_millis(500)).await;
+            switch.set_silent(!returns);
+        });
+        if returns {
+            stored.expect("the leader has answered after all");
+            Box::pin(assert_stored_once(&nodes[0], &device)).await;
+        } else {
+            assert!(stored.is_err_and(|lost| lost.is_unknown()));
+            assert!(begin.elapsed() < PATIENCE, "{:?}", begin.elapsed());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_does_not_take_its_own_stall_for_the_loss_of_its_quorum() {
     let nodes = start_in_memory(3).await;
     let cluster = &nodes[0].cluster;
@@ -150,7 +179,7 @@ async fn a_leader_does_not_take_its_own_stall_for_the_loss_of_its_quorum() {
     // Otherwise one stall makes a new node count as starved, and its slack would hide the fault.
     for node in &nodes {
         for _ in 0..100 {
-            node.cluster.shared.timer_delay.add(Duration::ZERO);
+            node.cluster.shared.groups.timer_delay().add(Duration::ZERO);
         }
     }
     advance(Duration::from_millis(1_200)).await;

@@ -201,7 +201,7 @@ impl Runner {
         let mut reading = rules.turns.take(begin).await?;
         while rules.turns.take_for_scan(|| reading.meet()).await? {
             // A runner whose term has ended stops here.
-            leader.shared.timer_delay.give_way().await;
+            leader.shared.groups.timer_delay().give_way().await;
         }
         Ok(reading)
     }
