@@ -139,10 +139,7 @@ pub(crate) fn identities(
 
 /// The state of a shard's stream, without its lists of outages. It is empty before anything was applied.
 pub fn stream(storage: &dyn Storage, shard: ShardId) -> Result<Stream, Error> {
-    let Some(record) = storage.get(Table::Group, &keys::stream(shard))? else {
-        return Ok(Stream::default());
-    };
-    decoded("the stream's state", wire::record::decode(record))
+    Ok(of_group(storage, &keys::stream(shard), "the stream's state")?.unwrap_or_default())
 }
 
 /// The same with the lists, for apply and for timers on absence.
@@ -159,9 +156,8 @@ pub(crate) fn stream_with_holds(
     let mut stream = stream(storage, shard)?;
     // The lists are read last, so that none of the outages before the stream's time is missing.
     if let Some(outages) = &mut stream.outages {
-        let record = storage.get(Table::Group, &keys::outages(shard))?;
-        let lists = record.map(|record| decoded("the outages", wire::record::decode(record)));
-        let lists: Outages = lists.transpose()?.unwrap_or_default();
+        let lists: Outages =
+            of_group(storage, &keys::outages(shard), "the outages")?.unwrap_or_default();
         outages.swap_lists(&mut Outages { holds: holds()?, ..lists });
     }
     Ok(stream)
@@ -169,9 +165,17 @@ pub(crate) fn stream_with_holds(
 
 /// They have a record of their own. It can be large, and during a lockout each log entry changes the other lists.
 pub(crate) fn holds(storage: &dyn Storage, shard: ShardId) -> Result<Option<Holds>, Error> {
-    let record = storage.get(Table::Group, &keys::holds(shard))?;
-    let lists = record.map(|record| decoded::<Outages>("the holds", wire::record::decode(record)));
-    Ok(lists.transpose()?.and_then(|it| it.holds))
+    of_group(storage, &keys::holds(shard), "the holds")
+}
+
+/// Reads and decodes a record of [`Table::Group`]. `what` names it in the error.
+fn of_group<T: wire::record::Record>(
+    storage: &dyn Storage,
+    key: &[u8],
+    what: &str,
+) -> Result<Option<T>, Error> {
+    let record = storage.get(Table::Group, key)?;
+    record.map(|record| decoded(what, wire::record::decode(record))).transpose()
 }
 
 /// Writes the state of a stream, and its lists of outages if they differ from `stored`. The stream is unchanged on return.
@@ -187,17 +191,16 @@ pub(crate) fn write_stream(
     }
     let value = wire::record::encode(&*stream);
     writes.push(Write::Put { table: Table::Group, key: keys::stream(shard), value });
-    let mut write = |key, lists: Outages| {
-        let value = (lists != *Outages::none()).then(|| wire::record::encode(&lists));
-        writes.push(Write::set(Table::Group, key, value));
-    };
     if (&lists.periods, &lists.lost) != (&stored.periods, &stored.lost) {
-        write(keys::outages(shard), Outages { holds: None, ..lists.clone() });
+        let record = Outages { holds: None, ..lists.clone() };
+        let value = (record != *Outages::none()).then(|| wire::record::encode(&record));
+        writes.push(Write::set(Table::Group, keys::outages(shard), value));
         stored.periods.clone_from(&lists.periods);
         stored.lost.clone_from(&lists.lost);
     }
     if lists.holds != stored.holds {
-        write(keys::holds(shard), Outages { holds: lists.holds.clone(), ..Outages::default() });
+        let value = lists.holds.as_ref().map(wire::record::encode);
+        writes.push(Write::set(Table::Group, keys::holds(shard), value));
     }
     // Holds that share their memory are compared at once.
     stored.holds.clone_from(&lists.holds);
@@ -267,6 +270,8 @@ mod tests {
             let is_large = |it: &Write| matches!(it, Write::Put { value, .. } if value.len() > 100);
             assert_eq!(writes.iter().any(is_large), is_written);
             conformance::write(&store, writes);
+            let record = store.get(Table::Group, &keys::holds(shard)).expect("readable");
+            assert_eq!(record, expected.outages().holds.as_ref().map(wire::record::encode));
             assert_eq!(stream_with_outages(&store, shard), Ok(expected));
         }
     }
