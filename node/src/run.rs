@@ -110,7 +110,7 @@ pub async fn until(
 ) -> Result<(), Error> {
     let (ports, shortage) = open_files::fit(&mut config.limits, &config.sql)?;
     let handle = observability::start_metrics().map_err(Error::Failed)?;
-    let mut sockets = Sockets::bind(&config).await?;
+    let mut sockets = Sockets::bind(&config)?;
     log_findings(&config);
     let seeing = CancellationToken::new();
     let _seen_to_the_end = seeing.clone().drop_guard();

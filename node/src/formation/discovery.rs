@@ -73,7 +73,7 @@ pub(super) async fn found_or_join(config: &Config, secret: &Secret) -> Result<()
     let nodes = Vec::from_iter(listed.collect::<BTreeSet<_>>());
     let list = digest(nodes.join(",").as_bytes())[..].try_into().expect("SHA-256 has 32 bytes");
     let greeting = Greeting { process: rand::random(), list };
-    let admin = sockets::bind("grpc", config.listen.grpc).await?;
+    let admin = sockets::bind("grpc", config.listen.grpc)?;
     tokio::select! {
         ended = answer_probes(admin, acceptor(secret)?, greeting) => ended,
         ended = answer_health_checks(config) => ended,
@@ -267,7 +267,7 @@ async fn answer_health_checks(config: &Config) -> Result<(), Error> {
         let routes = Router::new()
             .route("/healthz", get(async || "ok\n"))
             .fallback(async move || (StatusCode::SERVICE_UNAVAILABLE, waiting));
-        let listener = sockets::bind("http", address).await?;
+        let listener = sockets::bind("http", address)?;
         let (limiter, stop) = (
             ConnectionLimiter::new("observers", observability::CONNECTIONS),
             CancellationToken::new(),

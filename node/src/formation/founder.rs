@@ -63,7 +63,7 @@ async fn check_never_member(config: &Config) -> Result<(), Error> {
     if config.cluster.ca_file.exists() {
         return Err(error::Error::WasMember(config.cluster.ca_file.clone()).into());
     }
-    let listener = sockets::bind("peer", config.listen.peer).await?;
+    let listener = sockets::bind("peer", config.listen.peer)?;
     // An empty node has no CA to verify the caller with. Anyone can send this hello, so it must not stop the node.
     if let Ok(call) = timeout(LISTEN_TIME, call_of_peer(&listener)).await {
         warn!(
