@@ -605,7 +605,8 @@ async fn follow(
             let term = server.vote.leader_id.term;
             let leads = server.state == ServerState::Leader;
             let own = applied.get().is_some_and(|id| id.leader_id.term == term);
-            let leader = server.current_leader;
+            // Until its first election, a restored group has a vote for node 0, which does not exist.
+            let leader = server.current_leader.filter(|it| *it != ReplicaId::default());
             let serving = leads && own && leader == Some(replica);
             (leads, Leadership { leader: leader.map(ReplicaId::node), term, serving })
         };

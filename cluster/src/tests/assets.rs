@@ -201,6 +201,10 @@ async fn a_restored_asset_continues_and_does_not_count_the_outage_as_missing_mem
     cluster.begin_restore(restoration).await.expect("begun");
     let records = futures::stream::iter(copies.remove(0)).map(Ok).boxed();
     cluster.restore_shard(ShardId::FIRST, records).await.expect("restored");
+    let group = cluster.shared.groups.get(GroupId::Shard(ShardId::FIRST)).expect("a replica");
+    let mut leadership = group.leadership();
+    let first = leadership.wait_for(|it| it.leader.is_some()).await.expect("it runs").leader;
+    assert_eq!(first, Some(cluster.shared.config.node), "the first leader is a real node");
     cluster.end_restore().await.expect("ended");
     send_each_second(cluster, &["a", "b"], 30).await;
     assert!(
