@@ -49,6 +49,7 @@ fn run_of_rules(device: &DeviceId, desired: Object) -> Run {
         is_halted: false,
         plan: None,
         is_at_start: None,
+        is_for_scopes: None,
         group: None,
     };
     let (rule, verdict) = ("rule".to_owned(), Verdict::Raise(Box::new(raise)));

@@ -9,6 +9,7 @@ use drover_core::operations::{ActionRecord, ActionResult};
 
 use super::history::paused_clock;
 use super::*;
+use crate::reads::alarms::GetAlarms;
 use crate::storage;
 use crate::wire::message::Content;
 use crate::wire::record;
@@ -105,7 +106,7 @@ async fn triggered(cluster: &Cluster, tank: &DeviceId) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_clean_past_a_scope_gets_no_triggering_values_of_a_private_rule() {
+async fn after_a_clean_past_a_scope_gets_no_values_of_a_rule_that_was_private() {
     let clock = paused_clock();
     let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
     let (cluster, tank, pump) = (&nodes[0].cluster, id("tank"), id("pump"));
@@ -125,6 +126,16 @@ async fn after_a_clean_past_a_scope_gets_no_triggering_values_of_a_private_rule(
     until("the actions", async || triggered(cluster, &tank).await == ["common", "private"]).await;
     let scoped = cluster.within(Some(&Scope::parse("tags.site = 1").expect("a legal scope")));
     assert_eq!(triggered(&scoped, &tank).await, ["common"]);
+
+    let mut document = rule(&pump);
+    document.insert("shared".to_owned(), Value::Bool(true));
+    let shared = cluster.define(Kind::Rule, "private", Condition::Any, document).await;
+    let etag = shared.expect("a rule").etag;
+    until("the shared rule runs", async || saved().rules.contains(&etag)).await;
+    assert_eq!(triggered(&scoped, &tank).await, ["common"]);
+    let alarms = cluster.read(home, GetAlarms(tank.clone())).await.expect("alarms");
+    let is_private = |name: &str| cluster.shared.groups.definitions().is_private(&alarms[name]);
+    assert_eq!(["common", "private"].map(is_private), [false, true]);
 }
 
 #[tokio::test(start_paused = true)]

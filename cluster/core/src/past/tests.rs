@@ -109,6 +109,7 @@ impl Story {
             is_halted: false,
             plan: None,
             is_at_start: None,
+            is_for_scopes: None,
         })));
     }
 

@@ -324,6 +324,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         is_halted: false,
         plan: None,
         is_at_start: None,
+        is_for_scopes: None,
         group: None,
     };
     let verdicts = vec![

@@ -24,6 +24,8 @@ pub struct Decision {
     pub cause: Offset,
     /// The first item after a clean past has led to it. A timer that fires before that item has the same `cause`.
     pub is_at_start: bool,
+    /// Scopes can read this version of the rule, so it has seen no hidden past.
+    pub is_for_scopes: bool,
     pub what: Transition,
     /// Only for rules with targets. `None`: silence has caused it, or the sample was lost with a former leader.
     pub trigger: Option<Box<Trigger>>,

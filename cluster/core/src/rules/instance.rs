@@ -446,8 +446,12 @@ impl Instance {
         if self.states.iter().any(State::is_holding) {
             let readings = version.values(sample);
             if !readings.is_empty() {
-                self.rare().trigger =
-                    Some(Box::new(Trigger { time: moment.measured, offset, readings }));
+                self.rare().trigger = Some(Box::new(Trigger {
+                    time: moment.measured,
+                    offset,
+                    readings,
+                    is_for_scopes: None,
+                }));
             }
         } else if let Some(rare) = &mut self.rare {
             rare.trigger = None;
@@ -551,7 +555,12 @@ impl Instance {
         if let Some(sample) = message.filter(|_| rule.has_targets()) {
             let (time, readings) = (moment.measured, version.values(sample));
             if !readings.is_empty() || steps.trigger.is_none() {
-                steps.trigger = Some(Box::new(Trigger { time, offset: steps.offset, readings }));
+                steps.trigger = Some(Box::new(Trigger {
+                    time,
+                    offset: steps.offset,
+                    readings,
+                    is_for_scopes: None,
+                }));
             }
         }
         if let Some(rare) = self.rare.as_mut().filter(|rare| rare.wait.is_some()) {

@@ -194,6 +194,7 @@ impl Active {
             at,
             cause,
             is_at_start: false,
+            is_for_scopes: self.is_for_scopes,
             what,
             trigger: None,
         }
@@ -740,6 +741,7 @@ fn withdrawn(
         at,
         cause,
         is_at_start: false,
+        is_for_scopes: false,
         what: Transition::Withdraw,
         trigger: None,
     }

@@ -35,6 +35,9 @@ pub struct Trigger {
     /// Its first values that the rule reads, by name.
     #[n(2)]
     pub readings: Object,
+    /// `Some`: scopes could read the rule when it decided, so the sample was not hidden then.
+    #[n(3)]
+    pub is_for_scopes: Option<bool>,
 }
 
 /// What a target remembers of one rule.

@@ -89,6 +89,9 @@ pub struct Alarm {
     /// `Some`: its rule has decided before a clean past. `raised` can be later than that.
     #[n(22)]
     pub is_former: Option<bool>,
+    /// `Some`: a private rule has raised it after a clean past, so its text may have hidden values.
+    #[n(23)]
+    pub stays_private: Option<bool>,
 }
 
 /// A raise has acted or holds its targets, and `onClear` has not followed yet.
@@ -349,6 +352,7 @@ impl Alarm {
             all_clears: None,
             pending_clear: None,
             is_former: None,
+            stays_private: None,
         }
     }
 

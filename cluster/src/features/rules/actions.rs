@@ -38,6 +38,7 @@ pub(super) fn decide(
         group: group.clone(),
         plan: None,
         is_at_start: decision.is_at_start.then_some(true),
+        is_for_scopes: decision.is_for_scopes.then_some(true),
     };
     let acting = |rule: &Rule, text: &str, body: Option<&Value>, desired: Option<&Object>| {
         let plan =
@@ -101,11 +102,15 @@ fn plan(
     rules: &Rules,
 ) -> Option<ActionPlan> {
     let shards = rules.shards?;
+    let mut trigger = decision.trigger.as_deref().cloned();
+    if let Some(trigger) = &mut trigger {
+        trigger.is_for_scopes = decision.is_for_scopes.then_some(true);
+    }
     Some(ActionPlan {
         targets: targets(rule).map(|devices| Targets { devices, shards }),
         has_on_clear: rule.on_clear.is_some(),
         ttl_ms: commands.ttl_ms,
-        trigger: decision.trigger.as_deref().cloned(),
+        trigger,
     })
 }
 
@@ -207,6 +212,7 @@ mod tests {
                 at: LogTime::new(LARGE),
                 cause: Offset::new(LARGE),
                 is_at_start: false,
+                is_for_scopes: false,
                 what: Transition::Raise { rule, text: String::new(), timing: Timing::Now },
                 trigger: None,
             };

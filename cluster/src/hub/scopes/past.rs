@@ -96,12 +96,15 @@ impl Cluster {
         if let Event::RuleActed(action) = event
             && !start.hides_nothing()
         {
-            // A private rule also acts on hidden samples, and a trigger lacks the time that its sample states.
+            // A private rule also acts on hidden samples, and it may have been shared since.
             let rule = self.shared.groups.definitions().get(Kind::Rule, &action.rule);
             let is_private = rule.is_none_or(|it| it.owner().is_none() && !it.is_shared());
-            action
-                .trigger
-                .take_if(|it| is_private || it.time < start.at || it.offset < start.offset);
+            action.trigger.take_if(|it| {
+                is_private
+                    || it.is_for_scopes.is_none()
+                    || it.time < start.at
+                    || it.offset < start.offset
+            });
         }
         let Event::AlarmChanged { alarm, .. } = event else { return true };
         self.shared.groups.definitions().show_alarm_event(start, Arc::make_mut(alarm))

@@ -41,6 +41,7 @@ fn trigger() -> impl Strategy<Value = Trigger> {
         time: LogTime::new(time),
         offset: Offset::new(offset),
         readings,
+        is_for_scopes: None,
     })
 }
 

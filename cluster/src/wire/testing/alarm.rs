@@ -122,6 +122,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             notices: notices.map(Box::new),
             pending_clear: shelved_until.map(|_| Box::new(actions::pending_clear(is_active))),
             is_former: None,
+            stays_private: None,
         }
     })
 }
@@ -157,6 +158,7 @@ fn raise() -> impl Strategy<Value = Raise> {
             )| Raise {
                 plan,
                 is_at_start: None,
+                is_for_scopes: None,
                 refusal,
                 severity,
                 text,

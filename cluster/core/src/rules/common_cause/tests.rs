@@ -72,6 +72,7 @@ impl Site {
             is_halted: false,
             plan: None,
             is_at_start: None,
+            is_for_scopes: None,
             group: Some(id(NORTH)),
         };
         let told = self.decide(devices, Verdict::Raise(Box::new(raise)));

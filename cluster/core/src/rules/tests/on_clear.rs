@@ -61,6 +61,7 @@ fn a_postponed_on_clear_is_decided_again_unless_its_alarm_has_returned() {
             at,
             cause,
             is_at_start: false,
+            is_for_scopes: false,
             what: Transition::ActOnClear(Arc::clone(&rule)),
             trigger: None,
         };
@@ -97,6 +98,7 @@ fn a_postponed_action_is_decided_again_unless_its_alarm_has_ended() {
             at,
             cause,
             is_at_start: false,
+            is_for_scopes: false,
             what: Transition::Deescalate,
             trigger: None,
         };

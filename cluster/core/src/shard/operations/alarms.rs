@@ -150,6 +150,9 @@ pub struct Raise {
     /// `Some`: the change of tags that follows a clean past has caused it, and not a timer before that change.
     #[n(10)]
     pub is_at_start: Option<bool>,
+    /// `Some`: scopes could read the rule when it decided, so it has seen no hidden past.
+    #[n(11)]
+    pub is_for_scopes: Option<bool>,
 }
 
 /// A person does something with an alarm.
@@ -310,6 +313,8 @@ impl Decide {
         let first = if raise.is_at_start.is_some() { start.offset } else { start.offset.next() };
         let mut alarm = Alarm {
             is_former: (!start.hides_nothing() && self.cause < first).then_some(true),
+            stays_private: (!start.hides_nothing() && raise.is_for_scopes.is_none())
+                .then_some(true),
             text: raise.text.clone(),
             advice: raise.advice.clone(),
             grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),

@@ -163,6 +163,7 @@ impl Station {
             refusal: None,
             plan: Some(Box::new(plan)),
             is_at_start: None,
+            is_for_scopes: None,
         }
     }
 
