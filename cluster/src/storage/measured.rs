@@ -57,7 +57,7 @@ impl Run {
         Self { at, first, record, generation: None, stated_ms: None }
     }
 
-    fn sealed(run: &record::SegmentRun) -> Self {
+    pub(super) fn sealed(run: &record::SegmentRun) -> Self {
         let record::SegmentRun { count, bytes, source, measured, generation, .. } = *run;
         let (at_ms, first) = (run.first_at_ms, run.first_offset);
         let record = record::HistoryRun { chunk: 0, count, bytes, source, measured, at_ms, first };

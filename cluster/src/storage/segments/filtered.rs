@@ -17,7 +17,7 @@ use super::reader::Reader;
 use super::readings::{self, ReadingColumns};
 use super::schema::{Leaf, TIME};
 use super::{Segment, corrupt, index, overlaps};
-use crate::storage::measured::{Opened, Runs, Wanted};
+use crate::storage::measured::{Opened, Run, Runs, Wanted};
 use crate::storage::stream::{self, between_cuts};
 use crate::storage::{Error, Storage};
 use crate::wire::record::source_from_record;
@@ -110,7 +110,7 @@ fn of_stream<'a>(
                         .map_err(|it| corrupt(read.shard, it))?,
                     rows: index::rows(&run),
                     offsets: first..first.plus(run.offsets),
-                    earliest: LogTime::new(run.stated_ms.unwrap_or(measured.earliest_ms)),
+                    earliest: Run::sealed(&run).earliest_stated(),
                     generation: run.generation,
                 });
             }
