@@ -50,7 +50,7 @@ impl Cluster {
         let (start, after) = after.filter(|(time, _)| *time >= times.start).unzip();
         let start = start.unwrap_or(times.start);
         let (times, progress) = (start..times.end, None);
-        let read = ReadSeries {
+        let mut read = ReadSeries {
             device: device.clone(),
             name,
             times,
@@ -60,8 +60,18 @@ impl Cluster {
             progress,
             start: PastStart::default(),
         };
-        let page = self.read(self.shard_of(device)?, read).await?;
-        Ok((page.readings, page.next.map(|next| (page.next_time.unwrap_or(start), next))))
+        loop {
+            let page = self.read(self.shard_of(device)?, read.clone()).await?;
+            let next = page.next.map(|next| (page.next_time.unwrap_or(read.times.start), next));
+            let Some((time, offset)) = next.filter(|_| self.scope().is_some()) else {
+                return Ok((page.readings, next));
+            };
+            // The read may stop at the time of a hidden sample, so a scope continues after a reading that it has seen.
+            if let Some(last) = page.readings.last().map(|last| (last.at, last.offset)) {
+                return Ok((page.readings, Some(last)));
+            }
+            (read.times.start, read.after) = (time, Some(offset));
+        }
     }
 
     /// Statistics of the readings of one name, in buckets of equal length that cover the time without gaps. At most

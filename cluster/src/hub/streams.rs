@@ -150,6 +150,18 @@ impl Cluster {
         limit: u32,
         sources: Sources,
     ) -> Result<Vec<StoredMessage>, Error> {
+        self.history_from(device, times, (None, after), limit, sources).await
+    }
+
+    /// [`Self::history`] without the items before the offset `floor`, whatever their stamps are.
+    pub async fn history_from(
+        &self,
+        device: &DeviceId,
+        times: Range<LogTime>,
+        (floor, after): (Option<Offset>, Option<Offset>),
+        limit: u32,
+        sources: Sources,
+    ) -> Result<Vec<StoredMessage>, Error> {
         // A publication is stored under its topic, and its sender may be in any scope.
         let hidden = if self.scope.is_some() { Sources::PUBLICATIONS } else { Sources::NONE };
         let sources = Sources::from_bits(sources.bits() & !hidden.bits());
@@ -159,6 +171,7 @@ impl Cluster {
             after,
             limit: check_limit(limit)?,
             sources,
+            floor,
         };
         let shard = self.shard_of(device)?;
         if self.scope.is_some() {

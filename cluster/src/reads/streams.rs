@@ -180,6 +180,9 @@ pub(crate) struct ReadHistory {
     pub(crate) limit: u32,
     #[n(4)]
     pub(crate) sources: Sources,
+    /// Items before this offset are skipped.
+    #[n(5)]
+    pub(crate) floor: Option<Offset>,
 }
 
 impl ReadHistory {
@@ -193,7 +196,7 @@ impl Read for ReadHistory {
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let Self { ref device, ref times, after, .. } = *self;
-        let limit = self.page_limit();
-        Ok(stream::history(view.store, view.shard, device, times.clone(), after, limit)?)
+        let (bounds, limit) = ((self.floor.unwrap_or_default(), after), self.page_limit());
+        Ok(stream::history_from(view.store, view.shard, device, times.clone(), bounds, limit)?)
     }
 }

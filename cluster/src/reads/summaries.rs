@@ -486,12 +486,12 @@ impl ReadSummary {
     /// The events of alarms, and then their present state: an open alarm can be older than the stream.
     fn alarms(&self, view: &ShardView<'_>, place: Place, start: PastStart) -> Result<Step, Error> {
         let times = self.times.start.minus_ms(AHEAD_MS_MAX)..LogTime::new(u64::MAX);
-        let events = stream::history(
+        let events = stream::history_from(
             view.store,
             view.shard,
             &place.device,
             times,
-            place.after.max(start.last_hidden()),
+            (start.offset, place.after),
             EVENTS_AT_ONCE,
         )?;
         let entry = |alarm: Alarm| Entry::Alarm(Box::new(Alarm { comments: Vec::new(), ..alarm }));

@@ -358,8 +358,23 @@ pub fn history(
     after: Option<Offset>,
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
+    history_from(storage, shard, device, times, (Offset::default(), after), limit)
+}
+
+/// [`history`] without the items before the offset `floor`.
+///
+/// `after` cannot serve as a floor. It is a place in the order of stamps, and after a regression later items precede that place.
+pub(crate) fn history_from(
+    storage: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+    times: Range<LogTime>,
+    (floor, after): (Offset, Option<Offset>),
+    limit: PageLimit,
+) -> Result<Vec<StoredMessage>, Error> {
+    let after = after.filter(|after| *after >= floor);
     between_cuts(storage, shard, |view| {
-        let from = view.following(after);
+        let from = view.following(after).max(floor);
         let (mut messages, mut bytes) = (Vec::new(), 0);
         if from < view.sealed.until {
             let (stream, times) = (&view.stream, times.clone());
@@ -373,13 +388,13 @@ pub fn history(
                 }
             }
         }
-        let after = after.filter(|after| *after >= view.sealed.until);
+        let bounds = (floor, after.filter(|after| *after >= view.sealed.until));
         let left = PageLimit {
             messages: limit.messages - messages.len(),
             bytes: limit.bytes - bytes,
             ..limit
         };
-        messages.extend(history_page(storage, shard, view, device, times.clone(), after, left)?);
+        messages.extend(history_page(storage, shard, view, device, times.clone(), bounds, left)?);
         Ok(messages)
     })
 }
@@ -391,7 +406,7 @@ fn history_page(
     View { stream, sealed }: &View,
     device: &DeviceId,
     times: Range<LogTime>,
-    after: Option<Offset>,
+    (floor, after): (Offset, Option<Offset>),
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
     // The page before ended at this time. If retention has removed that message, only its offset is left to go by.
@@ -402,7 +417,7 @@ fn history_page(
             chunk.filter(|_| after >= stream.first).map(|chunk| LogTime::new(chunk.at_ms))
         }
     };
-    let oldest = stream.first.max(sealed.until);
+    let oldest = stream.first.max(sealed.until).max(floor);
     let after = after.map_or(oldest, Offset::next).max(oldest);
     // Sealing has deleted the runs before, and the store would step over each deletion.
     let from = resumed

@@ -150,6 +150,56 @@ async fn a_wrong_clock_after_a_clean_past_shows_no_former_sample_and_hides_no_ne
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_page_of_readings_does_not_end_within_a_hidden_backlog() {
+    let nodes = sealing_with(1, |config| config.sealing.after_ms = 86_400_000).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    create(cluster, &truck).await;
+    let former = cluster.now().minus_ms(HOUR_MS);
+    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    let padding = "x".repeat(200_000);
+    for number in 0..12 {
+        let body = format!(r#"{{"ts":{},"t":1000,"x":"{padding}"}}"#, former.plus_ms(number));
+        send(cluster, &truck, &[body]).await;
+    }
+    send(cluster, &truck, &[r#"{"t":1}"#.to_owned()]).await;
+    let times = former.minus_ms(HOUR_MS)..cluster.now().plus_ms(HOUR_MS);
+    let (_, next) = cluster.readings(&truck, "t", times.clone(), None, 100).await.expect("a page");
+    assert!(next.is_some(), "the backlog is longer than one read");
+    let scoped = cluster.within(Some(&scope_b()));
+    let (listed, next) = scoped.readings(&truck, "t", times, None, 100).await.expect("a page");
+    assert_eq!((listed.len(), next), (1, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scope_pages_through_unsealed_messages_that_are_stamped_before_the_clean_past() {
+    let clocks = Clocks::new(1);
+    let nodes = sealing_with(1, |config| {
+        clocks.give(config);
+        config.sealing.after_ms = 86_400_000;
+    })
+    .await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let (scoped, body) = (cluster.within(Some(&scope_b())), [r#"{"t":1}"#.to_owned()]);
+    create(cluster, &truck).await;
+    send(cluster, &truck, &body).await;
+    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    send(cluster, &truck, &body).await;
+    clocks.set_all(-(3 * HOUR_MS).cast_signed());
+    sleep(NOTICED).await;
+    send(cluster, &truck, &body).await;
+    let mut shown = cluster.history(&truck, EVER, None, 9, Sources::TELEMETRY).await.expect("all");
+    let hidden = shown.iter().map(|item| item.offset).min();
+    shown.retain(|item| Some(item.offset) != hidden);
+    assert_eq!(shown.len(), 2);
+    let mut after = None;
+    for expected in shown.chunks(1).chain([&shown[..0]]) {
+        let page = scoped.history(&truck, EVER, after, 1, Sources::TELEMETRY).await;
+        assert_eq!(page.expect("a page"), expected);
+        after = expected.last().map(|last| last.offset);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_clean_past_purges_and_hides_the_commands_of_a_gateway_and_its_children() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, truck) = (&nodes[0].cluster, id("truck"));

@@ -44,11 +44,6 @@ impl PastStart {
         self.offset == Offset::default()
     }
 
-    /// The offset of the last hidden item.
-    pub fn last_hidden(self) -> Option<Offset> {
-        self.offset.get().checked_sub(1).map(Offset::new)
-    }
-
     /// Whether a sample of a message is hidden.
     pub fn hides(self, stored: &StoredMessage, sample: &Sample) -> bool {
         self.hides_stated(sample.stated, (stored.offset, stored.at))

@@ -59,7 +59,7 @@ impl Cluster {
         mut read: ReadHistory,
     ) -> Result<Vec<StoredMessage>, Error> {
         let (start, limit) = (self.start_of(&read.device).await?, read.page_limit());
-        read.after = read.after.max(start.last_hidden());
+        read.floor = read.floor.max(Some(start.offset));
         let mut found = Vec::new();
         loop {
             let mut page = self.read_unscoped(shard, read.clone()).await?;

@@ -66,6 +66,8 @@ struct Times {
     shard: ShardId,
     received: Range<LogTime>,
     measured: Option<Range<LogTime>>,
+    /// The first offset that a scope sees of the device's history.
+    floor: Option<Offset>,
 }
 
 impl Times {
@@ -98,7 +100,7 @@ impl store_server::Store for Store {
 
     /// The leader answers behind a read barrier.
     async fn get_offsets(&self, request: Request<Period>) -> Reply<Offsets> {
-        let Times { shard, received, measured } = self.times(request.into_inner())?;
+        let Times { shard, received, measured, .. } = self.times(request.into_inner())?;
         let whole = self.cluster.unscoped();
         retrying(|| whole.check_erased(shard)).await?;
         let all = Offset::default()..Offset::new(u64::MAX);
@@ -283,7 +285,8 @@ impl Store {
 
     fn times(&self, Period { shard, received, measured }: Period) -> Result<Times, Status> {
         let measured = measured.map(|times| range(Some(times), LogTime::new));
-        Ok(Times { shard: self.shard(shard)?, received: range(received, LogTime::new), measured })
+        let received = range(received, LogTime::new);
+        Ok(Times { shard: self.shard(shard)?, received, measured, floor: None })
     }
 
     async fn definitions(
@@ -375,7 +378,8 @@ impl Store {
             return Ok((page.messages, page.next.map(Offset::next)));
         }
         let read = || {
-            self.cluster.history(device, times.received.clone(), after, HISTORY_ITEMS_MAX, sources)
+            let (received, bounds) = (times.received.clone(), (times.floor, after));
+            self.cluster.history_from(device, received, bounds, HISTORY_ITEMS_MAX, sources)
         };
         let messages = retrying(read).await?;
         let next = messages.last().map(|last| last.offset.next());
