@@ -463,6 +463,22 @@ mod tests {
     }
 
     #[test]
+    fn a_compaction_of_the_log_or_the_stream_gives_each_shard_its_own_file() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");
+        let tables = [Table::Log, Table::Stream, Table::Twin];
+        for (shard, name) in [(1, "a"), (1, "b"), (2, "a"), (2, "b")] {
+            write(&store, tables.map(|table| put(table, shard, name, "1")).into());
+        }
+        scrub::run(&store.database, |_| vec![0]..vec![1]).expect("a sound disk");
+        let files = store.database.db.live_files().expect("a list");
+        let count = |table: Table| {
+            files.iter().filter(|file| file.column_family_name == table.name()).count()
+        };
+        assert_eq!(tables.map(count), [2, 2, 1]);
+    }
+
+    #[test]
     fn a_scrub_releases_the_database_before_it_answers() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = RocksStorage::open(Settings::new(folder.path().to_owned())).expect("a store");

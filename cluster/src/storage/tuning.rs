@@ -34,8 +34,8 @@ impl Settings {
     }
 }
 
-/// Limit of open files. RocksDB closes and reopens files as needed. A node has a few files per gigabyte, and a process may open
-/// some thousand.
+/// Limit of open files. RocksDB closes and reopens files as needed. A node with 32 shards has about 130 files per gigabyte of
+/// unsealed messages, and a few per gigabyte of other records. A process may open some thousand.
 pub const OPEN_FILES_MAX: u16 = 512;
 /// Limit of the log that a start has to replay. Beyond it the oldest memtables are flushed, so that old logs can be deleted.
 const WAL_BYTES_MAX: u64 = 256 << 20;
@@ -105,7 +105,7 @@ fn family(table: Table, cache: &Cache) -> Options {
     if table.tuning() == Tuning::Filtered {
         blocks.set_bloom_filter(10.0, false);
     }
-    let mut options = with_insert_hints(file(table), table);
+    let mut options = with_files_by_shard(with_insert_hints(file(table), table), table);
     options.set_block_based_table_factory(&blocks);
     options.set_write_buffer_size(MEMTABLE_BYTES_MAX);
     options.set_arena_block_size(ARENA_BYTES);
@@ -127,6 +127,17 @@ fn with_insert_hints(mut options: Options, table: Table) -> Options {
     // The binding has no setter for this option.
     let hints = format!("memtable_insert_with_hint_prefix_extractor=capped:{prefix_bytes}");
     options.get_options_from_string(hints).expect("RocksDB knows the option")
+}
+
+/// These tables grow at the end of each shard or group, so a compaction gives each its own files. A newer file then overlaps no
+/// older one, and moves to the next level without being rewritten (decision 96).
+fn with_files_by_shard(mut options: Options, table: Table) -> Options {
+    if !matches!(table, Table::Log | Table::Stream) {
+        return options;
+    }
+    // The binding has no setter for this option.
+    let by_prefix = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=4;}";
+    options.get_options_from_string(by_prefix).expect("RocksDB knows the option")
 }
 
 /// Options for the files of a table, including the files of a received snapshot.
