@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::time::Duration;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::error::DataFusionError;
@@ -14,7 +13,6 @@ use drover_cluster::wire::items;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_proto::engine::{self, ItemsRead, Period};
-use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
 
@@ -25,8 +23,6 @@ use crate::store::Store;
 
 /// Sealed parts of one page. Small segments would otherwise cost a round trip each.
 const PARTS_MAX: u32 = 32;
-/// Between pages, a scan asks this often whether devices send.
-const ACTIVITY_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The part of a shard's stream that a query reads.
 #[derive(Debug, Clone)]
@@ -70,8 +66,6 @@ pub(crate) struct Scan {
     ahead: Option<(ItemsRead, Loading)>,
     /// Starts with the first page.
     throttle: Option<Throttle>,
-    /// The node's count of items, and when it was received.
-    appended: (u64, Instant),
 }
 
 type Loading = AbortOnDropHandle<Result<Response<engine::Page>, Status>>;
@@ -104,17 +98,17 @@ impl Scan {
             insufficient: None,
             ahead: None,
             throttle: None,
-            appended: (0, Instant::now()),
         }
     }
 
     /// Pauses if the scan has used up its CPU quota. Call it between batches.
     pub(crate) async fn pause(&mut self) -> Result<()> {
         let Some(throttle) = &mut self.throttle else { return Ok(()) };
-        if self.appended.1.elapsed() > ACTIVITY_INTERVAL {
-            self.appended = (self.store.appended().await?, Instant::now());
+        if self.quota.claim_refresh() {
+            let appended = self.store.appended().await?;
+            self.quota.note_appended(appended);
         }
-        throttle.pause(|| self.appended.0).await;
+        throttle.pause(|| self.quota.appended()).await;
         Ok(())
     }
 
@@ -219,7 +213,7 @@ impl Scan {
             *stretch = rest;
         }
         self.throttle.get_or_insert_with(|| self.quota.throttle(page.appended));
-        self.appended = (page.appended, Instant::now());
+        self.quota.note_appended(page.appended);
         self.sealed = page.parts.into();
         self.filtered = page.filtered.into();
         items::unpack(self.part.shard, &page.items)
@@ -263,6 +257,7 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Duration;
 
     use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, UnboundedMemoryPool};
     use drover_cluster::socket_pair;
@@ -270,6 +265,7 @@ mod tests {
     use drover_core::ids::ShardCount;
     use drover_proto::engine::store_client::StoreClient;
     use tokio::net::UnixStream;
+    use tokio::time::Instant;
 
     use super::super::Reading;
     use super::super::batch::{Batch, schema};
@@ -290,12 +286,13 @@ mod tests {
             sources: Sources::TELEMETRY,
             reads_content: false,
         };
-        let quota = CpuQuota::new(0.5);
+        // One slice exceeds the burst of this quota.
+        let quota = CpuQuota::new(0.001);
         let mut scan = Scan::new(store, &quota, part, None);
         scan.left = Some(VecDeque::new());
         scan.throttle = Some(quota.throttle(0));
         // A device has sent, and the scan has worked beyond its free time.
-        scan.appended.0 = 1;
+        quota.note_appended(1);
         tokio::time::advance(Duration::from_millis(30)).await;
 
         let pool: Arc<dyn MemoryPool> = Arc::new(UnboundedMemoryPool::default());

@@ -18,6 +18,10 @@ const SLICE_MAX: Duration = Duration::from_millis(3);
 const GRACE: Duration = Duration::from_millis(20);
 /// Without a new item for this long, scans run at full speed.
 const QUIET: Duration = Duration::from_millis(50);
+/// Scans may be this far ahead of the quota. So an occasional query runs at full speed.
+const BURST: Duration = Duration::from_secs(2);
+/// Without a page for this long, one scan asks the node whether devices send.
+const ACTIVITY_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The CPU time that all scans share. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -27,6 +31,8 @@ pub(crate) struct CpuQuota {
     other_engines: Arc<AtomicU32>,
     /// When the quota will have covered all work so far.
     paid_at: Arc<Mutex<Instant>>,
+    /// The node's count of items, and when a scan last received it or asked for it.
+    appended: Arc<Mutex<(u64, Instant)>>,
 }
 
 /// The slices of one scan.
@@ -41,7 +47,32 @@ pub(super) struct Throttle {
 impl CpuQuota {
     /// `cores` is above zero.
     pub(crate) fn new(cores: f64) -> Self {
-        Self { cores, other_engines: Arc::default(), paid_at: Arc::new(Mutex::new(Instant::now())) }
+        let now = Instant::now();
+        Self {
+            cores,
+            other_engines: Arc::default(),
+            paid_at: Arc::new(Mutex::new(now)),
+            appended: Arc::new(Mutex::new((0, now))),
+        }
+    }
+
+    /// The node's count of items, as any scan has last received it.
+    pub(super) fn appended(&self) -> u64 {
+        self.appended.lock().0
+    }
+
+    pub(super) fn note_appended(&self, appended: u64) {
+        *self.appended.lock() = (appended, Instant::now());
+    }
+
+    /// Whether the caller must ask the node for its count. Other scans then keep using the old one.
+    pub(super) fn claim_refresh(&self) -> bool {
+        let mut appended = self.appended.lock();
+        let is_old = appended.1.elapsed() > ACTIVITY_INTERVAL;
+        if is_old {
+            appended.1 = Instant::now();
+        }
+        is_old
     }
 
     pub(crate) fn share_with(&self, other_engines: u32) {
@@ -77,8 +108,8 @@ impl Throttle {
         }
         if now < self.busy_until {
             let paid_at = self.quota.charge(worked.min(SLICE_MAX), now);
-            if paid_at > now {
-                tokio::time::sleep_until(paid_at).await;
+            if paid_at > now + BURST {
+                tokio::time::sleep_until(paid_at - BURST).await;
             }
         }
         self.slice_began = Instant::now();
@@ -94,7 +125,16 @@ mod tests {
 
     /// The milliseconds that scans need side by side. Each has so many milliseconds of work.
     async fn took_ms(cores: f64, scans: usize, work_ms: u64, do_devices_send: bool) -> u128 {
-        let (quota, began) = (CpuQuota::new(cores), Instant::now());
+        took_ms_of(&CpuQuota::new(cores), scans, work_ms, do_devices_send).await
+    }
+
+    async fn took_ms_of(
+        quota: &CpuQuota,
+        scans: usize,
+        work_ms: u64,
+        do_devices_send: bool,
+    ) -> u128 {
+        let began = Instant::now();
         let scan = async |mut throttle: Throttle| {
             for batch in 1..=work_ms {
                 sleep(Duration::from_millis(1)).await;
@@ -114,16 +154,40 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn scans_together_keep_to_their_share_while_devices_send() {
-        for (cores, scans, expected) in [(0.5, 1, 2_000), (0.5, 4, 8_000), (2.0, 4, 2_000)] {
-            let took = took_ms(cores, scans, 1_000, true).await;
+        for (cores, scans, expected) in [(0.5, 1, 10_000), (0.5, 4, 40_000), (2.0, 4, 10_000)] {
+            let took = took_ms(cores, scans, 5_000, true).await + BURST.as_millis();
             assert!(took.abs_diff(expected) < expected / 20, "{scans} on {cores} cores: {took} ms");
         }
     }
 
     #[tokio::test(start_paused = true)]
+    async fn an_occasional_query_runs_at_full_speed_and_a_long_rest_saves_no_more() {
+        let quota = CpuQuota::new(0.5);
+        for _ in 0..3 {
+            assert_eq!(took_ms_of(&quota, 4, 250, true).await, 250);
+            sleep(BURST).await;
+        }
+        sleep(100 * BURST).await;
+        assert!(took_ms_of(&quota, 4, 1_000, true).await > 5_500);
+        // The burst is used up, also for the next query.
+        assert!(took_ms_of(&quota, 4, 250, true).await > 1_500);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_scan_asks_for_all_whether_devices_send() {
+        let one = CpuQuota::new(0.5);
+        let other = one.clone();
+        sleep(2 * ACTIVITY_INTERVAL).await;
+        assert_eq!([one.claim_refresh(), other.claim_refresh()], [true, false]);
+        sleep(2 * ACTIVITY_INTERVAL).await;
+        one.note_appended(7);
+        assert_eq!((other.claim_refresh(), other.appended()), (false, 7));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_quiet_node_a_short_scan_and_a_large_machine_need_no_pauses() {
         assert_eq!(took_ms(0.5, 4, 1_000, false).await, 1_000);
-        assert_eq!(took_ms(0.5, 4, 20, true).await, 20);
+        assert_eq!(took_ms(0.001, 4, 20, true).await, 20);
         assert_eq!(took_ms(f64::INFINITY, 64, 1_000, true).await, 1_000);
         assert_eq!(took_ms(8.0, 4, 1_000, true).await, 1_000);
     }
