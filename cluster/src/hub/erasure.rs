@@ -156,20 +156,25 @@ impl Cluster {
         &self,
         device: &DeviceId,
         times: Range<LogTime>,
-        after: Option<Offset>,
+        mut after: Option<Offset>,
         limit: u32,
         sources: Sources,
     ) -> Result<Vec<StoredMessage>, Error> {
-        let mut page = self.history(device, times.clone(), after, limit, sources).await?;
+        let page = self.history(device, times.clone(), after, limit, sources).await?;
         let Some(shard) = page.first().map(|first| first.shard) else { return Ok(page) };
         let present = self.read(shard, GetCredentials(device.clone())).await?;
         let own = present.map(|it| it.generation);
         let Some(own) = own.filter(|own| page.iter().any(|item| item.generation != *own)) else {
             return Ok(page);
         };
-        let (former, mut found, mut bytes) = (self.unscoped().former(shard).await?, Vec::new(), 0);
+        let floor = Some(self.unscoped().former(shard).await?.floor(device.as_str()));
+        let (mut found, mut bytes, at_once) = (Vec::new(), 0, limit.max(EVENTS_AT_ONCE));
         // The page is filled, because a short one means the end of the history.
-        while let Some(last) = page.last().map(|last| last.offset) {
+        loop {
+            let page =
+                self.history_from(device, times.clone(), (floor, after), at_once, sources).await?;
+            let Some(last) = page.last() else { return Ok(found) };
+            after = Some(last.offset);
             for item in page.into_iter().filter(|item| item.generation == own) {
                 bytes += item.message.bytes();
                 found.push(item);
@@ -177,9 +182,6 @@ impl Cluster {
                     return Ok(found);
                 }
             }
-            let after = Offset::new(former.skip(device.as_str(), last.next()).get() - 1);
-            page = self.history(device, times.clone(), Some(after), limit, sources).await?;
         }
-        Ok(found)
     }
 }

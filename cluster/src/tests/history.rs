@@ -14,6 +14,7 @@ use drover_core::shard::retention::Retention;
 use drover_core::shard_operations::{Heartbeat, Replace, Retain, Thin};
 use tokio::time::Instant;
 
+use super::clock::{Clocks, NOTICED};
 use super::*;
 use crate::clock::Clock;
 use crate::hub::streams::ReadLimits;
@@ -106,6 +107,31 @@ async fn imports_that_race_or_are_repeated_after_sealing_store_each_reading_once
     assert_eq!(import(0..10).await, (20, 0), "the former device's readings are not its own");
     let own = cluster.own_history(&pump, EVER, None, 1, Sources::SAMPLES).await.expect("a page");
     assert_eq!(own.iter().map(|item| samples(item).len()).collect::<Vec<_>>(), [10]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reused_id_has_each_own_message_once_after_the_time_is_set_back() {
+    let clocks = Clocks::new(1);
+    let nodes = sealing_with(1, |config| {
+        clocks.give(config);
+        config.sealing.after_ms = 86_400_000;
+    })
+    .await;
+    let (cluster, pump, body) = (&nodes[0].cluster, id("pump"), [r#"{"t":1}"#.to_owned()]);
+    create(cluster, &pump).await;
+    send(cluster, &pump, &body).await;
+    clocks.set_all(-3 * 3_600_000);
+    sleep(NOTICED).await;
+    send(cluster, &pump, &body).await;
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    create(cluster, &pump).await;
+    send(cluster, &pump, &body).await;
+    let all = items(cluster, &pump, Sources::TELEMETRY).await;
+    let own = all.into_iter().max_by_key(|item| item.offset).expect("three messages");
+    for (after, expected) in [(None, vec![own.clone()]), (Some(own.offset), Vec::new())] {
+        let page = cluster.own_history(&pump, EVER, after, 1, Sources::TELEMETRY).await;
+        assert_eq!(page.expect("a page"), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -66,7 +66,7 @@ struct Times {
     shard: ShardId,
     received: Range<LogTime>,
     measured: Option<Range<LogTime>>,
-    /// The first offset that a scope sees of the device's history.
+    /// The first offset that the caller sees of the device's history.
     floor: Option<Offset>,
 }
 
@@ -127,7 +127,7 @@ impl store_server::Store for Store {
         if let Some(scope) = self.cluster.scope() {
             return Box::pin(self.items_within(scope, read)).await.map(Response::new);
         }
-        let (times, mut offsets) =
+        let (mut times, mut offsets) =
             (self.times(read.period.unwrap_or_default())?, range(read.offsets, Offset::new));
         let (device, sources) =
             (read.device.as_deref().map(device_id).transpose()?, Sources::from_bits(read.sources));
@@ -136,7 +136,8 @@ impl store_server::Store for Store {
         }
         let former = retrying(|| self.cluster.former(times.shard)).await?;
         if let Some(device) = &device {
-            offsets.start = former.skip(device.as_str(), offsets.start);
+            let floor = former.floor(device.as_str());
+            (times.floor, offsets.start) = (Some(floor), offsets.start.max(floor));
         }
         let parts = match (&read.projection, &device) {
             (Some(projection), None) => {

@@ -149,11 +149,16 @@ impl<'a> Replay<'a> {
     /// All samples of a device from a time on.
     async fn sorted(&self, id: &DeviceId, from: LogTime) -> Result<Sorted, Error> {
         let mut sorted = Sorted::new(self.rule);
-        let mut after =
-            self.former.skip(id.as_str(), Offset::default()).get().checked_sub(1).map(Offset::new);
+        let (floor, mut after) = (Some(self.former.floor(id.as_str())), None);
         loop {
             let times = from.minus_ms(AHEAD_MS_MAX)..NEVER;
-            let page = self.cluster.history(id, times, after, HISTORY_AT_ONCE, self.sources());
+            let page = self.cluster.history_from(
+                id,
+                times,
+                (floor, after),
+                HISTORY_AT_ONCE,
+                self.sources(),
+            );
             let mut page = page.await?;
             after = page.last().map(|last| last.offset);
             page.retain(|stored| stored.offset < self.end);
