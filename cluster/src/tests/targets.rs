@@ -139,6 +139,26 @@ async fn after_a_clean_past_a_scope_gets_no_values_of_a_rule_that_was_private() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_private_alarm_stays_private_on_a_module_that_is_newer_than_the_clean_past() {
+    let clock = paused_clock();
+    let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, tank) = (&nodes[0].cluster, id("tank"));
+    let (home, probe) = (shard(cluster, &tank), tank.module(&"probe".parse().expect("a legal id")));
+    create(cluster, &tank).await;
+    Box::pin(cluster.clean_past(&tank, Condition::Any, object("site", 1))).await.expect("moved");
+    create(cluster, &probe).await;
+    let document = parse_object(br#"{"when":"level > 90"}"#).expect("JSON");
+    let etag = cluster.define(Kind::Rule, "full", ABSENT, document).await.expect("a rule").etag;
+    let saved = || storage::rules::saved(&*cluster.shared.storage, home).expect("readable");
+    until("the rule runs", async || saved().rules.contains(&etag)).await;
+    send(cluster, &probe, 93).await;
+    let alarms =
+        || storage::rules::alarms(&*cluster.shared.storage, home, &probe).expect("readable");
+    until("the alarm", async || !alarms().is_empty()).await;
+    assert_eq!(alarms()["full"].stays_private, Some(true));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_model_of_a_target_holds_in_any_shard_and_across_a_split() {
     let clock = paused_clock();
     let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;

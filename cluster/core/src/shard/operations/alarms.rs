@@ -150,7 +150,8 @@ pub struct Raise {
     /// `Some`: the change of tags that follows a clean past has caused it, and not a timer before that change.
     #[n(10)]
     pub is_at_start: Option<bool>,
-    /// `Some`: scopes could read the rule when it decided, so it has seen no hidden past.
+    /// `Some(true)`: scopes could read the rule when it decided, so it has seen no hidden past.
+    /// `Some(false)`: they could not, and the identity has a clean past. Apply does not see that of its device or its gateway.
     #[n(11)]
     pub is_for_scopes: Option<bool>,
 }
@@ -311,10 +312,10 @@ impl Decide {
         // The runner may have decided before a clean past, for the former customer.
         let start = subject.device().ok()?.own_start();
         let first = if raise.is_at_start.is_some() { start.offset } else { start.offset.next() };
+        let is_readable = raise.is_for_scopes.unwrap_or_else(|| start.hides_nothing());
         let mut alarm = Alarm {
             is_former: (!start.hides_nothing() && self.cause < first).then_some(true),
-            stays_private: (!start.hides_nothing() && raise.is_for_scopes.is_none())
-                .then_some(true),
+            stays_private: (!is_readable).then_some(true),
             text: raise.text.clone(),
             advice: raise.advice.clone(),
             grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),
