@@ -560,10 +560,10 @@ impl Cluster {
         }
     }
 
-    /// Reports that this node holds back an authenticated back end. Returns its user, if the topics of that user name devices.
+    /// Reports that this node holds back a back end. Returns its user, if the topics of that user name devices.
     ///
-    /// It is apart from [`Self::note_unheard`], which a stranger's login can cause.
-    pub(crate) fn note_held_user(&self, session: &DeviceId) -> Option<String> {
+    /// It excuses the silence of all these devices. So the caller must limit how often a stranger's login can cause it.
+    pub fn note_held_user(&self, session: &DeviceId) -> Option<String> {
         let (user, _) = session.client_names()?;
         self.trust().mqtt_users.get(&user)?.devices_in_topics()?;
         self.shared.flow_control.note_held_user(user.clone());

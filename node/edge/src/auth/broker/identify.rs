@@ -156,12 +156,18 @@ impl Authenticator {
                 let known = user.mqtt_user().and_then(|user| user.passwords.as_ref());
                 let session = Box::pin(self.claimed_session(peer, login, user));
                 let id = if user.devices_in_topics().is_some() {
-                    // Only a proved login excuses these devices, so the check must not depend on the session's shard (P12).
+                    // A failed lookup excuses none of these devices, so the check must not depend on the session's shard (P12).
                     timeout(LOOKUP_MAX, session).await.ok().and_then(Result::ok).flatten()
                 } else {
                     session.await.map_err(Failure::Unchecked)?
                 };
-                self.check_password(peer, login, id.as_ref(), known, Denied::WrongPassword).await?;
+                let on_held = || {
+                    self.note_held_back(id.as_ref());
+                    if user.devices_in_topics().is_some() && self.excuses.take(&user.name) {
+                        self.cluster.note_held_user(&DeviceId::client(&user.name, ""));
+                    }
+                };
+                self.check_password(peer, login, known, on_held, Denied::WrongPassword).await?;
                 Proved::User(Arc::clone(user))
             }
             Claimant::Anonymous(user) => Proved::User(Arc::clone(user)),
@@ -172,8 +178,8 @@ impl Authenticator {
                     (Some(_), None) => Denied::OtherAuthentication,
                     (Some(_), Some(_)) => Denied::WrongPassword,
                 };
-                let id = device.as_ref().map(|it| &it.id);
-                self.check_password(peer, login, id, known, otherwise).await?;
+                let on_held = || self.note_held_back(device.as_ref().map(|it| &it.id));
+                self.check_password(peer, login, known, on_held, otherwise).await?;
                 Proved::Device(proof_of(device.as_deref().ok_or(Failure::Denied(otherwise))?)?)
             }
             Claimant::Certificate(device) => {
@@ -189,19 +195,20 @@ impl Authenticator {
         Ok(proved)
     }
 
+    fn note_held_back(&self, device: Option<&DeviceId>) {
+        if let Some(device) = device {
+            self.cluster.note_held_back(device);
+        }
+    }
+
     async fn check_password(
         &self,
         peer: &Peer,
         login: Login<'_>,
-        device: Option<&DeviceId>,
         known: Option<&Secrets>,
+        on_held: impl Fn(),
         otherwise: Denied,
     ) -> Result<(), Failure> {
-        let on_held = || {
-            if let Some(device) = device {
-                self.cluster.note_held_back(device);
-            }
-        };
         match attempt(&self.attempts, &self.passwords, peer.address, login, known, on_held).await {
             Some(true) => Ok(()),
             Some(false) => Err(Failure::Denied(otherwise)),
