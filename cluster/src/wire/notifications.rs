@@ -188,7 +188,7 @@ fn rule_action(record: &ActionRecord) -> Object {
         ]));
     } else if record.source.is_some() || record.result == ActionResult::Sent {
         let turn = if record.is_on_clear { "ended" } else { "begun" };
-        let why = "by silence, or by a sample from before a restart of the rules";
+        let why = "by silence, or by a sample that is hidden or no longer known";
         body.extend(members([("because", text(format!("the rule's condition has {turn} {why}")))]));
     }
     body
