@@ -24,7 +24,7 @@ use super::sectors::{self, SECTOR_BYTES};
 use super::{Error, Fence};
 
 /// Minimum time between two background writes. Acknowledgements within it are not protected against a truncated log.
-const PACE: Duration = Duration::from_millis(200);
+pub(super) const PACE: Duration = Duration::from_millis(200);
 /// The file begins with this, and then the store's format as one character, counted from `0`.
 const MAGIC: &[u8; 7] = b"drvfnce";
 /// The format of the whole store. Additions get a feature level instead, so that nodes can be upgraded one by one.

@@ -18,7 +18,9 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
+use super::fence::PACE;
 use super::files::Folder;
 use super::{
     Batch, Chunk, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit,
@@ -93,6 +95,10 @@ struct Disk {
     /// How many snapshots were imported.
     imported: u64,
     fsyncs: u64,
+    file_fsyncs: u64,
+    fence_writes: u64,
+    /// When a real store would make its latest background write of the fence. That may be in the future.
+    fence_write_at: Option<Instant>,
     put_bytes: u64,
     put_keys: BTreeMap<Table, u64>,
     durable_fences: BTreeMap<GroupId, Fence>,
@@ -134,6 +140,9 @@ impl SimulatedDisk {
             synced: 0,
             imported: 0,
             fsyncs: 0,
+            file_fsyncs: 0,
+            fence_writes: 0,
+            fence_write_at: None,
             put_bytes: 0,
             put_keys: BTreeMap::new(),
             durable_fences: BTreeMap::new(),
@@ -271,6 +280,16 @@ impl SimulatedDisk {
     /// How many syncs of the store have succeeded.
     pub fn fsyncs(&self) -> u64 {
         self.lock().fsyncs
+    }
+
+    /// How many fsyncs the files of history and their folders would need on a real disk.
+    pub fn file_fsyncs(&self) -> u64 {
+        self.lock().file_fsyncs
+    }
+
+    /// How often a real store would write its fence file, each time with an fsync.
+    pub fn fence_writes(&self) -> u64 {
+        self.lock().fence_writes
     }
 
     /// The size of all keys and values that batches have put.
@@ -485,6 +504,11 @@ impl Storage for SimulatedStorage {
     fn write_fence(&self, group: GroupId, fence: Fence) {
         if let Ok(mut disk) = self.working() {
             disk.noted_fences.insert(group, fence);
+            let (now, last) = (Instant::now(), disk.fence_write_at);
+            if last.is_none_or(|at| at <= now) {
+                disk.fence_write_at = Some(last.map_or(now, |at| now.max(at + PACE)));
+                disk.fence_writes += 1;
+            }
         }
     }
 
@@ -492,6 +516,7 @@ impl Storage for SimulatedStorage {
         let mut disk = self.working()?;
         disk.noted_fences.remove(&group);
         disk.durable_fences.insert(group, fence);
+        disk.fence_writes += 1;
         Ok(())
     }
 
@@ -574,6 +599,8 @@ impl Folder for SimulatedFolder {
         }
         self.with(|files| Some(files.insert(path.to_owned(), bytes.clone())))?;
         self.note(path, FileEvent::Written(bytes.clone()));
+        // One for the file, and one for its folder.
+        self.disk.lock().file_fsyncs += 2;
         Ok(())
     }
 
@@ -589,7 +616,9 @@ impl Folder for SimulatedFolder {
     }
 
     fn sync(&self, _: &str) -> io::Result<()> {
-        self.with(|_| Some(()))
+        self.with(|_| Some(()))?;
+        self.disk.lock().file_fsyncs += 1;
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_core::alarm::notices::Notice;
+use drover_core::broker::Terms;
 use drover_core::definitions::{Kind, Route};
 use drover_core::documents::{iso_time, members, text};
 use drover_core::ids::{LogTime, ShardCount};
@@ -12,13 +13,19 @@ use drover_core::json::parse_object;
 use futures::future::{BoxFuture, join, join_all, ready};
 use tokio::time::{Instant, sleep_until};
 
+use super::broker::join as join_broker;
 use super::history::paused_clock;
 use super::*;
 use crate::consumers::{MakeSink, Routed, Sink, SinkError};
 use crate::features::notifications::{MakeMessenger, Messenger};
 use crate::storage::Table;
+use crate::storage::segments::plan::Sealing;
+use crate::storage::segments::sealed_until;
+use crate::storage::simulated::FileEvent;
 use crate::storage::state;
 use crate::wire::message::Content;
+use crate::wire::record;
+use crate::wire::subscription::{CHECKPOINT, Checkpoint, Place};
 
 const SECOND: Duration = Duration::from_secs(1);
 const WARM_UP_SECONDS: u32 = 3;
@@ -43,7 +50,10 @@ const RULES: [&str; 10] = [
 #[derive(Debug)]
 struct Cost {
     entries: u64,
+    /// Of the store's log.
     fsyncs: u64,
+    /// Writes of the fence file. Each has one fsync.
+    fences: u64,
     /// Of the keys and values that were put into the store.
     bytes: u64,
     /// Of the webhook.
@@ -56,6 +66,7 @@ impl Cost {
         Self {
             entries: status.groups().map(|group| group.committed_index).sum(),
             fsyncs: nodes.iter().map(|node| node.disk.fsyncs()).sum(),
+            fences: nodes.iter().map(|node| node.disk.fence_writes()).sum(),
             bytes: nodes.iter().map(|node| node.disk.put_bytes()).sum(),
             requests: webhook.requests.load(Ordering::Relaxed),
         }
@@ -65,6 +76,7 @@ impl Cost {
         Self {
             entries: self.entries - before.entries,
             fsyncs: self.fsyncs - before.fsyncs,
+            fences: self.fences - before.fences,
             bytes: self.bytes - before.bytes,
             requests: self.requests - before.requests,
         }
@@ -74,6 +86,7 @@ impl Cost {
         eprintln!("{self:?}");
         let is_within = (1..=max.entries).contains(&self.entries)
             && (1..=max.fsyncs).contains(&self.fsyncs)
+            && (1..=max.fences).contains(&self.fences)
             && (1..=max.bytes).contains(&self.bytes)
             && self.requests <= max.requests;
         assert!(is_within, "{self:?} is not within {max:?}");
@@ -103,10 +116,15 @@ impl Messenger for Mail {
     }
 }
 
-/// Has the default number of shards, because bookkeeping for each shard would not show with a few.
 async fn hub(count: u32) -> Vec<Node> {
+    Box::pin(hub_with(count, Sealing::default())).await
+}
+
+/// Has the default number of shards, because bookkeeping for each shard would not show with a few.
+async fn hub_with(count: u32, sealing: Sealing) -> Vec<Node> {
     let clock = paused_clock();
-    let configure = |config: &mut Config| config.clock = Arc::clone(&clock);
+    let configure =
+        |config: &mut Config| (config.clock, config.sealing) = (Arc::clone(&clock), sealing);
     let (nodes, founders) = start_apart(switches_in_memory(count).1, configure).await;
     let shard_count = ShardCount::DEFAULT.get();
     let request = Initialization { shard_count, ..initialization(founders, 1) };
@@ -186,35 +204,60 @@ async fn measure_with_rules_and_webhook(nodes: &[Node], devices: u32) -> Cost {
 async fn messages_of_an_ordinary_day_share_entries_and_fsyncs() {
     let nodes = Box::pin(hub(1)).await;
     let cost = measure(&nodes, 400, &Webhook::default()).await;
-    cost.assert_within(&Cost { entries: 500, fsyncs: 500, bytes: 3_400_000, requests: 0 });
+    cost.assert_within(&Cost {
+        entries: 500,
+        fsyncs: 500,
+        fences: 105,
+        bytes: 3_400_000,
+        requests: 0,
+    });
 }
 
 #[tokio::test(start_paused = true)]
 async fn ten_rules_and_a_webhook_add_few_writes() {
     let cost = Box::pin(with_rules_and_webhook(1, 400)).await;
-    cost.assert_within(&Cost { entries: 500, fsyncs: 500, bytes: 4_200_000, requests: 440 });
+    cost.assert_within(&Cost {
+        entries: 500,
+        fsyncs: 500,
+        fences: 105,
+        bytes: 4_200_000,
+        requests: 440,
+    });
 }
 
 #[tokio::test(start_paused = true)]
 async fn messages_share_entries_at_167_a_second_too() {
     let cost = Box::pin(with_rules_and_webhook(1, 167)).await;
-    cost.assert_within(&Cost { entries: 500, fsyncs: 500, bytes: 1_900_000, requests: 440 });
+    cost.assert_within(&Cost {
+        entries: 500,
+        fsyncs: 500,
+        fences: 105,
+        bytes: 1_900_000,
+        requests: 440,
+    });
 }
 
 #[tokio::test(start_paused = true)]
 async fn three_nodes_need_as_few_entries_as_one() {
     let cost = Box::pin(with_rules_and_webhook(3, 400)).await;
-    cost.assert_within(&Cost { entries: 500, fsyncs: 1_500, bytes: 12_600_000, requests: 440 });
+    cost.assert_within(&Cost {
+        entries: 500,
+        fsyncs: 1_500,
+        fences: 315,
+        bytes: 12_600_000,
+        requests: 440,
+    });
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_message_a_second_causes_little_bookkeeping() {
     let cost = Box::pin(with_rules_and_webhook(1, 1)).await;
-    cost.assert_within(&Cost { entries: 26, fsyncs: 26, bytes: 50_000, requests: 21 });
+    cost.assert_within(&Cost { entries: 26, fsyncs: 26, fences: 26, bytes: 50_000, requests: 21 });
 }
 
+/// The row `trickle`, with more rules. The test saves the checkpoints of the session, as `node/mqtt` does for a quiet back end.
 #[tokio::test(start_paused = true)]
-async fn a_contact_adds_few_writes_to_one_message_a_second() {
+async fn a_contact_and_a_persistent_session_add_few_writes_to_one_message_a_second() {
     const CONTACT: &str = r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
     const NOTIFICATION: &str = r#"{"steps":[{"contacts":["shift"]}]}"#;
     let nodes = Box::pin(hub(1)).await;
@@ -225,8 +268,54 @@ async fn a_contact_adds_few_writes_to_one_message_a_second() {
         let document = parse_object(json.as_bytes()).expect("JSON");
         cluster.define(kind, "shift", Condition::Any, document).await.expect("accepted");
     }
-    let cost = Box::pin(measure_with_rules_and_webhook(&nodes, 1)).await;
-    cost.assert_within(&Cost { entries: 30, fsyncs: 30, bytes: 60_000, requests: 21 });
+    let terms = Terms { expiry_s: 3_600, ..Terms::default() };
+    let (session, _queue) = join_broker(cluster, &DeviceId::client("app", "one"), terms).await;
+    let saving = Box::pin(async {
+        for round in 1..=COUNTED_SECONDS / 10 {
+            sleep(SECOND * 10).await;
+            let place = Place::of(Offset::new(u64::from(round)));
+            let positions = ShardCount::DEFAULT.shards().map(|shard| (shard, place)).collect();
+            let checkpoint = record::encode(&Checkpoint { positions, open: Vec::new() });
+            Box::pin(session.save_lazily(CHECKPOINT, checkpoint)).await.expect("saved");
+        }
+    });
+    let (cost, ()) = join(Box::pin(measure_with_rules_and_webhook(&nodes, 1)), saving).await;
+    cost.assert_within(&Cost { entries: 30, fsyncs: 30, fences: 30, bytes: 62_000, requests: 21 });
+}
+
+/// The load ends within the first segment, so the counts are those of sealing alone.
+///
+/// Each of the 32 shards commits its extents and its segment. It writes a segment and a file of rollups, each with three fsyncs.
+#[tokio::test(start_paused = true)]
+async fn sealing_needs_two_entries_and_two_files_for_each_shard() {
+    const SPAN_MS: u64 = 60_000;
+    let sealing = Sealing { after_ms: 1_000, span_ms: SPAN_MS, ..Sealing::default() };
+    let (nodes, webhook) = (Box::pin(hub_with(1, sealing)).await, Webhook::default());
+    let Node { cluster, disk, .. } = &nodes[0];
+    Box::pin(measure(&nodes, 400, &webhook)).await;
+    sleep(Duration::from_millis(SPAN_MS - cluster.now().get() % SPAN_MS)).await;
+    let before = Cost::so_far(&nodes, &webhook).await;
+    let sealed = |shard| sealed_until(&*cluster.shared.storage, shard).expect("readable").get();
+    let counts = || ShardCount::DEFAULT.shards().map(sealed);
+    until("each shard has a segment", async || counts().all(|count| count > 0)).await;
+    let cost = Cost::so_far(&nodes, &webhook).await.since(&before);
+
+    let (mut files, mut bytes, fsyncs) = (0_u64, 0_u64, disk.file_fsyncs());
+    for (_, event) in disk.take_file_events() {
+        if let FileEvent::Written(content) = event {
+            files += 1;
+            bytes += content.len() as u64;
+        }
+    }
+    let messages = 400 * u64::from(WARM_UP_SECONDS + COUNTED_SECONDS);
+    let items = counts().sum::<u64>();
+    let found = format!(
+        "{items} items with {messages} messages: {files} files, {bytes} bytes, {fsyncs} fsyncs"
+    );
+    eprintln!("{found}");
+    let bytes_max = 25 * messages;
+    cost.assert_within(&Cost { entries: 72, fsyncs: 72, fences: 8, bytes: bytes_max, requests: 0 });
+    assert!(items >= messages && files <= 64 && fsyncs <= 192 && bytes <= 50 * messages, "{found}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -291,7 +291,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn few_changes_wait_longer_and_further_ones_do_not_postpone_the_checkpoint() {
         let mut saver = Saver::new(&Checkpoint::default());
-        for (weight, wait) in [(1, AFTER_FEW_CHANGES), (MANY_CHANGES, AFTER_CHANGE)] {
+        // The bounds in `cluster/src/tests/costs.rs` assume ten seconds.
+        for (weight, wait) in [(1, Duration::from_secs(10)), (MANY_CHANGES, AFTER_CHANGE)] {
             let due = Instant::now() + wait;
             for _ in 0..3 {
                 saver.note(weight);
