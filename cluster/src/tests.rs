@@ -70,7 +70,7 @@ use crate::hub::cluster::Cluster;
 use crate::hub::initial::Initialization;
 use crate::hub::session::OpenSession;
 use crate::hub::session::Session;
-use crate::hub::streams::ReadLimits;
+use crate::hub::streams::{HistoryBounds, ReadLimits};
 use crate::peers::Peers;
 use crate::peers::PeersConfig;
 use crate::sessions::session_queue::DELIVERIES_MAX;

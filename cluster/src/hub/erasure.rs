@@ -2,7 +2,6 @@
 //! with the same id.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use drover_core::broker::OwnTopics;
 use drover_core::broker::topic::key_of;
@@ -13,6 +12,7 @@ use drover_core::message::{Source, Sources, StoredMessage};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::streams::HistoryBounds;
 use crate::reads::devices::GetCredentials;
 use crate::reads::history::{GetFormer, ListRemembered, PlanErasure};
 pub use crate::storage::former::Former;
@@ -88,9 +88,9 @@ impl Cluster {
         // The event of a deletion outlasts the time for an undelete, and the earlier steps of an erasure.
         let (mut topics, mut after) = (OwnTopics::default(), None);
         loop {
-            let ever = LogTime::new(0)..LogTime::new(u64::MAX);
+            let bounds = HistoryBounds::new(LogTime::new(0)..LogTime::new(u64::MAX), after);
             let page = self
-                .history(device, ever, after, EVENTS_AT_ONCE, Sources::of(Source::Lifecycle))
+                .history(device, bounds, EVENTS_AT_ONCE, Sources::of(Source::Lifecycle))
                 .await?;
             if page.is_empty() {
                 topics.add(&present.unwrap_or_default());
@@ -155,26 +155,20 @@ impl Cluster {
     pub async fn own_history(
         &self,
         device: &DeviceId,
-        times: Range<LogTime>,
-        mut after: Option<Offset>,
+        mut bounds: HistoryBounds,
         limit: u32,
         sources: Sources,
     ) -> Result<Vec<StoredMessage>, Error> {
-        let page = self.history(device, times.clone(), after, limit, sources).await?;
+        let mut page = self.history(device, bounds.clone(), limit, sources).await?;
         let Some(shard) = page.first().map(|first| first.shard) else { return Ok(page) };
         let present = self.read(shard, GetCredentials(device.clone())).await?;
         let own = present.map(|it| it.generation);
         let Some(own) = own.filter(|own| page.iter().any(|item| item.generation != *own)) else {
             return Ok(page);
         };
-        let floor = Some(self.unscoped().former(shard).await?.floor(device.as_str()));
-        let (mut found, mut bytes, at_once) = (Vec::new(), 0, limit.max(EVENTS_AT_ONCE));
+        let (former, mut found, mut bytes) = (self.unscoped().former(shard).await?, Vec::new(), 0);
         // The page is filled, because a short one means the end of the history.
-        loop {
-            let page =
-                self.history_from(device, times.clone(), (floor, after), at_once, sources).await?;
-            let Some(last) = page.last() else { return Ok(found) };
-            after = Some(last.offset);
+        while let Some(last) = page.last().map(|last| last.offset) {
             for item in page.into_iter().filter(|item| item.generation == own) {
                 bytes += item.message.bytes();
                 found.push(item);
@@ -182,6 +176,9 @@ impl Cluster {
                     return Ok(found);
                 }
             }
+            bounds.from = former.skip(device.as_str(), last.next());
+            page = self.history(device, bounds.clone(), limit, sources).await?;
         }
+        Ok(found)
     }
 }

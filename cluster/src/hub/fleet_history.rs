@@ -98,7 +98,7 @@ impl Cluster {
     /// Whether the identity that had this id then was an asset. Its deletion tells, if it is gone.
     async fn was_asset(&self, device: &DeviceId, at: LogTime) -> Result<bool, Error> {
         let (since, sources) = (at.next()..LogTime::new(u64::MAX), Sources::of(Source::Lifecycle));
-        let next = self.unscoped().history(device, since, None, 1, sources).await?;
+        let next = self.unscoped().history(device, since.into(), 1, sources).await?;
         let is_defined = || self.definition(Kind::Asset, device.as_str()).is_ok();
         Ok(next.first().map_or_else(is_defined, |it| it.authentication == AUTHENTICATION))
     }

@@ -16,7 +16,7 @@ use drover_core::source_limits::SourceLimit;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::streams::ReadLimits;
+use crate::hub::streams::{HistoryBounds, ReadLimits};
 use crate::wire::record;
 
 const PAGE: u32 = 1_000;
@@ -155,11 +155,12 @@ impl Cluster {
     ) -> Result<(), Error> {
         let mut after = None;
         loop {
+            let bounds = HistoryBounds::new(times.clone(), after);
             // A former device with this id may have been in another scope.
             let page = if self.scope.is_some() {
-                Box::pin(self.own_history(device, times.clone(), after, PAGE, sources)).await?
+                Box::pin(self.own_history(device, bounds, PAGE, sources)).await?
             } else {
-                self.history(device, times.clone(), after, PAGE, sources).await?
+                self.history(device, bounds, PAGE, sources).await?
             };
             let Some(last) = page.last() else { return Ok(()) };
             after = Some(last.offset);
@@ -221,7 +222,7 @@ impl Cluster {
             }
             if retention.bytes_max.is_some() {
                 let all = LogTime::default()..END;
-                let oldest = self.history(device, all, None, 1, Sources::of(*source)).await?;
+                let oldest = self.history(device, all.into(), 1, Sources::of(*source)).await?;
                 kept = kept.max(oldest.first().map_or(now, |oldest| oldest.at));
             }
         }
@@ -233,10 +234,10 @@ impl Cluster {
     async fn may_have_lost_events(&self, device: &DeviceId, at: LogTime) -> Result<bool, Error> {
         let Some(bytes_max) = self.shared.retention().bytes_max else { return Ok(false) };
         let before = LogTime::default()..at.next();
-        if !self.history(device, before, None, 1, Sources::ALL).await?.is_empty() {
+        if !self.history(device, before.into(), 1, Sources::ALL).await?.is_empty() {
             return Ok(false);
         }
-        let left = self.history(device, at.next()..END, None, PAGE, Sources::ALL).await?;
+        let left = self.history(device, (at.next()..END).into(), PAGE, Sources::ALL).await?;
         let bytes: u64 = left.iter().map(|message| message.message.bytes()).sum();
         Ok(left.len() >= PAGE as usize || bytes >= bytes_max / HEAVY_PART)
     }

@@ -17,6 +17,7 @@ use crate::sessions::live::LiveReader;
 use crate::shard::serve;
 pub use crate::storage::segments::filtered::SealedRead;
 use crate::storage::segments::parts;
+pub use crate::storage::stream::HistoryBounds;
 use crate::storage::{Storage, state};
 
 impl Cluster {
@@ -141,24 +142,11 @@ impl Cluster {
         self.ask_shard(shard, DeleteCursor { log: Log::Messages, group }).await
     }
 
-    /// Messages and events of one device between two times, oldest first, after `after` if given. `limit`: 1 to 1000.
+    /// Messages and events of one device, in the order of their offsets. `limit`: 1 to 1000.
     pub async fn history(
         &self,
         device: &DeviceId,
-        times: Range<LogTime>,
-        after: Option<Offset>,
-        limit: u32,
-        sources: Sources,
-    ) -> Result<Vec<StoredMessage>, Error> {
-        self.history_from(device, times, (None, after), limit, sources).await
-    }
-
-    /// [`Self::history`] without the items before the offset `floor`, whatever their stamps are.
-    pub async fn history_from(
-        &self,
-        device: &DeviceId,
-        times: Range<LogTime>,
-        (floor, after): (Option<Offset>, Option<Offset>),
+        bounds: HistoryBounds,
         limit: u32,
         sources: Sources,
     ) -> Result<Vec<StoredMessage>, Error> {
@@ -167,11 +155,11 @@ impl Cluster {
         let sources = Sources::from_bits(sources.bits() & !hidden.bits());
         let read = ReadHistory {
             device: device.clone(),
-            times,
-            after,
+            times: bounds.times,
+            after: bounds.from.get().checked_sub(1).map(Offset::new),
             limit: check_limit(limit)?,
             sources,
-            floor,
+            floor: None,
         };
         let shard = self.shard_of(device)?;
         if self.scope.is_some() {

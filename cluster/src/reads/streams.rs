@@ -11,7 +11,7 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Cost, Read, ReadError, ShardView};
 use crate::clock::Clock as _;
-use crate::storage::stream::PageLimit;
+use crate::storage::stream::{HistoryBounds, PageLimit};
 use crate::storage::{state, stream};
 use crate::wire::request::{HISTORY_BYTES_MAX, Response};
 
@@ -195,8 +195,8 @@ impl Read for ReadHistory {
     type Answer = Vec<StoredMessage>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let Self { ref device, ref times, after, .. } = *self;
-        let (bounds, limit) = ((self.floor.unwrap_or_default(), after), self.page_limit());
-        Ok(stream::history_from(view.store, view.shard, device, times.clone(), bounds, limit)?)
+        let mut bounds = HistoryBounds::new(self.times.clone(), self.after);
+        bounds.from = bounds.from.max(self.floor.unwrap_or_default());
+        Ok(stream::history(view.store, view.shard, &self.device, bounds, self.page_limit())?)
     }
 }

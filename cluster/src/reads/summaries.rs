@@ -486,14 +486,10 @@ impl ReadSummary {
     /// The events of alarms, and then their present state: an open alarm can be older than the stream.
     fn alarms(&self, view: &ShardView<'_>, place: Place, start: PastStart) -> Result<Step, Error> {
         let times = self.times.start.minus_ms(AHEAD_MS_MAX)..LogTime::new(u64::MAX);
-        let events = stream::history_from(
-            view.store,
-            view.shard,
-            &place.device,
-            times,
-            (start.offset, place.after),
-            EVENTS_AT_ONCE,
-        )?;
+        let mut bounds = stream::HistoryBounds::new(times, place.after);
+        bounds.from = bounds.from.max(start.offset);
+        let events =
+            stream::history(view.store, view.shard, &place.device, bounds, EVENTS_AT_ONCE)?;
         let entry = |alarm: Alarm| Entry::Alarm(Box::new(Alarm { comments: Vec::new(), ..alarm }));
         let mut entries = Vec::new();
         let subject = Subject::new(view.store, view.shard, &place.device)?;

@@ -54,13 +54,8 @@ impl Former {
         self.ranges(id).last().map(|last| last.end).unwrap_or_default()
     }
 
-    /// The present device has no item before this offset. If it was undeleted, former devices have later items, too.
-    pub fn floor(&self, id: &str) -> Offset {
-        self.skip(id, Offset::default())
-    }
-
     /// The first offset from `from` on at which the present device may have an item.
-    fn skip(&self, id: &str, from: Offset) -> Offset {
+    pub fn skip(&self, id: &str, from: Offset) -> Offset {
         self.ranges(id).iter().find(|range| range.contains(&from)).map_or(from, |range| range.end)
     }
 

@@ -5,14 +5,14 @@ use std::ops::Range;
 use drover_core::alarm::Alarms;
 use drover_core::event::Event;
 use drover_core::firmware::gate::{History, Look};
-use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::ids::{LogTime, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::outages::Outages;
 use drover_core::query::fleet::Row;
 use drover_core::restore::Restore;
 
 use super::state::{self, decoded};
-use super::stream::{self, PageLimit};
+use super::stream::{self, HistoryBounds, PageLimit};
 use super::{Error, Storage, rules};
 use crate::wire::conditions::{Body, with_item};
 use crate::wire::record;
@@ -37,16 +37,14 @@ impl StoredHistory<'_> {
     ) -> Result<(Vec<StoredMessage>, bool), Error> {
         let limit = PageLimit { messages, bytes: BYTES_MAX, sources: Sources::of(source) };
         let device = self.row.device;
-        let mut after: Option<Offset> = None;
+        let mut bounds = HistoryBounds::from(times);
         let mut items = loop {
-            match stream::history(self.storage, self.shard, &device.id, times.clone(), after, limit)
-            {
+            match stream::history(self.storage, self.shard, &device.id, bounds.clone(), limit) {
                 // A lost file must not keep a campaign from stopping. Both groups are observed after it.
                 Err(Error::Missing(file))
-                    if self.storage.files().is_lost(&file.name)
-                        && after.is_none_or(|last| last.next() < file.name.end) =>
+                    if self.storage.files().is_lost(&file.name) && bounds.from < file.name.end =>
                 {
-                    after = Some(Offset::new(file.name.end.get().saturating_sub(1)));
+                    bounds.from = file.name.end;
                 }
                 found => break found?,
             }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::{Source, StoredMessage, StreamPage};
 
-use super::stream::{self, PageLimit};
+use super::stream::{self, HistoryBounds, PageLimit};
 use super::{Error, Storage, state};
 use crate::wire::selection::Selection;
 
@@ -30,20 +30,18 @@ pub(crate) fn read(
     let limit =
         PageLimit { messages: messages.max(1), bytes: BYTES_MAX, sources: selection.sources };
     let keys = &selection.keys;
-    // A history is sorted by time. After a wrong clock that is not the order of the offsets.
     // Only a scan counts the items that are missing.
-    let must_scan = !stream.regressions.is_empty()
-        || stream.may_lack(selection.sources, within.start.max(stream.first));
+    let must_scan = stream.may_lack(selection.sources, within.start.max(stream.first));
     let mut page = if keys.is_empty() || keys.len() > KEYS_MAX || must_scan {
         stream::read(storage, shard, within.start, limit)?
     } else {
         let removed = stream.jumps().count(within.start..stream.first);
         let mut page =
             StreamPage { messages: vec![], next: stream.next, first: stream.first, removed };
-        let after = within.start.get().checked_sub(1).map(Offset::new);
         for key in keys {
-            let ever = LogTime::default()..stream.at.plus_ms(1);
-            let found = stream::history(storage, shard, key, ever, after, limit)?;
+            let times = LogTime::default()..stream.at.plus_ms(1);
+            let bounds = HistoryBounds { times, from: within.start };
+            let found = stream::history(storage, shard, key, bounds, limit)?;
             if let Some(last) = found.last().filter(|_| limit.is_reached_by(&found)) {
                 page.next = page.next.min(last.offset.next());
             }

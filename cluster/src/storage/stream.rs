@@ -54,6 +54,28 @@ impl PageLimit {
     }
 }
 
+/// The part of a device's history that a read returns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HistoryBounds {
+    /// When the items were received.
+    pub times: Range<LogTime>,
+    /// Items before this offset are skipped.
+    pub from: Offset,
+}
+
+impl HistoryBounds {
+    /// `after` is the last offset of the previous page.
+    pub fn new(times: Range<LogTime>, after: Option<Offset>) -> Self {
+        Self { times, from: after.map(Offset::next).unwrap_or_default() }
+    }
+}
+
+impl From<Range<LogTime>> for HistoryBounds {
+    fn from(times: Range<LogTime>) -> Self {
+        Self::new(times, None)
+    }
+}
+
 /// Repeats a read that retention or sealing has disturbed. If records do not fit together and there was a cut during the read, it
 /// is read again. Without a cut, it is corruption.
 pub(super) fn between_cuts<T>(
@@ -99,14 +121,27 @@ impl View {
     }
 }
 
-/// A time that no item from this offset on is stamped before. A history is sorted by stamps, so a read of it can begin there.
+/// A time that no item from this offset on is stamped before. Unsealed runs are listed by their stamps, so a listing can begin there.
 pub(super) fn earliest_stamp(
     storage: &dyn Storage,
     shard: ShardId,
     stream: &Stream,
     from: Offset,
 ) -> Result<LogTime, Error> {
-    if from <= stream.first || !stream.regressions.is_empty() {
+    if !stream.regressions.is_empty() {
+        return Ok(LogTime::default());
+    }
+    stamp_at(storage, shard, stream, from)
+}
+
+/// [`earliest_stamp`] for an offset that no regression follows.
+fn stamp_at(
+    storage: &dyn Storage,
+    shard: ShardId,
+    stream: &Stream,
+    from: Offset,
+) -> Result<LogTime, Error> {
+    if from <= stream.first {
         return Ok(LogTime::default());
     }
     if from >= stream.next {
@@ -349,35 +384,19 @@ fn search(
     Ok(low)
 }
 
-/// Telemetry and events of a device from a period of time, in the order of their stamps. `after` continues the page before.
+/// Telemetry and events of a device, in the order of their offsets. After a regression, that is not the order of their stamps.
 pub fn history(
     storage: &dyn Storage,
     shard: ShardId,
     device: &DeviceId,
-    times: Range<LogTime>,
-    after: Option<Offset>,
+    bounds: HistoryBounds,
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
-    history_from(storage, shard, device, times, (Offset::default(), after), limit)
-}
-
-/// [`history`] without the items before the offset `floor`.
-///
-/// `after` cannot serve as a floor. It is a place in the order of stamps, and after a regression later items precede that place.
-pub(crate) fn history_from(
-    storage: &dyn Storage,
-    shard: ShardId,
-    device: &DeviceId,
-    times: Range<LogTime>,
-    (floor, after): (Offset, Option<Offset>),
-    limit: PageLimit,
-) -> Result<Vec<StoredMessage>, Error> {
-    let after = after.filter(|after| *after >= floor);
     between_cuts(storage, shard, |view| {
-        let from = view.following(after).max(floor);
+        let from = bounds.from.max(view.stream.first);
         let (mut messages, mut bytes) = (Vec::new(), 0);
         if from < view.sealed.until {
-            let (stream, times) = (&view.stream, times.clone());
+            let (stream, times) = (&view.stream, bounds.times.clone());
             let mut sealed =
                 Sealed::new(storage, shard, stream, device, limit.sources, times, from)?;
             while let Some(message) = sealed.next_message()? {
@@ -388,13 +407,12 @@ pub(crate) fn history_from(
                 }
             }
         }
-        let bounds = (floor, after.filter(|after| *after >= view.sealed.until));
         let left = PageLimit {
             messages: limit.messages - messages.len(),
             bytes: limit.bytes - bytes,
             ..limit
         };
-        messages.extend(history_page(storage, shard, view, device, times.clone(), bounds, left)?);
+        messages.extend(history_page(storage, shard, view, device, &bounds, left)?);
         Ok(messages)
     })
 }
@@ -405,26 +423,23 @@ fn history_page(
     shard: ShardId,
     View { stream, sealed }: &View,
     device: &DeviceId,
-    times: Range<LogTime>,
-    (floor, after): (Offset, Option<Offset>),
+    HistoryBounds { times, from }: &HistoryBounds,
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
-    // The page before ended at this time. If retention has removed that message, only its offset is left to go by.
-    let resumed = match after {
-        None => None,
-        Some(after) => {
-            let chunk = chunk_before(storage, shard, after.next())?;
-            chunk.filter(|_| after >= stream.first).map(|chunk| LogTime::new(chunk.at_ms))
-        }
+    let first = stream.first.max(sealed.until).max(*from);
+    let do_stamps_rise = stream.regressions.iter().all(|it| it.offset <= first);
+    let stamps = if do_stamps_rise {
+        // Sealing has deleted the runs before, and the store would step over each deletion.
+        stamp_at(storage, shard, stream, first)?.max(times.start)..times.end
+    } else {
+        // An item from before a regression may be found under an earlier time than its stamp.
+        times.start..LogTime::new(u64::MAX)
     };
-    let oldest = stream.first.max(sealed.until).max(floor);
-    let after = after.map_or(oldest, Offset::next).max(oldest);
-    // Sealing has deleted the runs before, and the store would step over each deletion.
-    let from = resumed
-        .map_or_else(|| earliest_stamp(storage, shard, stream, oldest), Ok)?
-        .max(times.start);
-    let listing = |shelf| Listing::new(storage, shard, stream, device, shelf, from..times.end);
+    let listing = |shelf| Listing::new(storage, shard, stream, device, shelf, stamps.clone());
     let mut runs = Runs::new(limit.sources, listing);
+    if !do_stamps_rise {
+        runs.sort()?;
+    }
     let mut messages = Vec::new();
     let mut bytes = 0;
     while let Some(run) = runs.next_run()? {
@@ -432,8 +447,6 @@ fn history_page(
         if !times.contains(&stream.regressions.found_at(offset, at)) {
             continue;
         }
-        // After a regression, messages with later stamps may have smaller offsets.
-        let first = if resumed.is_some_and(|end| end < at) { oldest } else { after };
         for message in run_messages(storage, shard, device, run, first, limit.sources)? {
             bytes += message.message.0.len();
             messages.push(message);
@@ -445,7 +458,7 @@ fn history_page(
     Ok(messages)
 }
 
-/// The runs of a device's history in the order of their stamps, merged from all shelves.
+/// The runs of a device's history, merged from all shelves by their offsets.
 struct Runs<'a> {
     shelves: Vec<(Listing<'a>, VecDeque<record::HistoryRun>)>,
 }
@@ -459,6 +472,15 @@ impl<'a> Runs<'a> {
         Self { shelves: wanted.map(|shelf| (listing(shelf), VecDeque::new())).collect() }
     }
 
+    /// Reads all runs, and sorts them by offset. A shelf lists them by stamp.
+    fn sort(&mut self) -> Result<(), Error> {
+        for (listing, runs) in &mut self.shelves {
+            runs.extend(listing.next_page(usize::MAX)?);
+            runs.make_contiguous().sort_by_key(|run| run.first);
+        }
+        Ok(())
+    }
+
     fn next_run(&mut self) -> Result<Option<record::HistoryRun>, Error> {
         for (listing, runs) in &mut self.shelves {
             if runs.is_empty() {
@@ -466,7 +488,9 @@ impl<'a> Runs<'a> {
             }
         }
         let waiting = self.shelves.iter_mut().map(|(_, runs)| runs).filter(|runs| !runs.is_empty());
-        Ok(waiting.min_by_key(|runs| runs.front().map(place)).and_then(VecDeque::pop_front))
+        Ok(waiting
+            .min_by_key(|runs| runs.front().map(|run| run.first))
+            .and_then(VecDeque::pop_front))
     }
 }
 

@@ -68,7 +68,7 @@ async fn send_each_second(cluster: &Cluster, names: &[&str], count: u32) {
 /// The values of a reading by their times. It fails if a time has two.
 async fn series(cluster: &Cluster, asset: &str, name: &str) -> BTreeMap<LogTime, String> {
     let ever = LogTime::new(0)..LogTime::new(u64::MAX);
-    let items = cluster.history(&id(asset), ever, None, 1_000, Sources::SAMPLES).await;
+    let items = cluster.history(&id(asset), ever.into(), 1_000, Sources::SAMPLES).await;
     let mut all = BTreeMap::new();
     for sample in items.expect("a history").iter().flat_map(samples) {
         if let Value::Object(values) = &sample.values
@@ -429,7 +429,7 @@ async fn a_route_skips_the_readings_of_an_asset_unless_it_asks_for_them() {
         let route = route.expect("a route");
         for (name, is_skipped) in [("a", false), ("hall", !takes)] {
             let ever = LogTime::new(0)..LogTime::new(u64::MAX);
-            let items = cluster.history(&id(name), ever, None, 1, Sources::TELEMETRY).await;
+            let items = cluster.history(&id(name), ever.into(), 1, Sources::TELEMETRY).await;
             let skips = route.route().expect("a route").skips(&items.expect("a history")[0]);
             assert_eq!(skips, is_skipped, "{name}");
         }

@@ -73,7 +73,7 @@ async fn publish(session: &Session, posts: Vec<Post>) -> Result<(), Error> {
 
 async fn publications(cluster: &Cluster, key: &DeviceId) -> Vec<Message> {
     let ever = cluster.now().minus_ms(3_600_000)..cluster.now().plus_ms(3_600_000);
-    let found = cluster.history(key, ever, None, 1_000, Sources::PUBLICATIONS).await;
+    let found = cluster.history(key, ever.into(), 1_000, Sources::PUBLICATIONS).await;
     found.unwrap_or_default().into_iter().map(|stored| stored.message).collect()
 }
 
@@ -200,7 +200,7 @@ async fn the_telemetry_that_a_topic_gives_is_committed_with_its_publication_and_
     send(&session).await.expect("published");
     assert_eq!(session.entries().await.expect("entries").len(), 1);
     let ever = cluster.now().minus_ms(3_600_000)..cluster.now().plus_ms(3_600_000);
-    let found = cluster.history(&device, ever, None, 9, Sources::TELEMETRY).await.expect("a page");
+    let found = cluster.history(&device, ever.into(), 9, Sources::TELEMETRY).await.expect("a page");
     let telemetry: Vec<_> = found.into_iter().map(|stored| stored.message).collect();
     assert_eq!(telemetry, ["a", "b"].map(message));
     assert_eq!(publications(cluster, &device).await, ["1", "2"].map(message));
@@ -383,7 +383,7 @@ async fn attack(scoped: &Cluster, device: &DeviceId) -> Option<Vec<Publication>>
     publish(&session, posts).await.expect("stored");
     let (ever, sources) =
         (LogTime::new(0)..LogTime::new(u64::MAX), Sources::TELEMETRY.and(Sources::PUBLICATIONS));
-    let found = scoped.history(device, ever, None, 100, sources).await.expect("a page");
+    let found = scoped.history(device, ever.into(), 100, sources).await.expect("a page");
     assert!(!found.is_empty(), "its own message is telemetry");
     let contents = found.into_iter().filter_map(|it| Content::decode(it.message).ok());
     Some(contents.filter_map(|content| Publication::read(&content, device)).collect())

@@ -7,6 +7,7 @@ use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
 use drover_core::mailbox::Ack;
 use drover_core::message::Source;
+use drover_core::operations::Delete;
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, number};
 use drover_proto::engine::Projection;
@@ -86,7 +87,7 @@ async fn a_scope_reads_no_sample_from_before_a_clean_past_and_the_operator_reads
         assert_eq!(shown(sums(cluster, &truck).await), ["15003"; 3]);
         let newest = scoped.newest_readings(&truck).await.expect("readings");
         assert!(matches!(&newest[..], [only] if number(&only.value) < Some(3.0)), "{newest:?}");
-        let history = scoped.history(&truck, EVER, None, 1, Sources::TELEMETRY).await;
+        let history = scoped.history(&truck, EVER.into(), 1, Sources::TELEMETRY).await;
         let mut stream =
             scoped.read_stream(shard, Offset::default(), LIMITS).await.expect("a page");
         assert_eq!(stream.messages[0].source, Source::TwinChanges);
@@ -132,7 +133,7 @@ async fn a_wrong_clock_after_a_clean_past_shows_no_former_sample_and_hides_no_ne
             let newest = scoped.newest_readings(&truck).await.expect("readings");
             let newest = newest.iter().find(|it| it.name == "t").and_then(|it| number(&it.value));
             assert!(newest.is_some_and(|value| value < 5.0), "{case}");
-            let history = scoped.history(&truck, EVER, None, 10, Sources::TELEMETRY).await;
+            let history = scoped.history(&truck, EVER.into(), 10, Sources::TELEMETRY).await;
             assert_eq!(history.expect("a page").len(), 3, "{case}");
         }
         let projection = Projection { all_readings: true, ..Projection::default() };
@@ -187,15 +188,46 @@ async fn a_scope_pages_through_unsealed_messages_that_are_stamped_before_the_cle
     clocks.set_all(-(3 * HOUR_MS).cast_signed());
     sleep(NOTICED).await;
     send(cluster, &truck, &body).await;
-    let mut shown = cluster.history(&truck, EVER, None, 9, Sources::TELEMETRY).await.expect("all");
+    let mut shown = cluster.history(&truck, EVER.into(), 9, Sources::TELEMETRY).await.expect("all");
     let hidden = shown.iter().map(|item| item.offset).min();
     shown.retain(|item| Some(item.offset) != hidden);
     assert_eq!(shown.len(), 2);
     let mut after = None;
     for expected in shown.chunks(1).chain([&shown[..0]]) {
-        let page = scoped.history(&truck, EVER, after, 1, Sources::TELEMETRY).await;
+        let page =
+            scoped.history(&truck, HistoryBounds::new(EVER, after), 1, Sources::TELEMETRY).await;
         assert_eq!(page.expect("a page"), expected);
         after = expected.last().map(|last| last.offset);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backtest_has_only_and_all_own_samples_after_the_time_is_set_back() {
+    for is_reused in [true, false] {
+        let clocks = Clocks::new(1);
+        let nodes = sealing_with(1, |config| {
+            clocks.give(config);
+            config.sealing.after_ms = 86_400_000;
+        })
+        .await;
+        let (cluster, truck, own) = (&nodes[0].cluster, id("truck"), [r#"{"t":1}"#.to_owned()]);
+        create(cluster, &truck).await;
+        send(cluster, &truck, &[r#"{"t":1000}"#.to_owned()]).await;
+        let caller = if is_reused {
+            cluster.ask(&truck, Delete::new(Condition::Any)).await.expect("deleted");
+            create(cluster, &truck).await;
+            cluster.unscoped()
+        } else {
+            cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+            cluster.within(Some(&scope_b()))
+        };
+        send(cluster, &truck, &own).await;
+        clocks.set_all(-(3 * HOUR_MS).cast_signed());
+        sleep(NOTICED).await;
+        send(cluster, &truck, &own).await;
+        let rule = parse_object(br#"{"when":"t > 8"}"#).expect("it is JSON");
+        let test = Box::pin(caller.backtest(&rule, LogTime::default())).await.expect("tested");
+        assert_eq!((test.items, test.alarm_count), (2, 0), "reused: {is_reused}");
     }
 }
 
@@ -226,7 +258,8 @@ async fn a_clean_past_purges_and_hides_the_commands_of_a_gateway_and_its_childre
         assert!(
             scoped.commands(device, first, 10, true).await.expect("a page").commands.is_empty()
         );
-        let events = scoped.history(device, EVER, None, 10, Sources::EVENTS).await.expect("a page");
+        let events =
+            scoped.history(device, EVER.into(), 10, Sources::EVENTS).await.expect("a page");
         assert!(events.iter().map(|it| it.source).eq([Source::TwinChanges]), "{events:?}");
     }
 }

@@ -77,7 +77,7 @@ async fn store(cluster: &Cluster, session: &Session, clocks: &Clocks) -> (Offset
 async fn recent(cluster: &Cluster, device: &DeviceId, clocks: &Clocks) -> Vec<Offset> {
     let (from, ever) = (clocks.now().minus_ms(300_000), LogTime::new(u64::MAX));
     let found = cluster
-        .history(device, from..ever, None, 100, Sources::TELEMETRY)
+        .history(device, (from..ever).into(), 100, Sources::TELEMETRY)
         .await
         .expect("a history");
     found.into_iter().map(|stored| stored.offset).collect()
@@ -211,7 +211,7 @@ async fn a_message_is_found_by_its_time_after_the_clock_has_caught_up_with_a_mis
     let (offset, _) = store(cluster, &session, &clocks).await;
     sleep(Duration::from_secs(200)).await;
     store(cluster, &session, &clocks).await;
-    let found = cluster.history(&device, times.clone(), None, 9, Sources::TELEMETRY).await;
+    let found = cluster.history(&device, times.clone().into(), 9, Sources::TELEMETRY).await;
     assert_eq!(found.expect("a page").iter().map(|it| it.offset).collect::<Vec<_>>(), [offset]);
     let state = cluster.stream_state(shard(cluster, &device)).await.expect("a state");
     assert!(state.repeated.contains(&times.end), "SQL widens its scan by these times");
@@ -231,17 +231,18 @@ async fn pages_of_a_history_go_on_where_the_time_went_back() {
             store(cluster, &session, &clocks).await;
         }
     }
-    let (begin, ever) = (LogTime::default(), LogTime::new(u64::MAX));
-    let (mut seen, mut after) = (Vec::new(), None);
-    loop {
-        let page = cluster
-            .history(&device, begin..ever, after, 2, Sources::TELEMETRY)
-            .await
-            .expect("a page");
-        let Some(last) = page.last() else { break };
-        after = Some(last.offset);
-        seen.extend(page.iter().map(|stored| stored.offset.get()));
+    // A stamp that is still in the future counts as the time to which the log was set back.
+    for until in [LogTime::new(u64::MAX), clocks.now().plus_ms(60_000)] {
+        let (mut seen, mut after) = (Vec::new(), None);
+        loop {
+            let bounds = HistoryBounds::new(LogTime::default()..until, after);
+            let page =
+                cluster.history(&device, bounds, 2, Sources::TELEMETRY).await.expect("a page");
+            let Some(last) = page.last() else { break };
+            after = Some(last.offset);
+            seen.extend(page.iter().map(|stored| stored.offset.get()));
+        }
+        // Offsets 0 and 1 are the events of the device's creation and connection.
+        assert_eq!(seen, [2, 3, 4, 5, 6, 7, 8, 9, 10], "until {until}");
     }
-    // Offsets 0 and 1 are the events of the device's creation and connection.
-    assert_eq!(seen, [2, 3, 4, 8, 9, 10, 5, 6, 7], "in the order of their stamps, each once");
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drover_core::definitions::{Kind, Scope};
+use drover_core::definitions::{Kind, Rule, Scope, Share};
 use drover_core::documents::{members, text};
 use drover_core::ids::{FamilyHash, LogTime};
 use drover_core::json::{parse_object, render_value};
@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::clock::{Clocks, NOTICED};
 use super::*;
 use crate::clock::Clock;
+use crate::hub::deletions::IfTaken;
 use crate::hub::streams::ReadLimits;
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::storage::files::Found;
@@ -74,7 +75,7 @@ pub(super) async fn send(cluster: &Cluster, device: &DeviceId, bodies: &[String]
 }
 
 async fn items(cluster: &Cluster, device: &DeviceId, sources: Sources) -> Vec<StoredMessage> {
-    cluster.history(device, EVER, None, 1_000, sources).await.expect("a history")
+    cluster.history(device, EVER.into(), 1_000, sources).await.expect("a history")
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +106,7 @@ async fn imports_that_race_or_are_repeated_after_sealing_store_each_reading_once
     cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
     create(cluster, &pump).await;
     assert_eq!(import(0..10).await, (20, 0), "the former device's readings are not its own");
-    let own = cluster.own_history(&pump, EVER, None, 1, Sources::SAMPLES).await.expect("a page");
+    let own = cluster.own_history(&pump, EVER.into(), 1, Sources::SAMPLES).await.expect("a page");
     assert_eq!(own.iter().map(|item| samples(item).len()).collect::<Vec<_>>(), [10]);
 }
 
@@ -129,9 +130,53 @@ async fn a_reused_id_has_each_own_message_once_after_the_time_is_set_back() {
     let all = items(cluster, &pump, Sources::TELEMETRY).await;
     let own = all.into_iter().max_by_key(|item| item.offset).expect("three messages");
     for (after, expected) in [(None, vec![own.clone()]), (Some(own.offset), Vec::new())] {
-        let page = cluster.own_history(&pump, EVER, after, 1, Sources::TELEMETRY).await;
+        let page = cluster
+            .own_history(&pump, HistoryBounds::new(EVER, after), 1, Sources::TELEMETRY)
+            .await;
         assert_eq!(page.expect("a page"), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undeleted_device_has_its_messages_from_before_and_after_a_successor() {
+    let nodes = sealing_with(1, |config| config.sealing.after_ms = 86_400_000).await;
+    let (cluster, pump, body) = (&nodes[0].cluster, id("pump"), [r#"{"t":1}"#.to_owned()]);
+    create(cluster, &pump).await;
+    send(cluster, &pump, &body).await;
+    let generation = cluster.device(&pump).await.expect("a device").generation;
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    create(cluster, &pump).await;
+    send(cluster, &pump, &vec![r#"{"t":9}"#.to_owned(); 5]).await;
+    cluster.undelete_device(&pump, Some(generation), IfTaken::Replace).await.expect("undeleted");
+    send(cluster, &pump, &body).await;
+    let all = items(cluster, &pump, Sources::TELEMETRY).await;
+    let own = cluster.own_history(&pump, EVER.into(), 2, Sources::TELEMETRY).await;
+    assert_eq!(own.expect("a page"), [all[0].clone(), all[6].clone()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backtest_is_complete_although_messages_with_earlier_stamps_follow_its_end() {
+    let clocks = Clocks::new(1);
+    let nodes = sealing_with(1, |config| {
+        clocks.give(config);
+        config.sealing.after_ms = 86_400_000;
+    })
+    .await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    // The samples are out of order, so the test reads the history.
+    let sample = |ago_ms| format!(r#"{{"ts":{},"t":9}}"#, clocks.now().minus_ms(ago_ms));
+    send(cluster, &pump, &[sample(10_000), sample(20_000)]).await;
+    clocks.set_all(-3 * 3_600_000);
+    sleep(NOTICED).await;
+    let period = cluster.period(LogTime::default()).await.expect("a period");
+    // They fill one page of the history.
+    for _ in 0..10 {
+        send(cluster, &pump, &vec![r#"{"t":1}"#.to_owned(); 100]).await;
+    }
+    let rule = Rule::parse(&members([("when", text("t > 8"))])).expect("a rule");
+    let test = Box::pin(cluster.try_out(&rule, Share::ALL, &period)).await.expect("tested");
+    assert_eq!((test.items, test.alarm_count), (2, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -76,7 +76,8 @@ async fn a_device_has_one_log_of_all_that_happened_in_its_order() {
     let log = async |sources, limit| {
         let (mut words, mut after) = (Vec::new(), None);
         loop {
-            let page = cluster.history(&device, ALWAYS, after, limit, sources).await;
+            let page =
+                cluster.history(&device, HistoryBounds::new(ALWAYS, after), limit, sources).await;
             let page = page.expect("a page");
             let Some(last) = page.last() else { return words };
             after = Some(last.offset);
@@ -107,7 +108,7 @@ async fn readers_of_the_stream_get_what_they_ask_for_and_learn_how_far_they_are(
     assert_eq!(read(Sources::TELEMETRY).await, ["one", "two", "three"]);
     assert_eq!(read(Sources::of(Source::Connections)).await, ["connected", "disconnected"]);
     cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
-    let history = cluster.history(&device, ALWAYS, None, 100, Sources::ALL).await;
+    let history = cluster.history(&device, ALWAYS.into(), 100, Sources::ALL).await;
     let words: Vec<_> = history.expect("it outlives the device").iter().map(word).collect();
     assert_eq!(words.last().map(String::as_str), Some("deleted"));
 }

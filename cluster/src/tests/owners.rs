@@ -102,7 +102,7 @@ async fn a_scoped_rule_follows_its_devices_and_stops_without_an_owner() {
         let page = handle.commands(&probe, first, 9, true).await.expect("a page");
         assert_eq!(page.commands.len(), count);
     }
-    let log = second.history(&probe, ever, None, 100, Sources::EVENTS).await;
+    let log = second.history(&probe, ever.into(), 100, Sources::EVENTS).await;
     for item in log.expect("a log") {
         let stored = String::from_utf8_lossy(&item.message.0);
         assert!(!stored.contains("secret") && !stored.contains("warm"), "{stored}");
@@ -192,7 +192,7 @@ async fn a_scope_gets_no_text_of_a_private_rule_and_none_of_its_alarms_from_a_hi
     let texts: Vec<_> = shown.iter().map(|(_, it)| format!("{}/{}", it.text, it.advice)).collect();
     assert_eq!(texts, ["Warm/", "private/", "Ours/ours"]);
     let ever = LogTime::new(0)..LogTime::new(u64::MAX);
-    for item in first.history(&truck, ever, None, 100, Sources::EVENTS).await.expect("a log") {
+    for item in first.history(&truck, ever.into(), 100, Sources::EVENTS).await.expect("a log") {
         assert!(!String::from_utf8_lossy(&item.message.0).contains("secret"));
     }
 
@@ -206,7 +206,7 @@ async fn a_scope_gets_no_text_of_a_private_rule_and_none_of_its_alarms_from_a_hi
     let private = "private".to_owned();
     until("the clear", async || !open_alarms(cluster, &truck).await.contains(&private)).await;
     let ever = LogTime::new(0)..LogTime::new(u64::MAX);
-    for item in second.history(&truck, ever, None, 100, Sources::EVENTS).await.expect("a log") {
+    for item in second.history(&truck, ever.into(), 100, Sources::EVENTS).await.expect("a log") {
         assert!(!String::from_utf8_lossy(&item.message.0).contains("private"));
     }
 }

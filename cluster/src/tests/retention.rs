@@ -153,7 +153,7 @@ async fn a_device_that_fills_its_shard_loses_its_own_oldest_messages() {
     assert!(large.ends_with(&pictures) && pictures.len() * LARGE > 40_000, "{pictures:?}");
 
     let ever = LogTime::default()..LogTime::new(u64::MAX);
-    let history = cluster.history(&camera, ever, None, 1_000, Sources::TELEMETRY).await;
+    let history = cluster.history(&camera, ever.into(), 1_000, Sources::TELEMETRY).await;
     assert_eq!(offsets_of(&history.expect("a history"), &camera), pictures);
     let page = cluster.read_stream(shard, large[0], PAGE).await.expect("a page");
     assert_eq!(page.messages[0].offset, small[1], "what was removed is passed over");

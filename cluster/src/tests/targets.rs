@@ -29,7 +29,7 @@ async fn send(cluster: &Cluster, tank: &DeviceId, level: u32) -> Offset {
 
 async fn actions(cluster: &Cluster, pump: &DeviceId) -> Vec<ActionRecord> {
     let (ever, sources) = (LogTime::new(0)..LogTime::new(u64::MAX), Sources::of(Source::Commands));
-    let mut page = cluster.history(pump, ever, None, 100, sources).await.unwrap_or_default();
+    let mut page = cluster.history(pump, ever.into(), 100, sources).await.unwrap_or_default();
     Box::pin(cluster.add_causes(&mut page)).await;
     let mut found = Vec::new();
     for item in page {

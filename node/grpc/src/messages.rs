@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use drover_cluster::Error;
+use drover_cluster::hub::streams::HistoryBounds;
 use drover_cluster::wire::request::HISTORY_BYTES_MAX;
 use drover_core::gaps::ReaderKind;
 use drover_core::ids::Offset;
@@ -37,8 +38,8 @@ impl Service {
         let ReadHistory { device, from, until, after, limit, sources, wait } = read;
         let deadline = Instant::now() + wait.unwrap_or_default();
         loop {
-            let page =
-                self.cluster.own_history(device, *from..*until, *after, *limit, *sources).await?;
+            let bounds = HistoryBounds::new(*from..*until, *after);
+            let page = self.cluster.own_history(device, bounds, *limit, *sources).await?;
             if !page.is_empty() || Instant::now() >= deadline {
                 return Ok(page);
             }

@@ -133,7 +133,8 @@ impl Trial<'_> {
         let share = limit / (devices.len() as u32).max(1);
         for device in &devices {
             let (variables, times) = (self.variables(device).await?, from..LogTime::new(u64::MAX));
-            let page = self.cluster.history(device, times, None, share, Sources::TELEMETRY).await?;
+            let page =
+                self.cluster.history(device, times.into(), share, Sources::TELEMETRY).await?;
             results.response.truncated |= page.len() >= share as usize;
             for stored in page {
                 let Some(tried) = self.again(stored, variables.as_ref()).await else { continue };

@@ -5,7 +5,7 @@ use drover_cluster::core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_cluster::core::message::{Sources, StoredMessage};
 use drover_cluster::core::readings::rollup::DAY_MS;
 use drover_cluster::hub::history::FileName;
-use drover_cluster::hub::streams::ReadLimits;
+use drover_cluster::hub::streams::{HistoryBounds, ReadLimits};
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -49,8 +49,8 @@ impl Workload {
         let after = Offset::new(draw.random_range(0..=last));
         let mut expected = self.telemetry(shard, after.next(), Offset::new(last), Some(device));
         let ever = LogTime::default()..LogTime::new(EPOCH_MS + DAY_MS);
-        let page =
-            self.cluster.history(device, ever, Some(after), HISTORY_PAGE, Sources::TELEMETRY);
+        let bounds = HistoryBounds::new(ever, Some(after));
+        let page = self.cluster.history(device, bounds, HISTORY_PAGE, Sources::TELEMETRY);
         let Ok(page) = page.await else { return };
         if let Some(end) = page.get(HISTORY_PAGE as usize - 1) {
             expected.retain(|offset| *offset <= end.offset);

@@ -22,6 +22,7 @@ use tracing::debug;
 use super::reads::{FindAssets, ReadTail};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::streams::HistoryBounds;
 use crate::leader_tasks::supervisor::{LeaderTask, MetaLeader, Plan};
 use crate::leader_tasks::worker::Pace;
 use crate::raft::timer_coalescing::sleep_aligned;
@@ -267,10 +268,8 @@ impl Runner {
             let page = self.cluster.measured_history(&load.id, source, times, after).await?;
             return Ok((page.messages, page.next));
         }
-        let page = self
-            .cluster
-            .history(&load.id, times, after, HISTORY.messages as u32, HISTORY.sources)
-            .await?;
+        let (bounds, limit) = (HistoryBounds::new(times, after), HISTORY.messages as u32);
+        let page = self.cluster.history(&load.id, bounds, limit, HISTORY.sources).await?;
         let next = page.last().filter(|_| HISTORY.is_reached_by(&page)).map(|last| last.offset);
         Ok((page, next))
     }

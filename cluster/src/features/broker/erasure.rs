@@ -15,6 +15,7 @@ use super::reads::{ReadRetained, RetainedMessage};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::erasure::ATTEMPTS_MAX;
+use crate::hub::streams::HistoryBounds;
 use crate::storage::at_length;
 use crate::wire::mentions::{Left, Mentions, alias, only_copy};
 use crate::wire::message::Content;
@@ -124,7 +125,7 @@ impl Cluster {
         let sources = Sources::of(Source::TwinChanges).and(Sources::of(Source::Lifecycle));
         let (end, mut after) = (self.stream_state(self.shard_of(device)?).await?.next, None);
         loop {
-            let page = self.history(device, EVER, after, PAGE, sources).await?;
+            let page = self.history(device, HistoryBounds::new(EVER, after), PAGE, sources).await?;
             for stored in &page {
                 let event = record::decode::<Event>(stored.message.0.clone());
                 if let Ok(Event::Deleted(twin)) = &event {
@@ -194,7 +195,8 @@ impl Walk<'_> {
         let (end, mut after, mut attempt) = (cluster.stream_state(shard).await?.next, None, 1);
         loop {
             let cuts = cluster.stream_state(shard).await?.cuts;
-            let page = cluster.history(key, EVER, after, PAGE, Sources::of(source)).await?;
+            let bounds = HistoryBounds::new(EVER, after);
+            let page = cluster.history(key, bounds, PAGE, Sources::of(source)).await?;
             let step = at_length(|| self.with_items(EraseItems::new(cuts, key, source), &page));
             self.has_spared |= step.items.len() < page.len();
             if step.items.is_empty() || self.commit(shard, step, &mut attempt).await? {

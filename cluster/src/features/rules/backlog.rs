@@ -9,7 +9,7 @@ use drover_core::rules::Engine;
 use drover_core::rules::review::Review;
 use drover_core::rules::timeline::Stretch;
 
-use crate::storage::stream::{self, PageLimit};
+use crate::storage::stream::{self, HistoryBounds, PageLimit};
 use crate::storage::{Error, Storage};
 use crate::wire::conditions::{Body, with_item};
 
@@ -84,7 +84,8 @@ impl Telemetry<'_> {
         let (mut messages, mut end, mut length_ms) = (Vec::new(), at.next(), 1_000);
         while earliest < end && !limit.is_reached_by(&messages) {
             let start = end.minus_ms(length_ms).max(earliest);
-            let page = self.page(start, end, None)?.into_iter();
+            // A later stamp is from before the time was set back.
+            let page = self.page(start, end, None)?.into_iter().filter(|it| it.at <= at);
             // A deleted device may have had the same id.
             messages
                 .extend(page.filter(|it| it.offset < offset && it.generation == self.generation));
@@ -99,7 +100,8 @@ impl Telemetry<'_> {
         end: LogTime,
         after: Option<Offset>,
     ) -> Result<Vec<StoredMessage>, Error> {
-        match stream::history(self.storage, self.shard, self.device, start..end, after, PAGE) {
+        let bounds = HistoryBounds::new(start..end, after);
+        match stream::history(self.storage, self.shard, self.device, bounds, PAGE) {
             // A lost file must not keep the rules from the present.
             Err(Error::Missing(file)) if self.storage.files().is_lost(&file.name) => Ok(Vec::new()),
             page => page,

@@ -32,7 +32,7 @@ pub struct Comparison {
 }
 
 /// The messages that are tested. It is fixed first, so that all versions get the same ones.
-struct Period {
+pub(crate) struct Period {
     since: LogTime,
     until: LogTime,
     ends: Vec<(ShardId, Offset)>,
@@ -86,7 +86,7 @@ impl Cluster {
         Ok(rule)
     }
 
-    async fn period(&self, since: LogTime) -> Result<Period, Error> {
+    pub(crate) async fn period(&self, since: LogTime) -> Result<Period, Error> {
         let meta = self.meta().ok_or(Error::NotInitialized)?;
         let mut period = Period { since, until: self.now(), ends: Vec::new() };
         for shard in meta.shard_count.shards() {
@@ -95,7 +95,12 @@ impl Cluster {
         Ok(period)
     }
 
-    async fn try_out(&self, rule: &Rule, share: Share, period: &Period) -> Result<Backtest, Error> {
+    pub(crate) async fn try_out(
+        &self,
+        rule: &Rule,
+        share: Share,
+        period: &Period,
+    ) -> Result<Backtest, Error> {
         let mut tester = Backtester::new(rule, share, period.since, zones::local_time);
         let cluster = self.within(rule.scope.as_ref());
         for (shard, end) in &period.ends {

@@ -27,7 +27,7 @@ use crate::storage::readings::Subject;
 use crate::storage::segments::plan::{self, Job, JobKind, Sealing};
 use crate::storage::segments::seal;
 use crate::storage::simulated::{Behaviour, SimulatedDisk, SimulatedStorage};
-use crate::storage::stream::{self, PageLimit};
+use crate::storage::stream::{self, HistoryBounds, PageLimit};
 use crate::storage::{Error, Storage as _, manifest, shares, spill, state};
 use crate::wire::message::Content;
 use crate::wire::record;
@@ -250,14 +250,8 @@ impl Replica {
         let limit = PageLimit { messages: at_once, bytes: usize::MAX, sources };
         let (mut all, mut after) = (Vec::<StoredMessage>::new(), None);
         loop {
-            let page = stream::history(
-                &self.storage,
-                ShardId::FIRST,
-                &device,
-                times.clone(),
-                after,
-                limit,
-            );
+            let bounds = HistoryBounds::new(times.clone(), after);
+            let page = stream::history(&self.storage, ShardId::FIRST, &device, bounds, limit);
             let page = page.expect("readable");
             let Some(last) = page.last() else { return all };
             after = Some(last.offset);

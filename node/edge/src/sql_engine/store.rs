@@ -13,7 +13,7 @@ use drover_base::config;
 use drover_cluster::features::audit::ReadAudit;
 use drover_cluster::hub::consumption::{Calendar, Per};
 use drover_cluster::hub::erasure::Former;
-use drover_cluster::hub::streams::ReadLimits;
+use drover_cluster::hub::streams::{HistoryBounds, ReadLimits};
 use drover_cluster::hub::summaries::ReadSummary;
 use drover_cluster::wire::{items, record};
 use drover_cluster::{Cluster, Error};
@@ -66,8 +66,6 @@ struct Times {
     shard: ShardId,
     received: Range<LogTime>,
     measured: Option<Range<LogTime>>,
-    /// The first offset that the caller sees of the device's history.
-    floor: Option<Offset>,
 }
 
 impl Times {
@@ -100,7 +98,7 @@ impl store_server::Store for Store {
 
     /// The leader answers behind a read barrier.
     async fn get_offsets(&self, request: Request<Period>) -> Reply<Offsets> {
-        let Times { shard, received, measured, .. } = self.times(request.into_inner())?;
+        let Times { shard, received, measured } = self.times(request.into_inner())?;
         let whole = self.cluster.unscoped();
         retrying(|| whole.check_erased(shard)).await?;
         let all = Offset::default()..Offset::new(u64::MAX);
@@ -127,7 +125,7 @@ impl store_server::Store for Store {
         if let Some(scope) = self.cluster.scope() {
             return Box::pin(self.items_within(scope, read)).await.map(Response::new);
         }
-        let (mut times, mut offsets) =
+        let (times, mut offsets) =
             (self.times(read.period.unwrap_or_default())?, range(read.offsets, Offset::new));
         let (device, sources) =
             (read.device.as_deref().map(device_id).transpose()?, Sources::from_bits(read.sources));
@@ -136,8 +134,7 @@ impl store_server::Store for Store {
         }
         let former = retrying(|| self.cluster.former(times.shard)).await?;
         if let Some(device) = &device {
-            let floor = former.floor(device.as_str());
-            (times.floor, offsets.start) = (Some(floor), offsets.start.max(floor));
+            offsets.start = former.skip(device.as_str(), offsets.start);
         }
         let parts = match (&read.projection, &device) {
             (Some(projection), None) => {
@@ -286,8 +283,7 @@ impl Store {
 
     fn times(&self, Period { shard, received, measured }: Period) -> Result<Times, Status> {
         let measured = measured.map(|times| range(Some(times), LogTime::new));
-        let received = range(received, LogTime::new);
-        Ok(Times { shard: self.shard(shard)?, received, measured, floor: None })
+        Ok(Times { shard: self.shard(shard)?, received: range(received, LogTime::new), measured })
     }
 
     async fn definitions(
@@ -379,8 +375,8 @@ impl Store {
             return Ok((page.messages, page.next.map(Offset::next)));
         }
         let read = || {
-            let (received, bounds) = (times.received.clone(), (times.floor, after));
-            self.cluster.history_from(device, received, bounds, HISTORY_ITEMS_MAX, sources)
+            let bounds = HistoryBounds::new(times.received.clone(), after);
+            self.cluster.history(device, bounds, HISTORY_ITEMS_MAX, sources)
         };
         let messages = retrying(read).await?;
         let next = messages.last().map(|last| last.offset.next());

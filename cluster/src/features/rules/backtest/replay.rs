@@ -22,7 +22,7 @@ use super::columns::{Table, Wanted};
 use crate::consumers::metrics;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::streams::ReadLimits;
+use crate::hub::streams::{HistoryBounds, ReadLimits};
 use crate::reads::devices::ListDevices;
 use crate::storage::former::Former;
 use crate::storage::{Storage, at_length, state, stream};
@@ -149,22 +149,14 @@ impl<'a> Replay<'a> {
     /// All samples of a device from a time on.
     async fn sorted(&self, id: &DeviceId, from: LogTime) -> Result<Sorted, Error> {
         let mut sorted = Sorted::new(self.rule);
-        let (floor, mut after) = (Some(self.former.floor(id.as_str())), None);
-        loop {
-            let times = from.minus_ms(AHEAD_MS_MAX)..NEVER;
-            let page = self.cluster.history_from(
-                id,
-                times,
-                (floor, after),
-                HISTORY_AT_ONCE,
-                self.sources(),
-            );
-            let mut page = page.await?;
-            after = page.last().map(|last| last.offset);
+        let (times, mut next) = (from.minus_ms(AHEAD_MS_MAX)..NEVER, Offset::default());
+        while next < self.end {
+            let bounds =
+                HistoryBounds { times: times.clone(), from: self.former.skip(id.as_str(), next) };
+            let mut page =
+                self.cluster.history(id, bounds, HISTORY_AT_ONCE, self.sources()).await?;
+            next = page.last().map_or(self.end, |last| last.offset.next());
             page.retain(|stored| stored.offset < self.end);
-            if page.is_empty() {
-                return Ok(sorted);
-            }
             let mut has_room = true;
             at_length(|| {
                 for stored in page.iter().filter(|stored| !self.former.has(stored)) {
@@ -182,6 +174,7 @@ impl<'a> Replay<'a> {
             metrics::tested_messages(page.len());
             tokio::task::yield_now().await;
         }
+        Ok(sorted)
     }
 
     /// From when on the stream is kept. Messages that retention has deleted are no silence.

@@ -61,7 +61,6 @@ impl Store {
             retrying(|| self.cluster.look_up_in(&coverage, BTreeSet::from([&device]))).await?;
         let Some(visible) = visible.get(&device) else { return Ok(self.empty(offsets.end)) };
         offsets.start = offsets.start.max(visible.start.offset);
-        let times = Times { floor: Some(visible.start.offset), ..times };
         self.page_within(scope, &coverage, &read, (&times, offsets), Some(&device)).await
     }
 
