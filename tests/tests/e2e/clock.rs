@@ -4,9 +4,9 @@ use anyhow::Result;
 use drover_chaos::sas;
 use drover_proto::admin::CommandState;
 use drover_tests::clients::{Device, HOST, Login};
-use drover_tests::needs;
-use drover_tests::nodes::Nodes;
-use drover_tests::until;
+use drover_tests::nodes::{Nodes, program};
+use drover_tests::{needs, programs, until};
+use tokio::process::Command;
 
 const TEN_YEARS_S: i64 = 10 * 365 * 24 * 3_600;
 
@@ -57,5 +57,48 @@ async fn a_node_that_ran_a_month_ahead_has_the_right_time_as_soon_as_it_restarts
     // The token of the command line would have expired by the inherited time.
     nodes.drover(0, &["devices", "list"]).await?;
     assert_eq!(nodes.admin(0)?.messages_of("pump").await?.len(), 2);
+    Ok(())
+}
+
+#[needs("libfaketime")]
+#[tokio::test]
+async fn sql_has_only_and_all_own_messages_of_a_device_after_the_time_is_set_back() -> Result<()> {
+    let (mut nodes, clock) = Nodes::start_with_clock().await?;
+    nodes.kill(0)?;
+    clock.set(3_600)?;
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    let mut keys = Vec::new();
+    for id in ["pump", "truck"] {
+        let key = nodes.admin(0)?.create_device(id).await?;
+        Device::connect(nodes.mqtt(0), id, &key).await?.send("hidden").await?;
+        keys.push((id, key));
+    }
+    nodes.drover(0, &["devices", "delete", "pump"]).await?;
+    keys[0].1 = nodes.admin(0)?.create_device("pump").await?;
+    nodes.drover(0, &["twins", "clean-past", "truck", "--tags", r#"{"site":"north"}"#]).await?;
+    for (id, key) in &keys {
+        Device::connect(nodes.mqtt(0), id, key).await?.send("first").await?;
+    }
+    nodes.kill(0)?;
+    clock.set(0)?;
+    nodes.restart(0)?;
+    nodes.until_ready().await;
+    for (id, key) in &keys {
+        Device::connect(nodes.mqtt(0), id, key).await?.send("second").await?;
+    }
+
+    let put = "policies put north --permissions service-read --scope tags.site='north'";
+    nodes.drover(0, &put.split(' ').collect::<Vec<_>>()).await?;
+    let north = nodes.drover(0, &["policies", "connection-string", "north"]).await?;
+    let bodies =
+        |id: &str| format!("SELECT body FROM messages WHERE device = '{id}' ORDER BY time");
+    let mut scoped = Command::new(program()?);
+    scoped.args(["sql", &bodies("truck"), "--csv", "--connection-string", north.trim()]);
+    let moved = programs::run(scoped.args(nodes.endpoint_arguments(0))).await?;
+    let reused = nodes.drover(0, &["sql", &bodies("pump"), "--csv"]).await?;
+    for csv in [moved, reused] {
+        assert_eq!(csv.lines().collect::<Vec<_>>(), ["body", "second", "first"]);
+    }
     Ok(())
 }
