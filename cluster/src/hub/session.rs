@@ -3,6 +3,7 @@
 //! If a connection ends without closing its session, the drop removes the session from this node and commits its end in the
 //! background. If that fails, the shard's leader learns of the end from this node's next announcement (`sessions`).
 
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use drover_core::access::ProvenDevice;
 use drover_core::broker::Terms;
 use drover_core::change::{Change, DeviceChange, Done, Message, Refusal, Sender};
+use drover_core::definitions::Definition;
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
 use drover_core::document::{Object, json_size};
@@ -41,6 +43,7 @@ use crate::sessions::commit_delay::Recency;
 use crate::sessions::flow_control::{Lane, Turn, UNHEARD_WAIT};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
+use crate::shard::summary::Lockouts;
 use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
 
@@ -560,14 +563,31 @@ impl Cluster {
         }
     }
 
-    /// Reports that this node holds back a back end. Returns its user, if the topics of that user name devices.
+    /// Reports that this node holds back an authenticated back end. Returns its user, if the topics of that user name devices.
     ///
-    /// It excuses the silence of all these devices. So the caller must limit how often a stranger's login can cause it.
-    pub fn note_held_user(&self, session: &DeviceId) -> Option<String> {
+    /// It is apart from [`Self::note_unheard`], which a stranger's login can cause.
+    pub(crate) fn note_held_user(&self, session: &DeviceId) -> Option<String> {
         let (user, _) = session.client_names()?;
         self.trust().mqtt_users.get(&user)?.devices_in_topics()?;
         self.shared.flow_control.note_held_user(user.clone());
         Some(user)
+    }
+
+    /// Reports that a login of this MQTT user waits for the check of its password. That excuses the silence of the devices that the
+    /// user's topics name. The client may be a stranger, so it does so only for a part of each hour (P12, decision 111).
+    pub fn note_unproved_user(&self, user: &Definition) {
+        if user.devices_in_topics().is_some()
+            && let Some(meta) = self.meta()
+        {
+            self.shared.flow_control.note_unproved_user(&user.name, meta.members.len() as u32);
+        }
+    }
+
+    /// The MQTT users whose topics name devices, and that any node holds back.
+    pub fn held_users(&self) -> BTreeSet<String> {
+        let mut users = self.shared.state::<Lockouts>().held_users();
+        users.extend(self.shared.flow_control.held_users());
+        users
     }
 
     /// Fails if the group has answered no request for the length of a deadline.

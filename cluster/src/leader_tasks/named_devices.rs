@@ -12,7 +12,6 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::hub::cluster::Cluster;
-use crate::shard::summary::Lockouts;
 use crate::storage::{self, Storage, at_length, state};
 
 /// How long a scan is used although publishers have changed. The allowance of ten seconds covers a device that is newer.
@@ -54,8 +53,7 @@ impl NamedDevices {
         cluster: &Cluster,
         shard: ShardId,
     ) -> Result<Vec<FamilyHash>, storage::Error> {
-        let mut users = cluster.shared.state::<Lockouts>().held_users();
-        users.extend(cluster.shared.flow_control.held_users());
+        let users = cluster.held_users();
         if users.is_empty() {
             *self = Self::default();
             return Ok(Vec::new());

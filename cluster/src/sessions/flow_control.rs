@@ -40,6 +40,10 @@ const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const UNHEARD_WAIT: Duration = Duration::from_secs(2);
 /// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
 const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
+/// Unproved logins hold back a user for at most this long in a [`COUNTING_PERIOD`]. That covers a crowd that reconnects.
+const UNPROVED_HOLD_MAX: Duration = Duration::from_mins(5);
+/// The same for all nodes together. Otherwise a stranger could use one node after the other, and suspend alarms for good.
+const UNPROVED_HOLD_OF_CLUSTER_MAX: Duration = Duration::from_mins(30);
 /// Unchecked logins can invent any number of names. Beyond this many in a shard, the whole shard has an outage.
 const UNCHECKED_MAX: usize = 32;
 /// Overloads add up for this long, or until the node is calm after that.
@@ -47,12 +51,23 @@ const COUNTING_PERIOD: Duration = Duration::from_hours(1);
 /// A node reports overloads that add up to this time, until it has been calm for as long.
 const LASTING: Duration = Duration::from_mins(1);
 
-/// The overloads of one counting period.
+/// The overloads of one counting period: those of the node, or those that unproved logins of one user have met.
 #[derive(Debug, Clone, Copy)]
 struct Overloads {
     first_sign: Instant,
     last_sign: Instant,
     length: Duration,
+}
+
+impl Overloads {
+    fn new(now: Instant) -> Self {
+        Self { first_sign: now, last_sign: now, length: OVERLOAD_HOLD }
+    }
+
+    fn add_sign(&mut self, now: Instant) {
+        self.length += now.duration_since(self.last_sign).min(OVERLOAD_HOLD);
+        self.last_sign = now;
+    }
 }
 
 /// When this node last held back each entry of [`Unheard`] in one shard. The size of the hash limits their number.
@@ -93,6 +108,8 @@ pub(crate) struct FlowControl {
     waiting: Mutex<BTreeMap<ShardId, Waiting>>,
     /// When this node last held back each MQTT user whose topics name devices.
     users: Mutex<BTreeMap<String, Instant>>,
+    /// How long unproved logins of each such user have waited.
+    unproved: Mutex<BTreeMap<String, Overloads>>,
 }
 
 impl FlowControl {
@@ -124,6 +141,20 @@ impl FlowControl {
         self.users.lock().insert(user, Instant::now());
     }
 
+    /// The same for a login that may be a stranger's, within this node's share of the limit (decision 111). The user must exist.
+    pub(crate) fn note_unproved_user(&self, user: &str, nodes: u32) {
+        let (mut unproved, now) = (self.unproved.lock(), Instant::now());
+        let is_current = |it: &Overloads| now < it.first_sign + COUNTING_PERIOD;
+        if !unproved.get(user).is_some_and(is_current) {
+            unproved.retain(|_, it| is_current(it));
+        }
+        let waits = unproved.entry(user.to_owned()).or_insert(Overloads::new(now));
+        waits.add_sign(now);
+        if waits.length <= UNPROVED_HOLD_MAX.min(UNPROVED_HOLD_OF_CLUSTER_MAX / nodes.max(1)) {
+            self.note_held_user(user.to_owned());
+        }
+    }
+
     pub(crate) fn held_users(&self) -> BTreeSet<String> {
         let mut users = self.users.lock();
         users.retain(|_, at| at.elapsed() < OVERLOAD_HOLD);
@@ -135,13 +166,7 @@ impl FlowControl {
         overloads.take_if(|it| {
             it.first_sign.elapsed() >= COUNTING_PERIOD && it.last_sign.elapsed() >= LASTING
         });
-        let all = overloads.get_or_insert(Overloads {
-            first_sign: now,
-            last_sign: now,
-            length: OVERLOAD_HOLD,
-        });
-        all.length += now.duration_since(all.last_sign).min(OVERLOAD_HOLD);
-        all.last_sign = now;
+        overloads.get_or_insert(Overloads::new(now)).add_sign(now);
     }
 
     /// Whether this node holds back the requests of any clients.
@@ -264,6 +289,7 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use futures::future::{FutureExt, join_all};
+    use tokio::time::advance;
 
     use super::*;
 
@@ -308,6 +334,29 @@ mod tests {
             assert_eq!(named.contains(&None), is_whole);
             assert!(named.len() <= UNCHECKED_MAX + 1);
             sleep(OVERLOAD_HOLD).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stranger_holds_back_a_user_for_a_part_of_each_hour_at_any_pace_and_cluster_size() {
+        for (nodes, pause_s, expected_s) in [(1, 1, 300), (3, 10, 300), (6, 60, 300), (12, 1, 150)]
+        {
+            let flow = FlowControl::default();
+            for _hour in 0..2 {
+                let mut held_s = 0;
+                for second in 0..COUNTING_PERIOD.as_secs() {
+                    if second.is_multiple_of(pause_s) {
+                        flow.note_unproved_user("bridge", nodes);
+                    }
+                    if second == 1_800 {
+                        flow.note_unproved_user("another", nodes);
+                        assert!(flow.held_users().contains("another"));
+                    }
+                    held_s += u64::from(flow.held_users().contains("bridge"));
+                    advance(Duration::from_secs(1)).await;
+                }
+                assert_eq!(held_s, expected_s, "{nodes} nodes, every {pause_s} s");
+            }
         }
     }
 

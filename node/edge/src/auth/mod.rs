@@ -34,7 +34,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use self::attempts::Attempts;
-use self::broker::excuses::Excuses;
 use self::broker::passwords::Passwords;
 use self::broker::quotas::Quotas;
 
@@ -62,7 +61,6 @@ pub struct Authenticator {
     catalogs: Arc<Catalogs>,
     decoders: Arc<Decoders>,
     passwords: Passwords,
-    excuses: Excuses,
     session_counts: Quotas,
     fleet_sizes: Quotas,
     devices_in_topics: Quotas,
@@ -132,7 +130,6 @@ impl Authenticator {
             catalogs: Arc::default(),
             decoders: Arc::default(),
             passwords: Passwords::default(),
-            excuses: Excuses::default(),
             session_counts: Quotas::default(),
             fleet_sizes: Quotas::default(),
             devices_in_topics: Quotas::for_messages(),

@@ -163,9 +163,7 @@ impl Authenticator {
                 };
                 let on_held = || {
                     self.note_held_back(id.as_ref());
-                    if user.devices_in_topics().is_some() && self.excuses.take(&user.name) {
-                        self.cluster.note_held_user(&DeviceId::client(&user.name, ""));
-                    }
+                    self.cluster.note_unproved_user(user);
                 };
                 self.check_password(peer, login, known, on_held, Denied::WrongPassword).await?;
                 Proved::User(Arc::clone(user))
@@ -327,12 +325,76 @@ impl Drop for Unanswered<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
     use std::sync::OnceLock;
 
-    use drover_core::definitions::Fleet;
+    use drover_cluster::Cluster;
+    use drover_cluster::admission::{ConnectionLimiter, Limits};
+    use drover_cluster::config::Config;
+    use drover_cluster::hub::initial::Initialization;
+    use drover_cluster::peers::network::{PeerIo, PeerNetwork};
+    use drover_cluster::peers::{Peers, PeersConfig};
+    use drover_cluster::storage::identify;
+    use drover_cluster::storage::simulated::{Behaviour, SimulatedDisk};
+    use drover_core::change::Condition;
+    use drover_core::definitions::{Fleet, Kind};
+    use drover_core::ids::NodeId;
+    use drover_core::json::parse_object;
+    use drover_core::meta::Member;
     use futures::FutureExt as _;
+    use futures::future::{self, BoxFuture};
+    use futures::stream::{self, BoxStream};
+    use tokio::time::sleep;
 
     use super::*;
+
+    #[derive(Debug)]
+    struct NoPeers;
+
+    impl PeerNetwork for NoPeers {
+        fn connect(&self, _: NodeId, _: &str) -> BoxFuture<'static, io::Result<PeerIo>> {
+            Box::pin(future::pending::<io::Result<PeerIo>>())
+        }
+
+        fn incoming(&self) -> BoxStream<'static, io::Result<PeerIo>> {
+            Box::pin(stream::pending::<io::Result<PeerIo>>())
+        }
+    }
+
+    /// A cluster of one node in memory, so that time can be paused.
+    async fn single_node() -> Cluster {
+        let (node, seed, peer_address) = (NodeId::new(1, 0), Some(1), "node-1".to_owned());
+        let behaviour = Behaviour { sync_us_max: 500, failing_syncs_per_mille: 0 };
+        let storage = Arc::new(SimulatedDisk::new(1, behaviour).open());
+        let (peers, incoming) = Peers::start(PeersConfig {
+            node,
+            store: identify(&*storage, 1).await.expect("a sound disk"),
+            members: [(node, peer_address.clone())].into(),
+            cluster_id: None,
+            network: Arc::new(NoPeers),
+            snapshot_rate: None,
+            seed,
+        });
+        let mut config = Config::new(node);
+        config.seed = seed;
+        let cluster = Cluster::start(config, storage, peers, incoming).await.expect("it starts");
+        let member = Member { peer_address, admin_address: String::new(), zone: String::new() };
+        let single = Initialization {
+            members: vec![(node, member)],
+            shard_count: 1,
+            groups: None,
+            replication_factor: 1,
+            owner_key: None,
+        };
+        Box::pin(cluster.initialize(single)).await.expect("a new cluster");
+        let until_ready = async {
+            while cluster.ready().is_err() {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(30), until_ready).await.expect("the node is ready");
+        cluster
+    }
 
     fn guess<'a>(attempts: &'a Attempts, host: u8, password: &'a str) -> Guess<'a> {
         let login = Login { user: "kettle", password: password.as_bytes(), ..Login::default() };
@@ -412,6 +474,31 @@ mod tests {
             };
             assert_eq!(attempt(&attempts, &passwords, address, login, known, on_held).await, None);
             assert_eq!(first_hold.get().is_some_and(|after| *after < 2 * HOLD_AFTER), is_held);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_for_the_check_of_a_password_holds_back_a_user_whose_topics_name_devices() {
+        let cluster = Box::pin(single_node()).await;
+        let authenticator = Authenticator::new(cluster.clone(), Vec::new(), 10);
+        let port = ConnectionLimiter::new("devices", Limits::without_login(1));
+        let peer = Peer::without_tls(port.admit(IpAddr::from([10, 0, 0, 1])).expect("a slot"));
+        let _first = authenticator.passwords.turn(Holder::Hub, || false).await;
+        let _second = authenticator.passwords.turn(Holder::Hub, || false).await;
+        let hash = secret::hash("winter").to_text();
+        for (name, role, is_held) in [
+            ("dashboard", r#""subscribe":["farm/+"]"#, false),
+            ("sensors", r#""devicesInTopics":{"types":["generic"]}"#, true),
+        ] {
+            let json = format!(r#"{{"passwordHashes":["{hash}"],{role}}}"#);
+            let document = parse_object(json.as_bytes()).expect("it is JSON");
+            let defining = cluster.define(Kind::MqttUser, name, Condition::Any, document);
+            let claimant = Claimant::User(Box::pin(defining).await.expect("a user"));
+            let login =
+                Login { user: name, password: b"winter", client_id: "random", will_topic: None };
+            let proved = Box::pin(authenticator.prove_claim(&peer, login, &claimant)).await;
+            assert!(matches!(proved, Err(Failure::Unchecked(Error::Busy { .. }))), "{name}");
+            assert_eq!(cluster.held_users().contains(name), is_held, "{name}");
         }
     }
 

@@ -11,7 +11,6 @@
 //! | [`rights`] | decides about topics, and explains its decisions |
 
 mod admit;
-pub(super) mod excuses;
 mod fleets;
 mod identify;
 pub(crate) mod passwords;
