@@ -44,6 +44,7 @@ use crate::sessions::flow_control::{Lane, Turn, UNHEARD_WAIT};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
 use crate::shard::summary::Lockouts;
+use crate::storage::state;
 use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
 
@@ -115,7 +116,9 @@ impl Session {
         }
         let node = Some(cluster.shared.config.node);
         let lost_at = Some(nodes_without(cluster, &device)?);
-        let connect = Connect { credentials, clean_session, node, model_id, will, lost_at };
+        let known_epoch = Some(cluster.known_epoch(cluster.shard_of(&device)?, &device));
+        let connect =
+            Connect { credentials, clean_session, node, model_id, will, lost_at, known_epoch };
         let is_gateway = terms.as_ref().is_some_and(|terms| terms.is_gateway);
         let is_isolated = terms.as_ref().is_some_and(|terms| terms.is_isolated);
         let change = match terms {
@@ -161,8 +164,8 @@ impl Session {
         let shard = cluster.shard_of(&device)?;
         let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
         let mut opened = cluster.shared.sessions.opening(shard, &device);
-        let change = Change::Device(device.clone(), change);
-        let answer = cluster.with_permit(shard, &device, || cluster.change(shard, change)).await;
+        let commit = || Box::pin(cluster.commit_login(shard, &device, change));
+        let answer = cluster.with_permit(shard, &device, commit).await;
         let answer = answer.and_then(|done| Connected::from_done(done).ok_or(unexpected(shard)));
         if answer.as_ref().is_err_and(|error| !error.is_unknown()) {
             opened.settle();
@@ -425,6 +428,13 @@ fn nodes_without(cluster: &Cluster, device: &DeviceId) -> Result<Vec<NodeId>, Er
     Ok(shared.members().into_iter().filter(|node| !may_have(*node)).collect())
 }
 
+fn connect_in(change: &mut DeviceChange) -> Option<&mut Connect> {
+    if let DeviceChange::Join(join) = change {
+        return Some(&mut join.connect);
+    }
+    if let DeviceChange::Connect(connect) = change { Some(connect) } else { None }
+}
+
 async fn record_end(
     cluster: &Cluster,
     closed: Closed,
@@ -470,6 +480,28 @@ pub(crate) async fn close_dropped(cluster: Cluster, closing: mpsc::Receiver<Clos
 }
 
 impl Cluster {
+    /// The device's epoch in this node's replica, if there is one. A wrong value costs a login a second commit.
+    pub(crate) fn known_epoch(&self, shard: ShardId, device: &DeviceId) -> SessionEpoch {
+        let known = self.local_store(shard).and_then(|it| state::device(it, shard, device).ok()?);
+        known.map(|it| it.presence.epoch).unwrap_or_default()
+    }
+
+    /// Commits a login. If a connection that this node did not know refuses it, repeats it with that connection's epoch.
+    ///
+    /// A login that its client has given up is dropped before that, so the live connection stays (decision 99).
+    pub(crate) async fn commit_login(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        mut change: DeviceChange,
+    ) -> Result<Done, Error> {
+        let done = self.change(shard, Change::Device(device.clone(), change.clone())).await;
+        let Err(Error::Refused(Refusal::StaleSession { current, .. })) = done else { return done };
+        let Some(connect) = connect_in(&mut change) else { return done };
+        connect.known_epoch = Some(current);
+        self.change(shard, Change::Device(device.clone(), change)).await
+    }
+
     /// Appends messages of a device, all or none, within its rate limit.
     pub(crate) async fn append(
         &self,

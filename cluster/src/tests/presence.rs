@@ -36,6 +36,7 @@ async fn unheld(cluster: &Cluster, device: &DeviceId) {
         model_id: None,
         will: None,
         lost_at: None,
+        known_epoch: None,
     };
     cluster.ask(device, unheld).await.expect("connected by nobody");
 }
@@ -45,6 +46,32 @@ fn beside(cluster: &Cluster, device: &DeviceId) -> DeviceId {
     let is_beside = |other: &DeviceId| shard(cluster, other) == shard(cluster, device);
     let other = (0..1000).map(|number| id(&format!("beside-{number}"))).find(is_beside);
     other.expect("some device has the same shard")
+}
+
+/// A login reaches the leader after the next one of its client, which was made at another node.
+#[tokio::test(start_paused = true)]
+async fn a_late_login_replaces_the_live_connection_only_if_its_client_still_waits() {
+    let nodes = start_in_memory(3).await;
+    let [slow, other] = [&nodes[0].cluster, &nodes[1].cluster];
+    let device = id("pump-7");
+    create(other, &device).await;
+    let late = Connect {
+        credentials: other.device(&device).await.expect("a device").etag,
+        clean_session: false,
+        node: Some(slow.shared.config.node),
+        model_id: None,
+        will: None,
+        lost_at: None,
+        known_epoch: Some(slow.known_epoch(shard(slow, &device), &device)),
+    };
+    let (session, mut queue) = open(other, &device).await;
+
+    let given_up = slow.ask(&device, late.clone()).await;
+    assert!(matches!(given_up, Err(Error::Refused(Refusal::StaleSession { .. }))), "{given_up:?}");
+    session.append(vec![message("a")]).await.expect("the connection is still live");
+
+    slow.commit_login(shard(slow, &device), &device, late.into()).await.expect("it is repeated");
+    assert_eq!(next(&mut queue).await, Some(Delivery::End(EndReason::Replaced)));
 }
 
 /// The node of a connection dies. After `gone_after` the end of the connection is committed and announced. Connections at other

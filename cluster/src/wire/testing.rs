@@ -226,6 +226,7 @@ fn session_change() -> impl Strategy<Value = DeviceChange> {
                     model_id: model.map(Into::into),
                     will,
                     lost_at: node.map(|node| vec![node]),
+                    known_epoch: node.map(|_| SessionEpoch::new(etag)),
                 })
             }
         ),

@@ -46,6 +46,7 @@ fn connect(clean_session: bool) -> Connect {
         model_id: None,
         will: None,
         lost_at: None,
+        known_epoch: None,
     }
 }
 

@@ -68,6 +68,7 @@ impl Story {
             model_id: None,
             will: None,
             lost_at: None,
+            known_epoch: None,
         });
     }
 

@@ -105,6 +105,7 @@ fn session_change() -> impl Strategy<Value = DeviceChange> {
             model_id: None,
             will: None,
             lost_at: None,
+            known_epoch: None,
         })
     });
     prop_oneof![
@@ -219,6 +220,7 @@ pub(super) fn mail_log() -> impl Strategy<Value = Vec<(LogTime, DeviceChange)>> 
             model_id: None,
             will: None,
             lost_at: None,
+            known_epoch: None,
         })
     });
     let listen = epoch().prop_map(|epoch| {

@@ -172,7 +172,8 @@ mod tests {
             node: None,
             model_id: None,
             will: None,
-            lost_at: None
+            lost_at: None,
+            known_epoch: None
         })));
         let subscriptions = [(Channel::DesiredPatches, Qos::AtMostOnce)].into();
         assert!(active_after(DeviceChange::Subscribe(Subscribe { epoch, subscriptions })));

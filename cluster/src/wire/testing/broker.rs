@@ -111,6 +111,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
                 model_id: None,
                 will: None,
                 lost_at: None,
+                known_epoch: None,
             },
             terms: Terms {
                 will,

@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use super::{Activity, Facts, Mail, Operation};
-use crate::device::{Channel, Subscriptions};
+use crate::device::{Channel, Presence, Subscriptions};
 use crate::event::Event;
 use crate::ids::{Etag, LogTime, NodeId, SessionEpoch};
 use crate::refusal::Refusal;
@@ -31,6 +31,10 @@ pub struct Connect {
     /// Nodes that cannot have a connection of the device. If the record shows one there, the hub has lost it: see [`Interrupt`].
     #[n(5)]
     pub lost_at: Option<Vec<NodeId>>,
+    /// The device's epoch as the node knew it. The connect is refused if a connection of another epoch is live at another node.
+    /// `None`: it replaces any connection.
+    #[n(6)]
+    pub known_epoch: Option<SessionEpoch>,
 }
 
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -112,6 +116,7 @@ impl Operation for Connect {
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<Connected, Refusal> {
         subject.device()?.check_credentials(self.credentials)?;
+        self.check_not_overtaken(&subject.device()?.presence)?;
         self.end_interrupted(subject);
         subject.end_broker_session();
         Ok(self.open(subject))
@@ -127,12 +132,28 @@ impl Connect {
         ..Facts::NONE
     };
 
+    /// Refuses a login that may be older than the live connection (decision 99). The logins of one node arrive in order.
+    pub(super) fn check_not_overtaken(&self, presence: &Presence) -> Result<(), Refusal> {
+        let is_elsewhere = presence.node != self.node && !self.is_lost(presence);
+        match self.known_epoch.zip(presence.live()) {
+            Some((given, current)) if is_elsewhere && given != current => {
+                Err(Refusal::StaleSession { given, current })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Whether the hub has lost the recorded connection.
+    fn is_lost(&self, presence: &Presence) -> bool {
+        presence.interrupted.is_some()
+            || self.lost_at.iter().flatten().any(|node| presence.node == Some(*node))
+    }
+
     /// Ends the live connection without its will and its event, if the hub has lost it.
     pub(super) fn end_interrupted(&self, subject: &mut Subject<'_>) {
         let at = subject.at;
         let presence = &mut subject.device_mut().presence;
-        let is_lost = self.lost_at.iter().flatten().any(|node| presence.node == Some(*node));
-        if (is_lost || presence.interrupted.is_some()) && presence.end(at).is_some() {
+        if self.is_lost(presence) && presence.end(at).is_some() {
             presence.drop_will();
         }
     }
@@ -226,5 +247,41 @@ impl Subject<'_> {
         if listens {
             self.tell([Effect::Reachable { device: self.id.clone(), epoch }]);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_live_connection_at_another_node_refuses_a_login() {
+        let [own, other] = [1, 2].map(|number| NodeId::new(number, 0));
+        let (mut live, at) = (Presence::default(), LogTime::new(1));
+        let given = live.epoch;
+        live.connect(false, Some(other), at);
+        let current = live.epoch;
+        let late = Connect {
+            credentials: Etag::new(1),
+            clean_session: false,
+            node: Some(own),
+            model_id: None,
+            will: None,
+            lost_at: None,
+            known_epoch: Some(given),
+        };
+        assert_eq!(late.check_not_overtaken(&live), Err(Refusal::StaleSession { given, current }));
+        for login in [
+            Connect { known_epoch: Some(current), ..late.clone() },
+            Connect { known_epoch: None, ..late.clone() },
+            Connect { node: Some(other), ..late.clone() },
+            Connect { lost_at: Some(vec![other]), ..late.clone() },
+        ] {
+            assert_eq!(login.check_not_overtaken(&live), Ok(()), "{login:?}");
+        }
+        let interrupted = Presence { interrupted: Some(at), ..live.clone() };
+        assert_eq!(late.check_not_overtaken(&interrupted), Ok(()));
+        live.end(at);
+        assert_eq!(late.check_not_overtaken(&live), Ok(()));
     }
 }

@@ -48,6 +48,7 @@ impl Operation for Box<Join> {
         } else if subject.device().is_err() {
             subject.set_client(Some(client(subject.id, subject.stream.retired, subject.at)));
         }
+        connect.check_not_overtaken(&subject.device()?.presence)?;
         // A login can come before the `RevokeLogin` of the former one.
         let logins = subject.session().and_then(|former| former.login).zip(terms.login);
         let is_foreign = logins.is_some_and(|(former, new)| former.origin != new.origin);
@@ -172,7 +173,15 @@ impl JoinChild {
         // If an earlier connection of the gateway is still recorded, the child has not left. The gateway has its own events.
         let has_moved = child.presence.gateway.is_some_and(|former| former != self.gateway);
         let lost_at = child.presence.node.filter(|_| has_moved).map(|former| vec![former]);
-        Connect { credentials, clean_session: true, node, model_id: None, will: None, lost_at }
+        Connect {
+            credentials,
+            clean_session: true,
+            node,
+            model_id: None,
+            will: None,
+            lost_at,
+            known_epoch: None,
+        }
     }
 }
 

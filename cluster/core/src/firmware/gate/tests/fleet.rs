@@ -342,6 +342,7 @@ impl Fleet {
                 model_id: None,
                 will: None,
                 lost_at: None,
+                known_epoch: None,
             };
             self.apply(index, connect);
         }
