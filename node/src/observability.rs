@@ -18,6 +18,7 @@ use drover_cluster::admission::{self, ConnectionLimiter};
 use drover_http::server;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
@@ -120,7 +121,7 @@ pub async fn serve(
         .route("/readyz", get(ready))
         .with_state(Seen { handle, readiness });
     let limiter = ConnectionLimiter::new("observers", connections);
-    server::serve(listener, limiter, None, routes, LIMITS, stop).await;
+    server::serve(listener, limiter, None, routes, LIMITS, Handle::current(), stop).await;
 }
 
 /// Compacts histograms and measures memory, until `stop`.

@@ -26,6 +26,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_util::sync::CancellationToken;
@@ -273,7 +274,8 @@ async fn answer_health_checks(config: &Config) -> Result<(), Error> {
             CancellationToken::new(),
         );
         let _close_connections = stop.clone().drop_guard();
-        server::serve(listener, limiter, None, routes, observability::LIMITS, stop).await;
+        let (limits, threads) = (observability::LIMITS, Handle::current());
+        server::serve(listener, limiter, None, routes, limits, threads, stop).await;
     }
     std::future::pending().await
 }

@@ -332,6 +332,8 @@ fn serve_http(
     stop: &CancellationToken,
 ) -> impl Future<Output = ()> + Send + use<> {
     let (limiter, stop) = (mqtt.limiter().clone(), stop.clone());
+    // The caller runs on the cluster's threads. The future runs on those of the devices.
+    let api_threads = Handle::current();
     let tls = tls.map(|tls| (tls, mqtt.alpn()));
     let limits = server::Limits {
         handshake_timeout: config.limits.handshake_timeout.as_duration(),
@@ -339,7 +341,7 @@ fn serve_http(
     };
     async move {
         if let Some(listener) = listener {
-            server::serve(listener, limiter, tls, routes, limits, stop).await;
+            server::serve(listener, limiter, tls, routes, limits, api_threads, stop).await;
         }
     }
 }

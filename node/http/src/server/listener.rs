@@ -3,7 +3,9 @@
 //!
 //! An upgraded connection, such as a WebSocket, keeps its connection permit.
 
+use std::convert::Infallible;
 use std::future::ready;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +18,6 @@ use drover_cluster::admission::{Accepted, ConnectionLimiter, Guarded, HandshakeE
 use drover_edge::auth::requests::CachedLogin;
 use drover_edge::origin::FROM_ROUTE;
 use drover_edge::peer::{Alpn, Peer, tls_handshake};
-use futures::TryFutureExt as _;
 use futures::future::Either;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -24,13 +25,14 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower::Service as _;
 use tracing::debug;
 
 use super::Connection;
+use super::api_reads::ApiReads;
 use crate::azure::header_case::spell;
 use crate::azure::paths;
 
@@ -57,17 +59,19 @@ struct Shared {
     tls: Option<(TlsAcceptor, Alpn)>,
     routes: Router,
     limits: Limits,
+    api_threads: Handle,
     stop: CancellationToken,
 }
 
 /// Serves until `stop`; without `tls` connections are not encrypted. With it, clients can select another protocol.
-/// Returns when the requests in progress are answered.
+/// A connection moves to `api_threads` while it reads from the JSON API. Returns when the requests in progress are answered.
 pub async fn serve(
     listener: TcpListener,
     limiter: ConnectionLimiter,
     tls: Option<(ServerTls, Alpn)>,
     routes: Router,
     limits: Limits,
+    api_threads: Handle,
     stop: CancellationToken,
 ) {
     // Accepted sockets inherit the option.
@@ -79,7 +83,7 @@ pub async fn serve(
     let tls = tls.map(|(tls, other)| (offering(&tls, &other), other));
     // Otherwise axum builds the service of a handler without state anew for each request.
     let routes = routes.with_state(());
-    let shared = Arc::new(Shared { tls, routes, limits, stop });
+    let shared = Arc::new(Shared { tls, routes, limits, api_threads, stop });
     limiter
         .accept_each(&listener, &shared.stop, |arrival| {
             tasks.spawn(answer(arrival, Arc::clone(&shared)));
@@ -122,21 +126,23 @@ where
 {
     let stream = Guarded::new(stream, Arc::clone(&peer.permit));
     let (address, login) = (peer.address, CachedLogin::default());
-    let handle = Connection::new(shared.tls.is_some());
-    let (of_requests, server) = (handle.clone(), Arc::clone(shared));
+    let (handle, reads) = (Connection::new(shared.tls.is_some()), Arc::new(ApiReads::default()));
+    let (of_requests, server, of_service) =
+        (handle.clone(), Arc::clone(shared), Arc::clone(&reads));
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(peer.clone());
         request.extensions_mut().insert(login.clone());
         request.extensions_mut().insert(of_requests.clone());
         if request.headers().contains_key(FROM_ROUTE) {
-            return Either::Left(ready(Ok(
-                (StatusCode::LOOP_DETECTED, NO_RECEIVER).into_response()
-            )));
+            let refusal = (StatusCode::LOOP_DETECTED, NO_RECEIVER).into_response();
+            return Either::Left(ready(Ok::<_, Infallible>(refusal)));
         }
         paths::correct(&mut request);
-        let response = server.routes.clone().call(request);
-        Either::Right(response.and_then(|response| async { Ok(spell(response).await) }))
+        let (reads, routes) = (Arc::clone(&of_service), server.routes.clone());
+        Either::Right(async move {
+            Ok::<_, Infallible>(spell(reads.answer(routes, request).await).await)
+        })
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -146,27 +152,36 @@ where
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = Box::pin(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = shared.stop.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            tokio::select! {
-                ended = connection => ended,
-                _ = handle.moved() => Ok(()),
-            }
-        }
-        threads = handle.moved() => {
-            // A download can take hours, so a node that stops does not wait for it. The device resumes at another node.
-            let (stop, closed) = (shared.stop.clone(), handle.closed());
-            let rest = threads.spawn(async move {
-                tokio::select! {
+    let ended = loop {
+        tokio::select! {
+            biased;
+            ended = connection.as_mut() => break ended,
+            () = shared.stop.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                break tokio::select! {
                     ended = connection => ended,
-                    () = stop.cancelled() => Ok(()),
-                    () = closed => Ok(()),
-                }
-            });
-            rest.await.unwrap_or(Ok(()))
+                    _ = handle.moved() => Ok(()),
+                };
+            }
+            threads = handle.moved() => {
+                // A download can take hours, so a node that stops does not wait for it. The device resumes at another node.
+                let (stop, closed) = (shared.stop.clone(), handle.closed());
+                let rest = threads.spawn(async move {
+                    tokio::select! {
+                        ended = connection => ended,
+                        () = stop.cancelled() => Ok(()),
+                        () = closed => Ok(()),
+                    }
+                });
+                break rest.await.unwrap_or(Ok(()));
+            }
+            () = reads.begun() => {}
         }
+        let task = Arc::clone(&reads).move_to(&shared.api_threads, connection, shared.stop.clone());
+        connection = match task.await.unwrap_or(ControlFlow::Break(Ok(()))) {
+            ControlFlow::Continue(returned) => returned,
+            ControlFlow::Break(ended) => break ended,
+        };
     };
     if let Err(error) = ended {
         debug!(%address, %error, "an HTTP connection broke off");

@@ -3,6 +3,7 @@
 //! Other modules pass in their routes, such as `mqtt` for MQTT over WebSocket. HTTP/2 is not offered: no device needs
 //! it, and without it there are no HTTP/2 floods (S-27).
 
+mod api_reads;
 mod connection;
 mod landing_page;
 mod listener;
