@@ -12,9 +12,10 @@ use crate::ids::{DeviceId, Etag, LogTime, NodeId, ShardCount};
 use crate::level::Levels;
 use crate::membership::Membership;
 use crate::meta::{Member, Meta, MetaRefusal};
-use crate::module::owner_needed;
+use crate::module::{owner_needed, starts_needed};
 use crate::operations::DeviceChange;
 use crate::operations::Done;
+use crate::past_start::PastStart;
 use crate::placement;
 use crate::shard::{Applied, Lazy, Records, Stream, apply_device};
 use crate::shard_operations::{ShardWrite, StreamChange, Transaction};
@@ -29,7 +30,11 @@ pub(crate) fn apply_all(
 ) -> Vec<(DeviceId, Applied)> {
     let wanted = owner_needed(id, change);
     let owner = wanted.and_then(|owner| records.get(&owner)?.device.as_ref().cloned());
+    let start_of = |other: &DeviceId| Some(records.get(other)?.device.as_ref()?.own_start());
+    let above = starts_needed(id, change);
+    let above = above.iter().filter_map(start_of).fold(PastStart::default(), PastStart::below);
     let of_it = records.entry(id.clone()).or_default();
+    of_it.start_above = above;
     of_it.commands.get_or_insert_default();
     of_it.alarms.load_default();
     of_it.owner = Lazy::stored(owner.map(Box::new));

@@ -11,7 +11,8 @@ use drover_core::change::{DeviceChange, Message, Sender};
 use drover_core::device::Device;
 use drover_core::ids::{CommandId, DeviceId, LogTime, ShardId};
 use drover_core::mailbox::{Commands, Needs};
-use drover_core::module::owner_needed;
+use drover_core::module::{owner_needed, starts_needed};
+use drover_core::past_start::PastStart;
 use drover_core::shard::{Lazy, Records, needs_commands};
 
 use super::chunk::Origin;
@@ -91,11 +92,18 @@ impl WorkingSet {
         if let Some(needed) = owner_needed(id, change) {
             owner = self.loaded(&needed)?.records.device.as_ref().cloned().map(Box::new);
         }
+        let mut start_above = PastStart::default();
+        for needed in starts_needed(id, change) {
+            if let Some(above) = self.loaded(&needed)?.records.device.as_ref() {
+                start_above = start_above.below(above.own_start());
+            }
+        }
         self.fetch(id)?;
         let (storage, shard, facts) = (&*self.storage, self.shard, change.facts());
         let loaded = self.touched.get_mut(id).expect(FETCHED);
         let records = &mut loaded.records;
         records.owner = Lazy::stored(owner);
+        records.start_above = start_above;
         if facts.twin {
             let unstored = loaded.unstored_twin.clone();
             records.twin.load(|| match unstored {

@@ -7,7 +7,8 @@ use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
 use drover_core::mailbox::Ack;
 use drover_core::message::Source;
-use drover_core::operations::Delete;
+use drover_core::operations::{CleanPast, Delete};
+use drover_core::past_start::PastStart;
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, number};
 use drover_proto::engine::Projection;
@@ -262,6 +263,22 @@ async fn a_clean_past_purges_and_hides_the_commands_of_a_gateway_and_its_childre
             scoped.history(device, EVER.into(), 10, Sources::EVENTS).await.expect("a page");
         assert!(events.iter().map(|it| it.source).eq([Source::TwinChanges]), "{events:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_that_a_clean_past_has_missed_is_cleaned_afterwards_and_a_newer_one_is_not() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let [missed, newer] = ["door", "fan"].map(|name| truck.child(name).expect("a legal name"));
+    create(cluster, &truck).await;
+    create(cluster, &missed).await;
+    cluster.ask(&truck, CleanPast::following()).await.expect("cleaned");
+    create(cluster, &newer).await;
+    let (listed, former) = (BTreeSet::new(), PastStart::default());
+    Box::pin(cluster.clean_missed_children(&truck, &listed, former)).await.expect("cleaned");
+    let mark = cluster.device(&truck).await.expect("a device").own_start();
+    assert!(cluster.device(&missed).await.expect("a device").own_start().offset > mark.offset);
+    assert_eq!(cluster.device(&newer).await.expect("a device").own_start(), mark);
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,6 +9,7 @@ use crate::ids::DeviceId;
 use crate::mailbox::{self, Commands};
 use crate::message::Item;
 use crate::operations::{DeviceChange, Done};
+use crate::past_start::PastStart;
 use crate::provisioning::Registration;
 use crate::query::index::Retagged;
 use crate::refusal::Refusal;
@@ -26,6 +27,8 @@ pub struct Records {
     pub alarms: Lazy<Alarms>,
     /// The device that the module belongs to, or the gateway of a child. This is a copy, which the shell writes back.
     pub owner: Lazy<Box<Device>>,
+    /// The latest start of the identities that [`starts_needed`](crate::module::starts_needed) names.
+    pub start_above: PastStart,
     /// The registration, if another hub has the device.
     pub remote: Lazy<Box<Registration>>,
     /// The deleted identities with this id.

@@ -4,6 +4,7 @@
 //! may connect only while its device may: deleting or disabling a device does the same to its modules in the same log entry.
 //! `shard` has the rules of a single identity, and the shell loads and stores the records.
 
+use crate::definitions::Scope;
 use crate::device::{Condition, Device, Status};
 use crate::ids::{DeviceId, ModuleId};
 use crate::operations::{Delete, DeleteCause, DeviceChange, Undelete, Update, needs_gateway};
@@ -20,6 +21,12 @@ pub fn owner_needed(id: &DeviceId, change: &DeviceChange) -> Option<DeviceId> {
     (needs_gateway(id, change) || matches!(change, DeviceChange::Delete(_)))
         .then(|| id.gateway())
         .flatten()
+}
+
+/// The identities whose clean pasts count for a change: the device of a module, and the gateway of a child.
+pub fn starts_needed(id: &DeviceId, change: &DeviceChange) -> Vec<DeviceId> {
+    let facts = change.facts();
+    if facts.alarms || facts.registers { Scope::above(id) } else { Vec::new() }
 }
 
 /// Checks whether this device may get one more module. Returns the module's status.

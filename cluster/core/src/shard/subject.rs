@@ -10,6 +10,7 @@ use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::{Command, Commands, Mailbox};
 use crate::message::Item;
 use crate::operations::{DeviceChange, Done};
+use crate::past_start::PastStart;
 use crate::provisioning::Registration;
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
@@ -87,11 +88,19 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// Where its past begins for scopes. Only an operation with the fact `alarms` or `registers` gets an inherited start.
+    pub(crate) fn start(&self) -> PastStart {
+        self.device().map(Device::own_start).unwrap_or_default().below(self.records.start_above)
+    }
+
     /// Stores the device and its twin, or removes both.
     pub(crate) fn register(&mut self, records: Option<(Device, Twin)>) {
         let (mut device, twin) = records.unzip();
         if let Some(device) = &mut device {
             device.mailbox.held = self.stream.restore().filter(|it| it.is_held()).map(|it| it.at);
+            // A child outlasts its gateway, and must keep the start then.
+            let start = device.own_start().below(self.records.start_above);
+            device.past_start = (!start.hides_nothing()).then(|| Box::new(start));
         }
         self.records.device.set(device);
         self.records.twin.set(twin);

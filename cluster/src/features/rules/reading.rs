@@ -10,7 +10,6 @@ use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::operations::Verdict;
 use drover_core::outages::Holds;
 use drover_core::past_start::PastStart;
 use drover_core::query::fleet::Row;
@@ -621,21 +620,6 @@ impl<'s> Reading<'s> {
         let Some(group) = &rule.group else { return Ok(None) };
         let row = self.row(&decision.device)?;
         Ok(row.as_ref().and_then(|records| group.of(records.row())))
-    }
-
-    /// Marks the raise of a private rule if a clean past covers its module or child. One that is newer has no mark of its own.
-    pub(super) fn mark_private(&self, id: &DeviceId, verdict: &mut Verdict) -> Result<(), Error> {
-        let (Verdict::Raise(raise) | Verdict::RaiseLate(raise, ..)) = verdict else {
-            return Ok(());
-        };
-        if raise.is_for_scopes.is_none()
-            && (id.is_module() || id.is_child())
-            && let Some(device) = state::device(self.storage, self.shard, id)?
-            && !state::past_start(self.storage, self.shard, &device)?.hides_nothing()
-        {
-            raise.is_for_scopes = Some(false);
-        }
-        Ok(())
     }
 
     /// See [`Engine::postpone`].

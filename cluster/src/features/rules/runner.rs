@@ -301,7 +301,6 @@ impl Runner {
             if let Some((device, mut decide)) =
                 actions::decide(decision, group, commands, &self.rules)
             {
-                reading.mark_private(&device, &mut decide.verdict)?;
                 self.leader.check_verdict(&device, &mut decide.verdict, &mut check)?;
                 changes.push((decision, (device, decide)));
             }

@@ -37,7 +37,29 @@ impl Cluster {
         let children = if device.is_child() { Vec::new() } else { self.children(device).await? };
         let found = Box::pin(self.credentials(device)).await?;
         let topics = Box::pin(self.own_topics(found.as_ref())).await?;
-        self.ask(device, CleanPast { if_match, tags, children, topics }).await
+        let listed: BTreeSet<_> = children.iter().cloned().collect();
+        let twin = self.ask(device, CleanPast { if_match, tags, children, topics }).await?;
+        let former = found.map(|it| it.own_start()).unwrap_or_default();
+        Box::pin(self.clean_missed_children(device, &listed, former)).await?;
+        Ok(twin)
+    }
+
+    /// Cleans the children that were created between the listing and the change. A later child has a newer start than `former`.
+    pub(crate) async fn clean_missed_children(
+        &self,
+        gateway: &DeviceId,
+        listed: &BTreeSet<DeviceId>,
+        former: PastStart,
+    ) -> Result<(), Error> {
+        let mut all = if gateway.is_child() { Vec::new() } else { self.children(gateway).await? };
+        all.retain(|child| !listed.contains(child));
+        for child in all {
+            let found = Box::pin(self.credentials(&child)).await?;
+            if found.is_some_and(|it| it.own_start().offset <= former.offset) {
+                self.ask(&child, CleanPast::following()).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Where the past of an identity begins for this handle. One outside the scope is not found.

@@ -202,7 +202,7 @@ impl RemoteAction {
         let cause = Cause { rule: &self.rule, origin: self.origin };
         let exists = subject.device().is_ok();
         // A clean past has overtaken the relay's check of the scope. A hold still counts, because the scope may still cover the device.
-        let start = subject.device().map(Device::own_start).unwrap_or_default();
+        let start = subject.start();
         let is_stale = self.checked_start.is_some_and(|checked| checked < start.offset);
         let is_outside = self.is_outside || (is_stale && self.action().is_some());
         if is_outside
@@ -655,7 +655,7 @@ impl Raise {
         };
         let discards = subject.stream.restore().is_some_and(|it| it.discards_until.is_some());
         // The runner tests the scope again at the start's own item. A timer that fires before that item has the same cause.
-        let start = subject.device().map(Device::own_start).unwrap_or_default();
+        let start = subject.start();
         let is_former = !start.hides_nothing() && decided <= start.offset;
         let obstacle = if self.is_halted {
             Some("automatic commands are stopped")

@@ -150,8 +150,7 @@ pub struct Raise {
     /// `Some`: the change of tags that follows a clean past has caused it, and not a timer before that change.
     #[n(10)]
     pub is_at_start: Option<bool>,
-    /// `Some(true)`: scopes could read the rule when it decided, so it has seen no hidden past.
-    /// `Some(false)`: they could not, and the identity has a clean past. Apply does not see that of its device or its gateway.
+    /// `Some`: scopes could read the rule when it decided, so it has seen no hidden past.
     #[n(11)]
     pub is_for_scopes: Option<bool>,
 }
@@ -310,9 +309,10 @@ impl Decide {
             return None;
         };
         // The runner may have decided before a clean past, for the former customer.
-        let start = subject.device().ok()?.own_start();
+        subject.device().ok()?;
+        let start = subject.start();
         let first = if raise.is_at_start.is_some() { start.offset } else { start.offset.next() };
-        let is_readable = raise.is_for_scopes.unwrap_or_else(|| start.hides_nothing());
+        let is_readable = raise.is_for_scopes.is_some() || start.hides_nothing();
         let mut alarm = Alarm {
             is_former: (!start.hides_nothing() && self.cause < first).then_some(true),
             stays_private: (!is_readable).then_some(true),
@@ -356,6 +356,7 @@ impl Decide {
                 advice: found.advice.clone(),
                 response: if found.has_actions { Response::Skipped } else { Response::None },
                 late: Some(Late { noticed: subject.at, is_recorded: true, acted: None }),
+                is_former: (self.cause < subject.start().offset).then_some(true),
                 ..self.successor(known.as_ref(), found.severity, *raised)
             };
             subject.announce(Step::Raised, alarm.clone());

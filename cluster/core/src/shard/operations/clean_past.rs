@@ -28,6 +28,13 @@ pub struct CleanPast {
     pub topics: Option<OwnTopics>,
 }
 
+impl CleanPast {
+    /// The change of a module or a child that follows the one of its device or its gateway.
+    pub fn following() -> Self {
+        Self { if_match: Condition::Any, tags: Object::new(), children: Vec::new(), topics: None }
+    }
+}
+
 impl Operation for CleanPast {
     type Answer = Box<Twin>;
 
@@ -59,10 +66,8 @@ impl Operation for CleanPast {
         device.past_start =
             Some(Box::new(PastStart { offset, at, last_command: device.mailbox.last, ahead }));
 
-        let (tags, children) = (Object::new(), Vec::new());
-        let same = Self { if_match: Condition::Any, tags, children, topics: None };
         let below = modules.into_iter().chain(self.children.iter().cloned());
-        subject.follow(below.map(|id| (id, same.clone().into())).collect());
+        subject.follow(below.map(|id| (id, Self::following().into())).collect());
         // Even without new tags, this event tells live readers and views of the past to look at the device again.
         UpdateTwin::merge(Some(self.tags.clone()), None).write(subject)
     }

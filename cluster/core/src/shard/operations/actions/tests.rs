@@ -14,7 +14,7 @@ use crate::mailbox::Lock;
 use crate::message::Item;
 use crate::operations::{
     CancelCommand, CleanPast, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore,
-    HandleAlarm, RunCommandTimers, SettleFetched, Verdict,
+    HandleAlarm, Recorded, RunCommandTimers, SettleFetched, Undelete, Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
@@ -23,7 +23,7 @@ use crate::shard_operations::{AdvanceRestore, Relay};
 use crate::testing::{apply_all, apply_stream, object, spec};
 
 fn id(name: &str) -> DeviceId {
-    name.parse().expect("a legal id")
+    DeviceId::from_key(name).expect("a legal id")
 }
 
 /// Tanks whose rule `full` acts on the device `pump`, twice a minute at most.
@@ -271,6 +271,54 @@ fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_
         assert_eq!(alarm.response == Response::Done, !is_former, "{rule}");
         assert!(start.show_alarm(&mut alarm));
         assert_eq!(alarm.text, if is_former { rule } else { "Warm: 9.5" });
+    }
+}
+
+#[test]
+fn the_alarms_of_modules_and_children_follow_the_clean_past_above_them() {
+    // The clean past misses the child and its module, and the last two are newer than it.
+    let mut station = Station::new(1, "truck truck~door truck~door/lock");
+    station.apply("truck", CleanPast::following());
+    for new in ["truck/probe", "truck~fan"] {
+        station.apply(new, Create { generation: GenerationId::new(1), spec: spec() });
+    }
+    let (former, later) = (Offset::default(), station.stream.next);
+    for name in ["truck~door", "truck~door/lock", "truck/probe", "truck~fan"] {
+        let periods = vec![(station.at, station.at)];
+        let (severity, text, advice) = (Severity::Low, String::new(), String::new());
+        let recorded = Recorded { severity, text, advice, has_actions: false, periods };
+        let private = Raise { plan: None, command: None, ..station.action() };
+        let shared = Raise { is_for_scopes: Some(true), ..private.clone() };
+        let raise = |raise: &Raise| Verdict::Raise(Box::new(raise.clone()));
+        for (rule, cause, verdict, expected) in [
+            ("former", former, raise(&shared), (Some(true), None)),
+            ("backlog", former, Verdict::Record(Box::new(recorded)), (Some(true), None)),
+            ("private", later, raise(&private), (None, Some(true))),
+            ("shared", later, raise(&shared), (None, None)),
+        ] {
+            let origin = Etag::new(2);
+            station.apply(name, Decide { rule: rule.to_owned(), origin, cause, verdict });
+            let alarm = &station.records[&id(name)].alarms.as_ref().expect("alarms")[rule];
+            assert_eq!((alarm.is_former, alarm.stays_private), expected, "{name}: {rule}");
+        }
+    }
+}
+
+#[test]
+fn an_undeleted_module_or_child_catches_up_on_a_clean_past() {
+    for name in ["truck/probe", "truck~door"] {
+        let mut station = Station::new(1, &format!("truck {name}"));
+        // The deletion keeps the alarm of a rule that has acted.
+        station.raise_with(name, |raise| raise.plan = None);
+        station.apply(name, Delete::new(Condition::Any));
+        station.apply("truck", CleanPast::following());
+        let all = station.records[&id(name)].deletions.as_ref().expect("a deletion");
+        let (deletion, undeleted) = (Some(all[0].stamp.offset), station.stream.next);
+        station.apply(name, Undelete { deletion, replaces: None, isolates: false });
+        let Records { device, alarms, .. } = &station.records[&id(name)];
+        let start = device.as_ref().expect("a device").own_start();
+        assert!(start.offset > undeleted, "the event with its former twin is hidden: {name}");
+        assert!(!start.show_alarm(&mut alarms.as_ref().expect("alarms")["full"].clone()), "{name}");
     }
 }
 
