@@ -180,7 +180,7 @@ impl Answer<'_> {
 
     fn look_at(&mut self, key: &[u8], mut device: Device) -> Result<(), Error> {
         // A scope decides first, so that nothing tells of the devices outside it.
-        let mut twin = None;
+        let mut twin: Option<Twin> = None;
         if let Some(scope) = self.scope {
             twin = self.twin(key)?;
             let tags_of = |id: &DeviceId| {
@@ -191,6 +191,10 @@ impl Answer<'_> {
             };
             if !scope.covers(&device.id, tags_of)? {
                 return Ok(());
+            }
+            if let Some(twin) = twin.as_mut().filter(|twin| twin.updates.is_some()) {
+                let start = state::past_start(self.storage, self.shard, &device)?;
+                twin.updates.take_if(|updates| !start.show_updates(updates));
             }
         }
         self.page.scanned += 1;

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use drover_core::definitions::Scope;
+use drover_core::firmware::action::CampaignKey;
 use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
 use drover_core::mailbox::Ack;
 use drover_core::message::Source;
-use drover_core::operations::{CleanPast, Delete};
+use drover_core::operations::{ActionStep, CleanPast, Delete, MoveAction};
 use drover_core::past_start::PastStart;
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, number};
@@ -279,6 +280,23 @@ async fn a_child_that_a_clean_past_has_missed_is_cleaned_afterwards_and_a_newer_
     let mark = cluster.device(&truck).await.expect("a device").own_start();
     assert!(cluster.device(&missed).await.expect("a device").own_start().offset > mark.offset);
     assert_eq!(cluster.device(&newer).await.expect("a device").own_start(), mark);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_query_of_a_scope_finds_no_campaign_from_before_a_clean_past() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let (home, scoped) = (shard(cluster, &truck), cluster.within(Some(&scope_b())));
+    create(cluster, &truck).await;
+    let campaign = CampaignKey { start: cluster.now(), name: "pilot".to_owned() };
+    let step = ActionStep::Enroll { phase: 1, forget: Vec::new() };
+    cluster.ask(&truck, MoveAction { campaign, step }).await.expect("enrolled");
+    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    let query = "SELECT deviceId FROM devices WHERE firmware.campaign = 'pilot'";
+    for (handle, count) in [(cluster, 1), (&scoped, 0)] {
+        let page = handle.query_shard(query, home, None, 10).await.expect("a page");
+        assert_eq!(page.rows.len(), count);
+    }
 }
 
 #[tokio::test(start_paused = true)]

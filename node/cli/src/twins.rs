@@ -23,7 +23,7 @@ pub(super) enum Command {
     Replace(Change),
     /// Restore the tags and desired properties of an earlier time. Shows a preview first.
     Restore(super::past::Restore),
-    /// Move a device to another customer: merge into its tags, and hide its past from all scopes. Purges its waiting commands
+    /// Move a device to another customer: merge into its tags, and hide its past from all scopes. Purges its reported properties, waiting commands
     /// and retained messages. It cannot be undone.
     CleanPast {
         /// The device.

@@ -3,6 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use crate::alarm::{Alarm, Note};
+use crate::firmware::action::Updates;
 use crate::ids::{CommandSequence, GenerationId, LogTime, Offset};
 use crate::message::StoredMessage;
 use crate::readings::clock::AHEAD_MS_MAX;
@@ -94,6 +95,15 @@ impl PastStart {
     /// The first hour whose rollups have no hidden sample. Earlier hours must be read from messages.
     pub fn rollups_from(self) -> LogTime {
         LogTime::new(self.unmixed_from().get().next_multiple_of(HOUR_MS))
+    }
+
+    /// Whether any campaign of a twin is shown. Those that are not open and have not moved since the start are removed.
+    pub fn show_updates(self, updates: &mut Updates) -> bool {
+        updates.0.retain(|membership| {
+            let action = membership.action();
+            self.hides_nothing() || action.state.is_open() || action.changed > self.latest()
+        });
+        !updates.0.is_empty()
     }
 
     /// Whether an alarm has nothing of the hidden past.

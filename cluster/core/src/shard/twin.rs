@@ -302,6 +302,14 @@ impl Twin {
         metadata.record(patch, at, *version);
         Ok(*version)
     }
+
+    /// The same for a patch that only removes. No limit can refuse it.
+    pub(crate) fn remove_reported(&mut self, nulls: &Object, at: LogTime) {
+        let Section { properties, version, metadata } = &mut self.reported;
+        document::merge(properties, nulls);
+        *version = version.next();
+        metadata.record(nulls, at, *version);
+    }
 }
 
 /// Checks a device's patch before it is proposed, so that an invalid one does not reach the log.

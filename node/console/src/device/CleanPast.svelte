@@ -30,7 +30,8 @@
   </div>
   <p class="dim">
     Users with a scope will see nothing that this device, its modules and its children did before now. Users without a
-    scope keep the whole history. Waiting commands and retained messages are removed. This cannot be undone.
+    scope keep the whole history. Reported properties, waiting commands and retained messages are removed. This cannot
+    be undone.
   </p>
 </Sheet>
 

@@ -2,16 +2,20 @@
 
 use minicbor::{Decode, Encode};
 
-use super::{EndConnection, Facts, Mail, Operation, UpdateTwin};
+use super::{EndConnection, Facts, Mail, Operation, Update, UpdateTwin, properties};
 use crate::alarm::{Alarm, Handling};
 use crate::broker::OwnTopics;
 use crate::device::{Condition, check_etag};
-use crate::document::Object;
+use crate::document::{Object, difference};
 use crate::ids::{DeviceId, ModuleId};
 use crate::past_start::{CHANGED_CUSTOMER, PastStart};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 use crate::twin::{Twin, TwinUpdate};
+use crate::upload::Uploads;
+
+/// The reported properties that stay, because campaigns read them.
+const KEPT: [&str; 4] = ["attributes", "deviceUpdate", "firmware", "timeZone"];
 
 /// Merges tags and sets the [`PastStart`] in one step, so that the new scope never covers the device without it. The modules and
 /// the children follow. Returns the new twin.
@@ -51,6 +55,8 @@ impl Operation for CleanPast {
         trial.update(TwinUpdate::Merge, Some(&self.tags), None, at)?;
 
         // The events of these steps tell of the past, so they come before the start.
+        subject.clean_reported()?;
+        subject.clean_identity()?;
         subject.clean_broker(self.topics.as_ref())?;
         subject.mail(|mailbox| Ok(mailbox.purge(None, None)))?;
         subject.report_lost_commands();
@@ -74,6 +80,29 @@ impl Operation for CleanPast {
 }
 
 impl Subject<'_> {
+    /// No back end can remove a reported property, such as the last position. The device reports again when it reconnects.
+    fn clean_reported(&mut self) -> Result<(), Refusal> {
+        let mut nulls = difference(&self.twin().reported.properties, &Object::new());
+        nulls.retain(|key, _| !KEPT.contains(&key.as_str()));
+        if nulls.is_empty() {
+            return Ok(());
+        }
+        let at = self.at;
+        self.twin_mut().remove_reported(&nulls, at);
+        properties::announce_report(self, &nulls);
+        EndConnection.apply(self)
+    }
+
+    /// The end of an open upload would announce a file of the former customer, who may also have written the status reason.
+    fn clean_identity(&mut self) -> Result<(), Refusal> {
+        self.device_mut().uploads = Uploads::default();
+        if self.device()?.status_reason.is_some() {
+            let (if_match, status_reason) = (Condition::Any, Some(None));
+            Update { if_match, status: None, status_reason, authentication: None }.apply(self)?;
+        }
+        Ok(())
+    }
+
     /// The new customer can log in as the device, and would get its retained messages and those that wait in its session.
     fn clean_broker(&mut self, topics: Option<&OwnTopics>) -> Result<(), Refusal> {
         if self.device()?.presence.session.is_some() {
@@ -104,5 +133,49 @@ impl Subject<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::device::{DeviceSpec, Sender};
+    use crate::ids::{Etag, GenerationId, LogTime};
+    use crate::operations::{BeginUpload, Create, DeviceChange, PatchReported};
+    use crate::shard::{Records, Stream};
+    use crate::testing::{apply_all, object, spec};
+    use crate::upload::UploadId;
+
+    #[test]
+    fn a_clean_past_removes_reported_properties_the_status_reason_and_open_uploads() {
+        let ids = ["truck", "truck/probe", "truck~door"];
+        let ids = ids.map(|id| DeviceId::from_key(id).expect("a legal id"));
+        let (mut records, mut stream) = (BTreeMap::new(), Stream::default());
+        let mut apply = |id: &DeviceId, change: DeviceChange| {
+            for (_, applied) in apply_all(&mut records, &mut stream, id, &change, LogTime::new(1)) {
+                applied.outcome.expect("accepted");
+            }
+        };
+        let (generation, credentials) = (GenerationId::new(1), Etag::new(1));
+        for id in &ids {
+            let spec = DeviceSpec { status_reason: Some("at the depot".to_owned()), ..spec() };
+            apply(id, Create { generation, spec }.into());
+            let patch = object("{stop:depot,firmware:{version:two}}");
+            let sender = Sender::Request(credentials);
+            apply(id, PatchReported { sender, expected: None, patch }.into());
+            apply(id, BeginUpload { credentials, upload: UploadId::new(1), valid_ms: 9 }.into());
+        }
+        let children = vec![ids[2].clone()];
+        apply(&ids[0], CleanPast { children, ..CleanPast::following() }.into());
+        for id in &ids {
+            let Records { device, twin, .. } = &records[id];
+            let device = device.as_ref().expect("a device");
+            assert!(device.status_reason.is_none() && device.uploads == Uploads::default(), "{id}");
+            let reported = &twin.as_ref().expect("a twin").reported;
+            assert_eq!(reported.properties, object("{firmware:{version:two}}"), "{id}");
+            assert!(!reported.metadata.members.contains_key("stop"), "{id}");
+        }
     }
 }

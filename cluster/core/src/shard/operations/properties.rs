@@ -75,13 +75,18 @@ pub(super) fn report(
     patch: &Object,
 ) -> Result<Version, Refusal> {
     let at = subject.at;
-    let twin = subject.twin_mut();
-    let reported = twin.report(expected, patch, at)?;
-    let written = Written { version: reported, properties: patch.clone() };
+    let reported = subject.twin_mut().report(expected, patch, at)?;
+    announce_report(subject, patch);
+    Ok(reported)
+}
+
+/// Appends the event of a patch that was just merged into the reported properties.
+pub(super) fn announce_report(subject: &mut Subject<'_>, patch: &Object) {
+    let twin = subject.twin();
+    let written = Written { version: twin.reported.version, properties: patch.clone() };
     let (version, mode) = (twin.version, TwinUpdate::Merge);
     let change = TwinChange { version, mode, tags: None, desired: None, reported: Some(written) };
     subject.notify(Event::TwinChanged(Arc::new(change)));
-    Ok(reported)
 }
 
 impl Operation for UpdateTwin {
