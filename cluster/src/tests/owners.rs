@@ -425,6 +425,32 @@ async fn a_member_outside_the_scope_gets_no_action() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clean_past_is_refused_while_the_former_customer_reads_the_device_through_an_asset() {
+    let (nodes, truck) = Box::pin(hub_with_truck()).await;
+    let (cluster, fleet) = (&nodes[0].cluster, id("fleet"));
+    create(cluster, &truck.child("door").expect("a legal name")).await;
+    put(cluster, Kind::User, "ada", r#"{"role":"viewer","scope":"tags.customer = 1"}"#).await;
+    put(cluster, Kind::Asset, "part", r#"{"inputs":{"m":[]}}"#).await;
+    put(cluster, Kind::Asset, "fleet", r#"{"inputs":{"m":"part"}}"#).await;
+    cluster.until_asset_follows("fleet").await;
+    give(cluster, &fleet, 1).await;
+    for (input, is_refused) in [
+        (r#""truck""#, true),
+        (r#""truck/probe""#, true),
+        (r#""truck~door""#, true),
+        (r#"{"where":"tags.customer = 2"}"#, true),
+        (r#"{"where":"tags.customer = 1"}"#, false),
+    ] {
+        let part = json(&format!(r#"{{"inputs":{{"m":{input}}}}}"#));
+        Box::pin(cluster.define(Kind::Asset, "part", Condition::Any, part)).await.expect("legal");
+        let tags = json(r#"{"customer":2}"#);
+        let moved = Box::pin(cluster.clean_past(&truck, Condition::Any, tags)).await;
+        let names_the_asset = moved.err().map(|it| it.to_string().contains("the asset fleet"));
+        assert_eq!(names_the_asset, is_refused.then_some(true), "{input}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_loop_across_owners_warns_only_a_caller_who_may_read_its_rules() {
     let (nodes, _) = Box::pin(hub_with_truck()).await;
     let cluster = &nodes[0].cluster;

@@ -1,14 +1,15 @@
 //! Assets: methods of the [`Cluster`] handle for their members and their state. A scoped caller sees only what its scope covers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::alarm::Severity;
 use drover_core::assets::{AssetCounts, Identity};
 use drover_core::definitions::{
-    ASSET_MEMBERS_MAX, Asset, AssetInput, AssetType, Definition, DeviceType, Kind, Selector,
+    ASSET_MEMBERS_MAX, Asset, AssetInput, AssetType, Definition, DeviceType, Kind, Scope, Selector,
 };
-use drover_core::document::Object;
+use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use tokio::time::{sleep, timeout};
 
@@ -66,7 +67,7 @@ fn invalid(field: &str, problem: String) -> Error {
 }
 
 /// For each id, the assets that name it.
-fn holders(all: &[std::sync::Arc<Definition>]) -> BTreeMap<&str, BTreeSet<&str>> {
+fn holders(all: &[Arc<Definition>]) -> BTreeMap<&str, BTreeSet<&str>> {
     let mut holders = BTreeMap::<_, BTreeSet<_>>::new();
     for definition in all {
         for id in definition.asset().into_iter().flat_map(Asset::ids) {
@@ -74,6 +75,33 @@ fn holders(all: &[std::sync::Arc<Definition>]) -> BTreeMap<&str, BTreeSet<&str>>
         }
     }
     holders
+}
+
+/// For each identity, the assets that read it or one of its modules, and all assets above those.
+fn readers(
+    all: &[Arc<Definition>],
+    identities: &Identities,
+) -> BTreeMap<DeviceId, BTreeSet<DeviceId>> {
+    let (holders, mut readers) = (holders(all), BTreeMap::new());
+    for (id, identity) in identities {
+        let device = identity.as_ref().filter(|it| it.progress.is_none());
+        let row = device.map(|it| Selector::row(id, &it.tags));
+        let reads = |asset: &Asset| {
+            asset.ids().any(|member| member.owner() == *id)
+                || row.as_ref().is_some_and(|row| asset.selectors().any(|it| it.matches(row)))
+        };
+        let direct = all.iter().filter(|it| it.asset().is_some_and(reads));
+        let mut left: Vec<&str> = direct.map(|it| it.name.as_str()).collect();
+        let mut seen = BTreeSet::new();
+        while let Some(name) = left.pop() {
+            if seen.insert(name) {
+                left.extend(holders.get(name).into_iter().flatten().copied());
+            }
+        }
+        let names: BTreeSet<DeviceId> = seen.into_iter().filter_map(|it| it.parse().ok()).collect();
+        readers.insert(id.clone(), names);
+    }
+    readers
 }
 
 impl Cluster {
@@ -195,6 +223,43 @@ impl Cluster {
                 Ok::<(), Error>(())
             };
             timeout(SUMS_WAIT, Box::pin(check)).await.unwrap_or(Ok(()))?;
+        }
+        Ok(())
+    }
+
+    /// Refuses a clean past with these tags if a scope could then read the device or a child only through an asset.
+    pub(crate) async fn check_former_assets(
+        &self,
+        device: &DeviceId,
+        children: &[DeviceId],
+        patch: &Object,
+    ) -> Result<(), Error> {
+        let (all, scopes) = (self.applied()?.all_of(Kind::Asset), self.applied()?.held_scopes());
+        if all.is_empty() || scopes.is_empty() {
+            return Ok(());
+        }
+        let family: Vec<_> = children.iter().chain([device]).cloned().collect();
+        let (_, mut found) = self.identities_in(self.shard_of(device)?, &family).await?;
+        if let Some(Some(moved)) = found.get_mut(device) {
+            moved.tags = merged(&moved.tags, patch);
+        }
+        let readers = at_length(|| readers(&all, &found));
+        let mut tags = self.tags_above(device).await?;
+        tags.extend(found.into_iter().filter_map(|(id, it)| Some((id, Arc::new(it?.tags)))));
+        for text in scopes {
+            let Ok(scope) = Scope::parse(&text) else { continue };
+            let mut assets = BTreeSet::new();
+            for (id, names) in &readers {
+                if tags.get(id).is_some_and(|own| !scope.covers_with(id, own, &tags)) {
+                    assets.extend(names.iter().cloned());
+                }
+            }
+            if let Some(asset) = self.covered(&scope, assets).await?.into_keys().next() {
+                let problem = format!(
+                    "the scope {text} would still read {device} through the asset {asset}: remove the device from the asset, or the asset from the scope"
+                );
+                return Err(invalid("tags", problem));
+            }
         }
         Ok(())
     }

@@ -35,6 +35,7 @@ impl Cluster {
             return Err(Error::Invalid { field: "tags".to_owned(), problem });
         }
         let children = if device.is_child() { Vec::new() } else { self.children(device).await? };
+        Box::pin(self.check_former_assets(device, &children, &tags)).await?;
         let found = Box::pin(self.credentials(device)).await?;
         let topics = Box::pin(self.own_topics(found.as_ref())).await?;
         let listed: BTreeSet<_> = children.iter().cloned().collect();
