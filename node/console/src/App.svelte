@@ -36,7 +36,7 @@
   const sections = $derived(
     SECTIONS.map(({ name, pages }) => ({ name, pages: pages.filter(isOpenTo) })).filter(({ pages }) => pages.length),
   );
-  const hasRibbon = $derived(Boolean(here.page && isOpenTo(here.page) && here.page.ribbon?.()));
+  const hasRibbon = $derived(Boolean(here.page && isOpenTo(here.page) && here.page.ribbon?.()) && !range.isIgnored);
   range.applies = () => hasRibbon;
   const isWall = $derived(route.query.has('wall'));
   /** How many alarms need somebody: of the three most urgent severities, because there is no room for more. */

@@ -146,11 +146,17 @@ async function prints(page, given) {
   await tileOf(page, 'Gone').getByRole('alert').waitFor();
   assert.equal((await exported(page, tile))[60], `60,"'=<b>UTC"`);
   assert.ok((await hidden()) > 1_000);
+  // No tile follows the time range, so the board has no ribbon, and its paper names one time.
+  await page.getByRole('slider').waitFor({ state: 'detached' });
   await page.emulateMedia({ media: 'print' });
   assert.ok((await hidden()) < 2);
-  assert.match(await page.locator('.paper').innerText(), /^\d+ \w+ \d{4} [\d:]+ to \d+ \w+ \d{4} [\d:]+, /);
+  assert.match(await page.locator('.paper').innerText(), /^\d+ \w+ \d{4} [\d:]+, /);
   assert.deepEqual([await page.getByRole('navigation').count(), await page.getByRole('button').count()], [0, 0]);
   await page.emulateMedia({ media: 'screen' });
+  await page.visit('/boards/pumps');
+  await has(tileOf(page, 'Motor'), 'Read-only');
+  await page.getByRole('slider').waitFor();
+  assert.match(await page.locator('.paper').textContent(), /^\d+ \w+ \d{4} [\d:]+ to \d+ \w+ \d{4} [\d:]+, /);
 }
 
 /** However many tiles a board has, it has one stream, and repeats at most two calls a second. */

@@ -17,7 +17,7 @@
   import Shared from '../parts/Shared.svelte';
   import EditTile from './EditTile.svelte';
   import Grid from './Grid.svelte';
-  import { rowsOf, widthOf } from './kinds';
+  import { kindOf, rowsOf, widthOf } from './kinds';
   import Picker from './Picker.svelte';
 
   let { name }: { name: string } = $props();
@@ -38,6 +38,16 @@
     if (isDeleted) return `The board ${name} was deleted.`;
     return isMissing ? `There is no board ${short(name, 64)}.` : saved.error ? 'The board could not be loaded.' : '';
   });
+
+  // A draft keeps the ribbon, because its next tile may follow it.
+  const ignoresRange = $derived(!draft && Boolean(shown?.tiles.every((tile) => kindOf(tile).ignoresRange)));
+  $effect(() => {
+    range.isIgnored = ignoresRange;
+    return () => void (range.isIgnored = false);
+  });
+  const printed = $derived(
+    (ignoresRange ? [range.end] : [range.start, range.end]).map((at) => time(at, 'dated')).join(' to '),
+  );
 
   const isWall = $derived(route.query.has('wall'));
   $effect(() => {
@@ -102,7 +112,7 @@
       >{/if}
   {/snippet}
 </Head>
-<p class="paper dim">{time(range.start, 'dated')} to {time(range.end, 'dated')}, {clock.utc ? 'UTC' : clock.zone}</p>
+<p class="paper dim">{printed}, {clock.utc ? 'UTC' : clock.zone}</p>
 {#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if draft}

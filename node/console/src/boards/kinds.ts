@@ -13,6 +13,8 @@ interface Kind {
   size: [width: number, height: number];
   /** The members of a new tile. */
   blank: Record<string, unknown>;
+  /** It shows the present, whatever the time range. */
+  ignoresRange?: true;
   /** A board loads only the code of the tiles that it has. */
   tile: Lazy;
   editor: Lazy;
@@ -44,6 +46,7 @@ export const KINDS: Record<Show, Kind> = {
     name: 'Latest values',
     size: [6, 2],
     blank: { readings: [''] },
+    ignoresRange: true,
     tile: () => import('./tiles/Table.svelte'),
     editor: () => import('./editors/Table.svelte'),
   },
@@ -74,6 +77,7 @@ export const KINDS: Record<Show, Kind> = {
     name: 'Saved SQL',
     size: [6, 2],
     blank: { statement: '' },
+    ignoresRange: true,
     tile: () => import('./tiles/Sql.svelte'),
     editor: () => import('./editors/Sql.svelte'),
   },

@@ -100,6 +100,8 @@ class Range implements Times {
   usual = $state(localStorage.getItem('span') ?? '24h');
   /** Whether the page has the ribbon. Without it the range is live, and the address keeps the times for the next page. */
   applies = $state(() => true as boolean);
+  /** A page sets this while its content does not follow the range, if its address cannot tell. It then has no ribbon. */
+  isIgnored = $state(false);
   /** The moment of the past that lists and twins show; 0 while the range is live. It does not follow the clock. */
   at = $derived(this.isLive ? 0 : Date.parse(route.get('to')));
   /** The same for a request. */
