@@ -101,6 +101,12 @@ async function welcomesAViewer(owner, page, given) {
     assert.doesNotMatch(await page.locator('body').innerText(), /\b(nodes?|shards?|keys|modules?)\b/i, address);
     say(`seen ${address}`);
   }
+  for (const address of [...(await addresses(page)), '/devices/pump-1/log', '/devices/pump-1/commands']) {
+    await page.visit(address);
+    await page.settled();
+    assert.doesNotMatch(await page.locator('body').innerText(), /\bnodes? \d/i, address);
+    say(`seen ${address}`);
+  }
   await page.visit('/devices/pump-1');
   await page.getByText('Read-only. Requires the role operator.').waitFor();
   await page.link('Ada Byron').click();

@@ -236,6 +236,9 @@ async fn the_guide_leads_from_an_empty_hub_to_charts_of_unchanged_clients() -> R
             run(&format!("drover {noun} create x --password {hash}"), &nodes, folder.path()).await;
         assert!(refused.is_err_and(|error| error.to_string().contains("hash of a password")));
     }
+    let person = json!({"role": "viewer", "password": hash}).to_string();
+    let refused = nodes.drover(0, &["definitions", "put", "user", "x", &person]).await;
+    assert!(refused.is_err_and(|error| error.to_string().contains("hash of a password")));
     let shown = nodes.drover(0, &list).await? + &nodes.drover(0, &["audit", "--json"]).await?;
     assert!(!shown.contains("$7$"), "{shown}");
     Ok(())
