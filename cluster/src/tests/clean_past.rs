@@ -9,7 +9,6 @@ use drover_core::json::parse_object;
 use drover_core::mailbox::Ack;
 use drover_core::message::Source;
 use drover_core::operations::{ActionStep, CleanPast, Delete, MoveAction};
-use drover_core::past_start::PastStart;
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, number};
 use drover_proto::engine::Projection;
@@ -273,10 +272,11 @@ async fn a_child_that_a_clean_past_has_missed_is_cleaned_afterwards_and_a_newer_
     let [missed, newer] = ["door", "fan"].map(|name| truck.child(name).expect("a legal name"));
     create(cluster, &truck).await;
     create(cluster, &missed).await;
+    // An earlier mark of its own does not exempt it.
+    cluster.ask(&missed, CleanPast::following()).await.expect("cleaned");
     cluster.ask(&truck, CleanPast::following()).await.expect("cleaned");
     create(cluster, &newer).await;
-    let (listed, former) = (BTreeSet::new(), PastStart::default());
-    Box::pin(cluster.clean_missed_children(&truck, &listed, former)).await.expect("cleaned");
+    Box::pin(cluster.clean_missed_children(&truck, &BTreeSet::new())).await.expect("cleaned");
     let mark = cluster.device(&truck).await.expect("a device").own_start();
     assert!(cluster.device(&missed).await.expect("a device").own_start().offset > mark.offset);
     assert_eq!(cluster.device(&newer).await.expect("a device").own_start(), mark);

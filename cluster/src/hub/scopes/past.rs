@@ -40,24 +40,30 @@ impl Cluster {
         let topics = Box::pin(self.own_topics(found.as_ref())).await?;
         let listed: BTreeSet<_> = children.iter().cloned().collect();
         let twin = self.ask(device, CleanPast { if_match, tags, children, topics }).await?;
-        let former = found.map(|it| it.own_start()).unwrap_or_default();
-        Box::pin(self.clean_missed_children(device, &listed, former)).await?;
+        Box::pin(self.clean_missed_children(device, &listed)).await?;
         Ok(twin)
     }
 
-    /// Cleans the children that were created between the listing and the change. A later child has a newer start than `former`.
+    /// Cleans the children that were created or undeleted between the listing and the change. A later child has the gateway's start.
     pub(crate) async fn clean_missed_children(
         &self,
         gateway: &DeviceId,
         listed: &BTreeSet<DeviceId>,
-        former: PastStart,
     ) -> Result<(), Error> {
         let mut all = if gateway.is_child() { Vec::new() } else { self.children(gateway).await? };
         all.retain(|child| !listed.contains(child));
+        if all.is_empty() {
+            return Ok(());
+        }
+        let start = Box::pin(self.device(gateway)).await?.own_start();
         for child in all {
             let found = Box::pin(self.credentials(&child)).await?;
-            if found.is_some_and(|it| it.own_start().offset <= former.offset) {
-                self.ask(&child, CleanPast::following()).await?;
+            if found.is_some_and(|it| it.own_start().offset < start.offset) {
+                match self.ask(&child, CleanPast::following()).await {
+                    // A child that was deleted meanwhile catches up when it is undeleted.
+                    Ok(_) | Err(Error::Refused(Refusal::DeviceNotFound { .. })) => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(())
