@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use drover_core::definitions::Scope;
+use drover_core::event::{Event, Happened};
 use drover_core::firmware::action::CampaignKey;
 use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
@@ -18,6 +19,7 @@ use super::history::{sealing_soon, sealing_with, send, until_sealed};
 use super::*;
 use crate::features::notifications::own_messages;
 use crate::hub::commands::SendCommand;
+use crate::hub::deletions::IfTaken;
 use crate::hub::streams::{Coverage, ReadLimits, SealedRead};
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::wire::message::samples;
@@ -280,6 +282,28 @@ async fn a_child_that_a_clean_past_has_missed_is_cleaned_afterwards_and_a_newer_
     let mark = cluster.device(&truck).await.expect("a device").own_start();
     assert!(cluster.device(&missed).await.expect("a device").own_start().offset > mark.offset);
     assert_eq!(cluster.device(&newer).await.expect("a device").own_start(), mark);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_reader_of_a_scope_does_not_get_the_former_twin_of_an_undeleted_module() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let probe = truck.module(&"probe".parse().expect("a legal id"));
+    create(cluster, &truck).await;
+    create(cluster, &probe).await;
+    cluster.ask(&probe, Delete::new(Condition::Any)).await.expect("deleted");
+    Box::pin(cluster.clean_past(&truck, Condition::Any, customer("b"))).await.expect("moved");
+    let scoped = cluster.within(Some(&scope_b()));
+    let mut reader = scoped.live(Sources::EVENTS).await;
+    Box::pin(cluster.undelete_device(&probe, None, IfTaken::Refuse)).await.expect("undeleted");
+    loop {
+        let live = timeout(PATIENCE, reader.next()).await.expect("an event").expect("it runs");
+        let Live::Event(Happened { device, event, .. }) = live else { continue };
+        assert!(!matches!(event, Event::Created(_)), "{device}");
+        if device == probe && event.changes_tags() {
+            break;
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

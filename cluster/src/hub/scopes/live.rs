@@ -116,8 +116,9 @@ impl Filter {
         }
         let Some(start) = self.inside.get(&*device).map(|it| it.start) else { return Ok(false) };
         // It has no offset. Of the events of the entry that has cleaned the past, only the change of tags follows the start.
+        // That entry may also be an undelete, whose event has the former twin.
         let is_later =
-            start.hides_nothing() || *at > start.at || *at == start.at && may_move(event);
+            start.hides_nothing() || *at > start.at || *at == start.at && event.changes_tags();
         Ok(is_later && self.cluster.show_event(start, event) && self.cluster.redact_event(event))
     }
 
