@@ -15,7 +15,7 @@ use crate::twin::{Twin, TwinUpdate};
 use crate::upload::Uploads;
 
 /// The reported properties that stay, because campaigns read them.
-const KEPT: [&str; 4] = ["attributes", "deviceUpdate", "firmware", "timeZone"];
+const KEPT: [&str; 5] = ["attributes", "ddiPollSeconds", "deviceUpdate", "firmware", "timeZone"];
 
 /// Merges tags and sets the [`PastStart`] in one step, so that the new scope never covers the device without it. The modules and
 /// the children follow. Returns the new twin.
@@ -162,7 +162,7 @@ mod tests {
         for id in &ids {
             let spec = DeviceSpec { status_reason: Some("at the depot".to_owned()), ..spec() };
             apply(id, Create { generation, spec }.into());
-            let patch = object("{stop:depot,firmware:{version:two}}");
+            let patch = object("{stop:depot,ddiPollSeconds:9,firmware:{version:two}}");
             let sender = Sender::Request(credentials);
             apply(id, PatchReported { sender, expected: None, patch }.into());
             apply(id, BeginUpload { credentials, upload: UploadId::new(1), valid_ms: 9 }.into());
@@ -174,7 +174,8 @@ mod tests {
             let device = device.as_ref().expect("a device");
             assert!(device.status_reason.is_none() && device.uploads == Uploads::default(), "{id}");
             let reported = &twin.as_ref().expect("a twin").reported;
-            assert_eq!(reported.properties, object("{firmware:{version:two}}"), "{id}");
+            let kept = object("{ddiPollSeconds:9,firmware:{version:two}}");
+            assert_eq!(reported.properties, kept, "{id}");
             assert!(!reported.metadata.members.contains_key("stop"), "{id}");
         }
     }
