@@ -1,5 +1,6 @@
 //! Methods of the [`Cluster`] handle that list deleted devices, and that undelete devices and routes (decision 83).
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -81,8 +82,14 @@ impl Cluster {
         }
         self.check_undelete(&deletion).await?;
         self.prepare_secrets(id, &deletion.device.authentication).await?;
+        let has_clean_past = !id.is_module() && !deletion.device.own_start().hides_nothing();
         let (deletion, isolates) = (Some(deletion.stamp.offset), self.isolates(id));
-        unscoped.ask(id, Undelete { deletion, replaces: present, isolates }).await
+        unscoped.ask(id, Undelete { deletion, replaces: present, isolates }).await?;
+        if has_clean_past {
+            // A child that was undeleted before its gateway could not catch up.
+            Box::pin(unscoped.clean_missed_children(id, &BTreeSet::new())).await?;
+        }
+        Ok(())
     }
 
     /// Brings back a route or a contact, which continues at its position. `name` is that of the deleted route, or that of the

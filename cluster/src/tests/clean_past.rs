@@ -285,6 +285,23 @@ async fn a_child_that_a_clean_past_has_missed_is_cleaned_afterwards_and_a_newer_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_child_that_is_undeleted_before_its_gateway_is_cleaned_when_the_gateway_returns() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, truck) = (&nodes[0].cluster, id("truck"));
+    let door = truck.child("door").expect("a legal name");
+    create(cluster, &truck).await;
+    create(cluster, &door).await;
+    cluster.ask(&door, Delete::new(Condition::Any)).await.expect("deleted");
+    Box::pin(cluster.clean_past(&truck, Condition::Any, customer("b"))).await.expect("moved");
+    cluster.ask(&truck, Delete::new(Condition::Any)).await.expect("deleted");
+    for id in [&door, &truck] {
+        Box::pin(cluster.undelete_device(id, None, IfTaken::Refuse)).await.expect("undeleted");
+    }
+    let mark = cluster.device(&truck).await.expect("a device").own_start();
+    assert!(cluster.device(&door).await.expect("a device").own_start().offset > mark.offset);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_live_reader_of_a_scope_does_not_get_the_former_twin_of_an_undeleted_module() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, truck) = (&nodes[0].cluster, id("truck"));

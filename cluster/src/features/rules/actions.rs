@@ -78,6 +78,7 @@ pub(super) fn decide(
                 advice: rule.advice.clone(),
                 has_actions: rule.acts(),
                 periods: periods.clone(),
+                is_for_scopes: decision.is_for_scopes.then_some(true),
             }))
         }
         Transition::Deescalate => Verdict::Deescalate,

@@ -186,7 +186,15 @@ fn late_verdict() -> impl Strategy<Value = Verdict> {
         raise().prop_map(|raise| Verdict::Act(Box::new(raise))),
         raise().prop_map(|raise| Verdict::ActOnClear(Box::new(raise))).boxed(),
         recorded.prop_map(|(severity, text, advice, has_actions, periods)| {
-            Verdict::Record(Box::new(Recorded { severity, text, advice, has_actions, periods }))
+            let is_for_scopes = None;
+            Verdict::Record(Box::new(Recorded {
+                severity,
+                text,
+                advice,
+                has_actions,
+                periods,
+                is_for_scopes,
+            }))
         }),
     ]
 }

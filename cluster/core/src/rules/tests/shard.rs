@@ -322,6 +322,7 @@ fn verdict(what: Transition) -> Verdict {
                 advice,
                 has_actions: true,
                 periods,
+                is_for_scopes: None,
             }))
         }
         Transition::Backlog { .. } => panic!("it was not reviewed"),

@@ -103,6 +103,9 @@ pub struct Recorded {
     /// When each was raised and cleared, oldest first.
     #[n(4)]
     pub periods: Vec<(LogTime, LogTime)>,
+    /// As in [`Raise`].
+    #[n(5)]
+    pub is_for_scopes: Option<bool>,
 }
 
 /// The content of a group's alarm.
@@ -349,14 +352,16 @@ impl Decide {
         if known.as_ref().is_some_and(|known| known.recorded >= Some(self.cause)) {
             return None;
         }
-        let mut last = None;
+        let (start, mut last) = (subject.start(), None);
+        let is_readable = found.is_for_scopes.is_some() || start.hides_nothing();
         for (raised, cleared) in &found.periods {
             let mut alarm = Alarm {
                 text: found.text.clone(),
                 advice: found.advice.clone(),
                 response: if found.has_actions { Response::Skipped } else { Response::None },
                 late: Some(Late { noticed: subject.at, is_recorded: true, acted: None }),
-                is_former: (self.cause < subject.start().offset).then_some(true),
+                is_former: (self.cause < start.offset).then_some(true),
+                stays_private: (!is_readable).then_some(true),
                 ..self.successor(known.as_ref(), found.severity, *raised)
             };
             subject.announce(Step::Raised, alarm.clone());

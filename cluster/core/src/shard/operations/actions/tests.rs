@@ -286,13 +286,16 @@ fn the_alarms_of_modules_and_children_follow_the_clean_past_above_them() {
     for name in ["truck~door", "truck~door/lock", "truck/probe", "truck~fan"] {
         let periods = vec![(station.at, station.at)];
         let (severity, text, advice) = (Severity::Low, String::new(), String::new());
-        let recorded = Recorded { severity, text, advice, has_actions: false, periods };
+        let recorded =
+            Recorded { severity, text, advice, has_actions: false, periods, is_for_scopes: None };
+        let backlog = Recorded { is_for_scopes: Some(true), ..recorded.clone() };
         let private = Raise { plan: None, command: None, ..station.action() };
         let shared = Raise { is_for_scopes: Some(true), ..private.clone() };
         let raise = |raise: &Raise| Verdict::Raise(Box::new(raise.clone()));
         for (rule, cause, verdict, expected) in [
             ("former", former, raise(&shared), (Some(true), None)),
-            ("backlog", former, Verdict::Record(Box::new(recorded)), (Some(true), None)),
+            ("backlog", former, Verdict::Record(Box::new(backlog)), (Some(true), None)),
+            ("private-backlog", later, Verdict::Record(Box::new(recorded)), (None, Some(true))),
             ("private", later, raise(&private), (None, Some(true))),
             ("shared", later, raise(&shared), (None, None)),
         ] {
