@@ -26,7 +26,7 @@ use crate::wire::record::{chunk_end, places, source_from_record};
 const RECORD_RUNS_MAX: usize = 64;
 const RECORDS_AT_ONCE: usize = 256;
 
-/// The stamp and the first offset of a run. A history is sorted by it.
+/// The stamp and the first offset of a run. The index is sorted by it.
 pub(crate) type Place = (LogTime, Offset);
 
 pub(crate) const LAST_PLACE: Place = (LogTime::new(u64::MAX), Offset::new(u64::MAX));

@@ -39,7 +39,8 @@ pub(crate) fn read(
         let mut page =
             StreamPage { messages: vec![], next: stream.next, first: stream.first, removed };
         for key in keys {
-            let times = LogTime::default()..stream.at.plus_ms(1);
+            // After the time was set back, an item may be found under a later time than `stream.at`.
+            let times = LogTime::default()..LogTime::new(u64::MAX);
             let bounds = HistoryBounds { times, from: within.start };
             let found = stream::history(storage, shard, key, bounds, limit)?;
             if let Some(last) = found.last().filter(|_| limit.is_reached_by(&found)) {
@@ -74,4 +75,43 @@ pub(crate) fn read(
         page.messages.truncate(index);
     }
     Ok(page)
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::message::Sources;
+    use drover_core::stream::Stream;
+    use drover_proto::record;
+    use prost::Message as _;
+
+    use super::*;
+    use crate::storage::simulated::{Behaviour, SimulatedDisk};
+    use crate::storage::{Batch, Table, Write, keys};
+    use crate::wire::record::encode;
+
+    /// The stream has forgotten the regression, or the time has jumped forward again during the read.
+    #[tokio::test]
+    async fn a_subscriber_gets_an_item_that_is_stamped_after_the_time_of_its_stream() {
+        let behaviour = Behaviour { sync_us_max: 0, failing_syncs_per_mille: 0 };
+        let (storage, shard) = (SimulatedDisk::new(1, behaviour).open(), ShardId::FIRST);
+        let offsets = Offset::new(0)..Offset::new(1);
+        let stream = Stream { next: offsets.end, at: LogTime::new(1_000), ..Stream::default() };
+        let run = record::Run {
+            device: "pump".to_owned(),
+            messages: vec!["on".into()],
+            source: record::Source::Telemetry.into(),
+            ..record::Run::default()
+        };
+        let chunk = record::Chunk { at_ms: 900_000, runs: vec![run], ..record::Chunk::default() };
+        let (key, value) = (keys::chunk(shard, offsets.start), chunk.encode_to_vec().into());
+        let writes = vec![
+            Write::Put { table: Table::Stream, key, value },
+            Write::Put { table: Table::Group, key: keys::stream(shard), value: encode(&stream) },
+        ];
+        storage.write(Batch { writes }).expect("the store works");
+        let keys = vec!["pump".parse().expect("a legal id")];
+        let selection = Selection { keys, sources: Sources::TELEMETRY, filter: None };
+        let page = read(&storage, shard, &offsets, &selection).expect("readable");
+        assert_eq!((page.messages.len(), page.next), (1, offsets.end));
+    }
 }
