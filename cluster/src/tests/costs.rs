@@ -280,7 +280,7 @@ async fn a_contact_and_a_persistent_session_add_few_writes_to_one_message_a_seco
         }
     });
     let (cost, ()) = join(Box::pin(measure_with_rules_and_webhook(&nodes, 1)), saving).await;
-    cost.assert_within(&Cost { entries: 30, fsyncs: 30, fences: 30, bytes: 62_000, requests: 21 });
+    cost.assert_within(&Cost { entries: 30, fsyncs: 30, fences: 30, bytes: 46_000, requests: 21 });
 }
 
 /// The load ends within the first segment, so the counts are those of sealing alone.
@@ -313,9 +313,9 @@ async fn sealing_needs_two_entries_and_two_files_for_each_shard() {
         "{items} items with {messages} messages: {files} files, {bytes} bytes, {fsyncs} fsyncs"
     );
     eprintln!("{found}");
-    let bytes_max = 25 * messages;
+    let bytes_max = 13 * messages;
     cost.assert_within(&Cost { entries: 72, fsyncs: 72, fences: 8, bytes: bytes_max, requests: 0 });
-    assert!(items >= messages && files <= 64 && fsyncs <= 192 && bytes <= 50 * messages, "{found}");
+    assert!(items >= messages && files <= 64 && fsyncs <= 192 && bytes <= 25 * messages, "{found}");
 }
 
 #[tokio::test(start_paused = true)]
