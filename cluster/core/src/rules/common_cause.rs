@@ -20,6 +20,7 @@ use crate::outages::Outages;
 const NAMED_MAX: usize = 10;
 /// Alarms can be newer than the beginning of a survey, but not by more than this.
 const AHEAD_MS_MAX: u64 = 600_000;
+const DEVICE_DELETED: &str = "device deleted";
 
 /// The held alarms and the alarms of groups, by group and rule.
 #[derive(Debug, Default)]
@@ -36,6 +37,8 @@ struct Group {
     /// It may have ended.
     alarm: Option<Alarm>,
     held: Vec<Held>,
+    /// The devices whose held alarm has ended.
+    ended: Vec<DeviceId>,
     /// When a held alarm was last cleared, and the reason if that was no recovery.
     last_end: Option<(LogTime, String)>,
 }
@@ -56,7 +59,10 @@ impl Survey {
             let group = self.groups.entry((group.clone(), alarm.rule.clone())).or_default();
             match alarm.cleared {
                 None => group.held.push(Held { device, origin, raised, cause }),
-                Some(end) => group.last_end = group.last_end.take().max(Some((end.at, end.text))),
+                Some(end) => {
+                    group.ended.push(device);
+                    group.last_end = group.last_end.take().max(Some((end.at, end.text)));
+                }
             }
         } else if alarm.common().is_some() {
             let group = self.groups.entry((device, alarm.rule.clone())).or_default();
@@ -152,6 +158,7 @@ impl Group {
             let common = Common { revision, count: 0, devices: Vec::new() };
             let reason = match &self.last_end {
                 _ if terms.is_none() => withdrawal(rules, alarm.origin),
+                _ if known.is_some_and(|known| self.has_lost_device(known)) => DEVICE_DELETED,
                 Some((at, reason)) if *at >= alarm.raised => reason,
                 Some(_) | None => "",
             };
@@ -161,6 +168,12 @@ impl Group {
         let is_same = |known: &Common| Common { revision, ..known.clone() } == wanted.common;
         let is_news = wanted.common.count == 0 || alarm.is_open() && !known.is_some_and(is_same);
         (is_news && !survey.is_partial).then_some((alarm.origin, Verdict::Gather(wanted)))
+    }
+
+    /// Whether a device that the group's alarm names has neither a held nor an ended alarm. A deletion removes both.
+    fn has_lost_device(&self, known: &Common) -> bool {
+        let is_held = |device: &DeviceId| self.held.iter().any(|held| held.device == *device);
+        known.devices.iter().any(|device| !is_held(device) && !self.ended.contains(device))
     }
 
     /// `None`: too few devices are concerned.

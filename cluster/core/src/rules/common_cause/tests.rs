@@ -195,6 +195,17 @@ fn a_common_alarm_ends_for_the_reason_of_its_last_device() {
 }
 
 #[test]
+fn a_common_alarm_that_ends_by_a_deletion_is_no_all_clear() {
+    let mut site = down();
+    site.fail("d");
+    site.decide("a", Verdict::Clear);
+    site.at(2);
+    site.records.remove(&id("b"));
+    assert_eq!(site.at(3), "@site=north cleared 3 devices");
+    assert_eq!(site.reason(), "device deleted");
+}
+
+#[test]
 fn a_group_is_named_by_any_text_or_integer() {
     let definition = rule(&[("when", "x"), ("group", "{by:tags.site}")]);
     let by = terms(&definition, &id(NORTH)).expect("it has groups").by;
