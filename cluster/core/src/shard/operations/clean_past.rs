@@ -16,6 +16,8 @@ use crate::upload::Uploads;
 
 /// The reported properties that stay, because campaigns read them.
 const KEPT: [&str; 5] = ["attributes", "ddiPollSeconds", "deviceUpdate", "firmware", "timeZone"];
+/// A child of Zigbee2MQTT also keeps this one. It is the child's name in the topics of its bridge, so an erasure searches for it.
+const ZIGBEE_NAME: &str = "friendlyName";
 
 /// Merges tags and sets the [`PastStart`] in one step, so that the new scope never covers the device without it. The modules and
 /// the children follow. Returns the new twin.
@@ -84,6 +86,9 @@ impl Subject<'_> {
     fn clean_reported(&mut self) -> Result<(), Refusal> {
         let mut nulls = difference(&self.twin().reported.properties, &Object::new());
         nulls.retain(|key, _| !KEPT.contains(&key.as_str()));
+        if self.id.child_name().is_some_and(|address| address.starts_with("0x")) {
+            nulls.remove(ZIGBEE_NAME);
+        }
         if nulls.is_empty() {
             return Ok(());
         }
@@ -150,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_clean_past_removes_reported_properties_the_status_reason_and_open_uploads() {
-        let ids = ["truck", "truck/probe", "truck~door"];
+        let ids = ["truck", "truck/probe", "truck~door", "truck~0x1"];
         let ids = ids.map(|id| DeviceId::from_key(id).expect("a legal id"));
         let (mut records, mut stream) = (BTreeMap::new(), Stream::default());
         let mut apply = |id: &DeviceId, change: DeviceChange| {
@@ -162,19 +167,23 @@ mod tests {
         for id in &ids {
             let spec = DeviceSpec { status_reason: Some("at the depot".to_owned()), ..spec() };
             apply(id, Create { generation, spec }.into());
-            let patch = object("{stop:depot,ddiPollSeconds:9,firmware:{version:two}}");
+            let patch =
+                object("{stop:depot,friendlyName:a,ddiPollSeconds:9,firmware:{version:two}}");
             let sender = Sender::Request(credentials);
             apply(id, PatchReported { sender, expected: None, patch }.into());
             apply(id, BeginUpload { credentials, upload: UploadId::new(1), valid_ms: 9 }.into());
         }
-        let children = vec![ids[2].clone()];
+        let children = ids[2..].to_vec();
         apply(&ids[0], CleanPast { children, ..CleanPast::following() }.into());
         for id in &ids {
             let Records { device, twin, .. } = &records[id];
             let device = device.as_ref().expect("a device");
             assert!(device.status_reason.is_none() && device.uploads == Uploads::default(), "{id}");
             let reported = &twin.as_ref().expect("a twin").reported;
-            let kept = object("{ddiPollSeconds:9,firmware:{version:two}}");
+            let mut kept = object("{ddiPollSeconds:9,firmware:{version:two}}");
+            if *id == ids[3] {
+                kept.extend(object("{friendlyName:a}"));
+            }
             assert_eq!(reported.properties, kept, "{id}");
             assert!(!reported.metadata.members.contains_key("stop"), "{id}");
         }
