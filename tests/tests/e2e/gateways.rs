@@ -379,8 +379,15 @@ async fn the_things_stack(nodes: &Nodes, admin: &Admin) -> Result<()> {
         let shown = as_back_end(read).await?;
         ensure!(shown.contains("downlinks") && !shown.contains("NNSXS"), "{shown}");
     }
-    let refused = as_back_end(&["types", "put", "ttn", &ttn.to_string()]).await;
-    ensure!(refused.is_err_and(|error| error.to_string().contains("needs ClusterAdmin")));
+    let (with, without) = (ttn.to_string(), r#"{"dialect":"ttn"}"#);
+    for change in [
+        &["types", "put", "second", with.as_str()][..],
+        &["types", "put", "ttn", without],
+        &["types", "delete", "ttn"],
+    ] {
+        let refused = as_back_end(change).await;
+        ensure!(refused.is_err_and(|error| error.to_string().contains("needs ClusterAdmin")));
+    }
     Ok(())
 }
 

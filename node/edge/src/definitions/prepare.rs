@@ -55,7 +55,7 @@ impl Writer {
                 Box::pin(self.check_targets(caller, &document)).await?;
                 document
             }
-            Kind::DeviceType => check_type(caller, &document).map(|()| document)?,
+            Kind::DeviceType => check_type(caller, &document, stored).map(|()| document)?,
             Kind::Asset
             | Kind::Codec
             | Kind::DeletedRoute
@@ -127,10 +127,18 @@ fn check_rule(document: &Object) -> Result<(), Invalid> {
     Rule::parse(document).map_or(Ok(()), |rule| zones::check(&rule))
 }
 
-fn check_type(caller: &Caller, document: &Object) -> Result<(), Problem> {
-    // Only administrators may make the hub call another host.
-    if PushTarget::is_in(document) && !caller.may(Permission::ClusterAdmin) {
+/// Only administrators may make the hub call another host. Only they may end that, too: the hub can then withdraw no downlink.
+pub(super) fn check_downlinks(caller: &Caller, device_type: &Object) -> Result<(), Problem> {
+    if PushTarget::is_in(device_type) && !caller.may(Permission::ClusterAdmin) {
         return Err(denied("a type with settings.downlinks needs ClusterAdmin"));
+    }
+    Ok(())
+}
+
+fn check_type(caller: &Caller, document: &Object, stored: Option<&Object>) -> Result<(), Problem> {
+    check_downlinks(caller, document)?;
+    if let Some(stored) = stored {
+        check_downlinks(caller, stored)?;
     }
     let problem = document.get("timeZone").and_then(Value::as_text).and_then(zones::problem);
     problem.map_or(Ok(()), |problem| Err(Invalid::new("timeZone", problem).into()))

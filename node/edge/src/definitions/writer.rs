@@ -12,6 +12,7 @@ use drover_types::{Catalog, Catalogs, Decoders};
 use parking_lot::Mutex;
 
 use super::owners::count_change;
+use super::prepare::check_downlinks;
 use crate::service::authorization::Caller;
 use crate::service::problem::Problem;
 
@@ -176,6 +177,11 @@ impl Writer {
         // Back ends only cancel these. The hub deletes them later, and their number limits the results that shards keep.
         if matches!(kind, Kind::Job | Kind::Transfer) {
             caller.require(&[Permission::ClusterAdmin])?;
+        }
+        if kind == Kind::DeviceType
+            && let Ok(stored) = self.cluster.definition(kind, name)
+        {
+            check_downlinks(caller, stored.content.document())?;
         }
         self.check_catalog((kind, name), None).await
     }
