@@ -76,7 +76,9 @@ pub(super) async fn call(
             let stored =
                 definitions::put_keeping_switch(client, KIND, put.name, document, String::new())
                     .await?;
-            warn_of_rules(client, &put.rules).await;
+            for warning in unknown_rules(client, &put.rules).await {
+                eprintln!("warning: {warning}");
+            }
             list(&[stored], out)
         }
         Command::Common(Common::Get { name }) => {
@@ -95,16 +97,18 @@ pub(super) async fn call(
     }
 }
 
-/// A misspelt rule would call no contact. It is no error, because the rule may be created later.
-async fn warn_of_rules(client: &Client, named: &[String]) {
+/// Returns warnings, because a misspelt rule would call no contact. It is no error, because the rule may be created later.
+pub(super) async fn unknown_rules(client: &Client, named: &[String]) -> Vec<String> {
     if named.is_empty() {
-        return;
+        return Vec::new();
     }
-    let Ok(rules) = definitions::all(client, "rule").await else { return };
-    let named = named.iter().filter(|name| !name.starts_with(drover_core::alarm::hub::ID));
-    for name in named.filter(|name| !rules.iter().any(|rule| rule.name == **name)) {
-        eprintln!("warning: there is no rule {name}: `drover rules list` shows the names");
-    }
+    let Ok(rules) = definitions::all(client, "rule").await else { return Vec::new() };
+    named
+        .iter()
+        .filter(|name| !name.starts_with(drover_core::alarm::hub::ID))
+        .filter(|name| !rules.iter().any(|rule| rule.name == **name))
+        .map(|name| format!("there is no rule {name}: `drover rules list` shows the names"))
+        .collect()
 }
 
 impl Put {

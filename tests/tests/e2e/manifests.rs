@@ -131,6 +131,7 @@ async fn the_configuration_of_the_demo_moves_to_another_cluster_without_its_secr
     fs::write(folder.join("plant/issuer/ca.json"), "{}")?;
     let said = second.run(0, &["apply", "-f", "plant"], &SECRETS).await?;
     assert!(said.contains("created policy/reader; primaryKey is a new random key"), "{said}");
+    assert!(said.contains("there is no rule none"), "{said}");
     assert!(second.run(0, &["apply", "-f", "plant"], &SECRETS).await?.starts_with("0 changed"));
     second.says(0, "diff -f plant --prune", &[]).await?;
     second.says(0, "export copy", &[]).await?;

@@ -16,6 +16,7 @@ use super::plan::{Plan, Step};
 use super::{Id, Stored};
 use crate::Failure;
 use crate::client::Client;
+use crate::notifications::unknown_rules;
 
 /// A built-in type, for trials that are only about a codec.
 const ANY_TYPE: &str = "generic";
@@ -122,6 +123,19 @@ pub(super) async fn targets(client: &Client, steps: &[Step]) -> Vec<String> {
         let request = CheckRuleRequest { name: step.id.1.clone(), document };
         let checked = client.call(request).await.unwrap_or_default();
         warnings.extend(checked.warnings.iter().map(|warning| step.blame(warning)));
+    }
+    warnings
+}
+
+/// Warns of changed notifications that name a missing rule. It follows the changes, too.
+pub(super) async fn reported_rules(client: &Client, steps: &[Step]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for step in steps.iter().filter(|step| step.id.0 == Kind::Notification) {
+        let named = step.after.as_ref().and_then(|document| document.get("rules"));
+        let Some(Value::Array(named)) = named else { continue };
+        let named: Vec<_> = named.iter().filter_map(Value::as_text).map(str::to_owned).collect();
+        let unknown = unknown_rules(client, &named).await;
+        warnings.extend(unknown.iter().map(|warning| step.blame(warning)));
     }
     warnings
 }

@@ -110,6 +110,7 @@ pub(crate) async fn apply(arguments: Compare) -> Result<(), Failure> {
         out.either(&step.json(), &text).ok();
     }
     warn(&checks::targets(&client, &steps).await);
+    warn(&checks::reported_rules(&client, &steps).await);
     match out.form() {
         Form::People => out.line(&format!("{} changed, {unchanged} unchanged", steps.len())),
         Form::Json => Ok(()),
