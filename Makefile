@@ -127,7 +127,7 @@ dist: release ## build an archive, a Debian package and an OCI image into target
 dist-test: dist ## install and run these packages; needs root
 	deploy/test $(DIST)
 
-bench: clients ## measure everything beside mosquitto, NATS, etcd and nginx, print one table of ratios
+bench: clients ## measure the release build for hours, write its tables and plots; resumes: make bench ARGS="--stop-after 90m"
 	@.ci/setup bench
 	$(RELEASE_BUILD) --bins
 	$(RELEASE)/chaos bench $(ARGS)

@@ -20,6 +20,7 @@ use crate::peers::{Peer, etcd, mosquitto, nats};
 use crate::process::own_cpu;
 
 pub(super) const RATE: &str = "a second";
+pub(super) const SECONDS: &str = "s a run";
 pub(super) const P50: &str = "p50 ms";
 pub(super) const P99: &str = "p99 ms";
 pub(super) const CPU: &str = "CPU us a message, all nodes";
@@ -76,6 +77,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
         for (system, turns) in take_turns(sitting, row, load, systems).await {
             let runs = |value: fn(&Turn) -> f64| -> Vec<f64> { turns.iter().map(value).collect() };
             sitting.add(row, system, RATE, runs(|turn| turn.report.per_second));
+            sitting.add(row, system, SECONDS, runs(|turn| turn.report.seconds));
             sitting.add(row, system, P50, runs(|turn| turn.report.p50_ms));
             sitting.add(row, system, P99, runs(|turn| turn.report.p99_ms));
             sitting.add(row, system, CPU, runs(|turn| turn.cpu_us[0]));

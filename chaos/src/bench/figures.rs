@@ -1,12 +1,12 @@
 //! The figures that a benchmark collects: the median of several runs, and the runs themselves.
 
 use clap::ValueEnum;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::Row;
 
 /// The system under test.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum System {
     /// Three nodes.
@@ -69,32 +69,32 @@ impl System {
     }
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Figure {
     pub row: Row,
     pub system: System,
     /// Includes its unit.
-    pub metric: &'static str,
+    pub metric: String,
     pub median: f64,
     pub runs: Vec<f64>,
 }
 
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Figures {
-    /// The build and the sizes that were measured.
-    pub setup: String,
     pub measured: Vec<Figure>,
     /// Parts that could not be measured, with the reason.
     pub failures: Vec<String>,
-    /// How much the machine itself varies.
+    /// The processor, and then how much the machine itself varies.
     pub machine: Vec<String>,
+    /// The SVG of a finished soak.
+    pub plot: Option<String>,
 }
 
 impl Figures {
     pub fn add(&mut self, row: Row, system: System, metric: &'static str, runs: Vec<f64>) {
         let Some(median) = median(&runs) else { return };
         tracing::info!(?row, system = system.name(), metric, median, "measured");
-        self.measured.push(Figure { row, system, metric, median, runs });
+        self.measured.push(Figure { row, system, metric: metric.to_owned(), median, runs });
     }
 
     pub fn failed(&mut self, part: &str, error: &anyhow::Error) {
@@ -114,8 +114,9 @@ impl Figures {
     }
 
     fn find(&self, row: Row, system: System, metric: &str) -> Option<&Figure> {
-        let is_it =
-            |figure: &&Figure| (figure.row, figure.system, figure.metric) == (row, system, metric);
+        let is_it = |figure: &&Figure| {
+            (figure.row, figure.system) == (row, system) && figure.metric == metric
+        };
         self.measured.iter().find(is_it)
     }
 }
@@ -129,6 +130,22 @@ pub fn median(values: &[f64]) -> Option<f64> {
         0 => None,
         length if length % 2 == 1 => Some(sorted[middle]),
         _ => Some(f64::midpoint(sorted[middle - 1], sorted[middle])),
+    }
+}
+
+/// A figure with about three digits. Counts have no decimals.
+pub(super) fn round(value: f64) -> String {
+    match value.abs() {
+        size if !size.is_finite() => value.to_string(),
+        size if size >= 1e6 => format!("{:.2} million", value / 1e6),
+        size if size >= 1e3 => {
+            let mut digits = format!("{value:.0}");
+            digits.insert(digits.len() - 3, ',');
+            digits
+        }
+        size if size >= 100.0 || size.fract() == 0.0 => format!("{value:.0}"),
+        size if size >= 10.0 => format!("{value:.1}"),
+        _ => format!("{value:.2}"),
     }
 }
 

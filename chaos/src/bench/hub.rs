@@ -16,7 +16,7 @@ use crate::nodes::status::groups;
 use crate::nodes::{Nodes, Shape};
 use crate::peers::until_ok;
 use crate::process::disk_bytes;
-use crate::{http, kill, process};
+use crate::{http, kill};
 
 /// Every row uses a new cluster's default, and leaves the Raft groups to the hub unless it measures them.
 pub(super) const SHARDS: u32 = ShardCount::DEFAULT.get();
@@ -36,13 +36,10 @@ const GROWTH_RATE: u32 = 2_000;
 const SPREAD_MAX: Duration = Duration::from_secs(30);
 pub(super) const ACTORS: &str = "drover_actors_active_devices";
 const PASSIVATED_MAX: Duration = Duration::from_secs(90);
-const FILES: u32 = 65_536;
 /// The node that is killed and started again.
 pub(super) const RESTARTED: usize = 2;
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    let limit = process::raise_file_limit(FILES).await;
-    sitting.note("file limit", limit);
     let stored = [Row::Offline, Row::Restart, Row::Growth];
     if sitting.options.wants(Row::Idle) {
         for (by_tls, part) in [(false, "idle devices, plain"), (true, "idle devices, TLS")] {
@@ -145,12 +142,10 @@ async fn much(sitting: &mut Sitting) -> anyhow::Result<()> {
     sitting.add(Row::Growth, drover, "CPU us a message, after 1,000,000 messages", vec![full]);
     let per_message = disk as f64 / messages as f64 / nodes.count() as f64;
     sitting.add(Row::Growth, drover, "bytes of disk a message and replica", vec![per_message]);
-    if sitting.options.wants(Row::Restart) {
-        nodes.kill(RESTARTED).await?;
-        nodes.restart(RESTARTED)?;
-        let ready = nodes.until_answers(RESTARTED, RESTART_TIMEOUT).await?;
-        sitting.add(Row::Restart, drover, "s until ready", vec![ready.as_secs_f64()]);
-    }
+    nodes.kill(RESTARTED).await?;
+    nodes.restart(RESTARTED)?;
+    let ready = nodes.until_answers(RESTARTED, RESTART_TIMEOUT).await?;
+    sitting.add(Row::Restart, drover, "s until ready", vec![ready.as_secs_f64()]);
     nodes.check_alive()
 }
 

@@ -1,8 +1,8 @@
-//! Measures every claim about speed and memory in one run on one machine, beside mosquitto, NATS and etcd.
+//! Measures every claim about speed and memory on one machine, beside mosquitto, NATS and etcd.
 //!
-//! Absolute figures depend on the machine; the ratios are the claim. If a row cannot be measured, the table says why and the run
-//! continues: nothing here fails a build. [`figures`] collects medians, [`noise`] measures the machine itself, [`table`] prints the
-//! ratios, and the other files measure.
+//! Absolute figures depend on the machine; the ratios are the claim. If a row cannot be measured, the results say why and the run
+//! continues: nothing here fails a build. [`figures`] collects medians, [`noise`] measures the machine itself, and [`results`] saves
+//! both after each row. [`claims`] has the targets, [`pages`] and [`plots`] publish them, and the other files measure.
 
 mod actors;
 mod aged;
@@ -11,6 +11,7 @@ mod analysis;
 mod beside;
 mod broker;
 mod cgroup;
+mod claims;
 mod commands;
 mod compare;
 mod console;
@@ -26,33 +27,48 @@ mod input;
 mod jobs;
 mod members;
 mod noise;
+mod pages;
 mod plants;
+mod plots;
 mod queries;
 mod registrations;
+mod results;
 mod rules;
 mod scale;
 mod sealing;
 mod soak;
 mod surge;
-pub mod table;
 
-use std::path::PathBuf;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use clap::{Args, ValueEnum, value_parser};
-use serde::Serialize;
+use futures::FutureExt as _;
+use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::nodes::program;
 use figures::{Figures, System};
+use results::{Results, Run};
 
-/// The rows of the table, in this order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+/// Rows that share a cluster, and so are always measured together.
+const TOGETHER: [&[Row]; 3] = [
+    &[Row::Offline, Row::Restart, Row::Growth],
+    &[Row::Grow, Row::Shrink],
+    &[Row::Queries, Row::Overview],
+];
+
+/// The benchmarks, in the order in which they run. The page of results quotes their descriptions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Row {
     /// An ordinary day: the cost of a message when 10,000 sensors send 1,000 a second to one node, and to mosquitto and PostgreSQL.
     Day,
-    /// The same with ten rules and a webhook.
+    /// The ordinary day with ten rules and a webhook.
     DayRules,
     /// With rules and webhook at 167 messages a second.
     DaySlow,
@@ -64,7 +80,7 @@ pub enum Row {
     RulesLatency,
     /// Telemetry, 2,000 connections, one message in flight each.
     Fleet,
-    /// The same for five minutes, while the nodes seal.
+    /// The load of `fleet` for five minutes, while the nodes seal.
     Lasting,
     /// Telemetry, 100 connections, window 16.
     Telemetry,
@@ -184,7 +200,7 @@ pub enum Row {
     Image,
     /// 100 devices publish on their own topics, with and without a persistent subscriber, beside Azure's dialect and NATS.
     Owned,
-    /// The same with 100,000 offline sessions that have subscribed to these topics.
+    /// The loads of `owned` with 100,000 offline sessions that have subscribed to their topics.
     Sessions,
     /// Telemetry as JSON, CBOR and Sparkplug B.
     Decoders,
@@ -200,15 +216,38 @@ pub enum Row {
     Soak,
 }
 
+impl Row {
+    fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    fn description(self) -> String {
+        let help = self.to_possible_value().and_then(|it| it.get_help().map(ToString::to_string));
+        help.unwrap_or_default() + "."
+    }
+
+    /// This row, and those that share its cluster.
+    fn with_others(self) -> Vec<Self> {
+        let together = TOGETHER.into_iter().find(|rows| rows.contains(&self));
+        together.map_or_else(|| vec![self], <[Self]>::to_vec)
+    }
+}
+
 #[derive(Debug, Clone, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "flags of the command line")]
 pub struct Options {
     /// Smoke test: use small sizes by default, and accept a development build.
     #[arg(long)]
     quick: bool,
-    /// Measure only these rows.
+    /// Measure only these rows, and replace their saved results.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Row>,
+    /// Start no row after this time, such as `90m`. The next call continues.
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    stop_after: Option<Duration>,
+    /// Write the results into the manual and the README even if rows are missing.
+    #[arg(long, conflicts_with = "quick")]
+    publish: bool,
     /// Leave mosquitto, NATS and etcd out.
     #[arg(long)]
     alone: bool,
@@ -260,8 +299,8 @@ pub struct Options {
 }
 
 impl Options {
-    pub fn wants(&self, row: Row) -> bool {
-        self.only.is_empty() || self.only.contains(&row)
+    fn wants(&self, row: Row) -> bool {
+        self.only.contains(&row)
     }
 
     fn wants_any(&self, rows: &[Row]) -> bool {
@@ -288,69 +327,140 @@ impl Options {
     fn scaled(&self, full: usize) -> usize {
         (full * usize::from(self.percent)).div_ceil(100)
     }
+
+    /// The options that change a figure.
+    fn line(&self) -> String {
+        let Self {
+            seconds, repeats, percent, hours, gigabytes, outage, minutes, connected, ..
+        } = self;
+        let flags = [
+            (self.alone, " --alone"),
+            (!self.systems.is_empty(), " --systems …"),
+            (self.all_rules, " --all-rules"),
+            (self.unsealed, " --unsealed"),
+            (self.baseline.is_some(), " --baseline …"),
+        ];
+        let flags = flags.map(|(is_set, flag)| if is_set { flag } else { "" }).concat();
+        format!(
+            "--seconds {seconds} --repeats {repeats} --percent {percent} --hours {hours} --gigabytes {gigabytes} \
+             --outage {outage} --minutes {minutes} --connected {connected}{flags}"
+        )
+    }
 }
 
-/// One run of the benchmark.
-pub struct Sitting {
+/// Measures the rows that `options` select, saves each, and writes the pages. Returns all results of this program as Markdown.
+pub async fn measure(options: Options) -> anyhow::Result<String> {
+    let (folder, revision) = identify(&options).await?;
+    let (mut results, begun) = (Results::open(&folder, revision)?, Instant::now());
+    let mut due = if options.quick { Row::value_variants().to_vec() } else { results.missing() };
+    if !options.only.is_empty() {
+        due.clone_from(&options.only);
+    }
+    eprintln!("bench: {} rows are due; the results are in {}", due.len(), folder.display());
+    while let Some(&row) = due.first() {
+        if options.stop_after.is_some_and(|limit| begun.elapsed() >= limit) {
+            break;
+        }
+        let rows = row.with_others();
+        due.retain(|other| !rows.contains(other));
+        let run = Sitting::run(Options { only: rows, ..options.clone() }).await;
+        eprintln!("bench: {} took {}", pages::names(&run.rows), pages::took(run.seconds));
+        for failure in &run.figures.failures {
+            eprintln!("bench: failed: {failure}");
+        }
+        results.save(&folder, run)?;
+        pages::write(&results, &folder, None)?;
+    }
+    // The release program contains the manual. After a change of a page, `make bench` would build another program and start anew.
+    let missing = results.missing().len();
+    let publishes = !options.quick && (missing == 0 || options.publish);
+    pages::write(&results, &folder, publishes.then_some(Path::new(".")))?;
+    let took = pages::took(begun.elapsed().as_secs());
+    eprintln!("bench: this sitting took {took}, and {missing} rows have no results");
+    Ok(pages::tables(&results))
+}
+
+/// The folder for the results of the program, and its revision.
+///
+/// The program does not know its revision, because each commit would then rebuild it. So its hash names the folder.
+async fn identify(options: &Options) -> anyhow::Result<(PathBuf, String)> {
+    let version = program::version().await?;
+    ensure!(
+        options.quick || !version.contains("development"),
+        "cannot benchmark {version}: run `make bench` for a release build, or add --quick for a smoke test"
+    );
+    let hash = xxh3_64(&std::fs::read(program::find()?)?);
+    let git = Command::new("git").args(["describe", "--always", "--dirty"]).output().await;
+    let described = git.ok().filter(|output| output.status.success());
+    let commit = described.map_or_else(|| b"unknown".to_vec(), |output| output.stdout);
+    let revision = format!("Measured with {version} at `{}`", String::from_utf8(commit)?.trim());
+    let (ending, warning) = if options.quick {
+        ("-quick", "**SMOKE TEST: do not quote these figures.** ")
+    } else {
+        ("", "")
+    };
+    Ok((format!("target/bench/{hash:016x}{ending}").into(), format!("{warning}{revision}")))
+}
+
+/// Collects the figures of the rows in `options.only`.
+struct Sitting {
     options: Options,
-    pub figures: Figures,
+    figures: Figures,
 }
 
 impl Sitting {
-    /// Measures the rows that `options` select, and the machine's noise before and after.
-    pub async fn run(options: Options) -> anyhow::Result<Self> {
-        let version = program::version().await?;
-        let Options { quick, seconds, repeats, percent, hours, .. } = options;
-        ensure!(
-            quick || !version.contains("development"),
-            "cannot benchmark {version}: run `make bench` for a release build, or add --quick for a smoke test"
-        );
-        let warning = if quick { "**SMOKE TEST: do not quote these figures.** " } else { "" };
-        let setup = format!(
-            "{warning}{version}, --seconds {seconds} --repeats {repeats} --percent {percent} --hours {hours}"
-        );
-        let mut sitting = Self { options, figures: Figures { setup, ..Figures::default() } };
-        sitting.noise("before").await;
-        Box::pin(day::all(&mut sitting)).await;
-        compare::all(&mut sitting).await;
-        if !sitting.options.alone {
-            beside::all(&mut sitting).await;
+    /// Measures the machine's noise, and then the rows.
+    async fn run(options: Options) -> Run {
+        let (mut sitting, begun) = (Self { options, figures: Figures::default() }, Instant::now());
+        match noise::measure(sitting.options.repeats()).await {
+            Ok(lines) => sitting.figures.machine.extend(lines),
+            Err(error) => sitting.figures.failed("machine", &error),
         }
-        hub::all(&mut sitting).await;
-        actors::all(&mut sitting).await;
-        https::all(&mut sitting).await;
-        amqp::all(&mut sitting).await;
-        broker::all(&mut sitting).await;
-        registrations::all(&mut sitting).await;
-        commands::all(&mut sitting).await;
-        queries::all(&mut sitting).await;
-        jobs::all(&mut sitting).await;
-        firmware::all(&mut sitting).await;
-        sealing::all(&mut sitting).await;
-        analysis::all(&mut sitting).await;
-        Box::pin(analysis::device_time::all(&mut sitting)).await;
-        Box::pin(analysis::small::all(&mut sitting)).await;
-        rules::all(&mut sitting).await;
-        plants::all(&mut sitting).await;
-        console::all(&mut sitting).await;
-        control_room::all(&mut sitting).await;
-        definitions::all(&mut sitting).await;
-        scale::all(&mut sitting).await;
-        Box::pin(surge::all(&mut sitting)).await;
-        members::all(&mut sitting).await;
-        expansion::all(&mut sitting).await;
-        aged::all(&mut sitting).await;
-        soak::all(&mut sitting).await;
-        sitting.noise("after").await;
-        Ok(sitting)
+        let has_panicked = AssertUnwindSafe(Box::pin(sitting.all())).catch_unwind().await.is_err();
+        let Self { options, mut figures } = sitting;
+        if has_panicked {
+            figures.failed("the benchmark", &anyhow!("it has panicked"));
+        }
+        Run {
+            options: options.line(),
+            rows: options.only,
+            seconds: begun.elapsed().as_secs(),
+            figures,
+        }
     }
 
-    async fn noise(&mut self, when: &str) {
-        let measured = noise::measure(self.options.repeats()).await;
-        match measured {
-            Ok(lines) => self.figures.machine.extend(lines.map(|line| format!("{when}: {line}"))),
-            Err(error) => self.figures.failed("machine", &error),
+    /// Each module skips the rows that are not wanted.
+    async fn all(&mut self) {
+        Box::pin(day::all(self)).await;
+        compare::all(self).await;
+        if !self.options.alone {
+            beside::all(self).await;
         }
+        hub::all(self).await;
+        actors::all(self).await;
+        https::all(self).await;
+        amqp::all(self).await;
+        broker::all(self).await;
+        registrations::all(self).await;
+        commands::all(self).await;
+        queries::all(self).await;
+        jobs::all(self).await;
+        firmware::all(self).await;
+        sealing::all(self).await;
+        analysis::all(self).await;
+        Box::pin(analysis::device_time::all(self)).await;
+        Box::pin(analysis::small::all(self)).await;
+        rules::all(self).await;
+        plants::all(self).await;
+        console::all(self).await;
+        control_room::all(self).await;
+        definitions::all(self).await;
+        scale::all(self).await;
+        Box::pin(surge::all(self)).await;
+        members::all(self).await;
+        expansion::all(self).await;
+        aged::all(self).await;
+        soak::all(self).await;
     }
 
     /// Records a part that could not be measured.

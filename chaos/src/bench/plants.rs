@@ -28,8 +28,10 @@ pub(super) const CONTROLLED: [&str; 2] = [
     "a tank's acknowledgement to its pump's command, p99 ms",
 ];
 pub(super) const FORMULAS: &str = "telemetry with three formulas, to none";
-pub(super) const ENTRIES: [&str; 2] =
-    ["log entries of an idle hub without assets", "the same after its last asset is deleted"];
+pub(super) const ENTRIES: [&str; 2] = [
+    "log entries of an idle hub without assets",
+    "log entries of an idle hub after its last asset",
+];
 
 const ASSETS: usize = 1_000;
 const MEMBERS: usize = 10;

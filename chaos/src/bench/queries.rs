@@ -33,13 +33,9 @@ async fn fleet(sitting: &mut Sitting) -> anyhow::Result<()> {
     let (mut nodes, fleet) = start(3, SHARDS).await?;
     let count = sitting.options.scaled(DEVICES);
     nodes.admin().create_with_twins(&fleet, 0..count, input::twin).await?;
-    if sitting.options.wants(Row::Overview) {
-        let result = console::overview(sitting, &nodes, &fleet, count).await;
-        sitting.note("overview", result);
-    }
-    if sitting.options.wants(Row::Queries) {
-        queries(sitting, &nodes, &fleet).await?;
-    }
+    let result = console::overview(sitting, &nodes, &fleet, count).await;
+    sitting.note("overview", result);
+    queries(sitting, &nodes, &fleet).await?;
     nodes.check_alive()
 }
 

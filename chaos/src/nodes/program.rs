@@ -18,7 +18,7 @@ pub(crate) async fn version() -> anyhow::Result<String> {
 
 /// Uses `DROVER_BIN`, or else the `drover` near this program. Cargo puts all programs of a workspace into one folder, and tests
 /// into a folder below it.
-pub(super) fn find() -> anyhow::Result<PathBuf> {
+pub(crate) fn find() -> anyhow::Result<PathBuf> {
     let named = std::env::var_os("DROVER_BIN").map(PathBuf::from);
     let beside = || {
         let here = std::env::current_exe().ok()?;

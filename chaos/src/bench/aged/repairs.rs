@@ -24,11 +24,12 @@ use crate::process::disk_bytes;
 
 const PAUSED: Goal = ("aged hub: a paused follower catches up, at 1,000 a second", 30.0, " s");
 const RETURNED: Goal = ("aged hub: a node that returns catches up", 30.0, " s");
-const RECEIVED: Goal = ("aged hub: bytes that it receives to the bodies that it missed", 3.0, " ×");
-const RETURN_DISK: Goal = ("aged hub: its spare disk to the history", 10.0, " %");
+const RECEIVED: Goal =
+    ("aged hub: bytes that a returning node gets, to those it missed", 3.0, " ×");
+const RETURN_DISK: Goal = ("aged hub: a returning node's spare disk to the history", 10.0, " %");
 const VOTES: Goal = ("aged hub: a replacement votes", 60.0, " s");
-const COPIED: Goal = ("aged hub: time until it has all history to rsync's", 2.0, " ×");
-const LATENCY: Goal = ("aged hub: p99 meanwhile to p99 before", 3.0, " ×");
+const COPIED: Goal = ("aged hub: time until a replacement has all history, to rsync's", 2.0, " ×");
+const LATENCY: Goal = ("aged hub: p99 during a replacement, to before", 3.0, " ×");
 const COPY_DISK: Goal = ("aged hub: the replacement's spare disk to the history", 10.0, " %");
 pub(super) const GOALS: [Goal; 8] =
     [PAUSED, RETURNED, RECEIVED, RETURN_DISK, VOTES, COPIED, LATENCY, COPY_DISK];

@@ -55,7 +55,7 @@ const RATE: u32 = 1_000;
 const MEANS_ASKED: usize = 3;
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    if sitting.options.wants_any(&[Row::Storage, Row::Aged]) {
+    if sitting.options.wants(Row::Storage) {
         let result = sizes(sitting).await;
         sitting.note("storage", result);
     }
@@ -80,8 +80,7 @@ async fn sizes(sitting: &mut Sitting) -> anyhow::Result<()> {
         (Traffic { payload: Payload::Readings, ..fleet }, &[WITHOUT_TIME]),
         (Traffic { payload: Payload::WithTimeAndId, ..fleet }, &[WITH_ID]),
     ];
-    let wanted = if sitting.options.wants(Row::Storage) { all.len() } else { 1 };
-    for (traffic, metrics) in all.into_iter().take(wanted) {
+    for (traffic, metrics) in all {
         let folder = tempfile::tempdir()?;
         let sizes = store::fill(folder.path(), traffic).await?;
         for (metric, bytes) in metrics.iter().zip([sizes.messages, sizes.rollups]) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::time::{Instant, sleep};
 
-use crate::bench::compare::{P50, P99, RATE};
+use crate::bench::compare::{P50, P99, RATE, SECONDS};
 use crate::fleet::Fleet;
 use crate::load::Payload;
 use crate::load::paced::Paced;
@@ -60,6 +60,7 @@ impl Plan {
         let (messages, written) = (report.acked as f64, written as f64);
         let mut values = Values::from([
             (RATE, report.per_second),
+            (SECONDS, report.seconds),
             (P50, report.p50_ms),
             (P99, report.p99_ms),
             (WRITTEN, written / 1e3 / messages),

@@ -50,9 +50,9 @@ pub(super) async fn all(sitting: &mut Sitting) {
     let options = sitting.options.clone();
     for (row, systems) in [
         (Row::Day, &[Reference, Drover1, Baseline, NoDelay][..]),
-        (Row::DayRules, &[Drover1, Baseline, NoDelay][..]),
-        (Row::DaySlow, &[Drover1, Baseline, NoDelay][..]),
-        (Row::DayCluster, &[Drover3, Baseline, NoDelay][..]),
+        (Row::DayRules, &[Drover1, Baseline][..]),
+        (Row::DaySlow, &[Drover1, Baseline][..]),
+        (Row::DayCluster, &[Drover3, Baseline][..]),
         (Row::Trickle, &[Append, Drover1, Baseline][..]),
         (Row::RulesLatency, &[NoDelay, Baseline][..]),
     ] {

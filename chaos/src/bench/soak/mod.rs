@@ -168,6 +168,7 @@ async fn measure(
             try_join_all((0..nodes.count()).map(|node| counter(nodes, node, name))).await?;
         add(metric, counts.iter().sum());
     }
+    sitting.figures.plot = Some(samples.svg()?);
     Ok(())
 }
 

@@ -4,8 +4,9 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
+use crate::bench::plots::{WIDTH, head};
+
 /// Sizes of the plots, in SVG units.
-const WIDTH: f64 = 800.0;
 const LEFT: f64 = 60.0;
 const RIGHT: f64 = WIDTH - 30.0;
 const HEIGHT: f64 = 110.0;
@@ -87,20 +88,17 @@ impl Samples {
     fn csv(&self) -> String {
         let line =
             |sample: &Sample| COLUMNS.map(|(_, column)| format!("{:.2}", column(sample))).join(",");
-        let head = COLUMNS.map(|(name, _)| name).join(",");
-        let lines: Vec<String> = std::iter::once(head).chain(self.all.iter().map(line)).collect();
+        let names = COLUMNS.map(|(name, _)| name).join(",");
+        let lines: Vec<String> = std::iter::once(names).chain(self.all.iter().map(line)).collect();
         lines.join("\n") + "\n"
     }
 
     /// One plot below the other. Each axis begins at 0.
-    fn svg(&self) -> Result<String, std::fmt::Error> {
+    pub(super) fn svg(&self) -> Result<String, std::fmt::Error> {
         let minutes = self.all.last().map_or(1.0, |last| last.minute.round().max(1.0));
         let x = |minute: f64| LEFT + (RIGHT - LEFT) * minute / minutes;
         let height = (HEIGHT + GAP) * PLOTS.len() as f64 + GAP;
-        let mut svg = format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
-             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
-        );
+        let mut svg = head(height);
         for ((title, column), place) in PLOTS.into_iter().zip(0_u8..) {
             let top = GAP + (HEIGHT + GAP) * f64::from(place);
             let (foot, most) = (top + HEIGHT, self.all.iter().map(column).fold(1.0, f64::max));

@@ -1,0 +1,68 @@
+//! The results of one program. They are saved after each row, so that a later sitting continues with the missing rows.
+//!
+//! The file is TOML, because JSON has no infinity: the time of a cluster that never recovers.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Context as _;
+use clap::ValueEnum as _;
+use serde::{Deserialize, Serialize};
+
+use super::Row;
+use super::figures::Figures;
+
+const FILE: &str = "results.toml";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Results {
+    /// The version of the program, and the revision of the checkout when the first row ran.
+    pub(super) revision: String,
+    /// In the order of the rows.
+    pub(super) runs: Vec<Run>,
+}
+
+/// One row, or several that share a cluster.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Run {
+    pub(super) rows: Vec<Row>,
+    pub(super) options: String,
+    pub(super) seconds: u64,
+    pub(super) figures: Figures,
+}
+
+impl Results {
+    /// `revision` applies only if the folder has no results yet.
+    pub(super) fn open(folder: &Path, revision: String) -> anyhow::Result<Self> {
+        fs::create_dir_all(folder)?;
+        let file = folder.join(FILE);
+        if !file.exists() {
+            return Ok(Self { revision, runs: Vec::new() });
+        }
+        let text = fs::read_to_string(&file)?;
+        toml::from_str(&text).with_context(|| format!("reading {}", file.display()))
+    }
+
+    /// Replaces an earlier run of the same rows. An interruption leaves the file whole.
+    pub(super) fn save(&mut self, folder: &Path, run: Run) -> anyhow::Result<()> {
+        self.runs.retain(|earlier| earlier.rows != run.rows);
+        self.runs.push(run);
+        self.runs.sort_by(|one, other| one.rows.cmp(&other.rows));
+        let draft = folder.join("results.new");
+        fs::write(&draft, toml::to_string(&*self)?)?;
+        Ok(fs::rename(draft, folder.join(FILE))?)
+    }
+
+    /// A row that has failed is not missing. Repeating it until it passes would hide the failure.
+    pub(super) fn missing(&self) -> Vec<Row> {
+        let is_missing = |row: &Row| !self.runs.iter().any(|run| run.rows.contains(row));
+        Row::value_variants().iter().copied().filter(is_missing).collect()
+    }
+
+    /// The measured figures of all runs. Some claims compare two rows.
+    pub(super) fn figures(&self) -> Figures {
+        let measured = self.runs.iter().flat_map(|run| &run.figures.measured).cloned().collect();
+        let plot = self.runs.iter().find_map(|run| run.figures.plot.clone());
+        Figures { measured, plot, ..Figures::default() }
+    }
+}
