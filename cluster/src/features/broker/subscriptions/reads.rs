@@ -165,7 +165,8 @@ async fn load(
     }
     let records = ShareRecords::new(name, own);
     let dispatcher =
-        Dispatcher::new(records.cursor(poll, now), *replica.group.stream_end().borrow());
+        Dispatcher::new(records.cursor(poll, now), *replica.group.stream_end().borrow())
+            .not_before(records.saved_cursor());
     Ok(Dispatching { term, dispatcher, records })
 }
 

@@ -16,6 +16,9 @@ const MANY_ITEMS: u64 = 100;
 const SAVE_FEW_EVERY_MS: u64 = 10_000;
 /// The time of a connected member is this much too late, so that it is seldom written.
 const RENEW_EVERY_MS: u64 = 600_000;
+/// The records stay this much longer than a member's time, because an outage postpones the expiry of its session. Without the
+/// cursor, that member would get all messages since it has subscribed (P12).
+const MARGIN_MS: u64 = 30 * 86_400_000;
 
 /// The name under which a group or a member is stored.
 pub(crate) fn name(text: &str) -> String {
@@ -41,6 +44,11 @@ impl ShareRecords {
         self.stored.cursor.filter(|_| is_alive).max(poll.cursor)
     }
 
+    /// The cursor, even if no member's time is left.
+    pub(crate) fn saved_cursor(&self) -> Option<Offset> {
+        self.stored.cursor
+    }
+
     /// The changes to commit after a request, in this order.
     pub(crate) fn changes(
         &self,
@@ -58,7 +66,11 @@ impl ShareRecords {
         } else {
             stored.filter(|stored| *stored > until).or(Some(until.plus_ms(RENEW_EVERY_MS)))
         };
-        let next = (wanted.is_some() || self.has_others(&own, now)).then_some(cursor);
+        let next = if wanted.is_some() || self.has_others(&own, now) {
+            Some(cursor)
+        } else {
+            self.stored.cursor.filter(|_| self.has_others(&own, now.minus_ms(MARGIN_MS)))
+        };
         if wanted != stored {
             changes.push(self.save(ShareRecord::Member(own, wanted)));
         }
@@ -75,7 +87,7 @@ impl ShareRecords {
     /// The changes that delete the records which no session needs any more.
     pub(crate) fn removals(&self, now: LogTime) -> Vec<SaveShare> {
         let StoredShare { cursor, members } = &self.stored;
-        let expired = members.iter().filter(|(_, until)| **until <= now);
+        let expired = members.iter().filter(|(_, until)| until.plus_ms(MARGIN_MS) <= now);
         let mut removals: Vec<_> = expired
             .map(|(member, _)| self.save(ShareRecord::Member(member.clone(), None)))
             .collect();
@@ -139,7 +151,8 @@ mod tests {
         }
         let (early, late) = (start.plus_ms(59_999), start.plus_ms(60_000));
         assert_eq!([early, late].map(|now| records.cursor(&new, now)), [Some(cursor), None]);
-        assert_eq!([early, late].map(|now| records.removals(now).len()), [0, 2]);
+        let counts = |now| (records.removals(now).len(), records.changes(&new, cursor, now).len());
+        assert_eq!([late, late.plus_ms(MARGIN_MS)].map(counts), [(0, 0), (2, 1)]);
         assert_eq!(records.cursor(&leaving, early), None, "its only member has started clean");
         let resumed = MemberPoll { cursor: Some(Offset::new(2)), ..leaving };
         assert_eq!(records.cursor(&resumed, early), Some(cursor));
