@@ -99,8 +99,12 @@ impl Subject<'_> {
     }
 
     /// The end of an open upload would announce a file of the former customer, who may also have written the status reason.
+    /// A will would be stored after the start, with data from before it.
     fn clean_identity(&mut self) -> Result<(), Refusal> {
         self.device_mut().uploads = Uploads::default();
+        if self.device()?.presence.has_will {
+            EndConnection.apply(self)?;
+        }
         if self.device()?.status_reason.is_some() {
             let (if_match, status_reason) = (Condition::Any, Some(None));
             Update { if_match, status: None, status_reason, authentication: None }.apply(self)?;
@@ -146,9 +150,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::change::Message;
     use crate::device::{DeviceSpec, Sender};
     use crate::ids::{Etag, GenerationId, LogTime};
-    use crate::operations::{BeginUpload, Create, DeviceChange, PatchReported};
+    use crate::message::Item;
+    use crate::operations::{BeginUpload, Connect, Create, DeviceChange, PatchReported};
     use crate::shard::{Records, Stream};
     use crate::testing::{apply_all, object, spec};
     use crate::upload::UploadId;
@@ -186,6 +192,34 @@ mod tests {
             }
             assert_eq!(reported.properties, kept, "{id}");
             assert!(!reported.metadata.members.contains_key("stop"), "{id}");
+        }
+    }
+
+    #[test]
+    fn a_will_from_before_a_clean_past_is_not_stored_after_it() {
+        let id: DeviceId = "truck".parse().expect("a legal id");
+        let (mut records, mut stream) = (BTreeMap::new(), Stream::default());
+        let connect = Connect {
+            credentials: Etag::new(1),
+            clean_session: false,
+            node: None,
+            model_id: None,
+            will: Some(Message("last seen at the depot".into())),
+            lost_at: None,
+            known_epoch: None,
+        };
+        let changes: [DeviceChange; 4] = [
+            Create { generation: GenerationId::new(1), spec: spec() }.into(),
+            connect.clone().into(),
+            CleanPast::following().into(),
+            connect.into(),
+        ];
+        for change in changes {
+            for (_, applied) in apply_all(&mut records, &mut stream, &id, &change, LogTime::new(1))
+            {
+                applied.outcome.expect("accepted");
+                assert!(applied.appended.iter().all(|item| matches!(item, Item::Event(_))));
+            }
         }
     }
 }
