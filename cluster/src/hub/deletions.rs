@@ -68,10 +68,11 @@ impl Cluster {
         };
         let deletion = unscoped.read(shard, read).await?.into_iter().rfind(is_meant);
         // An identity outside the scope looks absent here. Apply then refuses to replace it.
-        let present = match self.credentials(id).await {
+        let successor = match self.credentials(id).await {
             Err(Error::Refused(_)) => None,
-            found => found?.map(|it| it.generation),
+            found => found?.map(Box::new),
         };
+        let present = successor.as_ref().map(|it| it.generation);
         let Some(deletion) = deletion else {
             let is_done = present.is_some() && present == generation;
             let refusal = Refusal::DeletionNotFound { device: id.clone() };
@@ -82,9 +83,11 @@ impl Cluster {
         }
         self.check_undelete(&deletion).await?;
         self.prepare_secrets(id, &deletion.device.authentication).await?;
+        let tokens = deletion.device.authentication.tokens();
         let has_clean_past = !id.is_module() && !deletion.device.own_start().hides_nothing();
         let (deletion, isolates) = (Some(deletion.stamp.offset), self.isolates(id));
         unscoped.ask(id, Undelete { deletion, replaces: present, isolates }).await?;
+        Box::pin(self.forget_tokens(successor.as_deref(), &tokens)).await;
         if has_clean_past {
             // A child that was undeleted before its gateway could not catch up.
             Box::pin(unscoped.clean_missed_children(id, &BTreeSet::new())).await?;

@@ -145,6 +145,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// Removes the hints of tokens that a device no longer has. A hint that stays opens nothing, so a failure is ignored.
+    pub async fn forget_tokens(&self, former: Option<&Device>, kept: &[[u8; 32]]) {
+        for token in former.map(|device| device.authentication.tokens()).unwrap_or_default() {
+            if !kept.contains(&token) {
+                self.put_hint(token, None).await.ok();
+            }
+        }
+    }
+
     /// The device that has the token with this digest, as [`Self::claimed_credentials`] returns it.
     pub async fn device_with_token(&self, token: [u8; 32]) -> Result<Option<Device>, Error> {
         let Some(hinted) = self.claimed_hint(token).await? else { return Ok(None) };

@@ -22,17 +22,8 @@ pub async fn delete(cluster: &Cluster, id: &DeviceId, if_match: Condition) -> Re
     let former = cluster.credentials(id).await?;
     let topics = Box::pin(cluster.own_topics(former.as_ref())).await?;
     cluster.ask(id, Delete { if_match, group, cause: None, topics }).await?;
-    forget_tokens(cluster, former.as_ref(), &[]).await;
+    cluster.forget_tokens(former.as_ref(), &[]).await;
     Ok(())
-}
-
-/// Removes the hints of tokens that a device no longer has. A hint that stays opens nothing, so a failure is ignored.
-async fn forget_tokens(cluster: &Cluster, former: Option<&Device>, kept: &[[u8; 32]]) {
-    for token in former.map(|device| device.authentication.tokens()).unwrap_or_default() {
-        if !kept.contains(&token) {
-            cluster.put_hint(token, None).await.ok();
-        }
-    }
 }
 
 /// Reads a device or a module and changes it, if it has not changed in between. If it has, and the caller gave no
@@ -54,7 +45,7 @@ pub async fn change(
         let update = Update { if_match: Condition::Match(current.etag), ..change(&current)? };
         match cluster.update_device(id, update).await {
             Ok(device) => {
-                forget_tokens(cluster, Some(&current), &device.authentication.tokens()).await;
+                cluster.forget_tokens(Some(&current), &device.authentication.tokens()).await;
                 return Ok(device);
             }
             Err(Error::Refused(Refusal::EtagMismatch { .. }))
