@@ -175,6 +175,7 @@ async fn serve(shared: &Shared, group: GroupId, request: Request) -> Bytes {
         (_, Request::NodeSummary) => answered(summary(shared)),
         (_, Request::DeviceProblems(device)) => answered(shared.device_problems.of(&device)),
         (_, Request::LatestProblems) => answered(shared.device_problems.latest()),
+        (_, Request::ForgetProblems(device)) => answered(shared.device_problems.forget(&device)),
         (_, Request::AwaitLogins) => answered(pending_logins::await_own(shared).await),
         (GroupId::Meta, Request::Change(entry)) => {
             record::encode(&shared.change_meta_here(entry).await)

@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use drover_core::ids::{DeviceId, NodeId};
+use drover_core::ids::{DeviceId, LogTime, NodeId, Offset};
 use futures::future::join_all;
 use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ask_peer;
+use crate::reads::history::GetFormer;
 use crate::sessions::problems::LATEST_MAX;
 use crate::wire::device_problem::DeviceProblem;
 use crate::wire::record::Record;
@@ -38,11 +39,11 @@ impl Cluster {
     /// Why the nodes have refused or cut off a device since they were started, as far as they remember.
     /// A refused configuration is listed for as long as it is refused.
     pub async fn problems_of(&self, device: &DeviceId) -> Result<Problems, Error> {
-        let start = self.start_of(device).await?;
+        let start = Box::pin(self.start_of_problems(device)).await?;
         let request = Request::DeviceProblems(device.clone());
         let mut found = self.ask_nodes(&request, self.shared.device_problems.of(device)).await?;
-        found.problems.retain(|(_, problem)| problem.last >= start.at);
-        for (_, problem) in found.problems.iter_mut().filter(|(_, it)| it.first < start.at) {
+        found.problems.retain(|(_, problem)| problem.last >= start);
+        for (_, problem) in found.problems.iter_mut().filter(|(_, it)| it.first < start) {
             (problem.first, problem.count) = (problem.last, 1);
         }
         let refused = timeout(SHARD_WAIT, Box::pin(self.refused_configurations(device))).await;
@@ -66,6 +67,26 @@ impl Cluster {
         found.problems.sort_by_key(|(_, (_, problem))| Reverse(problem.last));
         found.problems.truncate(LATEST_MAX);
         Ok(found)
+    }
+
+    /// Makes the nodes drop the problems of an erased device, which have its addresses. A node that does not answer keeps them.
+    pub(super) async fn forget_problems(&self, device: &DeviceId) -> Result<(), Error> {
+        let own = self.shared.device_problems.forget(device);
+        self.ask_nodes(&Request::ForgetProblems(device.clone()), own).await.map(drop)
+    }
+
+    /// A scope gets no problems from before a clean past, and none of a former device with the same id.
+    async fn start_of_problems(&self, device: &DeviceId) -> Result<LogTime, Error> {
+        let start = self.start_of(device).await?.at;
+        if self.scope().is_none() {
+            return Ok(start);
+        }
+        let former = self.unscoped().read(self.shard_of(device)?, GetFormer).await?;
+        if former.end(device.as_str()) == Offset::default() {
+            return Ok(start);
+        }
+        // The record has no time of its creation. This one is not earlier.
+        Ok(start.max(self.device(device).await?.status_updated))
     }
 
     async fn ask_nodes<T>(&self, request: &Request, own: Vec<T>) -> Result<Problems<T>, Error>

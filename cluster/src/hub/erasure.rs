@@ -69,6 +69,7 @@ impl Cluster {
                 }
             }
         }
+        Box::pin(self.forget_problems(device)).await?;
         let (mut devices, mut after) = (BTreeSet::from([device.clone()]), None);
         loop {
             devices

@@ -44,6 +44,16 @@ impl DeviceProblems {
         problems
     }
 
+    /// Drops the problems of a module, or of a device and its modules. Returns the identities that had any.
+    pub(crate) fn forget(&self, device: &DeviceId) -> Vec<DeviceId> {
+        let is_own = |id: &DeviceId| id == device || id.owner() == *device;
+        let mut noted = self.noted();
+        let own = noted.order.iter().filter(|id| is_own(id)).cloned().collect();
+        noted.order.retain(|id| !is_own(id));
+        noted.by_device.retain(|id, _| !is_own(id));
+        own
+    }
+
     /// The newest problems of all devices.
     pub(crate) fn latest(&self) -> Vec<(DeviceId, DeviceProblem)> {
         let noted = self.noted();

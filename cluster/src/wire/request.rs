@@ -65,6 +65,9 @@ pub enum Request {
     /// Whether the broker's logins that are in progress at the node end soon. Goes to any node.
     #[n(10)]
     AwaitLogins,
+    /// Drops the problems of an erased device. Goes to any node.
+    #[n(11)]
+    ForgetProblems(#[n(0)] DeviceId),
 }
 
 impl Request {
