@@ -13,6 +13,7 @@ mod commit_delay;
 mod costs;
 mod damage;
 mod deletions;
+mod device_state;
 mod emptied;
 mod gaps;
 mod heartbeats;
