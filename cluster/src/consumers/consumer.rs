@@ -48,6 +48,8 @@ pub(crate) struct Consumer {
     /// The host name of this hub.
     pub(super) hub: Arc<str>,
     pub(super) outlet: Arc<Outlet>,
+    /// See [`Routed::restored`]. No consumer starts before a restore has its time.
+    restored: Option<LogTime>,
 }
 
 /// What a consumer reads at once.
@@ -72,7 +74,8 @@ impl Consumer {
         hub: Arc<str>,
         outlet: Arc<Outlet>,
     ) -> Self {
-        Self { leader, name, hub, outlet }
+        let restored = leader.shared.meta().and_then(|meta| meta.restore).map(|last| last.at);
+        Self { leader, name, hub, outlet, restored }
     }
 
     /// Runs until it is dropped, or cannot read the shard any more.
@@ -292,7 +295,10 @@ impl Consumer {
         if self.outlet.route.is_raw && stored.source.has_samples() {
             stored.message = publication::undecoded(stored.message);
         }
-        Ok(Routed::enriched(stored, &self.hub, enrichments, records.as_ref().map(Records::row)))
+        let twin = records.as_ref().map(Records::row);
+        let mut routed = Routed::enriched(stored, &self.hub, enrichments, twin);
+        routed.restored = self.restored;
+        Ok(routed)
     }
 
     /// Reads an event, whether or not the route's condition still holds for it. `None`: retention has deleted it.

@@ -2,6 +2,7 @@
 
 use drover_core::definitions::Enrichment;
 use drover_core::document::Value;
+use drover_core::ids::LogTime;
 use drover_core::message::StoredMessage;
 use drover_core::query::fleet::Row;
 
@@ -19,12 +20,14 @@ const OMITTED: &str = "drover-omitted-enrichments";
 #[derive(Debug, Clone)]
 pub struct Routed {
     pub stored: StoredMessage,
+    /// When the hub was last restored or recovered. Its receiver may have events from before that, which the hub has lost.
+    pub restored: Option<LogTime>,
     added: Vec<Property>,
 }
 
 impl From<StoredMessage> for Routed {
     fn from(stored: StoredMessage) -> Self {
-        Self { stored, added: Vec::new() }
+        Self { stored, restored: None, added: Vec::new() }
     }
 }
 
@@ -48,7 +51,7 @@ impl Routed {
         if omitted > 0 {
             added.push((OMITTED.to_owned(), Some(omitted.to_string())));
         }
-        Self { stored, added }
+        Self { stored, restored: None, added }
     }
 
     pub(crate) fn added_bytes(&self) -> usize {
@@ -91,7 +94,7 @@ fn property(enrichment: &Enrichment, hub: &str, twin: Option<Row<'_>>) -> Proper
 #[cfg(test)]
 mod tests {
     use drover_core::definitions::{self, Definition, Kind};
-    use drover_core::ids::{DeviceId, Etag, GenerationId, LogTime, Offset, ShardCount, ShardId};
+    use drover_core::ids::{DeviceId, Etag, GenerationId, Offset, ShardCount, ShardId};
     use drover_core::json::parse_object;
     use drover_core::message::Source;
 

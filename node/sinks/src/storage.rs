@@ -2,7 +2,8 @@
 //!
 //! The records of JSON files have the members of Azure IoT Hub's storage endpoints, and shard and offset besides. Objects lie in
 //! `date=2026-12-19/shard=3`, as `DuckDB` and Spark read them. An object is named by its first offset, so that a batch that is written
-//! again replaces itself.
+//! again replaces itself. After a restore, the same offset begins a batch that may lack events of the earlier object. So the name then
+//! also has the time of the restore.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,21 +71,23 @@ impl Storage {
                     file.map_err(|error| error.to_string())??
                 }
             };
-            let put = self.store.put(&self.object(&messages[0].stored), bytes.into()).await;
+            let put = self.store.put(&self.object(&messages[0]), bytes.into()).await;
             put.map_err(|error| bucket::describe(&error))?;
         }
         Ok(())
     }
 
-    fn object(&self, first: &StoredMessage) -> Path {
+    fn object(&self, first: &Routed) -> Path {
         let ending = match self.format {
             Format::Json => "json",
             Format::Parquet => "parquet",
         };
+        let Routed { stored, restored, .. } = first;
+        let restored = restored.map(|at| format!("-{}", at.get())).unwrap_or_default();
         // With leading zeros, so that names sort as offsets do.
-        let name = format!("{:020}.{ending}", first.offset.get());
-        let folder = self.folder.clone().join(format!("date={}", date(first)));
-        folder.join(format!("shard={}", first.shard)).join(name)
+        let name = format!("{:020}{restored}.{ending}", stored.offset.get());
+        let folder = self.folder.clone().join(format!("date={}", date(stored)));
+        folder.join(format!("shard={}", stored.shard)).join(name)
     }
 }
 
@@ -149,4 +152,35 @@ fn system_properties(stored: &StoredMessage, content: &Content) -> BTreeMap<&'st
         ("messageSource", Some(notifications::source_name(stored.source).to_owned())),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_core::ids::{GenerationId, LogTime, Offset, ShardId};
+    use drover_core::message::Source;
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    #[test]
+    fn a_retry_replaces_its_file_and_a_restored_hub_replaces_none_of_the_original() {
+        let (store, folder) = (Box::new(InMemory::new()), Path::from("plant"));
+        let archive = Storage { store, folder, format: Format::Json, every: Duration::ZERO };
+        let mut first = Routed::from(StoredMessage {
+            shard: ShardId::FIRST,
+            offset: Offset::new(7),
+            at: LogTime::new(1_000),
+            device: "pump".parse().expect("a legal id"),
+            generation: GenerationId::new(1),
+            epoch: None,
+            authentication: "sas",
+            source: Source::Telemetry,
+            message: Content::default().encode(),
+        });
+        for (restored, end) in [(None, ""), (Some(5_000), "-5000"), (Some(9_000), "-9000")] {
+            first.restored = restored.map(LogTime::new);
+            let expected = format!("plant/date=1970-01-01/shard=0/00000000000000000007{end}.json");
+            assert_eq!(archive.object(&first).to_string(), expected);
+        }
+    }
 }
