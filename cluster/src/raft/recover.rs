@@ -28,7 +28,7 @@ use super::types::{
     Entry, EntryPayload, LeaderId, Membership, PeerNode, Proposal, Vote, log_id, vote_to_record,
 };
 use super::{Error, incarnation};
-use crate::storage::{self, Batch, Storage, Table, Write, state};
+use crate::storage::{self, Batch, Storage, Table, Write, erasure, state};
 use crate::wire::record;
 
 /// The data that a node has of a cluster.
@@ -126,6 +126,10 @@ pub async fn recover(
                 survey.meta.replica(first, survey.node).incarnation().saturating_add(1),
             );
         }
+        for shard in span.shards() {
+            let stream = found.is_ok().then(|| state::stream(&**storage, shard)).transpose()?;
+            forget_from(&**storage, shard, stream.map_or(0, |it| it.history_version()))?;
+        }
     }
     for (span, replica) in &replicas {
         groups.extend(span.first().map(|first| (first, replica.id.incarnation())));
@@ -156,6 +160,20 @@ pub async fn recover(
     // At its start the node must not act on the former groups.
     apply_rest(storage, GroupId::Meta.into()).await?;
     Ok(storage::synced(&**storage).await?)
+}
+
+/// Removes what this node has of a shard's history from a version on, because the shard issues these versions again.
+///
+/// The upkeep of history would take such files for new ones, so an erasure would leave them on the disk. In a shard that begins
+/// empty, a new erasure could also be taken for the one that was scrubbed last.
+fn forget_from(storage: &dyn Storage, shard: ShardId, version: u64) -> Result<(), storage::Error> {
+    let files = storage.files();
+    let mut ahead = Vec::from_iter(files.list(shard)?);
+    ahead.retain(|file| file.name.version >= version);
+    if !ahead.is_empty() {
+        files.remove(shard, &ahead)?;
+    }
+    if version == 0 { erasure::note(storage, shard, None) } else { Ok(()) }
 }
 
 fn applied_meta(storage: &dyn Storage) -> Result<Meta, Error> {

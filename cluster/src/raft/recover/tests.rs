@@ -1,12 +1,16 @@
 //! Recovery of a node whose replicas and meta state disagree about a split.
 
+use bytes::Bytes;
 use drover_core::change::GroupEntry;
-use drover_core::ids::ShardCount;
+use drover_core::ids::{CutCount, Offset, ShardCount};
 use drover_core::level::Levels;
 use drover_core::meta::Member;
+use drover_core::stream::Stream;
 
 use super::*;
 use crate::storage::simulated::{Behaviour, SimulatedDisk};
+use crate::storage::{files, keys};
+use crate::wire::history::{FileKind, FileName};
 
 const AT: LogTime = LogTime::new(1_000);
 
@@ -121,4 +125,29 @@ async fn a_group_that_was_split_off_and_has_no_replica_here_begins_anew() {
     assert_eq!(recovered(&storage).await, [(span(0, 16), true), (span(16, 16), false)]);
     let meta = applied_meta(&*storage).expect("a meta state");
     assert_eq!(meta.replica(shard(16), nodes()[0]).incarnation(), 1);
+}
+
+#[tokio::test]
+async fn a_recovery_removes_the_files_of_lost_history_that_an_erasure_would_miss() {
+    let storage = store(&ended_split()).await;
+    log(&storage, span(0, 16), Vec::new()).await;
+    let (kept, emptied, cuts) = (shard(1), shard(16), CutCount::new(1));
+    let stream = record::encode(&Stream { cuts, ..Stream::default() });
+    let writes = vec![Write::set(Table::Group, keys::stream(kept), Some(stream))];
+    storage.write(Batch { writes }).expect("a sound disk");
+    for shard in [kept, emptied] {
+        for version in 0..3 {
+            let (offsets, bytes) = (Offset::new(0)..Offset::new(1), Bytes::from_static(b"rows"));
+            let name = FileName::of(shard, offsets, version, FileKind::Segment, &bytes);
+            files::put(&*storage, &name, &bytes).expect("a sound disk");
+        }
+        let last = erasure::Scrubbed { erased: Some(cuts), at: AT };
+        erasure::note(&*storage, shard, Some(last)).expect("a sound disk");
+    }
+    recovered(&storage).await;
+    for (shard, expected) in [(kept, vec![0]), (emptied, Vec::new())] {
+        let left = storage.files().list(shard).expect("readable");
+        assert_eq!(left.iter().map(|file| file.name.version).collect::<Vec<_>>(), expected);
+    }
+    assert!(erasure::scrubbed(&*storage).expect("readable").into_keys().eq([kept]));
 }
