@@ -43,6 +43,7 @@ mod retention;
 mod routes;
 mod rules;
 mod splits;
+mod stored_state;
 mod subscriptions;
 mod targets;
 mod versions;
