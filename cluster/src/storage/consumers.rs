@@ -99,3 +99,39 @@ pub(crate) fn write(shard: ShardId, name: &str, next: Option<Offset>) -> Write {
     let value = next.map(|next| next.get().to_be_bytes().to_vec().into());
     Write::set(Table::Group, keys::consumer(shard, name), value)
 }
+
+#[cfg(test)]
+mod tests {
+    use drover_core::definitions::{Content, Kind};
+    use drover_core::json::parse_object;
+
+    use super::*;
+    use crate::storage::dead_letters::replay_cursor;
+
+    /// With another key, a reader would begin again after an upgrade.
+    #[test]
+    fn the_keys_of_readers_keep_their_bytes() {
+        let of_route = |document: &str| {
+            let document = parse_object(document.as_bytes()).expect("it is JSON");
+            cursor(&Definition {
+                kind: Kind::Route,
+                name: "erp".to_owned(),
+                etag: Etag::new(9),
+                origin: Etag::new(4),
+                created: LogTime::new(70),
+                changed: LogTime::new(80),
+                content: Content::read(Kind::Route, document).expect("a legal route"),
+            })
+        };
+        assert_eq!(of_route(r#"{"url":"https://a.example"}"#), "route/erp/4-70");
+        assert_eq!(of_route(r#"{"url":"https://a.example","start":"beginning"}"#), "route/erp/4-0");
+        assert_eq!(of_route(r#"{"url":"https://a.example","source":"audit"}"#), "audit/erp/4-70");
+        assert_eq!(replay_cursor("r"), "replay/r");
+        assert_eq!(event_hubs_cursor("app"), "event-hubs/app/");
+        let (shard, offset) = (ShardId::FIRST, Offset::new(7));
+        assert_eq!(keys::consumer(shard, "r"), [0, 0, 0, 1, 4, b'r']);
+        let letter = keys::dead_letter(shard, "r", offset);
+        assert_eq!(letter, [0, 0, 0, 1, 5, b'r', 0, 0, 0, 0, 0, 0, 0, 0, 7]);
+        assert_eq!(keys::gaps(shard), [0, 0, 0, 1, 0x10]);
+    }
+}

@@ -117,6 +117,12 @@ mod tests {
             ..JoinResponse::default()
         };
         identity.keep(&joined).expect("a writable folder");
+        // Later builds must read these files.
+        let stored = |name| fs::read_to_string(folder.path().join("data/identity").join(name));
+        assert_eq!(stored("node").expect("a file"), "4.2\n");
+        for name in ["peer.key", "peer.pem", "peer-ca.pem"] {
+            assert!(stored(name).expect("a file").starts_with("-----BEGIN "), "{name}");
+        }
         assert!(identity.is_complete());
         let config = identity.apply(config).expect("it is complete");
         assert_eq!((config.node.number, config.node.generation), (4, 2));
