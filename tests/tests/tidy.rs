@@ -556,9 +556,11 @@ fn alerts_are_about_metrics_that_exist() {
 }
 
 #[test]
-fn the_page_about_testing_names_tests_that_exist() {
-    let page = text(&checkout().join("docs/internals/testing.md"));
-    let words = page.split('`').skip(1).step_by(2).filter_map(|word| word.rsplit("::").next());
+fn the_pages_about_testing_and_stored_state_name_tests_that_exist() {
+    let pages = ["docs/internals/testing.md", "docs/internals/stored-state.md"];
+    let pages = pages.map(|page| text(&checkout().join(page)));
+    let quoted = pages.iter().flat_map(|page| page.split('`').skip(1).step_by(2));
+    let words = quoted.filter_map(|word| word.rsplit("::").next());
     // Test names are claims, so they have at least three words.
     let is_name = |word: &&str| {
         word.matches('_').count() >= 2
@@ -569,6 +571,20 @@ fn the_page_about_testing_names_tests_that_exist() {
     let sources: String = files(&checkout(), &[".rs"]).iter().map(|file| text(file)).collect();
     let missing = names.into_iter().filter(|name| !sources.contains(&format!("fn {name}(")));
     assert_none("there is no such test", &missing.map(str::to_owned).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_page_about_stored_state_has_a_row_for_every_table() {
+    let source = text(&checkout().join("cluster/src/storage/table.rs"));
+    let list = source.split_once("\ntables! {\n").and_then(|(_, rest)| rest.split_once("\n}\n"));
+    let list = product_code(list.expect("the list of tables").0);
+    let tables: Vec<_> = list.lines().filter_map(|row| row.split_whitespace().next()).collect();
+    assert!(tables.contains(&"Log"), "does this test still read the right list?");
+    let page = text(&checkout().join("docs/internals/stored-state.md"));
+    let first_cells: String =
+        page.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next()).collect();
+    let missing = tables.into_iter().filter(|table| !first_cells.contains(&format!("`{table}`")));
+    assert_none("no row names these tables", &missing.map(str::to_owned).collect::<Vec<_>>());
 }
 
 #[test]
