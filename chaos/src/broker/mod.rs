@@ -33,6 +33,8 @@ const LAMP: &str = "guest-lamp";
 const WIDE: &str = "wide";
 /// The user that may only read `jobs/#`.
 const NARROW: &str = "narrow";
+/// The starts of the client ids that use MQTT 5 where the site has it. So messages pass between the versions in both directions.
+const OF_VERSION_5: [&str; 4] = [PLUG, "archive", "worker-1", "probe-"];
 const POLL: Duration = Duration::from_millis(50);
 
 /// The topics of each publisher, with their QoS. They have several keys, so some are at home in other shards than their sender.

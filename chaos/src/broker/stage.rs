@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::OF_VERSION_5;
 use crate::mqtt::broker::{Client, Login, Message};
 use crate::promises::broker::Checker;
 
@@ -27,6 +28,9 @@ pub(super) const ORDERLY: f64 = 0.3;
 /// The cluster that the workload runs on.
 pub trait Site: Send + Sync {
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
+
+    /// Whether some clients speak MQTT 5.
+    const HAS_VERSION_5: bool;
 
     fn nodes(&self) -> usize;
 
@@ -69,7 +73,16 @@ impl<S: Site> Stage<S> {
         let payload = will.map(|(_, number)| number.to_string()).unwrap_or_default();
         let payload = payload.as_bytes();
         let will = will.map(|(topic, _)| Message { topic, payload, qos: 2, retain: false });
-        let login = Login { user, client_id, is_persistent, keep_alive_s: KEEP_ALIVE_S, will };
+        let is_version_5 =
+            S::HAS_VERSION_5 && OF_VERSION_5.iter().any(|it| client_id.starts_with(*it));
+        let login = Login {
+            user,
+            client_id,
+            is_persistent,
+            is_version_5,
+            keep_alive_s: KEEP_ALIVE_S,
+            will,
+        };
         let node = draw.random_range(0..self.site.nodes());
         let opening = async { Client::over(self.site.dial(node).await?, &login).await };
         let opened = timeout(SILENCE_MAX, opening).await.unwrap_or_else(|late| Err(late.into()));

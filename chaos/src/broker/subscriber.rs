@@ -9,6 +9,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::OF_PLUG;
 use super::stage::{Name, ORDERLY, SILENCE_MAX, Site, Stage, departure, some_ms};
 use crate::mqtt::broker::{Ack, Client, Delivery, Incoming};
 use crate::promises::broker::Kind;
@@ -118,7 +119,8 @@ impl<'a, S: Site> Subscriber<'a, S> {
             client.acknowledge(Ack::Pubcomp, id);
             return Ok(());
         }
-        let Incoming::Publish(Delivery { topic, payload, qos, retain, id }) = packet else {
+        let Incoming::Publish(Delivery { topic, payload, qos, retain, id, is_correlated }) = packet
+        else {
             bail!("a subscriber got {packet:?}")
         };
         let (topic, client_id) = (String::from_utf8_lossy(&topic), self.name.client_id);
@@ -127,6 +129,9 @@ impl<'a, S: Site> Subscriber<'a, S> {
         self.stage.site.note(format_args!("{topic}: {number} reaches {client_id} as {id}"));
         if qos < 2 || self.unreleased.insert(id) {
             self.stage.checker.lock().received(self.subscription.name, &topic, number, retain);
+        }
+        if client.is_version_5 && OF_PLUG.iter().any(|(own, _)| topic == *own) {
+            self.stage.checker.lock().forwarded(client_id, &topic, is_correlated);
         }
         client.acknowledge(if qos == 2 { Ack::Pubrec } else { Ack::Puback }, id);
         Ok(())

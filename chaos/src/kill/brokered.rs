@@ -36,6 +36,8 @@ struct Listeners {
 impl Site for Listeners {
     type Stream = TcpStream;
 
+    const HAS_VERSION_5: bool = true;
+
     fn nodes(&self) -> usize {
         self.addresses.len()
     }

@@ -19,6 +19,7 @@ const ONCE: &str = "broker: once at QoS 2";
 const RETAINED: &str = "broker: the last message is retained";
 const ONE_WILL: &str = "broker: one will for each broken connection";
 const GRANTED: &str = "broker: no delivery without a grant";
+const FORWARDED: &str = "broker: properties are forwarded";
 /// Further violations are mostly consequences of the first ones.
 const VIOLATIONS_MAX: usize = 20;
 
@@ -35,27 +36,31 @@ pub struct Broker {
     pub wills: u64,
     /// Connections that continued a persistent session.
     pub resumed: u64,
+    /// Deliveries whose publisher and subscriber both use MQTT 5.
+    pub forwarded: u64,
     pub violations: Vec<Violation>,
 }
 
 impl Broker {
     /// Events that must have happened for a run to prove anything. A workload that ends has caused them all.
-    pub fn needed(&self) -> [(&'static str, u64); 3] {
+    pub fn needed(&self) -> [(&'static str, u64); 4] {
         [
             ("message was acknowledged by the broker", self.acknowledged),
             ("retained message was delivered", self.retained),
             ("will was delivered", self.wills),
+            ("message was delivered in MQTT 5", self.forwarded),
         ]
     }
 }
 
 impl fmt::Display for Broker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { acknowledged, delivered, repeated, retained, wills, resumed, .. } = self;
+        let Self { acknowledged, delivered, repeated, retained, wills, resumed, forwarded, .. } =
+            self;
         write!(
             f,
             "broker     {acknowledged} messages acknowledged; {delivered} deliveries ({repeated} repeats, {retained} retained, \
-             {wills} wills); sessions were resumed {resumed} times"
+             {wills} wills, {forwarded} with properties of MQTT 5); sessions were resumed {resumed} times"
         )
     }
 }
@@ -191,6 +196,15 @@ impl Checker {
         }
         if let Some((invariant, seen)) = objection {
             self.violate(Violation::new(invariant, subject, format!("it got {number} {seen}")));
+        }
+    }
+
+    /// A delivery whose publisher and subscriber both use MQTT 5.
+    pub fn forwarded(&mut self, client: &str, topic: &str, has_properties: bool) {
+        self.found.forwarded += 1;
+        if !has_properties {
+            let seen = "a message came without the properties that it was sent with";
+            self.violate(Violation::new(FORWARDED, format!("{client} on {topic}"), seen));
         }
     }
 

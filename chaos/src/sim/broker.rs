@@ -36,6 +36,8 @@ pub(super) struct Machines {
 impl Site for Machines {
     type Stream = TcpStream;
 
+    const HAS_VERSION_5: bool = false;
+
     fn nodes(&self) -> usize {
         self.count as usize
     }
@@ -72,7 +74,7 @@ pub(super) async fn run(workload: &Workload<Machines>) {
 
 /// Adds the counts and the violations to the history.
 pub(super) fn judge(workload: &Workload<Machines>) {
-    let Broker { acknowledged, delivered, repeated, retained, wills, resumed, violations } =
+    let Broker { acknowledged, delivered, repeated, retained, wills, resumed, violations, .. } =
         workload.verdict();
     let mut history = workload.site().history.lock();
     let Counts { sockets, checks, .. } = &mut history.counts;

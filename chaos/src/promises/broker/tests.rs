@@ -123,3 +123,12 @@ fn a_delivery_that_no_grant_covers_is_found() {
         assert_eq!(broken(&checker), [GRANTED], "{topic}");
     }
 }
+
+#[test]
+fn a_message_that_has_lost_its_properties_is_found() {
+    let mut checker = Checker::default();
+    checker.forwarded("reader", "a/b", true);
+    assert_eq!(broken(&checker), NONE);
+    checker.forwarded("reader", "a/b", false);
+    assert_eq!(broken(&checker), [FORWARDED]);
+}
