@@ -84,6 +84,11 @@ impl Receiver {
     pub fn taken(&self) -> Vec<Taken> {
         self.shared.taken().clone()
     }
+
+    /// Returns the events since the last call, and forgets them.
+    pub fn drain(&self) -> Vec<Taken> {
+        std::mem::take(&mut *self.shared.taken())
+    }
 }
 
 async fn serve(listener: TcpListener, shared: Arc<Shared>) {

@@ -1,10 +1,13 @@
 //! Checks routes to an external system: everything in the streams of a run must have arrived there by its end.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::message::Source;
+use parking_lot::Mutex;
 use serde_json::json;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::net::lab::Lab;
@@ -20,21 +23,41 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) struct Routed {
-    receiver: Receiver,
+    /// By route, in the order of arrival.
+    arrived: Arc<Mutex<BTreeMap<String, Vec<Item>>>>,
+    _collecting: JoinSet<()>,
+}
+
+/// Starts a receiver that the nodes can reach.
+pub(super) async fn receiver(nodes: &Nodes, refused_of: u64) -> anyhow::Result<Receiver> {
+    let node = nodes.ports(0).mqtt.ip();
+    // Nodes in their own network namespaces reach the receiver at the address of the clients' namespace.
+    let address = if node.is_loopback() { node } else { Lab::client_address().into() };
+    Receiver::start(address, refused_of).await
+}
+
+/// Keeps only what the check needs, because the whole events of an hour would take gigabytes.
+async fn collect(receiver: Receiver, arrived: Arc<Mutex<BTreeMap<String, Vec<Item>>>>) {
+    loop {
+        for taken in receiver.drain() {
+            let item = Item::of_event(&taken.event);
+            arrived.lock().entry(taken.path).or_default().extend(item);
+        }
+        sleep(PAUSE).await;
+    }
 }
 
 impl Routed {
     /// Creates the routes. They also send the history that the hub has already.
     pub(super) async fn start(nodes: &Nodes) -> anyhow::Result<Self> {
-        let node = nodes.ports(0).mqtt.ip();
-        // Nodes in their own network namespaces reach the receiver at the address of the clients' namespace.
-        let address = if node.is_loopback() { node } else { Lab::client_address().into() };
-        let receiver = Receiver::start(address, REFUSED_OF).await?;
+        let receiver = receiver(nodes, REFUSED_OF).await?;
         for name in SOURCES.map(Source::name) {
             let route = json!({"source": name, "url": receiver.url(name), "start": "beginning"});
             nodes.admin().define("route", name, &route.to_string()).await?;
         }
-        Ok(Self { receiver })
+        let (arrived, mut collecting) = (Arc::default(), JoinSet::new());
+        collecting.spawn(collect(receiver, Arc::clone(&arrived)));
+        Ok(Self { arrived, _collecting: collecting })
     }
 
     /// Waits until everything has arrived or [`PATIENCE`] is over, and checks the result.
@@ -57,8 +80,6 @@ impl Routed {
     }
 
     fn arrived(&self, source: Source) -> Vec<Item> {
-        let taken = self.receiver.taken().into_iter();
-        let taken = taken.filter(|taken| taken.path == source.name());
-        taken.filter_map(|taken| Item::of_event(&taken.event)).collect()
+        self.arrived.lock().get(source.name()).cloned().unwrap_or_default()
     }
 }
