@@ -2,8 +2,8 @@
 //!
 //! [`plan`] draws a run from a seed. [`device`] is a device that only sends. [`talk`] runs commands and methods ([`recipient`],
 //! [`backend`], [`caller`]), and [`rollouts`] campaigns and jobs. A [`gateway`] sends over AMQP, and [`consumers`] read at the
-//! Event Hubs endpoint. [`brokered`] has the clients of the broker, [`pumped`] a rule across devices, and [`summed`] an
-//! asset. Only [`crate::run`] turns those on.
+//! Event Hubs endpoint. [`brokered`] has the clients of the broker, [`pumped`] a rule across devices, [`summed`] an
+//! asset, and [`notified`] a notification. Only [`crate::run`] turns those on.
 //! [`faults`] kills and restarts, [`readback`] reads what the cluster has kept, and [`report`] gives
 //! the verdict. The same seed gives the same timetable and the same devices, but real processes interleave differently each time.
 //!
@@ -19,6 +19,7 @@ mod device;
 pub mod failover;
 mod faults;
 mod gateway;
+mod notified;
 pub mod plan;
 pub(crate) mod pumped;
 pub(crate) mod readback;
@@ -45,6 +46,7 @@ use crate::history::DeviceHistory;
 use crate::nodes::{NodeSetup, Nodes, status};
 use crate::promises::amqp::Amqp;
 use crate::promises::assets::Assets;
+use crate::promises::notifications::Notifications;
 use crate::promises::p1_telemetry::Streams;
 use crate::promises::p3_commands::{self, Terms};
 use crate::promises::p9_actions::Actions;
@@ -55,6 +57,7 @@ use clock::Clock;
 use consumers::Consumers;
 use failover::Failover;
 use gateway::{GATEWAYS, Gateway};
+use notified::Notified;
 use plan::Plan;
 use pumped::Pumped;
 use recipient::LOCK_MAX;
@@ -201,6 +204,7 @@ struct Devices {
     talk: Talk,
     rolling: Rolling,
     brokered: Brokered,
+    notified: Option<Notified>,
     clock: Clock,
 }
 
@@ -210,11 +214,13 @@ impl Devices {
         nodes.admin().create_devices(&senders, 0..plan.devices).await?;
         let rolling = Rolling::start(plan, nodes).await?;
         let brokered = Brokered::start(plan, nodes).await?;
+        let notified =
+            if plan.has_actions { Some(Box::pin(Notified::start(nodes)).await?) } else { None };
         let (stop, stopped) = watch::channel(false);
         let senders = start_senders(plan, senders, clock.begin(), &stopped)?;
         let gateways = start_gateways(plan, nodes, clock.begin(), &stopped).await?;
         let talk = Talk::start(plan, nodes, clock).await?;
-        Ok(Self { senders, gateways, stop, talk, rolling, brokered, clock })
+        Ok(Self { senders, gateways, stop, talk, rolling, brokered, notified, clock })
     }
 
     /// Call this after the faults. Waits until all clients have their answers, then checks the promises.
@@ -222,6 +228,9 @@ impl Devices {
         let mut driven = Driven::default();
         driven.note(nodes.until_led(HEAL_TIMEOUT).await);
         self.brokered.stop();
+        if let Some(notified) = &self.notified {
+            notified.stop();
+        }
         let talked = driven.note(self.talk.finish().await);
         let told = self.stop.send(true);
         driven.note(told.context("every device has ended before it was told to"));
@@ -229,6 +238,10 @@ impl Devices {
         let gateways = driven.note(joined(&mut self.gateways).await).unwrap_or_default();
         let rolled = driven.note(Box::pin(self.rolling.finish()).await).unwrap_or_default();
         let broker = self.brokered.finish().await;
+        let notifications = match self.notified {
+            Some(notified) => notified.finish().await,
+            None => Notifications::default(),
+        };
         driven.note(nodes.check_alive());
         let mut talked = talked.unwrap_or_default();
         if Duration::from_millis(plan.skew_ms) >= LOCK_MAX {
@@ -245,6 +258,7 @@ impl Devices {
             (driven.checked, driven.streams) = driven.note(checked).unwrap_or_default();
         }
         driven.checked.broker = broker;
+        driven.checked.notifications = notifications;
         for devices in &gateways {
             let amqp = &mut driven.checked.amqp;
             let count = if devices.len() == 1 {

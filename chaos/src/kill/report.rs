@@ -302,7 +302,7 @@ mod tests {
     #[test]
     fn a_violation_of_any_promise_makes_a_run_invalid() {
         let broken = || vec![Violation::new("I-0", "a", "b")];
-        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 11] = [
+        let breaks: [fn(&mut Checked) -> &mut Vec<Violation>; 12] = [
             |checked| &mut checked.telemetry.violations,
             |checked| &mut checked.twins.violations,
             |checked| &mut checked.commands.violations,
@@ -311,6 +311,7 @@ mod tests {
             |checked| &mut checked.rules.violations,
             |checked| &mut checked.actions.violations,
             |checked| &mut checked.assets.violations,
+            |checked| &mut checked.notifications.violations,
             |checked| &mut checked.rollouts.violations,
             |checked| &mut checked.amqp.violations,
             |checked| &mut checked.broker.violations,

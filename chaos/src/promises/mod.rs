@@ -7,6 +7,7 @@ pub mod amqp;
 pub mod assets;
 pub mod broker;
 pub mod linearizable;
+pub mod notifications;
 pub mod p1_telemetry;
 pub mod p2_twin;
 pub mod p3_commands;
@@ -23,6 +24,7 @@ use serde::Serialize;
 use amqp::Amqp;
 use assets::Assets;
 use broker::Broker;
+use notifications::Notifications;
 use p1_telemetry::Telemetry;
 use p2_twin::Twins;
 use p3_commands::Commands;
@@ -43,6 +45,7 @@ pub struct Checked {
     pub rules: Rules,
     pub actions: Actions,
     pub assets: Assets,
+    pub notifications: Notifications,
     pub rollouts: Rollouts,
     pub amqp: Amqp,
     pub broker: Broker,
@@ -59,6 +62,7 @@ impl Checked {
             rules,
             actions,
             assets,
+            notifications,
             rollouts,
             amqp,
             broker,
@@ -66,7 +70,7 @@ impl Checked {
         let of_state = telemetry.violations.iter().chain(&twins.violations);
         let of_talk = commands.violations.iter().chain(&methods.violations);
         let of_tasks = routes.violations.iter().chain(&rules.violations).chain(&actions.violations);
-        let of_tasks = of_tasks.chain(&assets.violations);
+        let of_tasks = of_tasks.chain(&assets.violations).chain(&notifications.violations);
         let of_protocols = amqp.violations.iter().chain(&broker.violations);
         of_state.chain(of_talk).chain(of_tasks).chain(&rollouts.violations).chain(of_protocols)
     }

@@ -169,6 +169,7 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
         rules,
         actions,
         assets,
+        notifications,
         rollouts,
         amqp,
         broker,
@@ -185,6 +186,7 @@ fn too_little(plan: &Plan, faults: &[Fault], driven: &Driven) -> Vec<String> {
         ("alarm was raised by a rule", rules.raised, 1),
         ("command of a rule reached its target", actions.arrived, plan.workload.has_actions.into()),
         ("sum of an asset was checked", assets.results, plan.workload.has_actions.into()),
+        ("contact was notified", notifications.told, plan.workload.has_actions.into()),
         ("campaign was completed", rollouts.completed, 1),
         ("twin was patched by a job", rollouts.patches, 1),
         ("leader changed", driven.terms, u64::from(deposed.count() > 0)),
@@ -251,8 +253,10 @@ impl fmt::Display for Report {
             "methods    {} called, {} answered, {} unknown; {} commands and calls under way at a fault",
             methods.called, methods.answered, methods.unknown, self.under_way_at_faults
         )?;
-        let Checked { routes, rules, actions, assets, rollouts, amqp, broker, .. } = &self.checked;
-        writeln!(f, "{routes}\n{rules}\n{actions}\n{assets}\n{rollouts}\n{amqp}\n{broker}")?;
+        let Checked { routes, rules, actions, assets, notifications, .. } = &self.checked;
+        writeln!(f, "{routes}\n{rules}\n{actions}\n{assets}\n{notifications}")?;
+        let Checked { rollouts, amqp, broker, .. } = &self.checked;
+        writeln!(f, "{rollouts}\n{amqp}\n{broker}")?;
         let Files { named, sealed, .. } = self.files;
         writeln!(f, "history    {named} files on each node, {sealed} of them from this run")?;
         if self.restored.owed > 0 {
