@@ -85,6 +85,10 @@ impl Aged {
         Ok(Self { calendar, shards, written_days: 0, storage, folder })
     }
 
+    pub(crate) fn age(&self) -> Age {
+        self.calendar.age
+    }
+
     /// Writes the next days.
     pub(crate) async fn grow(&mut self, count: usize) -> anyhow::Result<()> {
         let (calendar, first) = (self.calendar, self.written_days);

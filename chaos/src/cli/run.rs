@@ -50,6 +50,12 @@ pub(super) struct Run {
     /// Do without namespaces, as where this is not root: proxies stand between the nodes.
     #[arg(long)]
     userspace: bool,
+    /// Begin with a year of history, which has a file for each day and shard. Use a release build.
+    #[arg(long)]
+    aged: bool,
+    /// The nodes back the hub up each minute. The last backup that began during the faults is restored and checked.
+    #[arg(long)]
+    scheduled_backups: bool,
     #[arg(long)]
     json: bool,
     /// The process that made the namespaces, one of which this one runs in.
@@ -97,6 +103,8 @@ impl Run {
             is_single: self.single,
             has_lying_disks: self.lying_disks,
             is_userspace: self.userspace,
+            is_aged: self.aged,
+            has_schedule: self.scheduled_backups,
             ..plan
         }
     }
@@ -157,12 +165,11 @@ impl Run {
     async fn child(&self, plan: &Plan, lab: &Lab, folder: &Path) -> anyhow::Result<ExitStatus> {
         let inside = lab.inside_clients();
         let mut command = Command::new(&inside[0]);
-        command.args(&inside[1..]).arg(std::env::current_exe()?).arg("run");
-        let names: Vec<String> = plan.nemeses.iter().map(ToString::to_string).collect();
         command
-            .args(["--seed", &plan.workload.seed.to_string()])
-            .args(["--seconds", &plan.workload.duration.as_secs().to_string()])
-            .args(["--nemesis", &names.join(",")])
+            .args(&inside[1..])
+            .arg(std::env::current_exe()?)
+            .args(plan.replay().split(' ').skip(1))
+            .args(self.json.then_some("--json"))
             .args(["--lab-of", &std::process::id().to_string()])
             .env("TMPDIR", folder)
             .stdin(Stdio::piped())
@@ -170,9 +177,6 @@ impl Run {
         if let Some(report) = &self.report {
             command.arg("--report").arg(report);
         }
-        let flags =
-            [("--json", self.json), ("--single", self.single), ("--lying-disks", self.lying_disks)];
-        command.args(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
         let mut child = command.spawn().context("starting this program once more")?;
         // `wait` would close the child's standard input, and the child would take that as the end of this process.
         let watched = child.stdin.take();

@@ -34,8 +34,8 @@ impl Nodes {
         Ok(operator)
     }
 
-    /// Restores a backup of this cluster into a new cluster with one node and its own folder.
-    pub async fn restored(&self, backup: &Path) -> anyhow::Result<Self> {
+    /// Restores a backup of this cluster into a new cluster with one node and its own folder. `None` is the latest backup.
+    pub async fn restored(&self, target: &Path, backup: Option<&str>) -> anyhow::Result<Self> {
         let setups = vec![NodeSetup::default()];
         let folder = TempDir::with_prefix("drover-chaos-restored-")?;
         let layout = Layout::create(folder.path(), &setups)?;
@@ -45,10 +45,14 @@ impl Nodes {
         let (peer, admin) = (layout.peer_addresses(), layout.admin_addresses());
         let member = format!("1={},{}", peer[0], admin[0]);
         let token = layout.data(0).join(super::files::BOOTSTRAP_TOKEN);
-        let arguments = ["--member", &member, "--token-file", &token.to_string_lossy()];
+        let token = token.to_string_lossy().into_owned();
+        let mut arguments = vec!["--member", member.as_str(), "--token-file", token.as_str()];
+        if let Some(backup) = backup {
+            arguments.extend(["--backup", backup]);
+        }
         // The node may not listen yet. Repeating the command continues an interrupted restore.
         until_ok("a backup is restored", READY_TIMEOUT, async || {
-            let said = operator.backup("restore", backup, &arguments).await?;
+            let said = operator.backup("restore", target, &arguments).await?;
             said.map_err(anyhow::Error::msg)
         })
         .await
@@ -92,6 +96,12 @@ impl Operator {
         self.run(&["cluster", "backup", command], setup, arguments).await
     }
 
+    /// The backups in a target, the newest first. Each is a line of JSON.
+    pub async fn backups(&self, target: &Path) -> anyhow::Result<String> {
+        let listed = self.output(&["cluster", "backup", "list"], target, &["--json"]).await?;
+        listed.map_err(anyhow::Error::msg)
+    }
+
     /// Runs a command that takes a file or a folder. `Err` is the output of a failed command.
     pub async fn run(
         &self,
@@ -99,6 +109,15 @@ impl Operator {
         path: &Path,
         arguments: &[&str],
     ) -> anyhow::Result<Result<(), String>> {
+        Ok(self.output(command, path, arguments).await?.map(drop))
+    }
+
+    async fn output(
+        &self,
+        command: &[&str],
+        path: &Path,
+        arguments: &[&str],
+    ) -> anyhow::Result<Result<String, String>> {
         let mut drover = Command::new(&self.program);
         drover.args(command).arg(path).args(arguments).env("DROVER_KEY_FILE", &self.key_file);
         let command = command.join(" ");
@@ -106,7 +125,7 @@ impl Operator {
         let output = timeout(self.patience, drover.output()).await;
         let output = output.with_context(|| format!("{command} does not end"))??;
         if output.status.success() {
-            return Ok(Ok(()));
+            return Ok(Ok(String::from_utf8_lossy(&output.stdout).into_owned()));
         }
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         ensure!(!said.is_empty(), "{command} failed and said nothing");

@@ -3,20 +3,27 @@
 //! A backup that succeeds must be complete. One that fails must say why, and must not pass verification. After the run, the last
 //! complete backup is restored into a new node, and its contents are compared with what clients were told
 //! ([`crate::promises::restored`]).
+//!
+//! The nodes may also make backups by a schedule, in another target. The last one from the time of the faults gets the same check.
 
 use std::cell::RefCell;
-use std::path::PathBuf;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::plan::Plan;
 use super::seen::Seen;
 use crate::kill::{Driven, readback};
-use crate::nodes::Nodes;
+use crate::load::payload::now;
 use crate::nodes::backup::Operator;
+use crate::nodes::{ENCRYPTION_KEY, NodeSetup, Nodes};
+use crate::peers::until_ok;
 use crate::promises::restored::{self, Restored, Taken};
 
 /// Pause between two backups, because they share the machine with nodes and devices.
@@ -26,6 +33,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct Shelf {
     folder: PathBuf,
+    /// The target of the nodes' schedule.
+    scheduled: PathBuf,
     last: RefCell<Option<Whole>>,
 }
 
@@ -38,8 +47,20 @@ struct Whole {
 }
 
 impl Shelf {
-    pub(super) fn new(folder: PathBuf) -> Rc<Self> {
-        Rc::new(Self { folder, last: RefCell::new(None) })
+    pub(super) fn new(parent: &Path) -> Rc<Self> {
+        let (folder, scheduled) = (parent.join("backups"), parent.join("scheduled"));
+        Rc::new(Self { folder, scheduled, last: RefCell::new(None) })
+    }
+
+    /// Gives a node the schedule. It prunes during a long run, and keeps the last backups for longer than the checks take.
+    pub(super) fn schedule(&self, setup: NodeSetup) -> anyhow::Result<NodeSetup> {
+        let key_file = self.scheduled.with_extension("key");
+        std::fs::write(&key_file, ENCRYPTION_KEY.map(|byte| format!("{byte:02x}")).concat())?;
+        Ok(setup
+            .with("DROVER_BACKUP__URL", &self.scheduled.to_string_lossy())
+            .with("DROVER_BACKUP__KEY_FILE", &key_file.to_string_lossy())
+            .with("DROVER_BACKUP__EVERY", "1m")
+            .with("DROVER_BACKUP__KEEP", "30"))
     }
 }
 
@@ -122,15 +143,61 @@ pub(super) async fn restore(
     let Some(Whole { began, ended, .. }) = shelf.last.take() else {
         return Ok(Restored::default());
     };
-    let fresh = nodes.restored(&shelf.folder).await.context("restoring the last backup")?;
-    let kept = readback::read(&fresh, shards, &driven.histories).await;
-    let kept = kept.context("reading what was restored")?;
     let since = |moment: Instant| (moment - begin).as_millis() as u64;
     // Times are rounded down to milliseconds, so only earlier milliseconds count as before the backup.
     let taken = Taken { began_ms: since(began), ended_ms: since(ended) };
+    let fresh = Box::pin(nodes.restored(&shelf.folder, None)).await;
+    compare(&fresh.context("restoring the last backup")?, shards, taken, driven).await
+}
+
+/// The same for the last complete backup that the schedule began during the faults.
+pub(super) async fn restore_scheduled(
+    shelf: &Shelf,
+    nodes: &Nodes,
+    plan: &Plan,
+    begin: Instant,
+    driven: &Driven,
+) -> anyhow::Result<Restored> {
+    let (operator, target) = (nodes.operator(0)?, &shelf.scheduled);
+    // A node may prune a backup while it is listed.
+    let list = async || operator.backups(target).await;
+    let listed = until_ok("the scheduled backups are listed", plan.patience(), list).await?;
+    let begin_ms = now().get() - begin.elapsed().as_millis() as u64;
+    let run_ms = begin_ms..begin_ms + plan.workload.duration.as_millis() as u64;
+    let Some((id, began_ms)) = last_whole(&listed, &run_ms) else {
+        return Ok(Restored::default());
+    };
+    // Its start is by the clock of a node, and its end is unknown.
+    let began_ms = (began_ms - begin_ms).saturating_sub(plan.workload.skew_ms);
+    let taken = Taken { began_ms, ended_ms: u64::MAX };
+    let fresh = Box::pin(nodes.restored(target, Some(id.as_str()))).await;
+    let fresh = fresh.with_context(|| format!("restoring the scheduled backup {id}"))?;
+    compare(&fresh, plan.workload.shards, taken, driven).await
+}
+
+/// The id and the start of the newest backup that lacks no file and began within these milliseconds since 1970.
+fn last_whole(listed: &str, within_ms: &Range<u64>) -> Option<(String, u64)> {
+    listed.lines().find_map(|line| {
+        let backup: Value = serde_json::from_str(line).ok()?;
+        let began = humantime::parse_rfc3339(backup["began"].as_str()?).ok()?;
+        let began_ms = began.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64;
+        let fits = backup["lacking"].as_object()?.is_empty() && within_ms.contains(&began_ms);
+        let id = backup["backup"].as_str()?;
+        fits.then(|| (id.to_owned(), began_ms))
+    })
+}
+
+async fn compare(
+    fresh: &Nodes,
+    shards: u32,
+    taken: Taken,
+    driven: &Driven,
+) -> anyhow::Result<Restored> {
+    let kept = Box::pin(readback::read(fresh, shards, &driven.histories)).await;
+    let kept = kept.context("reading what was restored")?;
     let found =
         restored::check(&driven.histories, &driven.streams, taken, &kept.streams, &kept.twins);
-    tracing::info!(messages = found.messages, owed = found.owed, "restored the last backup");
+    tracing::info!(messages = found.messages, owed = found.owed, "restored a backup");
     let violations = kept.violations.into_iter().chain(found.violations).collect();
     Ok(Restored { violations, ..found })
 }
@@ -138,6 +205,19 @@ pub(super) async fn restore(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_scheduled_backup_to_check_is_the_last_whole_one_of_the_run() {
+        let listed = [
+            r#"{"backup":"4-d","began":"1970-01-01T00:00:09Z","lacking":{}}"#,
+            r#"{"backup":"3-c","began":"1970-01-01T00:00:04Z","lacking":{"file":"lost"}}"#,
+            r#"{"backup":"2-b","began":"1970-01-01T00:00:03.1Z","lacking":{}}"#,
+            r#"{"backup":"1-a","began":"1970-01-01T00:00:01Z","lacking":{}}"#,
+        ];
+        let listed = listed.join("\n");
+        assert_eq!(last_whole(&listed, &(0..5_000)), Some(("2-b".to_owned(), 3_100)));
+        assert_eq!(last_whole(&listed, &(3_500..5_000)), None);
+    }
 
     #[test]
     fn what_a_backup_says_of_itself_must_be_true() {

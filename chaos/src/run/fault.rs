@@ -136,7 +136,8 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
         Nemesis::Member => {
             let (admin, spare) = (nodes.admin().clone(), site.spare()?);
             let founders = u32::try_from(nodes.count())?;
-            let churn = Churn { admin, spare, founders, drained: node as u32 + 1 };
+            let (drained, patience) = (node as u32 + 1, site.patience);
+            let churn = Churn { admin, spare, founders, drained, patience };
             Ok(Seen::later(|_| churn.run()))
         }
         Nemesis::Poison => {
@@ -151,7 +152,10 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
             let copying = Copying { operator: nodes.operator(node)?, shelf: site.shelf() };
             Ok(Seen::later(|over| copying.repeat(over)))
         }
-        Nemesis::Split => Ok(Seen::later(|_| split::run(nodes.admin().clone(), random))),
+        Nemesis::Split => {
+            // A split waits for the moves of a node that joins and leaves in the same period.
+            Ok(Seen::later(|_| split::run(nodes.admin().clone(), random, site.patience * 3)))
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Checks the files of history on the nodes' disks, and damages some of them.
 //!
-//! A run begins with a small aged hub, and seals every few seconds. The simulation checks the order of the steps. This checks what
+//! A run begins with an aged hub, and seals every few seconds. The simulation checks the order of the steps. This checks what
 //! real processes leave in real folders.
 
 use std::collections::BTreeSet;
@@ -20,17 +20,21 @@ use rand::seq::IteratorRandom as _;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::aged::{Age, Aged, history_in};
+use super::plan::Plan;
+use crate::aged::{Age, Aged, YEAR_DAYS, history_in};
 use crate::disk::Disk;
 use crate::nodes::{Nodes, status};
 use crate::peers::until_ok;
 use crate::promises::Violation;
 
-const AGE: Age = Age { devices: 24, days: 6, filler_bytes: 20_000 };
+const FEW_DAYS: Age = Age { devices: 24, days: 6, filler_bytes: 20_000 };
+/// Each file stays open in the simulated disks, and each backup is verified in full. So the year is small.
+const YEAR: Age = Age { devices: 400, days: YEAR_DAYS, filler_bytes: 60_000 };
 const DAMAGED_AT_ONCE: usize = 4;
-/// Several rounds of the nodes' upkeep.
+/// The time for reading the manifests.
 const PATIENCE: Duration = Duration::from_mins(1);
-const PAUSE: Duration = Duration::from_millis(500);
+/// The most comparisons of the folders. Each reads all files, which slows the nodes' scrub.
+const COMPARISONS_MAX: u32 = 120;
 
 /// The history at the end of a run.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -39,6 +43,9 @@ pub struct Files {
     pub named: usize,
     /// Those that were written during the run.
     pub sealed: usize,
+    /// The items of the aged history, and its days.
+    pub aged: usize,
+    pub days: usize,
     pub violations: Vec<Violation>,
 }
 
@@ -46,15 +53,17 @@ pub struct Files {
 pub(super) struct Past {
     aged: Aged,
     items: Vec<Message>,
+    patience: Duration,
 }
 
 impl Past {
-    pub(super) async fn install(nodes: &mut Nodes, shards: u32) -> anyhow::Result<Self> {
-        let mut aged = Aged::new(AGE, shards)?;
-        aged.grow(AGE.days).await?;
+    pub(super) async fn install(nodes: &mut Nodes, plan: &Plan) -> anyhow::Result<Self> {
+        let (age, patience) = (if plan.is_aged { YEAR } else { FEW_DAYS }, plan.patience());
+        let mut aged = Aged::new(age, plan.workload.shards)?;
+        aged.grow(age.days).await?;
         aged.install(nodes).await?;
-        let items = until_ok("it is read", PATIENCE, async || read(&aged, nodes).await).await?;
-        Ok(Self { aged, items })
+        let items = until_ok("it is read", patience, async || read(&aged, nodes, 0).await).await?;
+        Ok(Self { aged, items, patience })
     }
 
     /// Call this when all faults have ended.
@@ -63,37 +72,41 @@ impl Past {
         let (named, folders) = (named(nodes).await?, folders(nodes));
         let (mut violations, begin) = (differences(&named, &folders), Instant::now());
         // Sealing continues, so only a difference that lasts counts.
-        while !violations.is_empty() && begin.elapsed() < PATIENCE {
-            sleep(PAUSE).await;
+        while !violations.is_empty() && begin.elapsed() < self.patience {
+            sleep(self.patience / COMPARISONS_MAX).await;
             let now = differences(&self::named(nodes).await?, &folders);
             violations.retain(|old| now.iter().any(|new| new.subject == old.subject));
         }
-        let same = read(&self.aged, nodes).await.and_then(|items| {
-            let other = items.iter().zip(&self.items).find(|(now, before)| now != before);
-            let place = other.map(|(item, _)| (item.shard, item.offset));
-            ensure!(place.is_none(), "another item is at shard and offset {place:?}");
-            Ok(())
-        });
-        violations.extend(
-            same.err().map(|it| Violation::new("H4 reads", "the aged history", format!("{it:#}"))),
-        );
+        for node in 0..nodes.count() {
+            let same = read(&self.aged, nodes, node).await.and_then(|items| {
+                let other = items.iter().zip(&self.items).find(|(now, before)| now != before);
+                let place = other.map(|(item, _)| (item.shard, item.offset));
+                ensure!(place.is_none(), "another item is at shard and offset {place:?}");
+                Ok(())
+            });
+            let subject = format!("the aged history at node {}", node + 1);
+            violations.extend(
+                same.err().map(|it| Violation::new("H4 reads", subject, format!("{it:#}"))),
+            );
+        }
         let old = self.aged.files()?;
         let sealed = named.iter().filter(|file| !old.contains(file)).count();
-        Ok(Files { named: named.len(), sealed, violations })
+        let (aged, days) = (self.items.len(), self.aged.age().days);
+        Ok(Files { named: named.len(), sealed, aged, days, violations })
     }
 }
 
-/// Reads all aged items, and the chart of each device from the rollups. Fails if something is missing.
-async fn read(aged: &Aged, nodes: &Nodes) -> anyhow::Result<Vec<Message>> {
+/// Reads all aged items at one node, and the chart of each device from the rollups. Fails if something is missing.
+async fn read(aged: &Aged, nodes: &Nodes, node: usize) -> anyhow::Result<Vec<Message>> {
     let mut all = Vec::new();
     for (shard, count) in aged.items()?.into_iter().enumerate() {
-        let items = nodes.admin().stream(shard % nodes.count(), shard as u32, count).await?;
+        let items = nodes.admin().stream(node, shard as u32, count).await?;
         ensure!(items.len() as u64 == count, "shard {shard} has {} of {count} items", items.len());
         all.extend(items);
     }
-    let backends = nodes.admin().backends();
-    for device in 0..AGE.devices {
-        aged.chart(&backends[device % backends.len()], device, AGE.days, DAY_MS).await?;
+    let (backend, age) = (nodes.admin().backends().swap_remove(node), aged.age());
+    for device in 0..age.devices {
+        aged.chart(&backend, device, age.days, DAY_MS).await?;
     }
     Ok(all)
 }

@@ -33,8 +33,6 @@ const STORAGE_FAILED: i32 = 11;
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a node to notice a flipped bit.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for rebuilding replicas, and for reading the streams from another node.
-const PATIENCE: Duration = Duration::from_mins(1);
 
 /// How a node reacts to flipped bits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +78,7 @@ pub(super) async fn install(
         nodes.until_answers(node, START_TIMEOUT).await.ok();
         begin();
     }
-    let reader = Reader::new(nodes.admin().clone(), node);
+    let reader = Reader::new(nodes.admin().clone(), node, site.patience);
     Ok(Seen::later(|over| reader.run(over)))
 }
 
@@ -179,14 +177,16 @@ fn shards(problems: &[String]) -> Vec<u32> {
 struct Reader {
     admin: Admin,
     node: usize,
+    /// Time for rebuilding replicas, and for reading the streams from another node.
+    patience: Duration,
     served: Served,
     /// An offset at which the node served two different messages.
     conflict: Option<String>,
 }
 
 impl Reader {
-    fn new(admin: Admin, node: usize) -> Self {
-        Self { admin, node, served: Served::default(), conflict: None }
+    fn new(admin: Admin, node: usize, patience: Duration) -> Self {
+        Self { admin, node, patience, served: Served::default(), conflict: None }
     }
 
     /// Reads until the faults are over. Then rebuilds stopped replicas and compares the streams.
@@ -223,7 +223,7 @@ impl Reader {
 
     /// Reads one shard's stream, and records an offset whose message has changed since the last read.
     async fn read(&mut self, shard: u32) -> anyhow::Result<()> {
-        let Self { admin, node, served, conflict } = self;
+        let Self { admin, node, served, conflict, .. } = self;
         let note = |message: Message| {
             let changed = served.note(shard, &message);
             if let (None, Some(changed)) = (&conflict, changed) {
@@ -238,7 +238,7 @@ impl Reader {
         let other = (self.node + 1) % self.admin.node_count();
         let mut elsewhere = Served::default();
         for shard in self.served.shards() {
-            until_ok("a stream is read at another node", PATIENCE, async || {
+            until_ok("a stream is read at another node", self.patience, async || {
                 let note = |message: Message| drop(elsewhere.note(shard, &message));
                 self.admin.each_message(other, shard, u64::MAX, note).await
             })
@@ -251,7 +251,7 @@ impl Reader {
     async fn rebuild_stopped(&self) -> anyhow::Result<BTreeSet<u32>> {
         let number = u32::try_from(self.node + 1)?;
         let mut begun = BTreeSet::new();
-        until_ok("stopped replicas are rebuilt", PATIENCE, async || {
+        until_ok("stopped replicas are rebuilt", self.patience, async || {
             let status = self.admin.status_at(self.node).await?;
             let problems = problems(&status, self.node);
             for shard in shards(&problems) {

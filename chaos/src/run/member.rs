@@ -17,9 +17,6 @@ use crate::nodes::admin::Admin;
 use crate::nodes::spare::Spare;
 use crate::peers::until_ok;
 
-/// Time for each step. Moves wait for nodes that are down, which takes at most one period.
-const PATIENCE: Duration = Duration::from_mins(1);
-
 /// Everything needed to add and remove one node.
 pub(super) struct Churn {
     pub(super) admin: Admin,
@@ -28,6 +25,8 @@ pub(super) struct Churn {
     pub(super) founders: u32,
     /// The founder that is drained.
     pub(super) drained: u32,
+    /// Time for each step. Moves wait for their files, and for nodes that are down.
+    pub(super) patience: Duration,
 }
 
 impl Churn {
@@ -37,14 +36,14 @@ impl Churn {
         let spare = Arc::clone(&self.spare);
         let mut spare = spare.lock().await;
         let number =
-            until_ok("a node joins", PATIENCE, async || self.joined(&mut spare).await).await?;
-        let share = until_ok("the new node has its share", PATIENCE, async || {
+            until_ok("a node joins", self.patience, async || self.joined(&mut spare).await).await?;
+        let share = until_ok("the new node has its share", self.patience, async || {
             share_in(&self.admin.status().await?, number)
         })
         .await?;
         let joined = begin.elapsed();
         self.drain_founder().await?;
-        until_ok("only the founders are left, with everything", PATIENCE * 2, async || {
+        until_ok("only the founders are left, with everything", self.patience * 2, async || {
             self.remove_others().await?;
             founders_have_all(&self.admin.status().await?, self.founders)
         })
@@ -69,12 +68,12 @@ impl Churn {
     }
 
     async fn drain_founder(&self) -> anyhow::Result<()> {
-        until_ok("a founder is drained", PATIENCE, async || {
+        until_ok("a founder is drained", self.patience, async || {
             self.admin.drain(self.drained).await?;
             leads_nothing(&self.admin.status().await?, self.drained)
         })
         .await?;
-        until_ok("it is to get its share again", PATIENCE, async || {
+        until_ok("it is to get its share again", self.patience, async || {
             self.admin.undrain(self.drained).await
         })
         .await

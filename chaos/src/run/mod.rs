@@ -78,7 +78,7 @@ async fn run_all(
     plan.workload.has_actions &= !plan.has_lying_disks;
     let (shards, groups) = (plan.workload.shards, Some(plan.workload.groups));
     let mut nodes = Nodes::start_in(site.setups(), shards, groups).await?;
-    let past = Past::install(&mut nodes, shards).await.context("making an aged hub")?;
+    let past = Past::install(&mut nodes, &plan).await.context("making an aged hub")?;
     prepare(&plan, &mut site, &nodes).await?;
     let driven = kill::drive(&plan.workload, &mut nodes, async |nodes, begin| {
         let mut faults = Vec::new();
@@ -95,7 +95,7 @@ async fn run_all(
     .await;
     let driven = match driven {
         Ok((applied, driven)) => {
-            Ok(check_copies(&plan, &site, &nodes, &past, applied, driven).await)
+            Ok(Box::pin(check_copies(&plan, &site, &nodes, &past, applied, driven)).await)
         }
         Err(error) => Err(error),
     };
@@ -104,8 +104,8 @@ async fn run_all(
         nodes.end(node).await?;
     }
     let judged = driven
-        .map(|(faults, driven, restored, files)| {
-            Report::new(&plan, faults, driven, restored, left_out).with_files(files)
+        .map(|(faults, driven, Copies { restored, scheduled, files })| {
+            Report::new(&plan, faults, driven, restored, left_out).with_copies(scheduled, files)
         })
         .with_context(|| plan.replay());
     let has_passed = judged.as_ref().is_ok_and(|report| report.verdict == Verdict::Valid);
@@ -118,8 +118,17 @@ async fn run_all(
 /// The faults of a run, an error that ended it, and its start.
 type Applied = (Vec<Fault>, anyhow::Result<()>, Instant);
 
+/// The checks of what the nodes have left on disks.
+#[derive(Default)]
+struct Copies {
+    restored: Restored,
+    /// `None`: there is no schedule.
+    scheduled: Option<Restored>,
+    files: Files,
+}
+
 /// Adds an error during the faults to the findings, so that a cluster that does not recover still gets a report. If there is no
-/// error, checks the last backup and the files of history.
+/// error, checks the last backups and the files of history.
 async fn check_copies(
     plan: &Plan,
     site: &Site,
@@ -127,17 +136,23 @@ async fn check_copies(
     past: &Past,
     (faults, applied, begin): Applied,
     mut driven: Driven,
-) -> (Vec<Fault>, Driven, Restored, Files) {
+) -> (Vec<Fault>, Driven, Copies) {
     driven.unfinished.extend(applied.err().map(|error| format!("{error:#}")));
     // A run with lying disks only counts what is lost.
     if !driven.unfinished.is_empty() || plan.has_lying_disks {
-        return (faults, driven, Restored::default(), Files::default());
+        return (faults, driven, Copies::default());
     }
     let shelf = site.shelf();
     let restored = backup::restore(&shelf, nodes, plan.workload.shards, begin, &driven);
     let (restored, files) = tokio::join!(restored, past.check(nodes));
     let (restored, files) = (driven.note(restored), driven.note(files));
-    (faults, driven, restored.unwrap_or_default(), files.unwrap_or_default())
+    let mut scheduled = None;
+    if plan.has_schedule {
+        let found = Box::pin(backup::restore_scheduled(&shelf, nodes, plan, begin, &driven)).await;
+        scheduled = driven.note(found);
+    }
+    let (restored, files) = (restored.unwrap_or_default(), files.unwrap_or_default());
+    (faults, driven, Copies { restored, scheduled, files })
 }
 
 /// Prepares what some nemeses need while the cluster is still healthy.

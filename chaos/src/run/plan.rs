@@ -26,6 +26,7 @@ const SINGLE_PERIOD_MS: std::ops::Range<u64> = 3_500..4_500;
 pub(super) const CLOCK_JUMP_S: std::ops::Range<u64> = 5..3_600;
 
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct Plan {
     pub workload: Workload,
     pub nemeses: Vec<Nemesis>,
@@ -36,6 +37,10 @@ pub struct Plan {
     pub has_lying_disks: bool,
     /// Uses proxies even if namespaces are available.
     pub is_userspace: bool,
+    /// The hub begins with each day of a year instead of a few days.
+    pub is_aged: bool,
+    /// The nodes make backups by themselves.
+    pub has_schedule: bool,
 }
 
 /// A calm, followed by faults.
@@ -85,7 +90,13 @@ impl Plan {
             workload.skew_ms += 2 * APART_MS_MAX;
         }
         let (is_single, has_lying_disks, is_userspace) = (false, false, false);
-        Self { workload, nemeses, is_single, has_lying_disks, is_userspace }
+        let (is_aged, has_schedule) = (false, false);
+        Self { workload, nemeses, is_single, has_lying_disks, is_userspace, is_aged, has_schedule }
+    }
+
+    /// The time for a step that copies or reads the whole history, which grows during a run.
+    pub(super) fn patience(&self) -> Duration {
+        Duration::from_mins(if self.is_aged { 4 } else { 1 }) + self.workload.duration / 10
     }
 
     /// The number of hosts for nodes: one for each founder, and one for a node that joins if the plan has that.
@@ -101,6 +112,8 @@ impl Plan {
             (" --single", self.is_single),
             (" --lying-disks", self.has_lying_disks),
             (" --userspace", self.is_userspace),
+            (" --aged", self.is_aged),
+            (" --scheduled-backups", self.has_schedule),
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag);
         let flags: String = flags.collect();
@@ -305,6 +318,8 @@ mod tests {
         let (is_single, has_lying_disks, is_userspace) = (true, true, true);
         let plan = Plan { is_single, has_lying_disks, is_userspace, ..plan };
         assert_eq!(plan.replay(), format!("{command} --single --lying-disks --userspace"));
+        let plan = Plan { is_aged: true, has_schedule: true, ..plan };
+        assert!(plan.replay().ends_with(" --userspace --aged --scheduled-backups"));
     }
 
     #[test]

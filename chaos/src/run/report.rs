@@ -41,6 +41,8 @@ pub struct Report {
     pub checked: Checked,
     /// The contents of the cluster restored from the last backup; empty if there was no backup.
     pub restored: Restored,
+    /// The same for the nodes' schedule; `None` without one.
+    pub scheduled: Option<Restored>,
     pub files: Files,
     /// Commands, cancellations and calls that were in flight when a fault began.
     pub under_way_at_faults: u64,
@@ -123,19 +125,26 @@ impl Report {
             timeline: timeline(&histories),
             checked,
             restored,
+            scheduled: None,
             files: Files::default(),
             faults,
         }
     }
 
-    /// Adds the check of the history.
-    pub(super) fn with_files(mut self, files: Files) -> Self {
+    /// Adds the checks of the scheduled backup and of the history.
+    pub(super) fn with_copies(mut self, scheduled: Option<Restored>, files: Files) -> Self {
+        if let Some(Restored { owed, violations, .. }) = &scheduled {
+            self.violations.extend(violations.iter().map(|it| format!("by the schedule: {it}")));
+            if *owed == 0 {
+                self.vacuous.push("no scheduled backup was restored that owed anything".to_owned());
+            }
+        }
         self.violations.extend(files.violations.iter().map(ToString::to_string));
         if files.sealed == 0 {
             self.vacuous.push("no file that the run has sealed was checked".to_owned());
         }
         let verdict = Verdict::new(!self.violations.is_empty(), !self.vacuous.is_empty());
-        Self { verdict, files, ..self }
+        Self { verdict, scheduled, files, ..self }
     }
 
     /// For each nemesis, the number of faults and of affected items.
@@ -257,12 +266,7 @@ impl fmt::Display for Report {
         writeln!(f, "{routes}\n{rules}\n{actions}\n{assets}\n{notifications}")?;
         let Checked { rollouts, amqp, broker, .. } = &self.checked;
         writeln!(f, "{rollouts}\n{amqp}\n{broker}")?;
-        let Files { named, sealed, .. } = self.files;
-        writeln!(f, "history    {named} files on each node, {sealed} of them from this run")?;
-        if self.restored.owed > 0 {
-            let Restored { messages, owed, .. } = self.restored;
-            writeln!(f, "restored   {messages} messages, {owed} changes owed by the last backup")?;
-        }
+        self.write_copies(f)?;
         let faults = self.by_nemesis().into_iter();
         let faults: Vec<String> = faults
             .map(|(nemesis, (faults, evidence))| format!("{faults} {nemesis} ({evidence} hits)"))
@@ -291,6 +295,23 @@ impl fmt::Display for Report {
 }
 
 impl Report {
+    fn write_copies(&self, f: &mut impl fmt::Write) -> fmt::Result {
+        let Files { named, sealed, aged, days, .. } = self.files;
+        writeln!(f, "history    {named} files on each node, {sealed} of them from this run")?;
+        writeln!(f, "aged       {aged} items of {days} past days were read at each node")?;
+        for (kind, backup) in
+            [("manual", Some(&self.restored)), ("scheduled", self.scheduled.as_ref())]
+        {
+            if let Some(Restored { messages, owed, .. }) = backup.filter(|it| it.owed > 0) {
+                writeln!(
+                    f,
+                    "restored   {messages} messages, {owed} changes owed by the last {kind} backup"
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     /// Prints what was left out, what is wrong, and what the run fails to prove.
     fn write_findings(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for LeftOut { nemesis, reason } in &self.left_out {
@@ -338,6 +359,10 @@ mod tests {
         let lost = report(Restored { owed: 1, violations: vec![lost], messages: 0 });
         assert_eq!(lost.verdict, Verdict::Invalid);
         assert!(lost.violations[0].contains("message 3"), "{:?}", lost.violations);
+        let by_schedule = |found| nothing.clone().with_copies(Some(found), Files::default());
+        let none = by_schedule(Restored::default());
+        assert!(none.vacuous.iter().any(|why| why.contains("no scheduled backup")), "{none}");
+        assert_eq!(by_schedule(lost.restored).verdict, Verdict::Invalid);
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub(super) struct Site {
     founders: usize,
     spare: Option<Arc<Mutex<Spare>>>,
     shelf: Rc<Shelf>,
+    /// [`Plan::patience`].
+    pub(super) patience: Duration,
     _folder: TempDir,
 }
 
@@ -56,7 +58,11 @@ impl Site {
     ) -> anyhow::Result<(Self, Vec<LeftOut>)> {
         let folder = TempDir::with_prefix("drover-chaos-site-")?;
         let founders = plan.workload.nodes;
-        let mut setups = vec![NodeSetup::default().sealing_soon(); plan.hosts()];
+        let shelf = Shelf::new(folder.path());
+        // A full disk reports a small size. By default, retention would then delete history to fit into half of that.
+        let setup = NodeSetup::default().sealing_soon().with("DROVER_RETENTION__BYTES", "100GiB");
+        let setup = if plan.has_schedule { shelf.schedule(setup)? } else { setup };
+        let mut setups = vec![setup; plan.hosts()];
         let mut obstacles: Vec<(Need, String)> = Vec::new();
         let network = match lab {
             Ok(lab) => {
@@ -101,8 +107,18 @@ impl Site {
             Some(LeftOut { nemesis: *nemesis, reason: reason.clone() })
         });
         let left_out = left_out.collect();
-        let (spare, shelf) = (None, Shelf::new(folder.path().join("backups")));
-        let site = Self { network, disks, clocks, setups, founders, spare, shelf, _folder: folder };
+        let (spare, patience) = (None, plan.patience());
+        let site = Self {
+            network,
+            disks,
+            clocks,
+            setups,
+            founders,
+            spare,
+            shelf,
+            patience,
+            _folder: folder,
+        };
         Ok((site, left_out))
     }
 

@@ -14,17 +14,18 @@ use super::seen::Seen;
 use crate::nodes::admin::Admin;
 use crate::peers::until_ok;
 
-/// A split waits for the moves of a node that joins and leaves in the same period.
-const PATIENCE: Duration = Duration::from_mins(3);
-
 /// Splits at a random shard. It has no effect once each shard is a group.
-pub(super) async fn run(admin: Admin, mut random: StdRng) -> anyhow::Result<Seen> {
+pub(super) async fn run(
+    admin: Admin,
+    mut random: StdRng,
+    patience: Duration,
+) -> anyhow::Result<Seen> {
     let begin = Instant::now();
-    let status = until_ok("a node has the status", PATIENCE, async || admin.status().await).await?;
+    let status = until_ok("a node has the status", patience, async || admin.status().await).await?;
     let Some(shard) = inner_shards(&status).choose(&mut random).copied() else {
         return Ok(Seen::of(0, "each shard is a group"));
     };
-    until_ok("a split ends", PATIENCE, async || {
+    until_ok("a split ends", patience, async || {
         let answer = admin.split(shard).await;
         let is_inner = inner_shards(&admin.status().await?).contains(&shard);
         ensure!(!is_inner, "no group begins at shard {shard}, and the request gave {answer:?}");
