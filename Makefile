@@ -114,6 +114,10 @@ faults: build clients ## cut networks, disks and power of a real cluster once ea
 faults-proof: build clients ## let disks lie about syncs: the checks must then find lost messages
 	$(NEXTEST) --test faults --no-capture disks_that_lie
 
+faults-hour: clients ## put an aged hub of the release build under faults for an hour, and write a page for the manual
+	$(RELEASE_BUILD) --bins
+	.ci/no-panics $(RELEASE)/chaos run --minutes 60 --aged --scheduled-backups --report $(RELEASE_TARGET)/faults-hour $(ARGS)
+
 soak: build clients ## cut networks, disks and power of a real cluster, seed after seed, until stopped or something breaks
 	$(CHAOS) run --until-stopped --minutes 10 --report $(CARGO_TARGET_DIR)/soak $(ARGS)
 

@@ -143,6 +143,14 @@ pub async fn raise_file_limit(files: u32) -> anyhow::Result<()> {
     Err(anyhow!("this user may not hold 20,000 files: raise `ulimit -Hn`"))
 }
 
+/// The number of this machine's cores, and their model.
+pub fn processor() -> String {
+    let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let cores = info.lines().filter(|line| line.starts_with("processor")).count();
+    format!("{cores} cores, {}", model.map_or("unknown", |(_, name)| name))
+}
+
 /// The limit on open files of this process and its children.
 pub fn file_limit() -> anyhow::Result<u64> {
     field(&fs::read_to_string("/proc/self/limits")?, "Max open files")

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::figures::median;
 use crate::load::{Payload, Sensor};
+use crate::process::processor;
 
 const FSYNCS: usize = 200;
 const BODIES: u32 = 10_000;
@@ -39,13 +40,6 @@ pub(super) async fn measure(repeats: usize) -> anyhow::Result<impl Iterator<Item
         format!("generating one message body {} ns", body_ns()),
     ];
     Ok(lines.into_iter())
-}
-
-fn processor() -> String {
-    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let cores = info.lines().filter(|line| line.starts_with("processor")).count();
-    format!("{cores} cores, {}", model.map_or("unknown", |(_, name)| name))
 }
 
 fn fsync_us() -> anyhow::Result<f64> {

@@ -11,6 +11,7 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum as _};
 use drover_chaos::kill::report::Verdict;
 use drover_chaos::net::lab::{self, Lab};
+use drover_chaos::run::manual::{self, Origin};
 use drover_chaos::run::nemesis::Nemesis;
 use drover_chaos::run::plan::Plan;
 use drover_chaos::run::{self, page};
@@ -35,7 +36,7 @@ pub(super) struct Run {
     /// What happens to the cluster. Default: everything.
     #[arg(long, value_enum, value_delimiter = ',')]
     nemesis: Vec<Nemesis>,
-    /// Write the report here, as report.json and report.html.
+    /// Write the report here, as report.json and report.html, and as chaos-run.md with chaos-run.svg for the manual.
     #[arg(long)]
     report: Option<PathBuf>,
     /// Run with one seed after the other until one fails or this is interrupted.
@@ -125,11 +126,13 @@ impl Run {
         process::raise_file_limit(65_536).await?;
         // Inside a lab this folder belongs to the run; the outer process keeps it if the run fails.
         let logs = self.lab_of.map(|_| std::env::temp_dir());
+        let origin = Origin::find().await?;
         let report = run::run(plan, lab, logs.as_deref()).await?;
         if let Some(folder) = &self.report {
             std::fs::create_dir_all(folder)?;
             std::fs::write(folder.join("report.json"), serde_json::to_vec_pretty(&report)?)?;
             std::fs::write(folder.join("report.html"), page::html(&report))?;
+            manual::write(folder, plan, &origin, &report)?;
         }
         super::print(&report, &report, self.json)?;
         for left in report.left_out.iter().filter(|_| !self.userspace) {

@@ -3,8 +3,8 @@
 //! [`nemesis`] names the faults, and [`plan`] draws their timetable. [`site`] has the nodes with their networks, disks and
 //! clocks, and [`fault`] starts and ends each fault. The workload and its checks are those of the kill test ([`crate::kill`]).
 //! [`files`] gives the hub a history, and checks it on the disks.
-//! [`timeline`], [`around`] and [`outage`] measure what devices noticed. [`report`] gives the verdict, and [`page`] shows it as
-//! HTML.
+//! [`timeline`], [`around`] and [`outage`] measure what devices noticed. [`report`] gives the verdict, [`page`] shows it as
+//! HTML, and [`manual`] as Markdown.
 //!
 //! The same seed gives the same faults at the same times and the same devices, but real processes interleave differently each
 //! time.
@@ -15,6 +15,7 @@ mod fault;
 mod files;
 mod flips;
 mod herd;
+pub mod manual;
 mod member;
 pub mod nemesis;
 mod network;

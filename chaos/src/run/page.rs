@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use super::around::Around;
 use super::nemesis::Nemesis;
 use super::report::Report;
+use super::timeline::Second;
 
 const STYLE: &str = "body{font:14px/1.5 system-ui,sans-serif;max-width:1080px;margin:2em auto;padding:0 1em;color:#1c2733}\
 h1{font-size:1.5em}h2{font-size:1.1em;margin-top:2em}table{border-collapse:collapse}\
@@ -13,10 +14,12 @@ td.n,th.n{text-align:right}.valid{color:#0a7d38}.red{color:#b3261e}code{backgrou
 svg{width:100%;height:auto}";
 /// Sizes of the plots, in SVG units.
 const WIDTH: f64 = 1000.0;
-const LEFT: f64 = 60.0;
+const LEFT: f64 = 80.0;
 const PLOT_HEIGHT: f64 = 130.0;
 const GAP: f64 = 30.0;
 const ROW: f64 = 16.0;
+/// A longer timeline joins its seconds, which keeps the picture small.
+const POINTS_MAX: usize = 600;
 /// The shortest and the longest latency on the logarithmic scale.
 const LATENCY_MS: (f64, f64) = (1.0, 30_000.0);
 const LATENCY_LABEL: &str = "p99 30 s … 1 ms, logarithmic";
@@ -195,8 +198,8 @@ fn faults(page: &mut String, report: &Report) {
     page.push_str("</table>\n");
 }
 
-/// Plots throughput, latency below it, and a row with the times of each nemesis.
-fn picture(page: &mut String, report: &Report) {
+/// Plots throughput, latency below it, and a row with the times of each nemesis. The result is valid as an SVG file, too.
+pub(super) fn picture(page: &mut String, report: &Report) {
     let rows: Vec<Nemesis> = report.by_nemesis().into_keys().collect();
     let seconds = report.timeline.len().max(1) as f64;
     let at = |second: f64| LEFT + (WIDTH - LEFT) * second / seconds;
@@ -205,59 +208,64 @@ fn picture(page: &mut String, report: &Report) {
     put(
         page,
         format_args!(
-            "<svg viewBox=\"0 0 {WIDTH} {height}\" font-size=\"11\" role=\"img\" aria-label=\"throughput, latency and faults over time\">\n"
+            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"11\" \
+             role=\"img\" aria-label=\"throughput, latency and faults over time\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
         ),
     );
-    for fault in &report.faults {
-        let row = rows.iter().position(|nemesis| *nemesis == fault.nemesis).unwrap_or(0) as f64;
-        let (from, until) = (at(fault.from_ms as f64 / 1000.0), at(fault.until_ms as f64 / 1000.0));
-        let width = (until - from).max(1.0);
-        let (bar_top, bar_height) = (rows_top + row * ROW + 2.0, ROW - 4.0);
-        let detail = escaped(&fault.detail);
+    let step = report.timeline.len().div_ceil(POINTS_MAX).max(1);
+    for (nemesis, row) in rows.iter().zip(0_u32..) {
+        let (middle, mut bars) = (rows_top + (f64::from(row) + 0.5) * ROW, String::new());
+        for fault in report.faults.iter().filter(|fault| fault.nemesis == *nemesis) {
+            let from = at(fault.from_ms as f64 / 1000.0);
+            let width = (at(fault.until_ms as f64 / 1000.0) - from).max(1.0);
+            put(&mut bars, format_args!("M{from:.1} {middle}h{width:.1}"));
+            // In a long run, the shades would cover the whole plot.
+            if step == 1 {
+                put(
+                    page,
+                    format_args!(
+                        "<path d=\"M{from:.1} 0h{width:.1}V{rows_top}H{from:.1}\" fill=\"#d9822b\" opacity=\".13\"/>"
+                    ),
+                );
+            }
+        }
+        let (right, baseline) = (LEFT - 4.0, middle + 4.0);
         put(
             page,
             format_args!(
-                "<rect x=\"{from:.1}\" y=\"0\" width=\"{width:.1}\" height=\"{rows_top}\" fill=\"#d9822b\" opacity=\".13\"/>"
-            ),
-        );
-        put(
-            page,
-            format_args!(
-                "<rect x=\"{from:.1}\" y=\"{bar_top:.1}\" width=\"{width:.1}\" height=\"{bar_height}\" fill=\"#d9822b\"><title>{} at node {}: {detail}</title></rect>\n",
-                fault.nemesis, fault.node
-            ),
-        );
-    }
-    for (nemesis, row) in rows.iter().zip(1_u32..) {
-        let baseline = rows_top + f64::from(row) * ROW - 4.0;
-        put(
-            page,
-            format_args!(
-                "<text x=\"{}\" y=\"{baseline:.1}\" text-anchor=\"end\">{nemesis}</text>\n",
-                LEFT - 4.0
+                "<path d=\"{bars}\" stroke=\"#d9822b\" stroke-width=\"12\"/>\n<text x=\"{right}\" y=\"{baseline}\" text-anchor=\"end\">{nemesis}</text>\n"
             ),
         );
     }
-    let most = report.timeline.iter().map(|second| second.acknowledged).max().unwrap_or(1).max(1);
-    let throughput =
-        report.timeline.iter().map(|second| 1.0 - second.acknowledged as f64 / most as f64);
-    line(page, "#2463a8", 0.0, throughput, &at);
-    let latency = report.timeline.iter().map(|second| 1.0 - logarithmic(second.p99_ms as f64));
-    line(page, "#8a3b8f", latency_top, latency, &at);
-    axis(page, 0.0, &format!("{most}/s acknowledged"));
-    axis(page, latency_top, LATENCY_LABEL);
+    let points: Vec<Second> = report.timeline.chunks(step).map(joined).collect();
+    let at_point = |point: f64| at(point * step as f64);
+    // Leaves room above the line for its label.
+    let most = points.iter().map(|point| point.acknowledged).max().unwrap_or(0) * 6 / 5 + 1;
+    let throughput = points.iter().map(|point| 1.0 - point.acknowledged as f64 / most as f64);
+    line(page, "#2463a8", 0.0, throughput, &at_point);
+    let latency = points.iter().map(|point| 1.0 - logarithmic(point.p99_ms as f64));
+    line(page, "#8a3b8f", latency_top, latency, &at_point);
+    axis(page, 0.0, &format!("acknowledged {most}/s … 0, mean of {step} s"));
+    axis(page, latency_top, &format!("{LATENCY_LABEL}, worst second of {step}"));
     for tenth in 0..=10 {
         let second = seconds * f64::from(tenth) / 10.0;
         put(
             page,
             format_args!(
                 "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{second:.0} s</text>\n",
-                at(second).min(WIDTH - 14.0),
+                at(second).min(WIDTH - 22.0),
                 height - 8.0
             ),
         );
     }
     page.push_str("</svg>\n");
+}
+
+/// The mean throughput and the worst latency of at least one second.
+fn joined(seconds: &[Second]) -> Second {
+    let acknowledged: u64 = seconds.iter().map(|second| second.acknowledged).sum();
+    let p99_ms = seconds.iter().map(|second| second.p99_ms).max().unwrap_or(0);
+    Second { acknowledged: acknowledged / seconds.len() as u64, p99_ms }
 }
 
 /// The position of a latency on the scale, from 0 for the shortest to 1 for the longest.

@@ -21,6 +21,7 @@ use crate::promises::restored::Restored;
 
 /// The most lines printed of each kind. The JSON has all of them.
 const SHOWN_MAX: usize = 20;
+pub(super) const SUBJECT_WIDTH: usize = 11;
 
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
@@ -227,6 +228,20 @@ pub(super) fn never_killed(plan: &Plan, faults: &[Fault]) -> Option<u32> {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_counts(f)?;
+        self.write_findings(f)?;
+        let violations = self.violations.len();
+        write!(
+            f,
+            "verdict    {:?}, {violations} violations; again with: {}",
+            self.verdict, self.replay
+        )
+    }
+}
+
+impl Report {
+    /// Each line begins with a subject of [`SUBJECT_WIDTH`] characters.
+    pub(super) fn write_counts(&self, f: &mut impl fmt::Write) -> fmt::Result {
         let Checked { telemetry, twins, commands, methods, .. } = &self.checked;
         writeln!(
             f,
@@ -284,17 +299,9 @@ impl fmt::Display for Report {
             let bound = self.loss_bound;
             writeln!(f, "bound      less than {bound:.1e} of messages are lost (95 %)")?;
         }
-        self.write_findings(f)?;
-        let violations = self.violations.len();
-        write!(
-            f,
-            "verdict    {:?}, {violations} violations; again with: {}",
-            self.verdict, self.replay
-        )
+        Ok(())
     }
-}
 
-impl Report {
     fn write_copies(&self, f: &mut impl fmt::Write) -> fmt::Result {
         let Files { named, sealed, aged, days, .. } = self.files;
         writeln!(f, "history    {named} files on each node, {sealed} of them from this run")?;
@@ -313,7 +320,7 @@ impl Report {
     }
 
     /// Prints what was left out, what is wrong, and what the run fails to prove.
-    fn write_findings(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(super) fn write_findings(&self, f: &mut impl fmt::Write) -> fmt::Result {
         for LeftOut { nemesis, reason } in &self.left_out {
             writeln!(f, "LEFT OUT   {nemesis}: {reason}")?;
         }
