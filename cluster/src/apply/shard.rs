@@ -474,6 +474,8 @@ impl ShardState {
                 *sources,
             )?);
         }
+        // These writes come first, so they cannot bring back a task that the same entry has removed.
+        self.writes.splice(..0, jobs::erase(&*self.storage, self.shard, devices)?);
         self.erase_answers(Offset::default()..*before, |it| devices.contains(&it.device))
     }
 

@@ -1,8 +1,10 @@
 //! The progress of jobs in a shard, and their tasks.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use drover_core::ids::{LogTime, ShardId};
-use drover_core::job::{JobKey, Page, Progress, Read, Task};
+use drover_core::ids::{DeviceId, LogTime, ShardId};
+use drover_core::job::{JobKey, Page, Progress, Read, State, Task};
 
 use super::state::decoded;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, keys};
@@ -41,8 +43,37 @@ pub fn read(storage: &dyn Storage, shard: ShardId, read: &Read) -> Result<Page, 
     let bytes: usize = records.iter().map(|(key, value)| key.len() + value.len()).sum();
     // No task has half the size of a page, so a scan with fewer bytes has not ended at that limit.
     let is_full = records.len() >= limit.records || bytes >= limit.bytes / 2;
-    let task = |(_, value)| decoded("a task of a job", record::decode(value));
-    Ok(Page { progress, tasks: records.into_iter().map(task).collect::<Result<_, _>>()?, is_full })
+    let tasks = records.into_iter().map(|(_, value)| decode_task(value));
+    Ok(Page { progress, tasks: tasks.collect::<Result<_, _>>()?, is_full })
+}
+
+fn decode_task(value: Bytes) -> Result<Task, Error> {
+    decoded("a task of a job", record::decode(value))
+}
+
+/// The writes that remove the answers of these devices from all jobs. Their tasks stay, because the progress counts them.
+pub(crate) fn erase(
+    storage: &dyn Storage,
+    shard: ShardId,
+    devices: &BTreeSet<DeviceId>,
+) -> Result<Vec<Write>, Error> {
+    let (mut left, mut writes) = (keys::shard(shard), Vec::new());
+    // The key of a job's progress comes first, and is the prefix of its tasks.
+    while let Some((job, _)) =
+        storage.scan(Table::Job, left.clone(), Order::Ascending, ScanLimit::records(1))?.pop()
+    {
+        for device in devices {
+            let key = [&job[..], device.as_str().as_bytes()].concat();
+            if let Some(task) = storage.get(Table::Job, &key)?.map(decode_task).transpose()?
+                && matches!(task.state, State::Completed(Some(_)))
+            {
+                let value = record::encode(&Task { state: State::Completed(None), ..task });
+                writes.push(Write::Put { table: Table::Job, key, value });
+            }
+        }
+        left.start = [&job[..], &[0xff]].concat();
+    }
+    Ok(writes)
 }
 
 /// The writes of a step that was accepted.

@@ -1,9 +1,57 @@
-//! The cost of a job, and old jobs. No API can create an old one, because it replaces a past start with the present.
+//! The cost of a job, its devices and its results, and old jobs. No API can create an old one, because it replaces a past start
+//! with the present.
 
 use drover_core::definitions::{ABSENT, JobStatus, Kind};
 use drover_core::documents::{iso_time, members, text};
+use drover_core::job::{self, JobKey, Step, Work};
+use drover_core::method::MethodResponse;
 
 use super::*;
+
+async fn hub_with_pump() -> (Node, DeviceId) {
+    let node =
+        start_in_memory_with(1, |config| config.clock = history::paused_clock()).await.remove(0);
+    create(&node.cluster, &id("pump")).await;
+    (node, id("pump"))
+}
+
+/// Commits the first steps of a job that is not defined yet, in the shard of the device.
+async fn begin(cluster: &Cluster, name: &str, device: &DeviceId, later: Vec<Work>) -> JobKey {
+    let key = JobKey { start: cluster.now(), name: name.to_owned() };
+    let select = Work::Select { devices: vec![device.clone()], next: None };
+    for (number, work) in (0..).zip([select].into_iter().chain(later)) {
+        let step = Box::new(Step { job: key.clone(), number, work });
+        cluster.ask_shard(shard(cluster, device), step).await.expect("the next step");
+    }
+    key
+}
+
+async fn task(cluster: &Cluster, key: &JobKey, device: &DeviceId) -> job::Task {
+    let read = job::Read { job: key.clone(), device: Some(device.clone()), after: None, limit: 1 };
+    cluster.read(shard(cluster, device), read).await.expect("a page").tasks.remove(0)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_removes_the_answers_of_its_device_from_all_jobs() {
+    let (Node { cluster, .. }, pump) = Box::pin(hub_with_pump()).await;
+    let mut others = (0..99).map(|number| id(&format!("pump-{number}")));
+    let other = others.find(|it| shard(&cluster, it) == shard(&cluster, &pump)).expect("an id");
+    let answer = MethodResponse { status: 200, payload: Bytes::from_static(b"47") };
+    let answered = job::State::Completed(Some(answer));
+    let mut all = Vec::new();
+    for (name, device) in [("first", &pump), ("second", &other), ("third", &pump)] {
+        let calls = vec![
+            Work::Call { ended: Vec::new(), begun: vec![device.clone()] },
+            Work::Call { ended: vec![(device.clone(), answered.clone())], begun: Vec::new() },
+        ];
+        all.push((Box::pin(begin(&cluster, name, device, calls)).await, device));
+    }
+    Box::pin(cluster.erase(&pump)).await.expect("erased");
+    for (key, device) in all {
+        let expected = if *device == pump { job::State::Completed(None) } else { answered.clone() };
+        assert_eq!(task(&cluster, &key, device).await.state, expected, "{}", key.name);
+    }
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_job_is_deleted_after_thirty_days_and_newer_ones_keep_their_results() {
