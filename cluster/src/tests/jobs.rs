@@ -5,6 +5,7 @@ use drover_core::definitions::{ABSENT, JobStatus, Kind};
 use drover_core::documents::{iso_time, members, text};
 use drover_core::job::{self, JobKey, Step, Work};
 use drover_core::method::MethodResponse;
+use drover_core::operations::Delete;
 
 use super::*;
 
@@ -99,4 +100,25 @@ async fn the_shards_without_devices_of_a_job_share_their_entries() {
     assert_eq!(report().await.counts.succeeded, 1);
     let entries = group.progress().last_log_index - before;
     assert!(entries <= 10, "{entries} entries");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_does_not_reach_a_new_device_with_the_id_of_one_that_it_has_found() {
+    let (Node { cluster, .. }, pump) = Box::pin(hub_with_pump()).await;
+    let deleted = job::State::failed(&Refusal::not_found(&pump));
+    for (name, action) in [("tags", Value::Object(object("floor", 1))), ("method", text("reboot"))]
+    {
+        let key = Box::pin(begin(&cluster, name, &pump, Vec::new())).await;
+        let found = task(&cluster, &key, &pump).await.updated;
+        until("a later time", async || cluster.now() > found).await;
+        cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+        create(&cluster, &pump).await;
+        let start = text(iso_time(key.start));
+        let document = members([("devices", text("*")), ("start", start), (name, action)]);
+        cluster.define(Kind::Job, name, ABSENT, document).await.expect("a job");
+        let status = async || cluster.job(name).await.expect("a job").status;
+        until("its end", async || status().await == JobStatus::Completed).await;
+        assert_eq!(task(&cluster, &key, &pump).await.state, deleted, "{name}");
+    }
+    assert!(cluster.twin(&pump).await.expect("a twin").tags.is_empty());
 }

@@ -55,7 +55,7 @@ pub enum Work {
         tags: Option<Object>,
         #[n(2)]
         desired: Option<Object>,
-        /// The results of those devices whose types refuse the patch. Their twins stay as they are.
+        /// The results of those devices that were deleted, or whose types refuse the patch. Their twins stay as they are.
         #[n(3)]
         refused: Option<BTreeMap<DeviceId, State>>,
     },

@@ -31,9 +31,19 @@ impl Calls {
     /// Calls of one job in one shard. If the shard changes its leader, the results of so many are unknown.
     pub(super) const MAX: usize = 64;
 
-    /// Calls devices, after a step has recorded that.
-    pub(super) fn begin(&mut self, worker: &Worker, job: &JobKey, devices: Vec<DeviceId>) {
+    /// Calls devices, after a step has recorded that. Those in `failed` get their results without a call.
+    pub(super) fn begin(
+        &mut self,
+        worker: &Worker,
+        job: &JobKey,
+        devices: Vec<DeviceId>,
+        mut failed: BTreeMap<DeviceId, State>,
+    ) {
         for device in devices {
+            if let Some(state) = failed.remove(&device) {
+                self.known.insert(device, Some(state));
+                continue;
+            }
             self.known.insert(device.clone(), None);
             let (worker, job) = (worker.clone(), job.clone());
             self.tasks.spawn(async move {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use drover_core::definitions::{Action, Job, Kind};
 use drover_core::ids::DeviceId;
 use drover_core::job::{JobKey, Progress, Read, State, Step, Work};
+use drover_core::refusal::Refusal;
 
 use super::calls::Calls;
 use crate::error::Error;
@@ -95,11 +96,13 @@ impl Runner {
         {
             return Ok(Some(Box::new(step)));
         }
+        let Work::Call { ended, begun } = work else {
+            return self.worker.leader.commit(Box::new(step)).await.map(|()| None);
+        };
+        let deleted = self.deleted(&begun)?;
         self.worker.leader.commit(Box::new(step)).await?;
-        if let Work::Call { ended, begun } = work {
-            self.calls.forget(&ended);
-            self.calls.begin(&self.worker, &self.key, begun);
-        }
+        self.calls.forget(&ended);
+        self.calls.begin(&self.worker, &self.key, begun, deleted);
         Ok(None)
     }
 
@@ -143,18 +146,30 @@ impl Runner {
         })
     }
 
-    /// The results of the devices whose types refuse the patch.
+    /// The results of the pending devices that were deleted. The job must not reach a new device with such an id.
+    fn deleted(&self, devices: &[DeviceId]) -> Result<BTreeMap<DeviceId, State>, Error> {
+        self.worker.leader.read(|store, shard| {
+            let mut deleted = BTreeMap::new();
+            for device in devices {
+                if jobs::is_deleted(store, shard, &self.key, device)? {
+                    deleted.insert(device.clone(), State::failed(&Refusal::not_found(device)));
+                }
+            }
+            Ok(deleted)
+        })
+    }
+
+    /// The results of the devices that were deleted, or whose types refuse the patch.
     fn refused(
         &self,
         devices: &[DeviceId],
         sent: Sent<'_>,
     ) -> Result<BTreeMap<DeviceId, State>, Error> {
-        let leader = &self.worker.leader;
+        let (leader, mut refused) = (&self.worker.leader, self.deleted(devices)?);
         leader.read(|_, _| {
-            let mut refused = BTreeMap::new();
             for device in devices {
                 if let Some(refusal) = leader.check_model(device, sent)? {
-                    refused.insert(device.clone(), State::failed(&refusal));
+                    refused.entry(device.clone()).or_insert_with(|| State::failed(&refusal));
                 }
             }
             Ok(refused)
