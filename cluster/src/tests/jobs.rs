@@ -122,3 +122,20 @@ async fn a_job_does_not_reach_a_new_device_with_the_id_of_one_that_it_has_found(
     }
     assert!(cluster.twin(&pump).await.expect("a twin").tags.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_job_runs_although_a_deleted_one_with_its_name_and_start_was_cancelled() {
+    let (Node { cluster, .. }, _) = Box::pin(hub_with_pump()).await;
+    let (start, tags) = (iso_time(cluster.now().plus_ms(10_000)), object("floor", 1));
+    let document =
+        members([("devices", text("*")), ("start", text(start)), ("tags", Value::Object(tags))]);
+    let end = async || cluster.job("night").await.expect("a job").job.end;
+    cluster.define(Kind::Job, "night", ABSENT, document.clone()).await.expect("a job");
+    Box::pin(cluster.cancel_job("night")).await.expect("cancelled");
+    until("the end of the first", async || end().await.is_some()).await;
+    cluster.delete_definition(Kind::Job, "night", Condition::Any).await.expect("deleted");
+
+    cluster.define(Kind::Job, "night", ABSENT, document).await.expect("a job");
+    until("the end of the second", async || end().await.is_some()).await;
+    assert_eq!(end().await.map(|it| it.counts.succeeded), Some(1));
+}

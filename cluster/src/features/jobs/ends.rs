@@ -65,7 +65,8 @@ async fn look(cluster: &Cluster) {
 
 async fn end(cluster: &Cluster, name: &str, job: &Job) -> Result<(), Error> {
     let shards = cluster.job_progress(&job.key(name)).await?;
-    if shards.iter().all(|progress| progress.has_ended) {
+    let is_early = job.is_cancelled && cluster.now() < job.start;
+    if shards.iter().all(|progress| progress.has_ended || is_early && progress.steps == 0) {
         let is_complete = shards.iter().all(Progress::is_complete);
         let end = JobEnd { at: cluster.now(), is_complete, counts: total(&shards) };
         cluster.amend_job(name, "end", Value::Object(end.document())).await?;

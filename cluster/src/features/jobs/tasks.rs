@@ -9,6 +9,7 @@ use drover_core::definitions::{Action, Job, Kind};
 use drover_core::ids::DeviceId;
 use drover_core::job::{JobKey, Progress, Read, State, Step, Work};
 use drover_core::refusal::Refusal;
+use tokio::time::sleep;
 
 use super::calls::Calls;
 use crate::error::Error;
@@ -77,6 +78,11 @@ impl Runner {
                 worker.leader.read(|store, shard| jobs::progress(store, &[], shard, &self.key))?;
             if progress.has_ended {
                 return Ok(());
+            }
+            // A job that is cancelled before its start leaves no record, because a later one may have the same name and start.
+            if progress.steps == 0 && worker.cluster.now() < self.key.start {
+                sleep(ACTIVE_INTERVAL).await;
+                continue;
             }
             let empty = worker.pace.paced(self.step(&progress)).await?;
             if let Some(step) = empty {
