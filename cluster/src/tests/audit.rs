@@ -6,6 +6,7 @@ use drover_core::documents::{members, text};
 use drover_core::ids::LogTime;
 use futures::future::join_all;
 
+use super::clock::{Clocks, NOTICED};
 use super::*;
 use crate::features::audit::ReadAudit;
 use crate::hub::audit::acting;
@@ -84,6 +85,24 @@ async fn floods_remove_their_own_oldest_records_and_no_others() {
     let trim = audit::plan_trim(store, place, limits, later).expect("readable");
     cluster.ask_shard(place.0, trim).await.expect("committed");
     assert_eq!(records(cluster, "twin.").await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_jumps_beyond_the_age_limit_removes_no_record() {
+    let clocks = Clocks::new(1);
+    let nodes = start_in_memory_with(1, |config| {
+        clocks.give(config);
+        config.limits.retention_interval = Duration::from_secs(1);
+    })
+    .await;
+    let cluster = &nodes[0].cluster;
+    acting(ada(), create(cluster, &id("pump"))).await;
+    let age_ms = cluster.shared.config.audit.age_ms_max;
+    clocks.set_all(2 * age_ms.cast_signed());
+    // Time is paused. This is enough for the jump, and for some rounds of retention.
+    sleep(NOTICED + Duration::from_secs(5)).await;
+    assert!(cluster.now().since_ms(clocks.now()) > age_ms);
+    assert_eq!(records(cluster, "device.create").await.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -75,8 +75,8 @@ async fn enforce_limits(cluster: &Cluster) {
 
 async fn trim_records(cluster: &Cluster, leader: &ShardLeader) -> Result<(), Error> {
     // One time for all steps: otherwise records would continue to expire, and other shards would wait.
-    let (shards, limits, now) =
-        (cluster.shard_count()?, cluster.shared.config.audit, cluster.now());
+    let (shards, limits) = (cluster.shard_count()?, cluster.shared.config.audit);
+    let now = cluster.shared.clock.aged(limits.age_ms_max);
     loop {
         let trim =
             leader.read(|store, shard| audit::plan_trim(store, (shard, shards), limits, now))?;
