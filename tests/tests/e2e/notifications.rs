@@ -292,6 +292,12 @@ async fn a_webhook_is_told_of_an_alarm_and_of_its_end() -> Result<()> {
     until("the alarm", &latest, |title| title == "[high] truck-0: Cargo is warm").await;
     truck.send(r#"{"t":5}"#).await?;
     until("its end", &latest, |title| title == "[cleared] truck-0: Cargo is warm").await;
+
+    truck.send(r#"{"t":9}"#).await?;
+    until("the next alarm", &latest, |title| title == "[high] truck-0: Cargo is warm").await;
+    run(&nodes, 0, "devices delete truck-0").await?;
+    let ended = "[cleared, device deleted] truck-0: Cargo is warm";
+    until("its end with the device", &latest, |title| title == ended).await;
     Ok(())
 }
 

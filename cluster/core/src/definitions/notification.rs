@@ -322,6 +322,15 @@ mod tests {
     }
 
     #[test]
+    fn an_outage_does_not_count_towards_the_wait_for_the_next_contact() {
+        let (mut story, mut outages) = (Story::new(), Outages::default());
+        assert_eq!(story.at(2), "shift raised");
+        outages.add(second(5)..second(105));
+        let call = story.night.next_call(&story.alarm, second(105), &outages).expect("a step");
+        assert!(call.at >= second(112), "{call:?}");
+    }
+
+    #[test]
     fn a_shelved_alarm_is_silent_and_then_starts_again_with_the_first_contact() {
         let mut story = Story::new();
         assert_eq!(story.at(2), "shift raised");

@@ -27,7 +27,7 @@ use crate::shard::leader::ShardLeader;
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{rules, state};
 
-/// The alarms of a deleted device end without an event of their own.
+/// The alarms of a deleted device end without an event of their own, unless contacts were called for them.
 const SOURCES: Sources = Sources::of(Source::Alarms).and(Sources::of(Source::Lifecycle));
 const EVENTS: PageLimit = PageLimit { messages: 1_000, bytes: 1024 * 1024, sources: SOURCES };
 pub(super) const DEVICES_AT_ONCE: usize = 16;

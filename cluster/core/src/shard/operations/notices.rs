@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 
 use super::{Facts, Operation};
 use crate::alarm::notices::{Call, Details, News, Told};
-use crate::alarm::{Alarm, Step};
+use crate::alarm::{Alarm, Alarms, DEVICE_DELETED, Step};
 use crate::ids::LogTime;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
@@ -76,6 +76,18 @@ impl Operation for Box<RecordTold> {
         }
         subject.store(is_same.then_some(Step::Notified), alarm);
         Ok(())
+    }
+}
+
+impl Subject<'_> {
+    /// Ends the alarms of a device that is being deleted, if contacts were called for them. Only an event gives those an all-clear.
+    pub(super) fn end_called_alarms(&mut self) {
+        let alarms = self.alarms().into_iter().flat_map(Alarms::values);
+        let called: Vec<_> = alarms.filter(|it| !it.calls().is_empty()).cloned().collect();
+        for mut alarm in called {
+            let step = alarm.withdraw(DEVICE_DELETED, self.stream.next, self.at);
+            self.store(step, alarm);
+        }
     }
 }
 

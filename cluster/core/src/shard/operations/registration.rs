@@ -231,6 +231,7 @@ impl Operation for Delete {
         check_etag(self.if_match, subject.device()?.etag)?;
         let former = subject.device_mut().presence.revoke(at);
         subject.forgo_all_on_clear();
+        subject.end_called_alarms();
         let device = subject.device_mut().clone();
         let twin = subject.twin().clone();
         subject.stream.retire(&device, &twin);
