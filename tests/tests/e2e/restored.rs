@@ -12,20 +12,23 @@ use drover_core::documents::iso_time;
 use drover_core::ids::LogTime;
 use drover_proto::admin::read_stream_request::From as Start;
 use drover_proto::admin::{CommandState, GetProgressRequest, ReadStreamRequest, Twin};
-use drover_tests::clients::Device;
 use drover_tests::clients::broker::{Publish, create_device, create_user};
+use drover_tests::clients::{Admin, Device};
 use drover_tests::https::Https;
 use drover_tests::nodes::Nodes;
 use drover_tests::{PATIENCE, needs, until, until_ok};
 use serde_json::{Value, json};
 use tokio::time::timeout;
+use tonic::Code;
 
 use crate::backup::restore;
 use crate::broker_sessions::connect;
 use crate::console::{given, person};
 use crate::health::{ALARMS, until_alarm};
 use crate::recover::{cluster_id, recover};
+use crate::revocation::{browser, sign_in};
 use crate::rules::{run, send_until};
+use crate::users::Terminal;
 
 /// Each is the source and the name of a route.
 const ROUTES: [&str; 3] = ["telemetry", "alarms", "audit"];
@@ -43,10 +46,33 @@ pub(crate) fn content(mut twin: Twin) -> Twin {
     Twin { etag: String::new(), version: 0, ..twin }
 }
 
+/// The session of a user and a link to the console. The hub cannot know whether they were ended after its copy.
+struct Logins {
+    session: String,
+    link: Value,
+}
+
+impl Logins {
+    async fn new(nodes: &Nodes) -> Result<Self> {
+        let printed = nodes.drover(0, &["console", "--ttl", "10m"]).await?;
+        let link = json!({ "link": printed.trim().split_once('=').context("a link")?.1 });
+        let session = Terminal::of(nodes, "ada", "--role administrator").await?.authorization()?;
+        Ok(Self { session, link })
+    }
+
+    async fn check_ended(&self, nodes: &Nodes) -> Result<()> {
+        let ada = Admin::with_credential(&nodes.ca(), nodes.grpc(0), Some(&self.session))?;
+        assert_eq!(ada.status().await.expect_err("it has ended").code(), Code::Unauthenticated);
+        assert_eq!(sign_in(&mut browser(nodes, 0).await?, &self.link).await?.status, 401);
+        Ok(())
+    }
+}
+
 /// What a pump and the systems around the hub remember.
 struct Plant {
     receiver: Receiver,
     key: String,
+    logins: Logins,
     /// The definitions and the alarm at the time of the copy.
     copied: Vec<Value>,
     copied_at: String,
@@ -88,6 +114,7 @@ impl Plant {
     async fn new(nodes: &Nodes) -> Result<Self> {
         let (admin, receiver) =
             (nodes.admin(0)?, Receiver::start(Ipv4Addr::LOCALHOST.into(), 0).await?);
+        let logins = Box::pin(Logins::new(nodes)).await?;
         receiver.judge_by(|_| 503);
         put_routes(nodes, 0, &receiver).await?;
         run(nodes, 0, "routes put events --to builtin://events").await?;
@@ -104,6 +131,7 @@ impl Plant {
         Ok(Self {
             receiver,
             key,
+            logins,
             copied: definitions_and_alarms(nodes).await?,
             copied_at: iso_time(LogTime::new(clock::unix_ms())),
             desired_version: 0,
@@ -182,6 +210,7 @@ impl Plant {
         let mut admin = nodes.admin(0)?;
         until_caught_up(nodes, 0, "rule", "warm").await;
         assert_eq!(definitions_and_alarms(nodes).await?, self.copied);
+        Box::pin(self.logins.check_ended(nodes)).await?;
         run(nodes, 0, r#"jobs patch tag --devices * --tags {"done":true}"#).await?;
         let mut pump = Box::pin(self.work(nodes, 0, life)).await?;
         let then = nodes.drover(0, &["devices", "state", "pump", "--at", &self.copied_at]).await?;

@@ -19,11 +19,11 @@ pub(crate) async fn run(nodes: &Nodes, line: &str) -> Result<String> {
     nodes.drover(0, &line.split(' ').collect::<Vec<_>>()).await
 }
 
-async fn browser(nodes: &Nodes, node: usize) -> Result<Https> {
+pub(crate) async fn browser(nodes: &Nodes, node: usize) -> Result<Https> {
     Https::connect(nodes.https(node), &nodes.tls()?).await
 }
 
-async fn sign_in(browser: &mut Https, entry: &Value) -> Result<Answer> {
+pub(crate) async fn sign_in(browser: &mut Https, entry: &Value) -> Result<Answer> {
     let json = ["Content-Type: application/json"];
     browser.ask("POST /console/session", &json, entry.to_string().as_bytes()).await
 }

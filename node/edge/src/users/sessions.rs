@@ -239,11 +239,14 @@ fn holder(cluster: &Cluster, stored: &Definition) -> Option<Arc<Definition>> {
     (session.stamp == stamp(cluster, &user, provider.as_deref())).then_some(user)
 }
 
-/// It has the id of the cluster, so that restoring a backup brings no session back.
+/// It has the id of the cluster and the time of its last restore or recovery, so that neither brings an ended session back.
 fn stamp(cluster: &Cluster, user: &Definition, provider: Option<&Definition>) -> String {
-    let id = cluster.meta().map(|meta| meta.cluster_id.clone()).unwrap_or_default();
+    let meta = cluster.meta();
+    let id = meta.as_ref().map_or("", |meta| meta.cluster_id.as_str());
+    let restore = meta.as_ref().and_then(|meta| meta.restore);
+    let restore = restore.map(|restore| format!("@{}", restore.at)).unwrap_or_default();
     let provider = provider.map(|provider| format!("/{}", provider.etag)).unwrap_or_default();
-    format!("{id}/{}{provider}", user.user_stamp())
+    format!("{id}{restore}/{}{provider}", user.user_stamp())
 }
 
 #[cfg(test)]
