@@ -79,10 +79,9 @@ pub fn run_writes(shard: ShardId, run: &Run) -> Vec<Write> {
         let saved = write(keys::saved_rules(shard), None);
         return vec![Write::DeleteRange { table: Table::Alarm, range }, saved];
     }
-    let remembered = run
-        .remembered
-        .iter()
-        .map(|(device, remembered)| write(key(device), Some(record::encode(remembered))));
+    let remembered = run.remembered.iter().map(|(device, remembered)| {
+        write(key(device), (!remembered.is_empty()).then(|| record::encode(remembered)))
+    });
     let saved = run.saved.iter();
     let saved = saved.map(|saved| write(keys::saved_rules(shard), Some(record::encode(saved))));
     remembered.chain(saved).collect()

@@ -3,6 +3,8 @@
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
 use drover_core::ids::LogTime;
+use drover_core::operations::Delete;
+use drover_core::run::Run;
 use drover_core::stream::RulesProgress;
 
 use super::history::paused_clock;
@@ -198,4 +200,36 @@ async fn a_checkpoint_comes_before_retention_deletes_the_messages_of_a_replay() 
     let first = hub.send(1, r#"{"t":1}"#).await;
     hub.send_each_second(52, r#"{"t":1}"#).await;
     assert!(hub.saved().from > first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_that_is_saved_after_the_deletion_of_its_device_reaches_no_new_one() {
+    let mut hub = Hub::start(1, "max(t, '1h') > 8 AND t = 1", None).await;
+    let (cluster, pump) = (hub.nodes[0].cluster.clone(), id("pump"));
+    let stored = |hub: &Hub| storage::rules::remembered(hub.store(), hub.shard, &pump);
+    hub.send(1, r#"{"t":9}"#).await;
+    until("the state is saved", async || !stored(&hub).expect("readable").is_empty()).await;
+    let (before, state) = (hub.progress(), stored(&hub).expect("readable"));
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    create(&cluster, &pump).await;
+    // This is the run of a runner that has not read the deletion yet.
+    until("the late run", async || {
+        let run = Run {
+            number: hub.progress().runs,
+            next: before.next,
+            until: before.until,
+            decisions: Vec::new(),
+            remembered: vec![(pump.clone(), state.clone())],
+            saved: None,
+        };
+        cluster.ask_shard(hub.shard, Box::new(run)).await.is_ok()
+    })
+    .await;
+
+    let (session, _queue) = open(&cluster, &pump).await;
+    hub.session = session;
+    let last = hub.send(1, r#"{"t":1}"#).await;
+    until("a decision", async || hub.progress().next > Some(last)).await;
+    assert!(hub.causes().is_empty());
+    assert_ne!(stored(&hub).expect("readable"), state);
 }

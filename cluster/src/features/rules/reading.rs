@@ -1,6 +1,6 @@
 //! A reading of a shard's stream by the rules: where they are, what they remember, and what they have decided.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
@@ -86,6 +86,8 @@ pub(super) struct Reading<'s> {
     in_vain: usize,
     passed: Passed,
     decisions: Vec<Decision>,
+    /// Devices whose state was saved after their deletion. The next commit removes it, so that no new device with the id gets it.
+    stale: BTreeSet<DeviceId>,
     unmet: Option<Unmet>,
     /// The end of the last messages that were removed from files, as by an accepted gap, if it is still ahead.
     hole_end: Option<Offset>,
@@ -216,6 +218,7 @@ impl<'s> Reading<'s> {
             in_vain: 0,
             passed: Passed::from(live_from),
             decisions: Vec::new(),
+            stale: BTreeSet::new(),
             gap: None,
             lost: outages.lost().iter().rev().filter(|it| it.end > noticed).cloned().collect(),
             hole_end: hole_end.or(is_overtaken.then_some(stored.first)),
@@ -443,7 +446,7 @@ impl<'s> Reading<'s> {
 
     /// Whether the decisions fill a commit.
     fn has_enough(&self) -> bool {
-        self.decisions.len() >= DECISIONS_AT_ONCE
+        self.decisions.len() + self.stale.len() >= DECISIONS_AT_ONCE
     }
 
     fn go_live(&mut self) -> Result<(), Error> {
@@ -506,6 +509,9 @@ impl<'s> Reading<'s> {
         if *source == Source::Lifecycle && self.engine.chooses_by(*source) && is_deletion() {
             // The id may have a device again, which has none of these alarms.
             self.engine.choose(device, None, &Known::default(), *at, *offset);
+            if !rules::remembered(self.storage, self.shard, device)?.is_empty() {
+                self.stale.insert(device.clone());
+            }
         }
         if !self.engine.knows(device) || self.engine.chooses_by(*source) {
             self.choose(device, *at, *offset)?;
@@ -580,6 +586,8 @@ impl<'s> Reading<'s> {
         let Self { storage, shard, .. } = *self;
         let known = if self.engine.knows(device) {
             Known::default()
+        } else if self.stale.contains(device) {
+            Known { alarms: rules::alarms(storage, shard, device)?, remembered: Vec::new() }
         } else {
             Known {
                 alarms: rules::alarms(storage, shard, device)?,
@@ -725,7 +733,12 @@ impl<'s> Reading<'s> {
     }
 
     pub(super) fn has_decided(&self) -> bool {
-        !self.decisions.is_empty()
+        !self.decisions.is_empty() || !self.stale.is_empty()
+    }
+
+    /// Empty states that replace those of deleted devices.
+    pub(super) fn take_stale(&mut self) -> Vec<(DeviceId, Vec<Remembered>)> {
+        mem::take(&mut self.stale).into_iter().map(|device| (device, Vec::new())).collect()
     }
 
     /// The first decisions, with all that follow from the same item. The position is before the next decision that is left.

@@ -310,8 +310,8 @@ impl Runner {
         }
         let decisions: Vec<_> = changes.into_iter().map(|(_, change)| change).collect();
         metrics::rules_decided(decisions.len());
-        let saved = reading.checked.take();
-        let run = Run { next: Some(next), until, decisions, saved, ..run(0) };
+        let (remembered, saved) = (reading.take_stale(), reading.checked.take());
+        let run = Run { next: Some(next), until, decisions, remembered, saved, ..run(0) };
         if !self.propose_next(reading, run).await {
             return Ok(false);
         }
