@@ -34,6 +34,7 @@ mod owners;
 mod partition;
 mod past;
 mod planned;
+mod plant;
 mod positions;
 mod presence;
 mod queries;

@@ -5,12 +5,10 @@ use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{FamilyHash, GroupId, LogTime};
 use drover_core::json::{parse_object, render_value};
 use drover_core::operations::Delete;
-use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::history::paused_clock;
 use super::*;
 use crate::features::assets::tasks::ComputeAssets;
-use crate::hub::initial::Restoration;
 use crate::leader_tasks::overdue_assets::Overdue;
 use crate::leader_tasks::supervisor::{Leader as _, LeaderTask as _, MetaLeader};
 use crate::wire::message::{Content, samples};
@@ -179,33 +177,9 @@ async fn a_split_and_a_failover_neither_repeat_nor_lose_a_result() {
 async fn a_restored_asset_continues_and_does_not_count_the_outage_as_missing_members() {
     let node = site(1).await.remove(0);
     send_each_second(&node.cluster, &["a", "b"], 10).await;
-    let mut copies = Vec::new();
-    for group in [GroupId::Meta, GroupId::Shard(ShardId::FIRST)] {
-        let copy = node.cluster.copy_group(group).await.expect("a copy");
-        copies.push(copy.chunks.try_collect::<Vec<_>>().await.expect("its records"));
-    }
-    let (from, clock) = (node.cluster.now(), Arc::clone(&node.cluster.shared.config.clock));
-    node.cluster.stop(5_000).await;
-    sleep(Duration::from_secs(100)).await;
-    let (nodes, members) =
-        start_apart(switches_in_memory(1).1, |config| config.clock = Arc::clone(&clock)).await;
-    let (cluster, members, meta) =
-        (&nodes[0].cluster, members.into_iter().collect(), copies.remove(0));
-    let restoration = Restoration {
-        backup: "b".to_owned(),
-        members,
-        groups: vec![0],
-        replication_factor: None,
-        meta,
-    };
-    cluster.begin_restore(restoration).await.expect("begun");
-    let records = futures::stream::iter(copies.remove(0)).map(Ok).boxed();
-    cluster.restore_shard(ShardId::FIRST, records).await.expect("restored");
-    let group = cluster.shared.groups.get(GroupId::Shard(ShardId::FIRST)).expect("a replica");
-    let mut leadership = group.leadership();
-    let first = leadership.wait_for(|it| it.leader.is_some()).await.expect("it runs").leader;
-    assert_eq!(first, Some(cluster.shared.config.node), "the first leader is a real node");
-    cluster.end_restore().await.expect("ended");
+    let from = node.cluster.now();
+    let node = Box::pin(plant::restored(node)).await;
+    let cluster = &node.cluster;
     send_each_second(cluster, &["a", "b"], 30).await;
     assert!(
         has_sums(cluster, "site", cluster.now().minus_ms(16_000)..cluster.now().minus_ms(8_000))

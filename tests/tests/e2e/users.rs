@@ -220,9 +220,8 @@ async fn a_session_ends_at_every_node_with_its_streams_and_one_administrator_sta
     ];
     until("the audit log", log, |log| wanted.iter().all(|text| log.contains(text))).await;
 
-    for name in ["one", "two"] {
-        Terminal::of(&nodes, name, "--role administrator").await?;
-    }
+    let one = Terminal::of(&nodes, "one", "--role administrator").await?;
+    let two = Terminal::of(&nodes, "two", "--role administrator").await?;
     let delete = async |node, name: &str| {
         let (kind, name) = ("user".to_owned(), name.to_owned());
         let request = DeleteDefinitionRequest { kind, name, if_match: String::new() };
@@ -231,6 +230,9 @@ async fn a_session_ends_at_every_node_with_its_streams_and_one_administrator_sta
     };
     let codes = <[Code; 2]>::from(tokio::try_join!(delete(1, "one"), delete(2, "two"))?);
     assert!(codes.contains(&Code::Ok) && codes.contains(&Code::FailedPrecondition), "{codes:?}");
+    let deleted = if codes[0] == Code::Ok { one } else { two };
+    let code = async || deleted.runs("whoami").await.ok().map(|(code, _)| code);
+    until("the end of the deleted user's session", code, |code| *code == Some(REFUSED)).await;
     Ok(())
 }
 
