@@ -479,6 +479,19 @@ fn an_alarm_says_what_is_unusual() {
 }
 
 #[test]
+fn the_next_leader_knows_what_is_usual() {
+    let [mut former, mut next] = [(); 2].map(|()| Test::new(&[("when", "unusual(t)")], false));
+    former.choose("{}", NOTHING);
+    days(&mut former, 20);
+    let saved = former.engine.take_unsaved(9).0;
+    let remembered = saved.into_iter().flat_map(|(_, remembered)| remembered).collect();
+    next.choose("{}", &Known { alarms: Alarms::new(), remembered });
+    next.next = former.next;
+    let at = 20 * 24 * 3600;
+    assert_eq!(next.at(&format!("{at} {{t:15.2}}")), format!("+{at}"));
+}
+
+#[test]
 fn what_is_usual_survives_a_wrong_time() {
     let mut test = Test::new(&[("when", "unusual(t)")], false);
     test.choose("{}", NOTHING);
