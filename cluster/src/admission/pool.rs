@@ -100,7 +100,7 @@ impl Pool {
         Ok(Lease { pool: self.clone(), holder: holder.clone(), units, ticket: 0 })
     }
 
-    /// Waits for units. It is cancel-safe. A task must not wait while it has a lease of the same pool: see [`Lease::try_grow`].
+    /// Waits for units. It is cancel-safe. A task must not wait while it has a lease of the same pool: it could wait for itself.
     pub async fn take(&self, holder: &Holder, units: usize) -> Lease {
         let (lease, granted) = self.enqueue(holder, units);
         if let Some(granted) = granted {
@@ -171,13 +171,6 @@ impl Lease {
     /// The units of all leases of its holder in this pool.
     pub fn used_by_holder(&self) -> usize {
         self.pool.0.state.lock().held.get(&self.holder).copied().unwrap_or(0)
-    }
-
-    /// Adds units without waiting. A lease never grows beyond the share.
-    pub fn try_grow(&mut self, units: usize) -> Result<(), Exhausted> {
-        self.pool.add(&self.holder, units)?;
-        self.units += units;
-        Ok(())
     }
 
     /// Returns the units above this number.
@@ -335,7 +328,7 @@ mod tests {
         #[test]
         fn any_sequence_keeps_the_shares_and_serves_every_waiter(
             capacity in 1..200_usize,
-            steps in vec((0..7_u8, 0..5_usize, 0..60_usize), 0..200),
+            steps in vec((0..6_u8, 0..5_usize, 0..60_usize), 0..200),
         ) {
             let (pool, holders) = (Pool::new("slots", capacity), [0, 1, 2, 3, 4].map(user));
             let (mut leases, mut waiters) = (Vec::<Lease>::new(), Vec::new());
@@ -347,11 +340,10 @@ mod tests {
                     (0, _) => leases.extend(pool.try_take(holder, number)),
                     (1, _) => waiters.push(pool.take(holder, number).boxed()),
                     (2, Some(lease)) => drop(leases.swap_remove(lease)),
-                    (3, Some(lease)) => _ = leases[lease].try_grow(number).is_ok(),
+                    (3, Some(lease)) => leases[lease].shrink_to(who),
                     (4, _) => drop(waiters.pop()),
                     // The waiter may be cancelled after it was granted its units.
                     (5, _) => drop((leases.pop(), waiters.pop())),
-                    (6, Some(lease)) => leases[lease].shrink_to(who),
                     _ => {}
                 }
                 waiters.retain_mut(|it| it.now_or_never().map(|it| leases.push(it)).is_none());

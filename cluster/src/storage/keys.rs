@@ -314,12 +314,6 @@ pub fn chunks(shard: ShardId, offsets: &Range<Offset>) -> Range<Vec<u8>> {
     chunk(shard, offsets.start)..chunk(shard, offsets.end)
 }
 
-/// The first offset of a chunk, from its key.
-pub fn chunk_first(key: &[u8]) -> Option<Offset> {
-    let bytes: [u8; 8] = key.get(4..)?.try_into().ok()?;
-    Some(Offset::new(u64::from_be_bytes(bytes)))
-}
-
 /// A device's history keeps telemetry and events apart, so that a reader of one does not scan the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shelf {
@@ -561,8 +555,6 @@ mod tests {
             history_place(&history(shard, "d", Shelf::Events, (at, first))),
             Some((at, first))
         );
-        assert_eq!(chunk_first(&chunk(shard, first)), Some(first));
-        assert_eq!(chunk_first(b"short"), None);
     }
 
     #[test]

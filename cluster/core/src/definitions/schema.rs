@@ -77,11 +77,6 @@ impl Range {
         beyond(self.minimum.as_ref(), Ordering::Less, "below the minimum")
             .or_else(|| beyond(self.maximum.as_ref(), Ordering::Greater, "above the maximum"))
     }
-
-    pub fn contains(&self, reading: f64) -> bool {
-        self.minimum.as_ref().and_then(number).is_none_or(|minimum| reading >= minimum)
-            && self.maximum.as_ref().and_then(number).is_none_or(|maximum| reading <= maximum)
-    }
 }
 
 impl Schema {

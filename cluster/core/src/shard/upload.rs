@@ -52,10 +52,6 @@ impl Uploads {
         self.0.get(&upload).is_some_and(|until| *until > at)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (UploadId, LogTime)> {
-        self.0.iter().map(|(upload, until)| (*upload, *until))
-    }
-
     /// Uploads that have ended by themselves make room.
     pub(crate) fn begin(
         &mut self,
@@ -99,7 +95,7 @@ mod tests {
         assert_eq!(uploads.begin(ids[UPLOADS_MAX], now, until), full);
         assert!(uploads.has(ids[0], now) && !uploads.has(ids[0], until));
         uploads.begin(ids[UPLOADS_MAX], until, LogTime::new(20)).expect("the others are over");
-        assert_eq!(uploads.iter().count(), 1);
+        assert_eq!(uploads.0.len(), 1);
     }
 
     #[test]
