@@ -118,7 +118,6 @@ pub(crate) fn error_of(group: GroupId, failure: Failure) -> Error {
         Failure::Restarted { device } => Error::Restarted { device },
         Failure::DiskFull { node, free_bytes } => Error::DiskFull { node, free_bytes },
         Failure::Missing(file) => Error::FileUnavailable { problem: file.unavailable() },
-        Failure::Stopping => Error::Stopping,
         Failure::GroupStopped { problem } => Error::GroupStopped { group, problem },
         Failure::NotInitialized => Error::NotInitialized,
         Failure::Unknown => Error::LeaderLost { group },

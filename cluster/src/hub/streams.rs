@@ -159,7 +159,6 @@ impl Cluster {
             after: bounds.from.get().checked_sub(1).map(Offset::new),
             limit: check_limit(limit)?,
             sources,
-            floor: None,
         };
         let shard = self.shard_of(device)?;
         if self.scope.is_some() {

@@ -180,9 +180,6 @@ pub(crate) struct ReadHistory {
     pub(crate) limit: u32,
     #[n(4)]
     pub(crate) sources: Sources,
-    /// Items before this offset are skipped.
-    #[n(5)]
-    pub(crate) floor: Option<Offset>,
 }
 
 impl ReadHistory {
@@ -195,8 +192,7 @@ impl Read for ReadHistory {
     type Answer = Vec<StoredMessage>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let mut bounds = HistoryBounds::new(self.times.clone(), self.after);
-        bounds.from = bounds.from.max(self.floor.unwrap_or_default());
+        let bounds = HistoryBounds::new(self.times.clone(), self.after);
         Ok(stream::history(view.store, view.shard, &self.device, bounds, self.page_limit())?)
     }
 }

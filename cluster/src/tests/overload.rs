@@ -221,7 +221,7 @@ async fn a_message_in_flight_outlasts_its_deadline_while_its_group_commits() {
     let ask = async |takes_s: u64| {
         let here = move || async move {
             sleep(Duration::from_secs(takes_s)).await;
-            Err::<Done, _>(Failure::Stopping)
+            Err::<Done, _>(Failure::NotInitialized)
         };
         let (to, deadline) = (address(ShardId::FIRST), Instant::now() + Duration::from_secs(10));
         let on_held: &(dyn Fn() + Sync) = &|| {};
@@ -229,7 +229,7 @@ async fn a_message_in_flight_outlasts_its_deadline_while_its_group_commits() {
     };
     assert_eq!(ask(120).await, Some(Error::Timeout), "the log stands still");
     watch_silence(cluster).await;
-    assert_eq!(ask(120).await, Some(Error::Stopping), "the leader's answer arrives");
+    assert_eq!(ask(120).await, Some(Error::NotInitialized), "the leader's answer arrives");
     assert_eq!(ask(600).await, Some(Error::Timeout), "the wait has a limit");
 }
 

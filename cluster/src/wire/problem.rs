@@ -50,9 +50,6 @@ pub enum Failure {
         free_bytes: u64,
     },
     /// Nothing was done.
-    #[n(8)]
-    Stopping,
-    /// Nothing was done.
     #[n(9)]
     GroupStopped {
         #[n(0)]
@@ -137,7 +134,6 @@ mod tests {
             Failure::Busy { what: "shard 3".into() },
             Failure::Restarted { device },
             Failure::DiskFull { node: "2".into(), free_bytes: 7 },
-            Failure::Stopping,
             Failure::GroupStopped { problem: "corrupt".into() },
             Failure::NotInitialized,
             Failure::Unknown,

@@ -7,7 +7,7 @@ use drover_core::change::{Condition, Refusal};
 use drover_core::definitions::{DeviceType, Kind};
 use drover_core::document::Object;
 use drover_core::event::Event;
-use drover_core::ids::{DeviceId, ShardId};
+use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::{Source, StoredMessage};
 use drover_core::operations::CleanPast;
 use drover_core::past_start::PastStart;
@@ -88,7 +88,7 @@ impl Cluster {
         mut read: ReadHistory,
     ) -> Result<Vec<StoredMessage>, Error> {
         let (start, limit) = (self.start_of(&read.device).await?, read.page_limit());
-        read.floor = read.floor.max(Some(start.offset));
+        read.after = read.after.max(start.offset.get().checked_sub(1).map(Offset::new));
         let mut found = Vec::new();
         loop {
             let mut page = self.read_unscoped(shard, read.clone()).await?;
