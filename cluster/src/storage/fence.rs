@@ -277,21 +277,19 @@ fn checksum(body: &[u8], following: usize) -> [u8; CHECKSUM_BYTES] {
     hasher.finalize().to_be_bytes()
 }
 
-/// The format and the records of an undamaged file. Earlier builds wrote one checksum for a file of any length.
+/// The format and the records of an undamaged file.
 fn split(bytes: &[u8]) -> Option<(u8, Vec<&[u8]>)> {
-    [SECTOR_BYTES, usize::MAX].into_iter().find_map(|sector_bytes| {
-        let (mut format, mut records) = (None, Vec::new());
-        for (following, sector) in bytes.chunks(sector_bytes).rev().enumerate() {
-            let (body, stored) = sector.split_last_chunk::<CHECKSUM_BYTES>()?;
-            if checksum(body, following) != *stored {
-                return None;
-            }
-            let (digit, rest) = body.strip_prefix(MAGIC)?.split_first()?;
-            format = digit.checked_sub(b'0');
-            records.extend(rest.chunks_exact(RECORD_BYTES));
+    let (mut format, mut records) = (None, Vec::new());
+    for (following, sector) in bytes.chunks(SECTOR_BYTES).rev().enumerate() {
+        let (body, stored) = sector.split_last_chunk::<CHECKSUM_BYTES>()?;
+        if checksum(body, following) != *stored {
+            return None;
         }
-        Some((format?, records))
-    })
+        let (digit, rest) = body.strip_prefix(MAGIC)?.split_first()?;
+        format = digit.checked_sub(b'0');
+        records.extend(rest.chunks_exact(RECORD_BYTES));
+    }
+    Some((format?, records))
 }
 
 fn decode(bytes: &[u8]) -> Option<(u8, Fences)> {

@@ -77,7 +77,7 @@ impl Allocation {
     }
 }
 
-/// Older records name their one hub in `iotHubHostName`.
+/// Without `iotHubs`, an enrollment may name one hub in `iotHubHostName`.
 fn hubs(members: &mut Members<'_>) -> Result<Vec<String>, Violation> {
     let wrong = || violation("iotHubs", "use an array of host names");
     let name = |hub: &Value| hub.as_text().map(str::to_ascii_lowercase).ok_or_else(wrong);
