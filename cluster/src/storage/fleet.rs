@@ -23,7 +23,7 @@ use super::keys::Shelf;
 use super::runs::{self, SharedTail};
 use super::scan::Cursor;
 use super::state::{self, decoded};
-use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, keys, stream};
+use super::{Error, Order, Record, ScanLimit, Storage, Table, Write, former, keys, stream};
 use crate::wire::{Invalid, record};
 
 /// Devices and modules that one page looks at.
@@ -245,10 +245,12 @@ impl Answer<'_> {
     /// Adds telemetry to the last activity, as far as the plan needs it.
     fn add_asked_activity(&mut self, device: &mut Device) -> Result<(), Error> {
         let (asked, is_recorded) = (self.plan.activity, device.presence.active.is_some());
-        if asked == ActivityUse::Ever && !is_recorded && self.has_telemetry(&device.id)? {
+        let has_sent =
+            asked == ActivityUse::Ever && !is_recorded && self.has_telemetry(&device.id)?;
+        if has_sent && former::offsets(self.storage, self.shard, &device.id)?.is_empty() {
             // Any time gives the same result.
             device.presence.active = Some(device.status_updated);
-        } else if asked == ActivityUse::Time {
+        } else if has_sent || asked == ActivityUse::Time {
             stream::add_activity(self.storage, self.shard, device)?;
         }
         Ok(())

@@ -30,6 +30,16 @@ fn decode(value: bytes::Bytes) -> Result<(DeviceId, FormerOffsets), Error> {
     decoded("a reused id", record::decode(value))
 }
 
+/// The offsets of the former devices of a present one. Empty unless its id is reused.
+pub(super) fn offsets(
+    storage: &dyn Storage,
+    shard: ShardId,
+    id: &DeviceId,
+) -> Result<FormerOffsets, Error> {
+    let stored = storage.get(Table::StreamNote, &key(shard, id.as_str().as_bytes()))?;
+    Ok(stored.map(decode).transpose()?.map(|(_, former)| former).unwrap_or_default())
+}
+
 impl Former {
     pub fn of(storage: &dyn Storage, shard: ShardId) -> Result<Self, Error> {
         let mut all = BTreeMap::new();
@@ -91,8 +101,7 @@ impl Reuse {
         if let Some(former) = self.0.get(id) {
             return Ok(former.clone());
         }
-        let stored = storage.get(Table::StreamNote, &key(shard, id.as_str().as_bytes()))?;
-        Ok(stored.map(decode).transpose()?.map(|(_, former)| former).unwrap_or_default())
+        offsets(storage, shard, id)
     }
 
     /// Lists a device that is new or undeleted, if it has former ones.

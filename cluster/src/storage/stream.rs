@@ -23,7 +23,7 @@ use super::runs::{Listing, place};
 use super::segments::history::Sealed;
 use super::segments::{self, Segment};
 use super::state::decoded;
-use super::{Error, Order, ScanLimit, Storage, Table, extents, keys};
+use super::{Error, Order, ScanLimit, Storage, Table, extents, former, keys};
 use crate::wire;
 
 /// Chunks read at once: a chunk is at most about a megabyte.
@@ -530,15 +530,27 @@ pub fn newest_at(
     shard: ShardId,
     device: &DeviceId,
 ) -> Result<Option<LogTime>, Error> {
+    Ok(newest_run(storage, shard, device)?.map(|(at, _)| at))
+}
+
+/// The time of the newest telemetry with this id, and an offset in its run.
+fn newest_run(
+    storage: &dyn Storage,
+    shard: ShardId,
+    device: &DeviceId,
+) -> Result<Option<(LogTime, Offset)>, Error> {
     // A stamp later than the log's time is wrong: it comes from before a regression.
     let stream = super::state::stream(storage, shard)?;
     let ever = LogTime::default()..stream.at.plus_ms(1);
     let newest = Listing::new(storage, shard, &stream, device, Shelf::Telemetry, ever).newest(1)?;
     match newest.first().map(place) {
         // Later runs may have been sealed during the read.
-        Some((at, offset)) if offset >= segments::sealed_until(storage, shard)? => Ok(Some(at)),
+        Some((at, offset)) if offset >= segments::sealed_until(storage, shard)? => {
+            Ok(Some((at, offset)))
+        }
         Some(_) | None => {
-            Ok(extents::get(storage, shard, device, Source::Telemetry)?.map(|it| it.last_at))
+            let extent = extents::get(storage, shard, device, Source::Telemetry)?;
+            Ok(extent.map(|it| (it.last_at, Offset::new(it.offsets.end.get().saturating_sub(1)))))
         }
     }
 }
@@ -549,8 +561,13 @@ pub fn add_activity(
     shard: ShardId,
     device: &mut Device,
 ) -> Result<(), Error> {
-    let sent = newest_at(storage, shard, &device.id)?;
-    device.presence.active = device.presence.active.max(sent);
+    let Some((sent, offset)) = newest_run(storage, shard, &device.id)? else { return Ok(()) };
+    // A recorded activity is later than the messages of former devices anyway, so most devices need no lookup.
+    let is_former = device.presence.active.is_none()
+        && former::offsets(storage, shard, &device.id)?.iter().any(|range| range.contains(&offset));
+    if !is_former {
+        device.presence.active = device.presence.active.max(Some(sent));
+    }
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use drover_core::event::{Event, Happened};
 use drover_core::ids::SessionEpoch;
-use drover_core::operations::Connect;
+use drover_core::operations::{Connect, Delete};
 
 use super::*;
 use crate::raft::Leadership;
@@ -260,4 +260,10 @@ async fn the_last_activity_of_a_device_is_when_it_sent_something() {
     assert!(active().await > reported);
     session.close(None).await.expect("closed");
     assert!(active().await > reported, "what it did is not forgotten when it goes");
+
+    cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
+    create(&cluster, &device).await;
+    assert_eq!(active().await, None, "the message is that of a former device");
+    let query = "SELECT deviceId FROM devices WHERE lastActivityTime != '0001-01-01T00:00:00Z'";
+    assert!(cluster.query(query, None, 10).await.expect("a page").rows.is_empty());
 }
