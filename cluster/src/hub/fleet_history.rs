@@ -69,6 +69,8 @@ impl Cluster {
         let mut told = stream::iter(changed).map(tell).buffer_unordered(CHANGED_AT_ONCE);
         while let Some((then, device)) = told.next().await {
             let shard = self.shard_of(&device)?;
+            let is_device = !has_common_name(&device)
+                || past.rows.get(&shard).is_some_and(|rows| rows.contains_key(&device));
             past.remove(shard, &device);
             let (row, is_complete) = match then {
                 Ok(then) => {
@@ -76,10 +78,12 @@ impl Cluster {
                     past.alarms.insert((shard, device.clone()), alarms.collect());
                     (PastRow::told(&device, &then), then.unknown.is_empty())
                 }
-                Err(Error::Refused(Refusal::PastNotKept { .. })) => {
+                Err(Error::Refused(Refusal::PastNotKept { .. })) if is_device => {
                     (PastRow::unknown(&device), false)
                 }
-                Err(Error::Refused(Refusal::DeviceAbsentThen { .. })) => {
+                Err(Error::Refused(
+                    Refusal::DeviceAbsentThen { .. } | Refusal::PastNotKept { .. },
+                )) => {
                     let open = self.common_alarms(&device, at).await?;
                     past.alarms.insert((shard, device), open);
                     continue;
@@ -212,6 +216,12 @@ impl Cluster {
         let devices = runs.iter().map(|run| DeviceId::from_key(&run.device).ok());
         Some((devices.collect::<Option<_>>()?, segment.end()))
     }
+}
+
+/// Whether this is the name of the hub, or has the form of a group's name. These have events, but are no devices.
+fn has_common_name(id: &DeviceId) -> bool {
+    let name = id.as_str();
+    name == hub::ID || name.starts_with('@') && name.contains('=')
 }
 
 impl PastFleet {

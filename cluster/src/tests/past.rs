@@ -1,7 +1,13 @@
 //! The past is told only if all events that it needs are kept.
 
+use drover_core::alarm::{Severity, hub};
+use drover_core::ids::Etag;
+use drover_core::message::Source;
+use drover_core::operations::{Decide, Trouble, Verdict};
 use drover_core::shard::retention::Retention;
+use drover_core::source_limits::SourceLimit;
 
+use super::history::paused_clock;
 use super::*;
 
 const BYTES_MAX: u64 = 48_000;
@@ -40,4 +46,26 @@ async fn a_device_that_has_lost_events_has_no_past_before_them() {
     assert_eq!(told.unknown, [""; 0]);
     let absent = cluster.past(&id("valve"), then).await;
     assert!(matches!(absent, Err(Error::Refused(Refusal::DeviceAbsentThen { .. }))), "{absent:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hub_is_no_device_of_the_past_even_if_events_are_not_kept() {
+    let clock = paused_clock();
+    let nodes = start_in_memory_with(1, |config| {
+        config.clock = Arc::clone(&clock);
+        let retention = Retention { age_ms_max: Some(1_000), bytes_max: None };
+        config.source_limits = vec![SourceLimit { source: Source::TwinChanges, retention }];
+    })
+    .await;
+    let cluster = &nodes[0].cluster;
+    let then = cluster.now();
+    sleep(Duration::from_secs(2)).await;
+    let trouble =
+        Trouble { severity: Severity::High, text: "down".to_owned(), advice: String::new() };
+    let (rule, verdict) = ("node-down:2".to_owned(), Verdict::Report(Box::new(trouble)));
+    let decide = Decide { rule, origin: Etag::new(0), cause: Offset::default(), verdict };
+    cluster.ask(&hub::id(), decide).await.expect("raised");
+    let fleet = Box::pin(cluster.fleet_at(then)).await.expect("the stream is whole");
+    assert_eq!(fleet.incomplete, 0);
+    assert!(fleet.query("SELECT * FROM devices", None, 10).await.expect("a page").rows.is_empty());
 }
