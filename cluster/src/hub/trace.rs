@@ -11,6 +11,7 @@ use drover_core::definitions::{Definition, Kind, Route, Start};
 use drover_core::event::Event;
 use drover_core::ids::{DeviceId, LogTime, NodeId, Offset, SessionEpoch, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
+use drover_core::query::budget::OverBudget;
 use drover_core::query::fleet::Row;
 use drover_core::rules::Engine;
 
@@ -267,8 +268,12 @@ fn done_by(route: &Route, message: &StoredMessage) -> Passage {
         _ if route.skips(message) => Passage::Unwanted,
         None => Passage::Taken,
         Some(condition) if condition.needs_twin => Passage::Passed,
-        Some(condition) if is_wanted(condition, message, None) == Ok(true) => Passage::Taken,
-        Some(_) => Passage::Unwanted,
+        Some(condition) => match is_wanted(condition, message, None) {
+            Ok(true) => Passage::Taken,
+            Ok(false) => Passage::Unwanted,
+            // It became a dead letter, which may have been sent or discarded since.
+            Err(OverBudget) => Passage::Passed,
+        },
     }
 }
 
@@ -369,6 +374,16 @@ mod tests {
         assert_eq!(done("$body.t > 9"), Passage::Unwanted);
         assert_eq!(done("$twin.tags.site = 'north'"), Passage::Passed);
         assert_eq!(done("tags.site = 'north'"), Passage::Passed);
+    }
+
+    #[test]
+    fn a_message_over_the_budget_of_a_condition_is_not_called_unwanted() {
+        let body = format!(r#"{{"t":"{}"}}"#, "x".repeat(250_000)).into_bytes().into();
+        let system = vec![("content-type".to_owned(), Some("application/json".to_owned()))];
+        let body = Body { body, system, application: Vec::new() };
+        let large = StoredMessage { message: body.encode(), ..message() };
+        let definition = route(&format!("IS_ARRAY([{}])", ["UPPER($body.t)"; 30].join(",")));
+        assert_eq!(done_by(definition.route().expect("it is a route"), &large), Passage::Passed);
     }
 
     #[test]
