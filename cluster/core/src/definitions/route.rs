@@ -196,6 +196,13 @@ impl Define for Route {
     }
 
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        if let Some((header, _)) = self.headers.iter().find(|(key, text)| !is_header(key, text)) {
+            let problem = "use a name of letters, digits and -, and a value of one line".to_owned();
+            return Err(MetaRefusal::InvalidDefinition {
+                path: format!("headers.{header}"),
+                problem,
+            });
+        }
         // Contacts share their names with the other routes, and neither may replace the other.
         let stored = all.get(Kind::Route, name).and_then(Definition::route);
         let what = match (stored.map(|stored| stored.contact.is_some()), self.contact.is_some()) {
@@ -229,15 +236,35 @@ fn headers(value: &Value) -> Result<BTreeMap<String, String>, Violation> {
     headers.iter().map(header).collect()
 }
 
+/// Whether HTTP can carry this header (RFC 9110, section 5).
+fn is_header(name: &str, value: &str) -> bool {
+    let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    let is_text = |byte: u8| byte == b'\t' || !byte.is_ascii_control();
+    !name.is_empty() && name.bytes().all(is_token) && value.bytes().all(is_text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::definitions::All;
     use crate::testing::object;
 
     fn document(url: &str, others: &str) -> Object {
         let mut document = object(others);
         document.insert("url".to_owned(), Value::Text(url.to_owned()));
         document
+    }
+
+    #[test]
+    fn a_header_that_cannot_be_sent_is_refused() {
+        let is_admitted = |name: &str, value: &str| {
+            let mut route = Route::read(&document("https://erp", "{}")).expect("legal");
+            route.headers.insert(name.to_owned(), value.to_owned());
+            route.admit("erp", &Existing::new(&All::new())).is_ok()
+        };
+        assert!(is_admitted("x-key", "Bearer a/b="));
+        assert!(!is_admitted("x key", "7") && !is_admitted("", "7"));
+        assert!(!is_admitted("x-key", "7\n"));
     }
 
     #[test]
