@@ -4,7 +4,8 @@ use clap::Args;
 use drover_core::document::{Object, Value};
 use drover_core::json::{parse_object, render_object};
 use drover_core::message::Source;
-use drover_proto::admin::{Message, Paged as _, ReadHistoryRequest};
+use drover_proto::admin::{GetTwinRequest, Message, Paged as _, ReadHistoryRequest};
+use tonic::Code;
 
 use super::client::Client;
 use super::credentials::Identity;
@@ -64,6 +65,9 @@ pub(super) async fn call(
             Err(lost) if follow && was_open => reopener.open(lost, read).await?,
             page => page?,
         };
+        if !was_open && page.messages.is_empty() {
+            warn_if_absent(client, &request).await;
+        }
         was_open = true;
         page.messages.iter().try_for_each(|entry| out.either(&json::of(entry), &line(entry)))?;
         left = left.saturating_sub(page.messages.len() as u64);
@@ -72,6 +76,16 @@ pub(super) async fn call(
         }
     }
     Ok(())
+}
+
+/// This is no error, because deleted devices, groups and MQTT users have logs too.
+async fn warn_if_absent(client: &Client, log: &ReadHistoryRequest) {
+    let (device_id, module_id) = (log.device_id.clone(), log.module_id.clone());
+    let name = json::name(&device_id, &module_id);
+    let twin = client.call(GetTwinRequest { device_id, module_id }).await;
+    if twin.is_err_and(|status| status.code() == Code::NotFound) {
+        eprintln!("drover: no entries, and {name} is not a registered device or module");
+    }
 }
 
 fn line(entry: &Message) -> String {

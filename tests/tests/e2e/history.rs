@@ -23,6 +23,16 @@ use crate::revocation::run;
 /// The store writes this before the zstd frame of a log entry.
 const COMPRESSED_ENTRY: &[u8] = b"\xffzst";
 
+async fn assert_has_no_log(nodes: &Nodes, id: &str) -> Result<()> {
+    let mut log = Command::new(program()?);
+    let ended =
+        programs::output(log.args(["devices", "log", id]).args(nodes.cli_arguments(0)?)).await?;
+    let said = String::from_utf8(ended.stderr)?;
+    assert!(ended.status.success() && ended.stdout.is_empty(), "{said}");
+    assert!(said.contains("is not a registered device"), "{said}");
+    Ok(())
+}
+
 pub(crate) fn files_in(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
@@ -204,7 +214,7 @@ async fn an_erased_device_leaves_no_byte_on_the_disk_even_if_the_node_restarts()
     run(&nodes, "routes put erp --to https://localhost:1/ --disabled").await?;
     let said = run(&nodes, "devices erase camera").await?;
     assert!(said.contains("1 uploaded file") && said.contains("the route erp"), "{said}");
-    assert_eq!(run(&nodes, "devices log camera").await?, "");
+    assert_has_no_log(&nodes, "camera").await?;
     assert!(!uploads.path().join("camera").exists());
 
     nodes.kill(0)?;
