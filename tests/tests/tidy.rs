@@ -559,6 +559,7 @@ fn alerts_are_about_metrics_that_exist() {
 fn the_pages_about_testing_and_stored_state_name_tests_that_exist() {
     let pages = ["docs/internals/testing.md", "docs/internals/stored-state.md"];
     let pages = pages.map(|page| text(&checkout().join(page)));
+    assert!(pages[0].len() <= 25_000, "testing.md exceeds 25 KB: name only the strongest tests");
     let quoted = pages.iter().flat_map(|page| page.split('`').skip(1).step_by(2));
     let words = quoted.filter_map(|word| word.rsplit("::").next());
     // Test names are claims, so they have at least three words.
@@ -567,7 +568,7 @@ fn the_pages_about_testing_and_stored_state_name_tests_that_exist() {
             && word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
     };
     let names: Vec<_> = words.filter(is_name).collect();
-    assert!(names.len() > 100, "tests were not found: does this test still read the right page?");
+    assert!(names.len() > 20, "tests were not found: does this test still read the right page?");
     let sources: String = files(&checkout(), &[".rs"]).iter().map(|file| text(file)).collect();
     let missing = names.into_iter().filter(|name| !sources.contains(&format!("fn {name}(")));
     assert_none("there is no such test", &missing.map(str::to_owned).collect::<Vec<_>>());

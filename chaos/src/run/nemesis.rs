@@ -5,47 +5,47 @@ use std::fmt;
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// A kind of fault. The numbers refer to the programme in `docs/internals/testing.md`.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Nemesis {
-    /// SIGKILL (N-1).
+    /// SIGKILL.
     Kill,
-    /// SIGKILL, and unsynced data is lost in whole or in part (N-2).
+    /// SIGKILL, and unsynced data is lost in whole or in part.
     Power,
-    /// The same to all nodes at once (N-3).
+    /// The same to all nodes at once.
     PowerAll,
-    /// SIGSTOP, SIGCONT (N-4).
+    /// SIGSTOP, SIGCONT.
     Pause,
-    /// Syncs hang (N-13).
+    /// Syncs hang.
     HungDisk,
-    /// Syncs fail with EIO (N-16).
+    /// Syncs fail with EIO.
     FailingDisk,
-    /// One node is cut off from all others (N-5).
+    /// One node is cut off from all others.
     Partition,
-    /// One node receives nothing from the others, or they receive nothing from it (N-6).
+    /// One node receives nothing from the others, or they receive nothing from it.
     OneWay,
-    /// Two nodes are cut off from each other; a third still reaches both (N-7).
+    /// Two nodes are cut off from each other; a third still reaches both.
     Bridge,
-    /// Like a partition, but each packet is answered with a reset (N-8).
+    /// Like a partition, but each packet is answered with a reset.
     Reset,
-    /// Packets to one node are lost at random (N-9).
+    /// Packets to one node are lost at random.
     Loss,
-    /// One node sends slowly (N-11).
+    /// One node sends slowly.
     SlowNet,
-    /// Each sync is slow (N-12).
+    /// Each sync is slow.
     SlowDisk,
-    /// The disk is full (N-14).
+    /// The disk is full.
     FullDisk,
-    /// Some reads from a node's disk return a flipped bit (N-17).
+    /// Some reads from a node's disk return a flipped bit.
     FlippedBits,
-    /// The wall clock of one node jumps (N-18).
+    /// The wall clock of one node jumps.
     Clock,
-    /// A node joins, another is drained, the first is removed (N-22).
+    /// A node joins, another is drained, the first is removed.
     Member,
-    /// Hundreds of connections to one node are cut at once, and the devices reconnect to the others at once (N-24).
+    /// Hundreds of connections to one node are cut at once, and the devices reconnect to the others at once.
     Herd,
-    /// Clients keep sending malformed data and data at a limit (N-27, N-28).
+    /// Clients keep sending malformed data and data at a limit.
     Poison,
     /// Clients without a credential hold connections, handshakes and calls at every port of a node.
     Strangers,

@@ -1,4 +1,4 @@
-//! Tests a node with a low limit on open files: it accepts as many devices as fit and keeps serving everyone else (N-20).
+//! Tests a node with a low limit on open files: it accepts as many devices as fit and keeps serving everyone else.
 
 use anyhow::Result;
 use drover_chaos::process;
