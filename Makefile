@@ -102,6 +102,9 @@ sim: build ## run the simulation: make sim ARGS="--seeds 100"
 sim-mutants: setup ## plant one mistake after the other: the simulation must find each
 	$(NEXTEST) --test simulation --no-capture planted
 
+mutants: setup ## count how many of 100 random mutants of cluster/core its tests catch: make mutants SEED=2 ARGS=drover-cluster
+	@.ci/mutants $(ARGS)
+
 fuzz: setup ## run each fuzz target under libFuzzer: make fuzz FUZZ_SECONDS=600 ARGS="mqtt https"
 	@.ci/fuzz $(ARGS)
 
