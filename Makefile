@@ -139,12 +139,13 @@ bench: clients ## measure the release build for hours, write its tables and plot
 	$(RELEASE_BUILD) --bins
 	$(RELEASE)/chaos bench $(ARGS)
 
-check: build ## formatting, lints, layers, licences; edits nothing
+check: build ## formatting, lints, layers, stable interfaces, licences; edits nothing
 	cargo fmt --all --check
 	@# Cargo repeats the warnings of a finished build.
 	@! $(BUILD) --quiet --color never --message-format short 2>&1 | grep ': warning'
 	$(LINTED) test --quiet --workspace --test tidy
 	@cd node/console && npm run --silent check
+	node tests/stability.mjs
 	@.ci/deny
 
 fix: setup ## format, and apply what clippy can apply
