@@ -1,4 +1,5 @@
-# A tag such as v0.1.0 builds the packages, tests the upgrade from the previous release, and attaches the packages to a draft release.
+# A tag such as v0.1.0 builds the packages for amd64 and arm64, tests the upgrade from the previous release, and attaches
+# the packages to a draft release.
 name: release
 
 on:
@@ -10,7 +11,12 @@ permissions:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - { architecture: amd64, runner: ubuntu-24.04 }
+          - { architecture: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     # Debian 12 is the oldest supported system. The tests run containers, which needs privileges.
     container:
@@ -28,11 +34,14 @@ jobs:
       - run: .ci/setup build
       - run: cargo build --release --locked --bin drover
       - run: deploy/dist target/release/drover target/dist
-      - run: deploy/test target/dist archive container
+      - run: deploy/test target/dist archive components container
+      - name: Add the architecture to the names
+        working-directory: target/dist
+        run: for file in drover.*; do mv "$file" "drover-${{ matrix.architecture }}${file#drover}"; done
       - uses: actions/upload-artifact@v4
         with:
-          name: dist
-          path: target/dist
+          name: dist-${{ matrix.architecture }}
+          path: target/dist/drover-*
 
   upgrade:
     runs-on: ubuntu-24.04
@@ -63,13 +72,14 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
-          name: dist
+          pattern: dist-*
+          merge-multiple: true
           path: dist
-      - name: Package the chart
+      - name: Package the chart, and list all checksums
         working-directory: dist
         run: |
           helm package ../deploy/helm --version "${GITHUB_REF_NAME#v}" --app-version "${GITHUB_REF_NAME#v}"
-          sha256sum drover-*.tgz >>SHA256SUMS
+          sha256sum drover-* >SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes dist/*
         env:
           GH_TOKEN: ${{ github.token }}
