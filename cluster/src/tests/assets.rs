@@ -178,7 +178,7 @@ async fn a_restored_asset_continues_and_does_not_count_the_outage_as_missing_mem
     let node = site(1).await.remove(0);
     send_each_second(&node.cluster, &["a", "b"], 10).await;
     let from = node.cluster.now();
-    let node = Box::pin(plant::restored(node)).await;
+    let node = Box::pin(feature_state::restored(node)).await;
     let cluster = &node.cluster;
     send_each_second(cluster, &["a", "b"], 30).await;
     assert!(

@@ -14,7 +14,6 @@ use drover_core::restore::Stage;
 use drover_core::secret::{SecretHash, Secrets};
 use drover_core::shard_operations::{CommitCursor, Log};
 use drover_core::upload::UploadId;
-use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::broker::join;
 use super::commands::command;
@@ -25,7 +24,6 @@ use super::*;
 use crate::features::restores::HeldCommands;
 use crate::hub::commands::SendCommand;
 use crate::hub::deletions::IfTaken;
-use crate::hub::initial::Restoration;
 use crate::storage::broker::{Ledger, Name};
 use crate::storage::{Order, ScanLimit, Storage, Table, Write, deletions, keys, registrations};
 use crate::wire::record;
@@ -41,7 +39,7 @@ const ENROLLMENT: &str = r#"{"attestation":{"type":"symmetricKey","symmetricKey"
 const OUTAGE: Duration = Duration::from_secs(100);
 
 /// All of it is in the last shard, except for the home of the back end's will.
-struct Plant {
+struct Site {
     shard: ShardId,
     pump: DeviceId,
     module: DeviceId,
@@ -98,7 +96,7 @@ async fn hub(count: u32) -> (Pipes, Vec<Node>) {
     start_whole(count, |config| config.clock = Arc::clone(&clock)).await
 }
 
-impl Plant {
+impl Site {
     async fn new(cluster: &Cluster) -> Self {
         let named = |number: u32, stem: &str| {
             in_shard(cluster, number, |serial| id(&format!("{stem}-{serial}")))
@@ -106,7 +104,7 @@ impl Plant {
         let pump = named(SHARDS - 1, "pump");
         cluster.create_device(pump.clone(), with_token(TOKEN)).await.expect("created");
         let connection = open_with(cluster, &pump, Some(message("offline"))).await;
-        let mut plant = Self {
+        let mut site = Self {
             shard: shard(cluster, &pump),
             module: pump.module(&"ai".parse().expect("a legal id")),
             child: pump.child("lamp").expect("a legal name"),
@@ -119,10 +117,10 @@ impl Plant {
             _connection: connection.expect("a session"),
         };
         let due = cluster.now().plus_ms(20_000);
-        Box::pin(plant.fill_registry(cluster)).await;
-        Box::pin(plant.fill_mailbox(cluster, due)).await;
-        Box::pin(plant.fill_broker(cluster, due)).await;
-        plant
+        Box::pin(site.fill_registry(cluster)).await;
+        Box::pin(site.fill_mailbox(cluster, due)).await;
+        Box::pin(site.fill_broker(cluster, due)).await;
+        site
     }
 
     async fn fill_registry(&self, cluster: &Cluster) {
@@ -278,89 +276,67 @@ async fn the_state_of_devices_and_its_timers_outlast_a_failover() {
     until("the group has a leader", async || nodes.iter().any(leads)).await;
     let former = nodes.remove(nodes.iter().position(leads).expect("it was waited for"));
     let cluster = &nodes[0].cluster;
-    let plant = Box::pin(Plant::new(cluster)).await;
+    let site = Box::pin(Site::new(cluster)).await;
     former.cluster.stop(5_000).await;
-    plant.check(cluster).await;
-    plant.check_wills(cluster).await;
+    site.check(cluster).await;
+    site.check_wills(cluster).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_state_of_devices_and_its_timers_outlast_a_split() {
     let (_pipes, nodes) = hub(3).await;
     let cluster = &nodes[0].cluster;
-    let plant = Box::pin(Plant::new(cluster)).await;
-    until("the split has ended", async || cluster.split_group(plant.shard).await.is_ok()).await;
-    plant.check(cluster).await;
-    plant.check_wills(cluster).await;
+    let site = Box::pin(Site::new(cluster)).await;
+    until("the split has ended", async || cluster.split_group(site.shard).await.is_ok()).await;
+    site.check(cluster).await;
+    site.check_wills(cluster).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_state_of_devices_and_its_timers_outlast_an_outage() {
     let (pipes, mut nodes) = hub(1).await;
     let former = nodes.remove(0);
-    let plant = Box::pin(Plant::new(&former.cluster)).await;
+    let site = Box::pin(Site::new(&former.cluster)).await;
     former.cluster.stop(5_000).await;
     sleep(OUTAGE).await;
     let node = Box::pin(revive(former, None, &pipes, &addresses(&switches_in_memory(1).1))).await;
     until("the node is ready", async || node.cluster.ready().is_ok()).await;
-    plant.check(&node.cluster).await;
-}
-
-/// Stops the only node, and restores its backup into a new one after an outage.
-async fn restored(former: &Cluster) -> Node {
-    let mut copies = Vec::new();
-    for group in [GroupId::Meta, GROUP] {
-        let copy = former.copy_group(group).await.expect("a copy");
-        copies.push(copy.chunks.try_collect::<Vec<_>>().await.expect("its records"));
-    }
-    former.stop(5_000).await;
-    sleep(OUTAGE).await;
-    let clock = &former.shared.config.clock;
-    let (mut nodes, members) =
-        start_apart(switches_in_memory(1).1, |config| config.clock = Arc::clone(clock)).await;
-    let (node, members, meta) = (nodes.remove(0), members.into_iter().collect(), copies.remove(0));
-    let (backup, groups) = ("b".to_owned(), vec![0]);
-    let restoration = Restoration { backup, members, groups, replication_factor: None, meta };
-    node.cluster.begin_restore(restoration).await.expect("begun");
-    let records = futures::stream::iter(copies.remove(0)).map(Ok).boxed();
-    node.cluster.restore_shard(ShardId::FIRST, records).await.expect("restored");
-    node.cluster.end_restore().await.expect("ended");
-    node
+    site.check(&node.cluster).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_state_of_devices_is_restored_with_new_numbers_and_without_its_wills() {
     const JUMPED: u64 = 1_000_000;
-    let (_pipes, nodes) = hub(1).await;
-    let plant = Box::pin(Plant::new(&nodes[0].cluster)).await;
-    let node = Box::pin(restored(&nodes[0].cluster)).await;
+    let (_pipes, mut nodes) = hub(1).await;
+    let site = Box::pin(Site::new(&nodes[0].cluster)).await;
+    let node = Box::pin(feature_state::restored(nodes.remove(0))).await;
     let cluster = &node.cluster;
     let stage = || cluster.meta().and_then(|meta| meta.restore).map(|it| it.stage);
     until("the hub is held", async || stage() == Some(Stage::Held)).await;
-    for identity in [&plant.pump, &plant.module, &plant.child] {
+    for identity in [&site.pump, &site.module, &site.child] {
         let device = cluster.device(identity).await.expect("it is restored");
         assert!(device.mailbox.held.is_some() && device.etag.get() > JUMPED, "{device:?}");
         assert!(cluster.twin(identity).await.expect("a twin").desired.version.get() > JUMPED);
     }
-    let fetched = requests(cluster, &plant.pump).await.fetch_command(None).await;
+    let fetched = requests(cluster, &site.pump).await.fetch_command(None).await;
     assert!(fetched.expect("an answer").is_none(), "a command that was due meanwhile is held, too");
     cluster.resume(HeldCommands::Send).await.expect("resumed");
     until("the hub is released", async || stage() == Some(Stage::Resumed)).await;
-    plant.check(cluster).await;
-    let feedback = cluster.read_feedback(plant.shard, Offset::new(1), 9, 0).await.expect("a page");
+    site.check(cluster).await;
+    let feedback = cluster.read_feedback(site.shard, Offset::new(1), 9, 0).await.expect("a page");
     assert!(feedback.records[0].offset.get() > JUMPED, "{feedback:?}");
-    assert_eq!(stored(cluster, &plant.wills, Sources::PUBLICATIONS).await, []);
-    assert_eq!(stored(cluster, &plant.pump, Sources::TELEMETRY).await, []);
+    assert_eq!(stored(cluster, &site.wills, Sources::PUBLICATIONS).await, []);
+    assert_eq!(stored(cluster, &site.pump, Sources::TELEMETRY).await, []);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_state_of_a_registered_device_outlasts_the_erasure_of_its_history() {
     let (_pipes, nodes) = hub(1).await;
     let cluster = &nodes[0].cluster;
-    let plant = Box::pin(Plant::new(cluster)).await;
-    Box::pin(cluster.erase(&plant.pump)).await.expect("erased");
-    plant.check(cluster).await;
-    plant.check_wills(cluster).await;
+    let site = Box::pin(Site::new(cluster)).await;
+    Box::pin(cluster.erase(&site.pump)).await.expect("erased");
+    site.check(cluster).await;
+    site.check_wills(cluster).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -369,31 +345,31 @@ async fn a_deletion_and_an_erasure_leave_only_feedback_and_a_revoked_registratio
         [Table::Device, Table::Twin, Table::Index, Table::Broker, Table::Mailbox, Table::Deletion];
     let (_pipes, nodes) = hub(1).await;
     let cluster = &nodes[0].cluster;
-    let plant = Box::pin(Plant::new(cluster)).await;
+    let site = Box::pin(Site::new(cluster)).await;
     let spare = in_shard(cluster, SHARDS - 1, |serial| id(&format!("pump-spare{serial}")));
     create(cluster, &spare).await;
-    Box::pin(lose_session(cluster, &spare, &plant.wills)).await;
+    Box::pin(lose_session(cluster, &spare, &site.wills)).await;
     let count = |table: Table| {
-        let (storage, range) = (&cluster.shared.storage, keys::shard(plant.shard));
+        let (storage, range) = (&cluster.shared.storage, keys::shard(site.shard));
         let all = storage.scan(table, range, Order::Ascending, ScanLimit::NONE).expect("readable");
         let names_a_pump = |bytes: &[u8]| bytes.windows(5).any(|it| it == b"pump-");
         all.iter().filter(|(key, value)| names_a_pump(key) || names_a_pump(value)).count()
     };
     assert_eq!(TABLES.map(count).map(|count| count > 0), [true, true, true, true, true, false]);
 
-    for device in [&plant.pump, &spare, &plant.child] {
+    for device in [&site.pump, &spare, &site.child] {
         let found = cluster.device(device).await.expect("a child outlasts its gateway");
         cluster.ask(device, Delete::new(Condition::Any)).await.expect("deleted");
         cluster.forget_tokens(Some(&found), &[]).await;
     }
     assert_eq!(TABLES.map(count), [0, 0, 0, 0, 1, 4]);
-    assert_eq!(stored(cluster, &plant.pump, Sources::TELEMETRY).await, [], "its will is dropped");
+    assert_eq!(stored(cluster, &site.pump, Sources::TELEMETRY).await, [], "its will is dropped");
 
-    for device in [&plant.pump, &spare, &plant.child, &plant.gone] {
+    for device in [&site.pump, &spare, &site.child, &site.gone] {
         Box::pin(cluster.erase(device)).await.expect("erased");
     }
     assert_eq!(TABLES.map(count), [0, 0, 0, 0, 1, 0]);
-    assert!(plant.is_revoked(cluster).await, "its group would admit it again");
+    assert!(site.is_revoked(cluster).await, "its group would admit it again");
 }
 
 #[tokio::test(start_paused = true)]

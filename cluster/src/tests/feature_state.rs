@@ -92,7 +92,7 @@ pub(super) async fn restored(node: Node) -> Node {
     nodes.remove(0)
 }
 
-struct Plant {
+struct Site {
     pump: DeviceId,
     /// It is not the first one, so that a split can move it.
     shard: ShardId,
@@ -100,7 +100,7 @@ struct Plant {
     before: Vec<String>,
 }
 
-impl Plant {
+impl Site {
     async fn start() -> (Pipes, Node, Self) {
         let clock = paused_clock();
         let (pipes, mut nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
@@ -108,16 +108,16 @@ impl Plant {
         let cluster = &node.cluster;
         let mut pumps = (0..99).map(|number| id(&format!("pump-{number}")));
         let pump = pumps.find(|it| shard(cluster, it) != ShardId::FIRST).expect("an id");
-        let mut plant = Self { shard: shard(cluster, &pump), pump, before: Vec::new() };
+        let mut site = Self { shard: shard(cluster, &pump), pump, before: Vec::new() };
         call_contacts(cluster);
-        acting(ada(), Box::pin(create(cluster, &plant.pump))).await;
+        acting(ada(), Box::pin(create(cluster, &site.pump))).await;
         for (kind, name, document) in DEFINITIONS {
             put(cluster, kind, name, json(document)).await;
         }
-        let rules = || saved(&*cluster.shared.storage, plant.shard).expect("readable").rules;
+        let rules = || saved(&*cluster.shared.storage, site.shard).expect("readable").rules;
         until("the rule runs", async || !rules().is_empty()).await;
-        Box::pin(plant.send(cluster, 9)).await;
-        Box::pin(plant.work(cluster, 1)).await;
+        Box::pin(site.send(cluster, 9)).await;
+        Box::pin(site.work(cluster, 1)).await;
 
         let [sha256, sha1, md5] = [64, 40, 32].map(|digits| "a".repeat(digits));
         let firmware = format!(
@@ -127,8 +127,8 @@ impl Plant {
         let spring = cluster.prepare_campaign(json(CAMPAIGN)).expect("a plan");
         put(cluster, Kind::Campaign, "spring", spring).await;
         until("the offer", async || campaign(cluster).counts.total().open == 1).await;
-        plant.before = Box::pin(plant.state(cluster)).await;
-        (pipes, node, plant)
+        site.before = Box::pin(site.state(cluster)).await;
+        (pipes, node, site)
     }
 
     async fn send(&self, cluster: &Cluster, t: u32) -> Offset {
@@ -209,53 +209,53 @@ impl Plant {
 
 #[tokio::test(start_paused = true)]
 async fn the_features_of_a_plant_continue_after_a_split() {
-    let (_pipes, node, plant) = Box::pin(Plant::start()).await;
-    node.cluster.split_group(plant.shard).await.expect("split");
-    Box::pin(plant.check(&node.cluster)).await;
+    let (_pipes, node, site) = Box::pin(Site::start()).await;
+    node.cluster.split_group(site.shard).await.expect("split");
+    Box::pin(site.check(&node.cluster)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_features_of_a_plant_continue_after_an_outage() {
-    let (pipes, node, plant) = Box::pin(Plant::start()).await;
+    let (pipes, node, site) = Box::pin(Site::start()).await;
     node.cluster.stop(5_000).await;
     sleep(OUTAGE).await;
     let node = Box::pin(revive(node, None, &pipes, &addresses(&switches_in_memory(1).1))).await;
     call_contacts(&node.cluster);
-    Box::pin(plant.check(&node.cluster)).await;
+    Box::pin(site.check(&node.cluster)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_features_of_a_plant_continue_after_a_restore() {
-    let (_pipes, node, plant) = Box::pin(Plant::start()).await;
+    let (_pipes, node, site) = Box::pin(Site::start()).await;
     let node = Box::pin(restored(node)).await;
     let cluster = &node.cluster;
     call_contacts(cluster);
     until("it is resumed", async || Box::pin(cluster.resume(HeldCommands::Send)).await.is_ok())
         .await;
-    Box::pin(plant.check(cluster)).await;
+    Box::pin(site.check(cluster)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_features_of_a_plant_continue_after_the_erasure_of_its_history() {
-    let (_pipes, node, plant) = Box::pin(Plant::start()).await;
-    Box::pin(node.cluster.erase(&plant.pump)).await.expect("erased");
-    Box::pin(plant.check(&node.cluster)).await;
+    let (_pipes, node, site) = Box::pin(Site::start()).await;
+    Box::pin(node.cluster.erase(&site.pump)).await.expect("erased");
+    Box::pin(site.check(&node.cluster)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_device_inherits_no_feature_from_a_deleted_and_erased_one() {
-    let (_pipes, node, plant) = Box::pin(Plant::start()).await;
-    let (cluster, pump) = (&node.cluster, &plant.pump);
+    let (_pipes, node, site) = Box::pin(Site::start()).await;
+    let (cluster, pump) = (&node.cluster, &site.pump);
     let store = &*cluster.shared.storage;
-    let has_state = || !remembered(store, plant.shard, pump).expect("readable").is_empty();
+    let has_state = || !remembered(store, site.shard, pump).expect("readable").is_empty();
     until("the rule's state is saved", async || has_state()).await;
     cluster.ask(pump, Delete::new(Condition::Any)).await.expect("deleted");
     Box::pin(cluster.erase(pump)).await.expect("erased");
-    assert!(!has_state() && alarms(store, plant.shard, pump).expect("readable").is_empty());
-    assert!(plant.before.starts_with(&Box::pin(Plant::records(cluster)).await));
+    assert!(!has_state() && alarms(store, site.shard, pump).expect("readable").is_empty());
+    assert!(site.before.starts_with(&Box::pin(Site::records(cluster)).await));
 
     create(cluster, pump).await;
-    plant.until_configured(cluster, 1).await;
+    site.until_configured(cluster, 1).await;
     until("the campaign has no device", async || campaign(cluster).counts.total().devices() == 0)
         .await;
     assert!(cluster.twin(pump).await.expect("a twin").updates.is_none());
