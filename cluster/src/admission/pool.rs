@@ -134,6 +134,8 @@ impl Pool {
         let mut state = self.0.state.lock();
         if state.fits(holder, units) {
             state.add(holder, units);
+            // A holder with a lease no longer keeps the waiters behind it back.
+            state.serve();
             return Ok(());
         }
         let is_full = units > state.capacity - state.used;
@@ -322,6 +324,17 @@ mod tests {
         drop(running);
         drop(flood.remove(0).now_or_never().expect("it came first"));
         assert!(waiter.now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_waiter_is_served_as_soon_as_the_holder_before_it_has_a_lease() {
+        let (pool, large, small) = (Pool::new("slots", 10), user(0), user(1));
+        let _held = [pool.try_take(&user(2), 5).unwrap(), pool.try_take(&user(3), 2).unwrap()];
+        let (mut first, mut second) = (pool.take(&large, 4).boxed(), pool.take(&small, 1).boxed());
+        assert!(first.as_mut().now_or_never().is_none());
+        assert!(second.as_mut().now_or_never().is_none());
+        let _taken = pool.try_take(&large, 1).unwrap();
+        assert!(second.now_or_never().is_some());
     }
 
     proptest! {
