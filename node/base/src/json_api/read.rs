@@ -141,8 +141,17 @@ fn find<'a>(shape: &'a Shape, name: &str) -> Result<&'a Field, Mistake> {
         let known = names.chain(shape.fields.iter().filter_map(|field| field.text_name.as_deref()));
         let nearest = known
             .filter(|_| name.len() <= NAME_BYTES_MAX)
-            .min_by_key(|known| strsim::damerau_levenshtein(name, known));
-        let advice = nearest.map_or_else(|| "remove it".into(), |it| format!("did you mean {it}?"));
+            .map(|known| (strsim::damerau_levenshtein(name, known), known))
+            .filter(|(distance, _)| *distance <= name.len().div_ceil(3))
+            .min_by_key(|(distance, _)| *distance);
+        let advice = match nearest {
+            Some((_, near)) => format!("did you mean {near}?"),
+            None if shape.fields.is_empty() => "remove it".to_owned(),
+            None => {
+                let all: Vec<_> = shape.fields.iter().map(|field| field.name.as_str()).collect();
+                format!("the fields are {}", all.join(", "))
+            }
+        };
         Mistake::new(format!("there is no such field: {advice}")).within(name)
     })
 }

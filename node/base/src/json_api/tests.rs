@@ -175,6 +175,7 @@ fn a_wrong_member_is_refused_with_its_path_and_advice() {
     for (name, body, expected) in [
         (patch, r#"{"ifMach":"7"}"#, "ifMach: there is no such field: did you mean ifMatch?"),
         (patch, r#"{"if_match":"7"}"#, "if_match: there is no such field: did you mean ifMatch?"),
+        ("Sql/QuerySql", r#"{"sql":""}"#, "sql: there is no such field: the fields are "),
         (patch, r#"{"ifMatch":"7","ifMatch":""}"#, "ifMatch: it is given twice"),
         (patch, r#"{"ifMatch":null}"#, "ifMatch: give a string, or leave it out"),
         (patch, r#"{"ifDesiredVersion":-1}"#, "ifDesiredVersion: give an integer from 0 to"),
