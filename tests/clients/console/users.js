@@ -108,7 +108,7 @@ async function welcomesAViewer(owner, page, given) {
     say(`seen ${address}`);
   }
   await page.visit('/devices/pump-1');
-  await page.getByText('Read-only. Requires the role operator.').waitFor();
+  await page.getByText('Read-only. Editing requires the role operator.').waitFor();
   await page.link('Ada Byron').click();
   await page.getByLabel('Time zone').fill('Asia/Kathmandu');
   await page.button('Save preferences').click();

@@ -130,7 +130,7 @@
   {@const differs = wanted !== undefined && is !== undefined && !same(wanted, is)}
   <div class="line" class:edited class:differs={differs && !edited}>
     <span style:padding-left="{14 + depth * 14}px">
-      <span class="key">{short(key, 60)}:</span>
+      {#if canEdit || edited || wanted !== undefined}<span class="key">{short(key, 60)}:</span>{/if}
       {#if edited && wanted !== undefined}<s>{short(show(wanted), 40)}</s>{/if}
       {#if canEdit && !(wanted !== undefined && show(wanted).length > SHOWN_MAX)}
         <input
@@ -216,7 +216,7 @@
           >{sent ||
             (canEdit
               ? 'Edit a value on the left, then send your changes.'
-              : `Read-only. ${session.lacks('service-operate')}`)}</span
+              : `Read-only. ${session.lacks('service-operate', 'Editing requires')}`)}</span
         >
         {#if canEdit}<button type="button" class="btn bare" onclick={() => (isAdding = true)}>Add a value</button>{/if}
       {/if}

@@ -113,11 +113,11 @@ class Session {
   }
 
   /** Why an action is off; empty if it may be used. */
-  lacks(right: Right): string {
+  lacks(right: Right, opening = 'Requires'): string {
     if (this.may(right)) return '';
     return this.role
-      ? `Requires the role ${ROLE_WITH[right]}. Your role is ${this.role}.`
-      : `Requires the permission ${right}. The policy ${this.name} does not have it.`;
+      ? `${opening} the role ${ROLE_WITH[right]}. Your role is ${this.role}.`
+      : `${opening} the permission ${right}. The policy ${this.name} does not have it.`;
   }
 
   /** Asks who is signed in. A link that signs in once has its token behind the #, which no server and no log gets. */

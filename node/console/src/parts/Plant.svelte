@@ -134,7 +134,7 @@
 <div class="name">
   <h2 class="cut"><a {href}>{title}</a></h2>
   <p class="dim">
-    {count(total)}{#if offline}, <span>{count(offline)} offline</span>{/if}
+    {#if offline}<span>{count(offline)} of {count(total)} offline</span>{:else}{count(total)}{/if}
   </p>
 </div>
 <!-- The list of devices has the same for the keyboard. -->
