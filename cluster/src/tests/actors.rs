@@ -125,8 +125,14 @@ async fn silent_connections_get_actors_at_the_new_leader_after_a_split_and_a_fai
     let started = || others.iter().map(|node| actors(&node.cluster).len()).sum::<usize>();
     until("the first batch", async || started() > 0).await;
     assert!(started() < count, "all actors were started at once");
-    idle(home).await;
-    assert!(are_at_leader(&others));
+    // The new leader may hand the group over to the node that the placement prefers.
+    let running = || others.iter().map(|node| actors(&node.cluster)).collect::<Vec<_>>();
+    until("the same actors outlast the sweeps", async || {
+        let before = running();
+        idle(home).await;
+        are_at_leader(&others) && running() == before
+    })
+    .await;
     assert!(sessions.iter_mut().all(|(_, queue)| queue.try_recv().is_err() && !queue.is_closed()));
 }
 
