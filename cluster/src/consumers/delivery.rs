@@ -101,6 +101,11 @@ impl<'f> Courier<'f> {
 
     async fn deliver_one(&mut self, event: &Routed, batching: Batching) -> Result<(), Error> {
         let after = event.stored.offset.next();
+        // A probe may overtake the event. A receiver that fails one request in ten would otherwise reorder one event in 100,000.
+        if self.accepted < Some(after) && self.send(slice::from_ref(event), batching).await.is_ok()
+        {
+            return Ok(());
+        }
         let (mut untried, mut of_others, mut round) = (after, after, 0_u32);
         while let Err(reason) = self.send(slice::from_ref(event), batching).await {
             if self.accepted >= Some(after) {

@@ -6,7 +6,17 @@ use futures::future::{BoxFuture, join_all, ready};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::consumers::{MakeSink, Routed, Sink, SinkError};
+use crate::consumers::{Batch, MakeSink, Routed, Sink, SinkError};
+
+/// Makes `sink` the receiver of a new webhook route.
+async fn behind_route<S: Sink + Clone + 'static>(cluster: &Cluster, sink: S) -> S {
+    let route = members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
+    cluster.define(Kind::Route, "out", Condition::Any, route).await.expect("a route");
+    let given = sink.clone();
+    let make: MakeSink = Arc::new(move |_: &Route| Ok(Box::new(given.clone()) as Box<dyn Sink>));
+    cluster.follow_routes("hub", make);
+    sink
+}
 
 /// Rejects one message, has nothing to send for the next, and accepts all others.
 #[derive(Debug, Clone)]
@@ -44,12 +54,7 @@ async fn an_obsolete_event_is_done_but_does_not_show_that_the_receiver_works() {
     create(cluster, &device).await;
     let (session, _queue) = open(cluster, &device).await;
     let rejected = session.append(vec![message(""), message("")]).await.expect("stored");
-    let route = members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
-    cluster.define(Kind::Route, "out", Condition::Any, route).await.expect("a route");
-    let sink = Picky { rejected, batches: Arc::default() };
-    let given = sink.clone();
-    let make: MakeSink = Arc::new(move |_: &Route| Ok(Box::new(given.clone()) as Box<dyn Sink>));
-    cluster.follow_routes("hub", make);
+    let sink = behind_route(cluster, Picky { rejected, batches: Arc::default() }).await;
     let dead_letters = async || -> Vec<Offset> {
         let found = cluster.dead_letters("out", (0, Offset::default()), 10).await.expect("a list");
         found.into_iter().map(|(_, letter)| letter.offset).collect()
@@ -71,24 +76,46 @@ async fn an_obsolete_event_is_done_but_does_not_show_that_the_receiver_works() {
     }
 }
 
+/// Fails as often as it is told, and otherwise keeps the offsets.
+#[derive(Debug, Clone, Default)]
+struct Flaky(Arc<Mutex<(usize, Vec<Offset>)>>);
+
+impl Sink for Flaky {
+    fn batch(&self) -> Batch {
+        Batch { messages: 1, bytes: 1024, wait: Duration::ZERO }
+    }
+
+    fn take<'a>(&'a self, events: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
+        let (failures, taken) = &mut *self.0.lock();
+        if *failures > 0 {
+            *failures -= 1;
+            return Box::pin(ready(Err(SinkError::Failed("500".to_owned()))));
+        }
+        taken.extend(events.iter().map(|event| event.stored.offset));
+        Box::pin(ready(Ok(())))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn up_to_nine_failures_in_a_row_keep_the_order_of_a_device() {
+    let nodes = start_in_memory(1).await;
+    let (cluster, device) = (&nodes[0].cluster, id("pump-7"));
+    create(cluster, &device).await;
+    let (session, _queue) = open(cluster, &device).await;
+    let sink = behind_route(cluster, Flaky::default()).await;
+    for failures in 0..=9 {
+        *sink.0.lock() = (failures, Vec::new());
+        let first = session.append(vec![message(""), message("")]).await.expect("stored");
+        until("both events arrive", async || sink.0.lock().1.len() == 2).await;
+        assert_eq!(sink.0.lock().1, [first, first.next()], "after {failures} failures");
+    }
+}
+
 /// Rejects a batch with the message `bad`, and keeps all others.
 #[derive(Debug, Clone, Default)]
 struct Strict(Arc<Mutex<Vec<Vec<Routed>>>>);
 
 impl Strict {
-    /// Makes it the receiver of a new webhook route.
-    async fn behind_route(cluster: &Cluster) -> Self {
-        let route =
-            members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
-        cluster.define(Kind::Route, "out", Condition::Any, route).await.expect("a route");
-        let sink = Self::default();
-        let given = sink.clone();
-        let make: MakeSink =
-            Arc::new(move |_: &Route| Ok(Box::new(given.clone()) as Box<dyn Sink>));
-        cluster.follow_routes("hub", make);
-        sink
-    }
-
     fn events(&self) -> Vec<Routed> {
         self.0.lock().concat()
     }
@@ -121,7 +148,7 @@ async fn shards_share_the_requests_of_a_webhook_and_a_rejected_event_costs_no_ot
     let nodes = start_in_memory_with(1, |config| config.clock = history::paused_clock()).await;
     let cluster = &nodes[0].cluster;
     let sessions = session_in_each_shard(cluster).await;
-    let sink = Strict::behind_route(cluster).await;
+    let sink = behind_route(cluster, Strict::default()).await;
     let send = async |bodies: [&str; SHARDS as usize]| {
         let appends =
             sessions.iter().zip(bodies).map(|(it, body)| it.0.append(vec![message(body)]));
@@ -153,7 +180,7 @@ async fn positions_travel_with_messages_and_the_last_one_is_saved_without_any() 
     let nodes = start_in_memory_with(1, |config| config.clock = history::paused_clock()).await;
     let cluster = &nodes[0].cluster;
     let sessions = session_in_each_shard(cluster).await;
-    Strict::behind_route(cluster).await;
+    behind_route(cluster, Strict::default()).await;
     let route = cluster.definition(Kind::Route, "out").expect("a route");
     let is_saved = async || {
         cluster.progress(&route).await.expect("leaders").iter().all(|(_, it)| it.next == it.end)
