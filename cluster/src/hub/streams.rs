@@ -156,7 +156,7 @@ impl Cluster {
         let read = ReadHistory {
             device: device.clone(),
             times: bounds.times,
-            after: bounds.from.get().checked_sub(1).map(Offset::new),
+            from: bounds.from,
             limit: check_limit(limit)?,
             sources,
         };

@@ -175,7 +175,7 @@ pub(crate) struct ReadHistory {
     #[n(1)]
     pub(crate) times: Range<LogTime>,
     #[n(2)]
-    pub(crate) after: Option<Offset>,
+    pub(crate) from: Offset,
     #[n(3)]
     pub(crate) limit: u32,
     #[n(4)]
@@ -192,7 +192,7 @@ impl Read for ReadHistory {
     type Answer = Vec<StoredMessage>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let bounds = HistoryBounds::new(self.times.clone(), self.after);
+        let bounds = HistoryBounds { times: self.times.clone(), from: self.from };
         Ok(stream::history(view.store, view.shard, &self.device, bounds, self.page_limit())?)
     }
 }

@@ -7,7 +7,7 @@ use drover_core::change::{Condition, Refusal};
 use drover_core::definitions::{DeviceType, Kind};
 use drover_core::document::Object;
 use drover_core::event::Event;
-use drover_core::ids::{DeviceId, Offset, ShardId};
+use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Source, StoredMessage};
 use drover_core::operations::CleanPast;
 use drover_core::past_start::PastStart;
@@ -88,12 +88,12 @@ impl Cluster {
         mut read: ReadHistory,
     ) -> Result<Vec<StoredMessage>, Error> {
         let (start, limit) = (self.start_of(&read.device).await?, read.page_limit());
-        read.after = read.after.max(start.offset.get().checked_sub(1).map(Offset::new));
+        read.from = read.from.max(start.offset);
         let mut found = Vec::new();
         loop {
             let mut page = self.read_unscoped(shard, read.clone()).await?;
             let is_last = !limit.is_reached_by(&page);
-            read.after = page.last().map(|last| last.offset);
+            read.from = page.last().map_or(read.from, |last| last.offset.next());
             page.retain_mut(|item| self.show_stored(start, item) && self.redact_stored(item));
             found.append(&mut page);
             if is_last || limit.is_reached_by(&found) {
