@@ -13,6 +13,7 @@ use crate::command::NewCommand;
 use crate::document::Object;
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::past_start::PastStart;
 use crate::refusal::Refusal;
 use crate::restore::Restore;
 use crate::subject::Subject;
@@ -315,10 +316,9 @@ impl Decide {
         subject.device().ok()?;
         let start = subject.start();
         let first = if raise.is_at_start.is_some() { start.offset } else { start.offset.next() };
-        let is_readable = raise.is_for_scopes.is_some() || start.hides_nothing();
         let mut alarm = Alarm {
             is_former: (!start.hides_nothing() && self.cause < first).then_some(true),
-            stays_private: (!is_readable).then_some(true),
+            stays_private: stays_private(raise.is_for_scopes, start),
             text: raise.text.clone(),
             advice: raise.advice.clone(),
             grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),
@@ -353,7 +353,6 @@ impl Decide {
             return None;
         }
         let (start, mut last) = (subject.start(), None);
-        let is_readable = found.is_for_scopes.is_some() || start.hides_nothing();
         for (raised, cleared) in &found.periods {
             let mut alarm = Alarm {
                 text: found.text.clone(),
@@ -361,7 +360,7 @@ impl Decide {
                 response: if found.has_actions { Response::Skipped } else { Response::None },
                 late: Some(Late { noticed: subject.at, is_recorded: true, acted: None }),
                 is_former: (self.cause < start.offset).then_some(true),
-                stays_private: (!is_readable).then_some(true),
+                stays_private: stays_private(found.is_for_scopes, start),
                 ..self.successor(known.as_ref(), found.severity, *raised)
             };
             subject.announce(Step::Raised, alarm.clone());
@@ -375,6 +374,11 @@ impl Decide {
         let step = alarm.is_open().then_some(Step::Updated);
         Some((step, Alarm { recorded: Some(self.cause), ..alarm }))
     }
+}
+
+/// [`Alarm::stays_private`] of a new alarm.
+fn stays_private(is_for_scopes: Option<bool>, start: PastStart) -> Option<bool> {
+    (is_for_scopes.is_none() && !start.hides_nothing()).then_some(true)
 }
 
 impl Raise {
