@@ -8,6 +8,7 @@ use drover_core::firmware::state::State;
 use drover_core::ids::GroupId;
 use drover_core::json::parse_object;
 use drover_core::operations::Delete;
+use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::emptied::revive;
@@ -18,6 +19,7 @@ use crate::features::notifications::MakeMessenger;
 use crate::features::restores::HeldCommands;
 use crate::hub::audit::acting;
 use crate::hub::initial::Restoration;
+use crate::storage::files;
 use crate::storage::rules::{alarms, remembered, saved};
 use crate::wire::message::Content;
 
@@ -60,30 +62,53 @@ fn campaign(cluster: &Cluster) -> State {
     State::clone(&found.campaign().expect("a campaign").state)
 }
 
-/// Copies a node with one group, stops it, and restores the copy after an outage. The new node is held.
+/// Restores a backup of one node after an outage. The new node has the same clock.
 pub(super) async fn restored(node: Node) -> Node {
-    let mut copies = Vec::new();
-    for group in [GroupId::Meta, GroupId::Shard(ShardId::FIRST)] {
-        let copy = node.cluster.copy_group(group).await.expect("a copy");
+    let clock = Arc::clone(&node.cluster.shared.config.clock);
+    Box::pin(restored_from(&[node], OUTAGE, |config| config.clock = Arc::clone(&clock))).await
+}
+
+/// Copies the groups and files of a cluster, stops it, and restores the copies into a single node. That node is held.
+pub(super) async fn restored_from(
+    former: &[Node],
+    outage: Duration,
+    configure: impl Fn(&mut Config),
+) -> Node {
+    let original = &former[0].cluster;
+    let (hold, meta) = (original.hold_history(), original.meta().expect("a cluster"));
+    let groups: Vec<ShardId> = meta.placement.keys().copied().collect();
+    let (mut copies, mut history) = (Vec::new(), Vec::new());
+    for group in [GroupId::Meta].into_iter().chain(groups.iter().copied().map(GroupId::Shard)) {
+        let copy = original.copy_group(group).await.expect("a copy");
         copies.push(copy.chunks.try_collect::<Vec<_>>().await.expect("its records"));
     }
-    let clock = Arc::clone(&node.cluster.shared.config.clock);
-    node.cluster.stop(5_000).await;
-    sleep(OUTAGE).await;
-    let (mut nodes, members) =
-        start_apart(switches_in_memory(1).1, |config| config.clock = Arc::clone(&clock)).await;
-    let (cluster, members, meta) =
-        (&nodes[0].cluster, members.into_iter().collect(), copies.remove(0));
+    for node in former {
+        let folder = node.cluster.shared.storage.files();
+        for file in meta.shard_count.shards().flat_map(|it| folder.list(it).expect("readable")) {
+            history.push((folder.get(&file.name).expect("an intact file"), file.name));
+        }
+    }
+    drop(hold);
+    join_all(former.iter().map(|node| node.cluster.stop(5_000))).await;
+    sleep(outage).await;
+
+    let (mut nodes, members) = Box::pin(start_apart(switches_in_memory(1).1, configure)).await;
+    let cluster = &nodes[0].cluster;
+    for (bytes, name) in history {
+        files::put(&*cluster.shared.storage, &name, &bytes).expect("a sound disk");
+    }
     let restoration = Restoration {
         backup: "b".to_owned(),
-        members,
-        groups: vec![0],
+        members: members.into_iter().collect(),
+        groups: groups.iter().copied().map(ShardId::number).collect(),
         replication_factor: None,
-        meta,
+        meta: copies.remove(0),
     };
     cluster.begin_restore(restoration).await.expect("begun");
-    let records = futures::stream::iter(copies.remove(0)).map(Ok).boxed();
-    cluster.restore_shard(ShardId::FIRST, records).await.expect("restored");
+    for (first, copy) in groups.into_iter().zip(copies) {
+        let records = futures::stream::iter(copy).map(Ok).boxed();
+        cluster.restore_shard(first, records).await.expect("restored");
+    }
     let group = cluster.shared.groups.get(GroupId::Shard(ShardId::FIRST)).expect("a replica");
     let mut leadership = group.leadership();
     let first = leadership.wait_for(|it| it.leader.is_some()).await.expect("it runs").leader;

@@ -12,18 +12,17 @@ use drover_core::readings::Grid;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::shard_operations::{CommitCursor, Log};
 use futures::future::{BoxFuture, join_all, ready};
-use futures::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 
 use super::emptied::revive;
+use super::feature_state::restored_from;
 use super::history::{paused_clock, until_sealed};
 use super::*;
 use crate::clock::Clock;
 use crate::consumers::{MakeSink, Routed, Sink, SinkError};
 use crate::features::event_hubs::Access;
-use crate::hub::initial::Restoration;
 use crate::storage::dead_letters::ERASED;
-use crate::storage::{Order, ScanLimit, Table, consumers, erasure, files};
+use crate::storage::{Order, ScanLimit, Table, consumers, erasure};
 use crate::wire::message::{Content, samples};
 
 /// The body of a message that the receiver rejects, and its answer.
@@ -280,39 +279,9 @@ impl Hub {
 
     /// Replaces the nodes by a single one that has a backup of them.
     async fn restore(&mut self) {
-        let switches = switches_in_memory(1).1;
-        let started = start_apart(switches, |config| seal_soon(config, &self.clock));
-        let (nodes, members) = Box::pin(started).await;
-        let (cluster, hold) = (nodes[0].cluster.clone(), self.cluster().hold_history());
-        let mut copies = Vec::new();
-        for group in [GroupId::Meta, GroupId::Shard(ShardId::FIRST), GroupId::Shard(self.shard)] {
-            let copy = self.cluster().copy_group(group).await.expect("a copy");
-            copies.push(copy.chunks.try_collect::<Vec<_>>().await.expect("its records"));
-        }
-        for node in &self.nodes {
-            let folder = node.cluster.shared.storage.files();
-            for file in folder.list(self.shard).expect("readable") {
-                let bytes = folder.get(&file.name).expect("an intact file");
-                files::put(&*cluster.shared.storage, &file.name, &bytes).expect("a sound disk");
-            }
-        }
-        drop(hold);
-        join_all(self.nodes.iter().map(|node| node.cluster.stop(5_000))).await;
-
-        let restoration = Restoration {
-            backup: "monday".to_owned(),
-            members: members.into_iter().collect(),
-            groups: vec![0, self.shard.number()],
-            replication_factor: None,
-            meta: copies.remove(0),
-        };
-        cluster.begin_restore(restoration).await.expect("begun");
-        for (first, copy) in [ShardId::FIRST, self.shard].into_iter().zip(copies) {
-            let records = futures::stream::iter(copy).map(Ok).boxed();
-            cluster.restore_shard(first, records).await.expect("restored");
-        }
-        cluster.end_restore().await.expect("ended");
-        self.nodes = nodes;
+        let configure = |config: &mut Config| seal_soon(config, &self.clock);
+        let node = Box::pin(restored_from(&self.nodes, Duration::ZERO, configure)).await;
+        self.nodes = vec![node];
         self.run_routes();
     }
 
