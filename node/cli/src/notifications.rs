@@ -76,7 +76,7 @@ pub(super) async fn call(
             let stored =
                 definitions::put_keeping_switch(client, KIND, put.name, document, String::new())
                     .await?;
-            for warning in unknown_rules(client, &put.rules).await {
+            for warning in unknown_rules(client, &put.rules).await.into_iter().flatten() {
                 eprintln!("warning: {warning}");
             }
             list(&[stored], out)
@@ -97,18 +97,19 @@ pub(super) async fn call(
     }
 }
 
-/// Returns warnings, because a misspelt rule would call no contact. It is no error, because the rule may be created later.
-pub(super) async fn unknown_rules(client: &Client, named: &[String]) -> Vec<String> {
+/// For each name, a warning if there is no such rule: a misspelt rule would call no contact. It is no error, because the rule may
+/// be created later.
+pub(super) async fn unknown_rules(client: &Client, named: &[String]) -> Vec<Option<String>> {
     if named.is_empty() {
         return Vec::new();
     }
     let Ok(rules) = definitions::all(client, "rule").await else { return Vec::new() };
-    named
-        .iter()
-        .filter(|name| !name.starts_with(drover_core::alarm::hub::ID))
-        .filter(|name| !rules.iter().any(|rule| rule.name == **name))
-        .map(|name| format!("there is no rule {name}: `drover rules list` shows the names"))
-        .collect()
+    let warning = |name: &String| {
+        let is_known = name.starts_with(drover_core::alarm::hub::ID)
+            || rules.iter().any(|rule| rule.name == *name);
+        (!is_known).then(|| format!("there is no rule {name}: `drover rules list` shows the names"))
+    };
+    named.iter().map(warning).collect()
 }
 
 impl Put {
