@@ -8,7 +8,7 @@
   const had = $derived(Math.min(alarm.acknowledged?.time ?? end, end));
 </script>
 
-<span class="life p{alarm.severity}" aria-hidden="true">
+<span class="life" style:--fill="var(--s{alarm.severity})" style:--edge="var(--t{alarm.severity})" aria-hidden="true">
   {#if end >= from}
     {#if had < end}<i class="rest" style:left="{place(had)}%" style:right="{100 - place(end)}%"></i>{/if}
     {#if had >= from}<i style:left="min({place(alarm.raised)}%, 100% - 4px)" style:right="{100 - place(had)}%"></i>{/if}
@@ -21,22 +21,6 @@
     display: block;
     height: 100%;
     background: var(--ticks);
-  }
-  .p1 {
-    --fill: var(--s1);
-    --edge: var(--t1);
-  }
-  .p2 {
-    --fill: var(--s2);
-    --edge: var(--t2);
-  }
-  .p3 {
-    --fill: var(--s3);
-    --edge: var(--t3);
-  }
-  .p4 {
-    --fill: var(--s4);
-    --edge: var(--t4);
   }
   i {
     position: absolute;

@@ -16,7 +16,8 @@
 </script>
 
 <svg
-  class="p{severity}"
+  style:--fill="var(--s{severity})"
+  style:--edge="var(--t{severity})"
   class:full={state === 'new'}
   class:dashed={state === 'back'}
   width={size}
@@ -34,22 +35,6 @@
   svg {
     flex: none;
     display: block;
-  }
-  .p1 {
-    --fill: var(--s1);
-    --edge: var(--t1);
-  }
-  .p2 {
-    --fill: var(--s2);
-    --edge: var(--t2);
-  }
-  .p3 {
-    --fill: var(--s3);
-    --edge: var(--t3);
-  }
-  .p4 {
-    --fill: var(--s4);
-    --edge: var(--t4);
   }
   path {
     fill: none;
