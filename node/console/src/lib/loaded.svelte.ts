@@ -4,6 +4,7 @@ import { untrack } from 'svelte';
 
 import { codeOf } from './hub.svelte';
 import { live } from './live.svelte';
+import { short } from './text';
 import { clock, range, SECOND } from './time.svelte';
 
 /** These pass by themselves, such as while a shard elects a leader. */
@@ -14,6 +15,13 @@ const PAUSE = 3 * SECOND,
 /** Calls `again` after a pause, if the error is one that passes. */
 export function retry(error: unknown, signal: AbortSignal, again: () => unknown): void {
   if (PASSING.includes(codeOf(error))) setTimeout(() => signal.aborted || document.hidden || again(), PAUSE);
+}
+
+/** The headline of a page that lacks its subject. It is empty until there is an error. */
+export function whyAbsent(error: unknown, kind: string, name: string): string {
+  if (!error) return '';
+  const shown = short(name, 64);
+  return codeOf(error) === Code.NotFound ? `There is no ${kind} ${shown}.` : `${shown} could not be loaded.`;
 }
 
 /**

@@ -4,7 +4,7 @@
 
   import type { DeviceType } from '../gen/drover/admin/v1/types_pb';
   import { codeOf, hub, reason } from '../lib/hub.svelte';
-  import { loaded } from '../lib/loaded.svelte';
+  import { loaded, whyAbsent } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { rowwise, short } from '../lib/text';
   import Act from '../parts/Act.svelte';
@@ -42,12 +42,7 @@
   const isUsed = $derived(['"', ':'].some((end) => chosen.value?.document.includes(`"${format}${end}`)));
   const answer = $derived.by(() => {
     if (!name) return 'A new codec.';
-    if (!found.value)
-      return !found.error
-        ? ''
-        : codeOf(found.error) === Code.NotFound
-          ? `There is no codec ${short(name, 64)}.`
-          : `${short(name, 64)} could not be loaded.`;
+    if (!found.value) return whyAbsent(found.error, 'codec', name);
     return `The codec ${name} is saved.${draft ? ' Your changes are a draft.' : ''}`;
   });
 

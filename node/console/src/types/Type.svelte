@@ -4,7 +4,7 @@
 
   import type { DeviceType } from '../gen/drover/admin/v1/types_pb';
   import { codeOf, hub, reason } from '../lib/hub.svelte';
-  import { loaded } from '../lib/loaded.svelte';
+  import { loaded, whyAbsent } from '../lib/loaded.svelte';
   import { forgetModels } from '../lib/model';
   import { quoted } from '../lib/query';
   import { route } from '../lib/route.svelte';
@@ -59,12 +59,7 @@
   );
   const answer = $derived.by(() => {
     if (!name) return 'A new device type.';
-    if (!found.value)
-      return !found.error
-        ? ''
-        : codeOf(found.error) === Code.NotFound
-          ? `There is no type ${short(name, 64)}.`
-          : `${short(name, 64)} could not be loaded.`;
+    if (!found.value) return whyAbsent(found.error, 'type', name);
     return `${name} is ${found.value.problem ? 'not in effect' : found.value.etag ? 'in effect' : 'built in'}.${draft ? ' Your changes are a draft.' : ''}`;
   });
 
