@@ -110,6 +110,7 @@ reads! {
     100 => history::PlanGap,
     50 => broker::subscriptions::reads::ReadSelection,
     51 => crate::wire::selection::MemberPoll,
+    52 => broker::subscriptions::reads::IsMember,
     70 => broker::reads::ReadRetained,
     71 => broker::reads::CheckQuota,
     211 => broker::reads::FindRetainers,

@@ -1,9 +1,9 @@
-//! The stored part of a shard's shared subscriptions. Groups and members are named by hashes.
+//! The stored part of a shard's shared subscriptions. A group is named by a hash, and a member by the id of its session.
 //!
 //! | key | value |
 //! |---|---|
 //! | group | `Offset`: the cursor |
-//! | group, `0x00`, member | `LogTime`: the member's session needs the cursor until then |
+//! | group, `0x00`, member | `LogTime`: when the member's session expires, unless an outage postpones that |
 
 use std::collections::BTreeMap;
 

@@ -48,7 +48,7 @@ pub(super) async fn join(
 }
 
 /// A key whose home is not the sender's shard.
-fn key_apart(cluster: &Cluster, sender: &DeviceId) -> DeviceId {
+pub(super) fn key_apart(cluster: &Cluster, sender: &DeviceId) -> DeviceId {
     let mut keys = (0..100).map(|number| key_of(&format!("key{number}")));
     keys.find(|key| shard(cluster, key) != shard(cluster, sender)).expect("several shards")
 }

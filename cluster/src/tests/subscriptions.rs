@@ -1,12 +1,18 @@
 //! What subscribers need from the cluster: prompt commits at followers, and dispatchers that leave room for other requests.
 
+use drover_core::broker::{Post, Terms};
 use drover_core::ids::SessionEpoch;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use super::broker::{join, key_apart};
+use super::history::paused_clock;
 use super::*;
 use crate::features::broker::StreamFollower;
+use crate::storage::shared_subscriptions;
+use crate::wire::record;
 use crate::wire::selection::{MemberPoll, Selection};
+use crate::wire::subscription::{self, FILTER, Options, Place, SavedFilter};
 
 /// Much shorter than the time for which a leader holds the commit index back.
 const PROMPT: Duration = Duration::from_millis(20);
@@ -73,4 +79,57 @@ async fn waiting_members_take_no_permits_and_a_replaced_one_gets_no_wrong_cursor
     let cursor =
         cluster.poll_dispatcher(shard, replaced).await.ok().map(|dispatched| dispatched.cursor);
     assert!(cursor.is_none_or(|cursor| cursor == end), "{cursor:?} is not {end}");
+}
+
+/// A node with the persistent session of the back end `old`.
+async fn hub_with_session() -> (Node, Session, Deliveries) {
+    let clock = paused_clock();
+    let node = start_in_memory_with(1, |config| config.clock = Arc::clone(&clock)).await.remove(0);
+    until("the node is ready", async || node.cluster.ready().is_ok()).await;
+    let terms = Terms { expiry_s: 3_600, ..Terms::default() };
+    let (session, queue) = join(&node.cluster, &DeviceId::client("app", "old"), terms).await;
+    (node, session, queue)
+}
+
+/// Joins a group, acknowledges the first messages, and leaves.
+async fn visit(cluster: &Cluster, home: ShardId, poll: MemberPoll) -> Vec<Message> {
+    let got = cluster.poll_dispatcher(home, poll.clone()).await.expect("an answer");
+    let done = got.messages.iter().map(|stored| stored.offset).collect();
+    let leaving = MemberPoll { cursor: Some(got.cursor), done, is_leaving: true, ..poll };
+    cluster.poll_dispatcher(home, leaving).await.expect("it has left");
+    got.messages.into_iter().map(|stored| stored.message).collect()
+}
+
+/// The session outlasts the time that the group has stored for it, as it does after an outage.
+#[tokio::test(start_paused = true)]
+async fn a_new_member_gets_the_backlog_as_long_as_a_session_has_the_subscription() {
+    const TEXT: &str = "$share/workers/#";
+    let (node, session, _queue) = Box::pin(hub_with_session()).await;
+    let (cluster, group) = (&node.cluster, subscription::group("app", TEXT));
+    let key = key_apart(cluster, session.device());
+    let home = shard(cluster, &key);
+    let old = MemberPoll { group: group.clone(), keep_s: 1, ..joining("old") };
+    let new = MemberPoll { group, ..joining("new") };
+    let filter = SavedFilter {
+        options: Options { qos: 1, ..Options::default() },
+        starts: vec![(home, Place::default())],
+        replays: Vec::new(),
+        selection: Some(old.selection.clone()),
+    };
+    let entries = vec![(format!("{FILTER}{TEXT}").into(), Some(record::encode(&filter)))];
+    Box::pin(session.publish(Vec::new(), Vec::new(), entries)).await.expect("subscribed");
+    let publish = async |text: &str| {
+        let post = Post { key: Some(key.clone()), message: message(text), retain: None };
+        Box::pin(session.publish(vec![post], Vec::new(), Vec::new())).await.expect("published");
+    };
+    assert_eq!(Box::pin(visit(cluster, home, old)).await, []);
+    publish("waiting").await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(Box::pin(visit(cluster, home, new.clone())).await, [message("waiting")]);
+    assert_eq!(Box::pin(visit(cluster, home, new.clone())).await, [], "it was acknowledged");
+
+    publish("stale").await;
+    session.end(false, Some(0)).await.expect("it has ended");
+    assert_eq!(Box::pin(visit(cluster, home, new)).await, []);
+    assert_eq!(shared_subscriptions::all(&*cluster.shared.storage, home), Ok(BTreeMap::new()));
 }

@@ -156,7 +156,7 @@ pub struct SaveShare {
 pub enum ShareRecord {
     #[n(0)]
     Cursor(#[n(0)] Option<Offset>),
-    /// The hash of a persistent member's id, and until when its session needs the cursor.
+    /// The id of a persistent member's session, and when that is expected to expire.
     #[n(1)]
     Member(#[n(0)] String, #[n(1)] Option<LogTime>),
 }

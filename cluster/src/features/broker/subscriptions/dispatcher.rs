@@ -28,8 +28,6 @@ pub(crate) struct Dispatcher {
     next: Offset,
     /// Where the dispatcher began, if it knew no cursor. An older member may still bring one.
     guess: Option<Offset>,
-    /// It does not go back further, because a resumed session brings the cursor from when it has subscribed.
-    floor: Offset,
     entries: BTreeMap<Offset, Entry>,
     members: BTreeMap<DeviceId, Member>,
     /// The member that got the last message.
@@ -71,16 +69,11 @@ impl Dispatcher {
         Self {
             next: cursor.map_or(end, |cursor| cursor.min(end)),
             guess: cursor.is_none().then_some(end),
-            floor: Offset::default(),
             entries: BTreeMap::new(),
             members: BTreeMap::new(),
             turn: None,
             requests: 0,
         }
-    }
-
-    pub(crate) fn not_before(self, saved: Option<Offset>) -> Self {
-        Self { floor: saved.unwrap_or_default(), ..self }
     }
 
     /// The lowest offset that is not acknowledged.
@@ -97,7 +90,7 @@ impl Dispatcher {
         if self.members.get(&poll.member).is_some_and(|member| member.epoch > poll.epoch) {
             return None;
         }
-        if let Some(cursor) = poll.cursor.map(|cursor| cursor.max(self.floor))
+        if let Some(cursor) = poll.cursor
             && self.guess.is_some_and(|guess| cursor < guess)
         {
             (self.next, self.guess) = (cursor, None);
@@ -292,13 +285,11 @@ pub(super) mod tests {
 
     #[test]
     fn a_new_leader_goes_back_for_a_member_that_knows_the_cursor() {
-        for (saved, expected) in [(None, 4), (Some(Offset::new(6)), 6)] {
-            let mut dispatcher = Dispatcher::new(None, Offset::new(9)).not_before(saved);
-            let old = MemberPoll { cursor: Some(Offset::new(4)), ..request("old", &[], &[]) };
-            for poll in [request("new", &[], &[]), old] {
-                dispatcher.hear(&poll, Instant::now());
-            }
-            assert_eq!(dispatcher.wants(), Some(Offset::new(expected)));
+        let mut dispatcher = Dispatcher::new(None, Offset::new(9));
+        let old = MemberPoll { cursor: Some(Offset::new(4)), ..request("old", &[], &[]) };
+        for poll in [request("new", &[], &[]), old] {
+            dispatcher.hear(&poll, Instant::now());
         }
+        assert_eq!(dispatcher.wants(), Some(Offset::new(4)));
     }
 }

@@ -90,6 +90,10 @@ impl Interest {
         }
     }
 
+    pub(super) fn is_of_group(&self, group: &str) -> bool {
+        self.group.as_deref() == Some(group)
+    }
+
     /// Where the reader continues. `cursor` finds that of a group by its stored name.
     pub(crate) fn position(&self, cursor: impl FnOnce(&str) -> Option<Offset>) -> Option<Offset> {
         match &self.group {

@@ -5,27 +5,33 @@ use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
 use drover_core::gaps::{Gap, ReaderKind};
-use drover_core::ids::Offset;
+use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::StreamPage;
+use futures::FutureExt as _;
+use futures::future::try_join_all;
 use minicbor::{Decode, Encode};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use super::dispatcher::{Dispatcher, Ticket};
+use super::interest::Interest;
 use super::share_records::{self, ShareRecords};
 use super::shared_subscriptions::{Dispatching, SharedSubscription, SharedSubscriptions};
 use crate::clock::Clock as _;
 use crate::error::unreadable;
-use crate::reads::{Read, ReadError, ShardView};
+use crate::reads::{Read, ReadError, ShardView, route};
 use crate::shard::router::Replica;
 use crate::shard::serve::{change_own, not_leader, serving};
+use crate::storage::broker::Ledger;
 use crate::storage::{at_length, selection, shared_subscriptions};
 use crate::wire::request::{Failure, Response};
 use crate::wire::selection::{Dispatched, MemberPoll, Selection};
 
 /// Obsolete records of other groups that are removed when a group is loaded.
 const REMOVALS_MAX: usize = 8;
+/// Members whose sessions are looked up at the same time.
+const LOOKUPS_AT_ONCE: usize = 32;
 
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct ReadSelection {
@@ -40,6 +46,25 @@ impl Read for ReadSelection {
 
     fn run(&self, view: &ShardView<'_>) -> Result<StreamPage, ReadError> {
         Ok(at_length(|| selection::read(view.store, view.shard, &self.within, &self.selection))?)
+    }
+}
+
+/// Whether the messages of a shared subscription wait for a stored session.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct IsMember {
+    #[n(0)]
+    session: DeviceId,
+    #[n(1)]
+    group: String,
+}
+
+impl Read for IsMember {
+    type Answer = bool;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<bool, ReadError> {
+        let ledger = Ledger::new(&view.shared.storage, view.shard);
+        let interests = Interest::of_session(&ledger, &self.session)?;
+        Ok(interests.iter().any(|interest| interest.is_of_group(&self.group)))
     }
 }
 
@@ -163,11 +188,50 @@ async fn load(
     for removal in removals {
         commit(view, removal).await?;
     }
-    let records = ShareRecords::new(name, own);
-    let dispatcher =
-        Dispatcher::new(records.cursor(poll, now), *replica.group.stream_end().borrow())
-            .not_before(records.saved_cursor());
+    let mut records = ShareRecords::new(name, own);
+    let is_alive =
+        records.is_alive(poll, now) || has_sessions(view, &poll.group, &mut records).await?;
+    let cursor = records.cursor(poll).filter(|_| is_alive);
+    let dispatcher = Dispatcher::new(cursor, *replica.group.stream_end().borrow());
     Ok(Dispatching { term, dispatcher, records })
+}
+
+/// Whether the session of any stored member still has the subscription. Removes the members that it finds without one.
+async fn has_sessions(
+    view: &ShardView<'_>,
+    group: &str,
+    records: &mut ShareRecords,
+) -> Response<bool> {
+    let members = records.members();
+    for some in members.chunks(LOOKUPS_AT_ONCE) {
+        let lookups: Vec<_> = some.iter().map(|member| is_member(view, group, member)).collect();
+        let answers = try_join_all(lookups).boxed().await?;
+        let (mut removals, mut is_found) = (Vec::new(), false);
+        for (member, has_session) in some.iter().zip(answers) {
+            is_found |= has_session;
+            removals.extend((!has_session).then(|| records.removal(member)));
+        }
+        let commits: Vec<_> =
+            removals.iter().map(|removal| commit(view, removal.clone())).collect();
+        try_join_all(commits).boxed().await?;
+        for removal in removals {
+            records.committed(removal, view.shared.clock.now());
+        }
+        if is_found {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Asks the shard of a member's session. Without an answer the poll fails, because a guess could skip messages.
+async fn is_member(view: &ShardView<'_>, group: &str, member: &str) -> Response<bool> {
+    let Ok(session) = DeviceId::from_key(member) else { return Ok(false) };
+    let shards = view.shared.meta().ok_or(Failure::NotInitialized)?.shard_count;
+    let home = ShardId::of(&session, shards);
+    let read = IsMember { session, group: group.to_owned() };
+    let deadline = Instant::now() + view.shared.config.limits.deadline;
+    route(view.shared, home, &read, deadline).await.map_err(|_| Failure::Unknown)
 }
 
 async fn commit(view: &ShardView<'_>, change: impl Into<StreamChange>) -> Response<()> {

@@ -1,6 +1,7 @@
 //! The durable part of a shared subscription in one shard: its cursor, and how long each persistent member needs it.
 //!
-//! A group without persistent members stores nothing.
+//! A group without persistent members stores nothing. A member's time is only an estimate, because an outage postpones the expiry
+//! of its session. So a group begins anew only after the shards of these sessions have confirmed that none has the subscription.
 
 use drover_core::ids::{LogTime, Offset};
 use drover_core::shard_operations::{SaveShare, ShareRecord};
@@ -16,11 +17,11 @@ const MANY_ITEMS: u64 = 100;
 const SAVE_FEW_EVERY_MS: u64 = 10_000;
 /// The time of a connected member is this much too late, so that it is seldom written.
 const RENEW_EVERY_MS: u64 = 600_000;
-/// The records stay this much longer than a member's time, because an outage postpones the expiry of its session. Without the
-/// cursor, that member would get all messages since it has subscribed (P12).
+/// Unless its session is known to have ended, the records stay this much longer than a member's time. Without the cursor, that
+/// member would get all messages since it has subscribed (P12).
 const MARGIN_MS: u64 = 30 * 86_400_000;
 
-/// The name under which a group or a member is stored.
+/// The name under which a group is stored.
 pub(crate) fn name(text: &str) -> String {
     hex::encode(&digest(&SHA256, text.as_bytes()).as_ref()[..16])
 }
@@ -38,15 +39,24 @@ impl ShareRecords {
         Self { name, stored, saved_at: LogTime::default() }
     }
 
-    /// Where the group continues when this is its only connected member. `None`: the group is new.
-    pub(crate) fn cursor(&self, poll: &MemberPoll, now: LogTime) -> Option<Offset> {
-        let is_alive = poll.cursor.is_some() || self.has_others(&name(poll.member.as_str()), now);
-        self.stored.cursor.filter(|_| is_alive).max(poll.cursor)
+    /// Whether the group continues when this is its only connected member. If not, the sessions of [`Self::members`] decide.
+    pub(crate) fn is_alive(&self, poll: &MemberPoll, now: LogTime) -> bool {
+        poll.cursor.is_some() || self.has_others(poll.member.as_str(), now)
     }
 
-    /// The cursor, even if no member's time is left.
-    pub(crate) fn saved_cursor(&self) -> Option<Offset> {
-        self.stored.cursor
+    /// Where a group that is alive continues. A resumed session brings the cursor from when it has subscribed.
+    pub(crate) fn cursor(&self, poll: &MemberPoll) -> Option<Offset> {
+        self.stored.cursor.max(poll.cursor)
+    }
+
+    /// The ids of the persistent members.
+    pub(crate) fn members(&self) -> Vec<String> {
+        self.stored.members.keys().cloned().collect()
+    }
+
+    /// The change that deletes the record of a member.
+    pub(crate) fn removal(&self, member: &str) -> SaveShare {
+        self.save(ShareRecord::Member(member.to_owned(), None))
     }
 
     /// The changes to commit after a request, in this order.
@@ -56,7 +66,7 @@ impl ShareRecords {
         cursor: Offset,
         now: LogTime,
     ) -> Vec<SaveShare> {
-        let (own, mut changes) = (name(poll.member.as_str()), Vec::new());
+        let (own, mut changes) = (poll.member.as_str().to_owned(), Vec::new());
         let stored = self.stored.members.get(&own).copied();
         let until = now.plus_ms(u64::from(poll.keep_s) * 1_000);
         let wanted = if poll.keep_s == 0 {
@@ -66,11 +76,8 @@ impl ShareRecords {
         } else {
             stored.filter(|stored| *stored > until).or(Some(until.plus_ms(RENEW_EVERY_MS)))
         };
-        let next = if wanted.is_some() || self.has_others(&own, now) {
-            Some(cursor)
-        } else {
-            self.stored.cursor.filter(|_| self.has_others(&own, now.minus_ms(MARGIN_MS)))
-        };
+        let is_needed = wanted.is_some() || self.has_others(&own, now.minus_ms(MARGIN_MS));
+        let next = is_needed.then_some(cursor);
         if wanted != stored {
             changes.push(self.save(ShareRecord::Member(own, wanted)));
         }
@@ -88,9 +95,7 @@ impl ShareRecords {
     pub(crate) fn removals(&self, now: LogTime) -> Vec<SaveShare> {
         let StoredShare { cursor, members } = &self.stored;
         let expired = members.iter().filter(|(_, until)| until.plus_ms(MARGIN_MS) <= now);
-        let mut removals: Vec<_> = expired
-            .map(|(member, _)| self.save(ShareRecord::Member(member.clone(), None)))
-            .collect();
+        let mut removals: Vec<_> = expired.map(|(member, _)| self.removal(member)).collect();
         if cursor.is_some() && removals.len() == members.len() {
             removals.push(self.save(ShareRecord::Cursor(None)));
         }
@@ -110,7 +115,7 @@ impl ShareRecords {
         }
     }
 
-    /// Whether the session of another member still needs the cursor.
+    /// Whether the time of another member is after `now`.
     fn has_others(&self, own: &str, now: LogTime) -> bool {
         self.stored.members.iter().any(|(member, until)| member != own && *until > now)
     }
@@ -150,12 +155,12 @@ mod tests {
             records.committed(change, start);
         }
         let (early, late) = (start.plus_ms(59_999), start.plus_ms(60_000));
-        assert_eq!([early, late].map(|now| records.cursor(&new, now)), [Some(cursor), None]);
+        assert_eq!([early, late].map(|now| records.is_alive(&new, now)), [true, false]);
         let counts = |now| (records.removals(now).len(), records.changes(&new, cursor, now).len());
         assert_eq!([late, late.plus_ms(MARGIN_MS)].map(counts), [(0, 0), (2, 1)]);
-        assert_eq!(records.cursor(&leaving, early), None, "its only member has started clean");
+        assert!(!records.is_alive(&leaving, early), "its only member may have started clean");
         let resumed = MemberPoll { cursor: Some(Offset::new(2)), ..leaving };
-        assert_eq!(records.cursor(&resumed, early), Some(cursor));
+        assert_eq!(records.cursor(&resumed), Some(cursor));
         let removed = records.changes(&MemberPoll { keep_s: 0, ..resumed }, cursor, early);
         let removed: Vec<_> = removed.into_iter().map(|it| it.record).collect();
         assert!(matches!(removed[..], [ShareRecord::Member(_, None), ShareRecord::Cursor(None)]));
