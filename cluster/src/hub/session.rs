@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use drover_core::access::ProvenDevice;
@@ -96,6 +96,8 @@ pub struct Session {
     pub(crate) rate_limit: Option<Arc<RateLimit>>,
     pub(crate) mark: Mutex<HighWaterMark>,
     pub(crate) recency: Recency,
+    /// Checkpoints that have failed, and may still be committed.
+    pub(crate) failed_saves: AtomicU32,
     /// The end needs no further report.
     is_closed: AtomicBool,
     /// A gateway shares it with its children.
@@ -184,6 +186,7 @@ impl Session {
             rate_limit,
             mark: Mutex::default(),
             recency: Recency::default(),
+            failed_saves: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
             is_interrupted: Arc::default(),
         };

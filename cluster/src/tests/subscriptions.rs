@@ -1,7 +1,9 @@
 //! What subscribers need from the cluster: prompt commits at followers, and dispatchers that leave room for other requests.
 
-use drover_core::broker::{Post, Terms};
+use drover_core::broker::{Entry, Post, Terms};
+use drover_core::change::Sender;
 use drover_core::ids::SessionEpoch;
+use drover_core::operations::Publish;
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -12,7 +14,7 @@ use crate::features::broker::StreamFollower;
 use crate::storage::shared_subscriptions;
 use crate::wire::record;
 use crate::wire::selection::{MemberPoll, Selection};
-use crate::wire::subscription::{self, FILTER, Options, Place, SavedFilter};
+use crate::wire::subscription::{self, CHECKPOINT, FILTER, Options, Place, SavedFilter};
 
 /// Much shorter than the time for which a leader holds the commit index back.
 const PROMPT: Duration = Duration::from_millis(20);
@@ -132,4 +134,34 @@ async fn a_new_member_gets_the_backlog_as_long_as_a_session_has_the_subscription
     session.end(false, Some(0)).await.expect("it has ended");
     assert_eq!(Box::pin(visit(cluster, home, new)).await, []);
     assert_eq!(shared_subscriptions::all(&*cluster.shared.storage, home), Ok(BTreeMap::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_checkpoint_that_arrives_late_does_not_overwrite_a_newer_one() {
+    let (node, session, _queue) = Box::pin(hub_with_session()).await;
+    let (cluster, device) = (&node.cluster, session.device());
+    let save = async |saver: &Session, value: Bytes| {
+        Box::pin(saver.save(vec![(CHECKPOINT.into(), Some(value))])).await
+    };
+    // Any error counts like a timeout.
+    let huge = Bytes::from(vec![0_u8; 4 * cluster.shared.config.limits.entry_bytes_max]);
+    save(&session, huge).await.expect_err("it is too large");
+    let newer = Bytes::from_static(b"newer");
+    save(&session, newer.clone()).await.expect("saved");
+    let late = Publish {
+        sender: Sender::Session(session.epoch()),
+        shards: cluster.shard_count().expect("a cluster"),
+        posts: Vec::new(),
+        reported: Vec::new(),
+        entries: vec![Entry::new(CHECKPOINT.into(), Some(Bytes::from_static(b"older")))],
+        children: None,
+        named: None,
+        failed_saves: Some(0),
+    };
+    assert_eq!(cluster.ask(device, late).await, Err(Refusal::RequestRepeated.into()));
+    let entries = cluster.session_entries(device).await.expect("entries");
+    assert_eq!(entries, [(Box::<str>::from(CHECKPOINT), newer.clone())]);
+
+    let (resumed, _other) = join(cluster, device, Terms::default()).await;
+    save(&resumed, newer).await.expect("a new connection counts from zero");
 }

@@ -70,6 +70,9 @@ pub struct SessionState {
     /// The time to which an outage has moved its timer.
     #[n(5)]
     pub postponed: Option<LogTime>,
+    /// The highest count that a checkpoint of the newest connection has had. `None`: no save has failed.
+    #[n(6)]
+    pub failed_saves: Option<u32>,
 }
 
 impl SessionState {

@@ -300,6 +300,7 @@ fn a_patch_that_is_refused_or_changes_nothing_does_not_stop_the_message() {
         entries: Vec::new(),
         children: None,
         named: None,
+        failed_saves: None,
     };
     shard.apply(1, publish).expect("accepted");
     let reported = &shard.records[&shard.id].twin.as_ref().expect("a twin").reported;
@@ -340,6 +341,7 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
             entries: Vec::new(),
             children: None,
             named: Some(vec![part]),
+            failed_saves: None,
         };
         shard.apply(1, publish).expect("accepted");
         assert_eq!(shard.appended.len(), 1 + usize::from(is_stored));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -140,20 +141,35 @@ impl Session {
             .refusing)
     }
 
-    /// Commits an entry of the session that no client waits for. It may wait for the commit delay, to travel with telemetry.
+    /// Commits the entries of a checkpoint. Only one save may run at a time.
+    ///
+    /// It is safe to repeat after any error, because a save that has failed cannot overwrite a later one.
+    pub async fn save(&self, entries: Vec<(Box<str>, Option<Bytes>)>) -> Result<(), Error> {
+        let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
+        self.save_with(entries, Urgency::Immediate).await
+    }
+
+    /// The same for an entry that no client waits for. It may wait for the commit delay, to travel with telemetry.
     pub async fn save_lazily(&self, name: &str, value: Bytes) -> Result<(), Error> {
+        self.save_with(vec![Entry::new(name.into(), Some(value))], Urgency::NextTick).await
+    }
+
+    async fn save_with(&self, entries: Vec<Entry>, urgency: Urgency) -> Result<(), Error> {
         let publish = Publish {
             sender: Sender::Session(self.epoch()),
             shards: self.cluster.shard_count()?,
             posts: Vec::new(),
             reported: Vec::new(),
-            entries: vec![Entry::new(name.into(), Some(value))],
+            entries,
             children: None,
             named: None,
+            failed_saves: Some(self.failed_saves.load(Ordering::Relaxed)),
         };
         let change = Change::Device(self.device.clone(), publish.into());
-        let save = || self.cluster.change_with(self.shard, change, Urgency::NextTick);
-        self.cluster.with_permit(self.shard, &self.device, save).await.map(drop)
+        let save = || self.cluster.change_with(self.shard, change, urgency);
+        let saved = self.cluster.with_permit(self.shard, &self.device, save).await;
+        self.failed_saves.fetch_add(u32::from(saved.is_err()), Ordering::Relaxed);
+        saved.map(drop)
     }
 
     fn publisher(&self) -> Publisher<'_> {
@@ -304,7 +320,9 @@ impl Cluster {
             if children.is_empty() { None } else { Some(self.child_parts(shard, children).await?) };
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
         let devices: Vec<_> = named.iter().flatten().map(|part| part.device.clone()).collect();
-        let publish = Publish { sender, shards, posts, reported, entries, children, named };
+        let failed_saves = None;
+        let publish =
+            Publish { sender, shards, posts, reported, entries, children, named, failed_saves };
         let elsewhere = publish.claims(device).into_iter().filter(|(home, _)| *home != shard);
         let checks = elsewhere.map(|(home, claims)| {
             self.read(home, CheckQuota { account: Account::of(device, is_gateway), claims })

@@ -137,8 +137,18 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
     prop_oneof![
         (sender(), posts(), patches(), vec(entry, 0..2), parts).prop_map(
             |(sender, posts, reported, entries, (children, named))| {
-                Publish { sender, shards: shards(), posts, reported, entries, children, named }
-                    .into()
+                let failed_saves = named.as_ref().map(|parts| parts.len() as u32);
+                Publish {
+                    sender,
+                    shards: shards(),
+                    posts,
+                    reported,
+                    entries,
+                    children,
+                    named,
+                    failed_saves,
+                }
+                .into()
             }
         ),
         once(),
@@ -215,6 +225,7 @@ pub(super) fn session(seed: u64) -> Option<SessionState> {
         is_gateway: true,
         login,
         postponed: login.map(|_| LogTime::new(seed)),
+        failed_saves: login.map(|_| expiry_s / 2),
     };
     seed.is_multiple_of(2).then_some(session)
 }

@@ -46,6 +46,9 @@ pub struct Publish {
     /// What the posts of a back end say about the devices that their topics name. It takes the relay, so it arrives exactly once.
     #[n(6)]
     pub named: Option<Vec<NamedPart>>,
+    /// For a checkpoint: how many earlier ones of this connection have failed. Those may still arrive, and are refused after this one.
+    #[n(7)]
+    pub failed_saves: Option<u32>,
 }
 
 /// The telemetry and the patches of one child, from messages of its gateway.
@@ -72,8 +75,10 @@ impl ChildPart {
         let Self { child, sender, messages, reported } = self.clone();
         let post = |message| Post { key: None, message, retain: None };
         let (posts, entries) = (messages.into_iter().map(post).collect(), Vec::new());
-        let (children, named) = (None, None);
-        (child, Publish { sender, shards, posts, reported, entries, children, named }.into())
+        let (children, named, failed_saves) = (None, None, None);
+        let publish =
+            Publish { sender, shards, posts, reported, entries, children, named, failed_saves };
+        (child, publish.into())
     }
 }
 
@@ -149,6 +154,9 @@ impl Operation for Publish {
             let mut keys = self.posts.iter().filter_map(|post| post.key_for(id));
             keys.try_for_each(|key| relays.check_room(ShardId::of(&key, self.shards)))?;
         }
+        if let Some(failed_saves) = self.failed_saves {
+            order_saves(subject, failed_saves)?;
+        }
         let mut parcels = subject.post(&self.posts, &account, self.shards);
         for part in self.named.iter().flatten() {
             let (key, named) = (part.device.clone(), Some(Box::new(part.clone())));
@@ -165,6 +173,20 @@ impl Operation for Publish {
         subject.follow(self.children.iter().flatten().map(|it| it.change(self.shards)).collect());
         Ok(Published { first, parcels, refusing })
     }
+}
+
+/// Refuses a checkpoint that a later one has overtaken. Only the first one after a failure costs a write of the device's record.
+fn order_saves(subject: &mut Subject<'_>, failed_saves: u32) -> Result<(), Refusal> {
+    let known = subject.device()?.presence.session.and_then(|it| it.failed_saves).unwrap_or(0);
+    if failed_saves < known {
+        return Err(Refusal::RequestRepeated);
+    }
+    if failed_saves > known
+        && let Some(session) = &mut subject.device_mut().presence.session
+    {
+        session.failed_saves = Some(failed_saves);
+    }
+    Ok(())
 }
 
 fn report_if_new(subject: &mut Subject<'_>, patch: &Object) {

@@ -75,6 +75,7 @@ impl Operation for Box<Join> {
             is_gateway,
             login,
             postponed: None,
+            failed_saves: None,
         };
         subject.device_mut().presence.session = Some(session);
         subject.remember_topics(terms.topics.as_ref());

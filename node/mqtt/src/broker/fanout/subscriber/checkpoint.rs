@@ -277,7 +277,7 @@ async fn commit(session: Arc<Session>, mut entries: Entries) -> Result<(), Error
         });
         let count = fitting.count();
         let part: Entries = entries.drain(..count).collect();
-        patiently(|| session.publish(Vec::new(), Vec::new(), part.clone())).await?;
+        patiently(|| session.save(part.clone())).await?;
     }
     Ok(())
 }
