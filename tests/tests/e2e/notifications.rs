@@ -296,7 +296,7 @@ async fn a_webhook_is_told_of_an_alarm_and_of_its_end() -> Result<()> {
     truck.send(r#"{"t":9}"#).await?;
     until("the next alarm", &latest, |title| title == "[high] truck-0: Cargo is warm").await;
     run(&nodes, 0, "devices delete truck-0").await?;
-    let ended = "[cleared, device deleted] truck-0: Cargo is warm";
+    let ended = "[cleared, device removed] truck-0: Cargo is warm";
     until("its end with the device", &latest, |title| title == ended).await;
     Ok(())
 }

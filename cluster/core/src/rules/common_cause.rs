@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::withdrawal;
-use crate::alarm::{Alarm, Common};
+use crate::alarm::{Alarm, Common, DEVICE_REMOVED};
 use crate::definitions::{Definition, GroupBy, Rule};
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::operations::{Decide, Gather, Verdict};
@@ -20,7 +20,6 @@ use crate::outages::Outages;
 const NAMED_MAX: usize = 10;
 /// Alarms can be newer than the beginning of a survey, but not by more than this.
 const AHEAD_MS_MAX: u64 = 600_000;
-const DEVICE_DELETED: &str = "device deleted";
 
 /// The held alarms and the alarms of groups, by group and rule.
 #[derive(Debug, Default)]
@@ -158,7 +157,7 @@ impl Group {
             let common = Common { revision, count: 0, devices: Vec::new() };
             let reason = match &self.last_end {
                 _ if terms.is_none() => withdrawal(rules, alarm.origin),
-                _ if known.is_some_and(|known| self.has_lost_device(known)) => DEVICE_DELETED,
+                _ if known.is_some_and(|known| self.has_lost_device(known)) => DEVICE_REMOVED,
                 Some((at, reason)) if *at >= alarm.raised => reason,
                 Some(_) | None => "",
             };

@@ -18,8 +18,8 @@ use crate::refusal::Refusal;
 
 /// Why an alarm is withdrawn although its rule is still enabled.
 pub(crate) const NO_LONGER_APPLIES: &str = "rule no longer applies";
-/// Why an alarm is withdrawn together with its device.
-pub(crate) const DEVICE_DELETED: &str = "device deleted";
+/// Why an alarm is withdrawn together with its device, which was deleted or has moved to another hub.
+pub(crate) const DEVICE_REMOVED: &str = "device removed";
 /// The longest comment, and the longest name of a person, in characters.
 pub const COMMENT_CHARACTERS_MAX: usize = 1_000;
 /// Comments of one alarm.
@@ -428,7 +428,7 @@ impl Alarm {
     pub(crate) fn after_deletion(&self, at: LogTime) -> Option<Self> {
         (self.spending.count > 0).then(|| {
             let mut ended = Self { grouping: Grouping::Alone, notices: None, ..self.clone() };
-            ended.withdraw(DEVICE_DELETED, self.cause, at);
+            ended.withdraw(DEVICE_REMOVED, self.cause, at);
             ended
         })
     }

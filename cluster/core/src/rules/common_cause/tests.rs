@@ -202,7 +202,7 @@ fn a_common_alarm_that_ends_by_a_deletion_is_no_all_clear() {
     site.at(2);
     site.records.remove(&id("b"));
     assert_eq!(site.at(3), "@site=north cleared 3 devices");
-    assert_eq!(site.reason(), "device deleted");
+    assert_eq!(site.reason(), "device removed");
 }
 
 #[test]

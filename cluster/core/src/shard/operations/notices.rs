@@ -4,7 +4,7 @@ use minicbor::{Decode, Encode};
 
 use super::{Facts, Operation};
 use crate::alarm::notices::{Call, Details, News, Told};
-use crate::alarm::{Alarm, Alarms, DEVICE_DELETED, Step};
+use crate::alarm::{Alarm, Alarms, DEVICE_REMOVED, Step};
 use crate::ids::LogTime;
 use crate::refusal::Refusal;
 use crate::subject::Subject;
@@ -85,7 +85,7 @@ impl Subject<'_> {
         let alarms = self.alarms().into_iter().flat_map(Alarms::values);
         let called: Vec<_> = alarms.filter(|it| !it.calls().is_empty()).cloned().collect();
         for mut alarm in called {
-            let step = alarm.withdraw(DEVICE_DELETED, self.stream.next, self.at);
+            let step = alarm.withdraw(DEVICE_REMOVED, self.stream.next, self.at);
             self.store(step, alarm);
         }
     }
