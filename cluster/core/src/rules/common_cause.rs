@@ -169,10 +169,13 @@ impl Group {
         (is_news && !survey.is_partial).then_some((alarm.origin, Verdict::Gather(wanted)))
     }
 
-    /// Whether a device that the group's alarm names has neither a held nor an ended alarm. A deletion removes both.
+    /// Whether a device of the group's alarm has neither a held nor an ended alarm. A deletion removes both.
+    /// For a device that is not named, only the count shows that. The ended alarms of earlier recoveries can hide it.
     fn has_lost_device(&self, known: &Common) -> bool {
         let is_held = |device: &DeviceId| self.held.iter().any(|held| held.device == *device);
-        known.devices.iter().any(|device| !is_held(device) && !self.ended.contains(device))
+        let found = (self.held.len() + self.ended.len()) as u64;
+        found < known.count
+            || known.devices.iter().any(|device| !is_held(device) && !self.ended.contains(device))
     }
 
     /// `None`: too few devices are concerned.

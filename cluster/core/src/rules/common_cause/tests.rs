@@ -206,6 +206,24 @@ fn a_common_alarm_that_ends_by_a_deletion_is_no_all_clear() {
 }
 
 #[test]
+fn a_common_alarm_notices_the_deletion_of_a_device_that_it_does_not_name() {
+    for (is_deleted, reason) in [(true, "device removed"), (false, "")] {
+        let rules = vec![rule(&[("when", "x"), ("group", "{by:tags.site,atLeast:11}")])];
+        let mut site = Site { rules, ..Site::new() };
+        site.each("f g h i j k", Create { generation: GenerationId::new(1), spec: spec() });
+        site.fail("a b c d e f g h i j k");
+        assert_eq!(site.at(1), "@site=north raised 11 devices");
+        if is_deleted {
+            site.records.remove(&id("k"));
+        } else {
+            site.decide("k", Verdict::Clear);
+        }
+        assert_eq!(site.at(2), "@site=north cleared 11 devices");
+        assert_eq!(site.reason(), reason);
+    }
+}
+
+#[test]
 fn a_group_is_named_by_any_text_or_integer() {
     let definition = rule(&[("when", "x"), ("group", "{by:tags.site}")]);
     let by = terms(&definition, &id(NORTH)).expect("it has groups").by;
