@@ -233,3 +233,25 @@ async fn a_state_that_is_saved_after_the_deletion_of_its_device_reaches_no_new_o
     assert!(hub.causes().is_empty());
     assert_ne!(stored(&hub).expect("readable"), state);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_of_a_deletion_keeps_the_state_of_the_new_device() {
+    let mut hub = Hub::start(1, "t > $twin.properties.desired.speed for '40s'", None).await;
+    let (cluster, pump) = (hub.nodes[0].cluster.clone(), id("pump"));
+    cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+    create(&cluster, &pump).await;
+    desire(&cluster, &pump, 9).await.expect("accepted");
+    let (session, _queue) = open(&cluster, &pump).await;
+    hub.session = session;
+    hub.send_each_second(30, r#"{"t":5}"#).await;
+    // Only the saved state knows that the condition begins here. A replay has only the new twin.
+    desire(&cluster, &pump, 1).await.expect("accepted");
+    hub.send_each_second(22, r#"{"t":5}"#).await;
+
+    // This rule looks back, so the replay begins before the deletion.
+    hub.define("other", "max(t, '1h') > 99").await;
+    hub.send_each_second(3, r#"{"t":5}"#).await;
+    assert!(hub.causes().is_empty());
+    hub.send_each_second(10, r#"{"t":5}"#).await;
+    until("the alarm", async || !hub.causes().is_empty()).await;
+}
