@@ -509,9 +509,8 @@ impl<'s> Reading<'s> {
         if *source == Source::Lifecycle && self.engine.chooses_by(*source) && is_deletion() {
             // The id may have a device again, which has none of these alarms.
             self.engine.choose(device, None, &Known::default(), *at, *offset);
-            // A replay may find the state of that new device, and could not rebuild it.
-            let saved = rules::remembered(self.storage, self.shard, device)?;
-            if saved.iter().map(|it| it.through).max().is_some_and(|through| through <= *offset) {
+            // A replay does not come here, and no state is ahead of the position. So this one is of the deleted device.
+            if !rules::remembered(self.storage, self.shard, device)?.is_empty() {
                 self.stale.insert(device.clone());
             }
         }
