@@ -49,7 +49,7 @@ module.exports = {
     await page.link('top').click();
     await page.answer('^Level was 3 at boiler~top');
     await page.visit('/');
-    await page.answer('^No open alarms. \\d devices? ha(s|ve) sent without a connection.$');
+    await page.answer('^No open alarms. \\d devices? sends? by HTTPS or through another client.$');
     await page.visit('/devices');
     await page.answer('None is offline.$');
     assert.deepEqual([...found, ...page.errors], []);

@@ -239,6 +239,8 @@ export class Plot {
     for (const [begin, end] of this.#gaps) this.#drawGap(begin, end);
     this.#drawCut();
     if ([this.#picture, ...this.#picture.others].some(({ buckets }) => buckets.length)) this.#drawSteps();
+    // After the lines of the grid, which would erase parts of the letters.
+    for (const [begin, end] of this.#gaps) this.#labelGap(begin, end);
     for (const limit of this.#picture.limits) if (!limit.isEnd && !this.#others.length) this.#drawPassed(limit);
     STROKES.slice(1).forEach((stroke, i) => this.#drawOther(this.#others[i] ?? [], stroke));
   }
@@ -339,19 +341,29 @@ export class Plot {
     }
   }
 
-  /** A grey field that says why there is no line. */
-  #drawGap(begin: number, end: number): void {
+  #gapBox(begin: number, end: number) {
     const { top, bottom, left: edge } = this.#box(),
+      left = Math.max(edge, this.#x(begin));
+    return { left, top, width: this.#x(end) - left, height: bottom - top };
+  }
+
+  /** A grey field where there is no line. */
+  #drawGap(begin: number, end: number): void {
+    const { left, top, width, height } = this.#gapBox(begin, end),
       context = this.#chart.ctx;
-    const left = Math.max(edge, this.#x(begin)),
-      width = this.#x(end) - left;
     context.fillStyle = colour('sunk');
-    context.fillRect(left, top, width, bottom - top);
-    if (width < 16 || bottom - top < 90 || this.#picture.isLoading) return;
+    context.fillRect(left, top, width, height);
+  }
+
+  /** Says why there is no line. */
+  #labelGap(begin: number, end: number): void {
+    const { left, top, width, height } = this.#gapBox(begin, end),
+      context = this.#chart.ctx;
+    if (width < 16 || height < 90 || this.#picture.isLoading) return;
     const middle = (begin + end) / 2;
     const isAway = this.#picture.away.some(({ from, until }) => from <= middle && (until ?? Infinity) >= middle);
     context.save();
-    context.translate(left + width / 2, (top + bottom) / 2);
+    context.translate(left + width / 2, top + height / 2);
     context.rotate(-Math.PI / 2);
     context.textAlign = 'center';
     context.fillStyle = colour('ink3');

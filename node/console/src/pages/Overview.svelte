@@ -56,7 +56,7 @@
 
   const connectionless = $derived(
     range.isLive && fleet?.connectionless
-      ? `${counted(fleet.connectionless, 'device')} ${verb(fleet.connectionless, 'has', 'have')} sent without a connection.`
+      ? `${counted(fleet.connectionless, 'device')} ${verb(fleet.connectionless, 'sends', 'send')} by HTTPS or through another client.`
       : '',
   );
   const answer = $derived.by(() => {
