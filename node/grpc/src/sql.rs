@@ -31,8 +31,8 @@ impl Sql for Service {
         let caller = caller(&request).clone();
         let guard = self.readers.guard(&caller)?;
         let QuerySqlRequest { statement, saved_statement, zone } = request.into_inner();
-        let statement = match (statement.is_empty(), saved_statement.is_empty()) {
-            (_, true) => statement,
+        let (statement, title) = match (statement.is_empty(), saved_statement.is_empty()) {
+            (_, true) => (statement, None),
             (true, false) => self.saved_statement(&caller, &saved_statement).map_err(status::of)?,
             (false, false) => {
                 let problem = "give it or statement, not both";
@@ -43,6 +43,7 @@ impl Sql for Service {
         let starting = Box::pin(self.sql_engine.query(&caller, statement, moment));
         let mut rows = guard.unless_stopped(guard.wait(starting)).await??;
         let first = guard.unless_stopped(next(&mut rows, &guard)).await?;
+        let first = first.map(|first| QuerySqlResponse { title, ..first });
         let others = stream::try_unfold((rows, guard), |(mut rows, guard)| async move {
             let next = guard.unless_stopped(next(&mut rows, &guard)).await?;
             Ok(next.map(|next| (next, (rows, guard))))
@@ -63,15 +64,19 @@ impl Sql for Service {
 }
 
 impl Service {
-    /// For a caller with a scope, a statement that is not shared does not exist.
-    fn saved_statement(&self, caller: &Caller, name: &str) -> Result<String, Error> {
+    /// Returns its text and its title. For a caller with a scope, a statement that is not shared does not exist.
+    fn saved_statement(
+        &self,
+        caller: &Caller,
+        name: &str,
+    ) -> Result<(String, Option<String>), Error> {
         let saved = self.cluster.definition(Kind::Statement, name)?;
         let Some(it) = saved.statement().filter(|it| it.is_shared || caller.scope().is_none())
         else {
             let (kind, name) = (Kind::Statement.name().to_owned(), name.to_owned());
             return Err(MetaRefusal::DefinitionNotFound { kind, name }.into());
         };
-        Ok(it.sql.clone())
+        Ok((it.sql.clone(), (!it.title.is_empty()).then(|| it.title.clone())))
     }
 }
 
@@ -79,6 +84,7 @@ async fn next(rows: &mut Rows, guard: &Guard) -> Result<Option<QuerySqlResponse>
     Ok(guard.wait(rows.next()).await??.map(|next| QuerySqlResponse {
         columns: next.columns.into_iter().map(column).collect(),
         rows: next.rows,
+        title: None,
     }))
 }
 

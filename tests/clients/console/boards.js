@@ -138,8 +138,8 @@ async function doubts(page, given) {
 /** A saved statement is a tile. On paper, the board has all its rows, and nothing of the console. */
 async function prints(page, given) {
   const sql = "SELECT n, '=<b>' || current_setting('timezone') AS text FROM generate_series(1, 60) n";
-  drover(given, 'statements', 'put', 'sixty', sql);
-  drover(given, 'definitions', 'put', 'board', 'paper', { tiles: [{ show: 'sql', label: 'Rows', statement: 'sixty' }, { show: 'sql', label: 'Gone', statement: 'gone' }] });
+  drover(given, 'statements', 'put', 'sixty', sql, '--title', 'Rows');
+  drover(given, 'definitions', 'put', 'board', 'paper', { tiles: [{ show: 'sql', statement: 'sixty' }, { show: 'sql', label: 'Gone', statement: 'gone' }] });
   await page.at('/boards/paper');
   const tile = tileOf(page, 'Rows'), hidden = () => tile.locator('.scroll').evaluate((box) => box.scrollHeight - box.clientHeight);
   await has(tile, '=<b>UTC');

@@ -27,12 +27,13 @@
     (signal) => {
       const request = { savedStatement: tile.statement, zone: clock.zone };
       return async () => {
-        const found = { columns: [] as SqlColumn[], rows: [] as string[], isCut: false },
+        const found = { title: '', columns: [] as SqlColumn[], rows: [] as string[], isCut: false },
           stop = new AbortController();
         let characters = 0;
-        for await (const { columns, rows } of sql.querySql(request, {
+        for await (const { title, columns, rows } of sql.querySql(request, {
           signal: AbortSignal.any([signal, stop.signal]),
         })) {
+          if (title) found.title = title;
           if (columns.length) found.columns = columns;
           for (const row of rows) {
             characters += row.length;
@@ -50,7 +51,7 @@
     },
     () => 5 * MINUTE,
   );
-  const heading = $derived(tile.label || tile.statement);
+  const heading = $derived(tile.label || result.value?.title || tile.statement);
   const numeric = $derived(result.value?.columns.map(isNumeric) ?? []);
 </script>
 
