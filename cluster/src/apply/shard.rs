@@ -216,7 +216,10 @@ impl ShardState {
         let (mut outcomes, mut effects) = (Vec::new(), Vec::new());
         if outcome.is_ok() {
             for (id, change) in &transaction.follows {
-                let (outcome, more) = self.apply_device(chunk, id, change, at)?;
+                let (outcome, more) = match transaction.check(id, self.records.generation(id)?) {
+                    Ok(()) => self.apply_device(chunk, id, change, at)?,
+                    Err(refusal) => (Err(refusal), Vec::new()),
+                };
                 outcomes.push(outcome);
                 effects.extend(more);
             }

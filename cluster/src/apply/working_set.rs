@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use drover_core::change::{DeviceChange, Message, Sender};
 use drover_core::device::Device;
-use drover_core::ids::{CommandId, DeviceId, LogTime, ShardId};
+use drover_core::ids::{CommandId, DeviceId, GenerationId, LogTime, ShardId};
 use drover_core::mailbox::{Commands, Needs};
 use drover_core::module::{owner_needed, starts_needed};
 use drover_core::past_start::PastStart;
@@ -172,6 +172,11 @@ impl WorkingSet {
             }
         }
         Ok(refusing)
+    }
+
+    /// The generation of the identity that has this id now.
+    pub(super) fn generation(&mut self, id: &DeviceId) -> Result<Option<GenerationId>, Error> {
+        Ok(self.loaded(id)?.records.device.as_ref().map(|device| device.generation))
     }
 
     /// Stores the device's record after a change of one of its modules.

@@ -140,7 +140,7 @@ impl Cluster {
             let mut after = None;
             loop {
                 let page = self.query_shard(&all, shard, after, PAGE).await?;
-                for Found { device, row } in page.rows {
+                for Found { device, row, .. } in page.rows {
                     let row = PastRow::unchanged(parsed(shard, &row).await?, past.at);
                     past.insert(shard, device, &row)?;
                 }

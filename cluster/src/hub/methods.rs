@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::ids::{CallId, DeviceId, SessionEpoch, ShardId};
+use drover_core::ids::{CallId, DeviceId, GenerationId, SessionEpoch, ShardId};
 use drover_core::method::{CallReport, METHOD_PAYLOAD_BYTES_MAX, MethodName, MethodResponse};
 
 use crate::error::Error;
@@ -35,6 +35,16 @@ impl Cluster {
         device: &DeviceId,
         call: MethodCall,
     ) -> Result<MethodResponse, Error> {
+        self.invoke(device, None, call).await
+    }
+
+    /// Like [`Self::invoke_method`]. With a generation, another identity with this id counts as not found.
+    pub(crate) async fn invoke(
+        &self,
+        device: &DeviceId,
+        generation: Option<GenerationId>,
+        call: MethodCall,
+    ) -> Result<MethodResponse, Error> {
         check(&call)?;
         if self.scope.is_some() {
             self.check_covered(device).await?;
@@ -53,6 +63,7 @@ impl Cluster {
             payload: call.payload,
             connect_ms: call.connect_timeout.as_millis() as u32,
             response_ms: call.response_timeout.as_millis() as u32,
+            generation,
         };
         let here = || invoke_here(&self.shared, shard, invoke.clone());
         let request = Request::Invoke(Box::new(invoke.clone()));

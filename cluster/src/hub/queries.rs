@@ -376,8 +376,8 @@ impl LiveQuery {
             }
             scan.after = page.next;
         }
-        for Found { device, row } in page.rows {
-            self.set(device, Some(row));
+        for found in page.rows {
+            self.set(found.device.clone(), Some(found));
         }
     }
 
@@ -411,7 +411,7 @@ impl LiveQuery {
     }
 
     /// The row of a device, if it matches.
-    async fn row(&self, id: &DeviceId) -> Result<Option<String>, Error> {
+    async fn row(&self, id: &DeviceId) -> Result<Option<Found>, Error> {
         let gone = |error: &Error| *error == Error::Refused(Refusal::not_found(id));
         let device = match self.cluster.device(id).await {
             Err(error) if gone(&error) => return Ok(None),
@@ -423,13 +423,14 @@ impl LiveQuery {
         };
         let row = Row { device: &device, twin: &twin };
         let matches = self.query.takes(&row).map_err(|over| over.at(id))?;
-        Ok(matches.then(|| self.query.project(&row)))
+        let generation = device.generation;
+        Ok(matches.then(|| Found { device: id.clone(), row: self.query.project(&row), generation }))
     }
 
-    fn set(&mut self, device: DeviceId, row: Option<String>) {
+    fn set(&mut self, device: DeviceId, row: Option<Found>) {
         match row {
             Some(row) if self.matching.insert(device.clone()) => {
-                self.changes.push_back(Change::Entered(Found { device, row }));
+                self.changes.push_back(Change::Entered(row));
             }
             None if self.matching.remove(&device) => self.changes.push_back(Change::Left(device)),
             Some(_) | None => {}

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_core::delivery::Delivery;
 use drover_core::device::Channel;
-use drover_core::ids::{CallId, DeviceId, NodeId, SessionEpoch};
+use drover_core::ids::{CallId, DeviceId, GenerationId, NodeId, SessionEpoch};
 use drover_core::method::MethodResponse;
 use drover_core::method::{Call, CallReport, MethodFailure, MethodName};
 use ractor::ActorRef;
@@ -58,6 +58,7 @@ struct Sent {
     payload: Bytes,
     connect: Duration,
     response: Duration,
+    generation: Option<GenerationId>,
     begun: Instant,
     reply: Proposed<MethodResponse>,
     epoch: SessionEpoch,
@@ -220,7 +221,7 @@ impl Calls {
         mut call: Unsent,
         address: LiveConnection,
     ) {
-        let problem = match readiness(device, context, address) {
+        let problem = match readiness(device, call.invocation.generation, context, address) {
             Readiness::Never(failure) => return call.invocation.reply.fail(failure),
             Readiness::NotYet(problem) => problem,
             Readiness::Ready(node, epoch) => {
@@ -251,27 +252,44 @@ impl Calls {
 
 impl Unsent {
     fn sent(self, epoch: SessionEpoch) -> Sent {
-        let Invocation { name, payload, connect, response, reply } = self.invocation;
+        let Invocation { name, payload, connect, response, generation, reply } = self.invocation;
         let until = Instant::now() + response;
         let (begun, reply) = (self.begun, reply.proposed());
-        Sent { name, payload, connect, response, begun, reply, epoch, until, is_lost: false }
+        Sent {
+            name,
+            payload,
+            connect,
+            response,
+            generation,
+            begun,
+            reply,
+            epoch,
+            until,
+            is_lost: false,
+        }
     }
 }
 
 impl Sent {
     /// The device has certainly not got the call.
     fn withdrawn(self, device: &DeviceId) -> Unsent {
-        let Self { name, payload, connect, response, begun, reply, .. } = self;
+        let Self { name, payload, connect, response, generation, begun, reply, .. } = self;
         let reply = reply.withdrawn(device.clone());
-        let invocation = Invocation { name, payload, connect, response, reply };
+        let invocation = Invocation { name, payload, connect, response, generation, reply };
         Unsent { invocation, begun, problem: MethodFailure::Moving, is_moving: true }
     }
 }
 
-fn readiness(device: &DeviceId, context: &DeviceContext, address: LiveConnection) -> Readiness {
+/// The same record gives the generation and the epoch, and the connections of a new device have higher epochs.
+fn readiness(
+    device: &DeviceId,
+    generation: Option<GenerationId>,
+    context: &DeviceContext,
+    address: LiveConnection,
+) -> Readiness {
     let record = match state::device(&*context.storage, context.shard, device) {
-        Ok(Some(record)) => record,
-        Ok(None) => {
+        Ok(Some(record)) if generation.is_none_or(|meant| meant == record.generation) => record,
+        Ok(_) => {
             let refusal = drover_core::change::Refusal::not_found(device);
             return Readiness::Never(Failure::Refused(refusal));
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_core::change::Effect;
 use drover_core::ids::{
-    DeliveryNumber, DeviceId, LogTime, NodeId, Offset, SessionEpoch, ShardId, Version,
+    DeliveryNumber, DeviceId, GenerationId, LogTime, NodeId, Offset, SessionEpoch, ShardId, Version,
 };
 use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
@@ -42,6 +42,8 @@ pub(crate) struct Invocation {
     pub(crate) connect: Duration,
     /// How long to wait for its answer from then on.
     pub(crate) response: Duration,
+    /// `None`: the call is for any identity with this id.
+    pub(crate) generation: Option<GenerationId>,
     pub(crate) reply: Waiting<MethodResponse>,
 }
 

@@ -42,11 +42,11 @@ pub(crate) fn submit(
         Ok(entered) => entered,
         Err(failure) => return caller.answer(Err(failure)),
     };
-    let Invoke { device, name, payload, connect_ms, response_ms } = invoke;
+    let Invoke { device, name, payload, connect_ms, response_ms, generation } = invoke;
     let reply = Waiting::new(caller, Some(device.clone()), permit);
     let connect = Duration::from_millis(connect_ms.into());
     let response = Duration::from_millis(response_ms.into());
-    let invocation = Invocation { name, payload, connect, response, reply };
+    let invocation = Invocation { name, payload, connect, response, generation, reply };
     // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
     drop(replica.actor.send_message(ShardMsg::Invoke(device, invocation)));
 }

@@ -227,7 +227,7 @@ impl Answer<'_> {
         } else {
             let row = self.query.project(&row);
             self.bytes += row.len();
-            self.page.rows.push(Found { device: device.id, row });
+            self.page.rows.push(Found { device: device.id, row, generation: device.generation });
         }
         Ok(())
     }

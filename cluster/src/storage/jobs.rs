@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use drover_core::device::Generations;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::job::{JobKey, Page, Progress, Read, State, Task};
 
 use super::state::decoded;
-use super::{Error, Order, ScanLimit, Storage, Table, Write, deletions, keys, state};
+use super::{Error, Order, ScanLimit, Storage, Table, Write, keys};
 use crate::wire::record;
 
 /// Limit of the bytes that are read for one page. Tasks contain the answers of devices.
@@ -51,19 +52,21 @@ fn decode_task(value: Bytes) -> Result<Task, Error> {
     decoded("a task of a job", record::decode(value))
 }
 
-/// Whether the device of a pending task was deleted since the job has found it. Another device may have its id now.
-pub(crate) fn is_deleted(
+/// The identities that the job has found under these ids. Their tasks must be pending.
+pub(crate) fn generations(
     storage: &dyn Storage,
     shard: ShardId,
     job: &JobKey,
-    device: &DeviceId,
-) -> Result<bool, Error> {
-    let Some(all) = deletions::of(storage, shard, device)? else { return Ok(false) };
-    let task = storage.get(Table::Job, &keys::task(shard, job, device))?;
-    let Some(task) = task.map(decode_task).transpose()? else { return Ok(false) };
-    // A clock that was ahead may have stamped an earlier deletion.
-    let since = task.updated.plus_ms(1)..=state::stream(storage, shard)?.at;
-    Ok(all.iter().any(|deletion| since.contains(&deletion.stamp.at)))
+    devices: &[DeviceId],
+) -> Result<Generations, Error> {
+    let mut all = Generations::new();
+    for device in devices {
+        let task = storage.get(Table::Job, &keys::task(shard, job, device))?;
+        if let Some(generation) = task.map(decode_task).transpose()?.and_then(|it| it.generation) {
+            all.insert(device.clone(), generation);
+        }
+    }
+    Ok(all)
 }
 
 /// The writes that remove the answers of these devices from all jobs. Their tasks stay, because the progress counts them.

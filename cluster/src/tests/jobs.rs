@@ -5,7 +5,7 @@ use drover_core::definitions::{ABSENT, JobStatus, Kind};
 use drover_core::documents::{iso_time, members, text};
 use drover_core::job::{self, JobKey, Step, Work};
 use drover_core::method::MethodResponse;
-use drover_core::operations::Delete;
+use drover_core::operations::{Delete, ForgetDeletions};
 
 use super::*;
 
@@ -19,7 +19,9 @@ async fn hub_with_pump() -> (Node, DeviceId) {
 /// Commits the first steps of a job that is not defined yet, in the shard of the device.
 async fn begin(cluster: &Cluster, name: &str, device: &DeviceId, later: Vec<Work>) -> JobKey {
     let key = JobKey { start: cluster.now(), name: name.to_owned() };
-    let select = Work::Select { devices: vec![device.clone()], next: None };
+    let generation = cluster.device(device).await.ok().map(|it| it.generation);
+    let generations = generation.map(|it| [(device.clone(), it)].into());
+    let select = Work::Select { devices: vec![device.clone()], next: None, generations };
     for (number, work) in (0..).zip([select].into_iter().chain(later)) {
         let step = Box::new(Step { job: key.clone(), number, work });
         cluster.ask_shard(shard(cluster, device), step).await.expect("the next step");
@@ -109,9 +111,9 @@ async fn a_job_does_not_reach_a_new_device_with_the_id_of_one_that_it_has_found(
     for (name, action) in [("tags", Value::Object(object("floor", 1))), ("method", text("reboot"))]
     {
         let key = Box::pin(begin(&cluster, name, &pump, Vec::new())).await;
-        let found = task(&cluster, &key, &pump).await.updated;
-        until("a later time", async || cluster.now() > found).await;
         cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
+        // Only the generation tells the two devices apart.
+        cluster.ask(&pump, ForgetDeletions::ALL).await.expect("forgotten");
         create(&cluster, &pump).await;
         let start = text(iso_time(key.start));
         let document = members([("devices", text("*")), ("start", start), (name, action)]);

@@ -1,7 +1,7 @@
 //! Calls of direct methods between nodes, and their results.
 
 use bytes::Bytes;
-use drover_core::ids::{CallId, DeviceId, SessionEpoch};
+use drover_core::ids::{CallId, DeviceId, GenerationId, SessionEpoch};
 use drover_core::method::{CallReport, MethodName};
 use minicbor::{Decode, Encode};
 
@@ -20,6 +20,9 @@ pub struct Invoke {
     pub connect_ms: u32,
     #[n(4)]
     pub response_ms: u32,
+    /// `None`: the call is for any identity with this id.
+    #[n(5)]
+    pub generation: Option<GenerationId>,
 }
 
 /// The result of a call, reported by the node of the device's connection.

@@ -18,7 +18,7 @@ use drover_core::change::{Batch, Change, Condition, DeviceChange, DeviceSpec, Me
 use drover_core::change::{DeadLetter, Sender, StreamChange, Thinning, TwinUpdate};
 use drover_core::decimal::Decimal;
 use drover_core::device::{
-    Authentication, Channel, Device, Key, Presence, Qos, Status, Subscriptions,
+    Authentication, Channel, Device, Generations, Key, Presence, Qos, Status, Subscriptions,
 };
 use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
@@ -352,7 +352,11 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
         .prop_map(StreamChange::from),
         run_assets().prop_map(StreamChange::from),
         broker::stream_change(),
-        (device_id(), firmware::step()).prop_map(|step| MoveActions { moves: vec![step] }.into()),
+        (device_id(), firmware::step()).prop_map(|step| MoveActions {
+            generations: generations([&step.0]),
+            moves: vec![step]
+        }
+        .into()),
     ]
 }
 
@@ -628,4 +632,11 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
 
 fn family() -> FamilyHash {
     FamilyHash::of(&DeviceId::client("user", "client"))
+}
+
+/// `None` without devices, so that both forms occur.
+fn generations<'a>(devices: impl IntoIterator<Item = &'a DeviceId>) -> Option<Generations> {
+    let all: Generations =
+        devices.into_iter().map(|id| (id.clone(), GenerationId::new(7))).collect();
+    (!all.is_empty()).then_some(all)
 }

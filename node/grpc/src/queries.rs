@@ -96,7 +96,7 @@ pub(super) fn response(change: Change) -> WatchQueryResponse {
         DeviceName { device_id, module_id }
     };
     let change = match change {
-        Change::Entered(Found { device, row }) => {
+        Change::Entered(Found { device, row, .. }) => {
             Told::Entered(MatchingDevice { device: Some(name(&device)), row })
         }
         Change::Left(device) => Told::Left(name(&device)),

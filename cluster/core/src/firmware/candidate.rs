@@ -7,7 +7,7 @@ use super::dialect::{self, Dialect};
 use super::gate::Observed;
 use super::window;
 use crate::device::{self, Device};
-use crate::ids::DeviceId;
+use crate::ids::{DeviceId, GenerationId};
 use crate::twin::Twin;
 
 /// A device that matches a campaign's condition or is a part of it.
@@ -32,6 +32,8 @@ pub struct Candidate {
     /// Empty if the gate does not observe the device.
     #[n(8)]
     pub observed: Observed,
+    #[n(9)]
+    pub generation: GenerationId,
 }
 
 impl Candidate {
@@ -46,6 +48,7 @@ impl Candidate {
             dialect: Dialect::of(twin),
             updates: twin.updates.clone().unwrap_or_default(),
             observed: Observed::default(),
+            generation: device.generation,
         }
     }
 }

@@ -285,6 +285,7 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
                     decisions,
                     remembered: Vec::new(),
                     saved: None,
+                    generations: None,
                 }))
             }
         ),

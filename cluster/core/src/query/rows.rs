@@ -9,7 +9,7 @@ use super::partial::Partial;
 use super::statement::{Aggregate, Column, Item, Query, Select, Selectable};
 use crate::decimal::Decimal;
 use crate::document::{Object, Value, json_size_of};
-use crate::ids::DeviceId;
+use crate::ids::{DeviceId, GenerationId};
 
 /// One shard's page of a query's result.
 #[derive(Debug, Clone, Default, PartialEq, Encode, Decode)]
@@ -39,6 +39,8 @@ pub struct Found {
     /// A JSON object.
     #[n(1)]
     pub row: String,
+    #[n(2)]
+    pub generation: GenerationId,
 }
 
 /// Devices with the same values of the `GROUP BY` attributes.

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use super::timeline::Stretch;
 use crate::alarm::Severity;
 use crate::definitions::{Definition, PART_BYTES, Rule};
-use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::ids::{DeviceId, Etag, GenerationId, LogTime, Offset};
 use crate::operations::Trigger;
 
 /// A decision of a rule on a device.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision {
     pub device: DeviceId,
+    pub generation: GenerationId,
     pub rule: String,
     /// The first etag of the rule.
     pub origin: Etag,

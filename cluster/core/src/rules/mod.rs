@@ -181,6 +181,7 @@ impl Active {
     fn decision(
         &self,
         device: &DeviceId,
+        generation: GenerationId,
         at: LogTime,
         cause: Offset,
         what: Transition,
@@ -189,6 +190,7 @@ impl Active {
         let (device, rule) = (device.clone(), name.clone());
         Decision {
             device,
+            generation,
             rule,
             origin: *origin,
             at,
@@ -304,11 +306,12 @@ impl Engine {
         let mut decisions = Vec::new();
         let mut steps = Steps::default();
         for (device, watched) in &mut self.devices {
+            let generation = watched.generation;
             for instance in &mut watched.instances {
                 let active = &self.rules[instance.place()];
                 let is_new = !saved.contains(&active.definition.etag);
                 instance.go_live(&active.version, self.now, is_new, &mut steps);
-                let decision = |what| active.decision(device, self.now, cause, what);
+                let decision = |what| active.decision(device, generation, self.now, cause, what);
                 decisions.extend(steps.take().into_iter().map(decision));
             }
         }
@@ -476,7 +479,8 @@ impl Engine {
         let is_raised =
             |instance: &Option<Instance>| instance.as_ref().is_none_or(Instance::is_unfinished);
         let left = left.into_iter().filter(|(_, instance)| is_raised(instance));
-        let decisions = left.map(|(key, _)| withdrawn(device, key, at, cause)).collect();
+        let decisions =
+            left.map(|(key, _)| withdrawn(device, generation, key, at, cause)).collect();
         watched.instances = instances.into();
         self.set_timer(device, None, watched.first_due());
         self.devices.insert(device.clone(), watched);
@@ -657,7 +661,7 @@ impl Engine {
         let due_before = watched.first_due();
         let (mut decisions, mut steps) = (Vec::new(), Steps::new(self.spare_bytes));
         steps.offset = cause;
-        let start = watched.start();
+        let (start, generation) = (watched.start(), watched.generation);
         let is_at_start = !start.hides_nothing() && cause == start.offset && through > cause;
         for instance in &mut watched.instances {
             let active = &self.rules[instance.place()];
@@ -676,7 +680,7 @@ impl Engine {
                 let decision = |what| Decision {
                     is_at_start,
                     trigger: trigger.clone(),
-                    ..active.decision(device, at, cause, what)
+                    ..active.decision(device, generation, at, cause, what)
                 };
                 decisions.extend(steps.take().into_iter().map(decision));
             }
@@ -729,6 +733,7 @@ impl Engine {
 /// The decision that the rule with this name and first etag does not concern a device any more.
 fn withdrawn(
     device: &DeviceId,
+    generation: GenerationId,
     (rule, origin): (&str, Etag),
     at: LogTime,
     cause: Offset,
@@ -736,6 +741,7 @@ fn withdrawn(
     let (device, rule) = (device.clone(), rule.to_owned());
     Decision {
         device,
+        generation,
         rule,
         origin,
         at,

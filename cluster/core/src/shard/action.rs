@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use crate::alarm::{Budget, Spending, Targets};
 use crate::command::NewCommand;
 use crate::document::Object;
-use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId};
+use crate::ids::{CommandId, DeviceId, Etag, GenerationId, LogTime, Offset, ShardCount, ShardId};
 
 /// The part of a decision that only rules with `to` or `onClear` need.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -22,6 +22,9 @@ pub struct ActionPlan {
     pub ttl_ms: u64,
     #[n(3)]
     pub trigger: Option<Trigger>,
+    /// One for each target, if a condition has found them. A target that is named by its id can be any identity.
+    #[n(4)]
+    pub generations: Option<Vec<GenerationId>>,
 }
 
 /// The sample that has raised or cleared an alarm.
@@ -145,6 +148,9 @@ pub struct SentAction {
     /// Why the target's type refuses it. The relay sets this when it sends the parcel.
     #[n(5)]
     pub refusal: Option<String>,
+    /// The identity that a condition has found. Another one with its id counts as missing.
+    #[n(6)]
+    pub generation: Option<GenerationId>,
 }
 
 /// An action in the log of its source or of its target.

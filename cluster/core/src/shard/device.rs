@@ -3,7 +3,7 @@
 //! Rules for changing an identity and for accepting its credentials. `shard` checks them together with the device's other records
 //! and announces the results. Commands are in `mailbox`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use minicbor::bytes::ByteSlice;
@@ -182,6 +182,9 @@ pub struct Device {
     #[n(17)]
     pub past_start: Option<Box<PastStart>>,
 }
+
+/// The identities that a leader has read when it planned a change. Other identities may have their ids when the change is applied.
+pub type Generations = BTreeMap<DeviceId, GenerationId>;
 
 /// Whether an update ended the live connection's right to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

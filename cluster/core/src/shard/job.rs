@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
+use crate::device::Generations;
 use crate::document::Object;
-use crate::ids::{DeviceId, LogTime};
+use crate::ids::{DeviceId, GenerationId, LogTime};
 use crate::method::MethodResponse;
 use crate::operations::{DeviceChange, UpdateTwin};
 use crate::refusal::{Refusal, Refuse};
@@ -45,6 +46,8 @@ pub enum Work {
         devices: Vec<DeviceId>,
         #[n(1)]
         next: Option<DeviceId>,
+        #[n(2)]
+        generations: Option<Generations>,
     },
     /// Patches the twins of the next devices.
     #[n(1)]
@@ -55,9 +58,11 @@ pub enum Work {
         tags: Option<Object>,
         #[n(2)]
         desired: Option<Object>,
-        /// The results of those devices that were deleted, or whose types refuse the patch. Their twins stay as they are.
+        /// The results of those devices whose types refuse the patch. Their twins stay as they are.
         #[n(3)]
         refused: Option<BTreeMap<DeviceId, State>>,
+        #[n(4)]
+        generations: Option<Generations>,
     },
     /// Records the results of calls, and that the next devices are about to be called. A call that was not sent because the job
     /// had to stop ends as [`State::Pending`].
@@ -117,6 +122,9 @@ pub struct Task {
     pub started: Option<LogTime>,
     #[n(3)]
     pub updated: LogTime,
+    /// The identity that the search has found. It is kept until the job comes to the device.
+    #[n(4)]
+    pub generation: Option<GenerationId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -192,7 +200,9 @@ impl Counts {
 impl Step {
     /// The changes of devices that are committed with this step.
     pub fn follows(&self) -> Vec<(DeviceId, DeviceChange)> {
-        let Work::Patch { devices, tags, desired, refused } = &self.work else { return Vec::new() };
+        let Work::Patch { devices, tags, desired, refused, .. } = &self.work else {
+            return Vec::new();
+        };
         let patch = DeviceChange::from(UpdateTwin::merge(tags.clone(), desired.clone()));
         let is_accepted =
             |device: &&DeviceId| refused.as_ref().is_none_or(|it| !it.contains_key(*device));
@@ -218,11 +228,15 @@ impl Progress {
             state,
             started,
             updated: at,
+            generation: None,
         };
         let mut tasks = Vec::new();
         match &step.work {
-            Work::Select { devices, next } => {
-                tasks.extend(devices.iter().map(|device| task(device, State::Pending, None)));
+            Work::Select { devices, next, generations } => {
+                for device in devices {
+                    let generation = generations.as_ref().and_then(|all| all.get(device)).copied();
+                    tasks.push(Task { generation, ..task(device, State::Pending, None) });
+                }
                 self.counts.devices += u32::try_from(devices.len()).unwrap_or_default();
                 (self.after, self.is_selected) = (next.clone(), next.is_none());
             }
@@ -291,14 +305,20 @@ mod tests {
 
     fn selected() -> Progress {
         let mut progress = Progress::default();
-        take(&mut progress, Work::Select { devices: ids(), next: None }, &[]);
+        take(&mut progress, Work::Select { devices: ids(), next: None, generations: None }, &[]);
         progress
     }
 
     #[test]
     fn a_refused_patch_fails_its_device_only() {
         let (mut progress, gone) = (selected(), Refusal::not_found(&ids()[0]));
-        let patch = Work::Patch { devices: ids(), tags: None, desired: None, refused: None };
+        let patch = Work::Patch {
+            devices: ids(),
+            tags: None,
+            desired: None,
+            refused: None,
+            generations: None,
+        };
         let tasks = take(&mut progress, patch, &[Err(gone.clone()), Ok(Done::Finished(()))]);
         assert_eq!(tasks[0].state, State::failed(&gone));
         assert_eq!(progress.counts, Counts { devices: 2, running: 0, succeeded: 1, failed: 1 });

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
+use crate::device::Generations;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::mutants::{Mutation, is_planted};
 use crate::operations::Decide;
@@ -34,6 +35,9 @@ pub struct Run {
     /// Everything that has changed is saved.
     #[n(5)]
     pub saved: Option<Saved>,
+    /// The identities that the decisions are about.
+    #[n(6)]
+    pub generations: Option<Generations>,
 }
 
 /// The saved state of one rule for one device.
@@ -105,6 +109,7 @@ mod tests {
             decisions: Vec::new(),
             remembered: Vec::new(),
             saved: None,
+            generations: None,
         };
         let mut progress = RulesProgress::default();
         progress.apply(&run(0, 5)).expect("the first");

@@ -9,6 +9,7 @@ use drover_core::assets::{AssetCounts, Identity};
 use drover_core::definitions::{
     ASSET_MEMBERS_MAX, Asset, AssetInput, AssetType, Definition, DeviceType, Kind, Scope, Selector,
 };
+use drover_core::device::Generations;
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use tokio::time::{sleep, timeout};
@@ -120,9 +121,11 @@ impl Cluster {
     async fn members_of(&self, input: &AssetInput) -> Result<Vec<DeviceId>, Error> {
         let mut ids: BTreeSet<_> = input.ids().cloned().collect();
         if let Some(selector) = input.selector() {
+            let mut found = Generations::new();
             for shard in self.shard_count()?.shards() {
-                self.add_matches(shard, selector, &mut ids).await?;
+                self.add_matches(shard, selector, &mut found).await?;
             }
+            ids.extend(found.into_keys());
         }
         if ids.len() > ASSET_MEMBERS_MAX {
             return Err(invalid(
@@ -141,12 +144,12 @@ impl Cluster {
         &self,
         shard: ShardId,
         selector: &Selector,
-        ids: &mut BTreeSet<DeviceId>,
+        ids: &mut Generations,
     ) -> Result<(), Error> {
         let (statement, mut after) = (selector.statement(), None);
         while ids.len() <= ASSET_MEMBERS_MAX {
             let page = self.query_shard(&statement, shard, after, 1_000).await?;
-            ids.extend(page.rows.into_iter().map(|found| found.device));
+            ids.extend(page.rows.into_iter().map(|found| (found.device, found.generation)));
             after = page.next;
             if after.is_none() {
                 break;

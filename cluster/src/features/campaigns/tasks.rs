@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use drover_core::change::Condition;
 use drover_core::definitions::{Campaign, Definition, Kind};
+use drover_core::firmware::candidate::Candidate;
 use drover_core::firmware::decision::decide;
 use drover_core::firmware::pass::{Environment, Pass, Tally};
 use drover_core::firmware::window::LocalTime;
-use drover_core::ids::{DeviceId, ShardId};
+use drover_core::ids::ShardId;
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::operations::MoveAction;
 use drover_core::shard_operations::MoveActions;
@@ -174,8 +175,7 @@ impl Runner {
                 pass.set_outages(outages);
                 let look = |device: &_| pass.look(device);
                 let moves = page.items.iter().map(look).zip(&page.items);
-                let moves: Vec<_> =
-                    moves.filter_map(|(step, it)| Some((it.device.clone(), step?))).collect();
+                let moves: Vec<_> = moves.filter_map(|(step, it)| Some((it, step?))).collect();
                 if !self.commit(definition, shard, &moves).await? {
                     return Ok(None);
                 }
@@ -193,7 +193,7 @@ impl Runner {
         &self,
         definition: &Definition,
         shard: ShardId,
-        moves: &[(DeviceId, MoveAction)],
+        moves: &[(&Candidate, MoveAction)],
     ) -> Result<bool, Error> {
         let at_once = moves.iter().map(|(_, step)| twins_per_step(step.content())).min();
         for moves in moves.chunks(at_once.unwrap_or(1)) {
@@ -202,7 +202,11 @@ impl Runner {
                 if !self.leader.still_leads().await || !self.is_current(definition) {
                     return Ok(false);
                 }
-                let moves = MoveActions { moves: moves.to_vec() };
+                let generations =
+                    moves.iter().map(|(it, _)| (it.device.clone(), it.generation)).collect();
+                let moves =
+                    moves.iter().map(|(it, step)| (it.device.clone(), step.clone())).collect();
+                let moves = MoveActions { moves, generations: Some(generations) };
                 self.cluster.ask_shard(shard, moves).await.map(|()| true)
             };
             if !self.pace.paced(step).await? {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_core::definitions::{Action, Job};
-use drover_core::ids::DeviceId;
+use drover_core::device::Generations;
+use drover_core::ids::{DeviceId, GenerationId};
 use drover_core::job::{JobKey, Progress, State};
 use drover_core::method::MethodFailure;
 use tokio::task::{JoinError, JoinSet};
@@ -31,23 +32,20 @@ impl Calls {
     /// Calls of one job in one shard. If the shard changes its leader, the results of so many are unknown.
     pub(super) const MAX: usize = 64;
 
-    /// Calls devices, after a step has recorded that. Those in `failed` get their results without a call.
+    /// Calls devices, after a step has recorded that.
     pub(super) fn begin(
         &mut self,
         worker: &Worker,
         job: &JobKey,
         devices: Vec<DeviceId>,
-        mut failed: BTreeMap<DeviceId, State>,
+        generations: &Generations,
     ) {
         for device in devices {
-            if let Some(state) = failed.remove(&device) {
-                self.known.insert(device, Some(state));
-                continue;
-            }
+            let generation = generations.get(&device).copied();
             self.known.insert(device.clone(), None);
             let (worker, job) = (worker.clone(), job.clone());
             self.tasks.spawn(async move {
-                let state = call(&worker, &job, &device).await;
+                let state = call(&worker, &job, &device, generation).await;
                 (device, state)
             });
         }
@@ -97,7 +95,12 @@ impl Calls {
 }
 
 /// Calls the device at most once. It tries again only after errors which say that the device was not called.
-async fn call(worker: &Worker, job: &JobKey, device: &DeviceId) -> State {
+async fn call(
+    worker: &Worker,
+    job: &JobKey,
+    device: &DeviceId,
+    generation: Option<GenerationId>,
+) -> State {
     let began = Instant::now();
     loop {
         let _place = worker.pace.calls.acquire().await;
@@ -112,7 +115,7 @@ async fn call(worker: &Worker, job: &JobKey, device: &DeviceId) -> State {
             connect_timeout: left.min(CONNECT_SLICE),
             response_timeout: Duration::from_secs(wanted.response_seconds.into()),
         };
-        match worker.cluster.invoke_method(device, call).await {
+        match worker.cluster.invoke(device, generation, call).await {
             Ok(answer) => return State::Completed(Some(answer)),
             Err(Error::Method(MethodFailure::NotConnected | MethodFailure::NotSubscribed))
                 if left > CONNECT_SLICE => {}

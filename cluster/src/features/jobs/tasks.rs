@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Action, Job, Kind};
+use drover_core::device::Generations;
 use drover_core::ids::DeviceId;
 use drover_core::job::{JobKey, Progress, Read, State, Step, Work};
-use drover_core::refusal::Refusal;
 use tokio::time::sleep;
 
 use super::calls::Calls;
@@ -98,17 +98,17 @@ impl Runner {
         let work = self.plan(job.as_ref(), progress)?;
         let step = Step { job: self.key.clone(), number: progress.steps, work: work.clone() };
         if work == Work::End
-            || matches!(&work, Work::Select { devices, next: None } if devices.is_empty())
+            || matches!(&work, Work::Select { devices, next: None, .. } if devices.is_empty())
         {
             return Ok(Some(Box::new(step)));
         }
         let Work::Call { ended, begun } = work else {
             return self.worker.leader.commit(Box::new(step)).await.map(|()| None);
         };
-        let deleted = self.deleted(&begun)?;
+        let generations = self.generations(&begun)?;
         self.worker.leader.commit(Box::new(step)).await?;
         self.calls.forget(&ended);
-        self.calls.begin(&self.worker, &self.key, begun, deleted);
+        self.calls.begin(&self.worker, &self.key, begun, &generations);
         Ok(None)
     }
 
@@ -129,15 +129,19 @@ impl Runner {
                 let ShardLeader { shared, shard, .. } = &self.worker.leader;
                 shared.note_over_budget(*shard, Kind::Job, &self.key.name, &device);
             }
-            let devices = page.rows.into_iter().map(|found| found.device).collect();
-            return Ok(Work::Select { devices, next: page.next });
+            let devices = page.rows.iter().map(|found| found.device.clone()).collect();
+            let found = page.rows.into_iter().map(|found| (found.device, found.generation));
+            let generations = Some(found.collect());
+            return Ok(Work::Select { devices, next: page.next, generations });
         }
         Ok(match &job.action {
             Action::Patch { tags, desired } => {
                 let devices = self.next(progress, twins_per_step(tags.iter().chain(desired)))?;
                 let sent = Sent { tags: tags.as_ref(), desired: desired.as_ref(), command: None };
                 let refused = Some(self.refused(&devices, sent)?).filter(|all| !all.is_empty());
-                Work::Patch { devices, tags: tags.clone(), desired: desired.clone(), refused }
+                let generations = Some(self.generations(&devices)?);
+                let (tags, desired) = (tags.clone(), desired.clone());
+                Work::Patch { devices, tags, desired, refused, generations }
             }
             Action::Call(_) => {
                 let room = Calls::MAX.saturating_sub(progress.calls.len() - ended.len());
@@ -152,30 +156,22 @@ impl Runner {
         })
     }
 
-    /// The results of the pending devices that were deleted. The job must not reach a new device with such an id.
-    fn deleted(&self, devices: &[DeviceId]) -> Result<BTreeMap<DeviceId, State>, Error> {
-        self.worker.leader.read(|store, shard| {
-            let mut deleted = BTreeMap::new();
-            for device in devices {
-                if jobs::is_deleted(store, shard, &self.key, device)? {
-                    deleted.insert(device.clone(), State::failed(&Refusal::not_found(device)));
-                }
-            }
-            Ok(deleted)
-        })
+    /// The identities of pending devices. The job must not reach a new device with such an id.
+    fn generations(&self, devices: &[DeviceId]) -> Result<Generations, Error> {
+        self.worker.leader.read(|store, shard| jobs::generations(store, shard, &self.key, devices))
     }
 
-    /// The results of the devices that were deleted, or whose types refuse the patch.
+    /// The results of the devices whose types refuse the patch.
     fn refused(
         &self,
         devices: &[DeviceId],
         sent: Sent<'_>,
     ) -> Result<BTreeMap<DeviceId, State>, Error> {
-        let (leader, mut refused) = (&self.worker.leader, self.deleted(devices)?);
+        let (leader, mut refused) = (&self.worker.leader, BTreeMap::new());
         leader.read(|_, _| {
             for device in devices {
                 if let Some(refusal) = leader.check_model(device, sent)? {
-                    refused.entry(device.clone()).or_insert_with(|| State::failed(&refusal));
+                    refused.insert(device.clone(), State::failed(&refusal));
                 }
             }
             Ok(refused)

@@ -112,6 +112,7 @@ fn plan(
         has_on_clear: rule.on_clear.is_some(),
         ttl_ms: commands.ttl_ms,
         trigger,
+        generations: None,
     })
 }
 
@@ -158,7 +159,7 @@ mod tests {
 
     use drover_core::change::{Change, StreamChange};
     use drover_core::definitions::{ACTIONS_BYTES_MAX, RULES_MAX, STATES_MAX};
-    use drover_core::ids::{Etag, LogTime, Offset, ShardCount};
+    use drover_core::ids::{Etag, GenerationId, LogTime, Offset, ShardCount};
     use drover_core::query::baseline::Baseline;
     use drover_core::query::baseline::extremes::Extremes;
     use drover_core::query::rule_condition::Memory;
@@ -189,6 +190,7 @@ mod tests {
             decisions,
             remembered,
             saved: None,
+            generations: Some([(longest_id(), GenerationId::new(LARGE))].into()),
         };
         record::encode(&Change::Stream(StreamChange::RunRules(Box::new(run)))).len()
     }
@@ -208,6 +210,7 @@ mod tests {
             let group = rule.group.as_ref().map(|_| longest_id());
             let decision = Decision {
                 device: longest_id(),
+                generation: GenerationId::new(LARGE),
                 rule: "r".repeat(64),
                 origin: Etag::new(LARGE),
                 at: LogTime::new(LARGE),

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Kind, Selector, TARGETS_MAX};
-use drover_core::ids::{DeviceId, ShardId};
+use drover_core::device::Generations;
+use drover_core::ids::{DeviceId, GenerationId, ShardId};
 use drover_core::operations::{Decide, Raise, Verdict};
 use drover_core::rules::{Decision, Timing, Transition};
 use futures::future::try_join_all;
@@ -35,11 +36,12 @@ const OVERDUE: &str = "it still waits for its targets, because a shard does not 
 const SEARCHES_MAX: usize = 32;
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The targets, or why there are none. A reason names neither a member nor a condition, because callers with a scope read it.
-type Found = Result<BTreeSet<DeviceId>, String>;
+/// The targets, with their generations if a condition has found them, or why there are none.
+/// A reason names neither a member nor a condition, because callers with a scope read it.
+type Found = Result<(BTreeSet<DeviceId>, Option<Vec<GenerationId>>), String>;
 
 /// The members in the shards that have answered.
-type Matches = Arc<Mutex<BTreeSet<DeviceId>>>;
+type Matches = Arc<Mutex<Generations>>;
 
 enum Members {
     Known(Found),
@@ -111,14 +113,14 @@ impl Inputs {
                     ))
                 };
                 match found {
-                    Members::Known(Ok(devices)) => aim(raise, devices),
+                    Members::Known(Ok((devices, generations))) => aim(raise, devices, generations),
                     Members::Known(Err(reason)) => raise.refusal = Some(reason),
                     // It waits already.
-                    Members::Pending(devices) if is_late => aim(raise, devices),
+                    Members::Pending(devices) if is_late => aim(raise, devices, None),
                     // A halted raise waits, too, because it must hold its targets.
                     Members::Pending(devices) => {
                         postponed.push(decision);
-                        aim(raise, devices);
+                        aim(raise, devices, None);
                         (raise.command, raise.desired) = (None, None);
                         if !matches!(decision.what, Transition::Act(_)) {
                             decide.verdict = Verdict::RaiseLate(raise.clone(), decision.at, true);
@@ -146,7 +148,7 @@ impl Inputs {
             return Members::Known(Err(format!("the asset has no input {input}")));
         };
         let Some(selector) = given.selector() else {
-            return Members::Known(counted(input, given.ids().cloned().collect()));
+            return Members::Known(counted(input, given.ids().cloned().collect(), None));
         };
         let key = (asset.clone(), decision.rule.clone());
         let former = self.searches.lock().remove(&key);
@@ -163,15 +165,18 @@ impl Inputs {
         if let Ok(found) = timeout_at(deadline, &mut search.task).await {
             return Members::Known(found.unwrap_or_else(|_| Err(failure(input))));
         }
-        let known = search.matches.lock().iter().take(TARGETS_MAX).cloned().collect();
+        let known = search.matches.lock().keys().take(TARGETS_MAX).cloned().collect();
         self.searches.lock().insert(key, search);
         Members::Pending(known)
     }
 }
 
-fn aim(raise: &mut Raise, devices: BTreeSet<DeviceId>) {
-    if let Some(targets) = raise.plan.as_mut().and_then(|it| it.targets.as_mut()) {
+fn aim(raise: &mut Raise, devices: BTreeSet<DeviceId>, generations: Option<Vec<GenerationId>>) {
+    if let Some(plan) = raise.plan.as_deref_mut()
+        && let Some(targets) = &mut plan.targets
+    {
         targets.devices = devices;
+        plan.generations = generations;
     }
 }
 
@@ -182,8 +187,8 @@ async fn find(cluster: Cluster, selector: Selector, input: String, matches: Matc
         searches.push(Box::pin(find_in(&cluster, shard, &selector, &input, &matches)));
     }
     try_join_all(searches).await?;
-    let ids = matches.lock().clone();
-    counted(&input, ids)
+    let all = matches.lock().clone();
+    counted(&input, all.keys().cloned().collect(), Some(all.values().copied().collect()))
 }
 
 async fn find_in(
@@ -193,7 +198,7 @@ async fn find_in(
     input: &str,
     matches: &Matches,
 ) -> Result<(), String> {
-    let mut ids = BTreeSet::new();
+    let mut ids = Generations::new();
     while let Err(error) = cluster.add_matches(shard, selector, &mut ids).await {
         if !error.is_retryable() {
             return Err(failure(input));
@@ -205,13 +210,13 @@ async fn find_in(
     if all.len() > TARGETS_MAX { Err(too_many(input)) } else { Ok(()) }
 }
 
-fn counted(input: &str, ids: BTreeSet<DeviceId>) -> Found {
+fn counted(input: &str, ids: BTreeSet<DeviceId>, generations: Option<Vec<GenerationId>>) -> Found {
     if ids.is_empty() {
         Err(format!("the input {input} has no members"))
     } else if ids.len() > TARGETS_MAX {
         Err(too_many(input))
     } else {
-        Ok(ids)
+        Ok((ids, generations))
     }
 }
 

@@ -507,14 +507,11 @@ impl<'s> Reading<'s> {
         self.noticed = if self.is_live { *at } else { self.noticed };
         let is_deletion = || matches!(decode(stored.message.0.clone()), Ok(Event::Deleted(_)));
         if *source == Source::Lifecycle && self.engine.chooses_by(*source) && is_deletion() {
-            // The id may have a device again, which has none of these alarms.
-            self.engine.choose(device, None, &Known::default(), *at, *offset);
-            // A replay does not come here, and no state is ahead of the position. So this one is of the deleted device.
-            if !rules::remembered(self.storage, self.shard, device)?.is_empty() {
-                self.stale.insert(device.clone());
-            }
+            self.forget(device, *at, *offset)?;
         }
-        if !self.engine.knows(device) || self.engine.chooses_by(*source) {
+        // A gap may have hidden the deletion.
+        let is_other = self.is_live && self.engine.is_former(device, *generation);
+        if !self.engine.knows(device) || self.engine.chooses_by(*source) || is_other {
             self.choose(device, *at, *offset)?;
         }
         if self.engine.chooses_by(*source) && self.engine.has_scopes() && may_move(stored) {
@@ -533,8 +530,8 @@ impl<'s> Reading<'s> {
             self.engine.replay_choice(device, *source, *at, &self.saved.rules);
         }
         let needs = self.engine.needs(device, *source);
-        // A deleted device with the same id may have been in another scope.
-        if !needs.any || !self.is_live && self.engine.is_former(device, *generation) {
+        // The items of a deleted device say nothing about a new one with its id.
+        if !needs.any || self.engine.is_former(device, *generation) {
             return Ok(());
         }
         self.in_vain = 0;
@@ -565,6 +562,17 @@ impl<'s> Reading<'s> {
         Ok(())
     }
 
+    /// Drops the state of a deleted device. Its id may have a device again, which has none of its alarms.
+    fn forget(&mut self, device: &DeviceId, at: LogTime, cause: Offset) -> Result<(), Error> {
+        self.engine.choose(device, None, &Known::default(), at, cause);
+        // A replay may find the state of that new device, and could not rebuild it.
+        let saved = rules::remembered(self.storage, self.shard, device)?;
+        if saved.iter().map(|it| it.through).max().is_some_and(|through| through <= cause) {
+            self.stale.insert(device.clone());
+        }
+        Ok(())
+    }
+
     /// `version` must be from before `row` was read.
     fn keep_excerpt(&mut self, device: &DeviceId, version: Option<u64>, row: Option<Row<'_>>) {
         self.excerpts.remove(device);
@@ -584,6 +592,10 @@ impl<'s> Reading<'s> {
     fn choose(&mut self, device: &DeviceId, at: LogTime, cause: Offset) -> Result<(), Error> {
         let version = self.recent.twin_version(device);
         let row = self.row(device)?;
+        // The records are ahead of the stream, which has not shown the deletion yet.
+        if row.as_ref().is_some_and(|it| self.engine.is_former(device, it.0.generation)) {
+            self.forget(device, at, cause)?;
+        }
         let Self { storage, shard, .. } = *self;
         let known = if self.engine.knows(device) {
             Known::default()

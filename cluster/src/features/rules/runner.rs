@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
 use drover_core::definitions::{Definition, Kind};
+use drover_core::device::Generations;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::rules::{Decision, Transition};
 use drover_core::run::Run;
@@ -292,7 +293,13 @@ impl Runner {
     /// Commits decisions, or only the position. False: another run was committed before.
     async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
         let Due { next, until, decisions: mut decided } = reading.take_due();
-        decided.retain(|decision| !self.has_stopped(decision));
+        // Of several identities with one id, only the last can still exist.
+        let generations: Generations =
+            decided.iter().map(|it| (it.device.clone(), it.generation)).collect();
+        decided.retain(|it| {
+            generations.get(&it.device) == Some(&it.generation) && !self.has_stopped(it)
+        });
+        let generations = (!generations.is_empty()).then_some(generations);
         let commands = &self.leader.shared.config.commands;
         let mut check = ActionCheck::default();
         let mut changes = Vec::new();
@@ -311,7 +318,8 @@ impl Runner {
         let decisions: Vec<_> = changes.into_iter().map(|(_, change)| change).collect();
         metrics::rules_decided(decisions.len());
         let (remembered, saved) = (reading.take_stale(), reading.checked.take());
-        let run = Run { next: Some(next), until, decisions, remembered, saved, ..run(0) };
+        let run =
+            Run { next: Some(next), until, decisions, remembered, saved, generations, ..run(0) };
         if !self.propose_next(reading, run).await {
             return Ok(false);
         }
@@ -431,5 +439,6 @@ fn run(number: u64) -> Run {
         decisions: Vec::new(),
         remembered: Vec::new(),
         saved: None,
+        generations: None,
     }
 }

@@ -2,7 +2,7 @@
 
 use drover_core::alarm::{Budget, Spending};
 use drover_core::event::Event;
-use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, Etag, GenerationId, LogTime, Offset, ShardId};
 use drover_core::operations::{
     ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, PendingClear,
     RemoteAction, SentAction, Targets, Trigger,
@@ -49,7 +49,8 @@ pub(super) fn plan() -> BoxedStrategy<Box<ActionPlan>> {
     let parts = (device_id(), any::<(bool, u64)>(), option::of(trigger()));
     let plan = parts.prop_map(|(device, (has_on_clear, ttl_ms), trigger)| {
         let targets = Some(targets(device));
-        Box::new(ActionPlan { targets, has_on_clear, ttl_ms, trigger })
+        let generations = has_on_clear.then(|| vec![GenerationId::new(ttl_ms)]);
+        Box::new(ActionPlan { targets, has_on_clear, ttl_ms, trigger, generations })
     });
     plan.boxed()
 }
@@ -64,6 +65,7 @@ fn sent() -> BoxedStrategy<Box<SentAction>> {
             expires: LogTime::new(expires),
             record: Offset::new(record),
             refusal,
+            generation: Some(GenerationId::new(record)),
         })
     });
     sent.boxed()

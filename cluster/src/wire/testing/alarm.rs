@@ -23,7 +23,7 @@ use drover_core::rules::timeline::{Disorder, Distrust, Stall, Stretch, Timeline}
 use drover_core::run::{Remembered, Run, Saved};
 use proptest::prelude::*;
 
-use super::{actions, device_id, mailbox, object};
+use super::{actions, device_id, generations, mailbox, object};
 
 fn time() -> impl Strategy<Value = LogTime> {
     any::<u64>().prop_map(LogTime::new)
@@ -374,7 +374,8 @@ pub(super) fn run() -> impl Strategy<Value = StreamChange> {
     (any::<u64>(), prop::option::of(any::<u64>()), time(), decisions, rest).prop_map(
         |(number, next, until, decisions, (remembered, saved))| {
             let next = next.map(Offset::new);
-            let run = Run { number, next, until, decisions, remembered, saved };
+            let generations = generations(decisions.iter().map(|(id, _)| id));
+            let run = Run { number, next, until, decisions, remembered, saved, generations };
             StreamChange::RunRules(Box::new(run))
         },
     )

@@ -1,12 +1,12 @@
 //! Generators for jobs.
 
-use drover_core::ids::LogTime;
+use drover_core::ids::{GenerationId, LogTime};
 use drover_core::job::{Counts, JobKey, Progress, State, Step, Task, Work};
 use drover_core::method::MethodResponse;
 use proptest::option;
 use proptest::prelude::*;
 
-use super::{device_id, object};
+use super::{device_id, generations, object};
 
 fn time() -> impl Strategy<Value = LogTime> {
     any::<u64>().prop_map(LogTime::new)
@@ -23,8 +23,15 @@ fn state() -> impl Strategy<Value = State> {
 }
 
 pub(crate) fn task() -> impl Strategy<Value = Task> {
-    (device_id(), state(), option::of(time()), time())
-        .prop_map(|(device, state, started, updated)| Task { device, state, started, updated })
+    (device_id(), state(), option::of(time()), time()).prop_map(
+        |(device, state, started, updated)| Task {
+            generation: (state == State::Pending).then_some(GenerationId::new(7)),
+            device,
+            state,
+            started,
+            updated,
+        },
+    )
 }
 
 pub(crate) fn progress() -> impl Strategy<Value = Progress> {
@@ -52,10 +59,19 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
     let ended = prop::collection::vec((device_id(), state()), 0..3);
     let refused = prop::collection::btree_map(device_id(), state(), 0..3);
     let work = prop_oneof![
-        (devices(), option::of(device_id()))
-            .prop_map(|(devices, next)| Work::Select { devices, next }),
+        (devices(), option::of(device_id())).prop_map(|(devices, next)| Work::Select {
+            generations: generations(&devices),
+            devices,
+            next
+        }),
         (devices(), option::of(object()), option::of(object()), option::of(refused)).prop_map(
-            |(devices, tags, desired, refused)| Work::Patch { devices, tags, desired, refused }
+            |(devices, tags, desired, refused)| Work::Patch {
+                generations: generations(&devices),
+                devices,
+                tags,
+                desired,
+                refused
+            }
         ),
         (ended, devices()).prop_map(|(ended, begun)| Work::Call { ended, begun }),
         Just(Work::End),

@@ -245,7 +245,7 @@ impl store_server::Store for Store {
         let (shard, after) = (self.shard(shard)?, after.as_deref().map(device_id).transpose()?);
         let page = retrying(|| self.cluster.query_shard(&query, shard, after.clone(), DEVICES_MAX))
             .await?;
-        let row = |Found { device, row }| FleetRow { device: device.as_str().to_owned(), row };
+        let row = |Found { device, row, .. }| FleetRow { device: device.as_str().to_owned(), row };
         Ok(Response::new(FleetPage {
             rows: page.rows.into_iter().map(row).collect(),
             next: page.next.map(|next| next.as_str().to_owned()),

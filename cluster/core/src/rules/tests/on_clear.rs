@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::shard::{Shard, array, sample, time};
 use crate::definitions::Rule;
-use crate::ids::{Etag, Offset};
+use crate::ids::{Etag, GenerationId, Offset};
 use crate::json::parse_object;
 use crate::rules::{Decision, Transition};
 
@@ -56,6 +56,7 @@ fn a_postponed_on_clear_is_decided_again_unless_its_alarm_has_returned() {
         let (at, cause) = (shard.engine.now(), Offset::new(2));
         let decision = Decision {
             device: "truck".parse().expect("a legal id"),
+            generation: GenerationId::new(1),
             rule: "warm".to_owned(),
             origin: Etag::new(1),
             at,
@@ -93,6 +94,7 @@ fn a_postponed_action_is_decided_again_unless_its_alarm_has_ended() {
         let (at, cause) = (shard.engine.now(), Offset::new(2));
         let decision = Decision {
             device: "truck".parse().expect("a legal id"),
+            generation: GenerationId::new(1),
             rule: "warm".to_owned(),
             origin: Etag::new(1),
             at,

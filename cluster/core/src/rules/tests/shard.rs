@@ -293,6 +293,7 @@ fn verdict(what: Transition) -> Verdict {
                     has_on_clear: true,
                     ttl_ms: 1,
                     trigger: None,
+                    generations: None,
                 })
             }),
             group: None,

@@ -200,7 +200,9 @@ impl RemoteAction {
     /// It is never refused, because the relay returns no answer to the sender.
     pub(super) fn arrive(&self, subject: &mut Subject<'_>) {
         let cause = Cause { rule: &self.rule, origin: self.origin };
-        let exists = subject.device().is_ok();
+        let meant = self.action().and_then(|it| it.generation);
+        let exists =
+            subject.device().is_ok_and(|it| meant.is_none_or(|meant| meant == it.generation));
         // A clean past has overtaken the relay's check of the scope. A hold still counts, because the scope may still cover the device.
         let start = subject.start();
         let is_stale = self.checked_start.is_some_and(|checked| checked < start.offset);
@@ -412,6 +414,7 @@ impl Cause<'_> {
             expires: subject.at,
             record: Offset::default(),
             refusal: None,
+            generation: None,
         };
         for target in held.devices.iter().filter(|target| !has(kept, target)) {
             let request = ActionRequest::Clear(Box::new(nothing.clone()));
@@ -593,13 +596,15 @@ impl Raise {
                 cause.end_failure(subject);
             }
             let record = self.log_sending(cause, plan, false, subject);
-            for target in &targets.devices {
+            for (place, target) in targets.devices.iter().enumerate() {
                 let holding = match (plan.has_on_clear, has(held, target)) {
                     (false, _) => Holding::No,
                     (true, false) => Holding::Begins,
                     (true, true) => Holding::Continues,
                 };
-                let action = Box::new(self.sent(plan, record, subject.at));
+                let generation = plan.generations.as_ref().and_then(|all| all.get(place)).copied();
+                let action =
+                    Box::new(SentAction { generation, ..self.sent(plan, record, subject.at) });
                 cause.send(target, targets.shards, ActionRequest::Raise(action, holding), subject);
             }
         } else {
@@ -714,6 +719,7 @@ impl Raise {
             expires: at.plus_ms(plan.ttl_ms),
             record,
             refusal: None,
+            generation: None,
         }
     }
 }

@@ -3,8 +3,9 @@
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
+use crate::device::Generations;
 use crate::ids::{DeviceId, LogTime};
-use crate::job::Step;
+use crate::job::{Step, Work};
 use crate::operations::{Configure, DeviceChange, MoveAction};
 use crate::refusal::Refusal;
 use crate::run::Run;
@@ -21,6 +22,7 @@ impl ShardOperation for Box<Run> {
     ) -> Result<(), Refusal> {
         stream.rules.apply(self)?;
         transaction.follows = changes(&self.decisions);
+        transaction.generations = self.generations.as_ref();
         transaction.writes.push(ShardWrite::Rules(self));
         Ok(())
     }
@@ -40,6 +42,9 @@ impl ShardOperation for Box<Step> {
     ) -> Result<(), Refusal> {
         transaction.job.check(self)?;
         transaction.follows = self.follows();
+        if let Work::Patch { generations, .. } = &self.work {
+            transaction.generations = generations.as_ref();
+        }
         Ok(())
     }
 
@@ -74,7 +79,7 @@ impl ShardOperation for ForgetJobs {
     }
 }
 
-/// Brings twins in step with the configurations.
+/// Brings twins in step with the configurations. It needs no generations, because a new device has a higher etag.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct ConfigureTwins {
     #[n(0)]
@@ -99,6 +104,8 @@ impl ShardOperation for ConfigureTwins {
 pub struct MoveActions {
     #[n(0)]
     pub moves: Vec<(DeviceId, MoveAction)>,
+    #[n(1)]
+    pub generations: Option<Generations>,
 }
 
 impl ShardOperation for MoveActions {
@@ -109,6 +116,7 @@ impl ShardOperation for MoveActions {
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
         transaction.follows = changes(&self.moves);
+        transaction.generations = self.generations.as_ref();
         Ok(())
     }
 }

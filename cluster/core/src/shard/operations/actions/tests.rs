@@ -150,6 +150,7 @@ impl Station {
             has_on_clear: true,
             ttl_ms: 9_000,
             trigger: None,
+            generations: None,
         };
         Raise {
             severity: Severity::Low,
@@ -556,6 +557,25 @@ fn a_missing_target_raises_an_alarm_at_the_source() {
     station.apply("pump", Create { generation: GenerationId::new(1), spec: spec() });
     station.raise("tank");
     assert_eq!(station.failure("tank"), None);
+}
+
+#[test]
+fn an_action_for_a_found_member_does_not_reach_a_new_device_with_its_id() {
+    let mut station = Station::new(1, "tank pump");
+    let for_generation = |number| {
+        move |raise: &mut Raise| {
+            raise.plan.as_mut().expect("a plan").generations =
+                Some(vec![GenerationId::new(number)]);
+        }
+    };
+    station.apply("pump", Delete::new(Condition::Any));
+    station.apply("pump", Create { generation: GenerationId::new(2), spec: spec() });
+    station.raise_with("tank", for_generation(1));
+    assert!(station.failure("tank").is_some_and(|text| text.contains("does not exist")));
+    assert!(station.log.is_empty());
+    station.clear("tank");
+    station.raise_with("tank", for_generation(2));
+    assert_eq!(station.log, ["start skipped", "stop"]);
 }
 
 #[test]
