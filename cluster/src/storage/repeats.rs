@@ -8,8 +8,10 @@ use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::repeats::{self, Fingerprint, SentSamples};
 
 use super::readings::{Subject, parsing_turn};
+use super::segments::history::IfMissing;
 use super::stream::{self, PageLimit};
 use super::{Error, Storage, at_length};
+use crate::wire::history::HistoryFile;
 use crate::wire::message::Content;
 use crate::wire::publication;
 
@@ -56,12 +58,7 @@ impl Subject<'_> {
         let (mut sent, mut search) = (SentSamples::default(), Search::default());
         for count in [1, 16, MESSAGES_MAX] {
             let run = || self.search_last(count, times);
-            let found = if count == MESSAGES_MAX { at_length(run) } else { run() };
-            search = match found {
-                // A missing file must not keep the device from sending.
-                Err(Error::Missing(_)) => break,
-                found => found?,
-            };
+            search = if count == MESSAGES_MAX { at_length(run)? } else { run()? };
             if search.is_done {
                 break;
             }
@@ -72,11 +69,24 @@ impl Subject<'_> {
         Ok((sent, search.newest))
     }
 
+    /// After a failure, the leader fetches the file and repeats the search.
+    fn if_missing(&self, file: &HistoryFile, start: LogTime) -> IfMissing {
+        if file.times.1.plus_ms(AHEAD_MS_MAX) < start {
+            IfMissing::Stop
+        } else if self.storage.files().is_lost(&file.name) {
+            // Only a person can end a loss. A refused message would hold up all later ones of its device until then.
+            IfMissing::Skip
+        } else {
+            IfMissing::Fail
+        }
+    }
+
     fn search_last(&self, count: usize, times: &RangeInclusive<LogTime>) -> Result<Search, Error> {
         let limit = PageLimit { messages: count, bytes: BYTES_MAX, sources: Sources::TELEMETRY };
-        let page = stream::newest(self.storage, self.shard, self.device, limit)?;
-        let mut search = Search { is_done: page.len() < count, ..Search::default() };
         let start = *times.start();
+        let if_missing = |file: &HistoryFile| self.if_missing(file, start);
+        let page = stream::newest_with(self.storage, self.shard, self.device, limit, if_missing)?;
+        let mut search = Search { is_done: page.len() < count, ..Search::default() };
         for stored in page.into_iter().filter(|stored| self.has(stored.generation)) {
             // Only the longest search has a thread of its own.
             let _turn = if count == MESSAGES_MAX { parsing_turn(&stored) } else { None };

@@ -482,6 +482,56 @@ async fn a_heavy_device_displaces_no_other_while_a_file_is_lost() {
     assert_eq!(stream().first, Offset::default(), "the other device has lost its message");
 }
 
+fn timed(time: LogTime) -> Message {
+    Content { body: format!(r#"{{"ts":{},"t":1}}"#, time.get()).into(), ..Content::default() }
+        .encode()
+}
+
+/// Stores a sample in a segment of its own, which all nodes have.
+async fn seal_sample(nodes: &[Node], session: &Session, time: LogTime) -> Found {
+    let shard = shard(&nodes[0].cluster, session.device());
+    let offset = session.append(vec![timed(time)]).await.expect("stored");
+    until_sealed(nodes, shard).await;
+    let name = segment_at(&nodes[0], shard, offset);
+    until("all nodes have the file", async || nodes.iter().all(|node| has(node, &name))).await;
+    Found { name, is_damaged: false }
+}
+
+/// Sends samples, and returns those that count.
+async fn counted(cluster: &Cluster, session: &Session, times: &[LogTime]) -> Vec<LogTime> {
+    let messages = times.iter().copied().map(timed).collect();
+    let first = session.append(messages).await.expect("stored");
+    let page = cluster.read_stream(shard(cluster, session.device()), first, PAGE).await;
+    page.expect("a page").messages.iter().flat_map(samples).map(|it| it.time).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_fetches_a_missing_file_to_recognise_a_repeated_sample() {
+    let nodes = sealing_with(3, unmerged).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    let (session, _queue) = open(cluster, &pump).await;
+    let (shard, time) = (shard(cluster, &pump), START.minus_ms(1_000));
+    let file = seal_sample(&nodes, &session, time).await;
+    let leader = leader_and_follower(&nodes, shard).0;
+    leader.cluster.shared.storage.files().remove(shard, &[file]).expect("removed");
+    assert_eq!(counted(cluster, &session, &[time, START]).await, [START]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_file_stops_no_sample_and_hides_no_repeat_of_other_messages() {
+    let nodes = sealing_with(1, unmerged).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    let (session, _queue) = open(cluster, &pump).await;
+    let [before, inside, after, last, fresh] = [5, 4, 3, 2, 1].map(|s| START.minus_ms(s * 1_000));
+    seal_sample(&nodes, &session, before).await;
+    let lost = seal_sample(&nodes, &session, inside).await;
+    cluster.shared.storage.files().remove(shard(cluster, &pump), &[lost]).expect("removed");
+    assert_eq!(counted(cluster, &session, &[after, last]).await, [after, last]);
+    assert_eq!(counted(cluster, &session, &[before, after, fresh]).await, [fresh]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_names_of_a_former_device_take_no_room_in_the_hours_of_its_successor() {
     let nodes = sealing_soon(1, None).await;

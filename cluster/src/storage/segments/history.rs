@@ -11,6 +11,7 @@ use drover_proto::record::SegmentRun;
 use super::Segment;
 use super::index::{Walk, rows};
 use crate::storage::{Error, Order, Storage};
+use crate::wire::history::HistoryFile;
 
 /// Rows read at once for a page.
 const ROWS_AT_ONCE: usize = 1_024;
@@ -110,18 +111,31 @@ impl Open<'_> {
     }
 }
 
+/// What a read of the newest messages does at a file that this node does not have.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::storage) enum IfMissing {
+    Fail,
+    /// Continue with older files.
+    Skip,
+    /// Return the messages that were found so far.
+    Stop,
+}
+
 /// The device's newest telemetry in segments, newest first, until `enough` says so.
 pub(in crate::storage) fn newest(
     storage: &dyn Storage,
     shard: ShardId,
     stream: &Stream,
     device: &DeviceId,
+    if_missing: impl Fn(&HistoryFile) -> IfMissing,
     mut enough: impl FnMut(StoredMessage) -> bool,
 ) -> Result<(), Error> {
     let all = stream.first..stream.next;
     let mut walk =
         Walk::new(storage, shard, stream, device, Sources::TELEMETRY, all, Order::Descending)?;
-    while let Some((segment, runs)) = walk.next(|_| true)? {
+    // Returns whether the read is complete.
+    let mut read_segment = || -> Result<bool, Error> {
+        let Some((segment, runs)) = walk.next(|_| true)? else { return Ok(true) };
         let mut rows = rows(&runs[0]);
         while rows.start < rows.end {
             let start = rows.end.saturating_sub(ROWS_AT_ONCE).max(rows.start);
@@ -129,10 +143,23 @@ pub(in crate::storage) fn newest(
             rows.end = start;
             for message in messages.into_iter().rev() {
                 if message.offset < stream.first || enough(message) {
-                    return Ok(());
+                    return Ok(true);
                 }
             }
         }
+        Ok(false)
+    };
+    loop {
+        let is_complete = match read_segment() {
+            Err(Error::Missing(file)) => match if_missing(&file) {
+                IfMissing::Fail => return Err(Error::Missing(file)),
+                IfMissing::Skip => false,
+                IfMissing::Stop => true,
+            },
+            read => read?,
+        };
+        if is_complete {
+            return Ok(());
+        }
     }
-    Ok(())
 }
