@@ -93,9 +93,7 @@ async fn sizes(sitting: &mut Sitting) -> anyhow::Result<()> {
 
 async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Result<()> {
     let hours = sitting.options.hours.into();
-    // Quiet shards would leave up to two hours unsealed, and parsing those takes longer than reading the rest. `recent` measures that.
-    let sealed = Traffic { seals_rest: true, ..Traffic::sealed(devices, hours) };
-    let traffic = Traffic { payload: Payload::default(), ..sealed };
+    let traffic = Traffic { payload: Payload::default(), ..Traffic::sealed(devices, hours) };
     let mut history = History::start(traffic).await?;
     let backend = history.backend.clone();
     let drover = System::Drover1;
