@@ -134,10 +134,14 @@ dist: release ## build an archive, a Debian package and an OCI image into target
 dist-test: dist ## install and run these packages; needs root
 	deploy/test $(DIST)
 
-bench: clients ## measure the release build for hours, write its tables and plots; resumes: make bench ARGS="--stop-after 90m"
+bench: clients ## measure the release build for over two hours, write its tables and plots; resumes: make bench ARGS="--stop-after 90m"
 	@.ci/setup bench
 	$(RELEASE_BUILD) --bins
 	$(RELEASE)/chaos bench $(ARGS)
+
+# This builds nothing. `make bench` has changed the manual, so a build would give another program, with results of its own.
+bench-long: ## after `make bench`, add the rows of an hour each: the soak, and 100 million messages
+	$(RELEASE)/chaos bench --only soak,history $(ARGS)
 
 check: build ## formatting, lints, layers, stable interfaces, licences; edits nothing
 	cargo fmt --all --check

@@ -1,7 +1,7 @@
 //! Measures what an actor for each of 10,000 connections costs: memory, idle CPU, throughput and the time of a failover.
 //!
 //! This build takes turns with the one that `--baseline` names. The speed of a shared machine drifts within a minute. So both
-//! clusters run at once, and one rests while the other has a load or a kill. Each round has new clusters.
+//! clusters run at once, and one rests while the other has a load or a kill.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,7 +37,6 @@ const CONNECTIONS: usize = 10_000;
 const SILENCE: Duration = Duration::from_secs(46);
 /// Idle CPU is measured for this long, while the allocator returns freed memory.
 const REST: Duration = Duration::from_secs(10);
-const LOADS: usize = 6;
 /// The timeout of an election is random, so one kill says little.
 const KILLS: usize = 3;
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -64,34 +63,30 @@ async fn take_turns(sitting: &mut Sitting) -> anyhow::Result<()> {
             runs.entry((system, metric)).or_default().push(value);
         }
     };
+    let mut hubs = Vec::new();
+    for (system, program) in systems {
+        hubs.push((system, Hub::start(program, count, &plan).await.context(system.name())?));
+    }
+    sleep(SILENCE).await;
+    for (system, hub) in &hubs {
+        note(*system, hub.at_rest(count as f64).await?);
+    }
     for _ in 0..options.repeats() {
-        let mut hubs = Vec::new();
-        for (system, program) in &systems {
-            hubs.push((*system, Hub::start(*program, count, &plan).await.context(system.name())?));
+        for (system, hub) in &mut hubs {
+            let report = hub.connections.run(&plan).await?;
+            ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
+            note(*system, vec![(RATE, report.per_second)]);
         }
-        sleep(SILENCE).await;
-        for (system, hub) in &hubs {
-            note(*system, hub.at_rest(count as f64).await?);
+        hubs.reverse();
+    }
+    let mut clusters: Vec<_> = hubs.into_iter().map(|(system, hub)| (system, hub.nodes)).collect();
+    for _ in 0..KILLS {
+        for (system, nodes) in &mut clusters {
+            let actors = (*system != System::Baseline).then_some(count);
+            note(*system, failover(nodes, count, actors).await.context(system.name())?);
+            nodes.check_alive()?;
         }
-        for _ in 0..LOADS {
-            for (system, hub) in &mut hubs {
-                let report = hub.connections.run(&plan).await?;
-                ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
-                note(*system, vec![(RATE, report.per_second)]);
-            }
-            hubs.reverse();
-        }
-        let mut clusters: Vec<_> =
-            hubs.into_iter().map(|(system, hub)| (system, hub.nodes)).collect();
-        for _ in 0..KILLS {
-            for (system, nodes) in &mut clusters {
-                let actors = (*system != System::Baseline).then_some(count);
-                note(*system, failover(nodes, count, actors).await.context(system.name())?);
-                nodes.check_alive()?;
-            }
-            clusters.reverse();
-        }
-        systems.reverse();
+        clusters.reverse();
     }
     for ((system, metric), values) in runs {
         sitting.add(Row::Actors, system, metric, values);

@@ -73,7 +73,8 @@ fn add_pairs(sitting: &mut Sitting, row: Row, metrics: [&'static str; 2], runs: 
 
 async fn telemetry(sitting: &mut Sitting) -> anyhow::Result<()> {
     let mut nodes = cluster(CONNECTIONS).await?;
-    let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, 16, sitting.options.duration());
+    let plan =
+        closed::Plan::new(Kind::Telemetry, CONNECTIONS, 16, sitting.options.short_duration());
     let mut runs = Vec::new();
     for _ in 0..sitting.options.repeats() {
         let mqtt = closed::run(&nodes.fleet_tls(DEVICES)?, &plan).await?;
@@ -145,12 +146,12 @@ async fn waiting(sitting: &mut Sitting) -> anyhow::Result<()> {
     let mut runs = Vec::new();
     for _ in 0..sitting.options.repeats() {
         let connections = load::amqp::connect(&nodes.fleet_amqp(DEVICES)?, CONNECTIONS, 1).await?;
-        let until = Instant::now() + sitting.options.duration();
+        let until = Instant::now() + sitting.options.short_duration();
         let devices = connections.into_iter().enumerate();
         let devices: JoinSet<_> = devices
             .map(|(number, (connection, link))| pace(number, connection, link, until))
             .collect();
-        let sent = timeout(sitting.options.duration() + PATIENCE, devices.join_all()).await?;
+        let sent = timeout(sitting.options.short_duration() + PATIENCE, devices.join_all()).await?;
         let sent = sent.into_iter().collect::<anyhow::Result<Vec<_>>>()?.concat();
         let medians = async || delays(&sent, &arrivals).context("a message has not arrived");
         runs.push(until_ok("the consumers have every message", PATIENCE, medians).await?);

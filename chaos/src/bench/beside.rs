@@ -8,7 +8,6 @@ use super::figures::System;
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::idle;
-use crate::peers::nats::Sync;
 use crate::peers::{Peer, mosquitto, nats};
 
 /// Time for connections to settle before memory is read.
@@ -18,7 +17,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
     if sitting.options.wants(Row::Idle) {
         let result = memory(sitting, System::Mosquitto, mosquitto::start().await).await;
         sitting.note("mosquitto", result);
-        let result = memory(sitting, System::Nats, nats::start(Sync::Default).await).await;
+        let result = memory(sitting, System::Nats, nats::start().await).await;
         sitting.note("NATS", result);
     }
 }

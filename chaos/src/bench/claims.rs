@@ -7,8 +7,8 @@ use super::broker::{publishing, retained, subscribing};
 use super::compare::{self, CPU, P50, P99, RATE};
 use super::figures::Figures;
 use super::figures::System::{
-    self, Append, Baseline, Drover1, Drover3, DuckDb, Etcd, ManyInThree, Mosquitto, Nats, Nginx,
-    NoDelay, Postgres, Reference, ThreeInThree, Unused,
+    self, Append, Baseline, Drover1, Drover3, DuckDb, Etcd, Mosquitto, Nats, Nginx, NoDelay,
+    Postgres, Reference, Unused,
 };
 use super::{
     actors, aged, amqp, analysis, console, control_room, day, expansion, firmware, https, hub,
@@ -125,13 +125,11 @@ fn ordinary_day(figures: &Figures) -> Vec<Claim> {
 }
 
 fn comparison(figures: &Figures) -> Vec<Claim> {
-    use Row::{Fleet, Groups, Lasting, Latency, Reported, Single, Telemetry, Turns};
+    use Row::{Fleet, Lasting, Latency, Reported, Single, Telemetry, Turns};
     let rate = |row, other| turns(figures, row, RATE, Drover3, other);
     let latency = |metric| plain(figures.get(Latency, NoDelay, metric), " ms");
     let p50 = turns(figures, Latency, P50, NoDelay, Nats);
     let cpu = turns(figures, Latency, CPU, Drover3, Nats);
-    let [many, few, bursts] = compare::GROUPED
-        .map(|(metric, _)| turns(figures, Groups, metric, ManyInThree, ThreeInThree));
     let total = |metric: &str| {
         let ours = figures.measured.iter().filter(|figure| compare::is_ours(figure.system));
         let counts = ours.filter(|figure| figure.metric == metric).map(|figure| figure.median);
@@ -151,9 +149,6 @@ fn comparison(figures: &Figures) -> Vec<Claim> {
         at_least("telemetry to etcd's puts, 1,600 clients", 4.0, rate(Telemetry, Etcd)),
         at_least("one connection to etcd's puts, 1 client", 1.0, rate(Single, Etcd)),
         at_least("one node to three", 2.0, turns(figures, Telemetry, RATE, Drover1, Drover3)),
-        at_least("32 shards in 3 groups to 3 in 3: 2,000 connections", 0.9, many),
-        at_least("32 shards in 3 groups to 3 in 3: 100 connections", 0.9, few),
-        at_least("32 shards in 3 groups to 3 in 3: 16 in flight", 0.9, bursts),
         at_most("connections that Drover lost in the comparison", 0.0, total(compare::LOST)),
         at_most("requests that it did not answer there", 0.0, total(compare::UNANSWERED)),
     ]

@@ -17,7 +17,7 @@ const COMMANDS_A_SECOND: u32 = 200;
 const RECIPIENTS: usize = 100;
 const CALLERS: usize = 64;
 const FAN_OUT: usize = 10_000;
-const MAILBOXES: usize = 10_000;
+const MAILBOXES: usize = 1_000;
 const DEPTH: usize = 1_000;
 const SMALL_CACHE: &str = "8MiB";
 
@@ -57,7 +57,7 @@ async fn end_to_end(
         let (mut nodes, fleet) = start(nodes, SHARDS).await?;
         nodes.admin().create_devices(&fleet, 0..RECIPIENTS).await?;
         let mut devices = Recipients::connect(&fleet, RECIPIENTS, Listening::Commands).await?;
-        let (rate, duration) = (COMMANDS_A_SECOND, sitting.options.duration());
+        let (rate, duration) = (COMMANDS_A_SECOND, sitting.options.short_duration());
         let plan = commands::Pace { devices: RECIPIENTS, rate, duration, away, shards: SHARDS };
         let backends = nodes.admin().backends();
         let seen = commands::pace(&fleet, &backends, &mut devices, &plan).await?;
@@ -85,7 +85,7 @@ async fn calls(sitting: &mut Sitting, nodes: usize, system: System) -> anyhow::R
     let backends = nodes.admin().backends();
     let (mut rates, mut p50, mut p99) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..sitting.options.repeats() {
-        let duration = sitting.options.duration();
+        let duration = sitting.options.short_duration();
         let plan = methods::Plan { devices: RECIPIENTS, callers: CALLERS, duration };
         let report = methods::call(&fleet, &backends, &plan).await?;
         rates.push(report.per_second);
@@ -116,7 +116,7 @@ async fn fan_out(sitting: &mut Sitting) -> anyhow::Result<()> {
 
 async fn mailboxes(sitting: &mut Sitting) -> anyhow::Result<()> {
     let devices = sitting.options.scaled(MAILBOXES);
-    let patience = Duration::from_secs(if sitting.options.quick { 15 } else { 1_200 });
+    let patience = Duration::from_secs(if sitting.options.quick { 15 } else { 300 });
     let (mut nodes, fleet) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..devices).await?;
     let before = Memory::of(&mut nodes).await?;

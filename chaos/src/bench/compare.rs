@@ -1,4 +1,4 @@
-//! Puts the same loads on Drover, NATS, etcd and mosquitto, and on Drover with other numbers of shards and groups.
+//! Puts the same loads on Drover, NATS and etcd.
 //!
 //! The speed of a machine drifts, so the systems take turns, and the order reverses in each round. Every turn has a new cluster, and
 //! only that one runs: no system pays for the compactions or the idle work of another.
@@ -14,9 +14,8 @@ use super::sealing::{SEALED_MESSAGES, counter};
 use super::{Row, Sitting};
 use crate::fleet::Fleet;
 use crate::load::{Kind, Payload, Report, closed, idle, open};
-use crate::nodes::{NodeSetup, Nodes, Shape};
-use crate::peers::nats::Sync;
-use crate::peers::{Peer, etcd, mosquitto, nats};
+use crate::nodes::{NodeSetup, Nodes};
+use crate::peers::{Peer, etcd, nats};
 use crate::process::own_cpu;
 
 pub(super) const RATE: &str = "a second";
@@ -27,17 +26,9 @@ pub(super) const CPU: &str = "CPU us a message, all nodes";
 const GENERATOR: &str = "CPU us a message, load generator";
 pub(super) const LOST: &str = "connections lost, all runs";
 pub(super) const UNANSWERED: &str = "requests without an answer, all runs";
-/// The loads of the row `groups`, each with its metric.
-pub(super) const GROUPED: [(&str, Load); 3] = [
-    ("a second, 2,000 connections", FLEET),
-    ("a second, 100 connections", TURNS),
-    ("a second, 100 connections with 16 in flight", BURSTS),
-];
 
 const PAYLOAD: Payload = Payload::Random(200);
 const WARM_UP: Duration = Duration::from_secs(1);
-/// Leaves the number of shards to the hub.
-const DEFAULT: u32 = 0;
 
 const TURNS: Load =
     Load { kind: Kind::Telemetry, connections: 100, window: 1, rate: None, is_lasting: false };
@@ -46,7 +37,7 @@ const BURSTS: Load = Load { window: 16, ..TURNS };
 
 /// What the clients do.
 #[derive(Clone, Copy)]
-pub(super) struct Load {
+struct Load {
     kind: Kind,
     connections: usize,
     /// Requests in flight on each connection of a closed loop.
@@ -58,20 +49,15 @@ pub(super) struct Load {
 }
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    use System::{Drover1, Drover3, Etcd, ManyInThree, Mosquitto, Nats, NatsSync, ThreeInThree};
+    use System::{Drover1, Drover3, Etcd, Nats, NoDelay};
     // The systems of a claim are neighbours, so that their turns are close in time.
-    let all = &[Mosquitto, NatsSync, Nats, Drover3, Etcd, Drover1][..];
     for (row, load, systems) in [
-        (Row::Fleet, FLEET, all),
+        (Row::Fleet, FLEET, &[Nats, Drover3][..]),
         (Row::Lasting, Load { is_lasting: true, ..FLEET }, &[Nats, Drover3][..]),
-        (Row::Turns, TURNS, all),
-        (Row::Telemetry, BURSTS, all),
-        (Row::Single, Load { connections: 1, ..TURNS }, all),
-        (
-            Row::Latency,
-            Load { rate: Some(1_000), ..TURNS },
-            &[Mosquitto, NatsSync, Nats, System::NoDelay, Drover3][..],
-        ),
+        (Row::Turns, TURNS, &[Nats, Drover3][..]),
+        (Row::Telemetry, BURSTS, &[Nats, Drover3, Etcd, Drover1][..]),
+        (Row::Single, Load { connections: 1, ..TURNS }, &[Drover3, Etcd][..]),
+        (Row::Latency, Load { rate: Some(1_000), ..TURNS }, &[Nats, NoDelay, Drover3][..]),
         (Row::Reported, Load { kind: Kind::Reported, ..TURNS }, &[Drover3, Etcd][..]),
     ] {
         for (system, turns) in take_turns(sitting, row, load, systems).await {
@@ -87,36 +73,10 @@ pub(super) async fn all(sitting: &mut Sitting) {
             add_losses(sitting, row, system, &turns);
         }
     }
-    let mut grouped = [ThreeInThree, ManyInThree, Drover3].map(|system| (system, Vec::new()));
-    let systems = grouped.each_ref().map(|(system, _)| *system);
-    for (metric, load) in GROUPED {
-        for (system, turns) in take_turns(sitting, Row::Groups, load, &systems).await {
-            let rates = turns.iter().map(|turn| turn.report.per_second).collect();
-            sitting.add(Row::Groups, system, metric, rates);
-            if let Some((_, earlier)) = grouped.iter_mut().find(|(other, _)| *other == system) {
-                earlier.extend(turns);
-            }
-        }
-    }
-    for (system, turns) in grouped {
-        add_losses(sitting, Row::Groups, system, &turns);
-    }
 }
 
 pub(super) fn is_ours(system: System) -> bool {
-    shape(system).is_some()
-}
-
-fn shape(system: System) -> Option<Shape> {
-    let shapes = [
-        (System::Drover3, 3, DEFAULT, None),
-        (System::NoDelay, 3, DEFAULT, None),
-        (System::Drover1, 1, DEFAULT, None),
-        (System::ThreeInThree, 3, 3, Some(3)),
-        (System::ManyInThree, 3, SHARDS, Some(3)),
-    ];
-    let (_, nodes, shards, groups) = shapes.into_iter().find(|shape| shape.0 == system)?;
-    Some(Shape { nodes, shards, groups })
+    matches!(system, System::Drover1 | System::Drover3 | System::NoDelay)
 }
 
 /// Adds sums, because a median would hide one bad run.
@@ -144,7 +104,8 @@ async fn take_turns(
     let mut taken: Vec<_> =
         systems.iter().filter(is_wanted).map(|system| (*system, Vec::new())).collect();
     let duration = if load.is_lasting { options.long_duration() } else { options.duration() };
-    for round in 0..options.repeats() {
+    let rounds = if load.is_lasting { 1 } else { options.repeats() };
+    for round in 0..rounds {
         for (system, turns) in taken.iter_mut().filter(|(_, turns)| turns.len() == round) {
             match turn(*system, load, duration).await {
                 Ok(turn) => {
@@ -206,7 +167,7 @@ enum Target {
 impl Target {
     /// Starts a system that is ready for this many devices.
     async fn start(system: System, devices: usize, seals: bool) -> anyhow::Result<(Self, Fleet)> {
-        if let Some(shape) = shape(system) {
+        if is_ours(system) {
             let mut setup = NodeSetup::default();
             if seals {
                 // Sealing stops pausing once it is a span behind. It can still lag on full cores, so the row reports the share that was sealed.
@@ -215,8 +176,8 @@ impl Target {
                     .with("DROVER_STORAGE__SEGMENT_SPAN", "15s");
             }
             let setup = if system == System::NoDelay { setup.without_delay() } else { setup };
-            let nodes =
-                Nodes::start_in(vec![setup; shape.nodes], shape.shards, shape.groups).await?;
+            let count = if system == System::Drover1 { 1 } else { 3 };
+            let nodes = Nodes::start_at(vec![setup; count], SHARDS).await?;
             let fleet = nodes.fleet(DEVICES);
             nodes.admin().create_devices(&fleet, 0..devices).await?;
             until_spread(&nodes).await?;
@@ -224,9 +185,7 @@ impl Target {
         }
         #[expect(clippy::wildcard_enum_match_arm, reason = "other systems have rows of their own")]
         let peer = match system {
-            System::Mosquitto => mosquitto::start().await?,
-            System::Nats => nats::start(Sync::Default).await?,
-            System::NatsSync => nats::start(Sync::Always).await?,
+            System::Nats => nats::start().await?,
             System::Etcd => etcd::start().await?,
             other => bail!("{} takes no messages", other.name()),
         };

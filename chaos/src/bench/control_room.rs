@@ -64,7 +64,7 @@ async fn turn(
         use_features(&nodes).await?;
     }
     until_spread(&nodes).await?;
-    let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, WINDOW, options.duration());
+    let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, WINDOW, options.short_duration());
     let telemetry = closed::run(&fleet, &plan).await?;
     ensure!(telemetry.failed_connections == 0 && telemetry.acked > 0, "{telemetry}");
     let (_links, logins) = idle::connect(&fleet, 0..count).await?;

@@ -14,12 +14,6 @@ pub enum System {
     Drover1,
     /// The nodes of the row with `storage.commit_delay` at 0.
     NoDelay,
-    /// Five nodes, three replicas of each shard.
-    Drover5,
-    /// Three nodes with three shards, each in a Raft group of its own.
-    ThreeInThree,
-    /// Three nodes with the default shards in three Raft groups.
-    ManyInThree,
     /// Three nodes without users, scopes and notifications.
     Unused,
     /// The build that `--baseline` names.
@@ -33,8 +27,6 @@ pub enum System {
     Mosquitto,
     /// Three nodes, its default: no fsync before an acknowledgement.
     Nats,
-    /// Three nodes, fsync before each acknowledgement.
-    NatsSync,
     /// Three nodes.
     Etcd,
     /// In one process, over files.
@@ -49,9 +41,6 @@ impl System {
         match self {
             Self::Drover3 => "Drover, 3 nodes",
             Self::Drover1 => "Drover, 1 node",
-            Self::Drover5 => "Drover, 5 nodes",
-            Self::ThreeInThree => "Drover, 3 shards in 3 groups",
-            Self::ManyInThree => "Drover, 32 shards in 3 groups",
             Self::Unused => "Drover, control room unused",
             Self::Baseline => "Drover, earlier build",
             Self::OneDay => "Drover, one day old",
@@ -60,7 +49,6 @@ impl System {
             Self::Append => "append and fsync",
             Self::Mosquitto => "mosquitto",
             Self::Nats => "NATS, 3 replicas, default sync",
-            Self::NatsSync => "NATS, 3 replicas, sync always",
             Self::Etcd => "etcd, 3 nodes",
             Self::DuckDb => "DuckDB",
             Self::Postgres => "PostgreSQL",

@@ -39,7 +39,7 @@ async fn twins(sitting: &mut Sitting) -> anyhow::Result<()> {
     nodes.admin().create_with_twins(&fleet, 0..CALLERS, twin).await?;
     let (mut by_grpc, mut by_json) = (Vec::new(), Vec::new());
     for _ in 0..sitting.options.repeats() {
-        let duration = sitting.options.duration();
+        let duration = sitting.options.short_duration();
         let callers = (0..CALLERS).map(|number| Caller::by_grpc(&nodes, &fleet, number)).collect();
         by_grpc.push(reads::run(callers, duration).await?);
         let connecting = (0..CALLERS).map(|number| Caller::by_json(&nodes, &fleet, number));
@@ -56,7 +56,7 @@ async fn telemetry(sitting: &mut Sitting) -> anyhow::Result<()> {
     let (by_mqtt, by_https) = (nodes.fleet_tls(DEVICES)?, nodes.fleet_https(DEVICES)?);
     let (mut requests, mut messages) = (Vec::new(), Vec::new());
     for _ in 0..sitting.options.repeats() {
-        let duration = sitting.options.duration();
+        let duration = sitting.options.short_duration();
         let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, 1, duration);
         for (rates, report) in [
             (&mut messages, closed::run(&by_mqtt, &plan).await?),

@@ -48,7 +48,7 @@ use clap::{Args, ValueEnum, value_parser};
 use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::nodes::program;
@@ -61,6 +61,9 @@ const TOGETHER: [&[Row]; 3] = [
     &[Row::Grow, Row::Shrink],
     &[Row::Queries, Row::Overview],
 ];
+
+/// These take about an hour each, so they run only if `--only` names them.
+const ON_REQUEST: [Row; 2] = [Row::History, Row::Soak];
 
 /// The benchmarks, in the order in which they run. The page of results quotes their descriptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
@@ -92,8 +95,6 @@ pub enum Row {
     Latency,
     /// Patches of reported properties, 100 connections.
     Reported,
-    /// Telemetry with 32 shards in one Raft group and in three, and with three shards in three.
-    Groups,
     /// Memory of connected devices that send nothing.
     Idle,
     /// 10,000 connections with an actor each: memory, idle CPU, throughput and failover, beside `--baseline`.
@@ -114,10 +115,8 @@ pub enum Row {
     Methods,
     /// One call that sends a command to 10,000 connected devices.
     FanOut,
-    /// 1,000 commands in the mailbox of each offline device: time, disk, memory.
+    /// 1,000 commands in the mailbox of each of 1,000 offline devices: time, disk, memory.
     Mailboxes,
-    /// Telemetry with 1, 3 and 5 nodes, and the CPU per message on each of them.
-    Nodes,
     /// 10,000 devices connect to one node by TLS, and the node is killed: time and memory until all have reconnected.
     Herd,
     /// 20,000 connections publish as fast as they can: throughput, and connections lost.
@@ -245,20 +244,23 @@ pub struct Options {
     /// Start no row after this time, such as `90m`. The next call continues.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     stop_after: Option<Duration>,
+    /// A row that takes longer fails, so that the others still run. `history` and `soak` have no limit.
+    #[arg(long, value_name = "TIME", default_value = "45m", value_parser = humantime::parse_duration)]
+    row_limit: Duration,
     /// Write the results into the manual and the README even if rows are missing.
     #[arg(long, conflicts_with = "quick")]
     publish: bool,
     /// Leave mosquitto, NATS and etcd out.
     #[arg(long)]
     alone: bool,
-    /// Let only these systems take turns in the rows from `day` to `groups`.
+    /// Let only these systems take turns in the rows from `day` to `reported`.
     #[arg(long, value_enum, value_delimiter = ',')]
     systems: Vec<System>,
     /// Length of a run. Some rows use a multiple of it.
     #[arg(long, default_value_t = 8, default_value_if("quick", "true", "2"))]
     #[arg(value_parser = value_parser!(u16).range(1..))]
     seconds: u16,
-    /// Runs per figure.
+    /// Runs per figure. Loads that take minutes run once.
     #[arg(long, default_value_t = 3, default_value_if("quick", "true", "1"))]
     #[arg(value_parser = value_parser!(u16).range(1..))]
     repeats: u16,
@@ -315,6 +317,11 @@ impl Options {
         Duration::from_secs(self.seconds.into())
     }
 
+    /// Four seconds by default, for the turns of a feature and its reference.
+    fn short_duration(&self) -> Duration {
+        self.duration() / 2
+    }
+
     /// Five minutes by default.
     fn long_duration(&self) -> Duration {
         self.duration() * 75 / 2
@@ -352,7 +359,7 @@ impl Options {
 pub async fn measure(options: Options) -> anyhow::Result<String> {
     let (folder, revision) = identify(&options).await?;
     let (mut results, begun) = (Results::open(&folder, revision)?, Instant::now());
-    let mut due = if options.quick { Row::value_variants().to_vec() } else { results.missing() };
+    let mut due = if options.quick { Row::value_variants().to_vec() } else { results.due() };
     if !options.only.is_empty() {
         due.clone_from(&options.only);
     }
@@ -372,11 +379,11 @@ pub async fn measure(options: Options) -> anyhow::Result<String> {
         pages::write(&results, &folder, None)?;
     }
     // The release program contains the manual. After a change of a page, `make bench` would build another program and start anew.
-    let missing = results.missing().len();
+    let missing = results.due().len();
     let publishes = !options.quick && (missing == 0 || options.publish);
     pages::write(&results, &folder, publishes.then_some(Path::new(".")))?;
     let took = pages::took(begun.elapsed().as_secs());
-    eprintln!("bench: this sitting took {took}, and {missing} rows have no results");
+    eprintln!("bench: this sitting took {took}, and {missing} rows are still due");
     Ok(pages::tables(&results))
 }
 
@@ -416,10 +423,14 @@ impl Sitting {
             Ok(lines) => sitting.figures.machine.extend(lines),
             Err(error) => sitting.figures.failed("machine", &error),
         }
-        let has_panicked = AssertUnwindSafe(Box::pin(sitting.all())).catch_unwind().await.is_err();
+        let is_limited = !sitting.options.wants_any(&ON_REQUEST);
+        let limit = if is_limited { sitting.options.row_limit } else { Duration::MAX };
+        let ended = timeout(limit, AssertUnwindSafe(Box::pin(sitting.all())).catch_unwind()).await;
         let Self { options, mut figures } = sitting;
-        if has_panicked {
-            figures.failed("the benchmark", &anyhow!("it has panicked"));
+        match ended {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => figures.failed("the benchmark", &anyhow!("it has panicked")),
+            Err(_) => figures.failed("the benchmark", &anyhow!("it has exceeded --row-limit")),
         }
         Run {
             options: options.line(),

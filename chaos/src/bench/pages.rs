@@ -250,6 +250,7 @@ mod tests {
         sit(&folder, "later", (Row::Surge, RECOVERY), [f64::INFINITY; 2]);
         let results = Results::open(&folder, "later".to_owned()).unwrap();
         assert!(results.missing().contains(&Row::Day) && !results.missing().contains(&Row::Surge));
+        assert!(results.missing().contains(&Row::Soak) && !results.due().contains(&Row::Soak));
 
         let (internals, readme) = (root.join("docs/internals"), root.join(README));
         let (page, read) =

@@ -176,7 +176,7 @@ async fn targets(sitting: &mut Sitting) -> anyhow::Result<()> {
         pump.subscribe(&format!("devices/{pump_id}/messages/devicebound/#"), 1).await?;
         stations.push(Station { tank, pump, topic: fleet.topic(number) });
     }
-    let duration = sitting.options.duration() * sitting.options.repeats() as u32;
+    let duration = sitting.options.short_duration() * sitting.options.repeats() as u32;
     let (begin, mut tasks) = (Instant::now() + SETTLE, JoinSet::new());
     for (number, station) in (0_u32..).zip(stations) {
         let begin = begin + LEVEL_EVERY * number / TANKS as u32;
@@ -233,7 +233,7 @@ impl Station {
 }
 
 async fn formulas(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let turn = sitting.options.duration() / 2;
+    let turn = sitting.options.short_duration() / 2;
     let plan = closed::Plan {
         warm_up: Duration::ZERO,
         ..closed::Plan::new(Kind::Telemetry, SENSORS, WINDOW, turn)

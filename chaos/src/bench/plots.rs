@@ -43,7 +43,7 @@ pub(super) fn head(height: f64) -> String {
 
 fn throughput(figures: &Figures) -> Option<String> {
     let panel = |(title, row): (&'static str, Row)| -> Panel {
-        let systems = [System::Drover3, System::Nats, System::NatsSync, System::Etcd];
+        let systems = [System::Drover3, System::Nats, System::Etcd];
         let bar = |system: System| Some((system.name(), figures.get(row, system, RATE)?));
         (title, systems.into_iter().filter_map(bar).collect())
     };

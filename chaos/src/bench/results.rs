@@ -9,8 +9,8 @@ use anyhow::Context as _;
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize};
 
-use super::Row;
 use super::figures::Figures;
+use super::{ON_REQUEST, Row};
 
 const FILE: &str = "results.toml";
 
@@ -57,6 +57,11 @@ impl Results {
     pub(super) fn missing(&self) -> Vec<Row> {
         let is_missing = |row: &Row| !self.runs.iter().any(|run| run.rows.contains(row));
         Row::value_variants().iter().copied().filter(is_missing).collect()
+    }
+
+    /// The missing rows that a call without `--only` measures.
+    pub(super) fn due(&self) -> Vec<Row> {
+        self.missing().into_iter().filter(|row| !ON_REQUEST.contains(row)).collect()
     }
 
     /// The measured figures of all runs. Some claims compare two rows.

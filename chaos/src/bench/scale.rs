@@ -1,5 +1,4 @@
-//! Measures clusters of one, three and five nodes, the reconnect of ten thousand devices after a node dies, and twenty thousand
-//! devices that publish as fast as they can.
+//! Measures the reconnect of ten thousand devices after a node dies, and twenty thousand devices that publish as fast as they can.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +18,6 @@ use crate::nodes::{Nodes, status};
 use crate::process::{file_limit, raise_file_limit};
 
 const DEVICES: &str = "bench-{n}";
-const CONNECTIONS: usize = 100;
-const WINDOW: u16 = 16;
 const HERD: usize = 10_000;
 const CROWD: usize = 20_000;
 /// Makes the run long enough for each connection to send many messages.
@@ -36,12 +33,6 @@ const MIB: f64 = 1024.0 * 1024.0;
 const SAMPLE: Duration = Duration::from_millis(100);
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    if sitting.options.wants(Row::Nodes) {
-        for (count, system) in [(1, System::Drover1), (3, System::Drover3), (5, System::Drover5)] {
-            let result = nodes(sitting, count, system).await;
-            sitting.note(system.name(), result);
-        }
-    }
     if sitting.options.wants(Row::Herd) {
         let result = stampede(sitting).await;
         sitting.note("herd", result);
@@ -76,42 +67,6 @@ async fn overload(sitting: &mut Sitting) -> anyhow::Result<()> {
     let lost = report.failed_connections as f64 + report.unanswered as f64;
     sitting.add(Row::Overload, drover, "connections lost or without an answer", vec![lost]);
     nodes.check_alive()
-}
-
-/// Puts the same load on clusters of one, three and five nodes. The CPU per message and node tells what nodes on separate
-/// machines could do.
-async fn nodes(sitting: &mut Sitting, count: usize, system: System) -> anyhow::Result<()> {
-    let (mut nodes, fleet) = start(count, SHARDS).await?;
-    nodes.admin().create_devices(&fleet, 0..CONNECTIONS).await?;
-    let plan = closed::Plan::new(Kind::Telemetry, CONNECTIONS, WINDOW, sitting.options.duration());
-    let plan = closed::Plan { warm_up: Duration::ZERO, ..plan };
-    let warm_up = closed::Plan { duration: Duration::from_secs(1), ..plan.clone() };
-    closed::run(&fleet, &warm_up).await?;
-    let [mut rates, mut together, mut mean, mut most]: [Vec<f64>; 4] = Default::default();
-    for _ in 0..sitting.options.repeats() {
-        let before = cpu_seconds(&nodes)?;
-        let report = closed::run(&fleet, &plan).await?;
-        ensure!(report.failed_connections == 0 && report.unanswered == 0, "{report}");
-        let used = cpu_seconds(&nodes)?
-            .into_iter()
-            .zip(before)
-            .map(|(after, before)| (after - before) * 1e6 / report.acked as f64);
-        let used: Vec<f64> = used.collect();
-        rates.push(report.per_second);
-        together.push(used.iter().sum());
-        mean.push(used.iter().sum::<f64>() / count as f64);
-        most.push(used.iter().copied().fold(0.0, f64::max));
-    }
-    sitting.add(Row::Nodes, system, "a second", rates);
-    sitting.add(Row::Nodes, system, "CPU us a message, all nodes", together);
-    sitting.add(Row::Nodes, system, "CPU us a message and node, mean", mean);
-    sitting.add(Row::Nodes, system, "CPU us a message and node, largest", most);
-    nodes.check_alive()
-}
-
-fn cpu_seconds(nodes: &Nodes) -> anyhow::Result<Vec<f64>> {
-    let of = |node| Ok(nodes.usage_of(node)?.cpu.as_secs_f64());
-    (0..nodes.count()).map(of).collect()
 }
 
 /// Connects all devices to one node by TLS and kills it. All reconnect to the two others at once.

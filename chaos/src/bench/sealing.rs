@@ -36,31 +36,29 @@ pub(super) async fn all(sitting: &mut Sitting) {
     }
 }
 
-/// Clusters with and without sealing take turns, so that a slow minute of the machine hits both.
+/// Each of the three loads takes a minute, so it runs once.
 async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     // Sealing pauses between segments, so a short run would see only its work or only its pause.
     let duration = sitting.options.duration() * 5;
     // Segments have their usual size.
     let soon = ("DROVER_STORAGE__SEAL_AFTER".to_owned(), "1s".to_owned());
     let sealing = NodeSetup { environment: vec![soon], ..NodeSetup::default() };
-    let mut figures = [WITHOUT, BURST, BURST_SEALED, SUSTAINED, SUSTAINED_SEALED, LASTING]
-        .map(|metric| (metric, Vec::new()));
-    for _ in 0..sitting.options.repeats() {
-        let Loaded { per_second: without, messages, seconds, .. } =
-            load(NodeSetup::default(), duration).await?;
-        let Loaded { per_second: burst, percent_sealed: burst_sealed, .. } =
-            load(sealing.clone(), duration).await?;
-        let loaded = load(NodeSetup::default().sealing_soon(), duration).await?;
-        let lasting =
-            loaded.messages / (loaded.seconds + loaded.catch_up().await?) / (messages / seconds);
-        let values =
-            [without, burst, burst_sealed, loaded.per_second, loaded.percent_sealed, lasting];
-        for ((_, runs), value) in figures.iter_mut().zip(values) {
-            runs.push(value);
-        }
-    }
-    for (metric, runs) in figures {
-        sitting.add(Row::Sealing, System::Drover3, metric, runs);
+    let Loaded { per_second: without, messages, seconds, .. } =
+        load(NodeSetup::default(), duration).await?;
+    let Loaded { per_second: burst, percent_sealed: burst_sealed, .. } =
+        load(sealing, duration).await?;
+    let loaded = load(NodeSetup::default().sealing_soon(), duration).await?;
+    let lasting =
+        loaded.messages / (loaded.seconds + loaded.catch_up().await?) / (messages / seconds);
+    for (metric, value) in [
+        (WITHOUT, without),
+        (BURST, burst),
+        (BURST_SEALED, burst_sealed),
+        (SUSTAINED, loaded.per_second),
+        (SUSTAINED_SEALED, loaded.percent_sealed),
+        (LASTING, lasting),
+    ] {
+        sitting.add(Row::Sealing, System::Drover3, metric, vec![value]);
     }
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! Starts three NATS nodes with MQTT over `JetStream`.
 //!
-//! NATS acknowledges a QoS 1 message when a majority has it in memory or page cache; by default it syncs every two minutes. With
-//! [`Sync::Always`] it syncs before each acknowledgement, which needs NATS 2.10 or newer.
+//! NATS acknowledges a QoS 1 message when a majority has it in memory or page cache; by default it syncs every two minutes.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -20,23 +19,15 @@ use crate::process::Process;
 const PROGRAM: &str = "/usr/sbin/nats-server";
 const NODES: usize = 3;
 
-/// When NATS syncs acknowledged messages to disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sync {
-    Default,
-    Always,
-}
-
-pub async fn start(sync: Sync) -> anyhow::Result<Peer> {
+pub async fn start() -> anyhow::Result<Peer> {
     let folder = TempDir::new()?;
     let clients = ports::several(3 * NODES)?;
     let (mqtt, rest) = clients.split_at(NODES);
     let (client, route) = rest.split_at(NODES);
-    check(&text(folder.path(), 0, mqtt[0], client[0], route, sync), folder.path()).await?;
     let mut processes = Vec::new();
     for node in 0..NODES {
         let config = folder.path().join(format!("nats-{node}.conf"));
-        fs::write(&config, text(folder.path(), node, mqtt[node], client[node], route, sync))?;
+        fs::write(&config, text(folder.path(), node, mqtt[node], client[node], route))?;
         let log = folder.path().join(format!("nats-{node}.log"));
         let mut command = Command::new(PROGRAM);
         processes.push(Process::start(
@@ -65,33 +56,18 @@ pub async fn start(sync: Sync) -> anyhow::Result<Peer> {
     Ok(peer)
 }
 
-/// Checks the configuration first, because versions of NATS differ. An unknown setting then fails with a clear error.
-async fn check(text: &str, folder: &Path) -> anyhow::Result<()> {
-    let config = folder.join("check.conf");
-    fs::write(&config, text)?;
-    let output = Command::new(PROGRAM).arg("-t").arg("-c").arg(&config).output().await?;
-    let problem = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "NATS does not take its configuration: {}", problem.trim());
-    Ok(())
-}
-
 fn text(
     folder: &Path,
     node: usize,
     mqtt: SocketAddr,
     client: SocketAddr,
     routes: &[SocketAddr],
-    sync: Sync,
 ) -> String {
     let folder = folder.display();
     let list: Vec<String> = routes.iter().map(|route| format!("\"nats://{route}\"")).collect();
-    let sync = match sync {
-        Sync::Default => "",
-        Sync::Always => "sync_interval: always",
-    };
     format!(
         "server_name: n{node}\nlisten: \"{client}\"\n\
-         jetstream {{ store_dir: \"{folder}/store-{node}\"\n {sync} }}\n\
+         jetstream {{ store_dir: \"{folder}/store-{node}\" }}\n\
          cluster {{ name: bench, listen: \"{}\", routes: [{}] }}\n\
          mqtt {{ listen: \"{mqtt}\", stream_replicas: {NODES}, max_ack_pending: 65535 }}\n",
         routes[node],

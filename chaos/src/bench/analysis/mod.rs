@@ -102,12 +102,16 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
     sitting.add(row, drover, SQL_BUCKETS, p50(&sql_buckets(&history).await?));
     let statement =
         format!("SELECT device, avg(value) FROM readings WHERE name = '{READING}' GROUP BY device");
-    for (metric, statement, rows) in [(MEANS, &*statement, devices), (BODIES, SCAN, 1)] {
+    // A scan of all bodies takes half a minute.
+    let often = MEANS_ASKED * sitting.options.repeats();
+    for (metric, statement, rows, times) in
+        [(MEANS, &*statement, devices, often), (BODIES, SCAN, 1, 1)]
+    {
         if metric == BODIES && row == Row::History {
             continue;
         }
         let mut took = Vec::new();
-        for _ in 0..=MEANS_ASKED * sitting.options.repeats() {
+        for _ in 0..=times {
             took.push(ask(&backend, statement, rows..=rows).await?.as_secs_f64());
         }
         // The first query warms the caches, as it does for the other engines.

@@ -22,6 +22,7 @@ use crate::bench::sealing::{SEALED_MESSAGES, counter};
 use crate::bench::{Row, Sitting, hub};
 use crate::load::payload::{now, rfc_3339};
 use crate::load::{Kind, idle, open};
+use crate::nodes::NodeSetup;
 use crate::nodes::backend::Backend;
 use crate::peers::{Peer, postgres, until_ok};
 
@@ -89,7 +90,7 @@ async fn imported(sitting: &mut Sitting) -> anyhow::Result<()> {
 /// 10,000 devices send once a minute. The queries are spread over the time from one sealing to the next.
 async fn live(sitting: &mut Sitting) -> anyhow::Result<()> {
     let (devices, duration) = (sitting.options.scaled(10_000), sitting.options.long_duration());
-    let history = History::start(Traffic::until_now(devices, 2)).await?;
+    let history = History::start_at(NodeSetup::default(), Traffic::until_now(devices, 2)).await?;
     let plan = open::Plan::new(Kind::Telemetry, devices, devices.div_ceil(60) as u32, duration);
     let plan = open::Plan { payload: history.traffic.payload, ..plan };
     let (links, _) = idle::connect(&history.fleet, 0..devices).await?;

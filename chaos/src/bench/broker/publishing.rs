@@ -98,13 +98,13 @@ fn add(sitting: &mut Sitting, (row, system): (Row, System), metrics: Metrics, ru
 }
 
 pub(super) async fn nats(sitting: &mut Sitting) -> anyhow::Result<()> {
-    let peer = peers::nats::start(peers::nats::Sync::Default).await?;
+    let peer = peers::nats::start().await?;
     let fleet = Fleet::broker(peer.addresses.clone());
     // For a filter with `#`, NATS needs two consumers, which exceed its limit of open deliveries.
     let load = Load { subscriber: Some((fleet.clone(), "load/+")), ..Load::new(SUBSCRIBED, fleet) };
     let mut runs = Vec::new();
     for _ in 0..sitting.options.repeats() {
-        runs.push(load.turn(sitting.options.duration(), || Ok(peer.usage()?.cpu)).await?);
+        runs.push(load.turn(sitting.options.short_duration(), || Ok(peer.usage()?.cpu)).await?);
     }
     add(sitting, (Row::Owned, System::Nats), load.metrics, &runs);
     Ok(())
@@ -189,7 +189,8 @@ async fn take_turns(
     let mut runs = vec![Vec::new(); loads.len()];
     for round in 0..sitting.options.repeats() {
         for index in (0..loads.len()).map(|step| (round + step) % loads.len()) {
-            let turn = loads[index].turn(sitting.options.duration(), || Ok(nodes.usage()?.cpu));
+            let turn =
+                loads[index].turn(sitting.options.short_duration(), || Ok(nodes.usage()?.cpu));
             runs[index].push(turn.await?);
         }
     }

@@ -64,7 +64,7 @@ async fn deliver(
     let (mut publisher, mut rates) = (fleets[0].connect(count).await?, Vec::new());
     subscribers.broadcast((&mut publisher, TOPIC), WINDOW, WARM_UP).await?;
     for _ in 0..sitting.options.repeats() {
-        let duration = sitting.options.duration();
+        let duration = sitting.options.short_duration();
         rates.push(subscribers.broadcast((&mut publisher, TOPIC), WINDOW, duration).await?);
     }
     sitting.add(Row::Broadcast, system, DELIVERED[usize::from(qos)], rates);

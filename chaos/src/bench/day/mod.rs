@@ -33,8 +33,10 @@ const COUNTERS: [(&str, &str); 5] = [
     ("per 1,000 messages: sealed, all nodes", "drover_storage_sealed_messages_total"),
 ];
 const SENSORS: usize = 10_000;
-/// Four minutes by default. At 1,000 messages a second, they include a checkpoint of the rules.
-const LENGTH_TIMES: u32 = 30;
+/// By default, a run covers seconds 80 to 240 of its load. At 1,000 messages a second, they include a checkpoint of the rules.
+const LENGTH_TIMES: u32 = 20;
+/// For `trickle`, and for loads with neither rules nor a commit delay. They need not include one.
+const BRIEF_TIMES: u32 = 8;
 const DAY_SECONDS: u64 = 86_400;
 
 /// What a hub does besides storing the messages.
@@ -76,6 +78,7 @@ async fn turn(options: &Options, row: Row, system: System) -> anyhow::Result<Val
     let rate = if row == Row::DaySlow { 167 } else { 1_000 };
     let duration = options.duration() * LENGTH_TIMES;
     let plan = Plan { devices: options.scaled(SENSORS), rate, duration };
+    let brief = Plan { duration: options.duration() * BRIEF_TIMES, ..plan };
     let program = options.baseline.as_deref().filter(|_| system == System::Baseline);
     // Handshakes share the limit on open files with connections.
     let setup = NodeSetup::default().with("DROVER_LIMITS__HANDSHAKES", "1000");
@@ -85,17 +88,19 @@ async fn turn(options: &Options, row: Row, system: System) -> anyhow::Result<Val
         (_, System::Append) => reference::append().await,
         (Row::Trickle, _) => {
             let hub = Hub::start(program, vec![setup]).await?;
-            hub.trickle(Plan { devices: 1, rate: 1, ..plan }).await
+            hub.trickle(Plan { devices: 1, rate: 1, ..brief }).await
         }
         (Row::RulesLatency, _) => {
             let mut values = Values::new();
-            for (metric, work) in RULES_P99.into_iter().zip([Work::Nothing, Work::Rules]) {
+            let loads = [(brief, Work::Nothing), (plan, Work::Rules)];
+            for (metric, (plan, work)) in RULES_P99.into_iter().zip(loads) {
                 let hub = Hub::start(program, vec![setup.clone(); 3]).await?;
                 values.insert(metric, hub.sensors(plan, work).await?[P99]);
             }
             Ok(values)
         }
         _ => {
+            let plan = if system == System::NoDelay { brief } else { plan };
             let setup = if options.unsealed { setup } else { sealing(setup, plan) };
             let count = if row == Row::DayCluster { 3 } else { 1 };
             let work = if row == Row::Day { Work::Nothing } else { Work::RulesAndWebhook };
