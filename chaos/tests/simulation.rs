@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stdout, reason = "what a run has counted is a part of its result")]
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use drover_chaos::sim::growth;
@@ -19,6 +20,8 @@ const JOBS: usize = 2;
 const SEEDS: u64 = 24;
 /// `make test` runs this many of them.
 const QUICK_SEEDS: u64 = 3;
+/// CI runs at least this many, and the known ones. `make test-all` runs 200.
+const CI_SEEDS: u64 = 10;
 
 fn runner() -> Runner {
     Runner::new(Path::new(env!("CARGO_BIN_EXE_chaos")), JOBS)
@@ -28,8 +31,12 @@ fn shown(verdict: &Verdict) -> String {
     serde_json::to_string_pretty(verdict).expect("a verdict is plain data")
 }
 
-async fn valid_verdicts(seeds: impl Iterator<Item = u64>) -> Vec<Verdict> {
-    let verdicts = runner().run(seeds, Verdict::is_valid).await.expect("every seed ends");
+async fn valid_verdicts(
+    seeds: impl Iterator<Item = u64>,
+    mut wants_more: impl FnMut(&Verdict) -> bool,
+) -> Vec<Verdict> {
+    let continues = |verdict: &Verdict| verdict.is_valid() && wants_more(verdict);
+    let verdicts = runner().run(seeds, continues).await.expect("every seed ends");
     for verdict in &verdicts {
         let seed = verdict.seed;
         let replay = format!("make sim ARGS=\"--seed {seed}\"");
@@ -40,14 +47,24 @@ async fn valid_verdicts(seeds: impl Iterator<Item = u64>) -> Vec<Verdict> {
 
 #[tokio::test]
 async fn the_promises_hold_with_the_first_seeds() {
-    assert_eq!(valid_verdicts(0..QUICK_SEEDS).await.len() as u64, QUICK_SEEDS);
+    assert_eq!(valid_verdicts(0..QUICK_SEEDS, |_| true).await.len() as u64, QUICK_SEEDS);
 }
 
 #[needs("time")]
 #[tokio::test]
 async fn the_promises_hold_through_power_losses_and_partitions() {
-    let seeds = known().into_iter().filter(|seed| *seed >= SEEDS).chain(QUICK_SEEDS..SEEDS);
-    let verdicts = valid_verdicts(seeds).await;
+    let mut due: BTreeSet<u64> = known().into_iter().chain(0..CI_SEEDS).collect();
+    due.retain(|seed| *seed >= QUICK_SEEDS);
+    let further = (CI_SEEDS..SEEDS).filter(|seed| !due.contains(seed));
+    let seeds: Vec<u64> = due.iter().copied().chain(further).collect();
+    // Further seeds run only until each kind of operation, fault and check has occurred.
+    let mut counts = total(&[]);
+    let wants_more = |verdict: &Verdict| {
+        due.remove(&verdict.seed);
+        counts = counts.plus(verdict.counts);
+        !due.is_empty() || check_not_vacuous(&counts).is_err()
+    };
+    let verdicts = valid_verdicts(seeds.into_iter(), wants_more).await;
     let total = total(&verdicts);
     check_not_vacuous(&total).expect("enough has happened");
     println!("{} seeds\n{total}", verdicts.len());

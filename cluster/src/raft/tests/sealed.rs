@@ -447,6 +447,9 @@ fn a_reader_within_a_segment_sees_a_removal_that_continues_an_earlier_one() {
 }
 
 proptest! {
+    // Each case seals a stream. `make test-all` runs more.
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     #[test]
     fn buckets_from_columns_are_those_from_bodies(
         steps in steps(), every_ms in 1_u64..300, times in (0_u64..200, 100_u64..900),

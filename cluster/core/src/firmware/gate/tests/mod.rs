@@ -3,6 +3,10 @@
 mod fleet;
 mod rates;
 
+use std::ops::Range;
+
+use proptest::test_runner::Config;
+
 use crate::firmware::decision::Control;
 use crate::firmware::state::{State, Status};
 use fleet::{Fleet, HOUR, Habit, Harm, MINUTE};
@@ -18,30 +22,43 @@ fn assert_calm(state: &State, phase: u8) {
     assert_eq!((state.status, state.phase), (Status::Running, phase), "{state:#?}");
 }
 
+/// Asserts that at most one seed fails. By default four passes suffice, and with `PROPTEST_CASES=1280` all 20 seeds run.
+fn assert_nearly_all(seeds: Range<u64>, passes: impl Fn(u64) -> bool) {
+    let enough = Config::default().cases as usize / 64;
+    let mut failed = Vec::new();
+    for (tried, seed) in (1_usize..).zip(seeds) {
+        if !passes(seed) {
+            failed.push(seed);
+        }
+        if tried >= enough && failed.is_empty() {
+            break;
+        }
+    }
+    assert!(failed.len() <= 1, "these seeds fail: {failed:?}");
+}
+
 #[test]
 fn crashes_of_3_percent_stop_a_campaign_before_it_passes_a_tenth_of_10_000_devices() {
     let fleet = Fleet::new(&[(10_000, Habit::Connected)]);
-    let is_stopped = |seed: &u64| {
-        let mut fleet = fleet.started(*seed, PHASES);
+    let is_stopped = |seed: u64| {
+        let mut fleet = fleet.started(seed, PHASES);
         fleet.harm = Some((Harm::Crashes, 0.03));
         let state = fleet.run(PAUSE, 3);
         let is_explained = reason(&state).contains("updated devices keep reconnecting");
         state.status == Status::RollingBack && is_explained && fleet.offers <= 1_000
     };
-    let stopped = (0..20).filter(is_stopped).count();
-    assert!(stopped >= 19, "{stopped} of 20");
+    assert_nearly_all(0..20, is_stopped);
 }
 
 #[test]
 fn without_a_difference_a_campaign_over_10_000_devices_reaches_its_last_phase() {
     let fleet = Fleet::new(&[(10_000, Habit::Connected)]);
-    let has_passed = |seed: &u64| {
-        let state = fleet.started(*seed, PHASES).run(PAUSE, 3);
+    let has_passed = |seed: u64| {
+        let state = fleet.started(seed, PHASES).run(PAUSE, 3);
         assert!(state.gate[0].others.affected > 0, "the background shows: {state:#?}");
         (state.status, state.phase) == (Status::Running, 3)
     };
-    let passed = (20..40).filter(has_passed).count();
-    assert!(passed >= 19, "{passed} of 20");
+    assert_nearly_all(20..40, has_passed);
 }
 
 #[test]
