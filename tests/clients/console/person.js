@@ -17,6 +17,15 @@ const WALL = { width: 1920, height: 1080 };
 const MENU = 'nav[aria-label="Pages"]';
 const TABS = 'nav[aria-label="Section"]';
 const STREAM = 'Views/Follow';
+/**
+ * The popups of the address bar cost each window over a second of CPU. Chromium reads only the last list of disabled features, so this one
+ * repeats Playwright's.
+ */
+const DISABLED = [
+  'WebUIOmniboxPopup,WebUIOmniboxAimPopup',
+  'AvoidUnnecessaryBeforeUnloadCheckSync,BoundaryEventDispatchTracksNodeRemoval,DestroyProfileOnBrowserClose,DialMediaRouteProvider,GlobalMediaControls',
+  'HttpsUpgrades,LensOverlay,MediaRouter,PaintHolding,ThirdPartyStoragePartitioning,Translate,AutoDeElevate,RenderDocument,OptimizationHints',
+].join();
 
 const say = (what) => console.log(what);
 
@@ -32,7 +41,7 @@ function within(what, promise, ms = DEADLINE) {
 
 function launch(...flags) {
   assert.ok(CHROMIUM, 'there is no Chromium: make clients installs it');
-  return chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox', ...flags], timeout: DEADLINE });
+  return chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox', `--disable-features=${DISABLED}`, ...flags], timeout: DEADLINE });
 }
 
 /** Runs in the page: notes each call in `window.calls`, with whether it is answered and whether the page has ended it. */
