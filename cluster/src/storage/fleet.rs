@@ -28,6 +28,8 @@ use crate::wire::{Invalid, record};
 
 /// Devices and modules that one page looks at.
 const SCANNED_MAX: usize = 500;
+/// Identities that are read before their twins, when the index names them.
+const LOOKUPS_AT_ONCE: usize = 64;
 /// A scan without rows reads on, this many times at most. Each page costs a read barrier.
 const BATCHES_MAX: usize = 8;
 /// How long a page may take. Then the next one goes on, so that no query holds a thread.
@@ -96,6 +98,8 @@ struct Answer<'q> {
     scope: Option<&'q Scope>,
     plan: Plan<'q>,
     /// Devices are looked at in the order of their keys, which is the same in these tables.
+    ///
+    /// A twin is never read before its identity. Otherwise a new device could be selected by the twin of a deleted one with its id.
     twins: Cursor<'q>,
     history: Cursor<'q>,
     extents: Cursor<'q>,
@@ -129,18 +133,23 @@ impl Answer<'_> {
         }
         self.has_more = through.is_some() || ids.len() > SCANNED_MAX;
         let wants_modules = self.query.collection == Collection::Modules;
-        for id in ids.into_iter().take(SCANNED_MAX) {
-            if self.is_full() {
-                self.has_more = true;
-                return Ok(());
+        let ids: Vec<_> = ids.into_iter().take(SCANNED_MAX).collect();
+        for ids in ids.chunks(LOOKUPS_AT_ONCE) {
+            // A device may have been deleted since.
+            let wanted = ids.iter().filter(|id| id.is_module() == wants_modules);
+            let devices =
+                wanted.filter_map(|id| state::device(self.storage, self.shard, id).transpose());
+            let devices: Vec<_> = devices.collect::<Result<_, _>>()?;
+            self.twins.refresh();
+            for device in devices {
+                if self.is_full() {
+                    self.has_more = true;
+                    return Ok(());
+                }
+                self.page.next = Some(device.id.clone());
+                self.look_at(&keys::device(self.shard, &device.id), device)?;
             }
-            // It may have been deleted since.
-            if id.is_module() == wants_modules
-                && let Some(device) = state::device(self.storage, self.shard, &id)?
-            {
-                self.look_at(&keys::device(self.shard, &id), device)?;
-            }
-            self.page.next = Some(id);
+            self.page.next = ids.last().cloned();
         }
         Ok(())
     }
@@ -156,6 +165,7 @@ impl Answer<'_> {
             };
             let devices = self.storage.scan(Table::Device, range, Order::Ascending, limit)?;
             self.has_more = limit.is_reached_by(&devices);
+            self.twins.refresh();
             for (key, device) in devices {
                 if self.is_full() {
                     self.has_more = true;

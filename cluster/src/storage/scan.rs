@@ -45,6 +45,13 @@ impl<'a> Cursor<'a> {
         Self { storage, table, end, read: VecDeque::new(), is_complete: false, seeks: 0 }
     }
 
+    /// Drops what was read ahead, so that no later answer is older than this call.
+    pub(super) fn refresh(&mut self) {
+        self.read.clear();
+        // The next scan reads about as many records as were used of the last.
+        (self.is_complete, self.seeks) = (false, self.seeks / 2);
+    }
+
     /// The first record at or after a key. The key must not be below that of the call before.
     pub(super) fn seek(&mut self, key: &[u8]) -> Result<Option<&Record>, Error> {
         while self.read.pop_front_if(|(other, _)| other[..] < *key).is_some() {}
