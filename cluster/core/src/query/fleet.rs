@@ -41,8 +41,9 @@ enum Fact {
     AuthenticationType,
     Thumbprints,
     Capabilities,
-    /// An attribute of Azure IoT Hub that this hub does not have. Queries may still name it.
-    Absent,
+    /// These two are attributes of Azure IoT Hub that this hub does not have. Queries may still name them.
+    DeviceScope,
+    ParentScopes,
     Tags,
     Desired,
     Reported,
@@ -76,8 +77,8 @@ const FACTS: &[(&str, Fact)] = &[
     ("capabilities", Fact::Capabilities),
     ("tags", Fact::Tags),
     ("properties", Fact::Properties),
-    ("deviceScope", Fact::Absent),
-    ("parentScopes", Fact::Absent),
+    ("deviceScope", Fact::DeviceScope),
+    ("parentScopes", Fact::ParentScopes),
     ("configurations", Fact::Configurations),
     (firmware::NAME, Fact::Firmware),
     ("wasActive", Fact::WasActive),
@@ -99,7 +100,8 @@ impl Name for Attribute {
         };
         let known = FACTS.iter().find(|(name, _)| name.eq_ignore_ascii_case(first));
         let Some((_, fact)) = known else {
-            let named = FACTS.iter().filter(|(_, fact)| *fact != Fact::Absent);
+            let is_absent = |fact| matches!(fact, Fact::DeviceScope | Fact::ParentScopes);
+            let named = FACTS.iter().filter(|(_, fact)| !is_absent(*fact));
             let names: Vec<_> = named.map(|(name, _)| *name).collect();
             return Err(format!("there is no {first}: use {}", names.join(", ")));
         };
@@ -356,7 +358,11 @@ impl<'a> Row<'a> {
             Fact::Tags => return Some(Target::Object(Whole::Tags(&twin.tags))),
             Fact::Configurations => configurations(&twin.configured)?,
             Fact::Properties => return Some(Target::Object(Whole::Properties(twin))),
-            Fact::Desired | Fact::Reported | Fact::Firmware | Fact::Absent => return None,
+            Fact::Desired
+            | Fact::Reported
+            | Fact::Firmware
+            | Fact::DeviceScope
+            | Fact::ParentScopes => return None,
         };
         Some(Target::Made(made))
     }

@@ -409,6 +409,7 @@ mod tests {
                 "select properties.reported.fw AS f, COUNT() n from devices d group by d.properties.reported.fw",
                 "f n",
             ),
+            ("SELECT deviceScope, parentScopes FROM devices", "deviceScope parentScopes"),
             ("SELECT COUNT(*), AVG(tags.a), MIN(tags.a) FROM devices", "count avg min"),
             ("SELECT Devices.modules.ModuleID FROM devices.Modules", "moduleId"),
             ("SELECT properties.desired, properties.reported r FROM devices", "desired r"),
