@@ -46,3 +46,16 @@ impl Budget {
         self.spent > BYTES_MAX
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_evaluation_may_scan_4_mib_and_not_a_byte_more() {
+        assert_eq!(Budget::run(|budget| budget.spend(4_194_300) && budget.spend(4)), Ok(true));
+        let over = Budget::run(|budget| assert!(budget.spend(4_194_304) && !budget.spend(1)));
+        let refusal = over.expect_err("a byte more").at(&"pump".parse().expect("a legal id"));
+        assert!(refusal.to_string().contains("pump, the condition scans more than 4 MiB"));
+    }
+}

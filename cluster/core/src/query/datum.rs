@@ -209,6 +209,7 @@ fn order_of_times(at: LogTime, text: &str) -> Ordering {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::object;
 
     #[test]
     fn a_time_compares_with_texts_in_any_zone_and_precision() {
@@ -220,6 +221,8 @@ mod tests {
         assert_eq!(order("2024-01-01T00:00:00.0001Z"), Some(Ordering::Less));
         assert_eq!(order("2024-01"), Some(Ordering::Greater));
         assert_eq!(order("2024-02"), Some(Ordering::Less));
+        assert_eq!(Datum::Text("2024-02".into()).order(&at), Some(Ordering::Greater));
+        assert_eq!(Datum::Time(LogTime::new(1)).order(&at), Some(Ordering::Less));
     }
 
     #[test]
@@ -230,5 +233,28 @@ mod tests {
         }
         assert_eq!(Datum::Undefined.equals(&Datum::Undefined), None);
         assert_eq!(Datum::Null.order(&Datum::Null), None, "null has no order");
+    }
+
+    #[test]
+    fn a_number_has_at_most_1100_characters() {
+        for (characters, expected) in [(3, Some(1.0)), (1_100, Some(1.0)), (1_101, None)] {
+            let text = format!("1.{}", "0".repeat(characters - 2));
+            assert_eq!(
+                number_of(&Value::Decimal(Decimal::new(&text).expect("a number"))),
+                expected
+            );
+            assert_eq!(Datum::Text(text.into()).with_numeral().as_number(), expected);
+        }
+    }
+
+    #[test]
+    fn a_scan_costs_the_whole_value_and_a_comparison_the_shorter_text() {
+        let (short, long) = (Datum::Text("abc".into()), Datum::Text("abcde".into()));
+        let (time, document) = (Datum::Time(LogTime::new(1)), object("{a:[hello,1.25,7]}"));
+        let list = Datum::List(vec![long.clone(), Datum::Null]);
+        let values = [&long, &Datum::from(&document["a"]), &list, &time];
+        assert_eq!(values.map(Datum::bytes), [5, 7 + 4 + 2, 5 + 2, 0]);
+        let pairs = [(&long, &short), (&time, &long), (&short, &time), (&long, &list)];
+        assert_eq!(pairs.map(|(one, other)| one.compared_bytes(other)), [3, 5, 3, 0]);
     }
 }

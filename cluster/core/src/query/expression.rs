@@ -404,6 +404,17 @@ mod tests {
             ("a + 1 = 2 AND b < 3", "true"),
             ("0x1F", "31"),
             ("1.5e2", "150"),
+            ("0X1f", "31"),
+            ("0x1E+1", "31"),
+            ("2e1+1", "21"),
+            ("1.5e+02", "150"),
+            ("25E-01*2", "5"),
+            ("1e+1 - 3", "7"),
+            ("+ 7 % 4", "3"),
+            ("a == 1 AND a <> 2 AND a != b AND a <= 1 AND a >= 1", "true"),
+            ("a < 1 OR a > 1 OR t != t OR no = true", "false"),
+            ("'a' < 'b' AND no = false", "true"),
+            ("IS_ARRAY([[1], [2]])", "true"),
             ("o.p.q", "7"),
             ("list[1]", "x"),
             ("a-1", "?"),
@@ -430,6 +441,10 @@ mod tests {
             ("'a' + 'b'", "?"),
             ("o = o", "?"),
             ("missing NIN [1]", "?"),
+            ("a NIN [2, 'x']", "true"),
+            ("a IN []", "false"),
+            ("false OR false", "false"),
+            ("true AND true", "true"),
             ("a NIN [1, 2]", "false"),
             ("a IN ['x', 1]", "true"),
             ("t IN [t]", "true"),
@@ -462,6 +477,18 @@ mod tests {
             ("INDEX_OF(t, 'x')", "-1"),
             ("STARTS_WITH(t, 'he') AND ENDSWITH(t, 'lo') AND CONTAINS(t, 'll')", "true"),
             ("ARRAY_CONTAINS(list, 'x')", "true"),
+            ("ARRAY_CONTAINS([1, 2], 2)", "true"),
+            ("ARRAY_CONTAINS([1], 2) OR ARRAY_CONTAINS(list, 2)", "false"),
+            ("IS_PRIMITIVE(t) AND IS_BOOL(no)", "true"),
+            ("IS_PRIMITIVE(o) OR IS_STRING(a) OR IS_NULL(a) OR IS_OBJECT(list)", "false"),
+            ("SIGN(0)", "0"),
+            ("SIGN(b)", "1"),
+            ("ROUND(-b)", "-3"),
+            ("ROUND(12.345, 1)", "12.3"),
+            ("LEAST(3, a, b) + 10 * GREATEST(a, 3, b)", "31"),
+            ("IF(no, 1, 2) + IF(true, 10, 20)", "12"),
+            ("SUBSTRING(t, 0, 2)", "he"),
+            ("SUBSTRING(t, -1)", "?"),
             ("LENGTH(a)", "?"),
         ] {
             assert_eq!(value(text), expected, "{text}");
@@ -490,6 +517,46 @@ mod tests {
         for scan in ["UPPER(t)", "t = t", "t IN [t]", "ARRAY_CONTAINS(a, 2)", "CONCAT(a, t)"] {
             assert_eq!(truth("IS_ARRAY", scan, 8), Ok(Some(true)), "{scan}");
             assert_eq!(truth("NOT IS_DEFINED", scan, 300), Err(OverBudget), "{scan}");
+        }
+    }
+
+    #[test]
+    fn a_joined_text_has_at_most_8192_bytes() {
+        let joined = |last| format!("LENGTH(CONCAT('{}', '{last}'))", "é".repeat(4_095));
+        assert_eq!([value(&joined("ab")), value(&joined("abc"))], ["4097", "?"]);
+    }
+
+    #[test]
+    fn a_scope_has_a_name_even_if_it_is_null() {
+        let document = object("{a:null}");
+        let has = |key: &str| document.has(&Member(vec![Segment::Member(key.to_owned())]));
+        assert!(has("a") && !has("b"));
+    }
+
+    #[test]
+    fn a_name_is_found_in_each_part_of_an_expression() {
+        let is_x = |name: &Member| name.0[0].member() == Some("x");
+        for text in ["x = 1", "1 = x", "x IN [1]", "1 IN [x]", "x + 1", "1 + x", "NOT -ABS(x) OR a"]
+        {
+            let names = |text: &str| Expression::condition(text).expect(text).names(&is_x);
+            assert!(names(text) && !names(&text.replace('x', "y")), "{text}");
+        }
+    }
+
+    #[test]
+    fn other_types_are_ignored_only_where_a_name_meets_a_number() {
+        for (text, expected) in [
+            ("a > 1", true),
+            ("-a < b", true),
+            ("a + b > 1", true),
+            ("a = b", false),
+            ("a = 'x'", false),
+            ("'x' = a", false),
+            ("LENGTH(a) + 1 > 1", false),
+            ("1 + LENGTH(a) > 1", false),
+        ] {
+            let condition = Expression::<Member>::condition(text).expect(text);
+            assert_eq!(condition.ignores_other_types(true), expected, "{text}");
         }
     }
 

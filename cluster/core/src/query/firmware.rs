@@ -144,5 +144,16 @@ mod tests {
             let wrong = Expression::<Attribute>::condition(text).expect_err(text);
             assert!(wrong.problem.starts_with("firmware has no "), "{wrong}");
         }
+        let wrong = Expression::<Attribute>::condition("firmware.all.a.state").expect_err("all");
+        assert!(wrong.problem.starts_with("firmware has no all:"), "{wrong}");
+    }
+
+    #[test]
+    fn the_name_is_undefined_if_nothing_is_known() {
+        let (device, mut twin) = pump("{}");
+        let is_defined = condition("IS_DEFINED(firmware)");
+        assert_eq!(is_defined.holds(&Row { device: &device, twin: &twin }), Ok(true));
+        twin.tags = Object::new().into();
+        assert_eq!(is_defined.holds(&Row { device: &device, twin: &twin }), Ok(false));
     }
 }

@@ -434,17 +434,26 @@ fn thumbprints(authentication: &Authentication) -> Value {
 mod tests {
     use super::*;
     use crate::ids::{Etag, GenerationId};
-    use crate::query::Expression;
+    use crate::query::{Expression, Path};
     use crate::testing::{object, spec};
 
-    fn holds(condition: &str) -> bool {
+    fn attribute(name: &str) -> Attribute {
+        Attribute::resolve(&Path::parse(name).expect(name).segments).expect(name)
+    }
+
+    fn pump() -> (Device, Twin) {
         let id = "pump-1".parse().expect("a legal id");
         let device = Device::new(id, GenerationId::new(1), &spec(), 0, LogTime::new(1));
-        let tags = object("{site:north,floor:3,list:[a,b]}");
+        let tags = object("{site:north,floor:3,list:[a,b],Hall:{Row:1,row:2}}");
         let desired = object("{rate:5}");
         let mut twin = Twin::new(Etag::new(1), &tags, &desired, LogTime::new(1_704_067_200_000))
             .expect("legal");
         twin.report(None, &object("{fw:1.2.3,load:0.50}"), LogTime::new(5)).expect("legal");
+        (device, twin)
+    }
+
+    fn holds(condition: &str) -> bool {
+        let (device, twin) = pump();
         let row = Row { device: &device, twin: &twin };
         Expression::condition(condition).expect(condition).holds(&row).expect(condition)
     }
@@ -458,6 +467,8 @@ mod tests {
             "properties.reported.fw IN ['1.2.3'] AND properties.reported.load = 0.5",
             "properties.desired.$metadata.rate.$lastUpdated < '2024-01-01T00:00:00.001Z'",
             "properties.desired.$metadata.rate.$lastUpdatedVersion = 1",
+            "NOT IS_DEFINED(properties.reported.$metadata.fw.$lastUpdatedVersion)",
+            "NOT IS_DEFINED(configurations) AND NOT IS_DEFINED(parentScopes)",
             "status = 'enabled' AND connectionState = 'Disconnected' AND NOT wasConnected",
             "statusUpdateTime < '2024-01-01T00:00:00Z' AND cloudToDeviceMessageCount = 0",
             "authenticationType = 'sas' AND x509Thumbprint.primaryThumbprint = null",
@@ -474,6 +485,84 @@ mod tests {
         let error = wrong("true AND tag.site = 'a'");
         assert_eq!(error.at, 10);
         assert!(error.problem.starts_with("there is no tag: use deviceId,"), "{error}");
+        assert!(!error.problem.contains("Scope"), "{error}");
         assert!(wrong("properties.fw = 1").problem.contains("use desired or reported"));
+    }
+
+    #[test]
+    fn the_whole_row_has_the_values_of_the_names_of_azure_iot_hub() {
+        let (device, mut twin) = pump();
+        twin.configured.targeted = vec!["a".to_owned(), "b".to_owned()];
+        twin.configured.applied.insert("a".to_owned(), 1);
+        let row = Row { device: &device, twin: &twin };
+        let whole = row.document();
+        let names = "authenticationType capabilities cloudToDeviceMessageCount configurations \
+                 connectionState deviceEtag deviceId etag lastActivityTime properties status \
+                 statusUpdateTime tags version x509Thumbprint";
+        assert!(whole.keys().eq(names.split(' ')), "{whole:?}");
+        let configurations = object("{a:{status:Applied},b:{status:Targeted}}");
+        assert_eq!(whole["configurations"], Value::Object(configurations));
+        let parts =
+            "tags.list[1] properties.desired properties.reported.fw properties.reported.$metadata";
+        for name in names.split(' ').chain(parts.split(' ')) {
+            let value = row.value(&attribute(name)).expect(name);
+            assert_eq!(attribute(name).find_in(&whole), Some(&value), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_name_takes_the_case_of_the_keys_of_a_twin() {
+        let (_, twin) = pump();
+        for (name, expected) in [
+            ("tags.SITE", Some("tags.site")),
+            ("tags.hall.ROW", Some("tags.Hall.Row")),
+            ("tags.hall.row", Some("tags.Hall.row")),
+            ("tags.LIST[5].Floor", Some("tags.list[5].Floor")),
+            ("properties.desired.Rate", Some("properties.desired.rate")),
+            ("properties.reported.FW", Some("properties.reported.fw")),
+            ("tags.rate", None),
+            ("deviceId", None),
+        ] {
+            assert_eq!(attribute(name).with_case_of(&twin), expected.map(attribute), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_name_contains_itself_and_the_names_below_it() {
+        for (whole, part, expected) in [
+            ("tags.a", "tags.a", true),
+            ("tags", "tags.a.b", true),
+            ("properties", "properties.reported.a", true),
+            ("tags.a", "tags", false),
+            ("tags", "properties.desired", false),
+            ("properties", "tags", false),
+        ] {
+            assert_eq!(attribute(whole).contains(&attribute(part)), expected, "{whole}, {part}");
+        }
+        let paths = ["properties.desired.a", "tags.a"].map(attribute);
+        let below = [Segment::Member("a".to_owned())];
+        assert_eq!(paths.each_ref().map(Attribute::desired), [Some(&below[..]), None]);
+    }
+
+    #[test]
+    fn a_name_says_where_its_value_comes_from() {
+        let names = "deviceId modelId isAsset etag configurations connectionState wasActive tags \
+                 tags.a desired.a desired.$version firmware.version firmware.state";
+        let those = |is: fn(&Attribute) -> bool| {
+            let is = |name: &&str| is(&attribute(&name.replace("desired", "properties.desired")));
+            names.split(' ').filter(is).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(
+            those(Attribute::is_fleeting),
+            "etag configurations connectionState wasActive desired.$version firmware.state"
+        );
+        assert_eq!(those(Attribute::is_of_campaigns), "firmware.state");
+        assert_eq!(those(Attribute::is_tag_or_id), "deviceId tags.a");
+        assert_eq!(those(Attribute::is_model), "modelId");
+        assert_eq!(those(Attribute::is_asset), "isAsset");
+        assert_eq!(
+            those(|name| !name.needs_twin()),
+            "deviceId modelId isAsset connectionState wasActive"
+        );
     }
 }

@@ -341,3 +341,133 @@ impl Aggregate {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::object;
+
+    /// The formulas are named `f0`, `f1` and so on.
+    fn parse(
+        texts: &[&str],
+        at_least: Option<u8>,
+        is_of_asset: bool,
+    ) -> Result<Formulas, (usize, String)> {
+        let written = |(n, text): (usize, &&str)| Written {
+            name: format!("f{n}"),
+            text: (*text).to_owned(),
+            at_least,
+        };
+        Formulas::parse(texts.iter().enumerate().map(written).collect(), is_of_asset)
+    }
+
+    fn of_device(texts: &[&str]) -> Formulas {
+        parse(texts, None, false).expect("legal")
+    }
+
+    /// `null` stands for a missing value.
+    fn values(list: &str) -> Vec<Option<Value>> {
+        let Some(Value::Array(items)) = object(&format!("{{a:{list}}}")).remove("a") else {
+            panic!("{list}")
+        };
+        items.into_iter().map(|item| (item != Value::Null).then_some(item)).collect()
+    }
+
+    #[test]
+    fn a_flat_sample_gives_the_same_results_as_a_parsed_one() {
+        let formulas = of_device(&[
+            "f1 - -f1",
+            "[[a-b]] + n",
+            "on",
+            "off",
+            "t",
+            "none",
+            "MIN(n, 9) + MAX(1, 2, 3)",
+            "ARRAY_CONTAINS([1, 4], n)",
+        ]);
+        let parsed = Value::Object(object("{a-b:3,n:4,on:true,off:false,t:warm}"));
+        let flat = [
+            ("a-b", "3"),
+            ("n", "9"),
+            ("n", "4"),
+            ("on", "true"),
+            ("off", "false"),
+            ("t", "\"warm\""),
+        ];
+        for sample in [Sent::Parsed(&parsed), Sent::Flat(&flat)] {
+            let results: Vec<_> = formulas.of_sample(sample).into_iter().map(value_of).collect();
+            assert_eq!(results, values("[14,7,true,false,warm,null,7,true]"), "{sample:?}");
+            assert!(sample.has("on") && !sample.has("none"), "{sample:?}");
+        }
+    }
+
+    #[test]
+    fn a_result_is_no_minus_zero_and_no_text_over_128_characters() {
+        let result = |text: &str| of_device(&[text]).of_sample(Sent::Flat(&[])).remove(0);
+        assert_eq!(result("-0").as_number().map(f64::to_bits), Some(0));
+        for letter in ["a", "é"] {
+            let text = letter.repeat(128);
+            assert_eq!(result(&format!("'{text}'")).as_text(), Some(&*text));
+            assert_eq!(result(&format!("'{text}a'")), Datum::Undefined);
+        }
+    }
+
+    #[test]
+    fn formulas_tell_their_names_their_texts_and_whether_they_read_a_time() {
+        let formulas = of_device(&["a", "b"]);
+        assert!(formulas.names().eq(["f0", "f1"]));
+        assert_eq!((formulas.names_json(), formulas.written().len()), (r#"["f0","f1"]"#, 2));
+        assert_eq!(["f1", "a"].map(|name| formulas.text_of(name)), [Some("b"), None]);
+        assert!(!formulas.reads_time() && of_device(&["a", "ts + 1"]).reads_time());
+        assert_eq!(formulas, of_device(&["a", "b"]));
+        assert_ne!(formulas, of_device(&["a", "c"]));
+    }
+
+    #[test]
+    fn an_asset_needs_each_reading_of_an_input_once() {
+        let texts = ["a.x + SUM(a.x) + SUM(a.x) + MAX(a.x)", "AVG(a.y)", "b.x", "f1 + 1"];
+        let formulas = parse(&texts, None, true).expect("legal");
+        let shown =
+            |it: &Need| format!("{}.{} {} {:?}", it.input, it.reading, it.is_single, it.aggregates);
+        let needs: Vec<_> = formulas.needs().iter().map(shown).collect();
+        assert_eq!(needs, ["a.x true [Sum, Max]", "a.y false [Avg]", "b.x true []"]);
+        assert_eq!(formulas.dependents(&[false, true, false]), [false, true, false, true]);
+        let members = ["[2]", "[3,7]", "[1,2]"].map(values);
+        assert_eq!(formulas.of_members(&members), values("[8,5,null,6]"));
+    }
+
+    #[test]
+    fn an_aggregate_is_a_gap_if_too_few_members_have_a_number() {
+        let texts = ["SUM(a.x)", "AVG(a.x)", "MIN(a.x)", "MAX(a.x)", "COUNT(a.x)"];
+        for (at_least, members, expected) in [
+            (None, "[3,4,8]", "[15,5,3,8,3]"),
+            (None, "[3,4,8,null]", "[null,null,null,null,3]"),
+            (Some(75), "[3,4,8,warm]", "[15,5,3,8,4]"),
+            (Some(76), "[3,4,8,warm]", "[null,null,null,null,4]"),
+            (None, "[]", "[null,null,null,null,0]"),
+        ] {
+            let formulas = parse(&texts, at_least, true).expect("legal");
+            assert_eq!(formulas.of_members(&[values(members)]), values(expected), "{members}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_formula_is_refused_with_its_place() {
+        for (text, is_of_asset, problem) in [
+            ("1 + long-4", false, "character 5: put spaces around a minus"),
+            ("a-b", false, "put spaces around a minus"),
+            ("SUM(a.x)", false, "only an asset has aggregates"),
+            ("f0.x", false, "f0 is computed"),
+            ("f1 + 1", false, "a cycle among f1"),
+            ("a", true, "such as a.power"),
+            ("MIN(1)", true, "write MIN(INPUT.reading)"),
+            ("SUM(1, 2)", true, "write SUM(INPUT.reading)"),
+            ("SUM(MAX(a.x))", true, "write SUM(INPUT.reading)"),
+        ] {
+            let (place, found) = parse(&["1", text], None, is_of_asset).expect_err(text);
+            assert!(place == 1 && found.contains(problem), "{text}: {found}");
+        }
+        let (_, problem) = parse(&["a.x"], Some(50), true).expect_err("no aggregate");
+        assert!(problem.contains("remove atLeast"), "{problem}");
+    }
+}

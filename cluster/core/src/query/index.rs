@@ -181,6 +181,23 @@ mod tests {
         assert_eq!(Retagged::between(Some(&before), Some(&before)), None);
         let made = Retagged::between(None, Some(&before)).expect("it has tags");
         assert_eq!((made.gone.len(), made.new.len()), (0, 2));
+        let deleted = Retagged::between(Some(&before), None).expect("it had tags");
+        assert_eq!((deleted.gone, deleted.new), (made.new, made.gone));
+        assert_eq!(Retagged::between(Some(&tags("{a:0}")), Some(&tags("{a:-0.0}"))), None);
+    }
+
+    /// The index is stored, so another hash would lose its entries.
+    #[test]
+    fn a_tag_and_a_condition_on_it_have_the_same_fixed_term() {
+        for (tags, text, hash) in [
+            ("{a:{b:x}}", "tags.a.b = 'x'", 0x58e1_2748_e64d_9ef1),
+            ("{a:-2}", "tags.a = -2", 0xf579_49ef_7454_96eb),
+            ("{a:true}", "tags.a IN [true]", 0x9ed6_b119_b2f9_3670),
+        ] {
+            let terms = terms(&object(tags));
+            assert_eq!(terms.first().map(|term| term.get()), Some(hash), "{tags}");
+            assert_eq!(candidates(&condition(text)), [terms], "{text}");
+        }
     }
 
     proptest! {

@@ -126,6 +126,15 @@ mod tests {
         let either = query("jobId = 'a' OR deviceId = 'pump'");
         assert!(either.may_take(&object("{jobId:b}")));
         assert_eq!(either.device(), None);
-        assert!(JobQuery::parse("SELECT * FROM devices").is_none());
+        for other in ["SELECT * FROM devices", "* FROM devices.jobs", "SELECT * devices.jobs"] {
+            assert!(JobQuery::parse(other).is_none(), "{other}");
+        }
+    }
+
+    #[test]
+    fn times_of_jobs_compare_in_any_zone() {
+        let row =
+            Object::from([("endTimeUtc".to_owned(), Value::Text("2026-01-01T00:00:00Z".into()))]);
+        assert_eq!(query("endTimeUtc = '2026-01-01T01:00:00+01:00'").takes(&row), Ok(true));
     }
 }

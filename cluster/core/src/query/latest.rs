@@ -55,3 +55,22 @@ impl Kept {
         25 + self.datum().bytes()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reading_is_kept_and_fits_the_bytes_that_it_claims() {
+        let text = |text: &'static str| Datum::Text(text.into());
+        for (datum, bytes) in
+            [(Datum::Number(0.1), 25), (Datum::Bool(true), 25), (text("größe"), 32)]
+        {
+            let value = Kept::of(&datum, 5).expect("a reading");
+            assert_eq!((value.datum(), value.bytes()), (datum, bytes));
+            let encoded = minicbor::to_vec(Latest { at: LogTime::new(u64::MAX), value });
+            assert!(encoded.expect("a vector takes all").len() <= bytes);
+        }
+        assert_eq!([text("größer"), Datum::Null].map(|it| Kept::of(&it, 5)), [None, None]);
+    }
+}

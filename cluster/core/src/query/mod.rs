@@ -60,3 +60,14 @@ pub trait Name: Sized {
     /// An error says which names there are.
     fn resolve(path: &[Segment]) -> Result<Self, String>;
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_shows_its_position() {
+        let error = ParseError { at: 7, problem: "write a name".to_owned() };
+        assert_eq!(error.to_string(), "character 7: write a name");
+    }
+}

@@ -535,6 +535,22 @@ mod tests {
             ("NOPE(1)", 1, "there is no function NOPE: use IS_DEFINED"),
             ("ABS(1, 2)", 1, "ABS takes 1, not 2 arguments"),
             ("a = 'x\\q'", 7, "after a backslash"),
+            ("a = 1e x", 5, "1e is no number"),
+            ("a = ;b", 5, "there is ;, but a value"),
+            ("a = 1 long_name b", 7, "there is long_name, but"),
+            (r#""a""b""#, 4, "an operator or the end"),
+            ("a[x]", 2, "the number of an item"),
+            ("a.[[x", 3, "]] at its end"),
+            ("[1 2]", 4, "a comma or ]"),
+            ("CONCAT('a')", 1, "CONCAT takes 2 or more arguments, not 1"),
+            ("rounx(1)", 1, "did you mean ROUND?"),
+            ("rouxx(1)", 1, "there is no function rouxx: use"),
+            ("SUM(a.b)", 1, "there is no function SUM"),
+            ("a > 1 FOR '5m'", 7, "there is FOR"),
+            ("INSIDE('a', 1, 2, 3)", 1, "only rules know geofences"),
+            ("DISTANCE(1, 2)", 1, "only rules know geofences"),
+            ("DISTANCE(91, 2, 3, 4)", 1, "put the latitude first"),
+            ("DISTANCE(1, 2, 3, -181)", 1, "put the latitude first"),
             ("a = 1;", 6, "there is ;"),
         ] {
             let found = wrong(text);
@@ -551,7 +567,14 @@ mod tests {
         for part in ["1+", "a OR ", "a AND ", "1*"] {
             expression(&format!("{}1", part.repeat(8000 / part.len()))).expect(part);
         }
-        assert!(wrong(&"é".repeat(8193)).1.contains("longer than 8192 characters"));
+        let nested = |levels| format!("{}1{}", "(".repeat(levels), ")".repeat(levels));
+        expression(&format!("{0} + {0}", nested(64))).expect("at the limit, twice");
+        assert!(wrong(&nested(65)).1.contains("nested deeper"));
+        for letter in ["a", "é"] {
+            expression(&letter.repeat(8192)).expect("at the limit");
+            let problem = "the text is longer than 8192 characters".to_owned();
+            assert_eq!(wrong(&letter.repeat(8193)), (8193, problem));
+        }
     }
 
     #[test]
@@ -565,10 +588,41 @@ mod tests {
         assert_eq!(text("'it''s'"), "it's");
         assert_eq!(text(r#"'a\'b\"c\\d\u00e9'"#), "a'b\"c\\dé");
         assert_eq!(text(r#""it's""#), "it's");
+        assert_eq!(text(r"  '\n\r\t\/'"), "\n\r\t/");
         let Ok(Expression::Name(path)) = expression("configurations.[[my config]].status") else {
             panic!("a name")
         };
         assert_eq!(path.segments[1], Segment::Member("my config".to_owned()));
+    }
+
+    #[test]
+    fn a_key_is_written_as_plainly_as_it_can_be_read_back() {
+        for (key, written) in [
+            ("größe-2$", "größe-2$"),
+            ("_a", "_a"),
+            ("2a", "[[2a]]"),
+            ("a b", "[[a b]]"),
+            ("not", "[[not]]"),
+            ("\"a", r#"[["\"a"]]"#),
+            ("a]", r#"[["a]"]]"#),
+            ("a]]b", r#"[["a]]b"]]"#),
+        ] {
+            assert_eq!(Segment::written(key), written);
+            let member = Segment::Member(key.to_owned());
+            let segments = vec![member.clone(), Segment::Item(123), member.clone(), member];
+            let text = format!(" {written}[123].{written}.{written}");
+            assert_eq!(Path::parse(&text), Ok(Path { segments, at: 2 }));
+        }
+        let half_quoted = Path::parse(r#"[["a"b]]"#).expect("a name");
+        assert_eq!(half_quoted.segments, [Segment::Member(r#""a"b"#.to_owned())]);
+    }
+
+    #[test]
+    fn in_a_rule_one_bracket_begins_a_list_and_two_begin_a_name() {
+        let parsed = |text| expression_over_time(text).expect(text).0;
+        assert!(matches!(parsed("[1, 2]"), Expression::Array(_)));
+        assert!(matches!(parsed("[[1], 2]"), Expression::Array(_)));
+        assert!(matches!(parsed("[[1]]"), Expression::Name(_)));
     }
 
     proptest! {

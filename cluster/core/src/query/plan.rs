@@ -201,6 +201,8 @@ mod tests {
             ("deviceId", &scoped, Tags(vec!["site"]), Activity::Ever),
             ("deviceId", either, Nothing, Activity::Time),
             ("deviceId", "lastActivityTime != '2026-01-01T00:00:00Z'", Nothing, Activity::Time),
+            ("deviceId", "IS_STRING(lastActivityTime)", Nothing, Activity::Time),
+            ("deviceId", "IS_DEFINED(-lastActivityTime)", Nothing, Activity::Time),
             ("wasActive", "true", Nothing, Activity::Ever),
             ("COUNT()", "IS_DEFINED(wasConnected) AND wasConnected", Nothing, Activity::Nothing),
             ("lastActivityTime", "true", Nothing, Activity::Nothing),
@@ -245,6 +247,23 @@ mod tests {
                 result(&read).filter(|_| !is_excluded),
                 result(&twin),
                 "{name}: {condition}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_device_is_excluded_by_its_identity_before_its_activity_is_read() {
+        let id = "pump".parse().expect("a legal id");
+        let device = Device::new(id, GenerationId::new(1), &spec(), 0, LogTime::new(1));
+        for (condition, expected) in [
+            ("status = 'disabled' AND NOT wasActive", (true, false)),
+            ("status = 'enabled' AND wasActive", (false, true)),
+        ] {
+            let query = query("deviceId", condition);
+            let plan = Plan::of(&query);
+            assert_eq!(
+                (plan.excludes_identity(&device), plan.excludes_activity(&device)),
+                expected
             );
         }
     }

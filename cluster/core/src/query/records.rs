@@ -49,3 +49,30 @@ impl Filter {
         self.0.holds(record)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::object;
+
+    #[test]
+    fn a_filter_is_a_star_or_a_select_with_optional_parts() {
+        let record = object("{a:{b:1}}");
+        for (query, expected) in [
+            (" ", Some(true)),
+            ("*", Some(true)),
+            ("select *", Some(true)),
+            ("SELECT * FROM enrollments", Some(true)),
+            ("SELECT * FROM enrollments WHERE a.b = 1", Some(true)),
+            ("SELECT * WHERE a.b = 2", Some(false)),
+            ("SELECT", None),
+            ("SELECT a FROM enrollments", None),
+            ("SELECT * FROM", None),
+            ("WHERE a.b = 1", None),
+            ("* WHERE a.b = 1", None),
+        ] {
+            let found = Filter::parse(query).ok().map(|filter| filter.holds(&record));
+            assert_eq!(found, expected.map(Ok), "{query}");
+        }
+    }
+}

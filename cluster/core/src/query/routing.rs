@@ -235,4 +235,12 @@ mod tests {
             assert!(wrong.problem.contains(problem), "{text}: {wrong}");
         }
     }
+
+    #[test]
+    fn a_condition_is_compared_and_shown_as_its_text() {
+        let [one, same, other] =
+            ["a = 1", "a = 1", "a=1"].map(|it| Condition::parse(it).expect(it));
+        assert!(one == same && one != other);
+        assert_eq!(format!("{one:?}"), r#""a = 1""#);
+    }
 }

@@ -223,4 +223,19 @@ mod tests {
         assert_eq!(rows(text, TAGS), [object("{count:0}")]);
         assert!(rows("SELECT COUNT() FROM devices WHERE false GROUP BY tags.s", TAGS).is_empty());
     }
+
+    #[test]
+    fn each_group_counts_once_with_the_memory_of_its_key_and_its_columns() {
+        let group =
+            |value| Group { key: vec![Some(value), None], partials: vec![Partial::default(); 3] };
+        let (mut groups, slots) = (Groups::default(), 5 * size_of::<Partial>());
+        assert!(groups.is_empty());
+        groups.merge(vec![group(Value::Integer(123)), group(Value::Integer(123))]);
+        assert_eq!((groups.len(), groups.bytes()), (1, 3 + slots));
+        let nested = Value::Object(object("{a:1}"));
+        let footprint = crate::json::value_footprint(&nested);
+        groups.merge(vec![group(nested)]);
+        assert_eq!((groups.len(), groups.bytes()), (2, 3 + footprint + 2 * slots));
+        assert!(!groups.is_empty());
+    }
 }

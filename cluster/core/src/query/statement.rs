@@ -394,11 +394,14 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::device::Device;
+    use crate::ids::{DeviceId, Etag, GenerationId, LogTime};
+    use crate::past::PastRow;
+    use crate::testing::{object, spec};
+    use crate::twin::Twin;
 
-    fn names(text: &str) -> Vec<String> {
-        let query = Query::parse(text).unwrap_or_else(|wrong| panic!("{text}: {wrong}"));
-        let Select::Items(items) = query.select else { panic!("{text} has no columns") };
-        items.into_iter().map(|item| item.name).collect()
+    fn query(text: &str) -> Query {
+        Query::parse(text).unwrap_or_else(|wrong| panic!("{text}: {wrong}"))
     }
 
     #[test]
@@ -415,7 +418,7 @@ mod tests {
             ("SELECT properties.desired, properties.reported r FROM devices", "desired r"),
             ("SELECT TOP 3 d.tags.list[0] FROM devices AS d WHERE d.tags.x = 1", "list"),
         ] {
-            assert_eq!(names(text).join(" "), expected, "{text}");
+            assert_eq!(query(text).columns().join(" "), expected, "{text}");
         }
     }
 
@@ -434,6 +437,11 @@ mod tests {
             ("SELECT tags.x, tags a, tags b, tags c, tags d FROM devices", 8, "at most 4 times"),
             ("SELECT COUNT() FROM devices GROUP BY tags, tags, tags, tags, tags", 8, "4 times"),
             ("SELECT MEDIAN(tags.a) FROM devices", 8, "use COUNT, AVG"),
+            ("SELECT deviceId AS FROM devices", 20, "a name should follow"),
+            ("SELECT * FROM devices AS WHERE true", 26, "a name should follow"),
+            ("SELECT d FROM devices d", 8, "there is no d:"),
+            ("SELECT deviceId FROM devices GROUP BY status", 8, "must stand in GROUP BY"),
+            ("SELECT COUNT() FROM devices, status", 28, "an operator or the end"),
             ("SELECT site FROM devices", 8, "there is no site"),
             ("SELECT TOP x deviceId FROM devices", 12, "x is no number"),
             ("SELECT * FROM devices GROUP tags.a", 29, "BY"),
@@ -441,5 +449,80 @@ mod tests {
             let wrong = Query::parse(text).expect_err(text);
             assert!(wrong.at == at && wrong.problem.contains(problem), "{text}: {wrong}");
         }
+    }
+
+    #[test]
+    fn a_statement_has_at_most_64_names_and_4_copies_of_a_part_of_the_twin() {
+        for (name, most) in [("deviceId", 64), ("tags.a", 4)] {
+            for count in [most, most + 1] {
+                let columns: Vec<_> = (0..count).map(|n| format!("{name} c{n}")).collect();
+                let keys = vec![name; count].join(",");
+                for text in [
+                    format!("SELECT {} FROM devices", columns.join(",")),
+                    format!("SELECT COUNT() FROM devices GROUP BY {keys}"),
+                ] {
+                    assert_eq!(Query::parse(&text).is_ok(), count == most, "{text}");
+                }
+            }
+        }
+        assert_eq!(query("SELECT TOP 3 * FROM devices").top, Some(3));
+    }
+
+    #[test]
+    fn a_statement_is_turned_into_one_that_counts_its_devices() {
+        for columns in ["*", "tags.größe AS g, deviceId"] {
+            let counting = Query::counting(&format!("select {columns} from devices where true"));
+            assert_eq!(counting.as_deref(), Ok("SELECT COUNT() from devices where true"));
+        }
+        for text in ["SELECT TOP 1 * FROM devices", "SELECT status FROM devices GROUP BY status"] {
+            let wrong = Query::counting(text).expect_err(text);
+            assert!(wrong.problem.contains("neither TOP nor GROUP BY"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_statement_says_whether_it_aggregates_and_where_it_uses_the_last_activity() {
+        for (text, expected) in [
+            ("SELECT * FROM devices", (false, false, true)),
+            ("SELECT deviceId FROM devices WHERE wasActive", (false, true, false)),
+            ("SELECT deviceId, lastActivityTime FROM devices", (false, false, true)),
+            ("SELECT COUNT() FROM devices", (true, false, false)),
+            ("SELECT COUNT() FROM devices GROUP BY lastActivityTime", (true, false, true)),
+            ("SELECT wasActive FROM devices GROUP BY wasActive", (true, false, false)),
+        ] {
+            let it = query(text);
+            assert_eq!(
+                (it.aggregates(), it.selects_by_activity(), it.shows_activity()),
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn modules_and_assets_are_found_only_by_a_statement_that_asks_for_them() {
+        let (id, at): (DeviceId, _) = ("pump".parse().expect("a legal id"), LogTime::new(1));
+        let new = |id| Device::new(id, GenerationId::new(1), &spec(), 0, at);
+        let module = new(id.module(&"m".parse().expect("a legal id")));
+        let asset = Device { asset: Some(Box::default()), ..new(id.clone()) };
+        let devices = [new(id), module, asset];
+        let twin = Twin::new(Etag::new(1), &object("{a:1}"), &Object::new(), at).expect("legal");
+        let rows = devices.each_ref().map(|device| Row { device, twin: &twin });
+        for (from, expected) in [
+            ("devices", [true, false, false]),
+            ("devices.modules", [false, true, false]),
+            ("devices WHERE isAsset", [false, false, true]),
+            ("devices WHERE isAsset OR tags.a = 1", [true, false, true]),
+        ] {
+            let query = query(&format!("SELECT * FROM {from}"));
+            assert_eq!(rows.map(|row| query.takes(&row)), expected.map(Ok), "{from}");
+        }
+        let columns = query("SELECT tags.a AS z, tags.none, deviceId FROM devices");
+        assert_eq!(columns.project(&rows[0]), r#"{"deviceId":"pump","z":1}"#);
+        assert_eq!(columns.takes(&PastRow::unchanged(rows[0].document(), at)), Ok(true));
+        assert_eq!(
+            query("SELECT * FROM devices").project(&rows[0]),
+            render_object(&rows[0].document())
+        );
     }
 }

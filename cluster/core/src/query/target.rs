@@ -61,9 +61,17 @@ mod tests {
             ("site = 1", 1),
             ("from devices.modules where site = 1", 28),
             ("SELECT * FROM devices WHERE site = 1", 29),
+            ("SELECT COUNT() FROM devices", 1),
             ("SELECT TOP 1 * FROM devices", 1),
         ] {
             assert_eq!(Target::parse(text).expect_err(text).at, at, "{text}");
         }
+    }
+
+    #[test]
+    fn a_target_keeps_its_text_and_is_compared_by_it() {
+        let [one, same, other] = ["*", "*", "true"].map(|text| Target::parse(text).expect(text));
+        assert!(one == same && one != other);
+        assert_eq!(other.text(), "true");
     }
 }
