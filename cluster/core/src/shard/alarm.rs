@@ -525,6 +525,7 @@ pub(crate) mod tests {
         let mut spend = |at| spending.spend(budget, LogTime::new(at));
         assert_eq!([50, 60, 70, 149].map(&mut spend), [true, true, false, false]);
         assert!(spend(150) && spend(10), "a new period, and one that began in the future");
+        assert!(spend(10) && !spend(10), "the same millisecond begins no period");
     }
 
     #[test]
@@ -539,5 +540,79 @@ pub(crate) mod tests {
             Alarms::from([("a".to_owned(), ended(0)), ("b".to_owned(), ended(3 * day))]);
         forget_old(&mut alarms, LogTime::new(8 * day));
         assert_eq!(alarms.into_keys().collect::<Vec<_>>(), ["b"]);
+    }
+
+    #[test]
+    fn the_week_begins_when_the_condition_has_ended_and_the_hub_knows_it() {
+        let mut ended = alarm("warm", Etag::new(1));
+        ended.end(Offset::new(1), LogTime::new(0));
+        let late = Some(Late { noticed: LogTime::new(5), is_recorded: false, acted: None });
+        let pending_clear = Some(Box::new(PendingClear { targets: None, is_held: false }));
+        for (alarm, expected) in [
+            (ended.clone(), [true, false, false]),
+            (Alarm { late, ..ended.clone() }, [true, true, false]),
+            (Alarm { is_active: true, ..ended.clone() }, [true; 3]),
+            (Alarm { pending_clear, ..ended }, [true; 3]),
+        ] {
+            let times = [604_799_999, 604_800_000, 604_800_005].map(LogTime::new);
+            assert_eq!(times.map(|at| alarm.is_remembered(at)), expected, "{alarm:?}");
+        }
+    }
+
+    #[test]
+    fn a_late_alarm_is_noticed_at_its_commit() {
+        let facts = |it: &Alarm| (it.is_late(), it.is_recorded(), it.noticed().get());
+        let mut alarm = Alarm::new("warm", Etag::new(1), Severity::Low, LogTime::new(3));
+        assert_eq!(facts(&alarm), (false, false, 3));
+        for is_recorded in [false, true] {
+            alarm.late = Some(Late { noticed: LogTime::new(9), is_recorded, acted: None });
+            assert_eq!(facts(&alarm), (true, is_recorded, 9));
+        }
+    }
+
+    #[test]
+    fn only_an_open_unacknowledged_alarm_escalates_and_it_returns_to_its_first_severity() {
+        let (first, at) = (alarm("warm", Etag::new(1)), LogTime::new(1));
+        assert_eq!(Severity::ALL.map(|to| first.escalates_to(to)), [false, false, true, true]);
+        for handling in [Handling::Acknowledge, Handling::Clear] {
+            let mut handled = first.clone();
+            handled.handle(&handling, "ann", at).expect("it is open");
+            assert_eq!(handled.escalate(Severity::High), None);
+        }
+        let mut alarm = first;
+        for severity in [Severity::High, Severity::Critical] {
+            assert_eq!(alarm.escalate(severity), Some(Step::Escalated));
+        }
+        assert_eq!(alarm.deescalate(at), Some(Step::Deescalated));
+        assert_eq!((alarm.severity, alarm.escalation), (Severity::Medium, Escalation::Ended(at)));
+    }
+
+    #[test]
+    fn shelving_ends_on_time_and_a_cleared_alarm_takes_only_comments_up_to_twenty() {
+        let (mut alarm, at) = (alarm("warm", Etag::new(1)), LogTime::new(1));
+        alarm.handle(&Handling::Shelve { until: Some(LogTime::new(5)) }, "ann", at).expect("open");
+        assert_eq!([4, 5, 6].map(|at| alarm.is_shelved(LogTime::new(at))), [true, false, false]);
+        alarm.clear("ann", at);
+        alarm.handle(&Handling::Acknowledge, "ann", at).expect_err("it is cleared");
+        let comment = Handling::Comment { text: "seen".to_owned() };
+        assert_eq!((0..21).filter(|_| alarm.handle(&comment, "ann", at).is_ok()).count(), 20);
+    }
+
+    #[test]
+    fn a_deleted_device_keeps_only_an_alarm_with_a_budget_and_without_its_group_and_notices() {
+        let (plain, at, group) =
+            (alarm("warm", Etag::new(1)), LogTime::new(1), DeviceId::smallest());
+        assert_eq!(plain.after_deletion(at), None);
+        let spent = Alarm { spending: Spending { since: at, count: 1 }, ..plain };
+        let held = Alarm {
+            grouping: Grouping::HeldBy(group.clone()),
+            notices: Some(Box::default()),
+            response: Response::Waiting,
+            ..spent.clone()
+        };
+        assert_eq!((held.held_by(), held.common()), (Some(&group), None));
+        let cleared = Some(Note { at, by: String::new(), text: "device removed".to_owned() });
+        let kept = Alarm { is_active: false, cleared, response: Response::Skipped, ..spent };
+        assert_eq!(held.after_deletion(at), Some(kept));
     }
 }

@@ -129,18 +129,22 @@ fn is_activity(activity: Activity, effects: &[Effect]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
+    use crate::broker::Terms;
     use crate::change::Message;
-    use crate::device::Condition;
     use crate::device::Sender;
     use crate::device::{Channel, Qos};
+    use crate::device::{Condition, DeviceSpec};
     use crate::document::Object;
-    use crate::ids::{Etag, GenerationId, SessionEpoch};
+    use crate::ids::{Etag, GenerationId, NodeId, SessionEpoch, ShardCount};
     use crate::mailbox::Commands;
     use crate::operations::{
-        Connect, Create, Disconnect, PatchReported, Subscribe, Telemetry, UpdateTwin,
+        Connect, Create, Delete, DeleteCause, Disconnect, Join, JoinChild, PatchReported,
+        Subscribe, Telemetry, UpdateTwin,
     };
-    use crate::testing::spec;
+    use crate::testing::{apply_all, object, spec};
 
     /// The record keeps the time of a device's last activity: what it does or receives, except telemetry, and nothing that others
     /// do to it.
@@ -197,5 +201,104 @@ mod tests {
             will: None,
             is_lost: false
         })));
+    }
+
+    #[derive(Default)]
+    struct Shard(BTreeMap<DeviceId, Records>, Stream);
+
+    impl Shard {
+        fn apply(&mut self, id: &str, change: impl Into<DeviceChange>) -> Applied {
+            let id = id.parse().expect("a legal id");
+            apply_all(&mut self.0, &mut self.1, &id, &change.into(), LogTime::new(0)).remove(0).1
+        }
+
+        fn create(&mut self, id: &str, spec: DeviceSpec) -> Applied {
+            self.apply(id, Create { generation: GenerationId::new(1), spec })
+        }
+    }
+
+    fn connect() -> Connect {
+        Connect {
+            credentials: Etag::new(1),
+            clean_session: false,
+            node: None,
+            model_id: None,
+            will: None,
+            lost_at: None,
+            known_epoch: None,
+        }
+    }
+
+    fn disconnect(epoch: u64) -> Disconnect {
+        Disconnect { epoch: SessionEpoch::new(epoch), will: None, is_lost: false }
+    }
+
+    #[test]
+    fn a_child_sends_only_while_its_gateway_is_connected_but_can_always_leave() {
+        let mut shard = Shard::default();
+        let join = |epoch| JoinChild { gateway: SessionEpoch::new(epoch), node: NodeId::new(1, 0) };
+        let send = |epoch| Telemetry {
+            sender: Sender::Session(SessionEpoch::new(epoch)),
+            messages: Vec::new(),
+        };
+        shard.create("hall", spec());
+        shard.create("hall~pump", spec());
+        shard.apply("hall", connect());
+        for epoch in [1, 2] {
+            shard.apply("hall~pump", join(epoch)).outcome.expect("the gateway is connected");
+            shard.apply("hall~pump", send(epoch)).outcome.expect("both are connected");
+            shard.apply("hall", connect());
+            shard.apply("hall~pump", send(epoch)).outcome.expect_err("the gateway has moved");
+        }
+        shard.apply("hall~pump", disconnect(2)).outcome.expect("it needs no gateway");
+    }
+
+    #[test]
+    fn a_change_of_the_identity_of_a_user_wakes_the_publishers_and_new_tags_are_indexed() {
+        let wakes =
+            |applied: Applied| applied.effects.contains(&Effect::Wakeup(Wakeup::Publishers));
+        let mut shard = Shard::default();
+        let plain = shard.create("pump", DeviceSpec { tags: object("{site:north}"), ..spec() });
+        assert!(plain.retagged.is_some() && !wakes(plain));
+        let authentication = Authentication::Shared { user: "ann".to_owned() };
+        assert!(wakes(shard.create("fan", DeviceSpec { authentication, ..spec() })));
+        assert!(!wakes(shard.apply("fan", connect())));
+        assert!(wakes(shard.apply("fan", Delete::because(DeleteCause::Moved))));
+    }
+
+    #[test]
+    fn the_timer_of_a_session_runs_between_its_connections() {
+        let timers = |applied: Applied| {
+            let is_woken = applied.effects.contains(&Effect::Wakeup(Wakeup::Timers));
+            let moves =
+                applied.broker.into_iter().filter(|it| matches!(it, BrokerWrite::Timer(..)));
+            (moves.collect::<Vec<_>>(), is_woken)
+        };
+        let terms = Terms { expiry_s: 5, ..Terms::default() };
+        let join = Box::new(Join { connect: connect(), terms, shards: ShardCount::DEFAULT });
+        let (mut shard, due) = (Shard::default(), Some(LogTime::new(5_000)));
+        shard.create("pump", spec());
+        assert_eq!(timers(shard.apply("pump", join.clone())), (Vec::new(), false));
+        assert_eq!(
+            timers(shard.apply("pump", disconnect(1))),
+            (vec![BrokerWrite::Timer(None, due)], true)
+        );
+        assert_eq!(timers(shard.apply("pump", join)), (vec![BrokerWrite::Timer(due, None)], false));
+    }
+
+    #[test]
+    fn a_connection_loads_commands_only_if_some_wait_and_a_deletion_if_there_are_any() {
+        let mut device =
+            Device::new(DeviceId::smallest(), GenerationId::new(1), &spec(), 0, LogTime::new(0));
+        let changes: [DeviceChange; 2] =
+            [connect().into(), Delete::because(DeleteCause::Moved).into()];
+        for (counts, expected) in
+            [((0, 0), [false; 2]), ((0, 1), [false, true]), ((1, 0), [true; 2])]
+        {
+            (device.mailbox.waiting, device.mailbox.ended) = counts;
+            let loads =
+                |change| needs_commands(Some(&device), change, LogTime::new(0)) == Needs::All;
+            assert_eq!(changes.each_ref().map(loads), expected, "{counts:?}");
+        }
     }
 }

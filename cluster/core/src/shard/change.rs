@@ -77,3 +77,18 @@ impl Change {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Etag;
+    use crate::operations::{RunSessionTimer, Telemetry};
+
+    #[test]
+    fn a_full_disk_accepts_only_changes_that_free_room() {
+        let of_device = |change| Change::Device(DeviceId::smallest(), change);
+        let telemetry = Telemetry { sender: Sender::Request(Etag::new(1)), messages: Vec::new() };
+        assert!(!of_device(telemetry.into()).frees_room());
+        assert!(of_device(RunSessionTimer { logins_done: None }.into()).frees_room());
+    }
+}

@@ -373,3 +373,96 @@ impl NewCommand {
         }
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// Its message has 4 bytes, and it lives for a second. Its limits are small.
+    pub(crate) fn new(id: &str) -> NewCommand {
+        let limits = Limits {
+            depth_max: 3,
+            mailbox_bytes_max: 12,
+            command_bytes_max: 8,
+            ttl_ms_max: 1_000,
+            lock_ms: 100,
+            deliveries_max: 9,
+            ended_max: 2,
+            ended_ms: 9_000,
+        };
+        NewCommand {
+            id: id.parse().expect("a legal id"),
+            key: None,
+            ack: Ack::None,
+            expiry: Expiry::After { ms: 1_000 },
+            not_before: None,
+            message: Message("body".into()),
+            limits,
+        }
+    }
+
+    fn queued_at_500() -> Command {
+        new("a").queued(CommandSequence::new(1), LogTime::new(500), LogTime::new(1_500))
+    }
+
+    #[test]
+    fn a_command_may_live_for_the_longest_time_and_no_longer() {
+        let expires =
+            |ms| NewCommand { expiry: Expiry::After { ms }, ..new("a") }.expires(LogTime::new(5));
+        assert_eq!([0, 1, 1_000, 1_001].map(|ms| expires(ms).is_ok()), [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_command_may_have_been_delivered_if_it_was_sent_or_is_older_than_a_restore() {
+        let mut command = queued_at_500();
+        let restores = [None, Some(499), Some(500)].map(|at| at.map(LogTime::new));
+        assert_eq!(restores.map(|at| command.may_have_been_delivered(at)), [false, false, true]);
+        for at in 0..12 {
+            command.lock(None, DeliveryNumber::default(), None, LogTime::new(at));
+        }
+        assert!(command.may_have_been_delivered(None));
+        assert_eq!(command.deliveries, 12);
+        assert!(command.attempts.iter().map(|it| it.at.get()).eq(2..12), "it keeps the last ten");
+    }
+
+    #[test]
+    fn a_command_is_from_the_future_if_the_log_has_not_reached_its_last_step() {
+        let ended = State::Ended { ending: Ending::Purged, at: LogTime::new(700) };
+        let locked = State::Locked { until: LogTime::new(700) };
+        for (state, step) in [(State::Queued, 500), (locked, 600), (ended, 700)] {
+            let command = Command { state, ..queued_at_500() };
+            let times = [step - 1, step, step + 1].map(LogTime::new);
+            assert_eq!(times.map(|at| command.is_from_the_future(at)), [true, false, false]);
+        }
+    }
+
+    #[test]
+    fn a_schedule_moves_back_with_the_time_only_if_it_was_after_the_wrong_time() {
+        for (not_before, expected) in
+            [(499, (499, 1_499)), (500, (500, 1_500)), (501, (101, 1_100))]
+        {
+            let mut command =
+                Command { not_before: Some(LogTime::new(not_before)), ..queued_at_500() };
+            command.count_from(LogTime::new(100));
+            let begin = command.not_before.expect("it is scheduled");
+            assert_eq!((begin.get(), command.expires.get()), expected);
+            assert_eq!(
+                [LogTime::new(100), begin].map(|at| command.due(at)),
+                [begin, command.expires]
+            );
+        }
+    }
+
+    #[test]
+    fn a_sender_gets_feedback_for_the_endings_that_it_has_asked_for() {
+        for (ack, name, expected) in [
+            (Ack::None, None, [false, false]),
+            (Ack::Positive, Some("positive"), [true, false]),
+            (Ack::Negative, Some("negative"), [false, true]),
+            (Ack::Full, Some("full"), [true, true]),
+        ] {
+            let asked = [Ending::Completed, Ending::Expired].map(|ending| ack.asks_for(ending));
+            assert_eq!((ack.name(), asked), (name, expected));
+        }
+    }
+}

@@ -119,6 +119,10 @@ pub fn expire(all: &mut [Weighed], before: LogTime, bytes_max: u64) -> (usize, u
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::document::Object;
+    use crate::ids::Etag;
+    use crate::testing::spec;
+    use crate::twin::Twin;
 
     #[test]
     fn the_oldest_deletions_go_by_age_and_then_by_size() {
@@ -129,5 +133,45 @@ mod tests {
         assert_eq!(expire(&mut all, LogTime::new(20), 50), (0, 0));
         assert_eq!(expire(&mut all, LogTime::new(21), 50), (2, 0));
         assert_eq!(expire(&mut all, LogTime::new(21), 29), (2, 1));
+    }
+
+    fn deletion(offset: u64, successor: Option<Successor>) -> Deletion {
+        let (at, empty) = (LogTime::new(0), Object::new());
+        Deletion {
+            stamp: DeletionStamp { at, offset: Offset::new(offset) },
+            device: Device::new(DeviceId::smallest(), GenerationId::new(1), &spec(), 0, at),
+            twin: PackedTwin::new(Twin::new(Etag::new(1), &empty, &empty, at).expect("legal")),
+            owner: None,
+            is_with_device: false,
+            has_revoked: false,
+            former: Vec::new(),
+            successor,
+            alarms: None,
+        }
+    }
+
+    #[test]
+    fn a_reused_id_keeps_its_first_and_its_last_two_deletions() {
+        let mut all = vec![deletion(0, Some(Successor::Undeleted))];
+        for offset in 1..=5 {
+            all.push(deletion(offset, None));
+            note_reuse(&mut all);
+        }
+        let kept: Vec<_> =
+            all.iter().map(|it| (it.stamp.offset.get(), it.is_superseded())).collect();
+        assert_eq!(kept, [(0, true), (4, false), (5, false)]);
+        assert_eq!(all[2].successor, Some(Successor::Created));
+    }
+
+    #[test]
+    fn beyond_sixteen_former_ranges_the_oldest_two_are_joined() {
+        let range = |number: u64| Offset::new(10 * number)..Offset::new(10 * number + 5);
+        for (last, first_end) in [(0, 5), (15, 5), (16, 15)] {
+            let former = (0..last).map(range).collect();
+            let reused = Deletion { former, ..deletion(10 * last, Some(Successor::Created)) };
+            let all = reused.former_until(range(last).end);
+            assert_eq!(all[0], Offset::new(0)..Offset::new(first_end));
+            assert_eq!(all.last(), Some(&range(last)));
+        }
     }
 }

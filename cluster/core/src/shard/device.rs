@@ -311,6 +311,7 @@ pub(crate) fn check_etag(condition: Condition, current: Etag) -> Result<(), Refu
 mod tests {
     use super::*;
     use crate::operations::Update;
+    use crate::secret::SecretHash;
     use crate::testing::{key, spec};
 
     fn device() -> Device {
@@ -360,6 +361,28 @@ mod tests {
 
     #[test]
     fn a_key_never_shows_itself() {
-        assert!(!format!("{:?}", key(77)).contains("77"));
+        assert_eq!(format!("{:?}", key(77)), "Key(…)");
+        assert_eq!(key(77).as_bytes(), [77; 32]);
+    }
+
+    #[test]
+    fn keys_do_not_open_the_broker_and_only_tokens_find_their_device() {
+        let hash = |byte| SecretHash { digest: [byte; 32], stretching: None, imported: None };
+        let secrets = || Box::new(Secrets { current: hash(7), former: Some(hash(8)) });
+        for (it, expected) in [
+            (spec().authentication, ("sas", false, Vec::new())),
+            (Authentication::None, ("none", false, Vec::new())),
+            (Authentication::Password(secrets()), ("password", true, Vec::new())),
+            (Authentication::Token(secrets()), ("token", true, vec![[7; 32], [8; 32]])),
+        ] {
+            assert_eq!((it.name(), it.opens_broker(), it.tokens()), expected);
+        }
+    }
+
+    #[test]
+    fn an_asset_has_no_valid_credentials() {
+        let asset = Device { asset: Some(Box::default()), ..device() };
+        let refusal = Refusal::IsAsset { asset: asset.id.clone() };
+        assert_eq!(asset.check_credentials(asset.etag), Err(refusal));
     }
 }

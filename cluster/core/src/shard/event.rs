@@ -193,3 +193,32 @@ impl Event {
         if let Self::CommandEnded { ending, .. } = self { Some(*ending) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Etag;
+    use crate::testing::object;
+
+    #[test]
+    fn live_readers_get_an_event_without_its_values_but_learn_of_new_tags() {
+        let (values, version) = (object("{a:1}"), Version::new(1));
+        let bytes = object_footprint(&values);
+        let twin = Twin::new(Etag::new(1), &values, &values, LogTime::new(1)).expect("legal");
+        let written = Some(Written { version, properties: values.clone() });
+        let changed = |tags| {
+            let (desired, reported) = (written.clone(), written.clone());
+            let change = TwinChange { version, mode: TwinUpdate::Merge, tags, desired, reported };
+            Event::TwinChanged(Arc::new(change))
+        };
+        for (mut event, expected) in [
+            (Event::Created(Arc::new(twin)), (2 * bytes, bytes, false)),
+            (changed(Some(values.clone())), (3 * bytes, 0, true)),
+            (changed(None), (2 * bytes, 0, false)),
+        ] {
+            let before = event.footprint();
+            event.drop_values();
+            assert_eq!((before, event.footprint(), event.changes_tags()), expected);
+        }
+    }
+}

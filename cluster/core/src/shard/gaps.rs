@@ -201,4 +201,29 @@ mod tests {
         }
         assert_eq!(gaps.0.len(), 1 + READERS_MAX);
     }
+
+    #[test]
+    fn the_101st_reader_displaces_the_one_with_the_oldest_gap_unless_it_is_a_route() {
+        for (kind, count) in [(ReaderKind::ConsumerGroup, 100), (ReaderKind::Route, 101)] {
+            let mut gaps = Gaps::default();
+            let reader = |number: u64| kind.named(&number.to_string());
+            let mut add = |number, first, at| {
+                let gap = Gap::before(Offset::new(first), Offset::new(0), reader(number));
+                gaps.add(&gap, &Stream { at: LogTime::new(at), ..Stream::default() })
+            };
+            assert!((0..100).all(|number| add(number, 1, number)));
+            assert!(!add(0, 1, 100), "it is known");
+            assert!(add(99, 2, 101) && add(0, 2, 102) && add(100, 1, 103));
+            assert_eq!((gaps.0.len(), gaps.0[&reader(0)].count), (count, 2));
+            assert_eq!(gaps.0.contains_key(&reader(1)), kind == ReaderKind::Route);
+        }
+    }
+
+    #[test]
+    fn a_whole_page_has_no_gap_and_a_session_is_named_as_its_client_knows_it() {
+        let (first, reader) = (Offset::new(0), Reader::session(&DeviceId::client("ann", "a\nb")));
+        assert_eq!(reader, Reader { kind: ReaderKind::MqttSession, name: "ann a b".to_owned() });
+        let page = StreamPage { messages: Vec::new(), next: first.next(), first, removed: 0 };
+        assert_eq!(Gap::in_page(&page, first, Sources::ALL, || reader), None);
+    }
 }

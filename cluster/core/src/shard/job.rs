@@ -336,4 +336,38 @@ mod tests {
         assert_eq!(progress.counts, Counts { devices: 2, running: 1, succeeded: 1, failed: 0 });
         assert!(!progress.is_complete());
     }
+
+    #[test]
+    fn the_counts_of_shards_add_up() {
+        let counts = Counts { devices: 30, running: 3, succeeded: 4, failed: 5 };
+        assert_eq!(counts.pending(), 18);
+        assert_eq!(
+            counts.plus(counts),
+            Counts { devices: 60, running: 6, succeeded: 8, failed: 10 }
+        );
+        assert!(!Progress::default().is_complete() && !selected().is_complete());
+    }
+
+    #[test]
+    fn a_patch_follows_for_each_device_whose_type_accepts_it() {
+        let job = JobKey { start: LogTime::new(1), name: "job".to_owned() };
+        let (tags, refused) = (Some(Object::new()), [(ids()[0].clone(), State::Pending)].into());
+        let patch = UpdateTwin::merge(tags.clone(), None).into();
+        let work = Work::Patch {
+            devices: ids(),
+            tags,
+            desired: None,
+            refused: Some(refused),
+            generations: None,
+        };
+        assert_eq!(Step { job, number: 1, work }.follows(), [(ids()[1].clone(), patch)]);
+    }
+
+    #[test]
+    fn a_task_keeps_the_generation_that_the_search_has_found() {
+        let generations = Some([(ids()[1].clone(), GenerationId::new(7))].into());
+        let select = Work::Select { devices: ids(), next: None, generations };
+        let tasks = take(&mut Progress::default(), select, &[]);
+        assert_eq!([tasks[0].generation, tasks[1].generation], [None, Some(GenerationId::new(7))]);
+    }
 }

@@ -84,3 +84,21 @@ impl<T: Default> Lazy<T> {
         let Ok(()) = self.load(|| Ok::<_, std::convert::Infallible>(Some(T::default())));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_read_once_and_written_once_after_each_change() {
+        let mut record = Lazy::default();
+        for stored in [1, 2] {
+            assert_eq!(record.load(|| Ok::<_, ()>(Some(stored))), Ok(()));
+        }
+        assert_eq!((record.take_changed(), record.clone().into_changed()), (false, None));
+        *record.as_mut().expect("it is loaded") += 10;
+        assert_eq!(record.clone().into_changed(), Some(11));
+        assert_eq!([10, 11].map(|value| record == Lazy::stored(Some(value))), [false, true]);
+        assert_eq!([record.take_changed(), record.take_changed()], [true, false]);
+    }
+}

@@ -541,3 +541,130 @@ impl<'a> Mailbox<'a> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::tests::new;
+    use crate::device::{Channel, Qos};
+    use crate::testing::spec;
+
+    const FIRST: CommandSequence = CommandSequence::new(1);
+    const EPOCH: SessionEpoch = SessionEpoch::new(1);
+
+    struct Pump(Device, Commands);
+
+    impl Pump {
+        fn offline() -> Self {
+            let (id, generation) = (DeviceId::smallest(), GenerationId::new(1));
+            Self(Device::new(id, generation, &spec(), 0, LogTime::new(0)), Commands::default())
+        }
+
+        /// It listens, and the command `a` is on its way.
+        fn online() -> Self {
+            let mut pump = Self::offline();
+            pump.0.presence.connect(false, None, LogTime::new(0));
+            pump.0.presence.subscriptions.insert(Channel::Commands, Qos::AtLeastOnce);
+            pump.send(0, new("a")).expect("there is room");
+            pump
+        }
+
+        fn at<T>(&mut self, at: u64, change: impl FnOnce(&mut Mailbox<'_>) -> T) -> T {
+            let mut mailbox = Mailbox::new(&mut self.0, &mut self.1, LogTime::new(at));
+            let answer = change(&mut mailbox);
+            mailbox.finish();
+            answer
+        }
+
+        fn send(&mut self, at: u64, new: NewCommand) -> Result<(), Refusal> {
+            self.at(at, |it| it.send(&new)).map(drop)
+        }
+    }
+
+    fn keyed(id: &str, key: &str) -> NewCommand {
+        NewCommand { key: Some(key.to_owned()), ..new(id) }
+    }
+
+    #[test]
+    fn a_new_command_loads_the_others_only_if_it_has_a_key_or_a_timer_is_due() {
+        let (Pump(device, mut commands), plain) = (Pump::online(), new("b"));
+        let needs = |new, at| device.mailbox.needs(new, LogTime::new(at));
+        assert_eq!([needs(&plain, 99), needs(&plain, 100)], [Needs::One(&plain.id), Needs::All]);
+        assert_eq!(device.mailbox.needs(&keyed("b", "k"), LogTime::new(99)), Needs::All);
+        assert!(commands.are_all());
+        commands.others_due = device.mailbox.due;
+        assert!(!commands.are_all());
+    }
+
+    #[test]
+    fn a_handover_decides_the_lock_the_deliveries_and_the_remark() {
+        for (handover, until, deliveries_max, remark) in [
+            (Handover::Repeatable, 100, 9, Remark::Unconfirmed),
+            (Handover::Once, 1_000, 1, Remark::Unconfirmed),
+            (Handover::Expiring, 1_000, 9, Remark::Forwarded),
+        ] {
+            let mut pump = Pump::online();
+            let foreign = pump.at(1, |it| it.hand_over(EPOCH.next(), FIRST, handover));
+            assert_eq!(foreign, Err(Refusal::CommandNotLocked));
+            pump.at(1, |it| it.hand_over(EPOCH, FIRST, handover)).expect("it is locked");
+            let command = pump.1.loaded[&FIRST].clone();
+            assert_eq!(command.state, State::Locked { until: LogTime::new(until) });
+            assert_eq!((command.deliveries_max, command.remark), (deliveries_max, Some(remark)));
+            let cancelled = pump.at(2, |it| it.cancel(&command.id)).expect("it waits");
+            assert_eq!(cancelled.remark, Some(Remark::Unconfirmed));
+            assert_eq!(*cancelled, pump.1.loaded[&FIRST]);
+        }
+    }
+
+    #[test]
+    fn an_expired_command_is_not_fetched_even_before_its_timer_runs() {
+        let is_fetched = |at| {
+            let mut pump = Pump::offline();
+            pump.send(0, new("a")).expect("there is room");
+            pump.at(at, |it| it.fetch(None, NodeId::new(1, 0))).is_ok()
+        };
+        assert_eq!([999, 1_000, 1_001].map(is_fetched), [true, false, false]);
+    }
+
+    #[test]
+    fn a_purge_leaves_later_commands_and_only_the_last_ended_ones_are_remembered() {
+        let mut pump = Pump::offline();
+        for (at, id) in [(1, "a"), (2, "b"), (3, "c")] {
+            pump.send(at, new(id)).expect("there is room");
+        }
+        let purged = pump.at(4, |it| it.purge(Some(LogTime::new(2)), Some(LogTime::new(1))));
+        assert_eq!((purged, pump.1.loaded.len()), (Purged { count: 2, sent: 1 }, 3));
+        assert_eq!(pump.at(5, |it| it.purge(None, None)), Purged { count: 1, sent: 0 });
+        assert!(pump.1.loaded.values().map(|it| it.id.as_str()).eq(["b", "c"]));
+    }
+
+    #[test]
+    fn a_mailbox_fills_to_the_last_byte_and_only_a_replaced_command_makes_room() {
+        let sized = |bytes, new| NewCommand { message: Message(vec![0; bytes].into()), ..new };
+        let full = Err(Refusal::MailboxTooLarge { limit_bytes: 12 });
+        for mut pump in [Pump::offline(), Pump::online()] {
+            pump.send(0, new("a")).expect("there is room");
+            assert_eq!(pump.send(0, sized(8, keyed("b", "k"))), Ok(()));
+            assert_eq!(pump.send(0, sized(1, new("c"))), full);
+            assert_eq!(pump.send(0, sized(1, keyed("c", "other"))), full);
+            let is_on_its_way = pump.0.presence.live().is_some();
+            assert_eq!(pump.send(0, keyed("c", "k")).is_err(), is_on_its_way);
+        }
+    }
+
+    #[test]
+    fn an_abandoned_command_gives_way_only_to_a_newer_one_of_its_key_that_can_still_run() {
+        for (key, is_cancelled, is_waiting) in
+            [("k", false, false), ("k", true, true), ("x", false, true)]
+        {
+            let (mut pump, newer) = (Pump::online(), keyed("c", key));
+            pump.send(0, keyed("b", "k")).and(pump.send(0, newer.clone())).expect("there is room");
+            if is_cancelled {
+                pump.at(1, |it| it.cancel(&newer.id)).expect("it waits");
+            }
+            pump.at(2, |it| it.settle(EPOCH, FIRST.next(), Settlement::Abandon, None))
+                .expect("sent");
+            assert_eq!(pump.1.loaded[&FIRST.next()].is_waiting(), is_waiting, "{key}");
+        }
+    }
+}

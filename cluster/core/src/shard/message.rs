@@ -231,3 +231,59 @@ pub enum Live {
     #[n(2)]
     Missed(#[n(0)] u64),
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    pub(crate) fn stored(authentication: &'static str) -> StoredMessage {
+        StoredMessage {
+            shard: ShardId::FIRST,
+            offset: Offset::new(7),
+            at: LogTime::new(1),
+            device: "pump".parse().expect("a legal id"),
+            generation: GenerationId::new(1),
+            epoch: None,
+            authentication,
+            source: Source::Telemetry,
+            message: Message("body".into()),
+        }
+    }
+
+    #[test]
+    fn a_decoded_message_keeps_its_body_and_a_known_kind_of_authentication() {
+        for (name, kind, is_of_asset) in
+            [("token", "token", false), ("asset", "asset", true), ("new", "none", false)]
+        {
+            let bytes =
+                Bytes::from(minicbor::to_vec_with(stored(name), &mut Bytes::new()).unwrap());
+            let decoded: StoredMessage = minicbor::decode_with(&bytes, &mut bytes.clone()).unwrap();
+            assert_eq!((decoded.is_of_asset(), decoded), (is_of_asset, stored(kind)));
+        }
+    }
+
+    #[test]
+    fn each_source_has_a_lasting_bit_and_only_three_have_content() {
+        let such = |is: fn(Source) -> bool| {
+            Source::ALL.into_iter().filter(|it| is(*it)).collect::<Sources>()
+        };
+        assert_eq!(such(Source::has_samples).bits(), 0b01_0000_0001);
+        assert_eq!(such(Source::has_content).bits(), 0b11_0000_0001);
+        assert_eq!([Sources::ALL.bits(), Sources::EVENTS.bits()], [0b11_1111_1111, 0b1111_1110]);
+        assert_eq!(Sources::from_bits(0b110_0000_0000), Sources::PUBLICATIONS);
+        assert_eq!(Sources::SAMPLES.and(Sources::TELEMETRY), Sources::SAMPLES);
+    }
+
+    #[test]
+    fn thinning_removes_its_sources_of_its_devices_or_of_all() {
+        let (from, before) = (Offset::new(0), Offset::new(9));
+        for (devices, of_fan) in [([stored("sas").device].into(), false), (BTreeSet::new(), true)] {
+            let thinning = Thinning { from, before, devices, sources: Sources::TELEMETRY };
+            assert!(thinning.removes("pump", Source::Telemetry));
+            assert!(!thinning.removes("pump", Source::Alarms));
+            assert_eq!(thinning.removes("fan", Source::Telemetry), of_fan);
+        }
+    }
+}

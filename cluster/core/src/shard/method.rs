@@ -172,7 +172,8 @@ mod tests {
     #[test]
     fn a_name_has_1_to_100_characters_that_a_topic_can_carry() {
         for name in ["reboot", "a*b", "x.y-z_1!'|~%&^`", &"n".repeat(100)] {
-            assert!(name.parse::<MethodName>().is_ok(), "{name}");
+            let parsed: MethodName = name.parse().expect(name);
+            assert_eq!([parsed.as_str(), &parsed.to_string()], [name; 2]);
         }
         for character in "$()<>@,;:\\\"/[]?={}#+ \t\u{7f}é".chars() {
             let name = format!("a{character}");
@@ -183,5 +184,10 @@ mod tests {
         let length = 101;
         let long = "n".repeat(length).parse::<MethodName>();
         assert_eq!(long, Err(InvalidMethodName::TooLong { length }));
+    }
+
+    #[test]
+    fn the_failure_of_a_large_answer_names_the_limit_of_128_kib() {
+        assert!(MethodFailure::BadResponse.to_string().ends_with("larger than 131072 bytes"));
     }
 }

@@ -74,3 +74,36 @@ fn of_each(device: &Device, change: &DeviceChange) -> Vec<(DeviceId, DeviceChang
     let of = |module| (device.id.module(module), change.clone());
     device.modules.iter().map(of).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{Etag, GenerationId, LogTime, Offset};
+    use crate::operations::{Decide, Verdict};
+    use crate::testing::spec;
+
+    #[test]
+    fn a_device_has_fifty_modules_at_most_and_they_come_back_with_it() {
+        let id: DeviceId = "pump".parse().expect("a legal id");
+        let mut device = Device::new(id.clone(), GenerationId::new(1), &spec(), 0, LogTime::new(0));
+        for number in 0..=50 {
+            let module: ModuleId = format!("m{number}").parse().expect("a legal id");
+            if admit(Some(&device), &id.module(&module)).is_ok() {
+                device.modules.insert(module);
+            }
+        }
+        assert_eq!(undeleted_with(&device).len(), 50);
+    }
+
+    #[test]
+    fn a_child_needs_its_gateway_for_its_deletion_and_the_start_above_for_its_alarms() {
+        let [gateway, child] = ["hall", "hall~pump"].map(|id| id.parse::<DeviceId>().unwrap());
+        let delete = Delete::because(DeleteCause::Moved).into();
+        assert_eq!(owner_needed(&child, &delete), Some(gateway.clone()));
+        let (origin, cause) = (Etag::new(1), Offset::new(0));
+        let decide =
+            Decide { rule: "warm".to_owned(), origin, cause, verdict: Verdict::Clear }.into();
+        assert_eq!(owner_needed(&child, &decide), None);
+        assert_eq!(starts_needed(&child, &decide), [gateway]);
+    }
+}

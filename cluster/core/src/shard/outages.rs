@@ -392,6 +392,8 @@ mod tests {
         assert_eq!(deadline(9_000, &[(9_090, 9_100)]), 9_200);
         let often: Vec<_> = (2..30).map(|minute| (minute * 60, minute * 60 + 10)).collect();
         assert_eq!(deadline(60, &often), 320);
+        let needless_first = [(100, 110), (160, 160), (210, 210), (260, 260), (310, 310)];
+        assert_eq!(deadline(60, &needless_first), 320, "only a grace period that helps counts");
         let crash_loop: Vec<_> = (2..50).map(|minute| (minute * 60, minute * 60 + 59)).collect();
         assert!(deadline(60, &crash_loop) > 3_000);
     }
@@ -404,9 +406,9 @@ mod tests {
         let due = |all: &Outages, number: u32| all.of(family(number)).deadline(time(100), 60_000);
         assert_eq!([due(&outages, 0), due(&outages, 99)], [time(215), time(160)]);
         outages.add(time(200)..time(300));
-        outages.forget_old_holds(time(3_000));
+        outages.forget_old_holds(time(3_814));
         assert_eq!([due(&outages, 0), due(&outages, 99)], [time(360), time(160)]);
-        outages.forget_old_holds(time(4_000));
+        outages.forget_old_holds(time(3_815));
         assert_eq!(outages.holds, None);
     }
 
@@ -491,5 +493,139 @@ mod tests {
         outages.hear(time(9_000));
         outages.follow(time(9_000), time(210));
         assert_eq!(outages, Outages { heard: Some(time(210)), ..Outages::default() });
+    }
+
+    fn family(id: &str) -> FamilyHash {
+        FamilyHash::of(&id.parse().unwrap())
+    }
+
+    /// The family `pump` is held back for five seconds from each of these on.
+    fn held(seconds: &[u64]) -> Outages {
+        let mut outages = Outages::default();
+        for second in seconds {
+            outages.hold(family("pump"), time(*second));
+        }
+        outages
+    }
+
+    #[test]
+    fn a_hold_affects_only_timers_that_expire_after_its_start_and_three_times_at_most() {
+        let due = |all: &Outages, id: &str, since, length_s: u64| {
+            all.of(family(id)).deadline(time(since), length_s * 1_000).get() / 1_000
+        };
+        let once = held(&[150]);
+        let of = |id| [49, 50, 51, 55, 56].map(|length_s| due(&once, id, 100, length_s));
+        assert_eq!(of("quiet"), [149, 150, 161, 165, 156]);
+        assert_eq!(of("pump"), [149, 150, 206, 210, 211]);
+        assert_eq!(due(&once, "quiet", 152, 0), 152, "a timer without a length does not wait");
+        assert_eq!(due(&held(&[150, 210, 270, 330, 390]), "pump", 100, 60), 335);
+    }
+
+    #[test]
+    fn silence_allows_for_a_report_and_for_what_was_known_of_a_hold() {
+        let outages = held(&[150, 155]);
+        assert_eq!(outages.of(family("quiet")).silence_deadline(time(100), 50_000), time(160));
+        let pump = outages.of(family("pump"));
+        assert_eq!(pump.silence_deadline(time(100), 50_000), time(220));
+        let as_of = |at| pump.silence_deadline_as_of(time(100), 50_000, Some(time(at)));
+        assert_eq!([149, 150, 152, 160, 161].map(as_of), [160, 160, 217, 220, 220].map(time));
+    }
+
+    #[test]
+    fn a_count_is_in_doubt_from_the_start_of_a_hold_to_the_end_of_its_grace_period() {
+        let outages = held(&[150, 155]);
+        let pump = outages.of(family("pump"));
+        for (at, since, until) in [
+            (149, None, None),
+            (150, None, None),
+            (151, Some(150), Some(190)),
+            (160, None, Some(190)),
+            (190, None, None),
+            (191, None, None),
+        ] {
+            assert_eq!(pump.held_since(time(at)), since.map(time), "{at}");
+            assert_eq!(pump.doubt_until(time(at), 30_000), until.map(time), "{at}");
+        }
+    }
+
+    #[test]
+    fn the_lists_of_holds_get_shorter_with_the_64th_family() {
+        for (families, kept) in [(1, 32), (63, 32), (64, 8)] {
+            let mut outages = held(&[0]);
+            for number in 1..families {
+                outages.hold(family(&format!("fan-{number}")), time(0));
+            }
+            for minute in 1..40 {
+                outages.hold(family("pump"), time(minute * 60));
+            }
+            assert_eq!(outages.of(family("pump")).holds.len(), kept, "{families}");
+        }
+    }
+
+    #[test]
+    fn a_full_list_merges_the_closest_neighbours_of_its_older_half() {
+        let outage = |start, end| Outage::from(time(start)..time(end));
+        let mut periods = Vec::new();
+        for start in [0, 100, 110, 200, 202] {
+            append(&mut periods, time(start)..time(start + 1), 4);
+        }
+        let merged = Outage { heard_ms: 9_000, ..outage(100, 111) };
+        assert_eq!(periods, [outage(0, 1), merged, outage(200, 201), outage(202, 203)]);
+    }
+
+    #[test]
+    fn covering_joins_periods_that_touch_and_the_closest_ones_of_too_many() {
+        let ranges = |all: &[(u64, u64)]| -> Vec<_> {
+            all.iter().map(|it| time(it.0)..time(it.1)).collect()
+        };
+        for ((start, end), expected) in [
+            ((20, 50), vec![(10, 60)]),
+            ((55, 70), vec![(10, 20), (50, 70)]),
+            ((30, 40), vec![(10, 20), (30, 40), (50, 60)]),
+        ] {
+            let mut all = ranges(&[(10, 20), (50, 60)]);
+            cover(&mut all, time(start)..time(end), 3);
+            assert_eq!(all, ranges(&expected));
+        }
+        let mut all = ranges(&[(10, 20), (50, 60), (90, 95)]);
+        cover(&mut all, time(61)..time(70), 3);
+        assert_eq!(all, ranges(&[(10, 20), (50, 70), (90, 95)]));
+    }
+
+    #[test]
+    fn a_pause_of_more_than_five_seconds_is_an_outage_for_thirty_days() {
+        for (pause_ms, age_ms, count) in
+            [(5_000, 0, 0), (5_001, 2_592_000_000, 1), (5_001, 2_592_000_001, 0)]
+        {
+            let mut outages = Outages { heard: Some(time(0)), ..Outages::default() };
+            outages.follow(time(0), LogTime::new(pause_ms));
+            outages.hear(LogTime::new(pause_ms + age_ms));
+            assert_eq!(outages.periods.len(), count, "{pause_ms} {age_ms}");
+        }
+    }
+
+    #[test]
+    fn time_that_stands_still_changes_nothing_and_time_that_goes_back_drops_later_holds() {
+        let before = Outages { locked_out: Some(time(0)), ..held(&[100, 200]) };
+        let mut outages = before.clone();
+        outages.follow(time(200), time(200));
+        assert_eq!(outages, before);
+        outages.follow(time(200), time(105));
+        assert_eq!(outages.holds, held(&[100]).holds);
+    }
+
+    #[test]
+    fn the_lists_are_stored_apart_and_come_back_whole() {
+        let mut whole = Outages { heard: Some(time(9)), ..held(&[1]) };
+        whole.add(time(2)..time(3));
+        whole.lose(time(4)..time(5));
+        assert_eq!(whole.lost(), std::slice::from_ref(&(time(4)..time(5))));
+        let (mut rest, mut lists) = (whole.clone(), Outages::default());
+        rest.swap_lists(&mut lists);
+        assert_eq!(rest, Outages { heard: whole.heard, ..Outages::default() });
+        rest.swap_lists(&mut minicbor::decode(&minicbor::to_vec(&lists).unwrap()).unwrap());
+        assert_eq!(rest, whole);
+        let by_family = BTreeMap::from([(family("pump"), whole.periods)]);
+        assert_eq!(format!("{:?}", Holds::from(by_family.clone())), format!("{by_family:?}"));
     }
 }

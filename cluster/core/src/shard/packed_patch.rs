@@ -60,6 +60,8 @@ mod tests {
         let packed: PackedPatch = minicbor::decode(&bytes).unwrap();
         assert_eq!(minicbor::to_vec(&packed).unwrap(), bytes);
         assert_eq!(packed.unpack(), patch);
+        assert_eq!(packed.bytes(), bytes.len() as u64);
+        assert_eq!(format!("{packed:?}"), format!("{patch:?}"));
 
         let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(100), "]".repeat(100));
         let deep = PackedPatch::new(&parse_object(deep.as_bytes()).unwrap());

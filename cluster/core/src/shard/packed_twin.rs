@@ -83,6 +83,8 @@ mod tests {
             let packed: PackedTwin = minicbor::decode(&bytes).unwrap();
             assert_eq!(matches!(packed.0, Form::Large(_)), is_large);
             assert_eq!(minicbor::to_vec(&packed).unwrap(), bytes);
+            assert_eq!(*packed.tags(), tags);
+            assert_eq!(format!("{packed:?}"), format!("{twin:?}"));
             assert_eq!(packed.unpack(), twin);
         }
     }

@@ -141,7 +141,9 @@ impl PastStart {
 mod tests {
     use super::*;
     use crate::alarm::{Handling, Severity};
+    use crate::firmware::action::{Action, ActionState, CampaignKey, Membership};
     use crate::ids::Etag;
+    use crate::message::tests::stored;
     use crate::readings::layout::{Layout, TimeField};
     use crate::readings::samples::{self, Envelope};
 
@@ -232,10 +234,77 @@ mod tests {
         assert!(!start.show_alarm_event(&mut shown) && start.show_alarm(&mut shown));
         assert_eq!((shown.raised, &*shown.text, &shown.acknowledged), (time(100), "warm", &None));
         assert!(shown.comments.iter().map(|note| note.by.as_str()).eq(["bob"]));
-        for (reason, at, is_shown) in [("", 99, false), ("", 120, true), ("moved", 120, false)] {
+        for (reason, at, is_shown) in
+            [("", 99, false), ("", 100, true), ("", 120, true), ("moved", 120, false)]
+        {
             let mut ended = open.clone();
             ended.withdraw(reason, Offset::default(), time(at));
             assert_eq!(start.show_alarm_event(&mut ended), is_shown, "{reason} {at}");
+        }
+    }
+
+    #[test]
+    fn a_sample_between_a_start_and_a_former_time_is_shown_only_if_both_clocks_confirm_it() {
+        let start = PastStart { ahead: Some(LogTime::new(2_000_000)), ..start(1_000_000) };
+        let mut sample = samples::of(br#"{"t":1}"#, &received(CHANGE)).remove(0);
+        for (offset, stated, at, is_hidden) in [
+            (6, None, 1_000_000, true),
+            (7, None, 1_000_000, false),
+            (7, Some(999_999), 1_000_000, true),
+            (7, Some(1_000_000), 1_000_000, false),
+            (7, Some(1_300_000), 1_000_000, false),
+            (7, Some(1_300_001), 1_000_000, true),
+            (7, Some(1_999_999), 1_999_999, false),
+            (7, Some(1_999_999), 2_000_000, true),
+            (7, Some(2_000_000), 2_000_000, false),
+        ] {
+            let message = StoredMessage {
+                offset: Offset::new(offset),
+                at: LogTime::new(at),
+                ..stored("sas")
+            };
+            sample.stated = stated.map(LogTime::new);
+            assert_eq!(start.hides(&message, &sample), is_hidden, "{offset} {stated:?} {at}");
+        }
+    }
+
+    #[test]
+    fn a_later_start_above_counts_but_its_commands_do_not() {
+        let own = PastStart { last_command: CommandSequence::new(3), ..start(100) };
+        let above = |offset| PastStart { offset: Offset::new(offset), ..start(200) };
+        let inherited = PastStart { last_command: own.last_command, ..above(8) };
+        assert_eq!([6, 7, 8].map(|offset| own.below(above(offset))), [own, own, inherited]);
+    }
+
+    #[test]
+    fn a_campaign_is_shown_if_it_is_open_or_has_moved_since_the_start() {
+        for (start, state, changed, is_shown) in [
+            (PastStart::default(), ActionState::Failed, 0, true),
+            (start(100), ActionState::Working, 99, true),
+            (start(100), ActionState::Failed, 100, false),
+            (start(100), ActionState::Failed, 101, true),
+        ] {
+            let mut updates = Updates(vec![Membership {
+                campaign: CampaignKey { start: LogTime::new(0), name: "spring".to_owned() },
+                phase: 0,
+                was_connected: true,
+                previous: None,
+                update: Action { state, ..Action::waiting(LogTime::new(changed)) },
+                rollback: None,
+            }]);
+            assert_eq!(start.show_updates(&mut updates), is_shown, "{state:?} {changed}");
+        }
+    }
+
+    #[test]
+    fn an_alarm_is_shown_whole_if_its_rule_has_decided_after_the_start() {
+        for (raised, is_former, is_whole) in
+            [(99, None, false), (100, None, true), (100, Some(true), false)]
+        {
+            let raised = Alarm::new("warm", Etag::new(1), Severity::High, LogTime::new(raised));
+            let mut alarm = Alarm { is_former, ..raised };
+            assert!(PastStart::default().shows_whole(&alarm));
+            assert_eq!(start(100).show_alarm_event(&mut alarm), is_whole, "{alarm:?}");
         }
     }
 }

@@ -196,10 +196,11 @@ mod tests {
     fn nobody_is_live_after_the_end() {
         let mut presence = connected();
         let epoch = presence.epoch;
+        assert_eq!(presence.ended(), None);
         assert_eq!(presence.end(LogTime::new(2)), Some(epoch));
         assert_eq!(presence.end(LogTime::new(3)), None);
         presence.check_live(epoch).expect_err("it has ended");
-        assert_eq!(presence.changed, Some(LogTime::new(2)));
+        assert_eq!(presence.ended(), Some(LogTime::new(2)));
         assert_eq!(presence.active, Some(LogTime::new(1)), "an end is nothing that a device does");
     }
 

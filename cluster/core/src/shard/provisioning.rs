@@ -165,10 +165,42 @@ mod tests {
         for legal in ["a", "7", "Pump-7", "urn:dev:1.2_3", "a-", &long] {
             let id: RegistrationId = legal.parse().expect(legal);
             assert_eq!((id.as_str(), id.device().as_str()), (legal, legal));
+            assert_eq!([id.to_string(), id.folded()], [legal.to_owned(), legal.to_lowercase()]);
         }
         let longer = format!("{long}a");
         for illegal in ["", "-a", "a.", "a:", "a/b", "a b", "a%b", "ü", &longer] {
             assert_eq!(illegal.parse::<RegistrationId>(), Err(InvalidRegistrationId), "{illegal}");
+        }
+    }
+
+    #[test]
+    fn a_group_gets_no_foreign_device_and_only_a_new_own_enrollment_undoes_a_revocation() {
+        let named = |name: &str, is_group| EnrollmentName { name: name.to_owned(), is_group };
+        for (known, by, may_have, undoes) in [
+            (named("a", true), named("a", true), true, false),
+            (named("a", true), named("b", true), false, false),
+            (named("a", false), named("a", false), true, false),
+            (named("a", false), named("b", false), true, true),
+        ] {
+            let mut registration = Registration {
+                id: "pump".parse().expect("a legal id"),
+                enrollment: known,
+                created: LogTime::new(1),
+                updated: LogTime::new(5),
+                latest: Assignment::Initial,
+                hub: None,
+                certified_key: None,
+                is_revoked: false,
+            };
+            assert_eq!(
+                [false, true].map(|is_same| by.may_have(Some(&registration), is_same)),
+                [may_have, true]
+            );
+            assert_eq!(registration.check_revocation(&by, false), Ok(()));
+            registration.revoke();
+            assert_eq!(registration.etag(), Etag::new(6));
+            let is_accepted = |is_same| registration.check_revocation(&by, is_same).is_ok();
+            assert_eq!([false, true].map(is_accepted), [undoes, true], "{by:?}");
         }
     }
 }

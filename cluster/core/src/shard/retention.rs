@@ -128,6 +128,13 @@ mod tests {
         })
     }
 
+    #[test]
+    fn a_message_stays_for_its_whole_age() {
+        let policy = Retention { age_ms_max: Some(10), bytes_max: None };
+        let is_old = |now| policy.is_old(LogTime::new(5), LogTime::new(now));
+        assert_eq!([14, 15, 16].map(is_old), [false, false, true]);
+    }
+
     proptest! {
         #[test]
         fn retention_takes_nothing_younger_nor_leaves_less_than_the_policy_says(

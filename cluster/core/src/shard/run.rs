@@ -99,14 +99,17 @@ impl RulesProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::operations::Verdict;
 
     #[test]
     fn a_run_after_another_one_is_refused_and_changes_nothing() {
+        let (origin, cause) = (Etag::new(1), Offset::new(0));
+        let decide = Decide { rule: "warm".to_owned(), origin, cause, verdict: Verdict::Clear };
         let run = |number, next| Run {
             number,
             next: Some(Offset::new(next)),
             until: LogTime::new(next),
-            decisions: Vec::new(),
+            decisions: vec![(DeviceId::smallest(), decide.clone())],
             remembered: Vec::new(),
             saved: None,
             generations: None,
@@ -114,10 +117,17 @@ mod tests {
         let mut progress = RulesProgress::default();
         progress.apply(&run(0, 5)).expect("the first");
         progress.apply(&run(1, 9)).expect("the second");
-        let before = progress;
+        let before = RulesProgress { runs: 2, next: Some(Offset::new(9)), until: LogTime::new(9) };
         for late in [run(0, 5), run(1, 9), run(3, 10)] {
             progress.apply(&late).expect_err("there was another one");
             assert_eq!(progress, before);
         }
+    }
+
+    #[test]
+    fn the_checked_items_begin_at_the_checkpoint() {
+        let [from, end] = [3, 8].map(Offset::new);
+        let saved = |checked| Saved { from, checked, ..Saved::default() }.checked_offsets();
+        assert_eq!([None, Some((end, LogTime::new(1)))].map(saved), [from..from, from..end]);
     }
 }

@@ -134,6 +134,9 @@ mod tests {
         assert_eq!(heavy([("a", 900), ("b", 20), ("c", 30)]), ["a"]);
         assert_eq!(heavy([("a", 900), ("b", 800), ("c", 30)]), ["a", "b"], "two floods");
         assert_eq!(heavy([("a", 90), ("b", 50), ("c", 30)]), [""; 0], "an uneven fleet");
+        assert_eq!(heavy([("a", 100), ("b", 25)]), [""; 0], "four times as much");
+        assert_eq!(heavy([("a", 101), ("b", 25)]), ["a"]);
+        assert_eq!(heavy([("a", 100), ("b", 50), ("c", 1)]), ["a", "b"], "half of the largest");
         assert_eq!(heavy([("a", 90), ("b", 90)]), [""; 0]);
         assert_eq!(heavy([("a", 90)]), [""; 0], "no other device to protect");
         assert_eq!(heavy([]), [""; 0]);
@@ -162,17 +165,20 @@ mod tests {
     struct Model {
         stream: Stream,
         chunks: Vec<ChunkSummary>,
+        shares: Shares,
     }
 
     impl Model {
         /// A chunk for each entry.
         fn new(entries: impl IntoIterator<Item = Vec<(DeviceId, u64)>>) -> Self {
-            let mut model = Self { stream: Stream::default(), chunks: Vec::new() };
+            let mut model =
+                Self { stream: Stream::default(), chunks: Vec::new(), shares: Shares::default() };
             for runs in entries.into_iter().filter(|runs| !runs.is_empty()) {
                 let first = model.stream.next;
                 let end = first.plus(runs.len() as u64);
                 model.stream.next = end;
                 model.stream.bytes += bytes_of(&runs);
+                model.shares.add(runs.clone());
                 let (at, sources, stored) = (LogTime::new(0), BTreeMap::new(), bytes_of(&runs));
                 model.chunks.push(ChunkSummary { first, end, at, runs, sources, stored });
             }
@@ -181,9 +187,7 @@ mod tests {
 
         /// One step of a leader.
         fn plan(&self, policy: &Retention) -> Option<Cut> {
-            let mut shares = Shares::default();
-            shares.add(self.chunks.iter().flat_map(|chunk| chunk.runs.clone()));
-            let heavy = shares.heavy();
+            let heavy = self.shares.heavy();
             if heavy.is_empty() {
                 // Only a few, as a leader reads them.
                 let oldest = self.chunks.iter().take(3).cloned();
@@ -198,6 +202,7 @@ mod tests {
         }
 
         fn carry_out(&mut self, cut: &Cut) {
+            self.shares.take(&cut.taken);
             let (_, writes) = apply_stream(&mut self.stream, &cut.change);
             if let [ShardWrite::DropMessages(first)] = writes[..] {
                 self.chunks.retain(|chunk| chunk.first >= first);
@@ -246,6 +251,9 @@ mod tests {
             model.retain(bytes_max);
             let left: u64 = model.chunks.iter().map(|chunk| bytes_of(&chunk.runs)).sum();
             prop_assert_eq!(model.stream.bytes, left);
+            let mut shares = Shares::default();
+            shares.add(model.chunks.iter().flat_map(|chunk| chunk.runs.clone()));
+            prop_assert_eq!(model.shares, shares);
             prop_assert!(left >= bytes_max.min(had), "too much went");
             prop_assert!(left <= bytes_max + 3_000, "more than a chunk was forgotten");
         }

@@ -87,6 +87,7 @@ mod tests {
             let is_thinned = matches!(&cut.change, Some(StreamChange::Thin(Thin { thinning, bytes, .. }))
                 if thinning.sources == Sources::of(source) && *bytes == cut.bytes);
             assert_eq!(is_thinned, cut.bytes > 0);
+assert!(cut.before.get() > 0, "a plan that passes nothing");
             (cut.before.get(), cut.bytes)
         })
     }
@@ -98,5 +99,14 @@ mod tests {
         assert_eq!(planned(connections, None, Some(20)), (6, 20), "half of its 40 bytes");
         assert_eq!(planned(connections, None, None), (0, 0));
         assert_eq!(planned(Source::Commands, Some(7_500), None), (5, 0), "there are none");
+    }
+
+    #[test]
+    fn a_limit_grows_by_the_compression_of_the_stream() {
+        let retention = Retention { age_ms_max: None, bytes_max: Some(50) };
+        let limit = SourceLimit { source: Source::Connections, retention };
+        let stream = Stream { bytes: 900, ..Stream::default() };
+        let bytes_max = |stored| limit.uncompressed(&stream, stored).retention.bytes_max;
+        assert_eq!([300, 0].map(bytes_max), [Some(150), Some(50)]);
     }
 }

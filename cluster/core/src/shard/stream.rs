@@ -252,6 +252,7 @@ impl Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::restore::Stage;
 
     #[test]
     fn log_time_never_falls() {
@@ -260,6 +261,53 @@ mod tests {
         assert_eq!(stream.advance(LogTime::new(5)), LogTime::new(7));
         let year = LogTime::new(365 * 24 * 3_600_000);
         assert_eq!(stream.advance(year), year);
+        assert_eq!(stream.set_back_from, None);
         assert_eq!(stream.advance(LogTime::new(8)), LogTime::new(8), "it was wrong before");
+        assert_eq!(stream.set_back_from, Some(year));
+    }
+
+    #[test]
+    fn only_a_reader_before_a_hole_of_its_source_or_of_the_audit_log_may_lack_items() {
+        let mut stream = Stream::default();
+        stream.note_holes(Sources::TELEMETRY, Offset::new(5));
+        let lacks =
+            |source| [4, 5, 6].map(|from| stream.may_lack(Sources::of(source), Offset::new(from)));
+        let sources = [Source::Telemetry, Source::Alarms, Source::Audit];
+        assert_eq!(sources.map(lacks), [[true, false, false], [false; 3], [true; 3]]);
+    }
+
+    #[test]
+    fn a_timer_on_the_clock_sees_a_pause_that_no_entry_has_shown_yet() {
+        let (mut stream, [start, now]) = (Stream::default(), [0, 9_000].map(LogTime::new));
+        assert_eq!(stream.outages_at(now).periods, []);
+        stream.expect_heartbeats();
+        assert_eq!(stream.outages_at(now).periods, [(start..now).into()]);
+        assert_eq!(stream.outages().periods, []);
+    }
+
+    #[test]
+    fn the_counters_follow_appending_sealing_and_indexing() {
+        let [sealed, indexed, next] = [3, 5, 9].map(Offset::new);
+        let mut stream = Stream { next, bytes: 10, cuts: CutCount::new(4), ..Stream::default() };
+        assert_eq!(stream.append(&[]), None);
+        stream.weigh(7);
+        stream.sealed = SealState { until: sealed, changes: 2, rolled: None };
+        assert_eq!((stream.bytes, stream.history_version()), (17, 6));
+        assert_eq!((stream.unindexed(), stream.sealed.rolled_until()), (sealed..next, sealed));
+        (stream.indexed, stream.sealed.rolled) = (Some(indexed), Some(next));
+        assert_eq!((stream.unindexed(), stream.sealed.rolled_until()), (indexed..next, next));
+    }
+
+    #[test]
+    fn only_publications_before_a_restore_are_discarded() {
+        let at = LogTime::new(1);
+        let last = Restore { at, stage: Stage::Resumed, discards_until: Some(at) };
+        let (offsets, feedback) = (Jumps::new(Some(5..90)), Jumps::default());
+        let restored = Restored { last, offsets, feedback, formerly_discarded: None };
+        let stream = Stream { restored: Some(Box::new(restored)), ..Stream::default() };
+        assert_eq!(
+            [4, 5, 90].map(|it| stream.has_discarded(Offset::new(it))),
+            [true, false, false]
+        );
     }
 }

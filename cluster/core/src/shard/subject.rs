@@ -259,3 +259,73 @@ impl<'a> Subject<'a> {
         Ok(answer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::Retain;
+    use crate::command::tests::new;
+    use crate::ids::{CommandSequence, GenerationId, Offset};
+    use crate::restore::{EARLIEST, Restore, Restored, Stage};
+    use crate::testing::spec;
+
+    fn on_pump<T>(
+        records: &mut Records,
+        mut stream: Stream,
+        act: impl FnOnce(&mut Subject<'_>) -> T,
+    ) -> T {
+        let id = "pump".parse().expect("a legal id");
+        act(&mut Subject::new(&id, records, &mut stream, LogTime::new(0)))
+    }
+
+    #[test]
+    fn the_will_of_a_connection_from_before_a_restore_is_dropped() {
+        let last =
+            Restore { at: EARLIEST.plus_ms(5_000), stage: Stage::Held, discards_until: None };
+        let (offsets, feedback) = Default::default();
+        let restored = Restored { last, offsets, feedback, formerly_discarded: None };
+        let stream = Stream { restored: Some(Box::new(restored)), ..Stream::default() };
+        let published = |epoch| {
+            on_pump(&mut Records::default(), stream.clone(), |it| {
+                let device =
+                    Device::new(it.id.clone(), GenerationId::new(1), &spec(), epoch, it.at);
+                it.set_client(Some(device));
+                it.set_will(Some(Message("gone".into())));
+                it.publish_will();
+                it.applied.appended.len()
+            })
+        };
+        assert_eq!([4, 5, 6].map(published), [0, 1, 1]);
+    }
+
+    #[test]
+    fn a_conditional_post_replaces_only_the_message_of_its_sender_or_of_the_named_account() {
+        let admits = |retainer: &str| {
+            let retainers = [("door".to_owned(), retainer.to_owned())].into();
+            let broker = Some(Box::new(BrokerRecords { retainers, ..BrokerRecords::default() }));
+            let (topic, replaces) = ("door".to_owned(), Some("bob".to_owned()));
+            let retain = Some(Retain { topic, expires: None, is_empty: false, replaces });
+            let post = Post { key: None, message: Message("open".into()), retain };
+            let mut records = Records { broker, ..Records::default() };
+            on_pump(&mut records, Stream::default(), |it| it.admits(&post, "ann"))
+        };
+        assert_eq!(["ann", "bob", "eve"].map(admits), [true, true, false]);
+    }
+
+    #[test]
+    fn an_operation_takes_what_the_shell_has_loaded_and_leaves_absent_records_unwritten() {
+        let former = Vec::from_iter(Some(Offset::new(1)..Offset::new(2)));
+        let command = new("a").queued(CommandSequence::new(1), LogTime::new(0), LogTime::new(9));
+        let commands = Commands { loaded: [(command.sequence, command)].into(), others_due: None };
+        let mut records = Records { commands: Some(commands.clone()), ..Records::default() };
+        on_pump(&mut records, Stream::default(), |it| {
+            assert_eq!(it.waiting_commands().count(), 1);
+            assert_eq!([it.take_commands(), it.take_commands()], [Some(commands), None]);
+            it.set_former(former.clone());
+            assert_eq!([it.take_former(), it.take_former()], [former, Vec::new()]);
+            it.set_remote(None);
+            it.change_deletions(Vec::clear);
+        });
+        assert!(!records.remote.take_changed() && !records.deletions.take_changed());
+    }
+}

@@ -131,6 +131,28 @@ mod tests {
         assert!(regressions.is_empty());
     }
 
+    #[test]
+    fn a_query_corrects_a_stamp_only_until_the_log_has_regained_its_time() {
+        let (mut all, [to, from]) = (TimeRegressions::default(), [10, 90].map(LogTime::new));
+        let found = |all: &TimeRegressions| [4, 5, 6].map(|it| all.found_at(Offset::new(it), from));
+        all.follow(Offset::new(5), from, to);
+        all.follow(Offset::new(6), to, to);
+        assert_eq!(found(&all), [to, from, from]);
+        assert_eq!([4, 5].map(|it| all.appended(Offset::new(it), from)), [to, from]);
+        assert!(all.repeated().is_empty());
+        all.follow(Offset::new(7), to, from);
+        assert_eq!((found(&all), all.repeated()), ([from; 3], to..LogTime::new(91)));
+    }
+
+    #[test]
+    fn only_the_last_sixteen_regressions_are_kept() {
+        let mut all = TimeRegressions::default();
+        for offset in 0..18 {
+            all.follow(Offset::new(offset), LogTime::new(90), LogTime::new(10));
+        }
+        assert!(all.iter().map(|it| it.offset.get()).eq(2..18));
+    }
+
     proptest! {
         #[test]
         fn later_messages_were_appended_later(stamps in prop::collection::vec(0_u64..100, 0..REGRESSIONS_MAX)) {

@@ -544,6 +544,65 @@ mod tests {
             })
     }
 
+    #[test]
+    fn each_section_of_properties_holds_32_kilobytes_and_not_a_byte_more() {
+        for (last, is_accepted) in [(4_095, true), (4_096, false)] {
+            let mut full: Object =
+                (0..7).map(|key| (key.to_string(), Value::Text("x".repeat(4_095)))).collect();
+            full.insert("z".to_owned(), Value::Text("x".repeat(last)));
+            let (mut twin, at) = (twin("{}"), LogTime::new(11));
+            assert_eq!(twin.report(None, &full, at).is_ok(), is_accepted);
+            assert_eq!(twin.update(TwinUpdate::Merge, None, Some(&full), at).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
+    fn the_size_of_a_twin_counts_both_sections_and_a_removal_is_a_write() {
+        let mut twin = twin("{a:1}");
+        twin.report(None, &object("{b:1,c:2}"), LogTime::new(11)).expect("legal");
+        assert_eq!(twin.json_size(), 7 + 13);
+        twin.remove_reported(&object("{c:null}"), LogTime::new(12));
+        assert_eq!((twin.json_size(), twin.reported.version), (7 + 7, Version::new(3)));
+        twin.renumber(Floor(100));
+        assert_eq!((twin.etag, twin.reported.version), (Etag::new(100), Version::new(99)));
+    }
+
+    #[test]
+    fn a_writer_may_send_an_offer_back_but_cannot_change_or_remove_it() {
+        let mut twin = twin("{a:1}");
+        merge(&mut twin, "{firmware:[1]}", 11).expect("legal");
+        for (mode, given, written) in [
+            (TwinUpdate::Merge, "{a:1,firmware:[1]}", Some("{a:1}")),
+            (TwinUpdate::Merge, "{firmware:[2]}", None),
+            (TwinUpdate::Merge, "{firmware:null}", None),
+            (TwinUpdate::Replace, "{b:2}", Some("{b:2,firmware:[1]}")),
+        ] {
+            let kept = twin.keeping_offers(mode, Some(&object(given)));
+            assert_eq!(kept.ok().flatten(), written.map(object), "{given}");
+        }
+    }
+
+    #[test]
+    fn only_a_replacement_makes_configurations_write_again() {
+        for (mode, count) in [(TwinUpdate::Merge, 1), (TwinUpdate::Replace, 0)] {
+            let mut twin = twin("{}");
+            twin.configured.applied.insert("base".to_owned(), 1);
+            twin.update(mode, None, None, LogTime::new(11)).expect("legal");
+            assert_eq!(twin.configured.applied.len(), count);
+        }
+    }
+
+    #[test]
+    fn metadata_beyond_64_levels_is_not_decoded() {
+        let leaf = || Metadata::leaf(LogTime::new(1), FIRST_VERSION);
+        let above = |inner, _| Metadata { members: [("a".to_owned(), inner)].into(), ..leaf() };
+        let decodes = |depth| {
+            let bytes = minicbor::to_vec((0..depth).fold(leaf(), above)).unwrap();
+            minicbor::decode::<Metadata>(&bytes).is_ok()
+        };
+        assert_eq!([64, 65].map(decodes), [true, false]);
+    }
+
     proptest! {
         #[test]
         fn metadata_mirrors_the_properties(start in section(), patches in prop::collection::vec(patch(), 0..8)) {

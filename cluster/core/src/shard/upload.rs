@@ -95,14 +95,16 @@ mod tests {
         assert_eq!(uploads.begin(ids[UPLOADS_MAX], now, until), full);
         assert!(uploads.has(ids[0], now) && !uploads.has(ids[0], until));
         uploads.begin(ids[UPLOADS_MAX], until, LogTime::new(20)).expect("the others are over");
-        assert_eq!(uploads.0.len(), 1);
+        assert!(uploads.0.keys().map(|id| id.get()).eq([10]));
     }
 
     #[test]
     fn uploads_from_a_clock_that_was_ahead_keep_no_place() {
-        let ahead = LogTime::new(30 * AHEAD_MS_MAX);
-        let mut uploads: Uploads =
-            (0..UPLOADS_MAX as u128).map(|id| (UploadId::new(id), ahead)).collect();
-        assert_eq!(uploads.begin(UploadId::new(99), LogTime::new(1), LogTime::new(10)), Ok(()));
+        for (end, has_room) in [(86_400_010, false), (86_400_011, true)] {
+            let mut uploads: Uploads =
+                (0..10).map(|id| (UploadId::new(id), LogTime::new(end))).collect();
+            let begun = uploads.begin(UploadId::new(99), LogTime::new(1), LogTime::new(10));
+            assert_eq!(begun.is_ok(), has_room, "{end}");
+        }
     }
 }

@@ -186,4 +186,23 @@ mod tests {
         let decided = Debounce::new(0).decide(&findings, &Alarms::new());
         assert_eq!(decided.len(), ACTIVE_PER_CHECK_MAX + 1);
     }
+
+    #[test]
+    fn a_check_has_a_hundred_alarms_at_most_and_a_new_text_takes_no_place() {
+        let active = (0..98).map(|number| format!("down:{number:03}")).chain(["full:1".to_owned()]);
+        let alarms = active.map(|name| (name.clone(), alarm(&name, Etag::new(0)))).collect();
+        let mut findings = Findings::default();
+        for subject in ["000", "100", "101", "102"] {
+            findings.add(DOWN, subject, Some("new".to_owned()));
+        }
+        let raised = Debounce::new(0).raises(&findings, &alarms);
+        let names: Vec<_> = raised.iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["down:000", "down:100", "down:101"]);
+    }
+
+    #[test]
+    fn an_alarm_of_the_hub_has_a_reserved_id_and_names_its_check() {
+        assert_eq!(id().as_str(), "@hub");
+        assert_eq!(["node-down:3:4", "warm"].map(check_of), [Some("node-down"), None]);
+    }
 }

@@ -244,3 +244,151 @@ impl Alarm {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alarm::Handling;
+    use crate::alarm::tests::alarm;
+    use crate::ids::Offset;
+
+    fn call(notification: &str, step: u32, contact: &str, at: u64) -> Call {
+        let (notification, contacts) = (notification.to_owned(), vec![contact.to_owned()]);
+        Call { notification, step, contacts, at: LogTime::new(at), is_lapsed: false, scope: None }
+    }
+
+    fn take(alarm: &mut Alarm, call: Call) -> bool {
+        alarm.call(call, &Details::default())
+    }
+
+    fn tell(alarm: &mut Alarm, contact: &str, news: News, at: u64) {
+        let (contact, severity, at) = (contact.to_owned(), alarm.severity, LogTime::new(at));
+        alarm.record_told(Told { contact, news, severity, at, among: 0 });
+    }
+
+    fn handled(mut alarm: Alarm, handling: Handling) -> Alarm {
+        alarm.handle(&handling, "eve", LogTime::new(0)).expect("it is open");
+        alarm
+    }
+
+    /// The first step of `day` has called Ann, and the second one Bob.
+    fn called() -> Alarm {
+        let mut alarm = alarm("warm", Etag::new(1));
+        assert!(
+            take(&mut alarm, call("day", 0, "ann", 1))
+                && take(&mut alarm, call("day", 1, "bob", 2))
+        );
+        alarm
+    }
+
+    fn news(alarm: &Alarm) -> [Option<News>; 2] {
+        ["ann", "bob"].map(|contact| alarm.news_for(contact))
+    }
+
+    #[test]
+    fn a_notification_takes_its_steps_in_order_until_a_person_attends() {
+        let mut alarm = called();
+        let is_taken = |step| take(&mut alarm.clone(), call("day", step, "cy", 3));
+        assert_eq!([0, 1, 2, 3].map(is_taken), [false, false, true, false]);
+        for handling in [Handling::Acknowledge, Handling::Clear] {
+            assert!(!take(&mut handled(called(), handling), call("day", 2, "cy", 3)));
+        }
+        alarm.end(Offset::default(), LogTime::new(3));
+        assert!(take(&mut alarm, call("night", 0, "cy", 3)), "the rule is no person");
+        assert_eq!(alarm.calls().len(), 3);
+
+        let mut first = Alarm { notices: None, ..alarm };
+        let details = Details { tags: vec![("a".to_owned(), "b".to_owned())], values: Vec::new() };
+        assert!(first.call(call("day", 0, "ann", 1), &details));
+        assert!(take(&mut first, call("day", 1, "bob", 2)));
+        assert_eq!(first.notices.map(|it| it.details), Some(details), "they are read once");
+    }
+
+    #[test]
+    fn after_shelving_a_notification_starts_again() {
+        let mut alarm = called();
+        tell(&mut alarm, "ann", News::Raised, 2);
+        let mut alarm = handled(alarm, Handling::Shelve { until: Some(LogTime::new(10)) });
+        assert_eq!(news(&alarm), [None, None]);
+        assert_eq!(news(&handled(alarm.clone(), Handling::Clear)), [Some(News::Cleared); 2]);
+        assert!(!take(&mut alarm, call("day", 0, "ann", 9)));
+        assert!(take(&mut alarm, call("day", 0, "ann", 10)));
+        assert_eq!(news(&alarm), [Some(News::Raised), None]);
+        let lapsed = Call { is_lapsed: true, ..call("day", 1, "bob", 2) };
+        assert_eq!(alarm.calls(), [lapsed, call("day", 0, "ann", 10)]);
+        assert!(take(&mut alarm, call("night", 0, "bob", 11)));
+        assert_eq!(news(&alarm), [Some(News::Raised); 2], "a call that has not lapsed counts");
+    }
+
+    #[test]
+    fn a_contact_gets_each_piece_of_news_once() {
+        let mut alarm = called();
+        assert_eq!(news(&alarm), [Some(News::Raised), Some(News::Unacknowledged)]);
+        assert_eq!(alarm.news_for("cy"), None);
+        tell(&mut alarm, "ann", News::Raised, 1);
+        assert_eq!(alarm.pending(), ["bob"]);
+        alarm.escalate(Severity::High);
+        assert_eq!(alarm.news_for("ann"), Some(News::Escalated));
+        tell(&mut alarm, "ann", News::Escalated, 3);
+        assert_eq!(alarm.news_for("ann"), None);
+
+        let mut alarm = handled(alarm, Handling::Deescalate);
+        assert_eq!(news(&alarm), [Some(News::Acknowledged), Some(News::Raised)]);
+        assert_eq!(alarm.pending(), ["bob"]);
+        tell(&mut alarm, "ann", News::Acknowledged, 4);
+        assert_eq!(alarm.news_for("ann"), None);
+
+        let mut alarm = handled(alarm, Handling::Clear);
+        assert_eq!(alarm.pending(), ["ann", "bob"]);
+        tell(&mut alarm, "ann", News::Cleared, 5);
+        assert_eq!(news(&alarm), [None, Some(News::Cleared)]);
+    }
+
+    #[test]
+    fn beyond_32_messages_an_alarm_forgets_the_oldest_but_not_the_last_of_a_contact() {
+        let mut alarm = called();
+        for at in 0..34 {
+            tell(&mut alarm, if at == 0 { "ann" } else { "bob" }, News::Raised, at);
+        }
+        let times: Vec<_> = alarm.told().iter().map(|told| told.at.get()).collect();
+        assert_eq!(times, [0].into_iter().chain(3..34).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn an_earlier_alarm_is_settled_by_its_all_clear_or_by_any_later_message() {
+        let mut alarm = called();
+        for (contact, raised) in [("ann", 5), ("bob", 4), ("ann", 4)] {
+            alarm.record_all_clear(contact, LogTime::new(raised));
+        }
+        assert_eq!(alarm.all_clears.as_ref().map(Vec::len), Some(2));
+        tell(&mut alarm, "cy", News::Raised, 9);
+        let settled = |contact| [4, 5, 6].map(|at| alarm.has_settled(contact, LogTime::new(at)));
+        let expected = [[true, true, false], [true, false, false], [true; 3], [false; 3]];
+        assert_eq!(["ann", "bob", "cy", "dan"].map(settled), expected);
+    }
+
+    #[test]
+    fn a_notice_has_a_lasting_id_and_is_urgent_until_a_person_attends() {
+        let example = Notice::example(LogTime::new(7));
+        assert_eq!(example.id(), "3eaf0038cd0ed4ea-7");
+        let Alarm { text, advice, notices, .. } = example.alarm.clone();
+        assert_eq!([text, advice], ["Test of this contact", "No action is needed."]);
+        assert_eq!(notices.expect("it has details").details.values[0].0, "temperature");
+        assert!(example.is_urgent());
+        for handling in [Handling::Acknowledge, Handling::Clear] {
+            assert!(!Notice { alarm: handled(called(), handling), ..example.clone() }.is_urgent());
+        }
+        let was_detailed = |among| {
+            let (mut notice, contact, at) = (example.clone(), "ann".to_owned(), LogTime::new(8));
+            notice.alarm.record_told(Told {
+                contact,
+                news: News::Raised,
+                severity: Severity::Low,
+                at,
+                among,
+            });
+            notice.was_detailed()
+        };
+        assert_eq!([0, 1, 10, 11].map(was_detailed), [false, true, true, false]);
+    }
+}
