@@ -339,3 +339,30 @@ fn tagged(
     };
     records.into_iter().map(device).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use drover_core::ids::GenerationId;
+
+    use super::*;
+    use crate::storage::observed::while_replacing;
+
+    /// The device is the first of the second batch, so its twin is read ahead. Time is paused, so that one page reaches it.
+    #[tokio::test(start_paused = true)]
+    async fn the_twin_of_a_deleted_device_selects_no_new_one_with_its_id() {
+        for (condition, others, is_indexed) in [
+            ("tags.floor < 2", SCANNED_MAX, false),
+            ("tags.floor < 2 AND tags.site = 'north'", LOOKUPS_AT_ONCE, true),
+        ] {
+            let statement = format!("SELECT deviceId FROM devices WHERE {condition}");
+            let statement = Query::parse(&statement).expect("a query");
+            let pages = while_replacing(others, |storage| {
+                query(storage, ShardId::FIRST, &statement, None, None, 10).expect("a page").0
+            });
+            assert!(pages.iter().all(|page| page.is_indexed == is_indexed));
+            let rows = pages.iter().flat_map(|page| &page.rows);
+            let found: BTreeSet<_> = rows.map(|row| row.generation).collect();
+            assert_eq!(found, BTreeSet::from([GenerationId::new(1)]), "{condition}");
+        }
+    }
+}

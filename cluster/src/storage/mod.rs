@@ -46,6 +46,8 @@ pub(crate) mod losses;
 pub mod mailbox;
 pub mod manifest;
 pub mod measured;
+#[cfg(test)]
+pub(crate) mod observed;
 pub mod occupancy;
 pub mod positions;
 pub mod readings;

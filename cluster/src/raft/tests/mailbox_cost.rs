@@ -1,12 +1,11 @@
 //! Tests that a new command costs a replica's store the same in a deep mailbox as in a shallow one.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drover_core::change::{Batch as Entries, Change, DeviceChange, Message};
-use drover_core::ids::{DeviceId, GroupId, LogTime, Span};
+use drover_core::ids::{DeviceId, GroupId, LogTime};
 use drover_core::mailbox::{Ack, Expiry, Limits, NewCommand};
 use openraft::storage::RaftStateMachine;
 
@@ -14,11 +13,8 @@ use super::changes::create;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{Entry, EntryPayload, Proposal, log_id};
 
+use crate::storage::observed::{Call, Observed};
 use crate::storage::simulated::{Behaviour, SimulatedDisk};
-use crate::storage::{
-    Batch, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit, Storage,
-    Table, Usage,
-};
 use crate::wire::record;
 
 const DISK: Behaviour = Behaviour { sync_us_max: 0, failing_syncs_per_mille: 0 };
@@ -33,70 +29,16 @@ struct Counts {
 }
 
 impl Counts {
+    fn add(&self, call: Call) {
+        match call {
+            Call::Get => self.gets.fetch_add(1, Ordering::Relaxed),
+            Call::Scan { records } => self.scanned.fetch_add(records, Ordering::Relaxed),
+            Call::Write { writes } => self.writes.fetch_add(writes, Ordering::Relaxed),
+        };
+    }
+
     fn take(&self) -> [usize; 3] {
         [&self.gets, &self.scanned, &self.writes].map(|count| count.swap(0, Ordering::Relaxed))
-    }
-}
-
-#[derive(Debug)]
-struct Counting {
-    storage: Arc<dyn Storage>,
-    counts: Arc<Counts>,
-}
-
-impl Storage for Counting {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.counts.gets.fetch_add(1, Ordering::Relaxed);
-        self.storage.get(table, key)
-    }
-
-    fn scan(
-        &self,
-        table: Table,
-        range: Range<Vec<u8>>,
-        order: Order,
-        limit: ScanLimit,
-    ) -> Result<Vec<Record>, Error> {
-        let found = self.storage.scan(table, range, order, limit)?;
-        self.counts.scanned.fetch_add(found.len(), Ordering::Relaxed);
-        Ok(found)
-    }
-
-    fn write(&self, batch: Batch) -> Result<(), Error> {
-        self.counts.writes.fetch_add(batch.writes.len(), Ordering::Relaxed);
-        self.storage.write(batch)
-    }
-
-    fn sync(&self, done: OnDurable) {
-        self.storage.sync(done);
-    }
-
-    fn fences(&self) -> Result<Vec<(GroupId, Fence)>, Error> {
-        self.storage.fences()
-    }
-
-    fn write_fence(&self, group: GroupId, fence: Fence) {
-        self.storage.write_fence(group, fence);
-    }
-
-    fn write_fence_now(&self, group: GroupId, fence: Fence) -> Result<(), Error> {
-        self.storage.write_fence_now(group, fence)
-    }
-
-    fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {
-        self.storage.export(span, chunk_bytes)
-    }
-
-    fn import(&self, span: Span) -> Result<Box<dyn Import>, Error> {
-        self.storage.import(span)
-    }
-
-    fn usage(&self) -> Result<Usage, Error> {
-        self.storage.usage()
-    }
-
-    fn files(&self) -> &Files {
-        self.storage.files()
     }
 }
 
@@ -110,8 +52,8 @@ struct Replica {
 impl Replica {
     fn new() -> Self {
         let counts = Arc::new(Counts::default());
-        let storage = Arc::new(SimulatedDisk::new(1, DISK).open());
-        let storage = Counting { storage, counts: Arc::clone(&counts) };
+        let (storage, noted) = (SimulatedDisk::new(1, DISK).open(), Arc::clone(&counts));
+        let storage = Observed::new(storage, move |call| noted.add(call));
         let group = GroupId::from_number(1).expect("a legal group");
         let (machine, _) = StateMachine::open(Arc::new(storage), group).expect("an empty group");
         Self { machine, counts, index: 0 }
