@@ -44,9 +44,9 @@ impl Twins {
         shard: ShardId,
         device: &DeviceId,
     ) -> Result<Option<Records>, Error> {
-        let twin = self.twin(storage, shard, device)?;
-        let both = state::device(storage, shard, device)?.zip(twin);
-        Ok(both.map(|(device, twin)| Records(device, twin)))
+        // The identity comes first. Otherwise rules could decide on a new device by the twin of a deleted one with its id.
+        let Some(identity) = state::device(storage, shard, device)? else { return Ok(None) };
+        Ok(self.twin(storage, shard, device)?.map(|twin| Records(identity, twin)))
     }
 
     pub(crate) fn twin(
@@ -77,11 +77,26 @@ impl Twins {
 
 #[cfg(test)]
 mod tests {
+    use drover_core::document::Value;
     use drover_core::documents::{members, text};
     use proptest::prelude::*;
 
     use super::*;
+    use crate::storage::observed::while_replacing;
     use crate::wire::testing;
+
+    #[test]
+    fn a_new_device_never_has_the_twin_of_a_deleted_one() {
+        let pump: DeviceId = "pump".parse().expect("a legal id");
+        let all = while_replacing(0, |storage| {
+            Twins::default().read(storage, ShardId::FIRST, &pump).expect("readable")
+        });
+        for records in all {
+            let Records(device, twin) = records.expect("a device");
+            let is_former = device.generation.get() == 1;
+            assert!(is_former || twin.tags.get("floor") == Some(&Value::Integer(2)));
+        }
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(4))]
