@@ -565,9 +565,8 @@ impl<'s> Reading<'s> {
     /// Drops the state of a deleted device. Its id may have a device again, which has none of its alarms.
     fn forget(&mut self, device: &DeviceId, at: LogTime, cause: Offset) -> Result<(), Error> {
         self.engine.choose(device, None, &Known::default(), at, cause);
-        // A replay may find the state of that new device, and could not rebuild it.
-        let saved = rules::remembered(self.storage, self.shard, device)?;
-        if saved.iter().map(|it| it.through).max().is_some_and(|through| through <= cause) {
+        // A replay does not come here, and no state is ahead of the position. So this one has no item of a new device.
+        if !rules::remembered(self.storage, self.shard, device)?.is_empty() {
             self.stale.insert(device.clone());
         }
         Ok(())
