@@ -25,7 +25,7 @@ pub(crate) use view::{Cost, Page, Read, ReadError, ShardView};
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, ShardId};
 use futures::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
 use crate::shard::shared::Shared;
@@ -69,14 +69,22 @@ async fn serve<R: Read>(
             response => return response,
         };
         fetched = Some(file.name);
-        fetch(shared, file).await?;
+        fetch(shared, file, deadline).await?;
     }
 }
 
 /// A replica may lead before it has all files, and a read then waits for those that it needs (H4).
-fn fetch(shared: &Shared, file: Box<HistoryFile>) -> BoxFuture<'_, Response<()>> {
+///
+/// Nothing cancels the read of a peer. Without the deadline, the retries of devices could take all room for such reads (P6).
+fn fetch(
+    shared: &Shared,
+    file: Box<HistoryFile>,
+    deadline: Instant,
+) -> BoxFuture<'_, Response<()>> {
     Box::pin(async move {
-        match shared.history.fetch(&file, None).await {
+        let fetched = timeout_at(deadline, shared.history.fetch(&file, None)).await;
+        let what = || format!("the queue for files of history at node {}", shared.config.node);
+        match fetched.map_err(|_| Failure::Busy { what: what() })? {
             Err(storage::Error::Full { free_bytes, .. }) => {
                 Err(Failure::DiskFull { node: shared.config.node.to_string(), free_bytes })
             }
