@@ -90,7 +90,7 @@ pub(crate) struct ShardView<'a> {
     pub(crate) shard: ShardId,
     pub(crate) shared: &'a Shared,
     replica: Replica,
-    deadline: Instant,
+    pub(crate) deadline: Instant,
 }
 
 impl<'a> ShardView<'a> {

@@ -230,8 +230,8 @@ async fn is_member(view: &ShardView<'_>, group: &str, member: &str) -> Response<
     let shards = view.shared.meta().ok_or(Failure::NotInitialized)?.shard_count;
     let home = ShardId::of(&session, shards);
     let read = IsMember { session, group: group.to_owned() };
-    let deadline = Instant::now() + view.shared.config.limits.deadline;
-    route(view.shared, home, &read, deadline).await.map_err(|_| Failure::Unknown)
+    // The group is locked meanwhile. With a deadline of its own, each waiting poll would delay all later ones by that much.
+    route(view.shared, home, &read, view.deadline).await.map_err(|_| Failure::Unknown)
 }
 
 async fn commit(view: &ShardView<'_>, change: impl Into<StreamChange>) -> Response<()> {
