@@ -95,11 +95,9 @@ fn once() -> BoxedStrategy<DeviceChange> {
     once.boxed()
 }
 
-pub(super) fn change() -> BoxedStrategy<DeviceChange> {
-    let entry = (".{0,4}", option::of(message()));
-    let entry = entry.prop_map(|(name, value)| Entry::new(name.into(), value.map(|it| it.0)));
+fn join() -> impl Strategy<Value = Box<Join>> {
     let join = (posts(), any::<(u32, u32, bool, Option<u64>)>(), option::of(".{0,4}"));
-    let join = join.prop_map(|(will, terms, device_type)| {
+    join.prop_map(|(will, terms, device_type)| {
         let (will_delay_s, expiry_s, is_gateway, seed) = terms;
         let login = seed.map(login);
         let (credentials, clean_session) = (Etag::new(1), true);
@@ -125,7 +123,12 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             },
             shards: shards(),
         })
-    });
+    })
+}
+
+pub(super) fn change() -> BoxedStrategy<DeviceChange> {
+    let entry = (".{0,4}", option::of(message()));
+    let entry = entry.prop_map(|(name, value)| Entry::new(name.into(), value.map(|it| it.0)));
     let child = (device_id(), sender(), vec(message(), 0..2), patches());
     let child = child.prop_map(|(child, sender, messages, reported)| ChildPart {
         child,
@@ -153,7 +156,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
         ),
         once(),
         parcel().prop_map(DeviceChange::from),
-        join.prop_map(DeviceChange::from),
+        join().prop_map(DeviceChange::from),
         any::<(u64, u64)>().prop_map(|(epoch, node)| {
             JoinChild { gateway: SessionEpoch::new(epoch), node: NodeId::from_u64(node) }.into()
         }),
