@@ -157,3 +157,45 @@ impl Definition {
         if let Spec::LinkedHub(hub) = self.content.spec() { Some(hub) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::definitions::fixtures::{assert_room, parsed, stored};
+    use crate::testing::object;
+
+    #[test]
+    fn an_enrollment_names_its_hubs_and_may_leave_the_choice_to_a_webhook() {
+        let read = |json| {
+            let read = Allocation::read(&mut Members::given(&parsed(json))).map_err(|it| it.path);
+            read.map(|it| (it.hubs.join(" "), it.webhook.map(|webhook| webhook.url.0)))
+        };
+        let hubs = |names: &str| Ok((names.to_owned(), None));
+        assert_eq!(read(json!({"iotHubHostName": ""})), hubs(""));
+        assert_eq!(read(json!({"iotHubs": ["A", "b"], "iotHubHostName": "c"})), hubs("a b"));
+        assert_eq!(read(json!({"iotHubs": [], "iotHubHostName": "C"})), hubs("c"));
+        assert_eq!(read(json!({"iotHubs": ["a"], "allocationPolicy": "static"})), hubs("a"));
+        let custom = |policy: Option<&str>, url| {
+            let webhook = json!({ "webhookUrl": url });
+            read(json!({"allocationPolicy": policy, "customAllocationDefinition": webhook}))
+        };
+        for url in ["https://a", "http://a"] {
+            assert_eq!(custom(Some("custom"), url), Ok((String::new(), Some(url.to_owned()))));
+        }
+        let path = "customAllocationDefinition.webhookUrl".to_owned();
+        assert_eq!(custom(Some("custom"), "ftp://a"), Err(path));
+        assert_eq!(custom(None, "https://a"), Err("allocationPolicy".to_owned()));
+    }
+
+    #[test]
+    fn up_to_50_hubs_are_linked_by_their_host_names() {
+        let hub = object("{allocationWeight:2}");
+        assert_room(Kind::LinkedHub, [&hub; 2], 50);
+        assert_eq!(stored(Kind::LinkedHub, "a", &hub).linked_hub().map(|it| it.weight), Some(2));
+        let names = ["hub-1.example:443", &"a".repeat(259), &"a".repeat(260), "Hub", ""];
+        let is_legal = names.map(|name| LinkedHub::check_name(name).is_ok());
+        assert_eq!(is_legal, [true, true, false, false, false]);
+    }
+}

@@ -288,3 +288,85 @@ fn similar<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<Strin
 fn invalid(path: &str, problem: String) -> MetaRefusal {
     MetaRefusal::InvalidDefinition { path: path.to_owned(), problem }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::definitions::All;
+    use crate::definitions::fixtures::{LEGAL, assert_paths, may_delete, parsed};
+    use crate::testing::{define, object};
+
+    fn inputs(count: usize, input: &serde_json::Value) -> serde_json::Value {
+        let all: BTreeMap<_, _> = (0..count).map(|number| (format!("i{number}"), input)).collect();
+        json!({ "inputs": all })
+    }
+
+    #[test]
+    fn an_asset_has_limits() {
+        let ids = |count| json!((0..count).map(|it| format!("d{it}")).collect::<Vec<_>>());
+        assert_paths(
+            Kind::Asset,
+            &Object::new(),
+            [
+                (json!({"label": "ä".repeat(64)}), LEGAL),
+                (json!({"label": "ä".repeat(65)}), "label"),
+                (inputs(32, &ids(1)), LEGAL),
+                (inputs(33, &ids(1)), "inputs"),
+                (inputs(1, &ids(1_000)), LEGAL),
+                (inputs(1, &ids(1_001)), "inputs"),
+                (inputs(1, &json!({"where": "1 = 1"})), "inputs.i0"),
+                (inputs(1, &json!({"where": "tags.a = 1", "and": 2})), "inputs.i0"),
+            ],
+        );
+        assert_eq!(Asset::read(&object("{since:2s}")).map(|it| it.since_ms), Ok(2_000));
+    }
+
+    #[test]
+    fn only_16_conditions_may_read_all_devices() {
+        let asset = |count, condition| parsed(inputs(count, &json!({ "where": condition })));
+        let mut all = All::new();
+        let mut put = |name, document| define(&mut all, Kind::Asset, name, document).is_ok();
+        assert!(put("a", asset(15, "tags.a > 1")) && put("b", asset(1, "tags.a > 1")));
+        assert!(!put("c", asset(1, "tags.a > 1")));
+        assert!(put("c", asset(1, "tags.a = 1")), "the index serves it");
+        assert!(put("b", asset(1, "tags.a > 2")), "it replaces one");
+    }
+
+    #[test]
+    fn a_condition_follows_only_the_tags_that_it_names() {
+        let selector = Selector::parse("tags.hall = 3").unwrap();
+        assert_eq!(selector.statement(), "SELECT deviceId FROM devices WHERE tags.hall = 3");
+        let row = |tags| Selector::row(&"pump".parse().unwrap(), &object(tags));
+        let rows = ["{hall:3}", "{hall:3,floor:1}", "{hall:4}"].map(row);
+        assert_eq!(rows.each_ref().map(|it| selector.matches(it)), [true, true, false]);
+        assert_eq!(
+            rows.each_ref().map(|it| selector.is_affected(&rows[0], it)),
+            [false, false, true]
+        );
+    }
+
+    #[test]
+    fn an_asset_keeps_its_type_and_its_members_and_sums_no_counter() {
+        let readings = json!({"a": {"formula": "SUM(m.kwh) + SUM(m.power) + MAX(m.hours)"}});
+        let mut all = All::new();
+        for (kind, name, document) in [
+            (Kind::DeviceType, "hall", parsed(json!({"every": "10s", "readings": readings}))),
+            (Kind::Asset, "line", Object::new()),
+            (Kind::Asset, "site", object("{type:hall,inputs:{m:[line,meter]}}")),
+        ] {
+            define(&mut all, kind, name, document).expect(name);
+        }
+        may_delete(&all, Kind::DeviceType, "hall").expect_err("the site has it");
+        may_delete(&all, Kind::Asset, "line").expect_err("the site has it");
+        may_delete(&all, Kind::Asset, "site").expect("it is the root");
+        let meter = object("{readings:{kwh:{counter:true},hours:{counter:true},power:{}}}");
+        let (meter, id) = (DeviceType::read(&meter).unwrap(), "meter".parse().unwrap());
+        let hall = all[&(Kind::DeviceType, "hall".to_owned())].device_type().unwrap();
+        let needs = hall.asset.as_ref().unwrap().formulas.needs();
+        let problems: Vec<_> =
+            needs.iter().filter_map(|it| it.summed_counter(&id, &meter)).collect();
+        assert!(matches!(&problems[..], [it] if it.starts_with("kwh of meter is")), "{problems:?}");
+    }
+}

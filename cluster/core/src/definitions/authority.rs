@@ -161,6 +161,8 @@ mod tests {
         assert!(matches!(refused, Err(MetaRefusal::DefinitionAlreadyExists { .. })), "{refused:?}");
         let refusal = MetaRefusal::AuthorityAlreadyExists { name: "factory".to_owned() };
         assert_eq!(create(&mut all, "other", b"factory"), Err(refusal));
+        create(&mut all, "largest", &[0; 16_384]).expect("16 KiB");
+        create(&mut all, "larger", &[0; 16_385]).expect_err("one byte more");
     }
 
     #[test]

@@ -293,6 +293,7 @@ fn decimal(members: &mut Members<'_>, key: &str) -> Result<Option<f64>, Violatio
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::definitions::fixtures::assert_room;
     use crate::testing::object;
 
     const TILE: &str = "{device:pump,module:ai,reading:flow,show:figure,width:3,label:Flow}";
@@ -336,7 +337,10 @@ mod tests {
             ("{show:consumption,reading:kwh,per:week}", "per"),
             ("{show:consumption,reading:kwh,by:site}", "by"),
             ("{show:table,readings:[]}", "readings"),
+            ("{show:table,readings:[a b]}", "readings"),
+            ("{show:map,latitude:a b}", "latitude"),
             ("{show:sql}", "statement"),
+            ("{show:sql,statement:a/b}", "statement"),
             ("{show:alarms,severity:dire}", "severity"),
             ("{show:switch,device:pump}", "property"),
             ("{show:switch,device:pump,property:run,reported:$version}", "reported"),
@@ -370,5 +374,18 @@ mod tests {
         let charts: Vec<_> = charts.iter().map(String::as_str).collect();
         assert_eq!(read(&charts[1..]), Ok(Board));
         assert_eq!(read(&charts), Err("tiles[32].device".to_owned()));
+    }
+
+    #[test]
+    fn a_chart_has_8_lines_a_drawing_64_points_and_a_hub_500_boards() {
+        let list = |item, count| vec![item; count].join(",");
+        let chart =
+            |n| format!("{{device:a,reading:t,lines:[{}]}}", list("{device:a,reading:u}", n));
+        let point = "{device:a,reading:t,x:1,y:1}";
+        let drawing = |n| format!("{{show:drawing,drawing:a,points:[{}]}}", list(point, n));
+        assert_eq!(read(&[&chart(7), &drawing(64)]), Ok(Board));
+        assert_eq!(read(&[&chart(8)]), Err("tiles[0].lines".to_owned()));
+        assert_eq!(read(&[&drawing(65)]), Err("tiles[0].points".to_owned()));
+        assert_room(Kind::Board, [&board(&[]); 2], 500);
     }
 }

@@ -114,6 +114,7 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::definitions::fixtures::stored;
     use crate::definitions::{All, Kind};
     use crate::documents::{members, text};
     use crate::testing::{define, object};
@@ -127,13 +128,13 @@ mod tests {
     #[test]
     fn a_logo_is_a_small_image_whose_content_decides_its_media_type() {
         for (signature, media_type) in FORMATS {
-            let largest = encoded(signature, LOGO_BYTES_MAX);
+            let largest = encoded(signature, 32_768);
             let logo = Branding::read(&largest).expect("legal").logo.expect("a logo");
             assert_eq!(logo.media_type, media_type);
             define(&mut All::new(), Kind::Branding, Branding::NAME, largest).expect("it fits");
         }
         for (document, path) in [
-            (encoded(b"RIFF", LOGO_BYTES_MAX + 1), "base64"),
+            (encoded(b"RIFF", 32_769), "base64"),
             (encoded(b"<script>", 20), "base64"),
             (members([("svg", text("<svg/>".repeat(6_000)))]), "svg"),
             (object("{svg:<html/>}"), "svg"),
@@ -145,5 +146,14 @@ mod tests {
             assert_eq!(Branding::read(&document).expect_err("refused").path, path);
         }
         define(&mut All::new(), Kind::Branding, "other", Object::new()).expect_err("only one");
+    }
+
+    #[test]
+    fn a_branding_has_a_name_of_up_to_40_characters_and_may_have_an_svg() {
+        let name = "ä".repeat(40);
+        let document = members([("name", text(&name)), ("svg", text("<svg/>"))]);
+        let logo = Some(Logo { media_type: "image/svg+xml", bytes: b"<svg/>".to_vec() });
+        let definition = stored(Kind::Branding, Branding::NAME, &document);
+        assert_eq!(definition.branding(), Some(&Branding { name, logo }));
     }
 }

@@ -322,3 +322,139 @@ impl Definition {
         if let Spec::Campaign(campaign) = self.content.spec() { Some(campaign) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::definitions::All;
+    use crate::definitions::fixtures::{
+        LEGAL, assert_paths, copies, may_delete, parsed, stored, with,
+    };
+    use crate::firmware::state::{Actions, Status};
+    use crate::ids::LogTime;
+    use crate::testing::define;
+
+    fn campaign(status: Status, more: serde_json::Value) -> Object {
+        let plan = json!({"firmware": "pump:2", "devices": "*", "url": "https://hub"});
+        let mut document = with(&parsed(plan), more);
+        let state = State { status, ..State::new(LogTime::new(1)) };
+        document.insert("state".to_owned(), Value::Object(state.document()));
+        document
+    }
+
+    fn plan(more: serde_json::Value) -> Plan {
+        *Campaign::read(&campaign(Status::Running, more)).expect("it is legal").plan
+    }
+
+    fn image() -> Object {
+        let [sha256, sha1, md5] = [64, 40, 32].map(|digits| "a".repeat(digits));
+        parsed(json!({"file": "f", "size": 1, "sha256": sha256, "sha1": sha1, "md5": md5}))
+    }
+
+    #[test]
+    fn a_plan_has_defaults_and_gives_its_times_in_milliseconds() {
+        let usual = plan(json!({}));
+        assert_eq!((usual.product(), usual.version(), usual.rolls_back()), ("pump", "2", true));
+        assert_eq!([usual.devices_max, usual.per_minute, usual.at_once], [None; 3]);
+        let times = |it: &Plan| [it.soak_ms(), it.grace_ms(), it.deadline_ms()];
+        assert_eq!(times(&usual), [3_600_000, 120_000, 86_400_000]);
+        let window = json!({"from": "02:30", "to": "23:59", "days": ["tue"]});
+        let own = plan(json!({"soak": "7s", "onHarm": "stop", "atOnce": 1, "window": window}));
+        assert_eq!(times(&own), [7_000, 700, 86_400_000]);
+        assert_eq!((own.rolls_back(), own.at_once), (false, Some(1)));
+        let days = DAYS.map(|day| day == "tue");
+        assert_eq!(own.window, Some(Window { days, from: 150, to: 1_439, zone: "UTC".to_owned() }));
+        let daily = plan(json!({"window": {"from": "0:00", "to": "1:00"}}));
+        assert_eq!(daily.window.map(|it| it.days), Some([true; 7]));
+    }
+
+    #[test]
+    fn phases_grow_to_all_devices_and_other_mistakes_name_their_key() {
+        let phases =
+            |count| (1..count).map(|it| json!(it)).chain([json!("100%")]).collect::<Vec<_>>();
+        let url = |bytes: usize| {
+            format!("https://{}", "h".repeat(bytes - "firmwarepump:2devices*urlhttps://".len()))
+        };
+        assert_paths(
+            Kind::Campaign,
+            &campaign(Status::Running, json!({})),
+            [
+                (json!({"phases": ["5", "0.5%", "10%", 20, "100%"]}), LEGAL),
+                (json!({"phases": phases(16)}), LEGAL),
+                (json!({"phases": phases(17)}), "phases"),
+                (json!({"phases": [0, "100%"]}), "phases"),
+                (json!({"phases": ["0%", "100%"]}), "phases"),
+                (json!({"phases": [5, 5, "100%"]}), "phases"),
+                (json!({"phases": ["5%", "5%", "100%"]}), "phases"),
+                (json!({"phases": ["100%", 5, "100%"]}), "phases"),
+                (json!({"phases": ["5%", "99%"]}), "phases"),
+                (json!({"window": {"from": "24:00", "to": "1:00"}}), "window.from"),
+                (json!({"window": {"from": "0:00", "to": "1:60"}}), "window.to"),
+                (json!({"window": {"from": "0:00", "to": "1:00", "days": ["so"]}}), "window.days"),
+                (json!({"rollbackTo": "pump:2"}), "rollbackTo"),
+                (json!({"url": "https://"}), "url"),
+                (json!({"url": url(8_192)}), LEGAL),
+                (json!({"url": url(8_193)}), ""),
+            ],
+        );
+    }
+
+    #[test]
+    fn newcomers_fill_the_phases_until_the_first_begins_and_only_as_far_as_approved() {
+        let plan = plan(json!({"phases": ["10%", "50%", "100%"], "maxDevices": 100}));
+        let phases = [3, 20, 7].map(|waiting| Actions { waiting, ..Actions::default() });
+        let counts = |newcomers| Counts { phases: phases.to_vec(), newcomers, ..Counts::default() };
+        let state = State::new(LogTime::new(1));
+        assert_eq!(plan.room(&state, &counts(70)), [7, 20, 43]);
+        assert_eq!(plan.room(&state, &counts(71)), [8, 20, 43], "shares are rounded up");
+        assert_eq!(plan.room(&State { phase: 1, ..state.clone() }, &counts(70)), [0, 0, 70]);
+        assert_eq!([70, 71].map(|it| plan.is_over_size(&state, &counts(it))), [false, true]);
+        let state = State { approved: Some(10), ..state };
+        assert_eq!([0, 1].map(|it| plan.is_over_size(&state, &counts(it))), [false, true]);
+    }
+
+    #[test]
+    fn a_hub_has_16_open_campaigns_and_keeps_1000() {
+        let [open, ended] = [Status::Running, Status::Completed].map(|it| campaign(it, json!({})));
+        assert_room_for(&open, 16);
+        let mut all = assert_room_for(&ended, 1_000);
+        define(&mut all, Kind::Campaign, "other0", open).expect("it opens again");
+    }
+
+    /// Returns the full cluster.
+    fn assert_room_for(other: &Object, limit: usize) -> All {
+        let mut all = copies(&stored(Kind::Campaign, "other", other), limit - 1);
+        define(&mut all, Kind::Firmware, "pump:2", image()).unwrap();
+        let mut put =
+            |name, status| define(&mut all, Kind::Campaign, name, campaign(status, json!({})));
+        assert_eq!([put("last", Status::Running), put("last", Status::Paused)], [Ok(()), Ok(())]);
+        let refusal = MetaRefusal::TooManyCampaigns { open: 16, kept: 1_000 };
+        assert_eq!(put("more", Status::Running), Err(refusal));
+        all
+    }
+
+    #[test]
+    fn a_campaign_keeps_its_plan_and_until_its_end_itself_and_its_images() {
+        let put = |all: &mut All, status, back| {
+            define(all, Kind::Campaign, "a", campaign(status, json!({ "rollbackTo": back })))
+        };
+        let (all, images) = (&mut All::new(), ["pump:2", "old:1", "pump:1", "old:2"]);
+        for name in &images[..2] {
+            assert_eq!(put(all, Status::Running, "old:1"), Err(not_found(Kind::Firmware, name)));
+            define(all, Kind::Firmware, name, image()).unwrap();
+        }
+        for name in &images[2..] {
+            define(all, Kind::Firmware, name, image()).unwrap();
+        }
+        put(all, Status::Running, "old:1").expect("its images are there");
+        let fixed = MetaRefusal::CampaignIsFixed { name: "a".to_owned() };
+        assert_eq!(put(all, Status::Running, "old:2"), Err(fixed));
+        let free = |all: &All| images.map(|name| may_delete(all, Kind::Firmware, name).is_ok());
+        assert_eq!(free(all), [false, false, false, true]);
+        may_delete(all, Kind::Campaign, "a").expect_err("it runs");
+        put(all, Status::Completed, "old:1").expect("only the state changes");
+        assert_eq!((free(all), may_delete(all, Kind::Campaign, "a")), ([true; 4], Ok(())));
+    }
+}

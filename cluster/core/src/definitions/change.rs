@@ -214,10 +214,31 @@ mod tests {
             assert!(checked(*kind, &fat).unwrap_err().problem.contains("KiB of memory"));
         }
         let mut all = one();
-        check_room(&all, Kind::Board, FOOTPRINT_MAX).unwrap();
-        Arc::make_mut(all.values_mut().next().unwrap()).content.footprint = ALL_FOOTPRINTS_MAX;
-        check_room(&all, Kind::Board, SMALL_BYTES).unwrap();
-        check_room(&all, Kind::Board, SMALL_BYTES + 1).unwrap_err();
+        for (stored, growth, fits) in [
+            (32_768, 268_435_456, true),
+            (32_769, 268_402_687, true),
+            (32_769, 268_402_688, false),
+            (268_435_456, 32_768, true),
+            (268_435_456, 32_769, false),
+        ] {
+            Arc::make_mut(all.values_mut().next().unwrap()).content.footprint = stored;
+            assert_eq!(check_room(&all, Kind::Board, growth).is_ok(), fits, "{stored} + {growth}");
+        }
+    }
+
+    #[test]
+    fn the_limit_of_json_leaves_the_hub_room_to_amend_a_job() {
+        for (is_cancelled, limit) in [(false, 261_120), (true, 262_144)] {
+            let mut job =
+                object(&format!("{{devices:*,method:a,payload:,cancelled:{is_cancelled}}}"));
+            job.insert("start".to_owned(), Value::Text("2027-01-01T02:00:00Z".to_owned()));
+            let room = limit - document::json_size(&job);
+            for more in [0, 1] {
+                let payload = "\0".repeat(room / 6) + &"x".repeat(room % 6 + more);
+                job.insert("payload".to_owned(), Value::Text(payload));
+                assert_eq!(checked(Kind::Job, &job).is_ok(), more == 0, "{limit} + {more}");
+            }
+        }
     }
 
     #[test]
@@ -231,6 +252,8 @@ mod tests {
         let stale = Change { if_match: Condition::Match(Etag::new(6)), ..again.clone() };
         let refusal = Err(MetaRefusal::DefinitionChanged { current: Etag::new(7) });
         assert_eq!(admit_and_apply(&all, &stale, Etag::new(10), AT), refusal);
+        let fresh = Change { if_match: Condition::Match(Etag::new(7)), ..stale };
+        assert_eq!(admit(&all, &fresh).map(|guard| guard.total_max), Ok(Some(100_000)));
         let new = Change { if_match: ABSENT, ..again };
         let refused = admit_and_apply(&all, &new, Etag::new(10), AT);
         assert!(matches!(refused, Err(MetaRefusal::DefinitionAlreadyExists { .. })));

@@ -80,20 +80,25 @@ impl Define for Codec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::definitions::All;
-    use crate::document::Value;
-    use crate::testing::{define, object};
+    use crate::definitions::fixtures::{copies, stored};
+    use crate::documents::{members, text};
+    use crate::testing::object;
 
     #[test]
     fn codecs_have_a_limit_each_and_together() {
-        let of = |bytes| Object::from([("javascript".to_owned(), Value::Text(";".repeat(bytes)))]);
-        let mut all = All::new();
-        let mut put = |name: &str, document| define(&mut all, Kind::Codec, name, document).is_ok();
-        assert!(!put("large", of(CODEC_SOURCE_BYTES_MAX + 1)));
-        assert!(!put("both", object("{javascript:a,protobuf:b}")));
-        assert!(!put("deep", object("{javascript:a,examples:[[[[[[[[[[[1]]]]]]]]]]]}")));
-        let fits = |number: &usize| put(&format!("c{number}"), of(CODEC_SOURCE_BYTES_MAX));
-        assert_eq!((0..100).take_while(fits).count(), 63);
-        assert!(put("c0", of(CODEC_SOURCE_BYTES_MAX)), "it replaces one");
+        let read = |source, description| {
+            let [source, description] = [source, description].map(|bytes| text(";".repeat(bytes)));
+            Codec::read(&members([("javascript", source), ("description", description)])).ok()
+        };
+        assert_eq!(read(524_288, 262_110), Some(Codec { bytes: 786_432 }));
+        assert_eq!([read(524_289, 0), read(524_288, 262_111)], [None, None]);
+        Codec::read(&object("{javascript:a,protobuf:b}")).expect_err("both");
+        Codec::read(&object("{javascript:a,examples:[[[[[[[[[[[1]]]]]]]]]]]}")).expect_err("deep");
+
+        // Each has 16 bytes.
+        let all = copies(&stored(Kind::Codec, "c", &object("{protobuf:a}")), 2);
+        let fits = |name, bytes| Codec { bytes }.admit(name, &Existing::new(&all)).is_ok();
+        assert!(fits("new", 33_554_400) && !fits("new", 33_554_401));
+        assert!(fits("c0", 33_554_416), "it replaces one");
     }
 }

@@ -273,9 +273,13 @@ fn hash_paths(seed: u64, part: &Object) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::definitions::All;
+    use crate::definitions::fixtures::{LEGAL, assert_paths, assert_room, stored};
     use crate::ids::{GenerationId, LogTime};
+    use crate::json::render_value;
     use crate::operations::DeviceChange;
     use crate::operations::{Create, UpdateTwin};
     use crate::shard::{Records, Stream, apply_device};
@@ -385,5 +389,64 @@ mod tests {
         hub.put("top", "{devices:*,priority:100,desired:{b:20}}").expect("legal");
         hub.comes_to("{a:1,b:20,c:1,m:{x:1,y:1}}", both);
         assert_eq!(hub.plan(), None);
+    }
+
+    #[test]
+    fn configurations_have_limits_and_keep_their_labels() {
+        let base = object("{desired:{a:1},labels:{owner:ann}}");
+        let labels = Configuration::read(&base).expect("legal").labels;
+        assert_eq!(labels, BTreeMap::from([("owner".to_owned(), "ann".to_owned())]));
+        let metrics = |count| {
+            let all = (0..count).map(|it| (format!("m{it}"), "SELECT deviceId FROM devices"));
+            json!({"metrics": all.collect::<BTreeMap<_, _>>()})
+        };
+        assert_paths(Kind::Configuration, &base, [(metrics(5), LEGAL), (metrics(6), "metrics")]);
+        assert_room(Kind::Configuration, [&base; 2], 100);
+        let names = ["a1-%", &"a".repeat(128), &"a".repeat(129), "A"];
+        assert_eq!(
+            names.map(|it| Configuration::check_name(it).is_ok()),
+            [true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn a_ranking_depends_on_targets_and_contents_and_follows_connections_only_for_models() {
+        let ranking = |document| {
+            let only = stored(Kind::Configuration, "a", &object(document));
+            Ranking::new(vec![Arc::new(only)], |it| format!("{it:?}"))
+        };
+        let [all, labelled, changed, by_model, idle] = [
+            "{devices:*,desired:{a:1}}",
+            "{devices:*,desired:{a:1},labels:{owner:ann}}",
+            "{devices:*,desired:{a:2}}",
+            "{devices:modelId='m',desired:{a:1}}",
+            "{desired:{a:1}}",
+        ]
+        .map(ranking);
+        assert!(idle.is_empty() && !all.is_empty());
+        let is_same = [&labelled, &changed, &by_model].map(|it| it.digest() == all.digest());
+        assert_eq!(is_same, [true, false, false]);
+        let always = Sources::of(Source::TwinChanges).and(Sources::of(Source::Lifecycle));
+        assert_eq!(all.sources(), always);
+        assert_eq!(by_model.sources(), always.and(Sources::of(Source::Connections)));
+    }
+
+    #[test]
+    fn contents_after_the_first_apply_only_while_all_fit_into_128_kib() {
+        let applied = |first: usize, second: usize| {
+            let mut hub = Hub::new();
+            for (name, priority, bytes) in [("a", 2, first), ("b", 1, second)] {
+                let document =
+                    format!("{{devices:*,priority:{priority},desired:{{{name}:{bytes}}}}}");
+                hub.put(name, &document).expect("legal");
+            }
+            // A content has as many bytes as its only value says.
+            let encode = |it: &Object| {
+                "x".repeat(render_value(it.values().next().unwrap()).parse().unwrap())
+            };
+            let ranking = Ranking::new(hub.all.values().cloned().collect(), encode);
+            ranking.plan(&hub.row(), |_| (), |_, _| true).unwrap().configured.applied.len()
+        };
+        assert_eq!([applied(131_070, 2), applied(131_070, 3), applied(131_073, 1)], [2, 1, 1]);
     }
 }

@@ -155,3 +155,111 @@ fn console(url: &str) -> Result<String, Violation> {
     }
     Err(violation("console", "use the address of the console, such as https://hub.example"))
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::alarm::notices::{Call, Notices};
+    use crate::alarm::{Note, Severity};
+    use crate::definitions::Kind;
+    use crate::definitions::fixtures::{LEGAL, assert_paths, parsed};
+    use crate::ids::Etag;
+
+    #[test]
+    fn a_contact_has_the_members_that_its_type_needs() {
+        let mail = |count| json!({"type": "mail", "from": "a", "to": vec!["b"; count]});
+        let webhook = |bytes| json!({"type": "webhook", "template": "x".repeat(bytes)});
+        let linked = |url: &str| json!({"type": "ntfy", "console": url});
+        let long = format!("https://{}", "h".repeat(248));
+        for (contact, path) in [
+            (mail(50), LEGAL),
+            (mail(51), "to"),
+            (mail(0), "to"),
+            (json!({"type": "mail", "to": ["b"]}), "from"),
+            (json!({"type": "slack", "to": ["b"]}), "to"),
+            (json!({"type": "alertmanager", "template": "x"}), "template"),
+            (json!({"type": "webhook"}), "template"),
+            (webhook(8_192), LEGAL),
+            (webhook(8_193), "template"),
+            (linked(&long), LEGAL),
+            (linked(&format!("{long}h")), "console"),
+            (linked("s3://hub"), "console"),
+            (linked("https://hub?a"), "console"),
+            (linked("https://a b"), "console"),
+        ] {
+            let wrong = Contact::read(&parsed(contact.clone())).err();
+            assert_eq!(wrong.as_ref().map_or(LEGAL, |it| &it.path), path, "{contact}");
+        }
+        assert_eq!(console("https://hub/").as_deref(), Ok("https://hub"));
+    }
+
+    #[test]
+    fn the_route_of_a_contact_sends_all_alarms_and_keeps_its_secret_out_of_the_url() {
+        let of = |channel| json!({ "type": channel });
+        let base = json!({"source": "alarms", "url": "https://a", "contact": of("alertmanager")});
+        let (mail, secret) =
+            (json!({"type": "mail", "from": "a", "to": ["b"]}), "https://a/{password}");
+        assert_paths(
+            Kind::Route,
+            &parsed(base),
+            [
+                (json!({}), LEGAL),
+                (json!({"contact": mail, "url": "smtp://a"}), LEGAL),
+                (json!({"contact": mail}), "url"),
+                (json!({"url": "mqtt://a"}), "url"),
+                (json!({"source": "telemetry"}), "source"),
+                (json!({"condition": "a = 1"}), "contact"),
+                (json!({"enrich": {"a": "b"}}), "contact"),
+                (json!({"raw": true}), "contact"),
+                (json!({"start": "beginning"}), "contact"),
+                (json!({"contact": of("slack"), "password": "p"}), "url"),
+                (json!({"contact": of("slack"), "password": "p", "url": secret}), LEGAL),
+                (json!({"password": "p", "url": secret.repeat(2)}), "url"),
+                (json!({"url": secret}), "password"),
+                (json!({"contact": of("ntfy")}), "password"),
+                (json!({"contact": of("ntfy"), "password": "p"}), LEGAL),
+                (json!({"contact": of("pagerduty")}), "password"),
+                (json!({"contact": of("pagerduty"), "password": "p"}), LEGAL),
+            ],
+        );
+    }
+
+    #[test]
+    fn a_contact_hears_only_of_alarms_that_have_called_it() {
+        let steps =
+            [Step::Notifying, Step::Cleared, Step::Escalated, Step::Acknowledged, Step::Raised];
+        let at = LogTime::new(5);
+        for (channel, called, call_at, is_lapsed, is_acknowledged, expected) in [
+            ("pagerduty", "shift", 5, false, true, "++++-"),
+            ("pagerduty", "shift", 4, false, false, "-++--"),
+            ("pagerduty", "shift", 4, true, true, "-+---"),
+            ("pagerduty", "other", 5, false, true, "-----"),
+            ("slack", "shift", 5, false, true, "+++--"),
+        ] {
+            let (notification, contacts) = ("n".to_owned(), vec![called.to_owned()]);
+            let call = Call {
+                notification,
+                step: 0,
+                contacts,
+                at: LogTime::new(call_at),
+                is_lapsed,
+                scope: None,
+            };
+            let alarm = Alarm {
+                notices: Some(Box::new(Notices { calls: vec![call], ..Notices::default() })),
+                acknowledged: is_acknowledged.then(|| Note {
+                    at,
+                    by: "ann".to_owned(),
+                    text: String::new(),
+                }),
+                ..Alarm::new("warm", Etag::new(1), Severity::Medium, at)
+            };
+            let contact = Contact::read(&parsed(json!({ "type": channel }))).unwrap();
+            let sign =
+                |step| if contact.is_concerned("shift", step, &alarm, at) { '+' } else { '-' };
+            assert_eq!(steps.into_iter().map(sign).collect::<String>(), expected, "{channel}");
+        }
+    }
+}

@@ -67,3 +67,43 @@ impl Definition {
         Some(Self { kind: Kind::Route, name, content, ..*self })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::definitions::fixtures::{parsed, stored};
+
+    #[test]
+    fn a_deleted_route_comes_back_with_its_origin_unless_its_name_is_taken() {
+        let document = parsed(json!({"url": "https://erp"}));
+        let route = stored(Kind::Route, "erp", &document);
+        let (etag, changed) = (Etag::new(5), LogTime::new(6));
+        let name = format!("erp@{}", route.origin);
+        let deleted = route.deleted(etag, changed).expect("it is a route");
+        assert_eq!(
+            deleted,
+            Definition { etag, changed, ..stored(Kind::DeletedRoute, &name, &document) }
+        );
+        assert_eq!((deleted.deleted(etag, changed), route.undeleted()), (None, None));
+
+        let mut all = All::from([((Kind::DeletedRoute, name.clone()), deleted.into())]);
+        let (etag, changed) = (Etag::new(7), LogTime::new(8));
+        let undelete = |all: &All, name: &str| DeletedRoute::undelete(all, name, etag, changed);
+        assert_eq!(undelete(&all, &name), Ok(Definition { etag, changed, ..route.clone() }));
+        let name_only = MetaRefusal::DeletedRouteNotFound { name: "erp".to_owned() };
+        assert_eq!(undelete(&all, "erp"), Err(name_only));
+        all.insert((Kind::Route, "erp".to_owned()), route.into());
+        assert_eq!(
+            undelete(&all, &name),
+            Err(MetaRefusal::RouteNameIsTaken { name: "erp".to_owned() })
+        );
+    }
+
+    #[test]
+    fn neither_a_client_nor_a_file_writes_a_deleted_route() {
+        let Properties { written_by, file_rank, .. } = Kind::DeletedRoute.properties();
+        assert!(matches!((written_by, file_rank), (WrittenBy::Hub(_), None)));
+    }
+}

@@ -241,8 +241,12 @@ impl ReadingType {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::definitions::fixtures::{LEGAL, assert_paths, assert_room};
     use crate::json::parse_object;
+    use crate::testing::object;
 
     fn read(json: &str) -> Result<DeviceType, Violation> {
         DeviceType::read(&parse_object(json.as_bytes()).expect("it is JSON"))
@@ -269,5 +273,49 @@ mod tests {
         ] {
             assert_eq!(read(json).expect_err(json).path, key);
         }
+    }
+
+    #[test]
+    fn a_type_says_where_a_body_has_its_samples_and_times() {
+        let json =
+            r#"{"samples":"rows","time":"at","timeUnit":"s","tagList":{"name":"n","value":"v"}}"#;
+        let key = |name: &str| vec![Segment::Member(name.to_owned())];
+        let tags = TagList { name: key("n"), value: key("v"), quality: None, good: None };
+        let Layout { array, time, unit, tag_list, .. } = read(json).expect("it is valid").layout;
+        assert_eq!((array, time), (Some(key("rows")), TimeField::At(key("at"))));
+        assert_eq!((unit, tag_list), (Some(Unit::Seconds), Some(Box::new(tags))));
+    }
+
+    #[test]
+    fn types_have_limits() {
+        let good = |bytes| {
+            let good = "x".repeat(bytes);
+            json!({"tagList": {"name": "n", "value": "v", "quality": "q", "good": good}})
+        };
+        let label = |length| json!({"readings": {"t": {"label": "ä".repeat(length)}}});
+        assert_paths(
+            Kind::DeviceType,
+            &Object::new(),
+            [
+                (json!({"samples": "x".repeat(128)}), LEGAL),
+                (json!({"samples": "x".repeat(129)}), "samples"),
+                (good(128), LEGAL),
+                (good(129), "tagList.good"),
+                (label(64), LEGAL),
+                (label(65), "readings.t.label"),
+            ],
+        );
+        assert_room(Kind::DeviceType, [&Object::new(); 2], 1_000);
+    }
+
+    #[test]
+    fn a_device_names_its_type_and_a_definition_replaces_the_built_in_one() {
+        assert_eq!(
+            ["{deviceType:pump}", "{}"].map(|it| DeviceType::named_in(&object(it)).to_owned()),
+            ["pump", ""]
+        );
+        let has = DeviceType::has_common_topics;
+        assert!(has("tasmota", None) && !has("tasmota", Some(&Object::new())));
+        assert!(!has("pump", None) && has("pump", Some(&object("{common:[]}"))));
     }
 }

@@ -113,9 +113,9 @@ fn decoded_bytes(encoded: &str) -> Result<usize, Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::definitions::All;
+    use crate::definitions::fixtures::{copies, stored};
     use crate::document::Value;
-    use crate::testing::{define, object};
+    use crate::testing::object;
 
     fn encoded(signature: &[u8], bytes: usize) -> Object {
         let mut image = signature.to_vec();
@@ -144,12 +144,19 @@ mod tests {
 
     #[test]
     fn drawings_have_a_limit_each_and_together() {
-        let (mut all, largest) = (All::new(), encoded(SIGNATURES[0], DRAWING_BYTES_MAX));
-        let mut put =
-            |name: &str, document| define(&mut all, Kind::Drawing, name, document).is_ok();
-        assert!(!put("large", encoded(SIGNATURES[0], DRAWING_BYTES_MAX + 1)));
-        let fits = |number: &usize| put(&format!("d{number}"), largest.clone());
-        assert_eq!((0..100).take_while(fits).count(), 34);
-        assert!(put("d0", largest), "it replaces one");
+        let read = |bytes| Drawing::read(&encoded(SIGNATURES[0], bytes)).ok();
+        assert_eq!([read(737_280), read(737_281)], [Some(Drawing { bytes: 983_053 }), None]);
+        // JSON takes six bytes for a control character.
+        let escaped = |tail| object(&format!("{{svg:<svg{}{tail}}}", "\0".repeat(174_760)));
+        assert_eq!(Drawing::read(&escaped("/>")), Ok(Drawing { bytes: 1_048_576 }));
+        Drawing::read(&escaped(" />")).expect_err("one byte more");
+
+        // Each has 16 bytes.
+        let all = copies(&stored(Kind::Drawing, "d", &object("{svg:<svg/>}")), 2);
+        let fits = |name, bytes| Drawing { bytes }.admit(name, &Existing::new(&all)).is_ok();
+        assert!(fits("new", 33_554_400) && !fits("new", 33_554_401));
+        assert!(fits("d0", 33_554_416), "it replaces one");
+        let usage = Drawing { bytes: 7 }.usage().into_iter().map(|it| (it.amount, it.limit));
+        assert!(usage.eq([(1, 200), (7, 33_554_432)]));
     }
 }

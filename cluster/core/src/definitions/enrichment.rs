@@ -111,4 +111,13 @@ mod tests {
             assert_eq!(read(members).expect_err(members).path, path);
         }
     }
+
+    #[test]
+    fn a_route_adds_at_most_10_properties() {
+        let of = |count| (0..count).map(|it| format!("a-{it}:x")).collect::<Vec<_>>().join(",");
+        assert_eq!(
+            [10, 11].map(|count| read(&format!("{{{}}}", of(count))).is_ok()),
+            [true, false]
+        );
+    }
 }

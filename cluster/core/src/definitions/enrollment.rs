@@ -275,10 +275,13 @@ fn groups<'a>(all: &Existing<'a>) -> impl Iterator<Item = (&'a str, &'a Enrollme
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use std::sync::Arc;
 
     use super::*;
-    use crate::definitions::{All, Change, admit_and_apply, text};
+    use crate::definitions::fixtures::{assert_paths, assert_room, may_delete, parsed, with};
+    use crate::definitions::{All, Change, Tpm, admit_and_apply, text};
     use crate::device::Condition;
     use crate::document::Value;
     use crate::testing::{key, object};
@@ -394,5 +397,71 @@ mod tests {
         let document = Object::from([("attestation".to_owned(), Value::Object(attestation))]);
         let refused = put(&mut All::new(), Kind::EnrollmentGroup, "line", document);
         assert!(matches!(refused, Err(MetaRefusal::DefinitionNotFound { .. })), "{refused:?}");
+    }
+
+    #[test]
+    fn a_hub_has_at_most_100_groups() {
+        assert_room(Kind::EnrollmentGroup, [&by_keys(1, 2), &by_keys(3, 4)], 100);
+    }
+
+    #[test]
+    fn a_claim_certificate_has_a_thumbprint_an_issuer_and_one_group() {
+        let claim = |thumbprint: &str| {
+            let certificates = json!({"primary": {"info": {"sha256Thumbprint": thumbprint}}});
+            let attestation = json!({"type": "x509", "x509": {"clientCertificates": certificates}});
+            json!({"attestation": attestation, "credentialPolicyName": "ca"})
+        };
+        let base = parsed(claim(&"A".repeat(64)));
+        let expected = GroupAttestation::Claims(["a".repeat(64)].into());
+        assert_eq!(EnrollmentGroup::read(&base).map(|it| it.attestation), Ok(expected));
+        let path = "attestation.x509.clientCertificates.primary.info.sha256Thumbprint";
+        assert_paths(
+            Kind::EnrollmentGroup,
+            &base,
+            [
+                (claim(&"a".repeat(63)), path),
+                (claim(&"g".repeat(64)), path),
+                (json!({"credentialPolicyName": null}), "credentialPolicyName"),
+            ],
+        );
+        let all = &mut All::new();
+        put(all, Kind::Issuer, "ca", object("{certificate:c,key:k}")).expect("legal");
+        let mut group = |name, digit: &str| {
+            put(all, Kind::EnrollmentGroup, name, parsed(claim(&digit.repeat(64))))
+        };
+        assert_eq!([group("one", "a"), group("two", "b")], [Ok(()), Ok(())]);
+        let overlap = MetaRefusal::EnrollmentGroupsOverlap { other: "one".to_owned() };
+        assert_eq!(group("three", "A"), Err(overlap));
+    }
+
+    #[test]
+    fn a_tpm_needs_no_storage_root_key() {
+        let secret = text::from_bytes(key(1).as_bytes());
+        let tpm = json!({"endorsementKey": "AQI=", "storageRootKey": "", "challengeKey": secret});
+        let read = Enrollment::read(&parsed(json!({"attestation": {"type": "tpm", "tpm": tpm}})));
+        let tpm =
+            Tpm { endorsement_key: vec![1, 2], storage_root_key: None, challenge_key: key(1) };
+        assert_eq!(read.map(|it| it.attestation), Ok(Attestation::Tpm(tpm)));
+    }
+
+    #[test]
+    fn an_issuer_or_a_hub_stays_while_an_enrollment_names_it() {
+        for kind in [Kind::Enrollment, Kind::EnrollmentGroup] {
+            let document =
+                with(&by_keys(1, 2), json!({"credentialPolicyName": "a", "iotHubs": ["a"]}));
+            let all = &mut All::new();
+            assert_eq!(put(all, kind, "pump", document.clone()), Err(not_found(Kind::Issuer, "a")));
+            for name in ["a", "b"] {
+                put(all, Kind::Issuer, name, object("{certificate:c,key:k}")).expect("legal");
+                put(all, Kind::LinkedHub, name, Object::new()).expect("legal");
+            }
+            put(all, kind, "pump", document).expect("its issuer is there");
+            for named in [Kind::Issuer, Kind::LinkedHub] {
+                let refusal = MetaRefusal::NamedByEnrollment { name: "pump".to_owned() };
+                assert_eq!(["a", "b"].map(|it| may_delete(all, named, it)), [Err(refusal), Ok(())]);
+            }
+            let issuer = all[&(Kind::Issuer, "a".to_owned())].issuer();
+            assert_eq!(issuer.map(|it| it.validity_s), Some(31_536_000));
+        }
     }
 }

@@ -360,3 +360,152 @@ impl Definition {
         if let Spec::Firmware(firmware) = self.content.spec() { Some(firmware) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use serde_json::json;
+
+    use super::*;
+    use crate::definitions::fixtures::{LEGAL, assert_paths, parsed, with};
+    use crate::definitions::{All, SigningKey};
+    use crate::firmware::action::Updates;
+    use crate::firmware::gate::Observed;
+    use crate::ids::GenerationId;
+    use crate::testing::define;
+
+    fn file(size: u8, more: serde_json::Value) -> Object {
+        let [sha256, sha1, md5] = [64, 40, 32].map(|digits| size.to_string().repeat(digits));
+        with(&parsed(json!({"size": size, "sha256": sha256, "sha1": sha1, "md5": md5})), more)
+    }
+
+    fn plain() -> Object {
+        file(1, json!({"file": "f.swu"}))
+    }
+
+    /// It has each member that an image can have.
+    fn complete() -> Object {
+        let mut document = with(
+            &plain(),
+            json!({
+                "hardware": ["rev b", "c*"], "from": ["1.0"],
+                "signature": {"key": "k", "value": "s"},
+                "deviceUpdate": {"manifest": "m", "signature": "j", "rootKeyPackage": "r"},
+            }),
+        );
+        let delta = file(2, json!({"from": "1.0", "signature": {"key": "k", "value": "d"}}));
+        document.insert("deltas".to_owned(), Value::Array(vec![Value::Object(delta)]));
+        document
+    }
+
+    fn device(dialect: Dialect, hardware: &str, version: &str) -> Candidate {
+        Candidate {
+            device: "a-1:b".parse().unwrap(),
+            matches: true,
+            is_enabled: true,
+            version: Some(version.to_owned()),
+            hardware: Some(hardware.to_owned()),
+            zone: None,
+            dialect,
+            updates: Updates::default(),
+            observed: Observed::default(),
+            generation: GenerationId::new(1),
+        }
+    }
+
+    #[test]
+    fn an_image_is_written_as_it_was_read_and_has_limits() {
+        let image = Firmware::read(&complete()).unwrap();
+        assert_eq!(image.document(), complete());
+        assert!(image.artifacts().map(|it| it.size).eq([1, 2]));
+        // The key, its sign and a space add 10 bytes to each.
+        let long = |last| [vec!["h".repeat(128); 28], vec!["h".repeat(last)]].concat();
+        assert_paths(
+            Kind::Firmware,
+            &plain(),
+            [
+                (json!({"size": 0}), "size"),
+                (json!({"md5": "a".repeat(31)}), "md5"),
+                (json!({"md5": "A".repeat(32)}), "md5"),
+                (json!({"file": ".f"}), "file"),
+                (json!({"file": "a/f"}), "file"),
+                (json!({"from": vec!["1"; 32]}), LEGAL),
+                (json!({"from": vec!["1"; 33]}), "from"),
+                (json!({"from": ["1".repeat(129)]}), "from"),
+                (json!({"hardware": long(127)}), LEGAL),
+                (json!({"hardware": long(128)}), "hardware"),
+            ],
+        );
+        let names = ["pump:2.5+b~1", "pump", "pump:", ":2"];
+        assert_eq!(names.map(|it| Firmware::check_name(it).is_ok()), [true, false, false, false]);
+    }
+
+    #[test]
+    fn an_image_fits_the_hardware_the_versions_and_the_agents_that_it_is_made_for() {
+        let [plain, complete] = [plain(), complete()].map(|it| Firmware::read(&it).unwrap());
+        let no_manifest = "the agent is Device Update's, and the image has no manifest";
+        let other = "the hardware is rev, and the image needs rev b or another of its list";
+        for (image, device, problem) in [
+            (&complete, device(Dialect::Plain, "rev b", "1.0"), ""),
+            (&complete, device(Dialect::DeviceUpdate, "c2", "1.0"), ""),
+            (&complete, device(Dialect::Plain, "rev", "1.0"), other),
+            (
+                &complete,
+                device(Dialect::Plain, "c", "9"),
+                "the version is 9, and the image needs 1.0",
+            ),
+            (&plain, device(Dialect::Plain, "x", "9"), ""),
+            (&plain, device(Dialect::DeviceUpdate, "x", "9"), no_manifest),
+        ] {
+            assert_eq!(image.check_fit(&device, false).err().unwrap_or_default(), problem);
+        }
+    }
+
+    #[test]
+    fn an_offer_is_in_the_dialect_of_the_device_and_has_a_delta_for_its_version() {
+        let image = Firmware::read(&complete()).unwrap();
+        let offer = |image: &Firmware, dialect, version| {
+            image.offer("p:2", "hub", &device(dialect, "c", version), "t")
+        };
+        let [whole, patch] = ["1", "2"].map(|digit| digit.repeat(64));
+        let url = |hash| format!("hub/firmware/a-1%3Ab/t/{hash}/f.swu");
+        let unsigned =
+            parsed(json!({"version": "2", "url": url(&whole), "size": 1, "sha256": whole}));
+        let bare = Firmware { signature: None, ..image.clone() };
+        assert_eq!(offer(&bare, Dialect::Plain, "9"), unsigned);
+        let signed = with(
+            &unsigned,
+            json!({
+                "signature": "s", "key": "k",
+                "compatibility": "hardware=rev%20b hardware=c* from=1.0",
+                "delta": {"from": "1.0", "url": url(&patch) + ".zst", "size": 2, "sha256": patch,
+                    "signature": "d", "key": "k"},
+            }),
+        );
+        assert_eq!(offer(&image, Dialect::Plain, "1.0"), signed);
+        let urls = json!({"f1": url(&whole)});
+        let service = parsed(
+            json!({"updateManifest": "m", "updateManifestSignature": "j", "fileUrls": urls}),
+        );
+        assert_eq!(offer(&image, Dialect::EmbeddedDeviceUpdate, "1.0"), service);
+        let keys =
+            json!({"rootKeyPackageUrl": format!("hub/firmware/p%3A2/{whole}/root-keys.json")});
+        assert_eq!(offer(&image, Dialect::DeviceUpdate, "1.0"), with(&service, keys));
+    }
+
+    #[test]
+    fn a_version_keeps_its_bytes_and_new_ones_are_signed_once_there_is_a_key() {
+        let all = &mut All::new();
+        define(all, Kind::Firmware, "p:1", plain()).expect("there is no key");
+        let der = STANDARD.encode([SigningKey::DER_PREFIX, &[7; 32]].concat());
+        let pem = format!("-----BEGIN PUBLIC KEY-----{der}-----END PUBLIC KEY-----");
+        define(all, Kind::SigningKey, "k", members([("publicKey", text(pem))])).unwrap();
+        let mut put = |name, document| define(all, Kind::Firmware, name, document);
+        assert_eq!(put("p:1", plain()), Ok(()));
+        let fixed = MetaRefusal::FirmwareIsFixed { name: "p:1".to_owned() };
+        assert_eq!(put("p:1", file(2, json!({"file": "f.swu"}))), Err(fixed));
+        assert_eq!(put("p:2", plain()), Err(MetaRefusal::FirmwareIsUnsigned));
+        assert_eq!(put("p:2", complete()), Ok(()));
+    }
+}

@@ -92,7 +92,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::definitions::{Define as _, DeviceType};
+    use crate::definitions::fixtures::{LEGAL, assert_paths};
+    use crate::definitions::{Define as _, DeviceType, Kind};
     use crate::ids::LogTime;
     use crate::json::{parse_object, render_value};
     use crate::readings::clock::{AHEAD_MS_MAX, BEHIND_MS_MAX};
@@ -232,5 +233,31 @@ mod tests {
         check(&[Some(2), None, None], &[None, None, Some(1), None]);
         check(&[Some(2)], &[Some(2), Some(2), Some(1), Some(4)]);
         check(&[], &[None, None, Some(0), None]);
+    }
+
+    #[test]
+    fn formulas_have_limits() {
+        let one =
+            |name: &str, bytes| json!({"readings": {name: {"formula": format!("{:bytes$}", "x")}}});
+        let many = |count| {
+            let all = (0..count).map(|it| (format!("r{it}"), json!({"formula": "x"})));
+            json!({"readings": all.collect::<serde_json::Map<_, _>>()})
+        };
+        let long = "n".repeat(65);
+        assert_paths(
+            Kind::DeviceType,
+            &Object::new(),
+            [
+                (one(&long[1..], 512), LEGAL),
+                (one(&long, 1), &format!("readings.{long}.formula")),
+                (one("a", 513), "readings.a.formula"),
+                (many(32), LEGAL),
+                (many(33), "readings"),
+                (json!({"staleAfter": "1s"}), "staleAfter"),
+                (json!({"every": "1s", "staleAfter": "604801s"}), "staleAfter"),
+            ],
+        );
+        let asset = typed(&json!({"every": "2s", "staleAfter": "7d"})).unwrap().asset.unwrap();
+        assert_eq!([asset.every_ms, asset.stale_after_ms], [2_000, 604_800_000]);
     }
 }

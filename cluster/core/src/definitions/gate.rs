@@ -108,4 +108,16 @@ mod tests {
             assert!(problem.contains(advice), "{problem}");
         }
     }
+
+    #[test]
+    fn a_gate_reads_up_to_8_signals_of_1_to_200_bytes() {
+        let of = |bytes, count| {
+            let conditions = vec![format!(r#""{:bytes$}""#, "x > 1"); count].join(",");
+            names(&format!(r#"{{"conditions": [{conditions}]}}"#)).map(drop)
+        };
+        assert_eq!(of(200, 7), Ok(()));
+        let advice = "conditions: use 1 to 200 bytes for each".to_owned();
+        assert_eq!(of(201, 1), Err(advice.clone()));
+        assert_eq!(names(r#"{"conditions": [" "]}"#), Err(advice));
+    }
 }

@@ -283,8 +283,11 @@ fn position(numbers: &[Value]) -> Result<Point, Violation> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-    use crate::definitions::{All, Change, admit};
+    use crate::definitions::fixtures::{copies, may_delete, stored, with};
+    use crate::definitions::{All, Change, Scope, admit};
     use crate::device;
     use crate::documents::{members, text};
     use crate::ids::LogTime;
@@ -401,5 +404,50 @@ mod tests {
         let after = ["a", "b", "c"].map(|rule| bound(&all, rule).etag);
         assert_eq!(before[2], after[2]);
         assert_eq!(before.iter().chain(&after).collect::<BTreeSet<_>>().len(), 5);
+    }
+
+    /// A convex polygon.
+    fn polygon_of(corners: u32) -> Object {
+        let corner = |it: u32| format!("[8.{it:04},47.{:07}]", it * it);
+        let ring: Vec<_> = (0..corners).chain([0]).map(corner).collect();
+        object(&format!("{{type:Polygon,coordinates:[[{}]]}}", ring.join(",")))
+    }
+
+    #[test]
+    fn a_polygon_has_up_to_1000_corners_and_all_have_100_000() {
+        Geofence::parse_shape(&polygon_of(1_001)).expect_err("one more");
+        let mut all = copies(&stored(Kind::Geofence, "large", &polygon_of(1_000)), 99);
+        all.extend(copies(&stored(Kind::Geofence, "rest", &polygon_of(997)), 1));
+        let mut fits =
+            |name, corners| define(&mut all, Kind::Geofence, name, polygon_of(corners)).is_ok();
+        assert!(!fits("last", 4) && fits("last", 3));
+        assert!(fits("last", 3), "it replaces one");
+        let usage = Geofence::read(&polygon_of(3)).unwrap().usage();
+        assert!(usage.iter().map(|it| (it.amount, it.limit)).eq([(1, 1_000), (3, 100_000)]));
+    }
+
+    #[test]
+    fn only_the_rules_that_use_a_geofence_hold_it() {
+        let (mut all, scope) = (with_depot(), Scope::parse("tags.customer = 1").unwrap());
+        let shared = with(&object(DEPOT), json!({"shared": true}));
+        define(&mut all, Kind::Geofence, "port", shared.clone()).unwrap();
+        let mut rule = members([("when", text("INSIDE('port')"))]);
+        rule.extend([scope.member()]);
+        define(&mut all, Kind::Rule, &scope.qualified("a"), rule).unwrap();
+        define(&mut all, Kind::Geofence, "port", shared).expect("it stays shared");
+        may_delete(&all, Kind::Geofence, "depot").expect("no rule uses it");
+    }
+
+    #[test]
+    fn a_rule_is_bound_only_to_geofences_that_exist_and_gets_no_real_etag() {
+        let mut all = with_depot();
+        let document = members([("when", text("INSIDE('depot')"))]);
+        let mut rule = Rule::read(&document).unwrap();
+        assert_eq!(Geofences::default().bind_rule(&mut rule).unwrap_err().path, "when");
+        Geofences::new(&all.values().cloned().collect::<Vec<_>>()).bind_rule(&mut rule).unwrap();
+        for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+            define(&mut all, Kind::Rule, name, document.clone()).unwrap();
+            assert_eq!(bound(&all, name).etag.get() >> 63, 1);
+        }
     }
 }

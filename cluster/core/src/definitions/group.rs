@@ -71,3 +71,17 @@ fn escaped(text: &str) -> String {
         escaped
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::object;
+
+    #[test]
+    fn the_names_of_groups_are_escaped_and_begin_with_what_they_have_in_common() {
+        let group = GroupBy::read(&object("{by:tags.site}")).expect("it is legal");
+        let is_named = ["@site=north", "@hall=north"].map(|id| group.names(&id.parse().unwrap()));
+        assert_eq!(is_named, [true, false]);
+        assert_eq!(escaped("a-1.b/ä"), "a-1.b%2F%C3%A4");
+    }
+}

@@ -40,3 +40,14 @@ impl Define for Halt {
         Ok(Self { reason })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::fixtures::assert_room;
+
+    #[test]
+    fn a_hub_has_at_most_16_halts() {
+        assert_room(Kind::Halt, [&Object::new(); 2], 16);
+    }
+}

@@ -57,8 +57,8 @@ mod tests {
         let after = |ms| Health::of(Some(LogTime::new(1000)), None, LogTime::new(1000 + ms));
         assert_eq!(Health::of(None, Some(Delivery::Timely), LogTime::new(9)), Health::Healthy);
         assert_eq!(after(0), Health::Unhealthy);
-        assert_eq!(after(DEAD_AFTER_MS - 1), Health::Unhealthy);
-        assert_eq!(after(DEAD_AFTER_MS), Health::Dead);
+        assert_eq!(after(3_599_999), Health::Unhealthy);
+        assert_eq!(after(3_600_000), Health::Dead);
         assert_eq!(after(24 * DEAD_AFTER_MS), Health::Dead);
     }
 }

@@ -124,8 +124,11 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::definitions::UserRole;
+    use crate::definitions::fixtures::{assert_room, parsed, stored};
     use crate::json::parse_object;
 
     fn read(issuer: &str, groups: &str) -> Result<IdentityProvider, Violation> {
@@ -157,5 +160,19 @@ mod tests {
         assert_eq!(read("https://id", "").expect_err("no group").path, "groups");
         let wrong = read("https://id", r#"{"group":"it"}"#).expect_err("no role");
         assert_eq!(wrong.path, "groups[0].role");
+    }
+
+    #[test]
+    fn a_hub_has_up_to_8_providers_and_asks_for_groups_only_if_they_count() {
+        let of = |group| {
+            let groups = json!([{"group": group, "role": "viewer"}]);
+            parsed(json!({"issuer": "https://id", "clientId": "hub", "groups": groups}))
+        };
+        let needs = |group| {
+            let provider = stored(Kind::IdentityProvider, "a", &of(group));
+            provider.identity_provider().map(IdentityProvider::needs_groups)
+        };
+        assert_eq!(["it", "*"].map(needs), [Some(true), Some(false)]);
+        assert_room(Kind::IdentityProvider, [&of("*"); 2], 8);
     }
 }

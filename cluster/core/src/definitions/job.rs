@@ -227,8 +227,11 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::definitions::All;
+    use crate::definitions::fixtures::{assert_room, parsed, with};
     use crate::testing::{define, object};
 
     fn put(all: &mut All, name: &str, document: &str) -> Result<(), MetaRefusal> {
@@ -261,5 +264,66 @@ mod tests {
             let made = put(all, &number.to_string(), "{devices:*,tags:{a:null}}");
             assert_eq!(made.is_ok(), number < OPEN_MAX);
         }
+    }
+
+    fn call() -> Object {
+        let start = "1970-01-01T00:00:01Z";
+        parsed(json!({"devices": "*", "method": "stop", "start": start, "deadline": "2s"}))
+    }
+
+    fn end(is_complete: bool) -> JobEnd {
+        let counts = Counts { devices: 6, running: 0, succeeded: 2, failed: 4 };
+        JobEnd { at: LogTime::new(9_000), is_complete, counts }
+    }
+
+    fn ended(end: JobEnd) -> Object {
+        call().into_iter().chain([("end".to_owned(), Value::Object(end.document()))]).collect()
+    }
+
+    #[test]
+    fn a_job_runs_from_its_start_to_its_deadline_unless_it_is_cancelled() {
+        let job = Job::read(&call()).unwrap();
+        for (is_cancelled, end, now, expected) in [
+            (false, None, 999, (JobStatus::Scheduled, false, false)),
+            (false, None, 1_000, (JobStatus::Running, true, false)),
+            (false, None, 2_999, (JobStatus::Running, true, false)),
+            (false, None, 3_000, (JobStatus::Running, true, true)),
+            (true, None, 999, (JobStatus::Cancelled, true, true)),
+            (false, Some(end(true)), 9_000, (JobStatus::Completed, false, true)),
+            (false, Some(end(false)), 9_000, (JobStatus::Failed, false, true)),
+        ] {
+            let (job, now) = (Job { is_cancelled, end, ..job.clone() }, LogTime::new(now));
+            assert_eq!((job.status(now), job.is_due(now), job.must_stop(now)), expected);
+        }
+        let patch = Action::Patch { tags: None, desired: None };
+        assert_eq!(
+            [job.action.name(), patch.name()],
+            ["scheduleDeviceMethod", "scheduleUpdateTwin"]
+        );
+    }
+
+    #[test]
+    fn the_end_of_a_job_adds_up_and_is_final() {
+        assert_eq!(Job::read(&ended(end(true))).unwrap().end, Some(end(true)));
+        let counts = Counts { failed: 5, ..end(true).counts };
+        assert_eq!(Job::read(&ended(JobEnd { counts, ..end(true) })).unwrap_err().path, "failed");
+        let all = &mut All::new();
+        let puts = [call(), ended(end(true)), ended(end(true)), ended(end(false)), call()];
+        assert_eq!(
+            puts.map(|it| define(all, Kind::Job, "a", it).is_ok()),
+            [true, true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn a_new_job_leaves_room_for_its_end_and_a_hub_keeps_10_000() {
+        let room = 64_512 - document::size(&call()) - "payload".len();
+        let of = |more: usize, is_cancelled: Option<bool>| {
+            let mut job = with(&call(), json!({"payload": "x".repeat(room + more)}));
+            job.extend(is_cancelled.map(|it| ("cancelled".to_owned(), Value::Bool(it))));
+            Job::read(&job).is_ok()
+        };
+        assert_eq!([of(0, None), of(1, None), of(1, Some(true))], [true, false, true]);
+        assert_room(Kind::Job, [&ended(end(true)), &call()], 10_000);
     }
 }

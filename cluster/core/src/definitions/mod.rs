@@ -22,6 +22,8 @@ mod drawing;
 mod enrichment;
 mod enrollment;
 mod firmware;
+#[cfg(test)]
+mod fixtures;
 mod formulas;
 mod gate;
 mod geofence;
