@@ -187,5 +187,38 @@ mod tests {
     fn a_later_restore_jumps_further_even_if_the_counter_has_outrun_the_clock() {
         assert_eq!([Floor(100).lift(7), Floor(160).lift(3)], [100, 160]);
         assert_eq!([Floor(100).lift(500), Floor(160).lift(500)], [600, 660]);
+        assert_eq!([99, 100].map(|counter| Floor(100).lift(counter)), [100, 200]);
+    }
+
+    fn restore(ms: u64, stage: Stage) -> Restore {
+        Restore { at: EARLIEST.plus_ms(ms), stage, discards_until: None }
+    }
+
+    #[test]
+    fn a_restore_passes_its_stages_in_order_and_its_floors_follow_the_clock() {
+        let stages = [Stage::Renumbering, Stage::Held, Stage::Resuming, Stage::Resumed];
+        let all @ [_, held, _, resumed] = stages.map(|stage| restore(7_500, stage));
+        assert_eq!(all.map(Restore::is_held), [true, true, false, false]);
+        assert_eq!(all.map(Restore::settled), [Some(held), None, Some(resumed), None]);
+        assert_eq!(all.map(|it| it.has_reached(held)), [false, true, true, true]);
+        assert!(!restore(7_501, Stage::Resumed).has_reached(held));
+        assert_eq!([held.shard_floor().0, held.device_floor().0], [1_875_000, 7]);
+    }
+
+    #[test]
+    fn a_jump_skips_the_numbers_up_to_the_floor_and_marks_those_before_it() {
+        let mut jumps = Jumps::default();
+        assert!(!jumps.is_before_last(Offset::new(0)));
+        assert_eq!([jumps.jump(3, Floor(10)), jumps.jump_last(11, Floor(20))], [10, 19]);
+        assert_eq!(jumps, Jumps::new([3..10, 12..20]));
+        assert_eq!([11, 12].map(|it| jumps.is_before_last(Offset::new(it))), [true, false]);
+        assert_eq!(jumps.skipped(Offset::new(2)..Offset::new(22)), 15);
+
+        let discarded = |discards_until| {
+            let last = Restore { discards_until, ..restore(1, Stage::Resumed) };
+            let (offsets, formerly_discarded) = (jumps.clone(), Some(Offset::new(3)));
+            Restored { last, offsets, feedback: Jumps::default(), formerly_discarded }.discarded()
+        };
+        assert_eq!([Some(EARLIEST), None].map(discarded), [12, 3].map(|it| Some(Offset::new(it))));
     }
 }

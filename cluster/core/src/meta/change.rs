@@ -197,6 +197,7 @@ mod tests {
     use crate::ids::{NodeId, ShardCount};
     use crate::level::Levels;
     use crate::membership::Membership;
+    use crate::restore::{self, Stage};
 
     const AT: LogTime = LogTime::new(1);
 
@@ -270,7 +271,38 @@ mod tests {
         let place =
             |expected_version| MetaChange::Place { expected_version, placement: placement.clone() };
         assert_eq!(apply(&mut state, &place(1), AT), Ok(2));
+        assert_eq!(state.as_ref().map(|meta| &meta.placement), Some(&placement));
         let refusal = MetaRefusal::VersionMismatch { expected: 1, current: 2 };
         assert_eq!(apply(&mut state, &place(1), AT), Err(refusal));
+    }
+
+    #[test]
+    fn a_restore_only_advances_and_holds_the_cluster_until_it_resumes() {
+        let mut state = Some(Meta { restoring: Some("b1".to_owned()), ..initial() });
+        assert!(state.as_ref().unwrap().is_restoring() && !initial().is_restoring());
+        let at = restore::EARLIEST.plus_ms(2);
+        let of = |stage| Restore { at, stage, discards_until: None };
+        let advance = MetaChange::AdvanceRestore;
+        for (change, stage, is_restoring, is_held) in [
+            (MetaChange::EndRestore, Stage::Renumbering, true, true),
+            (advance(Restore { at: AT, ..of(Stage::Held) }), Stage::Renumbering, true, true),
+            (advance(of(Stage::Held)), Stage::Held, false, true),
+            (
+                advance(Restore { discards_until: Some(at), ..of(Stage::Held) }),
+                Stage::Held,
+                false,
+                true,
+            ),
+            (advance(of(Stage::Resuming)), Stage::Resuming, false, false),
+            (advance(of(Stage::Held)), Stage::Resuming, false, false),
+        ] {
+            apply(&mut state, &change, at).expect("it is never refused");
+            let meta = state.as_ref().unwrap();
+            assert_eq!((meta.restore, meta.etag_base), (Some(of(stage)), Some(500)));
+            assert_eq!(
+                (meta.is_restoring(), meta.hold()),
+                (is_restoring, is_held.then(|| of(stage)))
+            );
+        }
     }
 }

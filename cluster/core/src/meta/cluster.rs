@@ -92,3 +92,18 @@ pub(crate) fn is_legal_name(name: &str) -> bool {
             .chars()
             .all(|character| character.is_ascii_alphanumeric() || "-._".contains(character))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_has_1_to_64_plain_characters_and_may_end_in_a_key_of_8_hex_digits() {
+        let names = ["aZ1-._", &"a".repeat(64), &"a".repeat(65), "", "a b"];
+        assert_eq!(names.map(is_legal_name), [true, true, false, false, false]);
+        assert_eq!(split_key("warm@1f0c9a42"), ("warm", Some("1f0c9a42")));
+        for name in ["warm", "warm@1f0c9a4", "warm@1f0c9a4g"] {
+            assert_eq!(split_key(name), (name, None));
+        }
+    }
+}

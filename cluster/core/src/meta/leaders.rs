@@ -275,6 +275,36 @@ mod tests {
         );
     }
 
+    /// The shards, by their places in the list, that the best step hands over. Each has its replicas, leader first, and its load.
+    fn best_step(shards: &[(&[u32], u64)]) -> Vec<u32> {
+        let shards = || cluster(3).shard_count.shards().zip(shards);
+        let placed = |(shard, (nodes, _)): (ShardId, &(&[u32], u64))| {
+            (shard, nodes.iter().copied().map(node).collect())
+        };
+        let loads = Loads {
+            shards: shards().map(|(shard, it)| (shard, it.1)).collect(),
+            slow: BTreeSet::new(),
+        };
+        let plan = Plan { placement: shards().map(placed).collect(), able: &all(2), loads: &loads };
+        plan.best().into_iter().flatten().map(|it| it.shard.number()).collect()
+    }
+
+    #[test]
+    fn a_step_closes_half_of_the_gap_between_two_nodes() {
+        let (given, taken, m): (&[u32], &[u32], u64) = (&[1, 2], &[2, 1], 1_000_000);
+        assert_eq!(best_step(&[(given, m), (given, 3 * m), (given, 6 * m), (&[2], 4 * m)]), [1]);
+        let shards =
+            [(given, 20 * m), (&[1], 30 * m), (taken, m), (taken, 10 * m), (taken, 19 * m)];
+        assert_eq!(best_step(&shards), [0, 3]);
+    }
+
+    #[test]
+    fn a_step_gains_at_least_a_twentieth_of_the_squared_mean() {
+        // Each shard weighs 16,384 more. So the mean is 81,920, and the gain is 2 × 16,384 × (first − second).
+        let step = |first, second| best_step(&[(&[1, 2], 0), (&[1], first), (&[2], second)]);
+        assert_eq!([step(62_464, 52_224), step(62_463, 52_225)], [vec![0], vec![]]);
+    }
+
     proptest! {
         #[test]
         fn whatever_the_loads_it_comes_to_rest_and_no_replica_moves(

@@ -235,6 +235,9 @@ mod tests {
         let outdated = Err(LevelRefusal::Outdated { supports, active });
         assert_eq!(announce(&mut meta, 1, 1), outdated);
         announce(&mut meta, 2, 2).expect_err("it is no member");
+        assert_eq!([2, 3].map(|it| meta.allows(FeatureLevel::new(it)).is_ok()), [true, false]);
+        assert_eq!((active.get(), active.to_string().as_str()), (2, "2"));
+        assert_eq!(supported(), FeatureLevel::LATEST);
     }
 
     #[test]

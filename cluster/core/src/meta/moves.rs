@@ -125,7 +125,7 @@ mod tests {
 
     use super::*;
     use crate::ids::{LogTime, ShardId};
-    use crate::membership::MembershipChange;
+    use crate::membership::{MembershipChange, Move};
     use crate::meta::{self, MetaChange};
     use crate::testing::cluster;
 
@@ -237,6 +237,47 @@ mod tests {
         assert!(preferences(&meta, None).is_empty(), "nobody knows better at the moment");
         lead(&mut meta);
         assert!(meta.placement.values().any(|placed| placed[0] == node(1)));
+    }
+
+    #[test]
+    fn leaders_are_spread_only_when_no_replica_has_to_move() {
+        let mut meta = cluster(3);
+        meta.placement.values_mut().for_each(|placed| placed.sort());
+        assert!(!preferences(&meta, Some(&Loads::default())).is_empty());
+        meta.members.insert(node(4), member(""));
+        assert!(preferences(&meta, Some(&Loads::default())).is_empty());
+    }
+
+    #[test]
+    fn a_removed_node_is_replaced_before_a_drained_one_and_waits_for_no_split() {
+        let mut meta = cluster(5);
+        let [first, second, third] =
+            [0, 1, 2].map(|it| ShardId::new(it, meta.shard_count).unwrap());
+        meta.placement = [first, second].map(|shard| (shard, [1, 2, 3].map(node).to_vec())).into();
+        change(&mut meta, MembershipChange::PlanSplit { at: third });
+        meta.membership.departures.insert(node(1), Departure::Drained);
+        assert_eq!(next(&meta), []);
+        meta.membership.departures.insert(node(2), Departure::Removed);
+        let planned: Vec<_> = next(&meta).iter().map(|it| (it.shard, it.from)).collect();
+        assert_eq!(planned, [(first, Some(node(2)))]);
+    }
+
+    #[test]
+    fn a_plan_counts_on_the_moves_that_are_not_cancelled() {
+        for (from, to, is_cancelled, expected) in [
+            (Some(1), 4, false, &[4, 2, 3][..]),
+            (Some(1), 4, true, &[1, 2, 3]),
+            (Some(1), 2, false, &[2, 3]),
+            (None, 2, false, &[1, 2, 3]),
+        ] {
+            let mut meta = cluster(4);
+            meta.placement.insert(ShardId::FIRST, [1, 2, 3].map(node).to_vec());
+            let planned =
+                Move { id: 1, from: from.map(node), to: node(to), is_cancelled, began: None };
+            meta.membership.moves.insert(ShardId::FIRST, planned);
+            let placed = &under_way(&meta)[&ShardId::FIRST];
+            assert_eq!(placed.iter().map(|it| it.number()).collect::<Vec<_>>(), expected);
+        }
     }
 
     fn moved(before: &Placement, after: &Placement) -> usize {

@@ -121,7 +121,7 @@ pub fn next(meta: &Meta, busy: &BTreeSet<ShardId>) -> Option<ShardId> {
 mod tests {
     use super::*;
     use crate::ids::{LogTime, ReplicaId};
-    use crate::membership::{self, MembershipChange, MembershipRefusal, PlannedMove};
+    use crate::membership::{self, Departure, MembershipChange, MembershipRefusal, PlannedMove};
     use crate::moves;
     use crate::testing::cluster;
 
@@ -176,5 +176,52 @@ mod tests {
         change(&mut meta, MembershipChange::EndSplit { at }).expect("it is planned");
         change(&mut meta, MembershipChange::EndSplit { at }).expect_err("it has ended");
         assert_eq!((meta.group_of(at), meta.placed(at)), (at, meta.placed(shard)));
+    }
+
+    #[test]
+    fn load_makes_at_most_four_groups_for_each_node() {
+        let mut meta = whole(3);
+        let busy = meta.shard_count.shards().collect();
+        assert_eq!(settle(&mut meta, &busy).len(), 12);
+        assert_eq!([1, 4].map(|number| meta.shards_at(NodeId::new(number, 0))), [16, 0]);
+    }
+
+    #[test]
+    fn no_split_is_due_while_the_cluster_changes_otherwise() {
+        let (shard, node, none) = (ShardId::FIRST, NodeId::new(1, 0), BTreeSet::new());
+        let at = next(&whole(5), &none).expect("five nodes need more groups");
+        let moves = vec![PlannedMove { shard, from: None, to: NodeId::new(4, 0) }];
+        for other in [
+            MembershipChange::PlanMoves { expected_version: 0, moves },
+            MembershipChange::PauseMoves(true),
+            MembershipChange::Depart { node, departure: Departure::Removed },
+            MembershipChange::PlanSplit { at },
+        ] {
+            let mut meta = whole(5);
+            change(&mut meta, other.clone()).expect("it is at rest");
+            assert_eq!(next(&meta, &none), None, "{other:?}");
+        }
+        let mut meta = Meta { restoring: Some("b1".to_owned()), ..whole(5) };
+        assert_eq!(next(&meta, &none), None);
+        change(&mut meta, MembershipChange::PlanSplit { at }).expect_err("it is being restored");
+    }
+
+    #[test]
+    fn groups_are_even_and_splits_make_at_most_128() {
+        let count = ShardCount::new(16).unwrap();
+        let firsts =
+            |groups| even(count, groups).into_iter().map(ShardId::number).collect::<Vec<_>>();
+        assert_eq!([0, 3, 99].map(firsts), [vec![0], vec![0, 5, 10], (0..16).collect()]);
+
+        let mut meta = Meta { shard_count: ShardCount::new(512).unwrap(), ..cluster(40) };
+        let placed = meta.placed(ShardId::FIRST).to_vec();
+        meta.placement =
+            even(meta.shard_count, 127).into_iter().map(|it| (it, placed.clone())).collect();
+        let [last, more] = [1, 5].map(|it| ShardId::new(it, meta.shard_count).unwrap());
+        change(&mut meta, MembershipChange::PlanSplit { at: last }).expect("there is room");
+        let refusal = MembershipRefusal::TooManyGroups { limit: 128 };
+        assert_eq!(change(&mut meta, MembershipChange::PlanSplit { at: more }), Err(refusal));
+        change(&mut meta, MembershipChange::EndSplit { at: last }).expect("it is planned");
+        assert_eq!(next(&meta, &BTreeSet::from([last])), None);
     }
 }

@@ -8,7 +8,7 @@ use super::{
     Departure, JoinToken, Joining, MembershipChange, MembershipRefusal, PlannedMove, PrivateKey,
     Rotation, Signer,
 };
-use crate::ids::{LogTime, NodeId, ReplicaId, ShardId, StoreId};
+use crate::ids::{LogTime, NodeId, ReplicaId, ShardCount, ShardId, StoreId};
 use crate::level::FeatureLevel;
 use crate::meta::{self, Member, Meta, MetaChange, MetaRefusal};
 use crate::testing::cluster;
@@ -95,6 +95,40 @@ fn a_survivor_is_all_of_the_cluster_and_no_lost_node_is_a_member_again() {
 }
 
 #[test]
+fn the_records_of_a_node_go_with_it_and_the_groups_of_a_survivor_count() {
+    let mut meta = cluster(4);
+    let [first, last, beyond] =
+        [0, 15, 16].map(|it| ShardId::new(it, ShardCount::DEFAULT).unwrap());
+    meta.placement = BTreeMap::from([(first, [1, 2, 3].map(node).to_vec())]);
+    meta.membership.retired = [1, 2, 4].map(|it| ((first, node(it)), 1)).into();
+    meta.membership.stores = [1, 2, 4].map(|it| (node(it), StoreId::new(7))).into();
+    let state = &mut Some(meta);
+    let assert_known = |state: &Option<Meta>, numbers: &[u32]| {
+        let known = &of(state.as_ref()).membership;
+        assert!(known.retired.keys().map(|it| it.1.number()).eq(numbers.iter().copied()));
+        assert!(known.stores.keys().map(|it| it.number()).eq(numbers.iter().copied()));
+    };
+    let (forget, departure) = (MembershipChange::Forget { node: node(4) }, Departure::Removed);
+    change(state, forget.clone()).expect_err("it stays");
+    change(state, MembershipChange::Depart { node: node(4), departure }).unwrap();
+    change(state, forget).unwrap();
+    assert_known(state, &[1, 2]);
+
+    let regroup = |groups: &[(ShardId, u16)]| MembershipChange::Regroup {
+        groups: groups.iter().copied().collect(),
+    };
+    change(state, regroup(&[(first, 0)])).expect_err("there are other members");
+    change(state, MembershipChange::Recover { survivor: node(2) }).unwrap();
+    assert_known(state, &[2]);
+    change(state, regroup(&[(last, 0)])).expect_err("the first shard has no group");
+    change(state, regroup(&[(first, 0), (beyond, 0)])).expect_err("there are 16 shards");
+    change(state, regroup(&[(first, 0), (last, 2)])).unwrap();
+    let meta = of(state.as_ref());
+    assert_eq!(meta.placement, [first, last].map(|it| (it, vec![node(2)])).into());
+    assert_eq!(meta.membership.retired, BTreeMap::from([((last, node(2)), 2)]));
+}
+
+#[test]
 fn a_token_lets_one_node_in_once_and_the_same_node_again() {
     let mut state = Some(cluster(3));
     add_token(&mut state, "t");
@@ -115,6 +149,32 @@ fn an_expired_and_a_foreign_token_let_nobody_in() {
     assert_eq!(late, Err(MembershipRefusal::TokenExpired));
     let foreign = change(&mut state, joining("u", None, b"four:1"));
     assert_eq!(foreign, Err(MembershipRefusal::TokenUnknown));
+}
+
+#[test]
+fn up_to_256_tokens_are_remembered_for_a_day_after_their_expiry() {
+    let token = JoinToken { digest: Bytes::new(), expires: NOW, used: None };
+    let mut meta = cluster(1);
+    meta.membership.tokens = (0..255).map(|it| (it.to_string(), token.clone())).collect();
+    let state = &mut Some(meta);
+    let mut add = |id: &str, ms| {
+        let add = MembershipChange::AddToken { id: id.to_owned(), token: token.clone() };
+        change_at(state, add, NOW.plus_ms(ms)).map(|_| of(state.as_ref()).membership.tokens.len())
+    };
+    assert_eq!(add("last", 0), Ok(256));
+    assert_eq!(add("more", 86_399_999), Err(MembershipRefusal::TooManyTokens { limit: 256 }));
+    assert_eq!(add("more", 86_400_000), Ok(1));
+}
+
+#[test]
+fn a_member_can_change_its_zone_and_its_addresses() {
+    let state = &mut Some(cluster(3));
+    let [zone, peer, admin] = ["north", "a:1", "a:2"].map(str::to_owned);
+    let expected =
+        Member { peer_address: peer.clone(), admin_address: admin.clone(), zone: zone.clone() };
+    change(state, MembershipChange::SetZone { node: node(2), zone }).unwrap();
+    change(state, MembershipChange::SetAddress { node: node(2), peer, admin }).unwrap();
+    assert_eq!(of(state.as_ref()).members[&node(2)], expected);
 }
 
 #[test]
@@ -196,6 +256,59 @@ fn a_removal_that_leaves_too_few_nodes_for_the_replicas_is_refused() {
         change(&mut state, MembershipChange::Forget { node: node(1) }),
         Err(MembershipRefusal::StillHolds { node: node(1) })
     );
+}
+
+#[test]
+fn all_nodes_but_the_last_can_be_drained() {
+    let state = &mut Some(cluster(3));
+    let drain =
+        |number| MembershipChange::Depart { node: node(number), departure: Departure::Drained };
+    assert_eq!([1, 2, 3].map(|it| change(state, drain(it)).is_ok()), [true, true, false]);
+    assert!(of(state.as_ref()).staying().eq([node(3)]));
+}
+
+/// Five nodes and one group, which is on these.
+fn placed_on(numbers: &[u32]) -> Meta {
+    let placed = numbers.iter().copied().map(node).collect();
+    Meta { placement: BTreeMap::from([(ShardId::FIRST, placed)]), ..cluster(5) }
+}
+
+#[test]
+fn a_move_leads_from_a_replica_to_another_member_and_waits_while_moves_are_paused() {
+    let (shard, state) = (ShardId::FIRST, &mut Some(placed_on(&[1, 2, 3])));
+    for (from, to) in [(Some(1), 9), (Some(1), 1), (None, 1), (Some(5), 4)] {
+        let moves = vec![PlannedMove { shard, from: from.map(node), to: node(to) }];
+        let planned = change(state, MembershipChange::PlanMoves { expected_version: 1, moves });
+        assert_eq!(planned, Err(MembershipRefusal::NoSuchMove { shard }), "{from:?} to {to}");
+    }
+    let held = |state: &Option<Meta>| {
+        let meta = of(state.as_ref());
+        [4, 5].map(|it| (meta.holds_replicas(node(it)), meta.hosts(shard, node(it))))
+    };
+    change(state, MembershipChange::PauseMoves(true)).unwrap();
+    begin(state, 1, 4);
+    assert_eq!(held(state), [(true, false), (false, false)]);
+    change(state, MembershipChange::SetReplicas(3)).unwrap();
+    assert_eq!(held(state), [(false, false); 2], "the plan is dropped");
+    let (_, id) = begin(state, 1, 4);
+    change(state, MembershipChange::PauseMoves(false)).unwrap();
+    assert_eq!(held(state), [(true, true), (false, false)]);
+    change(state, MembershipChange::EndMove { shard, id: id + 1 }).expect_err("another move");
+}
+
+#[test]
+fn only_a_present_replica_of_at_least_three_is_rebuilt_and_that_is_never_cancelled() {
+    let rebuild = |shard, number| MembershipChange::Rebuild {
+        shard: ShardId::new(shard, ShardCount::DEFAULT).unwrap(),
+        replica: ReplicaId::first(node(number)),
+    };
+    change(&mut Some(placed_on(&[1, 2])), rebuild(0, 1)).expect_err("one would be left");
+    let state = &mut Some(placed_on(&[1, 2, 3]));
+    change(state, rebuild(0, 4)).expect_err("the node has no replica");
+    change(state, rebuild(1, 1)).expect_err("no group begins there");
+    change(state, rebuild(0, 1)).unwrap();
+    change(state, MembershipChange::CancelMoves).unwrap();
+    assert!(!of(state.as_ref()).membership.moves[&ShardId::FIRST].is_cancelled);
 }
 
 #[test]
@@ -300,6 +413,9 @@ fn a_rotation_finishes_only_when_every_member_has_adopted_the_current_ca() {
     };
     let state = &mut Some(cluster(3));
     change(state, MembershipChange::SetSigner(signer(&old))).expect("the first CA");
+    let second = change(state, MembershipChange::SetSigner(signer(&new)));
+    assert_eq!(second, Err(MembershipRefusal::SignerExists));
+    assert_eq!(format!("{:?}", PrivateKey(new.clone())), "PrivateKey(…)");
     add_token(state, "early");
     change(state, rotate(&old, &new)).expect("no rotation yet");
     assert_eq!(change(state, rotate(&new, &old)), Err(MembershipRefusal::RotationInProgress));
