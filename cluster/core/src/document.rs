@@ -467,6 +467,52 @@ mod tests {
     }
 
     #[test]
+    fn stored_values_keep_ten_levels_and_deeper_ones_are_still_refused() {
+        let stored = |document: &Object| -> Object {
+            minicbor::decode(&minicbor::to_vec(document).unwrap()).unwrap()
+        };
+        for (open, close) in [("[", "]"), ("{n:", "}")] {
+            let nested = |levels: usize, inner: &str| {
+                object(&format!("{{a:{}{inner}{}}}", open.repeat(levels), close.repeat(levels)))
+            };
+            assert_eq!(stored(&nested(10, "1")), nested(10, "1"));
+            assert_eq!(check_nesting(&nested(10, "1")), Ok(()));
+            let cut = stored(&nested(12, "1"));
+            assert_eq!(cut, nested(10, &format!("{}{close}", &open[..1])));
+            assert_eq!(check_nesting(&cut).unwrap_err().path, "a");
+        }
+        let scalars = object("{a:null,b:true,c:-1,d:0.50,e:x}");
+        assert_eq!(stored(&scalars), scalars);
+    }
+
+    #[test]
+    fn decoding_follows_64_levels_and_no_more() {
+        // The heads of an array with one item, and of a map with one empty key.
+        for head in [&[0x81_u8][..], &[0xa1, 0x60]] {
+            let decoded =
+                |levels| minicbor::decode::<Value>(&[head.repeat(levels), vec![0]].concat());
+            assert!(decoded(64).is_ok() && decoded(65).is_err());
+        }
+    }
+
+    #[test]
+    fn a_document_may_have_exactly_the_size_of_its_limit() {
+        let document = object("{a:1}");
+        let limits = [6, 7, 8, 9, 10];
+        assert_eq!(
+            limits.map(|it| check_size(&document, it).is_ok()),
+            [false, false, false, true, true]
+        );
+        assert_eq!(
+            limits.map(|it| check_json_size(&document, it).is_ok()),
+            [false, true, true, true, true]
+        );
+        assert_eq!(check_footprint(2048, 2048), Ok(()));
+        let problem = check_footprint(2049, 2048).unwrap_err().problem;
+        assert!(problem.starts_with("it takes 3 KiB of memory: at most 2 KiB"), "{problem}");
+    }
+
+    #[test]
     fn keys_and_texts_have_their_limits_to_the_byte() {
         let of = |key: usize, text: usize| {
             check_content(&Object::from([("k".repeat(key), Value::Text("é".repeat(text / 2)))]))
@@ -483,13 +529,13 @@ mod tests {
             let violation = check_content(&Object::from([("a".to_owned(), number)]));
             violation.map_err(|violation| (violation.path, violation.problem))
         };
-        assert_eq!(problem("0.1234567890123456789"), Ok(()));
+        assert_eq!(problem(&format!("0.{}", "1".repeat(62))), Ok(()));
         let digits = "9".repeat(70);
-        let fraction = format!("0.{digits}");
+        let fraction = format!("0.{}", &digits[..63]);
         for (text, reason) in [
             ("99999999999999999999", "out of range"),
             (digits.as_str(), "out of range"),
-            (fraction.as_str(), "72 characters"),
+            (fraction.as_str(), "65 characters"),
             ("1e400", "double"),
         ] {
             let (path, problem) = problem(text).expect_err(text);
@@ -512,6 +558,12 @@ mod tests {
         let mut document = object("{a:[[],{},-10,0,null,false]}");
         document.insert("b".to_owned(), Value::Text("\n\u{1}é".to_owned()));
         assert_eq!(json_size(&document), r#"{"a":[[],{},-10,0,null,false],"b":"\n\u0001é"}"#.len());
+        for text in ["0", "7", "-7", "1000", "true", "0.50", r#"" \u001f""#] {
+            assert_eq!(
+                json_size_of(&crate::json::parse_value(text.as_bytes()).unwrap()),
+                text.len()
+            );
+        }
     }
 
     proptest! {

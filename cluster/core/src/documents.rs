@@ -188,6 +188,57 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::alarm::notices::News;
+    use crate::ids::Etag;
+    use crate::testing::object;
+
+    /// `TIME` stands for the earliest time.
+    fn parsed(text: &str) -> Object {
+        let text = text.replace("TIME", r#""1970-01-01T00:00:00.0000000Z""#);
+        crate::json::parse_object(text.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_time_is_read_to_the_millisecond() {
+        let read = |text| parse_time(text).map(LogTime::get);
+        assert_eq!(read("2023-11-14T23:13:20.1239+01:00"), Some(1_700_000_000_123));
+        assert_eq!([read("1969-01-01T00:00:00Z"), read("today")], [Some(0), None]);
+    }
+
+    #[test]
+    fn a_twin_has_its_ids_its_tags_and_both_sections() {
+        let made = Twin::new(Etag::new(1), &object("{a:1}"), &object("{b:2}"), LogTime::new(0));
+        let shown = twin(&"pump".parse().unwrap(), &made.unwrap());
+        assert_eq!(
+            shown.keys().collect::<Vec<_>>(),
+            ["deviceId", "etag", "properties", "tags", "version"]
+        );
+        let expected = r#"{
+        "desired": {"b": 2, "$version": 1, "$metadata": {"$lastUpdated": TIME,
+            "$lastUpdatedVersion": 1, "b": {"$lastUpdated": TIME, "$lastUpdatedVersion": 1}}},
+        "reported": {"$version": 1, "$metadata": {"$lastUpdated": TIME}}}"#;
+        assert_eq!(shown["properties"], Value::Object(parsed(expected)));
+    }
+
+    #[test]
+    fn an_alarm_shows_only_the_members_that_have_a_value() {
+        let at = LogTime::new(0);
+        let mut warm = Alarm::new("warm", Etag::new(1), Severity::Low, at);
+        let mut expected = parsed(
+            r#"{"rule": "warm", "severity": "low", "raisedTime": TIME, "isActive": true,
+            "causeOffset": 0}"#,
+        );
+        assert_eq!(alarm(&warm), expected);
+        warm.response = Response::OverBudget;
+        warm.comments.push(Note { at, by: "ann".to_owned(), text: String::new() });
+        let (contact, news) = ("bob".to_owned(), News::Raised);
+        warm.record_told(Told { contact, news, severity: Severity::Low, at, among: 2 });
+        expected.extend(parsed(
+            r#"{"response": "over budget", "comments": [{"time": TIME, "by": "ann"}], "pending": [],
+            "told": [{"contact": "bob", "news": "raised", "time": TIME, "among": 2}]}"#,
+        ));
+        assert_eq!(alarm(&warm), expected);
+    }
 
     #[test]
     fn metadata_mirrors_the_tree_and_shows_versions_in_desired_only() {

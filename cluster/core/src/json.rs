@@ -345,10 +345,6 @@ impl<'de> Visitor<'de> for AnyValue<'_, '_> {
         Ok(Value::Text(value.to_owned()))
     }
 
-    fn visit_string<E>(self, value: String) -> Result<Value, E> {
-        Ok(Value::Text(value))
-    }
-
     fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Value, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = sequence.next_element_seed(AnyValue { numbers: self.numbers })? {
@@ -497,6 +493,55 @@ mod tests {
     }
 
     #[test]
+    fn a_document_has_a_smaller_budget() {
+        let fat =
+            |bytes| format!(r#"{{"a":{}}}"#, array_of(r#"{"":{"":{"":{"":{"":""}}}}}"#, bytes));
+        let problem = parse_document(fat(128 << 10).as_bytes()).unwrap_err().problem;
+        assert!(problem.contains("the limit is 12288 KiB"), "{problem}");
+        assert_eq!(parse_document(fat(64).as_bytes()).unwrap().len(), 1);
+        assert_eq!([7, 8].map(|bytes| check_footprint(bytes, 7).is_ok()), [true, false]);
+        assert_eq!(ALWAYS_PARSED_BYTES, 381_300);
+    }
+
+    /// Replicas of different builds must refuse the same texts.
+    #[test]
+    fn footprints_are_the_same_in_each_build() {
+        assert_eq!(footprint(br#"{"a":1,"bc":[2]}"#), 2 * 16 + 640 + 2 * 8 + 2 * 68 + 128);
+        assert_eq!(footprint(b"{::"), 3 * 132);
+        for (text, bytes) in [
+            ("[]", 0),
+            ("{}", 0),
+            ("0.1234567", 19),
+            (r#"["123456789",1,null,true]"#, 128 + 3 * 68 + 19),
+            (r#"{"a":"123456789","b":1,"c":1,"d":1}"#, 640 + 6 * 68 + 4 * 9 + 19),
+        ] {
+            assert_eq!(value_footprint(&value(text)), bytes, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_flat_object_has_up_to_64_members_and_nothing_nested() {
+        assert_eq!(
+            flat_members(br#" {"b": 1.0, "a":"x"}"#),
+            Some(vec![("b", "1.0"), ("a", "\"x\"")])
+        );
+        let count = |members| {
+            let text = format!("{{{}}}", vec![r#""a":1"#; members].join(","));
+            flat_members(text.as_bytes()).map(|all| all.len())
+        };
+        assert_eq!([count(64), count(65)], [Some(64), None]);
+        for text in ["1", r#"{"a":[]}"#, r#"{"a":{}}"#, r#"{"a":"\n"}"#, "{}x"] {
+            assert_eq!(flat_members(text.as_bytes()), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn json_of_any_depth_is_recognised() {
+        let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
+        assert!(is_json(deep.as_bytes()) && !is_json(b"{}x") && !is_json(b"\"\xff\""));
+    }
+
+    #[test]
     fn any_message_of_256_kib_is_within_the_budget() {
         let worst = array_of(&format!("{}0{}", r#"{"":"#.repeat(120), "}".repeat(120)), 256 << 10);
         assert!(value_footprint(&value(&worst)) <= footprint(worst.as_bytes()));
@@ -520,6 +565,7 @@ mod tests {
             let error = from_str::<serde_json::Value>(&text).unwrap_err();
             assert!(error.to_string().contains("is reserved"));
             from_str::<serde_json::Value>(&format!(r#"{{"a":"{key}","b":1}}"#)).unwrap();
+            from_str::<serde_json::Value>(&format!(r#"{{"{key}s":1}}"#)).unwrap();
         }
     }
 

@@ -1,6 +1,10 @@
 //! Campaigns over a small fleet: the real passes, decisions and operations, without a cluster.
 
+mod decisions;
 mod fleet;
+mod passes;
+mod reports;
+pub(super) mod samples;
 
 use std::collections::BTreeSet;
 
@@ -250,4 +254,8 @@ fn action_ids_are_unique_and_safe_for_zephyr() {
             assert!(id[1..].contains(|digit| digit != '0') && ids.insert(id.clone()), "{id}");
         }
     }
+    assert_eq!(next_id(&mut 5, 2, 6), 43);
+    // After the highest id of 31 bits, they begin again.
+    let mut issued = 2_147_483_636;
+    assert_eq!([(); 2].map(|()| next_id(&mut issued, 0, 1)), [2_147_483_647, 11]);
 }

@@ -52,4 +52,22 @@ mod tests {
         assert!(is_open(6, 23 * 60) && is_open(0, 59));
         assert!(!is_open(6, 30) && !is_open(0, 60) && !is_open(0, 23 * 60));
     }
+
+    #[test]
+    fn a_window_closes_on_the_same_day_or_after_24_hours() {
+        let days = [false, false, true, false, false, false, false];
+        for (to, last) in [(120, (2, 119)), (60, (3, 59))] {
+            let window = Window { days, from: 60, to, zone: String::new() };
+            for day in 0..7 {
+                for minute in [59, 60, 119, 120] {
+                    let expected = ((2, 60)..=last).contains(&(day, minute));
+                    assert_eq!(
+                        window.is_open(LocalTime { day, minute }),
+                        expected,
+                        "{day} {minute}"
+                    );
+                }
+            }
+        }
+    }
 }

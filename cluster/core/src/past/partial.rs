@@ -262,6 +262,30 @@ mod tests {
     }
 
     #[test]
+    fn touched_keys_may_take_6_mib() {
+        for (spare, is_replaced) in [(0, false), (1, true)] {
+            let mut touched = Touched::default();
+            for _ in 0..2 {
+                touched.write(TwinUpdate::Merge, &object("{ab:{c:1},d:1}"));
+            }
+            assert_eq!(touched.bytes, 2 * 768 + 136 + 4);
+            let key = "k".repeat(6 * 1024 * 1024 - touched.bytes - 136 + spare);
+            touched.write(TwinUpdate::Merge, &Object::from([(key, Value::Null)]));
+            assert_eq!(touched.is_replaced, is_replaced);
+        }
+    }
+
+    #[test]
+    fn an_object_with_a_path_of_more_than_256_bytes_is_named_as_a_whole() {
+        for (bytes, member) in [(256, ".x"), (257, ""), (258, "")] {
+            let key = "k".repeat(bytes - 2);
+            let [x, y, both] = ["x:1", "y:2", "x:1,y:2"].map(|it| format!("{{{key}:{{{it}}}}}"));
+            assert_eq!(told(&[], &[&x], &both), (object(&y), vec![format!("t.{key}{member}")]));
+            assert_eq!(told(&[], &[], &both), (object(&both), Vec::new()));
+        }
+    }
+
+    #[test]
     fn only_ever_new_keys_count_as_a_replacement() {
         let (mut same, mut new) = (Touched::default(), Touched::default());
         for number in 0..10_000 {

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::alarm::{Handling, Severity};
+use crate::alarm::{Handling, Late, Severity};
 use crate::device::{Condition, Sender};
 use crate::document::Value;
 use crate::ids::{DeviceId, Etag, GenerationId, Offset, SessionEpoch};
+use crate::json::render_object;
 use crate::message::Item;
 use crate::operations::{
     Connect, Create, Decide, Delete, DeviceChange, Disconnect, HandleAlarm, PatchReported, Raise,
     Update, UpdateTwin, Verdict,
 };
-use crate::query::Query;
 use crate::query::fleet::Row;
+use crate::query::{Query, Selectable};
 use crate::shard::{Records, Stream};
 use crate::testing::{apply_all, object, patch, spec};
 use crate::twin::TwinUpdate;
@@ -156,6 +157,55 @@ fn a_query_of_the_past_finds_what_it_would_have_found_then() {
 }
 
 #[test]
+fn a_row_of_the_past_has_the_last_activity_only_if_that_was_earlier() {
+    let mut story = Story::new();
+    story.write(TwinUpdate::Merge, "{hardware:b}", "{}");
+    story.connect();
+    story.happens(Disconnect { epoch: story.epoch(), will: None, is_lost: false });
+    let row = |second| PastRow::told(&pump(), &story.told(second, 0).expect("it existed"));
+    let ended = "1970-01-01T00:00:04.0000000Z";
+    let activity = |row: PastRow| row.0.get("lastActivityTime").cloned();
+    let at_end = Some(Value::Text(ended.to_owned()));
+    assert_eq!([3, 4].map(row).map(activity), [None, at_end.clone()]);
+    assert_eq!(row(4).0["wasConnected"], Value::Bool(true));
+    let unchanged = |ms| PastRow::unchanged(row(4).0, LogTime::new(ms));
+    assert_eq!([3_999, 4_000].map(unchanged).map(activity), [None, at_end]);
+    let whole = r#"{"connectionState":"Disconnected","deviceId":"pump","properties":{"desired":{"$version":1},"reported":{"$version":1}},"status":"enabled","tags":{},"version":1}"#;
+    assert_eq!(render_object(&row(1).whole()), whole);
+    assert_eq!([1, 2].map(|second| row(second).0.contains_key("firmware")), [false, true]);
+    assert!(!row(1).is_module() && PastRow(object("{moduleId:m}")).is_module());
+}
+
+#[test]
+fn a_past_is_complete_if_older_events_could_add_nothing() {
+    let mut story = Story::new();
+    story.connect();
+    story.raise();
+    story.decide(Verdict::Escalate(Severity::High));
+    let told = |second, kept| story.told(second, kept).expect("it existed");
+    let is_complete = [told(3, 0), told(1, 0), told(3, 4)].map(|then| then.is_complete());
+    assert_eq!(is_complete, [true, false, false]);
+    let mut then = told(3, 0);
+    then.forget_alarms();
+    assert!(then.alarms.is_empty() && !then.is_complete());
+    then.forget_connection();
+    assert_eq!(then.connection, None);
+    assert_eq!(then.unknown, ["alarms", "connection"]);
+}
+
+#[test]
+fn a_status_is_that_of_the_last_update_before() {
+    let mut story = Story::new();
+    for status in [Some(Status::Disabled), Some(Status::Enabled)] {
+        let (if_match, authentication) = (Condition::Any, None);
+        story.happens(Update { if_match, status, status_reason: None, authentication });
+    }
+    let [before, after] = [2, 3].map(|second| story.told(second, 0).expect("it existed"));
+    assert_eq!(before.identity, Some((Status::Disabled, None)));
+    assert_eq!(compare(&before, &after).differences[0].path, "status");
+}
+
+#[test]
 fn a_twin_is_told_as_it_was_at_each_time() {
     let mut story = Story::new();
     story.connect();
@@ -204,6 +254,34 @@ fn a_missing_event_is_noticed() {
 }
 
 #[test]
+fn a_write_whose_event_is_missing_is_noticed_by_its_time() {
+    for is_reported in [false, true] {
+        let mut story = Story::new();
+        story.connect();
+        if is_reported {
+            story.report("{fw:1}");
+        } else {
+            story.write(TwinUpdate::Merge, "{}", "{rate:1}");
+        }
+        assert_eq!(story.told(2, 4), Err(Unrecoverable::Missing));
+        assert!(story.told(3, 4).is_ok());
+    }
+}
+
+#[test]
+fn events_that_are_newer_than_the_state_that_was_read_are_left_out() {
+    let mut story = Story::new();
+    story.connect();
+    story.write(TwinUpdate::Merge, "{site:north}", "{}");
+    story.report("{fw:1}");
+    let mut rewind = Rewind::new(LogTime::new(2_000), story.states[1].clone());
+    for (at, event) in story.events[2..].iter().cloned() {
+        rewind.take(at, event);
+    }
+    assert_eq!(rewind.tell(&[]), Ok(story.told(2, 0).expect("it existed")));
+}
+
+#[test]
 fn a_connection_is_told_with_its_beginning_and_its_node() {
     let mut story = Story::new();
     story.connect();
@@ -248,6 +326,46 @@ fn open_alarms_are_told_as_people_saw_them() {
 }
 
 #[test]
+fn an_alarm_that_is_told_from_a_later_event_has_only_the_earlier_notes() {
+    let mut story = Story::new();
+    story.raise();
+    assert_eq!(story.told(2, 3).expect("it existed").alarms.len(), 1, "it is so still");
+    for handling in [Handling::Acknowledge, Handling::Comment { text: "hot".to_owned() }] {
+        story.happens(HandleAlarm { rule: "warm".to_owned(), by: "ann".to_owned(), handling });
+    }
+    story.decide(Verdict::Clear);
+    let notes = |second| {
+        let alarm = story.told(second, second + 1).expect("it existed").alarms.remove(0).alarm;
+        (alarm.acknowledged.is_some(), alarm.comments.len())
+    };
+    assert_eq!([2, 3, 4].map(notes), [(false, 0), (true, 0), (true, 1)]);
+}
+
+#[test]
+fn an_alarm_that_was_only_recorded_was_never_open() {
+    let mut story = Story::new();
+    story.connect();
+    let mut alarm = Alarm::new("warm", Etag::new(1), Severity::Low, LogTime::new(0));
+    alarm.late = Some(Late { noticed: LogTime::new(2_000), is_recorded: true, acted: None });
+    let event = Event::AlarmChanged { step: Step::Cleared, alarm: Arc::new(alarm) };
+    story.events.push((LogTime::new(2_000), event));
+    for second in [1, 2] {
+        assert_eq!(story.told(second, 0).expect("it existed").alarms, []);
+    }
+}
+
+#[test]
+fn no_value_is_compared_that_is_within_an_unknown_one_or_contains_one() {
+    let mut before = Story::new().told(1, 0).expect("it existed");
+    let mut after = before.clone();
+    before.twin.tags = object("{a:{x:1},ab:1,c:{y:1}}");
+    after.twin.tags = object("{a:{x:2},ab:2}");
+    before.unknown = vec!["tags.a".to_owned(), "tags.c.z".to_owned()];
+    let paths = compare(&before, &after).differences.into_iter().map(|it| it.path);
+    assert_eq!(paths.collect::<Vec<_>>(), ["tags.ab"]);
+}
+
+#[test]
 fn a_device_of_the_same_id_is_another_one() {
     let mut story = Story::new();
     story.write(TwinUpdate::Merge, "{of:first}", "{}");
@@ -258,6 +376,8 @@ fn a_device_of_the_same_id_is_another_one() {
     assert_eq!(tags(0, 0), Err(Unrecoverable::Absent));
     assert_eq!(tags(2, 0), Ok(object("{of:first}")));
     assert_eq!(tags(2, 3), Ok(object("{of:first}")), "the deletion tells it");
+    let connection = story.told(2, 3).expect("it existed").connection;
+    assert_eq!(connection, Some(Connection { is_connected: false, since: None, node: None }));
     assert_eq!(tags(3, 0), Err(Unrecoverable::Absent));
     assert_eq!(tags(4, 0), Ok(object("{}")));
 }

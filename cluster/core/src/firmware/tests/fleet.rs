@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::definitions::{All, Definition, Kind};
+use crate::definitions::{All, Campaign, Definition, Kind};
 use crate::device::Sender;
 use crate::document::{Object, Value};
 use crate::documents::{members, text};
@@ -13,7 +13,7 @@ use crate::firmware::candidate::Candidate;
 use crate::firmware::decision::{self, Control};
 use crate::firmware::pass::{Environment, Pass, Tally};
 use crate::firmware::report::{action_id, find};
-use crate::firmware::state::State;
+use crate::firmware::state::{State, Status};
 use crate::firmware::window::LocalTime;
 use crate::ids::{DeviceId, GenerationId, LogTime, ShardCount};
 use crate::json;
@@ -48,8 +48,16 @@ impl Environment for Fleet {
 }
 
 /// JSON, or the short form of [`object`].
-fn document(text: &str) -> Object {
+pub(super) fn document(text: &str) -> Object {
     json::parse_object(text.as_bytes()).unwrap_or_else(|_| object(text))
+}
+
+fn plan(version: &str, more: &str) -> Object {
+    let mut plan = object("{devices:*,soak:60s}");
+    plan.extend(members([("firmware", text(format!("pump:{version}")))]));
+    plan.extend(members([("url", text("https://hub"))]));
+    plan.extend(document(more));
+    plan
 }
 
 impl Fleet {
@@ -81,12 +89,15 @@ impl Fleet {
 
     /// For all devices, with a soak time of a minute.
     pub(super) fn start(&mut self, name: &str, version: &str, more: &str) {
-        let mut plan = object("{devices:*,soak:60s}");
-        plan.extend(members([("firmware", text(format!("pump:{version}")))]));
-        plan.extend(members([("url", text("https://hub"))]));
-        plan.extend(document(more));
-        self.record(name, plan, &State::new(self.now));
+        self.record(name, plan(version, more), &State::new(self.now));
         self.wait(0);
+    }
+
+    /// Defines a campaign for 2.0 in its first phase, and makes no pass.
+    pub(super) fn put(&mut self, name: &str, more: &str, status: Status) -> Campaign {
+        self.record(name, plan("2.0", more), &State { status, phase: 1, ..State::new(self.now) });
+        let definition = self.definition(Kind::Campaign, name).expect("it exists");
+        definition.campaign().expect("a campaign").clone()
     }
 
     pub(super) fn control(&mut self, name: &str, control: Control) -> Result<(), String> {

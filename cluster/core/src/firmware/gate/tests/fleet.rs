@@ -30,6 +30,7 @@ use crate::query::fleet::Row;
 use crate::query::routing::Message;
 use crate::readings::samples::{Sample, TimeSource};
 use crate::readings::shortest;
+use crate::restore::Restore;
 use crate::shard::{Records, Stream, apply_device};
 use crate::testing::{define, object, spec};
 
@@ -91,7 +92,7 @@ enum Step {
 }
 
 #[derive(Clone)]
-struct Device {
+pub(super) struct Device {
     id: DeviceId,
     habit: Habit,
     harm: Option<Harm>,
@@ -99,8 +100,13 @@ struct Device {
     records: Records,
     /// Kept until the records change.
     candidate: Option<Candidate>,
-    connections: Vec<(LogTime, Event)>,
-    messages: Vec<(LogTime, Value)>,
+    pub(super) connections: Vec<(LogTime, Event)>,
+    pub(super) messages: Vec<(LogTime, Value)>,
+    /// How long before its message a sample was measured.
+    pub(super) delay_ms: u64,
+    pub(super) alarms: Alarms,
+    pub(super) outages: Outages,
+    pub(super) restore: Option<Restore>,
 }
 
 #[derive(Clone, Default)]
@@ -147,6 +153,10 @@ impl Fleet {
                 candidate: None,
                 connections: Vec::new(),
                 messages: Vec::new(),
+                delay_ms: 0,
+                alarms: Alarms::new(),
+                outages: Outages::default(),
+                restore: None,
             });
             fleet.apply(index, Create { generation: GenerationId::new(1), spec: spec() });
             fleet.report(index, "state:running,version:1.0");
@@ -378,7 +388,12 @@ impl Fleet {
 }
 
 impl Device {
-    fn row(&self) -> Row<'_> {
+    /// It has never connected or sent anything.
+    pub(super) fn silent() -> Self {
+        Fleet::new(&[(1, Habit::Polling)]).devices.remove(0)
+    }
+
+    pub(super) fn row(&self) -> Row<'_> {
         let Records { device, twin, .. } = &self.records;
         Row { device: device.as_ref().expect("it exists"), twin: twin.as_ref().expect("a twin") }
     }
@@ -421,8 +436,9 @@ impl History for Device {
             let message = &Message { properties, system, body: None, twin: None };
             let (source, values) = (TimeSource::Received, body.clone());
             let is_repeat = last.replace((at, body)) == Some((at, body));
+            let time = at.minus_ms(self.delay_ms);
             let samples =
-                &[Sample { time: *at, source, claimed: None, stated: None, values, is_repeat }];
+                &[Sample { time, source, claimed: None, stated: None, values, is_repeat }];
             look(
                 *at,
                 crate::rules::Item { source: Source::Telemetry, message, samples, stated: None },
@@ -436,15 +452,15 @@ impl History for Device {
     }
 
     fn alarms(&self) -> Result<Alarms, Infallible> {
-        Ok(Alarms::new())
+        Ok(self.alarms.clone())
     }
 
     fn outages(&self) -> &Outages {
-        Outages::none()
+        &self.outages
     }
 
-    fn restore(&self) -> Result<Option<crate::restore::Restore>, Infallible> {
-        Ok(None)
+    fn restore(&self) -> Result<Option<Restore>, Infallible> {
+        Ok(self.restore)
     }
 }
 

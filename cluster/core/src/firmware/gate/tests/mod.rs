@@ -1,7 +1,9 @@
 //! The gate over simulated fleets: harm stops a campaign, and chance, habits and outages do not.
 
 mod fleet;
+mod groups;
 mod rates;
+mod scores;
 
 use std::ops::Range;
 
