@@ -269,8 +269,8 @@ mod tests {
         let mut node = Node::start(3, RIGHT, &[RIGHT; 3]);
         let age_ms = YEARS.unsigned_abs();
         let by = |node: &Node, steady_ms| node.keeper.retention_time(steady_ms, age_ms);
-        assert_eq!(by(&node, DOUBT_MS_MAX - 1), LogTime::default());
-        assert_eq!(by(&node, DOUBT_MS_MAX), RIGHT.at(DOUBT_MS_MAX));
+        assert_eq!(by(&node, 2_591_999_999), LogTime::default());
+        assert_eq!(by(&node, 2_592_000_000), RIGHT.at(2_592_000_000));
         node.see(&[wrong(HOUR); 3]);
         let trusted = node.steady_ms + DOUBT_MS_MAX;
         assert_eq!(by(&node, trusted - 1), RIGHT.at(trusted - 1));
@@ -317,6 +317,53 @@ mod tests {
         assert!(!node.keeper.is_settled());
         assert_eq!(node.look(&[wrong(5), wrong(YEARS)], true), 5);
         assert!(node.keeper.is_settled());
+    }
+
+    #[test]
+    fn the_median_of_more_than_half_of_the_clocks_counts_and_its_jump_is_reported() {
+        for (members, hours, expected) in [
+            (4, &[1, 1][..], None),
+            (5, &[1, 2, 3], Some(2)),
+            (5, &[1, 2, 3, 4, 5], Some(3)),
+            (6, &[1, 2, 3, 4, 5, 6], Some(3)),
+            (4, &[-1, -2, -3, -4], Some(-2)),
+        ] {
+            let mut keeper = Node::start(members, RIGHT, &vec![RIGHT; members]).keeper;
+            let clocks: Vec<_> = hours.iter().map(|hours| wrong(hours * HOUR)).collect();
+            let (own, others) = (clocks[0], &clocks[1..]);
+            let by =
+                keeper.look(Clocks { steady_ms: 2_000, own, others, members, is_urgent: true });
+            assert_eq!(by, expected.map(|hours| hours * HOUR), "{hours:?} of {members}");
+        }
+    }
+
+    #[test]
+    fn the_257th_jump_merges_the_one_whose_neighbours_are_closest_into_the_next() {
+        let mut at = 0;
+        let jump = |place| {
+            at += match place {
+                10 => 1,
+                50 | 51 => 30,
+                _ => 100,
+            };
+            (at, HOUR)
+        };
+        let all: Vec<_> = (0..256).map(jump).collect();
+        for count in [255, 256] {
+            let (steady_ms, mut jumps) = (99_000, all[..count].to_vec());
+            let mut keeper = ClusterTime::new(wrong(HOUR), None);
+            keeper.resume(Checkpoint {
+                steady_ms,
+                time: RIGHT.at(steady_ms),
+                jumps: jumps.clone(),
+            });
+            jumps.push((steady_ms, HOUR));
+            if count == 256 {
+                jumps.remove(50);
+                jumps[50].1 = 2 * HOUR;
+            }
+            assert_eq!(keeper.checkpoint(steady_ms).jumps, jumps);
+        }
     }
 
     #[test]

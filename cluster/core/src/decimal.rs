@@ -69,4 +69,11 @@ mod tests {
         assert!(is_integer("99999999999999999999"));
         assert!(!is_integer("1e20") && !is_integer("1.0") && !is_integer("-0"));
     }
+
+    #[test]
+    fn only_finite_numbers_are_doubles() {
+        assert_eq!([0.1, f64::NAN].map(Decimal::of), [Decimal::new("0.1"), None]);
+        let is_within = |text| Decimal::new(text).expect("a number").is_within_doubles();
+        assert_eq!(["1e308", "1e309"].map(is_within), [true, false]);
+    }
 }

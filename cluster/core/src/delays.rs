@@ -86,4 +86,29 @@ mod tests {
         }
         assert_eq!([4, 10_000].map(|item| delays.within_ms(Offset::new(item))), [None, None]);
     }
+
+    #[test]
+    fn the_first_delivery_counts_and_a_gap_begins_anew() {
+        let mut delays = Delays::default();
+        let mut add = |start, end, delay_ms| {
+            delays.add(Offset::new(start)..Offset::new(end), delay_ms);
+            [0, 2, 4].map(|item| delays.within_ms(Offset::new(item)))
+        };
+        assert_eq!(add(0, 2, 7), [Some(7), None, None]);
+        assert_eq!(add(0, 3, 9), [Some(7), Some(9), None]);
+        assert_eq!(add(4, 5, 5), [None, None, Some(5)]);
+    }
+
+    #[test]
+    fn the_256th_stretch_halves_the_list_and_merges_no_more_than_that_needs() {
+        for (cycle, expected) in [([2, 3, 900, 900], (128, Some(3))), ([1, 4, 1, 4], (1, Some(4)))]
+        {
+            let mut delays = Delays::default();
+            for (item, delay_ms) in (0..256).zip(cycle.into_iter().cycle()) {
+                assert_eq!(delays.0.len() as u64, item);
+                delays.add(Offset::new(item)..Offset::new(item + 1), delay_ms);
+            }
+            assert_eq!((delays.0.len(), delays.within_ms(Offset::new(0))), expected);
+        }
+    }
 }

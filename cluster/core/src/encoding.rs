@@ -141,3 +141,16 @@ pub(crate) fn check_depth(depth: usize) -> Decoded<()> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decoder_goes_64_levels_deep() {
+        assert_eq!(
+            [0, 64, 65, 66].map(|depth| check_depth(depth).is_ok()),
+            [true, true, false, false]
+        );
+    }
+}

@@ -554,6 +554,8 @@ mod tests {
         assert_eq!(module.names(), ("pump#1", Some("$ai")));
         assert_eq!((module.is_module(), device.is_module()), (true, false));
         assert_eq!((module.owner(), device.owner()), (device.clone(), device.clone()));
+        assert!(module.with_owner().eq([module.clone(), device.clone()]));
+        assert!(device.with_owner().eq([device.clone()]));
         for id in [module, device] {
             assert_eq!(DeviceId::from_key(id.as_str()), Ok(id));
         }
@@ -582,6 +584,9 @@ mod tests {
         };
         assert_eq!(shards(16, &["thermometer-1", "thermometer-2", "a", "b"]), [15, 1, 11, 0]);
         assert_eq!(shards(4096, &["thermometer-1", "a"]), [255, 3675]);
+        let ids = ["thermometer-1", "a"].map(|id| DeviceId::from_key(id).expect("a legal id"));
+        assert_eq!(ids.each_ref().map(DeviceId::percentile), [43, 64]);
+        assert_eq!(ids.each_ref().map(|id| FamilyHash::of(id).0), [5_975, 15_065]);
     }
 
     #[test]
@@ -593,6 +598,32 @@ mod tests {
             devices[ShardId::of(&device, count).number() as usize] += 1;
         }
         assert!(devices.iter().all(|devices| (900..1100).contains(devices)), "{devices:?}");
+    }
+
+    #[test]
+    fn groups_are_numbered_from_the_meta_group_to_the_last_possible_shard() {
+        for (number, name) in [(0, "meta"), (1, "shard 0"), (4096, "shard 4095")] {
+            let group = GroupId::from_number(number).expect(name);
+            assert_eq!((group.number(), group.to_string().as_str()), (number, name));
+        }
+        assert_eq!(GroupId::from_number(4097), None);
+    }
+
+    #[test]
+    fn ids_keep_the_numbers_that_they_are_made_from() {
+        let store = StoreId::new(0xabc);
+        assert_eq!((store.get(), store.to_string().as_str()), (0xabc, "0000000000000abc"));
+        assert_eq!(NodeId::from(0x3_0002), NodeId::new(3, 2));
+        assert_eq!(NodeId::new(3, 2).generation(), 2);
+        let (number, replica) = (0x2_0000_0003_0001, ReplicaId::new(NodeId::new(3, 1), 2));
+        assert_eq!([ReplicaId::from(number), ReplicaId::from_u64(number)], [replica; 2]);
+        assert_eq!([0, 5].map(|number| DeliveryNumber::new(number).before().get()), [0, 4]);
+    }
+
+    #[test]
+    fn the_time_of_a_log_goes_back_only_by_more_than_a_minute() {
+        let after = |stamp| LogTime::new(100_000).followed_by(LogTime::new(stamp)).get();
+        assert_eq!([100_001, 40_000, 39_999].map(after), [100_001, 100_000, 39_999]);
     }
 
     #[test]

@@ -108,3 +108,18 @@ pub fn plant(mutation: Mutation) {
 pub fn is_planted(mutation: Mutation) -> bool {
     PLANTED.get() == Some(&mutation)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The core never asks for the first one, so the other tests of this process do not notice it.
+    #[test]
+    fn only_the_first_planted_bug_counts() {
+        let both = ["ack-before-commit", "no-epoch-check"].map(|name| name.parse().expect(name));
+        for mutation in both {
+            plant(mutation);
+        }
+        assert_eq!(both.map(is_planted), [true, false]);
+    }
+}

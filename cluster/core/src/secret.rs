@@ -103,10 +103,19 @@ mod tests {
             let hash = SecretHash { digest: [77; 32], stretching, imported: None };
             assert_eq!(SecretHash::from_text(&hash.to_text()), Some(hash.clone()));
             assert_eq!(SecretHash::from_text(&format!("{}:1", hash.to_text())), None);
-            assert!(!format!("{hash:?}").contains("77"));
+            assert_eq!(format!("{hash:?}"), "SecretHash(…)");
+            assert_eq!(hash.is_chosen(), stretching.is_some());
         }
         let imported = SecretHash::imported("$6$a$b");
         assert_eq!(SecretHash::from_text(&imported.to_text()), Some(imported));
         assert_eq!(SecretHash::from_text("c2hvcnQ="), None);
+    }
+
+    #[test]
+    fn the_former_secret_stays_valid_during_a_rotation() {
+        let [current, former] = ["$6$new", "$6$old"].map(SecretHash::imported);
+        assert!(current.is_chosen());
+        let secrets = Secrets { current: current.clone(), former: Some(former.clone()) };
+        assert!(secrets.all().eq([&current, &former]));
     }
 }

@@ -179,10 +179,39 @@ mod tests {
         let count = ShardCount::new(4096).expect("a legal count");
         assert_eq!(ShardId::of(&child, count), ShardId::of(&gateway, count));
         child.child("a").expect_err("it is a child");
+        gateway.child(&"a".repeat(123)).expect("128 characters");
         gateway.child(&"a".repeat(124)).expect_err("129 characters");
         for text in ["~", "a~", "~a", "a~b~c", "~a~b"] {
-            assert!(text.parse::<DeviceId>().is_err(), "{text}");
+            assert_eq!(text.parse::<DeviceId>(), Err(InvalidId::Character { character: '~' }));
         }
+    }
+
+    #[test]
+    fn a_text_is_cut_only_beyond_128_characters() {
+        assert_eq!(DeviceId::encoded(&"a".repeat(128)).as_str(), "a".repeat(128));
+        let cut = format!("{}%%fa4394a7fde95b4a", "a".repeat(110));
+        assert_eq!(DeviceId::encoded(&"a".repeat(129)).as_str(), cut);
+    }
+
+    #[test]
+    fn only_an_id_that_encodes_a_level_is_named_by_that_level() {
+        let id = |key| DeviceId::from_key(key).expect("a legal id");
+        assert_eq!(id("a%20b").key_of_decoded(), Some(id("~a%20b")));
+        assert_eq!(id("a%20b").naming_level(), "a b");
+        for other in ["a", "%", "%41", "a%2Fb", "a%20+"] {
+            assert_eq!(
+                (id(other).key_of_decoded(), id(other).naming_level().as_str()),
+                (None, other)
+            );
+        }
+    }
+
+    #[test]
+    fn a_family_is_named_after_its_gateway_or_its_user() {
+        for (key, family) in [("hall~lamp/ai", "hall"), ("~ann~one", "~ann")] {
+            assert_eq!(DeviceId::from_key(key).expect(key).family(), family);
+        }
+        assert_eq!(["~ann~", "~~one"].map(DeviceId::from_client_key), [None, None]);
     }
 
     proptest! {

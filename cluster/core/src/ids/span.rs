@@ -106,4 +106,18 @@ mod tests {
             assert_eq!((whole.middle(), whole.split(ShardId(4))), (None, None));
         }
     }
+
+    #[test]
+    fn a_span_knows_its_shards_and_the_one_behind_them() {
+        let group = GroupId::Shard(ShardId(8));
+        let span = Span::of(group, 3).expect("legal");
+        assert_eq!((span.group(), span.first(), span.width()), (group, Some(ShardId(8)), 3));
+        assert_eq!([7, 8, 10, 11].map(|it| span.contains(ShardId(it))), [false, true, true, false]);
+        let after = |width| Span::of(group, width).map(Span::after);
+        assert_eq!([4087, 4088, 4089].map(after), [Some(Some(ShardId(4095))), Some(None), None]);
+        assert_eq!(
+            [GroupId::Meta, group].map(|it| Span::from(it).to_string()),
+            ["meta", "shard 8"]
+        );
+    }
 }
