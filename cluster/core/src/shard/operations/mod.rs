@@ -23,6 +23,8 @@ mod restore;
 mod sessions;
 mod supplement;
 mod telemetry;
+#[cfg(test)]
+mod tests;
 mod undelete;
 mod uploads;
 

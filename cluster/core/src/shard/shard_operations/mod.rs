@@ -13,6 +13,8 @@ mod heartbeat;
 mod replace;
 mod restore;
 mod retention;
+#[cfg(test)]
+mod tests;
 mod transaction;
 
 pub use assets::RunAssets;

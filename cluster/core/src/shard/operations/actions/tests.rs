@@ -14,7 +14,7 @@ use crate::mailbox::Lock;
 use crate::message::Item;
 use crate::operations::{
     CancelCommand, CleanPast, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore,
-    HandleAlarm, Recorded, RunCommandTimers, SettleFetched, Undelete, Verdict,
+    HandleAlarm, KeepAsset, Recorded, RunCommandTimers, SettleFetched, Trigger, Undelete, Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
@@ -434,6 +434,21 @@ fn a_stop_that_the_pump_has_not_run_is_not_followed_by_a_start() {
 }
 
 #[test]
+fn a_stop_may_have_run_once_it_was_delivered_unless_its_first_delivery_is_rejected() {
+    for (ending, expected) in
+        [(Ending::Expired, [true, false, false]), (Ending::Rejected, [true, true, false])]
+    {
+        assert_eq!([0, 1, 2].map(|deliveries| was_not_run(ending, deliveries)), expected);
+    }
+    let mut station = Station::new(1, "tank pump");
+    station.is_online = false;
+    station.raise("tank");
+    station.deliver(None);
+    station.clear("tank");
+    assert_eq!(station.log, ["stop", "start"]);
+}
+
+#[test]
 fn a_start_follows_if_any_stop_has_reached_the_pump() {
     for (is_online, end) in [(true, "start"), (false, "start skipped")] {
         let mut station = Station::new(1, "a b pump");
@@ -517,6 +532,42 @@ fn a_fleet_shares_the_budget_of_a_target_and_only_its_last_alarm_releases_it() {
     assert_eq!(station.log.last().map(String::as_str), Some("start"));
     station.log.retain(|it| !it.contains(' '));
     assert_eq!(station.log, ["stop", "stop", "start"]);
+}
+
+#[test]
+fn a_target_tells_64_sources_apart_and_counts_each_further_one_once() {
+    let mut control = Control::default();
+    let mut hold = |holder, holding| {
+        control.hold(holder, holding);
+        (control.holders.len(), control.more_holders)
+    };
+    assert_eq!(hold(99, Holding::No), (0, 0));
+    assert_eq!((0..64).map(|holder| hold(holder, Holding::Begins)).last(), Some((64, 0)));
+    assert_eq!(hold(0, Holding::Begins), (64, 0));
+    assert_eq!(hold(64, Holding::Begins), (64, 1));
+    assert_eq!(hold(64, Holding::Continues), (64, 1));
+    control.release(0).expect_err("others hold it");
+    control.hold(64, Holding::Continues);
+    assert_eq!((control.holders.len(), control.more_holders), (63, 1), "it is counted already");
+}
+
+#[test]
+fn a_target_remembers_a_rule_only_for_a_hold_a_budget_or_an_awaited_command() {
+    let mut station = Station::new(1, "tank pump");
+    let of = |origin| Control { origin: Etag::new(origin), ..Control::default() };
+    let controls = vec![
+        Control { holders: [1].into(), ..of(2) },
+        Control { spent_until: EARLIEST.plus_ms(1), ..of(3) },
+        Control { awaited: Some(("other".to_owned(), "c".parse().expect("legal"))), ..of(4) },
+        Control { spent_until: EARLIEST, ..of(5) },
+        of(6),
+    ];
+    let pump = station.records.get_mut("pump").and_then(|it| it.device.as_mut());
+    pump.expect("a device").controls = Some(controls);
+    station.raise("tank");
+    let controls = station.records["pump"].device.as_ref().and_then(|it| it.controls.as_ref());
+    let origins: Vec<_> = controls.into_iter().flatten().map(|it| it.origin.get()).collect();
+    assert_eq!(origins, [2, 3, 4, 1]);
 }
 
 #[test]
@@ -749,6 +800,104 @@ fn a_patch_on_clear_waits_until_a_restored_hub_is_resumed() {
         apply_stream(&mut station.stream, &step);
         station.clear_with("tank", |action| action.desired = Some(object("{on:true}")));
         assert_eq!(station.log, ["stop", "start"][..expected]);
+    }
+}
+
+#[test]
+fn on_clear_waits_for_the_holds_of_other_sources_after_a_restore_and_may_be_discarded() {
+    for (discards_until, end) in [(None, "start"), (Some(EARLIEST), "start skipped")] {
+        let mut station = Station::new(1, "tank pump");
+        station.raise("tank");
+        for (stage, count) in [(Stage::Held, 1), (Stage::Resumed, 2)] {
+            let restore = Restore { at: EARLIEST, stage, discards_until };
+            let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() };
+            apply_stream(&mut station.stream, &step.into());
+            station.clear("tank");
+            assert_eq!(station.log, ["stop", end][..count]);
+        }
+        let is_discarded = station.failure("tank").is_some_and(|text| text.contains("discarded"));
+        assert_eq!(is_discarded, discards_until.is_some());
+    }
+}
+
+#[test]
+fn a_renewed_hold_raises_no_alarm_while_its_action_may_still_follow() {
+    let mut station = Station::new(1, "tank pump");
+    let late = Verdict::RaiseLate(Box::new(station.action()), EARLIEST, true);
+    station.decide("tank", late);
+    let restore = Restore { at: EARLIEST, stage: Stage::Held, discards_until: None };
+    station.apply("tank", FollowRestore { restore });
+    assert_eq!((station.outbox.len(), station.failure("pump")), (2, None));
+}
+
+#[test]
+fn an_asset_takes_no_action_but_its_alarm_acts_on_devices() {
+    let asset = || KeepAsset::Register(GenerationId::new(1), Box::default());
+    let mut station = Station::new(1, "tank");
+    station.apply("pump", asset());
+    station.raise("tank");
+    assert!(station.failure("pump").is_some_and(|text| text.contains(NOT_FOR_ASSETS)));
+    station.raise_with("pump", |raise| raise.plan = None);
+    let alarms = station.records["pump"].alarms.as_ref().expect("alarms");
+    assert_eq!(alarms["full"].response, Response::Refused(NOT_FOR_ASSETS.to_owned()));
+
+    let mut station = Station::new(1, "pump");
+    station.apply("tank", asset());
+    station.raise("tank");
+    assert_eq!(station.log, ["stop"]);
+}
+
+#[test]
+fn the_log_of_a_target_points_to_the_record_of_its_source_which_has_the_trigger() {
+    let mut station = Station::new(16, "a pump");
+    let (time, offset, readings) = (EARLIEST, Offset::new(1), object("{level:9}"));
+    let trigger = Some(Trigger { time, offset, readings, is_for_scopes: None });
+    let mut raise = Box::new(Raise { desired: Some(object("{on:1}")), ..station.action() });
+    raise.plan.as_mut().expect("a plan").trigger.clone_from(&trigger);
+    let (rule, origin, verdict) = ("full".to_owned(), Etag::new(1), Verdict::Raise(raise));
+    let Station { records, stream, shards, .. } = &mut station;
+    let sent = ActionRecord {
+        rule: rule.clone(),
+        is_on_clear: false,
+        result: ActionResult::Sent,
+        command: "c1".parse().ok(),
+        cause: None,
+        source: None,
+        trigger,
+    };
+    let cause = Some((ShardId::of(&id("a"), *shards), stream.next));
+    let done = ActionRecord { result: ActionResult::Done, cause, trigger: None, ..sent.clone() };
+    let logged = |record| Item::Event(Event::RuleActed(Box::new(record)));
+
+    let decide = Decide { rule, origin, cause: offset, verdict }.into();
+    let source = apply_all(records, stream, &id("a"), &decide, time).remove(0).1;
+    assert_eq!(source.appended[0], logged(sent));
+    let [BrokerWrite::Parcel(_, _, parcel)] = &source.broker[..] else { panic!("{source:?}") };
+    assert_eq!(parcel.bytes(), 512 + 2 + 8, "with its command and its patch");
+    let target = apply_all(records, stream, &id("pump"), &parcel.clone().into(), time).remove(0).1;
+    assert_eq!(target.appended.last(), Some(&logged(done)));
+}
+
+#[test]
+fn the_alarm_of_a_failed_action_has_advice_and_no_condition() {
+    let mut station = Station::new(1, "tank pump");
+    station.refusal = Some("too low".to_owned());
+    station.raise("tank");
+    let alarm = &station.records["pump"].alarms.as_ref().expect("alarms")["full:@action"];
+    assert_eq!((alarm.is_active, alarm.cause.next()), (false, station.stream.next));
+    assert!(alarm.advice.starts_with("Check the state"));
+}
+
+#[test]
+fn a_rule_that_ends_before_its_on_clear_releases_the_target() {
+    for (reason, end) in
+        [(crate::alarm::NO_LONGER_APPLIES, "start refused"), ("rule deleted", "start skipped")]
+    {
+        let mut station = Station::new(1, "tank pump");
+        station.raise("tank");
+        station.decide("tank", Verdict::Clear);
+        station.decide("tank", Verdict::Withdraw(reason.to_owned()));
+        assert_eq!(station.log, ["stop", end]);
     }
 }
 
