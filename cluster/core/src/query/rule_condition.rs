@@ -497,33 +497,66 @@ mod tests {
 
     use super::*;
     use crate::document::Value;
+    use crate::query::fleet::Attribute;
     use crate::query::routing::Message;
     use crate::query::signal;
     use crate::testing::object;
 
     const SECOND: u64 = 1_000;
 
-    /// The value after each message, given as seconds and body, and at times without one, given as seconds alone.
+    struct EmptyTwin;
+
+    impl Scope<Attribute> for EmptyTwin {
+        fn get<'a>(&'a self, _: &'a Attribute) -> Datum<'a> {
+            Datum::Undefined
+        }
+    }
+
+    fn with_sample<T>(body: &str, look: impl FnOnce(&dyn Scope<Signal>) -> T) -> T {
+        let message = Message {
+            properties: BTreeMap::new(),
+            system: &|_| Datum::Undefined,
+            body: (!body.is_empty()).then(|| Value::Object(object(body))),
+            twin: Some(&EmptyTwin),
+        };
+        look(&signal::Cached::new(&message))
+    }
+
+    fn parsed(text: &str) -> Condition {
+        Condition::parse(text).expect(text)
+    }
+
+    /// It keeps latest values for a minute.
+    fn keeping(text: &str) -> Condition {
+        parsed(text).keeping(60 * SECOND, true, false)
+    }
+
+    fn memory_after(condition: &Condition, body: &str, moment: Moment<'_>) -> Vec<State> {
+        let mut memory: Vec<_> = condition.begin(LogTime::new(0)).collect();
+        with_sample(body, |it| condition.update(&mut memory, Some(it), moment))
+            .expect("within the budget");
+        memory
+    }
+
     fn values(condition: &str, events: &str) -> String {
-        let condition = Condition::parse(condition).expect(condition);
+        values_of(&parsed(condition), events)
+    }
+
+    /// The value after each message, given as seconds and body, and at times without one, given as seconds alone.
+    fn values_of(condition: &Condition, events: &str) -> String {
         let mut memory: Vec<_> = condition.begin(LogTime::new(0)).collect();
         let value = |event: &str| {
             let (seconds, body) = event.split_once(' ').unwrap_or((event, ""));
             let at = LogTime::new(seconds.parse::<u64>().expect("seconds") * SECOND);
-            let message = Message {
-                properties: BTreeMap::new(),
-                system: &|_| Datum::Undefined,
-                body: (!body.is_empty()).then(|| Value::Object(object(body))),
-                twin: None,
-            };
-            let message = signal::Cached::new(&message);
-            let message: Given<'_> = (!body.is_empty()).then_some(&message);
-            condition.update(&mut memory, message, at).expect("within the budget");
-            match condition.holds(&memory, message, at).expect("within the budget") {
-                Some(true) => "+",
-                Some(false) => "-",
-                None => "?",
-            }
+            with_sample(body, |sample| {
+                let message = (!body.is_empty()).then_some(sample);
+                condition.update(&mut memory, message, at).expect("within the budget");
+                match condition.holds(&memory, message, at).expect("within the budget") {
+                    Some(true) => "+",
+                    Some(false) => "-",
+                    None => "?",
+                }
+            })
         };
         events.split(", ").map(value).collect()
     }
@@ -545,6 +578,10 @@ mod tests {
             ("missing(x, '10s')", "0 {x:1}, 19 {x:null}, 20", "--+"),
             ("NOT changed(x, '10s')", "0 {x:a}, 9 {x:a}, 10 {x:a}, 11 {x:b}, 20, 21", "??+--+"),
             ("avg(x, '8s') > 4 for '4s'", "0 {x:9}, 4 {x:9}, 5 {x:0}, 6 {x:0}, 7 {x:0}", "?+++-"),
+            ("IS_DEFINED(x) for '5s'", "0 {x:1}, 3, 5, 6 {y:1}", "??+-"),
+            ("count(IS_DEFINED(x), '8s') = 2", "0 {x:1}, 1 {y:1}", "-+"),
+            ("changed(x, '5s')", "0 {x:a}, 5 {x:a}, 6 {x:a}, 7 {x:[1]}, 8 {x:b}", "?---+"),
+            ("rate(x, '80s') > 1", "0 {x:0}, 10 {x:50}, 91", "?+?"),
         ] {
             assert_eq!(values(condition, events), expected, "{condition}: {events}");
         }
@@ -626,5 +663,112 @@ mod tests {
         }
         let many = ["x > 1 for '1s'"; 9].join(" AND ");
         assert!(Condition::parse(&many).expect_err("nine").problem.contains("more than 8"));
+    }
+
+    #[test]
+    fn latest_values_stand_in_for_a_sample_and_for_the_twin() {
+        for (text, events, expected) in [
+            ("missing(x, '5s') AND NOT (y > tags.low)", "0 {x:1,y:1}, 14, 15", "--+"),
+            ("missing(x, '5s') AND NOT (y > 1)", "0 {x:1}, 15", "-?"),
+            ("count(tags.low = 1, '1m') = 2 AND y = 1", "0 {y:1}, 1 {y:1}", "-+"),
+            ("x + y = 3", "0 {x:1}, 60 {y:2}, 61 {y:2}", "?+?"),
+        ] {
+            assert_eq!(values_of(&keeping(text), events), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_condition_remembers_only_what_it_can_need() {
+        // Whether its rule has other names, and a schedule; all states, those of the twin, and the seconds that it looks back.
+        for (text, (has_others, is_scheduled), expected) in [
+            ("a > tags.low", (false, false), (0, 0, 0)),
+            ("a > tags.low", (true, false), (1, 0, 3_600)),
+            ("a > tags.low", (false, true), (2, 2, 3_600)),
+            ("avg(a, '1m') > tags.low", (false, false), (3, 3, 3_600)),
+            ("(a > tags.low) for '1m'", (false, false), (1, 1, 70)),
+            ("avg(a, '1m') > 1", (false, false), (1, 0, 60)),
+            ("IS_DEFINED(a)", (false, false), (1, 0, 3_600)),
+            ("unusual(a)", (false, false), (1, 0, 604_800)),
+        ] {
+            let it = parsed(text).keeping(3_600 * SECOND, has_others, is_scheduled);
+            assert_eq!(
+                (it.memory_len(), it.twin_states(), it.reach_ms() / SECOND),
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_condition_tells_what_it_reads_and_when_it_decides() {
+        for (text, names, explaining, flags) in [
+            ("a > tags.low", "a", 0, "twin"),
+            ("unusual(a) OR unusual(b)", "a b", 2, "b"),
+            ("missing(a, '1m')", "a", 0, "timers silence"),
+            ("count($properties.x, '1m') > 1", "", 0, "timers b"),
+        ] {
+            let it = parsed(text);
+            let reads_b = it.reads_body(&|path| path[0].member() == Some("b"));
+            let found = [it.needs_twin(), it.has_timers(), it.notices_silence(), reads_b];
+            assert_eq!(
+                found,
+                ["twin", "timers", "silence", "b"].map(|flag| flags.contains(flag)),
+                "{text}"
+            );
+            assert_eq!(Vec::from_iter(it.reading_names()).join(" "), names);
+            assert_eq!((it.explaining(), format!("{it:?}")), (explaining, format!("{text:?}")));
+            assert!(it == keeping(text) && it != parsed("z"), "its text identifies it");
+        }
+    }
+
+    #[test]
+    fn a_sample_matters_if_it_has_a_name_and_is_behind_if_that_has_a_newer_value() {
+        // The condition has seen `a` at 10. Whether the sample touches it, changes nothing, and is behind.
+        for (condition, body, ms, expected) in [
+            (parsed("a > tags.low"), "{a:1}", 11, [true, false, true]),
+            (parsed("a > tags.low"), "{b:1}", 9, [false, false, false]),
+            (parsed("tags.low = 1"), "{b:1}", 9, [true, false, false]),
+            (keeping("a > 1 AND $properties.x = 1"), "{b:1}", 9, [true, false, false]),
+            (keeping("a > b"), "{a:1}", 10, [true, false, true]),
+            (keeping("a > b"), "{a:1}", 11, [true, false, false]),
+            (keeping("a > b"), "{c:1}", 9, [false, true, false]),
+            (keeping("avg(a, '1m') > b"), "{c:1}", 9, [false, false, false]),
+        ] {
+            let memory = memory_after(&condition, "{a:1}", LogTime::new(10).into());
+            let found = with_sample(body, |it| {
+                let is_behind = condition.has_newer(&memory, it, LogTime::new(ms));
+                [condition.is_touched(it), condition.is_unchanged(Some(it)), is_behind]
+            });
+            assert_eq!(found, expected, "{condition:?}: {body} at {ms}");
+        }
+    }
+
+    #[test]
+    fn a_correction_of_the_time_keeps_fresh_values_and_a_silence_from_before() {
+        let condition = keeping("missing(x, '5s') AND y > tags.low");
+        let time = |second| LogTime::new(second * SECOND);
+        for (former, now, seen, kept) in [(160, 50, 50, 3), (161, 200, 100, 1)] {
+            let mut memory = memory_after(&condition, "{x:1,y:1}", time(100).into());
+            condition.begin_anew(&mut memory, time(former), time(now).into());
+            let is_kept = |it: &&State| matches!(it, State::Latest(Some(it)) if it.at == time(now));
+            assert_eq!(
+                (&memory[0], memory.iter().filter(is_kept).count()),
+                (&State::Seen(time(seen)), kept)
+            );
+            let is_silent = [14, 15].map(|it| condition.is_silent(&memory, time(seen + it).into()));
+            assert_eq!(is_silent, [false, true]);
+        }
+    }
+
+    #[test]
+    fn a_duration_does_not_begin_with_a_count_that_a_gap_may_have_lowered() {
+        let at = LogTime::new(SECOND);
+        let moment = Moment { unread_until: Some(at), ..at.into() };
+        for (text, state) in [
+            ("count(x, '8s') < 3 for '5s'", State::Unknown),
+            ("count(x, '8s') > 0 for '5s'", State::Held(Some(at))),
+        ] {
+            assert_eq!(memory_after(&parsed(text), "{x:1}", moment)[1], state, "{text}");
+        }
     }
 }

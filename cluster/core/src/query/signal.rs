@@ -344,6 +344,7 @@ mod tests {
     use super::*;
     use crate::device::Device;
     use crate::ids::{Etag, GenerationId};
+    use crate::query::Path;
     use crate::testing::{object, spec};
     use crate::twin::Twin;
 
@@ -385,6 +386,83 @@ mod tests {
         let row = Row { device: &device, twin: &twin };
         for signals in [vec![tag("long")], vec![tag("nested")], vec![tag("floor"); 100]] {
             assert!(Excerpt::of(&Excerpt::names(&signals), row).is_none(), "{signals:?}");
+        }
+    }
+
+    fn signal(name: &str) -> Signal {
+        Signal::resolve(&Path::parse(name).expect(name).segments).expect(name)
+    }
+
+    #[test]
+    fn an_excerpt_has_at_most_512_bytes() {
+        let (device, mut twin) = pump();
+        let names = Excerpt::names(&["floor", "list", "text"].map(tag));
+        // Each of the two items has three bytes as JSON.
+        let room = 512 - 3 * size_of::<Datum<'_>>() - 16 * 6;
+        for (length, bytes) in [(room, Some(512)), (room + 1, None)] {
+            Arc::make_mut(&mut twin.tags).insert("text".into(), Value::Text("x".repeat(length)));
+            let excerpt = Excerpt::of(&names, Row { device: &device, twin: &twin });
+            assert_eq!(excerpt.as_ref().map(Excerpt::bytes), bytes);
+        }
+    }
+
+    #[test]
+    fn a_sample_and_its_extract_have_the_same_values() {
+        let (device, twin) = pump();
+        let row = Row { device: &device, twin: &twin };
+        let body = Some(Value::Object(object("{value:2,door:open,lat:52.5,lon:13.25}")));
+        let properties = [("level".to_owned(), "high".to_owned())].into();
+        let message =
+            Message { properties, system: &|_| Datum::Undefined, body, twin: Some(row.scope()) };
+        let expected = [
+            ("value", Datum::Number(2.0)),
+            ("door", Datum::Text("open".into())),
+            ("absent", Datum::Undefined),
+            ("$body", Datum::Object),
+            ("$position", Datum::Text("52.5,13.25".into())),
+            ("$properties.level", Datum::Text("high".into())),
+            ("$properties.absent", Datum::Undefined),
+            ("tags.floor", Datum::Number(3.0)),
+            ("tags.absent", Datum::Undefined),
+        ];
+        let mut signals = expected.each_ref().map(|(name, _)| signal(name));
+        signals.sort_by_key(|signal| signal.key);
+        let sample = Cached::new(&message);
+        let extract = Extract::of(&signals, &sample);
+        assert_eq!(extract.bytes(), 48 + 5 * size_of::<(Key, Datum<'_>)>() + 18);
+        let scopes: [&dyn Scope<Signal>; 2] = [&sample, &extract.with(Some(row))];
+        for scope in scopes {
+            for (name, value) in &expected {
+                let it = &signal(name);
+                assert_eq!(
+                    (&scope.get(it), scope.number(it)),
+                    (value, value.as_number()),
+                    "{name}"
+                );
+                let presence = (*value != Datum::Undefined, *name == "tags.absent");
+                assert_eq!((scope.has(it), scope.lacks(it)), presence, "{name}");
+            }
+        }
+        let unread = Message { twin: None, ..message };
+        assert!(!Cached::new(&unread).lacks(&tag("absent")), "the twin was not read");
+    }
+
+    #[test]
+    fn a_column_has_numbers_or_booleans() {
+        let column = |name, is_flag| Column {
+            key: Key::of(name),
+            is_flag,
+            values: vec![Some(0.0), Some(1.0), None],
+        };
+        let (columns, signals) =
+            ([column("on", true), column("x", false)], ["on", "x"].map(signal));
+        for (row, expected) in [
+            (0, [Datum::Bool(false), Datum::Number(0.0)]),
+            (1, [Datum::Bool(true), Datum::Number(1.0)]),
+            (2, [Datum::Undefined, Datum::Undefined]),
+        ] {
+            let cells = Cells { columns: &columns, row, twin: None };
+            assert_eq!(signals.each_ref().map(|signal| cells.get(signal)), expected);
         }
     }
 }

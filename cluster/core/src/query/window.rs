@@ -524,3 +524,130 @@ impl Rate {
         Datum::number((self.numbers.newest - base) / seconds)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::FamilyHash;
+    use crate::outages::Outages;
+
+    fn window(function: Function, length_ms: u64) -> Window<()> {
+        Window { function, argument: Expression::Undefined, text: String::new(), length_ms }
+    }
+
+    fn at(ms: u64) -> Moment<'static> {
+        LogTime::new(ms).into()
+    }
+
+    #[test]
+    fn a_length_is_from_a_second_to_a_week() {
+        assert_eq!(["1s", "604800s"].map(length), [Ok(1_000), Ok(604_800_000)]);
+        for (text, problem) in [("0s", "too short"), ("604801s", "too long")] {
+            assert!(length(text).is_err_and(|it| it.contains(problem)), "{text}");
+        }
+    }
+
+    #[test]
+    fn numbers_give_the_same_as_a_list_of_all_samples() {
+        for function in [
+            Function::Average,
+            Function::Minimum,
+            Function::Maximum,
+            Function::Count,
+            Function::Rate,
+        ] {
+            let window = window(function, 80_000);
+            let (mut state, mut all, mut now) =
+                (window.begin(LogTime::new(0)), Vec::new(), 500_000);
+            for step in 0..120_u32 {
+                now +=
+                    [700, 9_300, 4_001, 31_000, 12_345, 2, 10_000, 75_000, 6_000, 18_000, 230_000]
+                        [step as usize % 11];
+                let number = f64::from(step * 37 % 23);
+                window.update(&mut state, at(now.into()), &Datum::Number(number));
+                all.push((now, number));
+                let (left, inside) = all.split_at(
+                    all.partition_point(|(ms, _): &(u32, _)| ms / 10_000 + 8 <= now / 10_000),
+                );
+                let (numbers, count) =
+                    (inside.iter().map(|it| it.1), f64::from(inside.len() as u32));
+                let (since, base) = left.last().unwrap_or(&all[0]);
+                let expected = match function.name() {
+                    "AVG" => numbers.sum::<f64>() / count,
+                    "MIN" => numbers.fold(f64::MAX, f64::min),
+                    "MAX" => numbers.fold(f64::MIN, f64::max),
+                    "COUNT" => count,
+                    _ => (number - base) / (f64::from(now - since) / 1_000.0),
+                };
+                assert_eq!(
+                    window.value(&state, at(now.into())),
+                    Datum::number(expected),
+                    "{function:?}, step {step}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_duration_is_proven_at_its_end_and_only_an_earlier_sample_takes_that_back() {
+        let since = LogTime::new(1_000);
+        let constant = State::Constant { value: Some(7), since, is_changed: false };
+        for (function, running, proven) in [
+            (Function::For, State::Held(Some(since)), State::Lasted(since)),
+            (Function::Changed, constant, State::Steady { value: 7, since }),
+        ] {
+            let window = window(function, 5_000);
+            let ended = Datum::Bool(function == Function::For);
+            for (ms, settled, value) in [
+                (5_999, &running, &Datum::Undefined),
+                (6_000, &proven, &ended),
+                (6_001, &proven, &ended),
+            ] {
+                for mut state in [running.clone(), proven.clone()] {
+                    assert_eq!(window.value(&state, at(ms)), *value, "{state:?} at {ms}");
+                    window.settle(&mut state, at(ms));
+                    assert_eq!(state, *settled, "at {ms}");
+                }
+            }
+            assert_eq!(window.due(&running, at(6_000)), None);
+        }
+    }
+
+    #[test]
+    fn an_outage_postpones_a_duration_by_the_time_of_the_log() {
+        let mut outages = Outages::default();
+        outages.add(LogTime::new(1_050_000)..LogTime::new(1_060_000));
+        let due = |lag_s| {
+            let moment = Moment { lag_s, outages: outages.of(FamilyHash::ANY), ..at(100_000) };
+            window(Function::For, 60_000)
+                .due(&State::Held(Some(moment.time)), moment)
+                .map(LogTime::get)
+        };
+        assert_eq!([0, 900].map(due), [Some(170_000), Some(230_000)]);
+    }
+
+    #[test]
+    fn only_a_count_has_timers_and_doubts() {
+        let mut outages = Outages::default();
+        outages.hold(FamilyHash::ANY, LogTime::new(100_000));
+        for (function, is_count) in [(Function::Count, true), (Function::Average, false)] {
+            let window = window(function, 8_000);
+            let after_hold = |ms| {
+                let mut state = window.begin(LogTime::new(0));
+                let moment = Moment { outages: outages.of(FamilyHash::ANY), ..at(ms) };
+                window.update(&mut state, moment, &Datum::Number(1.0));
+                state
+            };
+            let is_skipped =
+                [101_000, 101_001].map(|ms| after_hold(ms) == window.begin(LogTime::new(0)));
+            assert_eq!(is_skipped, [false, is_count], "a hold for more than one part");
+            let state = after_hold(101_000);
+            assert_eq!(window.due(&state, at(101_000)), is_count.then_some(LogTime::new(119_000)));
+            let silent = Moment { latest: LogTime::new(101_000), ..at(118_999) };
+            assert_eq!(window.value(&state, silent).as_number(), is_count.then_some(1.0));
+            let after_gap = |ms| Moment { unread_until: Some(LogTime::new(1_000)), ..at(ms) };
+            let doubts = [8_999, 9_000].map(|ms| window.doubt_until(after_gap(ms)));
+            assert_eq!(doubts, [is_count.then_some(LogTime::new(9_000)), None]);
+        }
+    }
+}

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::ids::stable_hash;
 
 /// A baseline after days with a reading at each multiple of `every_ms`.
 fn after(days: u64, every_ms: u64, value: impl Fn(u64) -> f64) -> Baseline {
@@ -43,7 +44,12 @@ fn a_finding_says_what_would_have_been_usual() {
     let [low, high] = hot.usual;
     assert!(low > 0.0 && (5.5..10.0).contains(&high), "{explained}");
     assert_eq!(next(&known, HOUR_MS, 5.4).explain("temperature"), None);
-    for (usual, shown) in [([3.04, 5.06], ["3.1", "5.0"]), ([-120.4, 10.0], ["-120", "10"])] {
+    for (usual, shown) in [
+        ([3.04, 5.06], ["3.1", "5.0"]),
+        ([-120.4, 10.0], ["-120", "10"]),
+        ([0.5, 0.5], ["0.50000", "0.50000"]),
+        ([20.0, 20.5], ["20.00", "20.50"]),
+    ] {
         assert_eq!(range(usual), shown);
     }
 }
@@ -167,9 +173,11 @@ fn a_machine_that_sends_each_second_is_judged_after_minutes() {
 
 #[test]
 fn a_shift_within_the_noise_raises_one_alarm() {
-    let alarms = run(&mut machine(3_600), 150, |_| 49.4);
-    let [(_, text)] = &alarms[..] else { panic!("{alarms:?}") };
-    assert!(text.contains("; its average is below the usual 49."), "{text}");
+    for (level, side) in [(49.4, "below"), (50.7, "above")] {
+        let alarms = run(&mut machine(3_600), 150, |_| level);
+        let [(_, text)] = &alarms[..] else { panic!("{alarms:?}") };
+        assert!(text.contains(&format!("; its average is {side} the usual 49.")), "{text}");
+    }
 }
 
 #[test]
@@ -279,6 +287,63 @@ fn a_former_extreme_is_forgotten_within_months() {
 fn a_healthy_machine_that_sends_each_second_raises_no_alarm_in_two_weeks() {
     let alarms = run(&mut Baseline::default(), 14 * 86_400, |_| 50.0);
     assert!(alarms.is_empty(), "{alarms:?}");
+}
+
+#[test]
+fn a_huge_number_is_left_out_and_a_negative_zero_is_zero() {
+    let known = next(&Baseline::default(), 1, 0.0);
+    assert_eq!([1e20, -1.1e20].map(|it| next(&known, 1, it) == known), [false, true]);
+    assert_eq!(next(&known, 1, -0.0).repeats, 2);
+}
+
+/// A reading with a spike, a small and a large shift, a sensor that is stuck, and a drift.
+fn with_faults(number: u32, healthy: f64) -> f64 {
+    match number {
+        300 | 900 => healthy + 30.0,
+        420..480 => healthy - 1.0,
+        600..640 => healthy + 12.0,
+        700..740 => 3.0,
+        800 => healthy - 40.0,
+        1_000.. => healthy - f64::from(number - 1_000) / 10.0,
+        _ => healthy,
+    }
+}
+
+/// A new leader continues the state of the former one, so all platforms must calculate the same bits. The hashes cover each state
+/// and each text. After a deliberate change of the method, replace them and measure `docs/internals/unusual.md` again.
+#[test]
+fn the_same_readings_give_the_same_states_on_every_platform() {
+    fn daily(at: u64) -> f64 {
+        f64::from((at % DAY_MS).abs_diff(DAY_MS / 2) as u32) / 1e7 + noise(at) / 4.0
+    }
+    let hash = |pauses_s: &[u64], healthy: fn(u64) -> f64| {
+        let (mut baseline, mut bytes) = (Baseline::default(), Vec::new());
+        let mut at = LogTime::new(20_000 * DAY_MS);
+        for (number, pause_s) in (0..1_100).zip(pauses_s.iter().cycle()) {
+            at = at.plus_ms(pause_s * 1_000);
+            baseline.take(FACTOR, at, with_faults(number, healthy(at.get())));
+            minicbor::encode(&baseline, &mut bytes).expect("it fits into memory");
+            bytes.extend(baseline.explain("x").unwrap_or_default().bytes());
+        }
+        format!("{:016x}", stable_hash(bytes))
+    };
+    let hashes = [
+        hash(&[1], |at| 50.0 + noise(at)),
+        hash(&[20], |at| 2e6 + noise(at).round()),
+        hash(&[300], daily),
+        hash(&[2_400], daily),
+        hash(&[600, 10_800, 60, 10_801, 1_800], |at| (daily(at) * 2.0).round()),
+        hash(&[3_600], |_| 21.0),
+    ];
+    let expected = [
+        "74a8f9b9920e9b73",
+        "ba06f1dde520b0af",
+        "b79221e0ab9ae5ba",
+        "1531cecb09b50e5c",
+        "ec25f08600b2c525",
+        "29fa906c0d6f37c0",
+    ];
+    assert_eq!(hashes, expected);
 }
 
 #[test]
