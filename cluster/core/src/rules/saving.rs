@@ -163,3 +163,36 @@ impl Watched {
         all
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Offset;
+    use crate::query::latest::{Kept, Latest};
+    use crate::query::rule_condition::Memory;
+    use crate::rules::timeline::{Disorder, Timeline};
+
+    #[test]
+    fn functions_disorder_and_each_300_bytes_of_latest_values_weigh_one() {
+        let at = LogTime::new(0);
+        let flag = State::Latest(Some(Latest { at, value: Kept::Flag(true) }));
+        for (functions, until, disorder, expected) in [
+            (0, vec![], None, 0),
+            (3, vec![State::Latest(None); 100], None, 4),
+            (3, vec![State::Latest(None); 101], Some(Disorder::default()), 6),
+            (0, vec![flag; 13], None, 2),
+        ] {
+            let (when, until) = (Memory(vec![State::Unknown; functions]), Memory(until));
+            let timeline = Some(Timeline { disorder, ..Timeline::default() });
+            let saved = Remembered {
+                rule: Etag::new(1),
+                through: Offset::new(0),
+                at,
+                when,
+                until,
+                timeline,
+            };
+            assert_eq!(weight(&saved), expected);
+        }
+    }
+}

@@ -2,10 +2,13 @@
 
 mod backtests;
 mod clean_past;
+mod decisions;
 mod device_time;
+mod engine;
 mod latest_values;
 mod on_clear;
 mod outages;
+mod reports;
 mod shard;
 
 use proptest::prelude::*;
@@ -17,6 +20,7 @@ use crate::definitions::{All, Change, Kind, Share, admit_and_apply};
 use crate::device::{Condition, Device};
 use crate::document::{Object, Value};
 use crate::ids::GenerationId;
+use crate::json::parse_object;
 use crate::query::Datum;
 use crate::query::window::{Numbers, State};
 use crate::run::Saved;
@@ -37,6 +41,31 @@ pub(super) fn rule(members: &[(&str, &str)]) -> Arc<Definition> {
     let change = Change { kind, name, if_match: Condition::Any, document };
     let made = admit_and_apply(&All::new(), &change, Etag::new(1), LogTime::new(0)).expect("legal");
     Arc::new(made.expect("it is there"))
+}
+
+/// A rule that is written as JSON. Its number is its etag.
+fn defined(number: u64, json: &str) -> Arc<Definition> {
+    let (document, name) = (parse_object(json.as_bytes()).expect(json), format!("r{number}"));
+    let scope =
+        document.get("scope").and_then(Value::as_text).map(|it| Scope::parse(it).expect(it));
+    let name = scope.map_or(name.clone(), |scope| scope.qualified(&name));
+    let change =
+        Change { kind: Kind::Rule, name, if_match: Condition::Any, document: Some(document) };
+    let made = admit_and_apply(&All::new(), &change, Etag::new(number), LogTime::new(0));
+    Arc::new(made.expect(json).expect("it is there"))
+}
+
+fn parsed(json: &str) -> Rule {
+    defined(1, json).rule().expect("it is one").clone()
+}
+
+fn second(second: u64) -> LogTime {
+    LogTime::new(second * 1_000)
+}
+
+/// A condition that scans a name 65 times, and a document in which `s` is too long for that.
+fn too_costly(name: &str) -> (String, String) {
+    (vec![format!("LENGTH({name}) = 1"); 65].join(" OR "), format!("{{s:{}}}", "x".repeat(65_536)))
 }
 
 pub(super) fn records(id: &str, tags: &str) -> (Device, Twin) {
@@ -69,6 +98,19 @@ impl Test {
         Self { engine: Engine::new([rule(members)], is_replay, |_, _| None), next: 0 }
     }
 
+    /// Its rules are numbered from 1, and it knows the truck.
+    fn of(rules: &[&str], is_replay: bool) -> Self {
+        let rules = (1..).zip(rules).map(|(number, json)| defined(number, json));
+        let mut test = Self { engine: Engine::new(rules, is_replay, |_, _| None), next: 0 };
+        test.choose("{kind:truck}", NOTHING);
+        test
+    }
+
+    /// The second of the next timer.
+    fn due(&self) -> Option<u64> {
+        self.engine.due().map(|due| due.get() / 1_000)
+    }
+
     fn choose(&mut self, tags: &str, known: &Known) -> String {
         let (device, twin) = records("truck", tags);
         let row = Row { device: &device, twin: &twin };
@@ -99,16 +141,19 @@ impl Test {
     }
 }
 
-/// `+` raised, `!` escalated, `~` de-escalated, `-` cleared, each with its second; `.` nothing.
-fn show(decisions: &[Decision]) -> String {
-    let sign = |what: &Transition| match what {
+fn sign(what: &Transition) -> char {
+    match what {
         Transition::Raise { .. } => '+',
         Transition::Escalate(_) => '!',
         Transition::Deescalate => '~',
         Transition::Clear(_) | Transition::Withdraw => '-',
         Transition::ActOnClear(_) => '<',
         Transition::Act(_) | Transition::Backlog { .. } | Transition::Record { .. } => '?',
-    };
+    }
+}
+
+/// `+` raised, `!` escalated, `~` de-escalated, `-` cleared, each with its second; `.` nothing.
+fn show(decisions: &[Decision]) -> String {
     let one = |decision: &Decision| format!("{}{}", sign(&decision.what), decision.at.get() / 1000);
     if decisions.is_empty() { ".".to_owned() } else { decisions.iter().map(one).collect() }
 }
@@ -341,6 +386,21 @@ fn an_alarm_is_deescalated_while_it_gets_better_also_by_a_new_leader() {
     assert_eq!(continued(&alarm, "70 {t:7}"), "~70");
     alarm.deescalate(LogTime::new(70_000));
     assert_eq!(continued(&alarm, later), expected);
+}
+
+#[test]
+fn a_deescalated_alarm_has_no_timer_once_its_time_is_over() {
+    let members = [("when", "t > 8"), ("until", "t < 6"), ("escalation", "{after:1m,to:critical}")];
+    let mut test = Test::new(&members, false);
+    test.choose("{}", NOTHING);
+    assert_eq!((test.all("0 {t:9}, 70 {t:7}").as_str(), test.due()), ("+0 !60~70", Some(130)));
+    assert_eq!((test.at("130").as_str(), test.due()), (".", None));
+}
+
+#[test]
+fn when_and_until_each_wait_for_a_sample_with_one_of_their_names() {
+    let mut test = Test::of(&[r#"{"when":"a > 8","until":"b > 8"}"#], false);
+    assert_eq!(test.all("1 {b:9}, 2 {a:9}, 3 {a:9}, 4 {b:1}, 5 {b:9}, 6 {b:9}"), ". +2 . . -5 .");
 }
 
 #[test]

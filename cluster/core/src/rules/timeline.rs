@@ -260,3 +260,114 @@ impl Wait {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn advance(latest: u64, newest: u64, received: u64, pause_ms: u64) -> Advance {
+        let [latest, newest, received] = [latest, newest, received].map(LogTime::new);
+        Advance { latest, newest, received, pause_ms }
+    }
+
+    #[test]
+    fn a_message_is_in_order_if_it_is_recent_or_its_clock_runs() {
+        for (newest, received, expected) in [
+            (50_000, 50_000, true),
+            (99_999, 101_000, false),
+            (100_000, 104_999, true),
+            (100_000, 105_000, false),
+            (100_001, 160_001, true),
+            (100_001, 160_002, false),
+            (105_999, 200_000, false),
+            (106_000, 200_000, true),
+        ] {
+            assert_eq!(
+                advance(100_000, newest, received, 60_000).is_in_order(),
+                expected,
+                "{newest} at {received}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_lag_is_rounded_up_to_seconds() {
+        let lags = [3_999, 4_000, 4_999, 5_000, 5_999, 6_000]
+            .map(|ms| lag_s(LogTime::new(ms), LogTime::new(5_000)));
+        assert_eq!(lags, [2, 1, 1, 0, 0, -1]);
+    }
+
+    #[test]
+    fn a_lag_is_steady_unless_it_shrinks_by_more_than_jitter() {
+        for (pause_ms, lag_ms, expected) in [
+            (10_000, 97_999, (97_999, 0, 17_000)),
+            (10_000, 98_000, (100_000, 15_000, 17_000)),
+            (30_000, 110_000, (100_000, 35_000, 37_000)),
+            (30_001, 102_000, (100_000, 35_001, 37_001)),
+            (30_001, 102_001, (102_001, 35_000, 37_001)),
+            (90_000, 100_000, (100_000, 95_000, 67_000)),
+        ] {
+            let mut stall =
+                Stall { last: LogTime::new(0), lag_ms: 100_000, steady_ms: 5_000, total_ms: 7_000 };
+            stall.add(lag_ms, LogTime::new(pause_ms));
+            assert_eq!((stall.lag_ms, stall.steady_ms, stall.total_ms), expected);
+        }
+    }
+
+    #[test]
+    fn old_samples_are_trusted_for_a_minute_or_for_fifteen_while_they_catch_up() {
+        for (steady_ms, total_ms, trust) in
+            [(58_999, 898_999, Trust::Kept), (59_000, 0, Trust::Lost), (0, 899_000, Trust::Reset)]
+        {
+            let stall = Stall { last: LogTime::new(99_000), lag_ms: 90_000, steady_ms, total_ms };
+            let mut disorder = Disorder { stall: Some(stall), ..Disorder::default() };
+            assert_eq!(disorder.judge(advance(50_000, 10_000, 100_000, 1_000)), trust);
+            let left = (disorder.stall.is_some(), disorder.distrust.is_some());
+            assert_eq!(left, (trust == Trust::Kept, trust == Trust::Lost));
+        }
+    }
+
+    #[test]
+    fn a_clock_counts_again_if_it_is_right_catches_up_or_has_advanced_for_ten_minutes() {
+        for (newest, received, pause_ms, trust, since) in [
+            (100_000, 900_000, 0, Trust::Withheld, Some(900_000)),
+            (240_000, 300_000, 900_000, Trust::Regained, None),
+            (122_000, 300_000, 10_000, Trust::Withheld, Some(200_000)),
+            (122_001, 300_000, 10_000, Trust::Reset, None),
+            (110_000, 799_999, 10_000, Trust::Withheld, Some(200_000)),
+            (110_000, 800_000, 10_000, Trust::Reset, None),
+        ] {
+            let distrust =
+                Distrust { claimed: LogTime::new(100_000), since: LogTime::new(200_000) };
+            let mut disorder = Disorder { distrust: Some(distrust), ..Disorder::default() };
+            assert_eq!(
+                disorder.judge(advance(0, newest, received, pause_ms)),
+                trust,
+                "{newest} at {received}"
+            );
+            assert_eq!(disorder.distrust.map(|it| it.since.get()), since);
+        }
+    }
+
+    #[test]
+    fn a_backlog_ends_after_a_pause_or_when_it_is_full() {
+        for (last, samples, due) in
+            [(599_999, 49_999, 609_999), (600_000, 1, 600_001), (5, 50_000, 6)]
+        {
+            let [first, last] = [0, last].map(|ms| (Offset::new(0), LogTime::new(ms)));
+            let stretch = Stretch { first, last, latest: first.1, oldest: first.1, samples };
+            assert_eq!(stretch.due().get(), due);
+        }
+    }
+
+    #[test]
+    fn actions_wait_while_the_lag_shrinks_and_at_most_for_fifteen_minutes() {
+        let mut wait = Wait::new(100_000, LogTime::new(0));
+        for (lag_ms, now, due) in
+            [(99_000, 5_000, 10_000), (98_999, 5_000, 15_000), (0, 895_000, 900_000)]
+        {
+            wait.note(lag_ms, LogTime::new(now));
+            assert_eq!(wait.due.get(), due);
+        }
+    }
+}

@@ -85,9 +85,7 @@ impl Site {
         &alarms["warm"].cleared.as_ref().expect("cleared").text
     }
 
-    /// One round at this second. All earlier decisions come again, as from former leaders.
-    fn at(&mut self, second: u64) -> String {
-        self.now = LogTime::new(second * 1000);
+    fn survey(&self) -> Survey {
         let mut survey = Survey::default();
         for (device, records) in &self.records {
             for (_, alarm) in records.alarms.iter().flatten() {
@@ -97,7 +95,13 @@ impl Site {
         if self.is_partial {
             survey.lacks(|_| false);
         }
-        self.planned.extend(plan(&survey, &self.rules, self.now));
+        survey
+    }
+
+    /// One round at this second. All earlier decisions come again, as from former leaders.
+    fn at(&mut self, second: u64) -> String {
+        self.now = LogTime::new(second * 1000);
+        self.planned.extend(plan(&self.survey(), &self.rules, self.now));
         let all = self.planned.clone().into_iter();
         let told = all.flat_map(|(device, decide)| self.each(device.as_str(), decide));
         told.collect::<Vec<_>>().join(", ")
@@ -163,6 +167,45 @@ fn a_shard_that_does_not_answer_ends_no_alarm() {
     site.records.remove(&id("a"));
     site.is_partial = true;
     assert_eq!(site.at(100), "");
+}
+
+#[test]
+fn a_survey_is_settled_when_it_is_whole_and_has_no_held_or_common_alarm() {
+    let mut site = Site::new();
+    site.fail("a b c");
+    assert!(!site.survey().is_settled());
+    for (is_lost, planned) in [(false, 1), (true, 0)] {
+        let mut survey = site.survey();
+        survey.lacks(|_| is_lost);
+        assert_eq!(
+            (plan(&survey, &site.rules, site.now).len(), survey.is_settled()),
+            (planned, false)
+        );
+    }
+    site.at(1);
+    site.decide("a b c", Verdict::Clear);
+    assert!(!site.survey().is_settled());
+    site.at(2);
+    assert!(site.survey().is_settled());
+}
+
+#[test]
+fn an_alarm_from_more_than_ten_minutes_ahead_does_not_wait() {
+    let mut site = Site::new();
+    site.at(1_000);
+    site.fail("a");
+    assert_eq!([400, 399].map(|second| site.at(second)), ["", "a raised"]);
+}
+
+#[test]
+fn a_common_alarm_does_not_end_for_a_reason_from_before_it() {
+    let mut site = Site::new();
+    site.fail("a b c d");
+    site.decide("d", Verdict::Withdraw("retagged".to_owned()));
+    assert_eq!(site.at(1), "@site=north raised 3 devices");
+    site.rules = vec![rule(&[("when", "x"), ("group", "{by:tags.site,atLeast:4}")])];
+    assert_eq!(site.at(2), "@site=north cleared 3 devices");
+    assert_eq!(site.reason(), "");
 }
 
 #[test]

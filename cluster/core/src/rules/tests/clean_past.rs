@@ -100,6 +100,16 @@ fn a_rule_that_reads_only_properties_skips_a_message_with_a_hidden_time() {
 }
 
 #[test]
+fn a_silence_without_an_alarm_counts_from_the_clean_past() {
+    for (owner, sees_past) in OWNERS {
+        let mut shard = shard("missing(t, '50s')", owner);
+        shard.send(10, r#"{"t":1}"#);
+        shard.clean_past(40);
+        assert_eq!(shard.engine.due(), Some(time(if sees_past { 70 } else { 100 })));
+    }
+}
+
+#[test]
 fn an_alarm_lasts_across_a_clean_past() {
     for when in ["t > 8 for '5s'", "missing(u, '5s')"] {
         let mut shard = shard(when, OWNERS[1].0);

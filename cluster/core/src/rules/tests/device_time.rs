@@ -144,6 +144,40 @@ fn a_sensor_that_reports_later_than_another_is_not_a_backlog() {
 }
 
 #[test]
+fn only_a_rule_with_windows_needs_its_sensors_within_a_minute() {
+    let body = |name: &str, at| sample(at, 9).replace("\"t\"", name);
+    for (b, at, expected) in
+        [("b", 95, "+95L !211"), ("avg(b, '1m')", 95, ""), ("avg(b, '1m')", 190, "+201 !201")]
+    {
+        let messages = [(200, body("\"a\"", 199)), (201, body("\"b\"", at))];
+        assert_eq!(story(&format!(r#"{{"when":"a > 8 AND {b} > 8"}}"#), &messages), expected);
+    }
+}
+
+#[test]
+fn a_late_sample_is_not_behind_the_readings_of_others_and_moves_no_silence() {
+    let messages = [(10, r#"{"u":1}"#.to_owned()), (20, sample(-HOUR, 9))];
+    assert_eq!(story(WARM, &messages), "+-3600L !30");
+    assert_eq!(story(r#"{"when":"missing(u, '50s') OR t > 9"}"#, &messages), "+70 !70");
+    let mut shard = Shard::new(r#"{"when":"tags.on = 1"}"#, "{on:1}");
+    shard.send(HOUR, &sample(0, 9));
+    assert_eq!(shard.story(), "+3600 !3600", "a rule without readings has the time of the hub");
+}
+
+#[test]
+fn only_missing_sees_a_repeat_until_the_clock_is_distrusted() {
+    for (repeats, expected) in [(&[60][..], "+120 !120"), (&[20, 50, 80, 110], "+110 !110")] {
+        let mut shard = Shard::new(r#"{"when":"missing(t, '50s') OR count(t, '1h') > 1"}"#, "{}");
+        shard.send(10, &sample(10, 9));
+        for at in repeats {
+            shard.repeat(*at);
+        }
+        shard.pass(150);
+        assert_eq!(shard.story(), expected);
+    }
+}
+
+#[test]
 fn a_reading_without_a_time_does_not_turn_the_others_into_a_backlog() {
     let samples: Vec<_> = trip(DAY).collect();
     let hour = |it: &[(i64, i64)]| format!(r#"{{"battery":80,"samples":{}}}"#, array(it.to_vec()));

@@ -105,6 +105,16 @@ fn a_schedule_follows_the_local_time_also_when_summer_time_ends() {
 }
 
 #[test]
+fn only_a_condition_that_holds_outside_of_its_schedule_is_evaluated_each_minute() {
+    let mut shard =
+        Shard::new(r#"{"when":"t > 8","schedule":{"days":["mon"],"zone":"UTC"}}"#, "{}");
+    for (at, t, due) in [(70, 1, None), (130, 9, Some(180)), (190, 1, None)] {
+        shard.send(at, &sample(at, t));
+        assert_eq!(shard.engine.due(), due.map(time), "at {at}");
+    }
+}
+
+#[test]
 fn a_backtest_states_the_period_with_data_and_how_much_of_it_was_undefined() {
     const DAY: i64 = 86_400;
     let undefined_days = |when: &str| {
@@ -133,6 +143,29 @@ fn a_name_that_was_not_sent_gets_the_nearest_ones() {
     }
     let [unknown] = &search.finish()[..] else { panic!("one name is unknown") };
     assert_eq!((&*unknown.name, &*unknown.nearest[0]), ("temprature", "temperature"));
+}
+
+#[test]
+fn suggestions_prefer_parts_of_three_letters_and_come_from_the_first_2000_names() {
+    let nearest = |others: usize, sent: [&str; 2]| {
+        let mut search = NameSearch::new(&super::parsed(r#"{"when":"temperature > 8"}"#));
+        (0..others)
+            .map(|it| it.to_string())
+            .chain(sent.map(str::to_owned))
+            .for_each(|it| search.add(it));
+        assert!(!search.is_done());
+        search.finish().remove(0).nearest.remove(0)
+    };
+    for pair in [
+        ["temperature_outside", "tenperature"],
+        ["tenperature", "tem"],
+        ["tem", "pressure"],
+        ["pressure", "te"],
+    ] {
+        assert_eq!(nearest(0, pair), pair[0]);
+    }
+    assert_eq!([1_998, 1_999].map(|others| nearest(others, ["tem", "temp"])), ["temp", "tem"]);
+    assert!(NameSearch::new(&super::parsed(r#"{"when":"tags.on = 1"}"#)).is_done());
 }
 
 #[test]

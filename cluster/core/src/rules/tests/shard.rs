@@ -6,7 +6,6 @@ use super::*;
 use crate::alarm::{Response, Step};
 use crate::event::Event;
 use crate::firmware::window::LocalTime;
-use crate::json::parse_object;
 use crate::operations::{Decide, DeviceChange, Raise, Recorded, Verdict};
 use crate::readings::samples::{self, Envelope};
 use crate::rules::backtest::Sorted;
@@ -118,6 +117,16 @@ impl Shard {
         let envelope = Envelope { received: time(at), ..Envelope::default() };
         let mut samples = samples::of(body.as_bytes(), &envelope);
         samples.sort_by_key(|sample| sample.time);
+        self.messages.push((time(at), samples));
+        let decisions = self.read(self.messages.len() - 1);
+        self.commit(decisions);
+    }
+
+    /// The device sends its last message again.
+    pub(super) fn repeat(&mut self, at: i64) {
+        self.pass(at);
+        let (_, last) = self.messages.last().expect("a message");
+        let samples = last.iter().map(|it| Sample { is_repeat: true, ..it.clone() }).collect();
         self.messages.push((time(at), samples));
         let decisions = self.read(self.messages.len() - 1);
         self.commit(decisions);
