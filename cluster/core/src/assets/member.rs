@@ -25,8 +25,6 @@ const LATE_PERIODS: usize = 12;
 const LATE_PERIOD_MS: u64 = 10_000;
 /// An overload can keep a member's last sample valid for about this much longer than outages do.
 const HOLD_MS: u64 = 10 * 60_000;
-/// A minute of values is in memory, so larger ones are ignored.
-const VALUE_BYTES_MAX: usize = 1024;
 /// With a shorter `every`, a reading takes several slots.
 pub(super) const SLOT_EVERY_MS: u64 = 10_000;
 
@@ -229,10 +227,7 @@ impl Member {
             let time = sample.time.plus_ms(shift_ms);
             for ((name, path), points) in wanted.readings.iter().zip(&mut self.series) {
                 let Some(value) = find(&sample.values, path) else { continue };
-                if time >= times.end
-                    || value_footprint(value) > VALUE_BYTES_MAX
-                    || !is_in_range(kind, name, value)
-                {
+                if time >= times.end || !is_in_range(kind, name, value) {
                     continue;
                 }
                 let before = insert(points, Point { time, received, value: value.clone() }, wanted);
