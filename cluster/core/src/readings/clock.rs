@@ -155,3 +155,49 @@ fn earliest_meaning(word: &str) -> Option<LogTime> {
     let midnight = || rfc_3339(&format!("{}T00:00:00Z", word.get(..DATE_BYTES)?));
     rfc_3339(word).or_else(|| Some(midnight()?.minus_ms(ZONE_MS_MAX)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2026-10-25T03:00:00Z.
+    const NOW: LogTime = LogTime::new(1_792_897_200_000);
+    /// 90 days, a day for a time without its hour, and 14 hours for its zone.
+    const REACH_MS: u64 = 7_912_800_000;
+
+    #[test]
+    fn a_message_may_be_late_if_it_has_a_plausible_time_that_is_over_a_minute_old() {
+        for (age_ms, is_late) in
+            [(60_000, false), (60_001, true), (REACH_MS, true), (REACH_MS + 1, false)]
+        {
+            let time = NOW.minus_ms(age_ms);
+            assert_eq!(late_since(time.to_string().as_bytes(), NOW), is_late.then_some(time));
+        }
+        // Midnight in Kiribati.
+        assert_eq!(late_since(b"2026-10-25 02:59:59", NOW), Some(NOW.minus_ms(17 * 3_600_000)));
+    }
+
+    #[test]
+    fn the_times_of_a_message_are_the_plausible_ones_and_a_local_one_is_unknown() {
+        let (first, last) = (NOW.minus_ms(REACH_MS), NOW.plus_ms(300_000));
+        let (before, after) = (first.minus_ms(1), last.next());
+        let message =
+            format!("{before} {first} {last} {after} 2026-10-25T03:00:00Z 2026-10-25T03:00:00");
+        let found: Vec<_> = times_in(message.as_bytes(), NOW).collect();
+        assert_eq!(found, [Some(first), Some(last), Some(NOW), None]);
+    }
+
+    #[test]
+    fn only_the_repeated_hour_of_a_zone_has_two_meanings() {
+        let ago = |minutes: u64| NOW.minus_ms(minutes * 60_000);
+        let offset = |from, hours| (from, UtcOffset::from_hms(hours, 0, 0).unwrap());
+        let zone = Zone { offsets: vec![offset(ago(1_000), 2), offset(ago(120), 1)] };
+        for (local, expected) in [
+            ("01:59", vec![ago(181)]),
+            ("02:00", vec![ago(180), ago(120)]),
+            ("03:00", vec![ago(60)]),
+        ] {
+            assert_eq!(zone.times(&format!("2026-10-25 {local}:00")).collect::<Vec<_>>(), expected);
+        }
+    }
+}

@@ -191,6 +191,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::query::formula::Written;
 
     proptest! {
         #[test]
@@ -203,5 +204,25 @@ mod tests {
             prop_assert!(plain + packed_commas(&packed) > text.matches(',').count());
             prop_assert_eq!(unpack(&packed), Some(text));
         }
+    }
+
+    #[test]
+    fn results_have_their_shortest_notation_and_take_room_from_their_batch() {
+        let written = Written { name: "a".to_owned(), text: "x".to_owned(), at_least: None };
+        let formulas = Formulas::parse(vec![written], false).expect("it is valid");
+        for (sent, result) in [("2.0", "2"), ("0.00010", "0.0001"), ("0.00001", "1e-5")] {
+            let (body, mut room_bytes) = (format!(r#"{{"x":{sent}}}"#), BATCH_BYTES_MAX);
+            let found = encode(&formulas, body.as_bytes(), &Envelope::default(), &mut room_bytes);
+            let expected = format!(r#"[["a"],[{result}]]"#);
+            assert_eq!(room_bytes, 393_216 - expected.len());
+            assert_eq!(found, (Some(expected), 0));
+        }
+    }
+
+    #[test]
+    fn the_stored_form_has_two_symbols_in_a_byte() {
+        let packed = pack(r#"[["a","b"],[0.5,-12],[3]]"#);
+        assert_eq!(packed, b"\xfca\xfdb\xfe\xff\x0c\x5a\xb1\x2e\xad\x3e\xef");
+        assert_eq!(packed_commas(&packed), 2);
     }
 }

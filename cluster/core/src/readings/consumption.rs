@@ -269,6 +269,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::document::Value;
     use crate::readings::{Buckets, Grid, shortest};
 
     fn summarized(samples: &[(u64, f64)], every_ms: u64) -> Vec<Stretch> {
@@ -338,7 +339,8 @@ mod tests {
             // A new meter that has not started from zero.
             (vec![9_000.0, 9_001.0, 500.0, 501.0], 502.0, 1),
             // A correction that is large for its bar.
-            (vec![1_000.0, 1_060.0, 1_010.0], 10.0, 0),
+            (vec![1_000.0, 1_060.0, 1_020.0], 20.0, 0),
+            (vec![1_000.0, 950.0, 1_020.0], 20.0, 0),
         ] {
             for every_ms in [1, 2, 10] {
                 let expected = (Some(increase), resets, true);
@@ -362,6 +364,102 @@ mod tests {
         let periods = inspections(&summarized(&samples, 10));
         let periods: Vec<_> = periods.iter().map(|it| (it.start.get(), it.end.get())).collect();
         assert_eq!(periods, [(0, 13), (late, late + 3)]);
+    }
+
+    /// A stretch for each list. They begin 10 ms apart.
+    fn stretches(lists: &[&[i32]]) -> Vec<Stretch> {
+        let timed = |(place, list): (u64, &&[i32])| -> Vec<_> {
+            (place * 10..).zip(list.iter().copied().map(f64::from)).collect()
+        };
+        summarized(&(0..).zip(lists).flat_map(timed).collect::<Vec<_>>(), 10)
+    }
+
+    #[test]
+    fn a_reset_is_a_fall_of_a_positive_counter_by_more_than_a_tenth() {
+        let falls = [(100.0, 90.0), (100.0, 89.0), (0.0, -5.0), (-5.0, -50.0)];
+        assert_eq!(falls.map(|(from, to)| is_reset(from, to)), [false, true, false, false]);
+        for (before, value, after, expected) in [
+            (100.0, 0.0, 100.0, true),
+            (100.0, 0.0, 99.0, false),
+            (100.0, 500.0, 101.0, true),
+            (50.0, 500.0, 101.0, false),
+            (0.0, 500.0, 0.0, false),
+            (100.0, 100.0, 101.0, false),
+        ] {
+            assert_eq!(is_false(before, value, after), expected, "{before} {value} {after}");
+        }
+    }
+
+    #[test]
+    fn a_stretch_tells_whether_it_is_zero_shows_a_reset_or_may_hide_one() {
+        for (values, expected) in [
+            (&[0, 0, 0][..], (true, false, false)),
+            (&[0, 5], (false, false, false)),
+            (&[-5, 0], (false, false, false)),
+            (&[100, 50], (false, true, false)),
+            (&[100, 101, 102], (false, false, false)),
+            (&[100, 50, 200], (false, true, true)),
+            (&[10, 20, 100, 50], (false, true, true)),
+        ] {
+            let it = stretches(&[values])[0];
+            assert_eq!((it.is_zero(), it.has_reset(), it.is_estimate()), expected, "{values:?}");
+        }
+        let (grid, mut buckets) = (Grid::new(10).expect("not zero"), Buckets::default());
+        buckets.add(grid, LogTime::new(0), &Value::Integer(5));
+        buckets.add(grid, LogTime::new(1), &Value::Text("off".to_owned()));
+        assert!(Stretch::of(&buckets.into_vec()[0]).expect("it has a number").is_estimate());
+        let it = stretches(&[&[1, 2, 3]])[0];
+        assert_eq!([0, 2, 3].map(|edge| it.is_split(&[LogTime::new(edge)])), [false, true, false]);
+    }
+
+    #[test]
+    fn a_reset_marks_its_bar_only_if_the_counter_may_not_have_started_from_zero() {
+        for (values, increase, is_incomplete) in [
+            // It starts higher than it ever rises.
+            (vec![95.0, 100.0, 5.0, 8.0], 13.0, false),
+            (vec![95.0, 100.0, 6.0, 8.0], 13.0, true),
+            // It keeps half of its value.
+            (vec![10.0, 100.0, 49.0, 51.0], 141.0, false),
+            (vec![10.0, 100.0, 50.0, 51.0], 91.0, true),
+            // It jumps back from less than half of the way.
+            (vec![40.0, 100.0, 0.0, 50.0, 100.0], 160.0, false),
+            (vec![40.0, 100.0, 0.0, 49.0, 100.0], 160.0, true),
+        ] {
+            assert_eq!(bar_of(&values, 1), (Some(increase), 1, is_incomplete), "{values:?}");
+        }
+        for (after, is_incomplete) in [(20, false), (21, true)] {
+            let all = stretches(&[&[1_000, 1_010, 1_020], &[after]]);
+            assert_eq!(shown(&all, &[0, 10]), [(Some(20.0 + f64::from(after)), 1, is_incomplete)]);
+        }
+    }
+
+    #[test]
+    fn a_bar_is_incomplete_if_a_reading_at_its_edge_is_doubtful_or_missing() {
+        for (lists, expected) in [
+            (&[&[95, 100][..], &[1, 2, 3]][..], (Some(6.0), 1, true)),
+            (&[&[100], &[0], &[101]], (Some(0.0), 0, true)),
+            (&[&[100], &[0, 0, 0], &[101]], (Some(0.0), 0, true)),
+            // Several readings are not false together.
+            (&[&[100], &[2, 50, 60], &[101]], (Some(2.0), 1, true)),
+        ] {
+            assert_eq!(shown(&stretches(lists), &[0, 10]), [expected], "{lists:?}");
+        }
+        for (first_ms, is_incomplete) in [(9, false), (10, true)] {
+            let all = summarized(&[(first_ms, 1.0), (20, 2.0)], 1);
+            assert_eq!(shown(&all, &[0, 20]), [(Some(1.0), 0, is_incomplete)]);
+        }
+    }
+
+    #[test]
+    fn an_inspection_has_at_most_4000_readings_and_no_pause_of_over_an_hour() {
+        let guess = |ms, count| Stretch {
+            count,
+            is_guessed: true,
+            ..Stretch::single(LogTime::new(ms), 1.0)
+        };
+        for (ms, count, expected) in [(HOUR_MS, 1_000, 1), (HOUR_MS + 1, 1_000, 2), (1, 1_001, 2)] {
+            assert_eq!(inspections(&[guess(0, 3_000), guess(ms, count)]).len(), expected);
+        }
     }
 
     proptest! {

@@ -156,4 +156,14 @@ mod tests {
         let horizons = raised(&Horizons::default(), 18_000, &all);
         assert_eq!(horizons.0.into_values().collect::<Vec<_>>(), [10; 200]);
     }
+
+    #[test]
+    fn a_heavy_sender_keeps_all_the_room_that_the_others_leave() {
+        let days = |name, count: u32| (100 - count..=TODAY).map(move |day| (id(name), day, 1));
+        let all: Vec<_> = days("a", 5).chain(days("b", 6)).chain(days("c", 2)).collect();
+        for (bytes_max, expected) in [(13, [0, 0, 0]), (12, [0, 95, 0]), (10, [96, 96, 0])] {
+            let horizons = raised(&Horizons::default(), bytes_max, &all);
+            assert_eq!(["a", "b", "c"].map(|name| horizons.day(&id(name))), expected);
+        }
+    }
 }

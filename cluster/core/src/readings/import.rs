@@ -283,4 +283,85 @@ mod tests {
         let read = bodies.iter().flat_map(|body| samples::of(body.as_bytes(), &envelope));
         assert_eq!(read.map(|sample| sample.time).collect::<Vec<_>>(), times);
     }
+
+    /// An object of this many bytes, with one reading.
+    fn padded(bytes: usize) -> String {
+        format!(r#"{{"a":1{}}}"#, " ".repeat(bytes - 7))
+    }
+
+    #[test]
+    fn the_spelling_of_a_value_does_not_count_but_each_digit_of_a_serial_number_does() {
+        let alike: [&[&str]; 9] = [
+            &["1", "1.0", r#""1""#, r#""1.0""#, "true"],
+            &["0", "-0.0", "false"],
+            &["1e20", "1.0e20"],
+            &["9007199254740993", r#""9007199254740993""#],
+            &[r#""9007199254740992""#],
+            &[r#""ab""#],
+            &[r#""ba""#],
+            &[r#""a""#],
+            &[r#""e""#],
+        ];
+        let mut groups = BTreeMap::<u64, Vec<&str>>::new();
+        for json in alike.concat() {
+            let value = parse_value(json.as_bytes()).expect(json);
+            groups.entry(fingerprint(&value)).or_default().push(json);
+        }
+        assert!(alike.iter().all(|it| groups.values().any(|found| found == it)), "{groups:?}");
+        // Nodes compare fingerprints, so all builds use FNV-1a.
+        assert_eq!(fingerprint(&Value::Text("a".to_owned())), 0xaf63_dc4c_8601_ec8c);
+    }
+
+    #[test]
+    fn a_sample_is_refused_just_beyond_each_limit() {
+        let nested = |levels| format!(r#"{{"a":{}1{}}}"#, "[".repeat(levels), "]".repeat(levels));
+        for excess in [0, 1] {
+            for (time, json) in [
+                (NOW.plus_ms(60_000 + excess as u64), padded(7)),
+                (NOW, padded(65_536 + excess)),
+                (NOW, nested(31 + excess)),
+            ] {
+                assert_eq!(Samples::default().add(time, json, NOW).is_ok(), excess == 0);
+            }
+        }
+    }
+
+    #[test]
+    fn an_import_has_at_most_32768_names_and_4_mib_of_them() {
+        let array =
+            |key: &str, count: usize| format!(r#"{{"{key}":[{}0]}}"#, "0,".repeat(count - 1));
+        let many = vec![array("b", 16_384), array("c", 16_384)];
+        for samples in [many, vec![array(&"k".repeat(253), 8); 2_048]] {
+            let mut all = Samples::default();
+            for json in samples {
+                all.add(NOW, json, NOW).expect("it has room");
+            }
+            assert!(
+                all.add(NOW, padded(7), NOW).expect_err("it is full").contains("too many names")
+            );
+        }
+    }
+
+    #[test]
+    fn a_body_ends_before_it_could_exceed_256_kib() {
+        for (last_bytes, bodies) in [(65_446, 1), (65_447, 2)] {
+            let mut all = Samples::default();
+            for (time, bytes) in (1..).zip([65_536, 65_536, 65_536, last_bytes]) {
+                all.add(LogTime::new(time), padded(bytes), NOW).expect("it is valid");
+            }
+            assert_eq!(all.bodies().len(), bodies);
+        }
+    }
+
+    #[test]
+    fn conflicts_are_named_and_leave_the_other_members_of_their_object() {
+        let mut all = Samples::default();
+        for json in [r#"{"a":{"b":1},"c":1}"#, r#"{"c":2}"#, r#"{"a":{"b":2,"d":3},"c":2}"#] {
+            all.add(LogTime::new(1), json.to_owned(), NOW).expect("it is valid");
+        }
+        let expected =
+            [(1, format!("c has {CONFLICT}")), (2, format!("a.b and 1 more have {CONFLICT}"))];
+        assert_eq!(all.conflicts().collect::<Vec<_>>(), expected);
+        assert!(all.bodies()[0].ends_with(r#""values":{"a":{"d":3}}}]"#));
+    }
 }

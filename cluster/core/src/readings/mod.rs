@@ -351,4 +351,57 @@ mod tests {
         }
         assert_eq!(bucket.mean(), Some(0.75));
     }
+
+    #[test]
+    fn of_readings_with_one_time_the_later_arrival_is_the_last() {
+        let (grid, at) = (Grid::new(10).expect("not zero"), LogTime::new(3));
+        let [mut buckets, later] = [1, 2].map(|value| {
+            let mut buckets = Buckets::default();
+            buckets.add(grid, at, &Value::Integer(value));
+            buckets
+        });
+        buckets.extend(later.into_vec());
+        let all = buckets.with_gaps(grid, &(at..LogTime::new(10)));
+        let all: Vec<_> = all.into_iter().map(|it| (it.count, it.first, it.last)).collect();
+        assert_eq!(all, [(2, Some(Value::Integer(1)), Some(Value::Integer(2)))]);
+        assert_eq!((grid.every_ms(), Grid::new(0)), (10, None));
+    }
+
+    #[test]
+    fn a_reading_has_at_most_128_characters_and_its_name_256_bytes() {
+        let count = |body: Value| {
+            let mut count = 0;
+            visit(&body, &mut |_, _| {
+                count += 1;
+                ControlFlow::Continue(())
+            });
+            count
+        };
+        let under = |key: &str, value| Value::Object([(key.to_owned(), value)].into());
+        for (excess, expected) in [(0, 1), (1, 0)] {
+            let digits = Decimal::new(&"1".repeat(128 + excess)).expect("a number");
+            assert_eq!(count(under("a", Value::Decimal(digits))), expected);
+            assert_eq!(count(under("a", Value::Text("ü".repeat(128 + excess)))), expected);
+            let inner = under(&"b".repeat(254 + excess), Value::Bool(true));
+            assert_eq!(count(under("aa", inner)), expected);
+        }
+    }
+
+    #[test]
+    fn only_numbers_that_a_double_has_exactly_are_treated_as_doubles() {
+        let decimal = |text| Value::Decimal(Decimal::new(text).expect(text));
+        assert_eq!(
+            [1 << 53, (1 << 53) + 1].map(|it| is_double(&Value::Integer(it))),
+            [true, false]
+        );
+        assert_eq!(
+            ["0.5", "89490200001234567890"].map(|it| is_double(&decimal(it))),
+            [true, false]
+        );
+        assert_eq!(
+            [2.0, 2.5, 1e20].map(shortest),
+            [Value::Integer(2), decimal("2.5"), decimal("1e20")]
+        );
+        assert_eq!([2.5, 2.55, 1e15].map(|it| scaled(it, 10.0)), [Some(25), None, None]);
+    }
 }

@@ -169,11 +169,31 @@ mod tests {
             r#"{"lat":"NaN","lon":"inf"}"#,
             r#"{"lat":true,"lon":true}"#,
             r#"{"lat":null,"lon":8}"#,
+            r#"{"lat":"47,8"}"#,
             r#"{"lat":47,"a":{"lon":8}}"#,
             r#"{"position":42,"gps":"42","location":"Hall 3, north"}"#,
             r#"{"rx_metadata":[{"location":{"latitude":47,"longitude":8}}]}"#,
         ] {
             assert_eq!(found(body, None), None, "{body}");
+        }
+    }
+
+    #[test]
+    fn the_equator_the_prime_meridian_and_the_poles_are_positions() {
+        for (latitude, longitude) in [(0.0, 8.0), (47.0, 0.0), (-90.0, 180.0)] {
+            assert_eq!(Point::checked(latitude, longitude), Some(Point { latitude, longitude }));
+        }
+    }
+
+    #[test]
+    fn a_search_takes_only_its_names_from_the_first_1000_values() {
+        let given = Coordinates { latitude: "y".to_owned(), longitude: "x".to_owned() };
+        let wanted = |search: Search<'_>| ["x", "y", "lat"].map(|name| search.wants(name));
+        assert_eq!(wanted(Search(Some(&given))), [true, true, false]);
+        assert_eq!(wanted(Search(None)), [false, false, true]);
+        for (others, is_found) in [(998, true), (999, false)] {
+            let body = format!(r#"{{"a":{:?},"lat":1,"lon":2}}"#, vec![0; others]);
+            assert_eq!(found(&body, None).is_some(), is_found);
         }
     }
 }

@@ -153,6 +153,7 @@ mod tests {
             (6, "[{b: 2, a: 1}]", false),
             (4, "{a:3}", false),
             (7, "{a:1}", true),
+            (7, "{a:1}\n", false),
         ] {
             assert_eq!(mark.advance_with(LogTime::new(time), body.as_bytes()), is_new, "{body}");
         }

@@ -448,7 +448,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::readings::samples::TimeSource;
     use crate::readings::{Buckets, Grid};
+    use crate::testing::object;
 
     fn value() -> impl Strategy<Value = Value> {
         prop_oneof![
@@ -500,5 +502,123 @@ mod tests {
         let admitted = (0..1_000).filter(|number| day.admit(&format!("t{number}"))).count();
         assert!(admitted == NAMES_MAX && day.admit("t0"));
         assert_eq!((day.names().count(), day.has_others), (NAMES_MAX, true));
+    }
+
+    fn sample(ms: u64, values: &str) -> Sample {
+        let (time, values) = (LogTime::new(ms), Value::Object(object(values)));
+        Sample {
+            time,
+            source: TimeSource::Body,
+            claimed: None,
+            stated: None,
+            values,
+            is_repeat: false,
+        }
+    }
+
+    fn day_of(samples: &[(u64, &str)], until: u64) -> Day {
+        let mut open = OpenDay::after(Admitted::default());
+        for (ms, values) in samples {
+            open.add(&sample(*ms, values), |_| true);
+        }
+        open.close(Offset::new(until))
+    }
+
+    /// A day with 255 names.
+    fn almost_full() -> Day {
+        let members: Vec<_> = (0..255).map(|number| format!("t{number}:1")).collect();
+        day_of(&[(0, &format!("{{{}}}", members.join(",")))], 1)
+    }
+
+    #[test]
+    fn the_total_of_a_day_is_the_bucket_of_all_its_hours() {
+        let samples = [(93_600_007, "{t:5}"), (93_600_009, "{t:1}"), (172_799_999, "{t:3}")];
+        let (day, grid) = (day_of(&samples, 1), Grid::new(86_400_000).expect("not zero"));
+        let mut expected = Buckets::default();
+        for (ms, values) in samples {
+            expected.add(grid, LogTime::new(ms), &object(values)["t"]);
+        }
+        let times = LogTime::new(86_400_000)..LogTime::new(172_800_000);
+        for hours in [day.total("t"), day.hours("t")] {
+            let found =
+                hours.expect("it was sent").buckets(times.start, &times, |at| grid.start(at));
+            assert_eq!(found, expected.clone().into_vec());
+        }
+        assert_eq!(day.total("u"), None);
+    }
+
+    #[test]
+    fn early_hours_are_dropped_with_the_names_that_have_no_others() {
+        let mut day = day_of(&[(7_199_999, "{a:1,b:2}"), (7_200_000, "{b:3}")], 9);
+        day.drop_before(2);
+        assert_eq!(day, day_of(&[(7_200_000, "{b:3}")], 9));
+    }
+
+    #[test]
+    fn the_estimates_of_memory_count_each_name_and_each_hour() {
+        let stored = day_of(&[(0, "{old:1,two:2}")], 1);
+        assert_eq!(stored.bytes(), 2 * (96 + 3 + stored.names["old"].len()));
+        let mut open = OpenDay::after(stored.admitted());
+        assert_eq!(open.bytes(), 1_536 + 2 * 24);
+        for (ms, values, grown) in [
+            (0, "{old:1}", 1_536 + 3),
+            (1, "{old:2,unwanted:1}", 0),
+            (HOUR_MS, "{old:3}", 192),
+            (HOUR_MS, "{fresh:1}", 24 + 1_536 + 5),
+        ] {
+            let before = open.bytes();
+            assert_eq!(open.add(&sample(ms, values), |name| name != "unwanted"), grown, "{values}");
+            assert_eq!(open.bytes(), before + grown);
+        }
+    }
+
+    #[test]
+    fn later_samples_get_only_the_room_that_the_stored_names_have_left() {
+        let mut open = OpenDay::after(almost_full().admitted());
+        open.add(&sample(0, "{a:1,b:1,t7:1}"), |_| true);
+        let expected = Day { has_others: true, ..day_of(&[(0, "{a:1,t7:1}")], 5) };
+        assert_eq!(open.close(Offset::new(5)), expected);
+
+        let mut day = almost_full();
+        day.absorb(day_of(&[(0, "{a:1,b:1}")], 2));
+        assert_eq!((day.hours("a").is_some(), day.hours("b")), (true, None));
+        assert!(day.has_others && day.is_exclusive());
+    }
+
+    #[test]
+    fn the_parts_of_a_day_keep_only_the_names_that_are_complete_in_both() {
+        // Whether a part has dropped names, and whether it chose them alone.
+        let (whole, cut, alone) = ((false, true), (true, false), (true, true));
+        let part = |values, until, (has_others, is_alone)| {
+            let mut day = Day { has_others, ..day_of(&[(0, values)], until) };
+            if is_alone {
+                day.exclude_others();
+            }
+            day
+        };
+        for (earlier, later, names, flags) in [
+            (whole, whole, "abc", (false, false)),
+            (cut, whole, "abc", (true, false)),
+            (whole, cut, "abc", (true, false)),
+            (alone, whole, "ab", (true, true)),
+            (whole, alone, "bc", (true, true)),
+            (cut, alone, "b", (true, true)),
+        ] {
+            let mut day = part("{a:1,b:2}", 1, earlier);
+            day.absorb(part("{b:3,c:4}", 2, later));
+            assert_eq!(day.names().collect::<String>(), names);
+            assert_eq!((day.until.get(), (day.has_others, day.is_exclusive())), (2, flags));
+            assert_eq!(day.hours("b"), day_of(&[(0, "{b:2}"), (0, "{b:3}")], 2).hours("b"));
+        }
+    }
+
+    #[test]
+    fn a_common_prefix_is_left_out_from_16_bytes_on() {
+        for (length, expected) in [(15, 2), (16, 1), (17, 1)] {
+            let prefix = "x".repeat(length);
+            let day = day_of(&[(0, &format!("{{{prefix}a:1,{prefix}b:1}}"))], 1);
+            let bytes = minicbor::to_vec(day).expect("a vector takes all");
+            assert_eq!(String::from_utf8_lossy(&bytes).matches(&prefix).count(), expected);
+        }
     }
 }

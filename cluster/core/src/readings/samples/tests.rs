@@ -72,6 +72,7 @@ fn each_shape_of_a_body_gives_its_samples() {
         ),
         (r#"{"cells":[{"v":3.3},{"ts":1792897100}]}"#, "0s cells[0].v=3.3 cells[1].ts=1792897100"),
         (r#"{"plan":[{"time":"08:00"}]}"#, r#"0s plan[0].time="08:00""#),
+        (r#"{"a":[{"time":true}],"b":[{"ts":null}]}"#, "0s a[0].time=true"),
         ("21.5", "0s value=21.5"),
         ("open", ""),
         ("{}", ""),
@@ -110,7 +111,7 @@ fn a_wrong_clock_loses_no_value_and_changes_no_name() {
         (days(90), true),
         (days(90) - 1, false),
         (NOW + 300_000, true),
-        (NOW + 3_600_000, false),
+        (NOW + 300_001, false),
     ] {
         let body = format!(r#"{{"samples":[{{"ts":{ts},"values":{{"t":4}}}}]}}"#);
         let age = (NOW.cast_signed() - ts.cast_signed()) / 1_000;
@@ -135,6 +136,8 @@ fn a_value_that_is_not_json_costs_only_itself() {
         assert_eq!(shown(body, &envelope()), r#"0s battery=42 say="a \" nan""#, "{bad}");
     }
     assert_eq!(shown(b"{\"t\":4,\"u\":\"\xb0C\"}", &envelope()), "0s t=4 u=\"\u{fffd}C\"");
+    let mixed = r#"{"a":true,"b":[nan,2],"c":"","d":"\\","e":{},"f":nan}"#;
+    assert_eq!(shown(mixed, &envelope()), r#"0s a=true b[1]=2 c="" d="\\""#);
     let text = |text: &str| number(&Value::Text(text.to_owned()));
     assert_eq!(
         ["42.0", "-1e2", "007", "nan", ""].map(text),
@@ -161,6 +164,8 @@ fn each_good_element_of_a_tag_list_is_a_reading_of_its_own_name() {
         (r#"[{"id":"a","v":0,"q":false},{"id":"b","q":0},{"id":"c","v":null}]"#, ""),
         (r#"{"id":"a","v":1,"q":"Uncertain"}"#, ""),
         (r#"{"id":"a","v":1}"#, "0s a=1"),
+        (r#"[{"id":"a","v":1,"q":null},{"id":"b","v":2,"q":191},{"id":"","v":3}]"#, "0s a=1"),
+        (r#"[{"v":1},{"id":7}]"#, "0s v=1; 0s id=7"),
         (r#"{"id":9,"v":2,"d":[{"id":"a","v":1}]}"#, "0s a=1; 0s id=9 v=2"),
     ] {
         assert_eq!(read(None, body), expected, "{body}");
@@ -190,6 +195,69 @@ fn a_type_names_the_array_and_the_time_and_the_zone_of_the_night_when_summer_tim
     let received = Layout { time: TimeField::Received, ..Layout::default() }.encode();
     let typed = Envelope { layout: Some(&received), ..envelope() };
     assert_eq!(shown(r#"{"ts":1792897100}"#, &typed), "0s ts=1792897100");
+}
+
+#[test]
+fn the_value_under_the_levels_of_a_name_is_read_like_a_body() {
+    for (levels, body, expected) in [
+        ("1", r#"{"a":{"ts":1792897100,"t":1}}"#, "100s a.t=1"),
+        ("1", r#"{"a":{"b":{"ts":1792897100}}}"#, "0s a.b.ts=1792897100"),
+        ("2", r#"{"a":{"b":{"ts":1792897100,"t":1}}}"#, "100s a.b.t=1"),
+        ("2", r#"{"a":{"b":{"c":{"ts":1792897100}}}}"#, "0s a.b.c.ts=1792897100"),
+        ("2", r#"{"a":{"b":1,"c":2}}"#, "0s a.b=1 a.c=2"),
+        ("2", r#"{"a":{"b":1}}"#, "0s a.b=1"),
+        ("1", r#"{"a":[{"ts":1792897100,"t":1},{"t":2}]}"#, "100s a.t=1; 0s a.t=2"),
+        ("1", r#"{"a":[{"t":1},{"t":2}]}"#, "0s a[0].t=1 a[1].t=2"),
+    ] {
+        let named = Envelope { name_levels: Some(levels), ..envelope() };
+        assert_eq!(shown(body, &named), expected, "{body}");
+    }
+}
+
+#[test]
+fn a_body_without_readings_has_no_sample_and_an_empty_array_is_no_batch() {
+    assert!(of(b"null", &envelope()).is_empty());
+    assert_eq!(shown(r#"{"a":[],"b":[{"ts":1792897100,"t":1}]}"#, &envelope()), "100s t=1; 0s");
+}
+
+#[test]
+fn a_sample_keeps_the_time_that_it_claims_and_states_it_if_its_clock_was_set() {
+    let (old, hour_ago, ahead) = (1_735_689_600_000, NOW - 3_600_000, NOW + 3_600_000);
+    let created = Some("2026-10-25T02:00:00Z");
+    for (ts, created, source, claimed, stated, postdated) in [
+        (NOW, None, "body", NOW, Some(NOW), None),
+        (old, None, "received", old, Some(old), Some(old)),
+        (old - 1, None, "received", old - 1, None, None),
+        (ahead, None, "received", ahead, Some(ahead), None),
+        (old, created, "creation-time", hour_ago, Some(old), Some(old)),
+        (17, created, "creation-time", hour_ago, Some(hour_ago), None),
+    ] {
+        let body = format!(r#"{{"ts":{ts},"t":1}}"#);
+        let sample = of(body.as_bytes(), &Envelope { created, ..envelope() }).remove(0);
+        let times = [sample.claimed, sample.stated, sample.postdated_from()];
+        assert_eq!(times.map(|it| it.map(LogTime::get)), [Some(claimed), stated, postdated]);
+        assert_eq!(sample.source.name(), source);
+    }
+    let ignoring = Layout { time: TimeField::Received, ..Layout::default() }.encode();
+    for (layout, stated) in [(None, Some(LogTime::new(hour_ago))), (Some(&*ignoring), None)] {
+        assert_eq!(stated_outside(&Envelope { created, layout, ..envelope() }), stated);
+    }
+    let import = Envelope { is_import: true, ..envelope() };
+    assert_eq!(of(br#"[{"ts":5,"t":1}]"#, &import)[0].stated, Some(LogTime::new(5)));
+    assert_eq!(["Time", "t"].map(is_time_key), [true, false]);
+}
+
+#[test]
+fn tags_repeat_their_local_time_until_the_clock_goes_back() {
+    let path = |name| Path::parse(name).expect("a legal name").segments;
+    let offset = |from, hours| (LogTime::new(from), UtcOffset::from_hms(hours, 0, 0).unwrap());
+    let list = TagList { name: path("id"), value: path("v"), quality: None, good: None };
+    let zone = Zone { offsets: vec![offset(0, 2), offset(NOW - 7_200_000, 1)] };
+    let layout = Layout { zone, tag_list: Some(Box::new(list)), ..Layout::default() }.encode();
+    let tag = |(id, at)| format!(r#"{{"id":"{id}","v":1,"ts":"2026-10-25 {at}:00"}}"#);
+    let tags = [("a", "02:30"), ("b", "02:30"), ("a", "02:00")].map(tag).join(",");
+    let typed = Envelope { layout: Some(&layout), ..envelope() };
+    assert_eq!(shown(format!("[{tags}]"), &typed), "9000s a=1 b=1; 7200s a=1");
 }
 
 proptest! {
