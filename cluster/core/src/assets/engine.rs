@@ -4,6 +4,8 @@ mod fills;
 mod members;
 mod runs;
 mod tails;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -203,3 +203,80 @@ impl AssetProgress {
         self.gaps.iter().find_map(|gap| overlap(&gap.times, refill))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn period(ms: Range<u64>) -> Range<LogTime> {
+        LogTime::new(ms.start)..LogTime::new(ms.end)
+    }
+
+    fn with_gaps(gaps: impl IntoIterator<Item = (Range<u64>, u32)>) -> AssetProgress {
+        let mut progress = AssetProgress::default();
+        for (ms, names) in gaps {
+            progress.set_gap(period(ms), names);
+        }
+        progress
+    }
+
+    fn gaps(progress: &AssetProgress) -> Vec<(Range<u64>, u32)> {
+        progress
+            .gaps
+            .iter()
+            .map(|it| (it.times.start.get()..it.times.end.get(), it.names))
+            .collect()
+    }
+
+    #[test]
+    fn a_result_is_due_after_2_seconds_and_overdue_after_7_or_if_the_clock_was_set_back() {
+        let progress = AssetProgress { times: period(0..95_000), ..AssetProgress::default() };
+        assert_eq!(progress.lag_ms(10_000, LogTime::new(105_000)), 3_000);
+        let overdue_after = |now| progress.overdue_after(10_000, LogTime::new(now)).get();
+        assert_eq!([35_000, 34_999].map(overdue_after), [107_000, 0]);
+    }
+
+    #[test]
+    fn gaps_are_replaced_and_join_their_neighbours_with_the_same_names() {
+        let progress = with_gaps([(10..20, 1), (50..60, 2), (20..35, 1), (30..40, 2), (12..14, 0)]);
+        assert_eq!(gaps(&progress), [(10..12, 1), (14..30, 1), (30..40, 2), (50..60, 2)]);
+        assert_eq!([29, 30, 40].map(|ms| progress.gap_at(LogTime::new(ms))), [1, 2, 0]);
+    }
+
+    #[test]
+    fn a_gap_becomes_final_after_a_week_or_as_the_shortest_of_65() {
+        let gap = |place: u64| (place * 10..place * 10 + if place == 7 { 1 } else { 5 }, 1);
+        let mut progress = with_gaps((0..65).map(gap));
+        assert_eq!(gaps(&progress), (0..7).chain(8..65).map(gap).collect::<Vec<_>>());
+        for (oldest, first) in [(5, 10..15), (12, 12..15)] {
+            progress.check(LogTime::new(604_800_000 + oldest));
+            assert_eq!(gaps(&progress)[0], (first, 1));
+        }
+    }
+
+    #[test]
+    fn a_refill_begins_10_seconds_after_the_last_late_sample_or_5_minutes_after_the_first() {
+        for (last, due) in [(2_000, 12_000), (300_000, 301_000)] {
+            let mut progress = with_gaps([(0..15, 1), (40..55, 1)]);
+            progress.note_late(&period(10..20), LogTime::new(1_000));
+            progress.note_late(&period(50..60), LogTime::new(last));
+            progress.check(LogTime::new(due - 1));
+            assert_eq!(progress.refill, None);
+            progress.check(LogTime::new(due));
+            assert_eq!((&progress.refill, &progress.backlog), (&Some(period(10..55)), &None));
+            assert_eq!(progress.next_refill(), Some(period(10..15)));
+        }
+    }
+
+    #[test]
+    fn only_times_that_are_due_are_skipped() {
+        for (floor, end, skipped) in [(10, 1, None), (11, 11, Some(period(10..20)))] {
+            let mut progress = AssetProgress { times: period(0..1), ..AssetProgress::default() };
+            progress.skip(LogTime::new(floor), (10, 1), (LogTime::new(50), LogTime::new(60)));
+            assert_eq!(
+                (progress.times, progress.backlog.map(|it| it.times)),
+                (period(0..end), skipped)
+            );
+        }
+    }
+}

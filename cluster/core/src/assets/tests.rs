@@ -1,15 +1,20 @@
 //! Compares members with a naive search, and checks what a put refuses.
 
+mod members;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use proptest::prelude::*;
 
 use super::member::Wanted;
 use super::*;
 use crate::change::Message;
-use crate::definitions::{All, Kind};
+use crate::definitions::{All, Content, Definition, Kind};
 use crate::document::{Object, Value};
-use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, Offset, ShardCount, ShardId};
+use crate::ids::{
+    DeviceId, Etag, FamilyHash, GenerationId, LogTime, Offset, ShardCount, ShardId, stable_hash,
+};
 use crate::json::parse_object;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
@@ -19,7 +24,7 @@ use crate::query::formula::Need;
 use crate::readings::samples::{self, Envelope, Sample, TimeSource};
 use crate::testing::define;
 
-const START: LogTime = LogTime::new(1_800_000_000_000);
+pub(super) const START: LogTime = LogTime::new(1_800_000_000_000);
 const STALE_MS: u64 = 30_000;
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
@@ -33,16 +38,18 @@ fn member() -> Member {
     wanted.add(&need, 10_000, STALE_MS);
     let id = "meter".parse().expect("a legal id");
     let load = Load::new((id, wanted), START..LogTime::new(u64::MAX), Outages::none());
-    let identity = Identity {
-        generation: GenerationId::new(1),
-        tags: Object::new(),
-        progress: None,
-        start: PastStart::default(),
-    };
-    Member::new(&load, Some(&identity), START)
+    Member::new(&load, Some(&identity(None)), START)
 }
 
-fn message(device: &str, at: LogTime, body: &str) -> StoredMessage {
+pub(super) fn id(name: &str) -> DeviceId {
+    name.parse().expect("a legal id")
+}
+
+pub(super) fn at(ms: u64) -> LogTime {
+    START.plus_ms(ms)
+}
+
+pub(super) fn message(device: &str, at: LogTime, body: &str) -> StoredMessage {
     StoredMessage {
         shard: ShardId::FIRST,
         offset: Offset::new(at.get()),
@@ -56,7 +63,7 @@ fn message(device: &str, at: LogTime, body: &str) -> StoredMessage {
     }
 }
 
-fn parse(stored: &StoredMessage) -> Vec<Sample> {
+pub(super) fn parse(stored: &StoredMessage) -> Vec<Sample> {
     samples::of(&stored.message.0, &Envelope { received: stored.at, ..Envelope::default() })
 }
 
@@ -190,69 +197,95 @@ fn a_member_beyond_its_share_of_the_memory_keeps_no_value() {
 }
 
 /// Assets that count the members of an input each second, and are computed until `START`.
-fn engine(count: usize, input: &str) -> Engine {
+pub(super) fn engine(count: usize, input: &str) -> Engine {
     engine_of(count, r#"{"n":{"formula":"COUNT(m.p)"}}"#, &format!(r#"{{"m":{input}}}"#))
 }
 
-fn engine_of(count: usize, readings: &str, inputs: &str) -> Engine {
-    let mut all = All::new();
-    let mut put = |kind, name: &str, json: &str| {
-        let document = parse_object(json.as_bytes()).expect("it is JSON");
-        define(&mut all, kind, name, document).expect("it is legal");
-    };
-    put(
-        Kind::DeviceType,
-        "t",
-        &format!(r#"{{"every":"1s","staleAfter":"10s","readings":{readings}}}"#),
-    );
-    for number in 0..count {
-        put(Kind::Asset, &format!("a{number}"), &format!(r#"{{"type":"t","inputs":{inputs}}}"#));
+pub(super) fn engine_of(count: usize, readings: &str, inputs: &str) -> Engine {
+    let asset = |number| asset(&format!("a{number}"), &format!(r#""inputs":{inputs}"#));
+    started((0..count).map(asset).collect(), kind("1s", readings))
+}
+
+fn definition(kind: Kind, name: &str, json: &str) -> Arc<Definition> {
+    let document = parse_object(json.as_bytes()).expect("it is JSON");
+    let (name, content) = (name.to_owned(), Content::read(kind, document).expect("it is legal"));
+    let etag = Etag::new(stable_hash(json.bytes()));
+    let origin = Etag::new(1);
+    Arc::new(Definition { kind, name, etag, origin, created: START, changed: START, content })
+}
+
+/// The type `t`.
+pub(super) fn kind(every: &str, readings: &str) -> Arc<Definition> {
+    let json = format!(r#"{{"every":"{every}","staleAfter":"10s","readings":{readings}}}"#);
+    definition(Kind::DeviceType, "t", &json)
+}
+
+/// An asset of the type `t`, with these further keys.
+pub(super) fn asset(name: &str, keys: &str) -> Arc<Definition> {
+    definition(Kind::Asset, name, &format!(r#"{{"type":"t",{keys}}}"#))
+}
+
+/// The progress of an asset that was registered at `START`.
+pub(super) fn registered() -> AssetProgress {
+    let (origin, kind) = (Etag::new(1), Some("t".to_owned()));
+    AssetProgress { origin, kind, times: START..START, ..AssetProgress::default() }
+}
+
+pub(super) fn identity(progress: Option<AssetProgress>) -> Identity {
+    Identity {
+        generation: GenerationId::new(1),
+        tags: Object::new(),
+        progress: progress.map(Box::new),
+        start: PastStart::default(),
     }
+}
+
+pub(super) fn started(assets: Vec<Arc<Definition>>, kind: Arc<Definition>) -> Engine {
     let mut engine = Engine::new(ShardCount::new(1).expect("legal"));
-    let [assets, types] = [Kind::Asset, Kind::DeviceType]
-        .map(|it| all.values().filter(|one| one.kind == it).cloned().collect::<Vec<_>>());
-    let (generation, mut found) = (GenerationId::new(1), BTreeMap::new());
-    for asset in &assets {
-        let (origin, kind) = (asset.origin, Some("t".to_owned()));
-        let progress =
-            AssetProgress { origin, kind, times: START..START, ..AssetProgress::default() };
-        let identity = Identity {
-            generation,
-            tags: Object::new(),
-            progress: Some(Box::new(progress)),
-            start: PastStart::default(),
-        };
-        found.insert(asset.name.parse().expect("a legal id"), Some(identity));
-    }
-    engine.define(assets, types);
-    assert!(engine.register(ShardId::FIRST, 0, found, (START, generation)).is_empty());
+    let found =
+        assets.iter().map(|it| (id(&it.name), Some(identity(Some(registered()))))).collect();
+    engine.define(assets, vec![kind]);
+    assert!(engine.register(ShardId::FIRST, 0, found, (START, GenerationId::new(1))).is_empty());
     engine.bind(START);
     engine
 }
 
-/// What the only shard answers.
-#[derive(Default)]
-struct Answers {
-    /// The number of devices that each condition matches.
-    matches: usize,
-    history: Vec<StoredMessage>,
-    news: Vec<StoredMessage>,
-    outages: Outages,
-}
-
-/// A run at a time, after the shard has given these answers.
-fn round(engine: &mut Engine, now: LogTime, answers: Answers) -> Run {
-    let Answers { matches, history, news, outages } = answers;
-    let tail = Tail {
-        messages: news,
+/// The news of a shard that has none.
+pub(super) fn tail(at: LogTime) -> Tail {
+    Tail {
+        messages: Vec::new(),
         touched: BTreeMap::new(),
         next: Offset::default(),
-        at: now,
+        at,
         has_more: false,
         has_hole: false,
         erased: None,
-        outages,
-    };
+        outages: Outages::default(),
+    }
+}
+
+pub(super) fn loaded(load: &Load, history: &[StoredMessage], start: LogTime) -> Member {
+    let mut member = Member::new(load, Some(&identity(None)), start);
+    for stored in history.iter().filter(|it| it.device == load.id) {
+        member.take(stored, &parse(stored), None);
+    }
+    member
+}
+
+/// What the only shard answers.
+#[derive(Default)]
+pub(super) struct Answers {
+    /// The number of devices that each condition matches.
+    pub(super) matches: usize,
+    pub(super) history: Vec<StoredMessage>,
+    pub(super) news: Vec<StoredMessage>,
+    pub(super) outages: Outages,
+}
+
+/// A run at a time, after the shard has given these answers.
+pub(super) fn round(engine: &mut Engine, now: LogTime, answers: Answers) -> Run {
+    let Answers { matches, history, news, outages } = answers;
+    let tail = Tail { messages: news, outages, ..tail(now) };
     engine.unread(ShardId::FIRST, now);
     engine.take(ShardId::FIRST, tail, now, parse);
     for selector in engine.unresolved(ShardId::FIRST) {
@@ -260,27 +293,17 @@ fn round(engine: &mut Engine, now: LogTime, answers: Answers) -> Run {
         engine.resolve(ShardId::FIRST, selector.text(), Ok(ids.collect()));
     }
     engine.bind(now);
-    let identity = Identity {
-        generation: GenerationId::new(1),
-        tags: Object::new(),
-        progress: None,
-        start: PastStart::default(),
-    };
     for load in engine.unloaded(ShardId::FIRST, now) {
-        let mut member = Member::new(&load, Some(&identity), now);
-        for stored in history.iter().filter(|it| it.device == load.id) {
-            member.take(stored, &parse(stored), None);
-        }
-        engine.add(ShardId::FIRST, member);
+        engine.add(ShardId::FIRST, loaded(&load, &history, now));
     }
     engine.run(ShardId::FIRST, now).unwrap_or_default()
 }
 
-fn run(engine: &mut Engine, now: LogTime, matches: usize) -> Vec<(DeviceId, Step)> {
+pub(super) fn run(engine: &mut Engine, now: LogTime, matches: usize) -> Vec<(DeviceId, Step)> {
     round(engine, now, Answers { matches, ..Answers::default() }).1
 }
 
-fn result(time: LogTime, values: &str) -> String {
+pub(super) fn result(time: LogTime, values: &str) -> String {
     format!(r#"{{"ts":{time},"values":{values}}}"#)
 }
 
