@@ -1,11 +1,21 @@
 //! Tests of records, of the limits of the log, and of floods.
 
 use super::*;
-use crate::change::{Change, Condition, DeviceChange};
+use crate::alarm::Handling;
+use crate::change::{Change, Condition, DeviceChange, Message, StreamChange};
 use crate::definitions::{self, All, Kind};
 use crate::document::{Object, Value};
-use crate::ids::{Etag, LogTime, ShardCount, ShardId};
-use crate::operations::{RunCommandTimers, UpdateTwin};
+use crate::ids::{
+    CutCount, DeviceId, Etag, GenerationId, LogTime, NodeId, Offset, ShardCount, ShardId,
+};
+use crate::membership::{Departure, MembershipChange};
+use crate::message::{Source, Sources, Thinning};
+use crate::meta::MetaChange;
+use crate::operations::{
+    HandleAlarm, Import, ImportVersion, RunCommandTimers, Undelete, UpdateTwin,
+};
+use crate::restore::{EARLIEST, Restore, Stage};
+use crate::shard_operations::{Erase, EraseItems, Replace, Replacement};
 use crate::testing::{define, object};
 
 fn ada() -> Actor {
@@ -136,6 +146,8 @@ fn versions_are_limited_by_definition_and_by_kind() {
     stored.extend((2..=22).map(|number| (key(Kind::Rule, "busy", number), 100)));
     stored.extend((30..33).map(|number| (key(Kind::Codec, "large", number), 6 << 20)));
     assert_eq!(surplus(stored), [key(Kind::Codec, "large", 30), key(Kind::Rule, "busy", 2)]);
+    let sized = |bytes| surplus(vec![(key(Kind::Codec, "large", 1), bytes)]).len();
+    assert_eq!([16_777_216, 16_777_217].map(sized), [0, 1]);
 }
 
 #[test]
@@ -172,4 +184,218 @@ fn a_merged_page_ends_where_one_of_its_parts_may_have_more() {
     assert_eq!(Page::merge(parts(), 9), page(&[9, 8, 5], Some(5)));
     assert_eq!(Page::merge(parts(), 2), page(&[9, 8], Some(8)));
     assert_eq!(Page::merge(vec![page(&[1], None), page(&[2], None)], 2), page(&[2, 1], None));
+}
+
+fn pump() -> DeviceId {
+    "pump".parse().expect("a legal id")
+}
+
+fn line(Record { category, action, target, detail, .. }: &Record) -> String {
+    format!("{} {action} {target} {detail}", category.name())
+}
+
+/// Empty if the change has no record.
+fn line_of(change: Change) -> String {
+    let (Change::AuditedDevice(_, _, record) | Change::AuditedStream(_, record)) =
+        change.audited(&ada())
+    else {
+        return String::new();
+    };
+    line(&record)
+}
+
+#[test]
+fn the_record_of_a_device_says_what_was_done() {
+    let of = |change: DeviceChange| line_of(Change::Device(pump(), change));
+    let generation = GenerationId::new(7);
+    let undelete = Undelete { deletion: None, replaces: Some(generation), isolates: false };
+    assert_eq!(
+        of(undelete.into()),
+        format!(r#"registry device.undelete pump {{"replaced":"{generation}"}}"#)
+    );
+    let seen = ImportVersion { generation, imported: None };
+    let import = Import { seen, messages: vec![Message("{}".into()); 2] };
+    assert_eq!(of(import.into()), r#"operation readings.import pump {"messages":2}"#);
+    let handling = Handling::Assign { to: "bob".to_owned() };
+    let assign = HandleAlarm { rule: "warm".to_owned(), by: "ada".to_owned(), handling };
+    assert_eq!(of(assign.into()), r#"alarm alarm.assign pump {"rule":"warm","to":"bob"}"#);
+    let patch = (0..529).map(|number| (format!("{number:064}"), Value::Null)).collect();
+    let cut = of(UpdateTwin::merge(Some(patch), None).into());
+    assert!(cut.ends_with(r#"527"]}"#), "33 KiB are 528 of these names");
+}
+
+#[test]
+fn accepted_gaps_and_the_steps_of_an_erasure_that_matter_have_records() {
+    let of = |change: StreamChange| line_of(Change::Stream(change));
+    let (cuts, from, before) = (CutCount::new(0), Offset::new(3), Offset::new(9));
+    let thinning = Thinning { from, before, devices: [pump()].into(), sources: Sources::ALL };
+    let erase =
+        |bytes, is_last| of(Erase { cuts, thinning: thinning.clone(), bytes, is_last }.into());
+    assert_eq!(erase(0, false), "");
+    assert_eq!(erase(1, false), r#"registry device.erase pump {"bytes":1,"last":false}"#);
+    assert_eq!(erase(0, true), r#"registry device.erase pump {"bytes":0,"last":true}"#);
+    let items = EraseItems::new(cuts, &pump(), Source::Telemetry);
+    assert_eq!(of(Box::new(items.clone()).into()), "");
+    let of_child = EraseItems { child: Some(pump()), items: [(from, 1)].into(), ..items };
+    assert_eq!(of(Box::new(of_child).into()), erase(1, false));
+    let segment = Some(Replacement { offsets: from..before, record: "".into() });
+    let gap = of(Replace { segment, ..Replace::default() }.into());
+    assert_eq!(gap, "registry history.accept_gap messages at offsets 3 to 9 {}");
+}
+
+#[test]
+fn changes_of_the_cluster_have_records_and_the_steps_of_the_hub_have_none() {
+    let put = |kind, document| {
+        let change =
+            definitions::Change { kind, name: "a".to_owned(), if_match: Condition::Any, document };
+        MetaChange::Define(change, definitions::Guard::default())
+    };
+    let node = NodeId::new(3, 0);
+    let depart = |departure| MetaChange::Membership(MembershipChange::Depart { node, departure });
+    for (change, expected) in [
+        (put(Kind::Session, Some(Object::new())), None),
+        (put(Kind::Session, None), Some("sign-in  a {}")),
+        (put(Kind::Rule, Some(Object::new())), Some("definition  a {}")),
+        (put(Kind::User, None), Some("administration  a {}")),
+        (put(Kind::DeletedRoute, None), Some("administration  a {}")),
+        (depart(Departure::Removed), Some("administration node.remove 3 {}")),
+        (depart(Departure::Drained), Some("administration node.drain 3 {}")),
+        (MetaChange::Membership(MembershipChange::Forget { node }), None),
+    ] {
+        let found = Audited::of(&ada(), &change).map(|it| line(&it.record));
+        assert_eq!(found.as_deref(), expected, "{change:?}");
+    }
+}
+
+#[test]
+fn the_end_of_a_session_names_its_user() {
+    let (mut all, kind) = (All::new(), Kind::Session);
+    define(&mut all, kind, "a", object("{user:bob,expires:1,ends:1}")).expect("legal");
+    let end = definitions::Change {
+        kind,
+        name: "a".to_owned(),
+        if_match: Condition::Any,
+        document: None,
+    };
+    let audited = Audited::of_definition(&ada(), &end, all.values().next().map(|it| &**it));
+    assert_eq!(line(&audited.record), r#"sign-in session.delete a {"user":"bob"}"#);
+    let sign_in = Record::sign_in(ada(), "password");
+    assert_eq!(line(&sign_in), r#"sign-in session.sign-in  {"method":"password"}"#);
+    assert_eq!(line(&Record::sign_out(ada())), "sign-in session.sign-out  {}");
+}
+
+#[test]
+fn a_detail_has_16_values_of_200_bytes_and_all_names() {
+    let document = |a: &str, b: &str, last: &str| {
+        let others = ('c'..='p').map(|key| format!("{key}:1")).collect::<Vec<_>>().join(",");
+        object(&format!("{{a:{a},b:{b},{others},q:{last}}}"))
+    };
+    let (kind, name, long) = (Kind::Board, "a".to_owned(), "x".repeat(198));
+    let given = Some(document(&long, &"x".repeat(199), "1"));
+    let change = definitions::Change { kind, name, if_match: Condition::Any, document: given };
+    let Audited { record, .. } = Audited::of_definition(&ada(), &change, None);
+    assert_eq!(record.action, "board.create");
+    assert_eq!(record.detail, crate::json::render_object(&document(&long, "…", "…")));
+}
+
+#[test]
+fn a_head_counts_records_versions_and_bytes_and_jumps_after_a_restore() {
+    let (kind, name, document) = (Kind::Rule, "a".to_owned(), Object::new());
+    let former = Former { kind, name, written: LogTime::new(1), document, was_deleted: false };
+    let (mut head, plain) = (Head::default(), pending(Category::Definition, 5, None));
+    head.append(ShardId::FIRST, &plain);
+    let replacing = Pending { former: Some(former.clone().into()), ..plain };
+    let ended = head.append(ShardId::FIRST, &replacing).expect("new");
+    assert_eq!((&*ended.place.id(), ended.position, head.versions), ("0-2", 116, 1));
+    let version = Version { ended, former };
+    assert_eq!([0, 1, 2].map(|number| version.is(number)), [true, false, true]);
+    head.renumber(Restore { at: EARLIEST.plus_ms(4), stage: Stage::Held, discards_until: None });
+    assert_eq!(head.append(ShardId::FIRST, &replacing).expect("new").place.number, 1_000);
+}
+
+#[test]
+fn shards_divide_the_share_of_a_lane_only_if_all_have_its_records() {
+    assert_eq!(Limits::default(), Limits { age_ms_max: 34_560_000_000, bytes_max: 1_073_741_824 });
+    for (category, parts) in [(Category::Registry, 4), (Category::Secret, 1)] {
+        let (mut head, shards) = (Head::default(), ShardCount::new(4).expect("a legal count"));
+        let entry = head.append(ShardId::FIRST, &pending(category, 5, None)).expect("new");
+        let drops = |share: u64| {
+            let limits = Limits { bytes_max: 16 * parts * share, ..Limits::default() };
+            limits.drops(&entry, &head, shards, LogTime::new(5))
+        };
+        assert_eq!([115, 116].map(drops), [true, false], "{category:?}");
+    }
+}
+
+#[test]
+fn a_filter_needs_all_of_its_fields_and_only_the_start_of_an_action() {
+    let record = Record::new(ada(), Category::Alarm, "alarm.clear", "pump");
+    for (texts, is_found) in [
+        (["", "", ""], true),
+        (["ada", "alarm.", "pump"], true),
+        (["ad", "", ""], false),
+        (["", "clear", ""], false),
+        (["", "", "pum"], false),
+    ] {
+        let [actor, action, target] = texts.map(str::to_owned);
+        let filter = Filter { actor, action, target, ..Filter::default() };
+        assert_eq!((filter.finds(&record), filter.searches()), (is_found, texts != [""; 3]));
+        assert!(filter.has(Category::Alarm));
+    }
+    let alarms = Filter { categories: vec![Category::Alarm], ..Filter::default() };
+    assert!(alarms.has(Category::Alarm) && !alarms.has(Category::Secret));
+}
+
+#[test]
+fn a_page_ends_with_the_record_that_reaches_512_kib() {
+    let count = |bytes: usize| {
+        let Pending { time, record, .. } = pending(Category::Alarm, 0, None);
+        let record = Record { detail: " ".repeat(bytes - 114), ..record };
+        let entries = vec![Entry { place: Place::before(time), position: 0, record }; 2];
+        Page::merge(vec![Page { entries, next: None }], 9).entries.len()
+    };
+    assert_eq!([524_287, 524_288].map(count), [2, 1]);
+}
+
+#[test]
+fn events_beyond_the_room_lose_their_targets_and_then_their_addresses() {
+    for (category, room) in [(Category::Refusal, 30), (Category::Secret, 500)] {
+        let (mut tally, now) = (Tally::default(), LogTime::new(1));
+        let event = |address: &str, target: &str, count| {
+            let actor = Actor::anonymous(address, Protocol::Grpc);
+            Record { count, ..Record::new(actor, category, "a.b", target) }
+        };
+        for number in (0..2 * room + 3).chain([0, room]).map(|it: usize| it.to_string()) {
+            tally.add(event(&number, &number, 1), now);
+        }
+        let mut expected = vec![event("*", "*", 3)];
+        expected.extend((0..2 * room).map(|number| {
+            let (text, count) = (number.to_string(), 1 + u64::from([0, room].contains(&number)));
+            event(&text, if number < room { &text } else { "*" }, count)
+        }));
+        expected.sort();
+        assert!(tally.take(now, Repeats::Now).into_iter().map(|it| it.record).eq(expected));
+    }
+}
+
+#[test]
+fn repeats_are_due_after_the_minute_on_request_or_if_the_clock_goes_back() {
+    for (ms, repeats, expected) in [
+        (1_000, Repeats::AfterTheMinute, None),
+        (60_999, Repeats::AfterTheMinute, None),
+        (61_000, Repeats::AfterTheMinute, Some(2)),
+        (999, Repeats::AfterTheMinute, Some(2)),
+        (1_000, Repeats::Now, Some(2)),
+    ] {
+        let (mut tally, began) = (Tally::default(), LogTime::new(1_000));
+        let mut counted = |events, now, repeats| {
+            for _ in 0..events {
+                tally.add(Record::sign_out(ada()), began);
+            }
+            tally.take(now, repeats).first().map(|it| it.record.count)
+        };
+        assert_eq!(counted(1, began, Repeats::AfterTheMinute), Some(1));
+        assert_eq!(counted(0, began, Repeats::Now), None);
+        assert_eq!(counted(2, LogTime::new(ms), repeats), expected, "{ms}");
+    }
 }

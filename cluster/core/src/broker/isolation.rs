@@ -29,3 +29,30 @@ pub fn kept(known: &Object, mode: TwinUpdate, given: Option<&Object>) -> Option<
     }
     written
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::object;
+
+    #[test]
+    fn children_and_devices_with_the_tag_are_isolated() {
+        let applies = |key, tags| applies(&DeviceId::from_key(key).unwrap(), &object(tags));
+        assert!(applies("a~b", "{}") && applies("a", "{mqttIsolated:true}"));
+        assert!(!applies("a", "{mqttIsolated:false}"));
+    }
+
+    #[test]
+    fn only_an_update_that_names_the_tag_ends_the_isolation() {
+        let (set, unset) = ("{mqttIsolated:true}", "{mqttIsolated:false}");
+        for (known, mode, given, written) in [
+            (set, TwinUpdate::Replace, None, Some(set)),
+            (set, TwinUpdate::Replace, Some("{a:1}"), Some("{a:1,mqttIsolated:true}")),
+            (set, TwinUpdate::Replace, Some(unset), Some(unset)),
+            (set, TwinUpdate::Merge, None, None),
+            ("{}", TwinUpdate::Replace, Some("{a:1}"), Some("{a:1}")),
+        ] {
+            assert_eq!(kept(&object(known), mode, given.map(object).as_ref()), written.map(object));
+        }
+    }
+}

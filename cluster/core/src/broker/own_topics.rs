@@ -85,6 +85,7 @@ impl OwnTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::topic::key_of;
 
     #[test]
     fn a_template_selects_only_its_own_topics_among_those_of_a_key() {
@@ -111,5 +112,32 @@ mod tests {
             topics.add(&of(number));
         }
         assert_eq!([0, 1, 2].map(|number| topics.includes(&of(number))), [true, false, true]);
+    }
+
+    #[test]
+    fn a_defined_type_replaces_the_topics_of_a_built_in_one() {
+        for (name, defined, expected) in [
+            ("shelly-gen1", None, Some(&["shellies/pump/#"][..])),
+            ("other", None, None),
+            ("generic", Some(r#"{"own":["z/{device}"]}"#), Some(&["z/pump"])),
+            ("generic", Some(r#"{"private":[]}"#), Some(&[])),
+            ("generic", Some(r#"{"common":[]}"#), Some(&[])),
+            ("generic", Some("{}"), None),
+        ] {
+            let document = defined.map(|text| crate::json::parse_object(text.as_bytes()).unwrap());
+            let expected = expected.map(|it| OwnTopics::of_templates(it.iter().copied(), ""));
+            assert_eq!(
+                OwnTopics::of_type(name, document.as_ref(), "pump"),
+                expected,
+                "{defined:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_encoded_id_also_has_the_key_of_its_decoded_level() {
+        let keys = |id: &str| OwnTopics::keys(&id.parse().unwrap());
+        assert_eq!(keys("pump"), [key_of("pump")]);
+        assert_eq!(keys("a%20b"), [key_of("a%20b"), key_of("a b")]);
     }
 }

@@ -55,3 +55,29 @@ impl Receipts {
         Ok(Self { epoch: ticket.epoch, tokens: self.tokens, expires: at.plus_ms(ticket.keep_ms) })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_refused_while_it_has_a_receipt_or_if_its_connection_is_replaced() {
+        let with = |receipts: &Receipts, epoch, token, open: &[u64]| {
+            let (session, epoch) = (DeviceId::client("user", "one"), SessionEpoch::new(epoch));
+            let ticket = Ticket { session, epoch, token, open: open.to_vec(), keep_ms: 20 };
+            receipts.clone().with(&ticket, LogTime::new(5))
+        };
+        let [given, current] = [1, 2].map(SessionEpoch::new);
+        let first = with(&Receipts::default(), 2, 7, &[]).unwrap();
+        assert_eq!(first, Receipts { epoch: current, tokens: vec![7], expires: LogTime::new(25) });
+        assert_eq!(with(&first, 3, 7, &[]), Err(Refusal::RequestRepeated));
+        assert_eq!(with(&first, 1, 8, &[]), Err(Refusal::StaleSession { given, current }));
+        assert_eq!(with(&first, 2, 8, &[7]).unwrap().tokens, [7, 8]);
+        assert_eq!(with(&first, 2, 8, &[]).unwrap().tokens, [8]);
+    }
+
+    #[test]
+    fn a_fingerprint_is_the_same_in_every_build() {
+        assert_eq!(Ticket::fingerprint("7", "a/b", b"on"), 0xc4bd_ed2a_bcf3_868a);
+    }
+}

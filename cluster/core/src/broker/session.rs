@@ -166,3 +166,42 @@ impl Entry {
         (self.name, self.value.map(|value| Vec::from(value).into()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timer_of_up_to_10_seconds_is_punctual_unless_a_login_may_be_waiting() {
+        let (ended, outages) = (LogTime::new(1_000), DeviceOutages::none());
+        let of = |expiry_s| SessionState {
+            shards: ShardCount::new(1).unwrap(),
+            expiry_s,
+            will_delay_s: None,
+            is_gateway: false,
+            login: None,
+            postponed: None,
+            failed_saves: None,
+        };
+        assert_eq!(
+            [0, 10, 11].map(|it| of(it).expires(ended, outages).get()),
+            [1_000, 11_000, 22_000]
+        );
+        let awaits = |(expiry_s, ms)| of(expiry_s).awaits_logins(ended, LogTime::new(ms));
+        assert_eq!(
+            [(5, 15_999), (5, 16_000), (11, 0), (0, 0)].map(awaits),
+            [true, false, false, false]
+        );
+        let absence =
+            |ms| Absence { since: ended, now: LogTime::new(ms), outages, logins_done: None };
+        assert_eq!([5_999, 6_000].map(|ms| absence(ms).next_run(5).get()), [6_000, 16_000]);
+        assert_eq!([15_999, 16_000].map(|ms| absence(ms).has_lasted(5)), [false, true]);
+    }
+
+    #[test]
+    fn an_entry_keeps_its_name_and_its_value() {
+        for value in [Some(Bytes::from("on")), None] {
+            assert_eq!(Entry::new("a".into(), value.clone()).into_parts(), ("a".into(), value));
+        }
+    }
+}

@@ -11,8 +11,8 @@ use crate::ids::{
 };
 use crate::message::Item;
 use crate::operations::{
-    CleanPast, Connect, Connected, Create, Delete, Disconnect, EndConnection, Interrupt, Join,
-    Leave, Publish, RevokeLogin, RunSessionTimer, UpdateTwin,
+    ActionRequest, CleanPast, Connect, Connected, Create, Delete, Disconnect, EndConnection,
+    Interrupt, Join, Leave, Publish, RemoteAction, RevokeLogin, RunSessionTimer, UpdateTwin,
 };
 use crate::shard::packed_patch::PackedPatch;
 use crate::shard::{Records, Stream};
@@ -432,4 +432,65 @@ fn a_full_account_can_replace_and_delete_but_not_grow() {
     assert_eq!(check(&[("own", Some(10)), ("own", None), ("new", Some(10))]), Ok(()));
     assert_eq!(check(&[("own", Some(11))]), refused);
     assert_eq!(check(&[("own", Some(1)), ("new", Some(1))]), refused);
+}
+
+#[test]
+fn gateways_children_and_back_ends_have_the_large_quota() {
+    let (pump, before) = (topic::key_of("pump"), Usage::default());
+    let (child, client) = (pump.child("a").expect("legal"), DeviceId::client("user", "one"));
+    for (sender, is_gateway) in [(&pump, true), (&child, false), (&client, false)] {
+        let account = Account::of(sender, is_gateway);
+        let fits = |count, bytes| Usage { count, bytes }.check_growth(before, &account).is_ok();
+        assert!(fits(50_000, 67_108_864) && !fits(50_001, 0) && !fits(0, 67_108_865), "{sender}");
+    }
+    assert_eq!(Usage { count: 5, bytes: 9 }.replaced(None, Some(3)), Usage { count: 6, bytes: 12 });
+}
+
+#[test]
+fn a_post_has_a_key_unless_it_is_telemetry_and_a_claim_if_it_is_retained() {
+    let (pump, client) = (topic::key_of("pump"), DeviceId::client("user", "one"));
+    let keys = [&pump, &client].map(|sender| post("on").key_for(sender));
+    assert_eq!(keys, [None, Some(DeviceId::unowned("user"))]);
+    assert_eq!(Post { key: Some(pump.clone()), ..post("on") }.key_for(&client), Some(pump));
+    for (is_empty, bytes) in [(false, Some(2)), (true, None)] {
+        let retain =
+            Some(Retain { topic: "a".to_owned(), expires: None, is_empty, replaces: None });
+        assert_eq!(
+            Post { retain, ..post("on") }.claim(),
+            Some(Claim { topic: "a".to_owned(), bytes })
+        );
+    }
+}
+
+#[test]
+fn an_outbox_counts_all_parts_of_its_parcels_and_is_full_at_64_mib() {
+    let (key, home) = (topic::key_of("pump"), ShardId::FIRST);
+    let named = NamedPart {
+        device: key.clone(),
+        generation: GenerationId::new(1),
+        messages: vec![post("off").message],
+        reported: vec![PackedPatch::new(&object("{a:1}"))],
+        topics: Some(OwnTopics::of_templates(["{device}/#"], "pump")),
+    };
+    let expected = (2 + 64) + (3 + 64) + 6 + named.reported[0].bytes() + 512;
+    let action = RemoteAction {
+        rule: "warm".to_owned(),
+        origin: Etag::new(1),
+        sender: key.clone(),
+        shards: one_shard(),
+        request: ActionRequest::Release,
+        is_outside: false,
+        checked_start: None,
+    };
+    let (account, posts) = (Account::of(&key, false), vec![post("on")]);
+    let parcel =
+        Parcel { key, account, posts, action: Some(action.into()), named: Some(named.into()) };
+    let mut relays = Relays::default();
+    let numbers = [2, 2, u64::MAX].map(|ms| relays.issue(home, &parcel, LogTime::new(ms)).get());
+    assert_eq!(numbers, [131_072, 131_073, (1 << 63) - 1]);
+    assert_eq!(relays.outboxes[&home].bytes, 3 * expected);
+    relays.outboxes.insert(home, Outbox { bytes: 67_108_864, ..Outbox::default() });
+    assert_eq!(relays.check_room(home), Err(Refusal::OutboxFull { home }));
+    relays.release(home, 1);
+    assert_eq!(relays.check_room(home), Ok(()));
 }

@@ -61,6 +61,8 @@ mod tests {
     #[test]
     fn any_text_can_be_sent() {
         assert_eq!(Text::lossy("a\0b\u{1ffff}é").into_string(), "a\u{fffd}b\u{fffd}é");
+        assert_eq!(Text::lossy("é").as_bytes(), [0xc3, 0xa9]);
+        assert_eq!([65_535, 65_536].map(|it| Text::new(&"a".repeat(it)).is_some()), [true, false]);
         for long in ["\n".repeat(30_000), "é".repeat(40_000)] {
             assert!(Text::new(&long).is_none());
             assert!(Text::new(&Text::lossy(&long).into_string()).is_some());

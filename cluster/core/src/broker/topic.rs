@@ -156,6 +156,10 @@ mod tests {
     fn topics_and_filters_have_limits() {
         assert_eq!(check_topic(&"/".repeat(31)), Ok(()));
         assert_eq!(check_topic(&"/".repeat(32)), Err(InvalidTopic::TooDeep));
+        assert_eq!(check_topic(&"a".repeat(1024)), Ok(()));
+        for filter in ["#", "+", "a/+/#", "+/a"] {
+            assert_eq!(check_filter(filter), Ok(()), "{filter}");
+        }
         assert_eq!(check_topic(&"a".repeat(1025)), Err(InvalidTopic::TooLong));
         assert_eq!(check_topic("a/+"), Err(InvalidTopic::Wildcard));
         for filter in ["a#", "#/a", "a/+b", "", "a\0", "a/\u{1}", "\u{ffff}"] {

@@ -14,6 +14,12 @@ use crate::testing::define;
 
 /// Stands in a table for the path of a document that has no mistake.
 pub(super) const LEGAL: &str = "(legal)";
+pub(super) const MAIL: &str =
+    r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
+
+pub(super) fn json(text: &str) -> Object {
+    parse_object(text.as_bytes()).expect(text)
+}
 
 pub(super) fn parsed(json: Json) -> Object {
     parse_object(json.to_string().as_bytes()).expect("it is an object")
@@ -38,6 +44,15 @@ pub(super) fn stored(kind: Kind, name: &str, document: &Object) -> Definition {
     let content = Content::read(kind, document.clone()).expect("it is legal");
     let (name, etag, at) = (name.to_owned(), Etag::new(1), LogTime::new(1));
     Definition { kind, name, etag, origin: etag, created: at, changed: at, content }
+}
+
+/// Like [`stored`], from JSON text.
+pub(super) fn definition(kind: Kind, name: &str, text: &str) -> Definition {
+    stored(kind, name, &json(text))
+}
+
+pub(super) fn put(all: &mut All, kind: Kind, name: &str, text: &str) -> Result<(), String> {
+    define(all, kind, name, json(text)).map_err(|refusal| refusal.to_string())
 }
 
 /// Copies of a definition that no check has seen. Their names end in a number from 0.

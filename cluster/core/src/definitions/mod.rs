@@ -498,3 +498,59 @@ impl<'a> Members<'a> {
 pub fn violation(path: &str, problem: impl Into<String>) -> Violation {
     Violation { path: path.to_owned(), problem: problem.into() }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::fixtures::{definition, put};
+
+    const KEYS: &str =
+        r#""primaryKey":"AAAAAAAAAAAAAAAAAAAAAAAA","secondaryKey":"BBBBBBBBBBBBBBBBBBBBBBBB""#;
+
+    #[test]
+    fn a_stored_definition_is_parsed_again() {
+        assert!(Kind::ALL.iter().all(|kind| Kind::from_name(kind.name()) == Some(*kind)));
+        assert_eq!(Kind::from_name("routes"), None);
+        let query = definition(Kind::SavedQuery, "all", r#"{"query":"SELECT * FROM devices"}"#);
+        let stored: Definition = minicbor::decode(&minicbor::to_vec(&query).unwrap()).unwrap();
+        assert_eq!(stored, query);
+        assert_eq!(stored.saved_query().unwrap().text, "SELECT * FROM devices");
+        let keys =
+            format!(r#"{{"attestation":{{"type":"symmetricKey","symmetricKey":{{{KEYS}}}}}}}"#);
+        assert!(definition(Kind::Enrollment, "a", &keys).enrollment().is_some());
+        assert!(definition(Kind::EnrollmentGroup, "a", &keys).enrollment_group().is_some());
+    }
+
+    #[test]
+    fn trust_has_the_policies_the_authorities_and_the_users_of_the_broker() {
+        let mut all = All::new();
+        for (kind, name, text) in [
+            (Kind::Authority, "factory", r#"{"certificate":"AAAA"}"#),
+            (Kind::Policy, "ops", &format!(r#"{{"permissions":["service-read"],{KEYS}}}"#)),
+            (Kind::MqttUser, "home", "{}"),
+            (Kind::User, "ada", r#"{"role":"viewer"}"#),
+        ] {
+            put(&mut all, kind, name, text).expect(name);
+            assert_eq!(Trust::rests_on(kind), kind != Kind::User);
+        }
+        let Trust { policies, authorities, mqtt_users } = Trust::of(&all);
+        let names = authorities.keys().chain(policies.keys()).chain(mqtt_users.keys());
+        assert_eq!(names.collect::<Vec<_>>(), ["factory", "ops", "home"]);
+    }
+
+    #[test]
+    fn a_name_has_at_most_64_plain_characters_and_a_document_64_kib() {
+        let is_legal = |name: &str, bytes| {
+            let text = format!(r#"{{"sql":"{}"}}"#, "x".repeat(bytes));
+            put(&mut All::new(), Kind::Statement, name, &text).is_ok()
+        };
+        assert!(is_legal(&"a".repeat(64), 65_533) && !is_legal("a", 65_534));
+        assert!(!is_legal(&"a".repeat(65), 1) && !is_legal("a b", 1));
+    }
+
+    #[test]
+    fn only_documents_without_state_of_the_hub_have_versions() {
+        let kinds = [Kind::Rule, Kind::Report, Kind::Session];
+        assert_eq!(kinds.map(|kind| kind.properties().has_versions()), [true, false, false]);
+    }
+}

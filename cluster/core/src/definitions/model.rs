@@ -191,6 +191,9 @@ impl DeviceType {
 mod tests {
     use super::super::Define as _;
     use super::*;
+    use crate::definitions::All;
+    use crate::definitions::fixtures::{definition, put};
+    use crate::ids::Etag;
     use crate::json::{parse_object, parse_value};
 
     const PUMP: &str = r#"{"main":"[[flow]]","desired":{
@@ -258,6 +261,7 @@ mod tests {
             (r#"{"desired":{"a":{"pattern":"x"}}}"#, "desired.a.pattern"),
             (r#"{"desired":{"a":{"type":"string","minimum":1}}}"#, "desired.a.minimum"),
             (r#"{"desired":{"a":{"type":"integer","enum":["x"]}}}"#, "desired.a.enum"),
+            (r#"{"desired":{"a":{"maximum":"9"}}}"#, "desired.a.maximum"),
             (r#"{"desired":{"a":{"enum":[]}}}"#, "desired.a.enum"),
             (r#"{"commands":{"a":{"input":{"type":"float"}}}}"#, "commands.a.input.type"),
         ] {
@@ -271,5 +275,58 @@ mod tests {
         assert_eq!(warning("valve"), None);
         let expected = "there is no device type Pmup: did you mean pump?";
         assert_eq!(warning("Pmup").as_deref(), Some(expected));
+        let is_similar = |length, other| {
+            DeviceType::mistyped(&"a".repeat(length), [&*"a".repeat(other)].into_iter()).is_some()
+        };
+        assert!(is_similar(20, 23) && !is_similar(20, 24));
+        assert!(is_similar(128, 127) && !is_similar(129, 127));
+    }
+
+    #[test]
+    fn a_model_has_limits() {
+        let ids = |count| format!(r#"{{"modelIds":{:?}}}"#, vec!["dtmi:a;1"; count]);
+        let label = |count| format!(r#"{{"desired":{{"a":{{"label":"{}"}}}}}}"#, "ä".repeat(count));
+        let name = |count| format!(r#"{{"desired":{{"{}":{{}}}}}}"#, "a".repeat(count));
+        let values = |count| format!(r#"{{"desired":{{"a":{{"enum":{:?}}}}}}}"#, vec![1; count]);
+        for (legal, beyond, key) in [
+            (ids(32), ids(33), "modelIds"),
+            (label(64), label(65), "desired.a.label"),
+            (name(128), name(129), "desired"),
+            (values(256), values(257), "desired.a.enum"),
+        ] {
+            read(&legal).expect(key);
+            assert_eq!(read(&beyond).expect_err(key).path, key);
+        }
+    }
+
+    #[test]
+    fn a_model_id_belongs_to_one_type() {
+        let (mut all, text) = (All::new(), r#"{"modelIds":["dtmi:a;1"]}"#);
+        put(&mut all, Kind::DeviceType, "pump", text).expect("it is free");
+        put(&mut all, Kind::DeviceType, "pump", text).expect("it is its own");
+        let refused = "modelIds: the type pump has dtmi:a;1 already: remove it there";
+        assert_eq!(put(&mut all, Kind::DeviceType, "tank", text), Err(refused.to_owned()));
+    }
+
+    #[test]
+    fn the_index_has_the_ids_of_all_types_and_the_models_that_have_schemas() {
+        let of = |name, etag, text| {
+            Arc::new(Definition {
+                etag: Etag::new(etag),
+                ..definition(Kind::DeviceType, name, text)
+            })
+        };
+        let types = [
+            of("plain", 1, r#"{"modelIds":["dtmi:a;1"],"commands":{"stop":{}}}"#),
+            of("pump", 2, r#"{"desired":{"a":{}}}"#),
+            of("tank", 3, r#"{"commands":{"fill":{"input":{}}}}"#),
+        ];
+        let [plain, pump, tank, all] = [0..1, 1..2, 2..3, 0..3].map(|it| Models::new(&types[it]));
+        assert_eq!((plain.has_ids(), plain.has_schemas(), plain.digest()), (true, false, 0));
+        assert_eq!((pump.has_ids(), pump.has_schemas()), (false, true));
+        assert_eq!(["dtmi:a;1", "dtmi:a;2"].map(|id| all.type_with_id(id)), [Some("plain"), None]);
+        assert_eq!(["plain", "pump", "tank"].map(|it| all.get(it).is_some()), [false, true, true]);
+        assert_ne!(pump.digest(), tank.digest());
+        assert_eq!(all.digest(), pump.digest() ^ tank.digest());
     }
 }

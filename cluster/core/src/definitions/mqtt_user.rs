@@ -329,6 +329,7 @@ fn filters(members: &mut Members<'_>, key: &str) -> Result<Vec<String>, Violatio
 mod tests {
     use super::TopicAction::{Publish, Receive, Subscribe};
     use super::*;
+    use crate::definitions::fixtures::{assert_room, definition, json};
     use crate::json::parse_object;
 
     fn read(json: &str) -> Result<MqttUser, Violation> {
@@ -428,5 +429,35 @@ mod tests {
         ] {
             assert_eq!(read(json).expect_err(json).path, key);
         }
+    }
+
+    #[test]
+    fn a_fleet_admits_the_ids_of_its_patterns_or_all() {
+        let text = r#"{"devicesInTopics":{"types":["a"],"ids":["plug*","fan"]}}"#;
+        let user = definition(Kind::MqttUser, "home", text);
+        let fleet = user.devices_in_topics().expect("a fleet");
+        assert_eq!(["plug7", "fan", "pump"].map(|id| fleet.admits(id)), [true, true, false]);
+        let any = Fleet { types: vec!["a".to_owned()], ids: Vec::new(), create_at_most: 100 };
+        assert!(any.admits("pump"));
+        let shared = read(r#"{"sharedByDevices":{"types":["a"]}}"#);
+        assert_eq!(shared, Ok(MqttUser { passwords: None, role: Role::Fleet(any) }));
+    }
+
+    #[test]
+    fn a_user_has_two_passwords_and_256_filters_and_a_hub_10_000_users() {
+        let Secrets { current, former } =
+            read(r#"{"passwordHashes":["$new","$old"]}"#).unwrap().passwords.unwrap();
+        assert_eq!([current.to_text(), former.unwrap().to_text()], ["$new", "$old"]);
+        read(r#"{"passwordHashes":["$a","$b","$c"]}"#).expect_err("three");
+        let is_legal = |count| read(&format!(r#"{{"deny":{:?}}}"#, vec!["a"; count])).is_ok();
+        assert_eq!([256, 257].map(is_legal), [true, false]);
+        assert_room(Kind::MqttUser, [&json("{}"); 2], 10_000);
+    }
+
+    #[test]
+    fn the_digest_of_a_login_changes_only_with_the_document() {
+        let login = |text| definition(Kind::MqttUser, "home", text).login();
+        assert_eq!(login("{}"), login("{ }"));
+        assert_ne!(login("{}").digest, login(r#"{"deny":["a"]}"#).digest);
     }
 }

@@ -207,20 +207,16 @@ mod tests {
     use super::*;
     use crate::alarm::notices::{Details, News, Told};
     use crate::alarm::{Grouping, Handling};
-    use crate::definitions::{All, Change, admit};
-    use crate::device::Condition;
-    use crate::ids::{Etag, Offset};
+    use crate::definitions::All;
+    use crate::definitions::fixtures::{MAIL, json, may_delete, put};
+    use crate::device::Device;
+    use crate::ids::{Etag, GenerationId, Offset};
     use crate::json::parse_object;
-    use crate::testing::define;
+    use crate::testing::{object, spec};
+    use crate::twin::Twin;
 
-    const MAIL: &str = r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
     const NIGHT: &str = r#"{"severity":"medium","rules":["warm"],
         "steps":[{"contacts":["shift"]},{"after":"10s","contacts":["boss"]}]}"#;
-
-    fn put(all: &mut All, kind: Kind, name: &str, json: &str) -> Result<(), String> {
-        let document = parse_object(json.as_bytes()).expect("JSON");
-        define(all, kind, name, document).map_err(|refusal| refusal.to_string())
-    }
 
     fn defined() -> All {
         let mut all = All::new();
@@ -390,8 +386,58 @@ mod tests {
             let refused = put(&mut all, kind, name, &json).expect_err(&json);
             assert!(refused.contains(problem), "{refused}");
         }
-        let name = "boss".to_owned();
-        let delete = Change { kind: Kind::Route, name, if_match: Condition::Any, document: None };
-        admit(&all, &delete).expect_err("a notification names it");
+        put(&mut all, Kind::Route, "spare", MAIL).expect("a contact");
+        assert_eq!(
+            ["boss", "spare"].map(|it| may_delete(&all, Kind::Route, it).is_ok()),
+            [false, true]
+        );
+        put(&mut all, Kind::Route, "erp", r#"{"url":"https://erp"}"#).expect("a route");
+        put(&mut all, Kind::Notification, "a", &NIGHT.replace("boss", "erp")).expect_err("a route");
+    }
+
+    fn read(members: &str) -> Notification {
+        Notification::read(&json(&format!("{{{members}}}"))).expect(members)
+    }
+
+    #[test]
+    fn only_an_enabled_notification_that_waits_has_timers() {
+        for (after, is_enabled, has_timers) in [
+            ("", true, false),
+            (r#""after":"1s","#, true, true),
+            (r#""after":"1s","#, false, false),
+        ] {
+            let it =
+                read(&format!(r#""enabled":{is_enabled},"steps":[{{{after}"contacts":["a"]}}]"#));
+            assert_eq!(it.has_timers(), has_timers, "{it:?}");
+        }
+    }
+
+    #[test]
+    fn one_device_that_meets_the_condition_selects_an_alarm() {
+        let (id, at) = ("pump".parse().unwrap(), second(1));
+        let device = Device::new(id, GenerationId::new(1), &spec(), 0, at);
+        let twins = ["{site:1}", "{site:2}"]
+            .map(|tags| Twin::new(Etag::new(1), &object(tags), &Object::new(), at).unwrap());
+        let selects = |members: &str| {
+            let it = read(&format!(r#"{members}"steps":[{{"contacts":["a"]}}]"#));
+            it.selects(twins.iter().map(|twin| Row { device: &device, twin }))
+        };
+        assert!(selects("") && selects(r#""devices":"tags.site = 2","#));
+        assert!(!selects(r#""devices":"tags.site = 3","#));
+    }
+
+    #[test]
+    fn an_ended_alarm_is_reported_for_an_hour_and_a_wrong_clock_hides_none() {
+        let Story { night, alarm } = Story::new();
+        let due = |alarm: &Alarm, ms| {
+            night.next_call(alarm, LogTime::new(ms), Outages::none()).map(|call| call.at.get())
+        };
+        let ahead = Alarm { raised: second(100), ..alarm.clone() };
+        assert_eq!([40_000, 39_999, 0].map(|ms| due(&ahead, ms)), [100_000, 39_999, 0].map(Some));
+        let mut ended = alarm;
+        ended.end(Offset::default(), second(1));
+        assert_eq!([3_600_999, 3_601_000].map(|ms| due(&ended, ms)), [Some(1_000), None]);
+        assert_eq!(due(&Alarm { shelved_until: Some(second(2)), ..ended.clone() }, 3_000), None);
+        assert_eq!(due(&Alarm { raised: second(0), ..ended }, 3_000), None, "it came first");
     }
 }

@@ -192,6 +192,8 @@ fn usage(content: &Content) -> Vec<Usage> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::alarm::Severity;
+    use crate::definitions::fixtures::definition;
     use crate::definitions::{All, Change, Geofences, admit};
     use crate::device::Condition;
     use crate::json::parse_object;
@@ -325,5 +327,50 @@ mod tests {
         let delete =
             Change { kind: Kind::Geofence, name: depot, if_match: Condition::Any, document: None };
         admit(&all, &delete).expect_err("its rule uses it");
+    }
+
+    #[test]
+    fn the_key_of_a_scope_is_stable_and_follows_at_most_55_characters() {
+        assert_eq!(scope(1).qualified("warm"), "warm@90981672");
+        let mut all = All::new();
+        let mut is_legal = |length| put(&mut all, 1, Kind::Rule, &"a".repeat(length), WARM).is_ok();
+        assert!(is_legal(55) && !is_legal(56));
+        put(&mut all, 0, Kind::Rule, "warm", &format!(r#"{WARM},"scope":"tags.a = 1""#))
+            .expect_err("no key");
+        put(&mut all, 0, Kind::MqttUser, "ada@90981672", "").expect("users have no owner");
+        assert_eq!(
+            ["a@90981672", "a", "disk:a@90981672"].map(scoped_rule),
+            [Some("a@90981672"), None, None]
+        );
+    }
+
+    #[test]
+    fn only_the_kinds_of_scopes_have_owners_and_are_shared() {
+        let user = definition(Kind::User, "ada", r#"{"role":"viewer","scope":"tags.a = 1"}"#);
+        assert_eq!(user.owner(), None);
+        assert!(!definition(Kind::Statement, "s", r#"{"sql":"x","shared":true}"#).is_shared());
+    }
+
+    #[test]
+    fn a_full_scope_can_replace_its_definitions() {
+        let mut all = All::new();
+        for number in (0..10).chain([0]) {
+            put(&mut all, 1, Kind::Board, &format!("b{number}"), r#""tiles":[]"#).expect("room");
+        }
+        let refused = put(&mut all, 1, Kind::Board, "late", r#""tiles":[]"#).expect_err("full");
+        assert_eq!(refused, "quota: a scope may have 10 saved boards: delete or simplify some");
+    }
+
+    #[test]
+    fn an_alarm_is_private_unless_its_own_rule_is_shared_or_of_a_scope() {
+        let shared = definition(Kind::Rule, "warm", r#"{"when":"x","shared":true}"#);
+        let private = definition(Kind::Rule, "warm", r#"{"when":"x"}"#);
+        let of = |rule, origin| Alarm::new(rule, origin, Severity::Low, shared.created);
+        let alarm = of("warm", shared.origin);
+        let rules = [Some(&shared), Some(&private), None];
+        assert_eq!(rules.map(|rule| alarm.is_private(rule)), [false, true, true]);
+        assert!(of("warm", shared.origin.next()).is_private(Some(&shared)));
+        assert!(Alarm { stays_private: Some(true), ..alarm }.is_private(Some(&shared)));
+        assert!(!of("warm@90981672", shared.origin).is_private(None));
     }
 }

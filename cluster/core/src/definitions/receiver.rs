@@ -92,6 +92,7 @@ mod tests {
     fn the_scheme_names_the_receiver() {
         for (url, receiver) in [
             ("https://a:b@erp/x", Receiver::Webhook),
+            ("builtin://events", Receiver::BuiltIn),
             ("file:///var/archive", Receiver::Files),
             ("postgres://iot@a:5432,b:5432/plant?table=t", Receiver::PostgreSql),
             ("mqtts://iot@broker/plant/{device}", Receiver::Mqtt),
@@ -105,6 +106,8 @@ mod tests {
     fn an_address_that_no_sink_takes_is_refused() {
         for (url, problem) in [
             ("erp.example", "absolute"),
+            ("https://", "absolute"),
+            ("builtin://other", "is builtin://events"),
             ("ftp://erp/x", "kafka"),
             ("file://host/x", "absolute"),
             ("mqtts://a b/x", "absolute"),

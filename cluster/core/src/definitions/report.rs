@@ -205,6 +205,8 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::definitions::All;
+    use crate::definitions::fixtures::{MAIL, copies, definition, may_delete, put};
     use crate::json::parse_object;
 
     fn document(more: &str) -> Object {
@@ -238,5 +240,91 @@ mod tests {
         let anew = ReportState { done, problem: String::new(), ..state.clone() };
         assert_eq!(after("", r#","at":"07:00""#), anew);
         assert_eq!(after(r#","enabled":false"#, ""), anew);
+        let paused = ReportState { problem: String::new(), ..state.clone() };
+        assert_eq!(after("", r#","enabled":false"#), paused);
+        assert_eq!(after(r#","enabled":false"#, r#","enabled":false"#), paused);
+        let first = read(r#","enabled":false"#).state_after_put(None, Some(Etag::new(8)), now);
+        let (user_origin, done) = (Etag::new(8), LogTime::new(440_000));
+        assert_eq!(first, ReportState { user_origin, done, ..ReportState::default() });
+    }
+
+    #[test]
+    fn a_timetable_has_a_time_and_either_days_or_a_day_of_the_month() {
+        let monday = [true, false, false, false, false, false, false];
+        for (more, hour, minute, days, day_of_month) in [
+            ("", 6, 0, [true; 7], None),
+            (r#","at":"23:45","days":["mon"]"#, 23, 45, monday, None),
+            (r#","dayOfMonth":31"#, 6, 0, [true; 7], Some(31)),
+        ] {
+            let report = Report::read(&document(more)).expect(more);
+            assert_eq!(report.timetable, Timetable { hour, minute, days, day_of_month });
+        }
+    }
+
+    #[test]
+    fn a_report_has_at_most_50_addresses_of_320_bytes() {
+        let is_legal = |count, bytes| {
+            let to = format!(r#","to":{:?}"#, vec!["a".repeat(bytes); count]);
+            Report::read(&document(&to)).is_ok()
+        };
+        assert!(is_legal(50, 320) && !is_legal(51, 1) && !is_legal(1, 321));
+    }
+
+    /// Ada has the origin 1.
+    fn report(statement: &str, user: &str, origin: u64, contact: &str) -> String {
+        format!(
+            r#"{{"statement":"{statement}","user":"{user}","contact":"{contact}","state":{{"userOrigin":"{origin}"}}}}"#
+        )
+    }
+
+    fn with_report() -> All {
+        let mut all = All::new();
+        for (kind, name, text) in [
+            (Kind::User, "ada", r#"{"role":"viewer"}"#),
+            (Kind::Statement, "s", r#"{"sql":"x"}"#),
+            (Kind::Statement, "spare", r#"{"sql":"x"}"#),
+            (Kind::Route, "mail", MAIL),
+            (Kind::Route, "erp", r#"{"url":"https://erp"}"#),
+            (Kind::Report, "known", &report("s", "ada", 1, "mail")),
+        ] {
+            put(&mut all, kind, name, text).expect(name);
+        }
+        all
+    }
+
+    #[test]
+    fn a_report_needs_its_statement_a_contact_for_mail_and_its_very_user() {
+        let mut all = with_report();
+        for (text, missing) in [
+            (report("t", "ada", 1, "mail"), "statement: there is no statement t:"),
+            (report("s", "ada", 1, "erp"), "contact: there is no contact erp of the type mail:"),
+            (report("s", "bob", 1, "mail"), "user: there is no user bob:"),
+            (report("s", "ada", 2, "mail"), "user: there is no user ada:"),
+        ] {
+            for name in ["new", "known"] {
+                let refused = put(&mut all, Kind::Report, name, &text).expect_err(&text);
+                assert!(refused.starts_with(missing), "{refused}");
+            }
+        }
+        assert_eq!(
+            ["s", "spare"].map(|it| may_delete(&all, Kind::Statement, it).is_ok()),
+            [false, true]
+        );
+        assert_eq!(
+            ["mail", "erp"].map(|it| may_delete(&all, Kind::Route, it).is_ok()),
+            [false, true]
+        );
+        let text = report("s", "ada", 1, "mail");
+        all.extend(copies(&definition(Kind::Report, "other", &text), 998));
+        let fits =
+            ["last", "last", "more"].map(|it| put(&mut all, Kind::Report, it, &text).is_ok());
+        assert_eq!(fits, [true, true, false], "a hub has 1,000 reports");
+    }
+
+    #[test]
+    fn a_stored_report_can_be_written_after_its_user_and_its_contact_are_gone() {
+        let mut all = with_report();
+        all.retain(|(kind, _), _| ![Kind::User, Kind::Route].contains(kind));
+        put(&mut all, Kind::Report, "known", &report("s", "ada", 1, "mail")).expect("it is stored");
     }
 }

@@ -85,7 +85,7 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Kind, change::checked};
+    use super::super::{Kind, change::checked, fixtures::definition};
     use super::*;
 
     #[test]
@@ -94,10 +94,12 @@ mod tests {
         for number in 0..600 {
             list.insert(&id(number), number);
         }
-        assert_eq!(list.ids.len(), IDS_MAX);
+        assert_eq!(list.ids.len(), 512);
         assert!((0..600).all(|number| list.contains(&id(number), number)));
-        assert!(!list.contains("another", 100));
+        assert_eq!([87, 88].map(|issued_s| list.contains("another", issued_s)), [true, false]);
         let stored = checked(Kind::Revocations, &list.document()).expect("valid");
         assert_eq!(stored.spec, Spec::Revocations(list));
+        let stored = definition(Kind::Revocations, "ops", r#"{"notBefore":0}"#);
+        assert_eq!(stored.revocations(), Some(&Revocations::default()));
     }
 }

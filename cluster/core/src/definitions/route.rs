@@ -246,7 +246,11 @@ fn is_header(name: &str, value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::change::Message;
     use crate::definitions::All;
+    use crate::definitions::fixtures::{MAIL, put};
+    use crate::ids::{GenerationId, LogTime, Offset, ShardId};
+    use crate::message::StoredMessage;
     use crate::testing::object;
 
     fn document(url: &str, others: &str) -> Object {
@@ -264,12 +268,85 @@ mod tests {
         };
         assert!(is_admitted("x-key", "Bearer a/b="));
         assert!(!is_admitted("x key", "7") && !is_admitted("", "7"));
-        assert!(!is_admitted("x-key", "7\n"));
+        assert!(!is_admitted("x-key", "7\n") && is_admitted("x-key", "7\t8"));
     }
 
     #[test]
     fn only_web_addresses_get_headers() {
         let refused = Route::read(&document("kafka://k/t", "{headers:{x-key:seven}}"));
         assert_eq!(refused.expect_err("no headers").path, "headers");
+    }
+
+    #[test]
+    fn defaults_depend_on_the_receiver_and_the_format() {
+        for (url, others, expected) in [
+            ("https://erp", "{}", (60, 30, 5_000)),
+            ("s3://bucket", "{format:parquet}", (900, 30, 1_000_000)),
+            ("s3://bucket", "{every:1h,timeout:5m,catchUp:7}", (3_600, 300, 7)),
+        ] {
+            let route = Route::read(&document(url, others)).expect(others);
+            assert_eq!((route.every_s, route.timeout_s, route.catch_up), expected);
+        }
+    }
+
+    #[test]
+    fn a_route_has_its_secrets_and_does_not_print_its_password() {
+        let route = Route::read(&document("https://erp", "{password:pw,headers:{a:b}}")).unwrap();
+        assert_eq!(route.headers, [("a".to_owned(), "b".to_owned())].into());
+        let password = route.password.unwrap();
+        assert_eq!((password.expose(), &*format!("{password:?}")), ("pw", "…"));
+    }
+
+    #[test]
+    fn the_built_in_endpoint_has_the_fallback_and_neither_raw_bodies_nor_the_audit_log() {
+        for (url, others, key) in [
+            (BUILT_IN_URL, "{source:alarms}", ""),
+            (BUILT_IN_URL, "{fallback:true}", ""),
+            ("https://erp", "{raw:true,source:audit}", ""),
+            (BUILT_IN_URL, "{raw:true}", "raw"),
+            (BUILT_IN_URL, "{source:audit}", "url"),
+            (BUILT_IN_URL, "{fallback:true,source:alarms}", "fallback"),
+            (BUILT_IN_URL, "{fallback:true,condition:a = 1}", "fallback"),
+            ("https://erp", "{fallback:true}", "fallback"),
+            ("https://erp", "{condition:a =}", "condition"),
+        ] {
+            let wrong = Route::read(&document(url, others)).err();
+            assert_eq!(wrong.map(|it| it.path).unwrap_or_default(), key, "{url} {others}");
+        }
+    }
+
+    #[test]
+    fn a_contact_does_not_replace_a_route() {
+        let mut all = All::new();
+        put(&mut all, Kind::Route, "erp", r#"{"url":"https://erp"}"#).expect("a route");
+        let refused = put(&mut all, Kind::Route, "erp", MAIL).expect_err("a route has the name");
+        assert!(refused.contains("is a route, not a contact"), "{refused}");
+    }
+
+    #[test]
+    fn of_assets_a_route_takes_only_alarms_unless_it_asks_for_more() {
+        for (others, authentication, source, is_skipped) in [
+            ("{}", "asset", Source::Telemetry, true),
+            ("{}", "asset", Source::Alarms, false),
+            ("{}", "sas", Source::Telemetry, false),
+            ("{assets:true}", "asset", Source::Telemetry, false),
+        ] {
+            let (offset, at, generation) = (Offset::new(1), LogTime::new(1), GenerationId::new(1));
+            let (shard, device) = (ShardId::FIRST, "pump".parse().unwrap());
+            let (epoch, message) = (None, Message("{}".into()));
+            let stored = StoredMessage {
+                shard,
+                offset,
+                at,
+                device,
+                generation,
+                epoch,
+                authentication,
+                source,
+                message,
+            };
+            let route = Route::read(&document("https://erp", others)).expect(others);
+            assert_eq!(route.skips(&stored), is_skipped, "{others} {stored:?}");
+        }
     }
 }

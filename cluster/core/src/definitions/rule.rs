@@ -577,6 +577,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::definitions::fixtures::{assert_room, json};
     use crate::definitions::{All, Change, admit_and_apply};
     use crate::device::Condition as IfMatch;
     use crate::ids::{Etag, LogTime};
@@ -697,5 +698,150 @@ mod tests {
         let (few, more) = (inside(10), inside(30));
         assert!((60..140).contains(&few.len()), "{}", few.len());
         assert!(few.is_subset(&more) && inside(100).len() == 1000);
+    }
+
+    fn read(members: &str) -> Rule {
+        Rule::parse(&json(&format!("{{{members}}}"))).expect(members)
+    }
+
+    #[test]
+    fn a_rule_has_the_members_of_its_document() {
+        let rule = read(
+            r#""when":"x","devices":"tags.a = 1","text":"warm","advice":"cool it","command":"go",
+            "toInput":"fans","atMost":"4/m","escalation":{"after":"30m","to":"high"}"#,
+        );
+        let texts = [rule.devices.unwrap(), rule.text, rule.advice, rule.to_input.unwrap()];
+        assert_eq!(texts, ["tags.a = 1", "warm", "cool it", "fans"]);
+        assert_eq!(rule.at_most, Budget { count: 4, per_ms: 60_000 });
+        assert_eq!(rule.escalation, Some((1_800_000, Severity::High)));
+        assert_eq!(read(r#""when":"x""#).at_most, Budget { count: 12, per_ms: 3_600_000 });
+    }
+
+    #[test]
+    fn members_have_limits() {
+        let long = |key, bytes| (key, text(&"x".repeat(bytes)));
+        for (member, problem) in [
+            (long("text", 512), ""),
+            (long("text", 513), "text: use at most 512 characters"),
+            (long("toInput", 128), ""),
+            (long("toInput", 129), "toInput: name an input of the asset, in at most 128 bytes"),
+            (long("toInput", 0), "toInput: name an input of the asset, in at most 128 bytes"),
+            (long("command", 32_766), ""),
+            (long("command", 32_767), "command: use at most 32768 bytes of JSON"),
+            (long("command", 32_768), "command: use at most 32768 bytes of JSON"),
+            (long("command", 32_769), "command: use at most 32768 bytes"),
+        ] {
+            let refused =
+                put(&mut All::new(), "r", &[("when", text("x")), long("command", 1), member]);
+            assert_eq!(refused.err().map(|it| it.to_string()).unwrap_or_default(), problem);
+        }
+        let both = Rule::parse(&object("{when:x,command:go,to:fan,toInput:fans}"));
+        assert_eq!(both, Err(violation("toInput", "give either to or toInput")));
+        assert_room(Kind::Rule, [&json(r#"{"when":"x"}"#); 2], 1_000);
+    }
+
+    #[test]
+    fn timers_plans_and_holds_follow_from_the_members() {
+        let (to, undo) = (r#""to":"fan""#, r#""onClear":{"command":"stop"}"#);
+        for (members, expected) in [
+            (r#""when":"x""#.to_owned(), [false, false, false]),
+            (format!(r#""when":"x for '1s'",{to}"#), [true, true, false]),
+            (format!(r#""when":"x",{undo}"#), [false, true, false]),
+            (
+                format!(r#""when":"x",{to},{undo},"escalation":{{"after":"1m","to":"high"}}"#),
+                [true; 3],
+            ),
+        ] {
+            let rule = read(&format!(r#"{members},"command":"go""#));
+            assert_eq!(
+                [rule.has_timers(), rule.needs_plan(), rule.holds_targets()],
+                expected,
+                "{members}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_rule_keeps_latest_values_only_if_it_has_several_readings() {
+        for (members, reads_samples, reach_ms) in [
+            (r#""when":"a > 1","until":"a < 0""#, true, [0, 0]),
+            (r#""when":"a > 1","until":"b < 0""#, true, [3_600_000; 2]),
+            (r#""when":"a > 1","until":"b < 0","source":"commands""#, false, [0, 0]),
+            (r#""when":"true","until":"false""#, false, [0, 0]),
+        ] {
+            let rule = read(members);
+            assert_eq!(rule.reads_samples(), reads_samples, "{members}");
+            assert_eq!(
+                rule.conditions().map(Condition::reach_ms).collect::<Vec<_>>(),
+                reach_ms,
+                "{members}"
+            );
+        }
+    }
+
+    #[test]
+    fn each_part_of_a_rule_counts_towards_its_sizes() {
+        let large = r#""when":"unusual(t)","text":"warm!","advice":"cool it","group":{"by":"tags.site"},
+            "command":"go","desired":{"a":1},"to":["pump","fan-1"],"onClear":{"command":"stop"}"#;
+        for (members, expected) in [
+            (r#""when":"x""#, [400, 800, 24]),
+            (
+                r#""when":"x","command":"go","toInput":"fans""#,
+                [6 * 400 + 32 * 260 + 4, 800, 24 + 10],
+            ),
+            (large, [10 * 400 + 15 + 12 + 10 + 3 * 7, 4 * 400 + 12, 240 + 23 + 649]),
+        ] {
+            let rule = read(members);
+            assert_eq!([rule.action_bytes(), rule.ended_alarm_bytes(), rule.footprint()], expected);
+        }
+    }
+
+    #[test]
+    fn the_shared_limits_are_exact_and_never_stop_a_disabled_rule() {
+        let plain = read(r#""when":"x""#);
+        let wide = Rule { devices: Some(" ".repeat(349_523)), ..plain.clone() };
+        let timed = read(r#""when":"x for '1s'""#);
+        // With the others, the first rule reaches 900 KiB of actions, 8 MiB of memory or 2,000 functions.
+        for (other, count, last, beyond, problem) in [
+            (&plain, 2_303, r#""x""#, r#""x","text":"a""#, "921600 bytes together"),
+            (&wide, 1, r#""x","command":"""#, r#""x","command":"a""#, "8388608 bytes of memory"),
+            (&timed, 2_000, r#""x""#, r#""x for '1s'""#, "2000 functions"),
+        ] {
+            let check = |when: &str, count| {
+                read(&format!(r#""when":{when}"#)).check_sizes(std::iter::repeat_n(other, count))
+            };
+            assert_eq!(check(last, count), Ok(()), "{problem}");
+            let refused = check(beyond, count).expect_err(problem).to_string();
+            assert!(refused.contains(problem), "{refused}");
+            assert_eq!(check(r#""x","enabled":false"#, 2 * count), Ok(()), "{problem}");
+        }
+    }
+
+    #[test]
+    fn the_stable_version_is_on_for_the_devices_outside_of_the_canary() {
+        let shares = |canary| {
+            let rule = read(&format!(r#""when":"x","canary":{canary},"stable":{{"when":"y"}}"#));
+            rule.versions().map(|(_, share)| share).collect::<Vec<_>>()
+        };
+        assert_eq!(shares(99), [Share::first(99), Share::after(99)]);
+        assert_eq!(shares(100), [Share::ALL]);
+    }
+
+    #[test]
+    fn a_patch_feeds_only_the_conditions_that_can_see_it() {
+        for (name, is_fed) in [
+            ("tags.a", true),
+            ("$body.tags.a", false),
+            ("properties.reported.a", false),
+            ("properties.desired.b", false),
+            ("properties.desired.a", true),
+            ("properties.desired.$version", true),
+            ("version", true),
+        ] {
+            let rule = read(&format!(
+                r#""source":"twin-changes","when":"{name} = 1","desired":{{"a":1}}"#
+            ));
+            assert_eq!(rule.circle("r", &[]).is_some(), is_fed, "{name}");
+        }
     }
 }

@@ -63,3 +63,50 @@ pub(super) fn minute_of_day(text: &str) -> Option<u16> {
     let (hour, minute): (u16, u16) = (hour.parse().ok()?, minute.parse().ok()?);
     (hour < 24 && minute < 60 || (hour, minute) == (24, 0)).then(|| hour % 24 * 60 + minute)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Etag;
+    use crate::testing::object;
+
+    #[test]
+    fn a_time_of_day_ends_at_midnight() {
+        let times = ["00:00", "8:05", "23:59", "24:00"];
+        assert_eq!(times.map(minute_of_day), [0, 485, 1_439, 0].map(Some));
+        assert_eq!(["24:01", "25:00", "8:60", "8"].map(minute_of_day), [None; 4]);
+    }
+
+    #[test]
+    fn a_schedule_has_the_named_days_or_all() {
+        let days =
+            |list| Schedule::read(&object(&format!("{{days:[{list}]}}"))).map(|it| it.window.days);
+        assert_eq!(days("sun,tue"), Ok([false, true, false, false, false, false, true]));
+        assert_eq!(days(""), Ok([true; 7]));
+        assert_eq!(days("mon,tue,wed,thu,fri,sat,sun"), Ok([true; 7]));
+        days("mon,tue,wed,thu,fri,sat,sun,mon").expect_err("eight days");
+    }
+
+    #[test]
+    fn the_zone_of_a_device_comes_first_and_an_unknown_zone_silences_no_rule() {
+        let zones: Zones =
+            |zone, _| Some(LocalTime { day: zone.strip_prefix("day")?.parse().ok()?, minute: 1 });
+        let at = LogTime::new(1);
+        for (zone, tags, is_open) in [
+            ("day0", "{}", true),
+            ("day0", "{tz:day1}", false),
+            ("day1", "{tz:day0}", true),
+            ("day1", "{tz:mars}", false),
+            ("mars", "{}", true),
+        ] {
+            let schedule =
+                Schedule::read(&object(&format!("{{days:[mon],zone:{zone},zoneTag:tz}}"))).unwrap();
+            let twin = Twin::new(Etag::new(1), &object(tags), &Object::new(), at).unwrap();
+            assert_eq!(
+                schedule.is_open(zones, schedule.zone_of(&twin), at),
+                is_open,
+                "{zone} {tags}"
+            );
+        }
+    }
+}

@@ -251,4 +251,28 @@ mod tests {
             assert!(scope.is_affected(&before, &object(after)), "{after}");
         }
     }
+
+    #[test]
+    fn the_tags_above_an_identity_suffice_to_decide_about_it() {
+        let text = "tags.site = 'north'";
+        let (scope, id) = (Scope::parse(text).unwrap(), |key| DeviceId::from_key(key).unwrap());
+        let fleet = TagsAbove::from(FLEET.map(|(key, tags)| (id(key), Arc::new(object(tags)))));
+        let is_covered = |key: &&'static str| {
+            let above =
+                Scope::above(&id(key)).into_iter().map(|it| (it.clone(), Arc::clone(&fleet[&it])));
+            scope.covers_with(&id(key), &fleet[&id(key)], &above.collect())
+        };
+        assert_eq!(
+            FLEET.iter().map(|it| it.0).filter(is_covered).collect::<Vec<_>>(),
+            covered(text)
+        );
+    }
+
+    #[test]
+    fn scopes_are_equal_if_their_texts_are() {
+        let [one, padded, other] =
+            ["tags.a = 1", " tags.a = 1 ", "tags.a=1"].map(|text| Scope::parse(text).unwrap());
+        assert!(one == padded && one != other);
+        assert_eq!(padded.refusal(), Refusal::NeedsWholeFleet { scope: "tags.a = 1".to_owned() });
+    }
 }

@@ -208,6 +208,9 @@ mod tests {
                 "postgres://ann@db/a?table=t&password=x",
                 "postgres://ann@db/a?table=t&password=<secret>",
             ),
+            ("https://ann@erp/aaaabbbbccccddddeee", "https://<secret>@erp/aaaabbbbccccddddeee"),
+            ("https://erp/aaaabbbbccccddddeeee", "https://erp/<secret>"),
+            ("mqtt://host/aaaabbbbccccddddeeee?retain", "mqtt://host/aaaabbbbccccddddeeee?retain"),
             ("s3://id:key@bucket/folder", "s3://<secret>@bucket/folder"),
         ] {
             let [url, shown] = [url, shown].map(|text| Value::Text(text.to_owned()));
@@ -215,6 +218,8 @@ mod tests {
         }
         let chat = Secret::SecretUrl.masked(&Value::Text("https://ntfy.sh/plant".to_owned()));
         assert_eq!(chat.as_text(), Some("https://ntfy.sh/<secret>"));
+        let bare = Value::Text("https://ntfy.sh/".to_owned());
+        assert_eq!(Secret::SecretUrl.masked(&bare), bare);
     }
 
     #[test]
@@ -226,6 +231,9 @@ mod tests {
         let mut same = json(&shown);
         assert_eq!(restore(Kind::Route, &mut same, Some(&stored)), Ok(()));
         assert_eq!(same, stored);
+        let mut renewed = json(r#"{"url":"https://other/a","password":"s4"}"#);
+        assert_eq!(restore(Kind::Route, &mut renewed, Some(&stored)), Ok(()));
+        assert_eq!(renewed["password"].as_text(), Some("s4"));
 
         let moved = json(&shown.replace("erp/a?code=<secret>", "thief/a"));
         let mut restored = moved.clone();
@@ -233,5 +241,17 @@ mod tests {
         assert!(wrong.problem.starts_with("the address has changed") && restored == moved);
         let wrong = restore(Kind::Route, &mut json(&shown), None).expect_err("none is stored");
         assert_eq!(wrong.path, "url");
+    }
+
+    #[test]
+    fn each_kind_declares_its_secrets() {
+        let kinds = [Kind::Rule, Kind::Route, Kind::User];
+        assert_eq!(kinds.map(exist_in), [false, true, true]);
+        assert_eq!(kinds.map(has_password), [false, false, true]);
+        let user = json(r#"{"role":"viewer","passwordHash":"h","sessionStamp":"1"}"#);
+        assert_eq!(without_hashes(Kind::User, &user), json(r#"{"role":"viewer"}"#));
+        let route = json(r#"{"url":"https://erp","password":null,"headers":["s1"]}"#);
+        assert_eq!(without_hashes(Kind::Route, &route), route);
+        assert_eq!(values(Kind::Route, &route), json(r#"{"headers.0":"s1"}"#));
     }
 }

@@ -75,3 +75,20 @@ impl Definition {
         if let Spec::Session(session) = self.content.spec() { Some(session) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::Kind;
+    use crate::definitions::fixtures::definition;
+    use crate::json::render_object;
+
+    #[test]
+    fn a_session_is_read_back_as_it_was_written() {
+        let [user, stamp, client, address] =
+            ["ada", "c8/52", "Firefox", "10.0.0.7"].map(str::to_owned);
+        let session = Session { user, stamp, client, address, expires_s: 5, ends_s: 9 };
+        let stored = definition(Kind::Session, "hash", &render_object(&session.document()));
+        assert_eq!(stored.session(), Some(&session));
+    }
+}

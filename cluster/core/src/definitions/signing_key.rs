@@ -70,3 +70,19 @@ impl Definition {
         if let Spec::SigningKey(key) = self.content.spec() { Some(key) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::fixtures::{assert_room, definition, json};
+
+    #[test]
+    fn a_hub_has_at_most_32_keys_and_each_is_an_ed25519_key() {
+        // The example of RFC 8410, section 10.1.
+        let text = r#"{"publicKey":"-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAGb9ECWmEzf6FQbrBZ9w7lshQhqowtrbLDFw4rXAxZuE=\n-----END PUBLIC KEY-----\n"}"#;
+        let stored = definition(Kind::SigningKey, "release", text);
+        assert_eq!(stored.signing_key().unwrap().public[..4], [0x19, 0xbf, 0x44, 0x09]);
+        SigningKey::read(&json(&text.replace("K2Vw", "K2Vu"))).expect_err("it is an X25519 key");
+        assert_room(Kind::SigningKey, [&json(text); 2], 32);
+    }
+}

@@ -69,3 +69,21 @@ impl Definition {
         if let Spec::Statement(found) = self.content.spec() { Some(found) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::fixtures::{assert_room, definition, json};
+
+    #[test]
+    fn a_hub_has_at_most_500_statements_and_a_title_one_line_of_200_characters() {
+        let text = |title: &str| format!(r#"{{"title":"{title}","sql":"SELECT 1"}}"#);
+        let (title, sql) = ("ä".repeat(200), "SELECT 1".to_owned());
+        let stored = definition(Kind::Statement, "s", &text(&title));
+        assert_eq!(stored.statement(), Some(&Statement { title, sql, is_shared: false }));
+        for title in [&"a".repeat(201), r"a\nb"] {
+            assert_eq!(Statement::read(&json(&text(title))).expect_err(title).path, "title");
+        }
+        assert_room(Kind::Statement, [&json(&text("")); 2], 500);
+    }
+}

@@ -134,3 +134,39 @@ impl Definition {
         if let Spec::Transfer(transfer) = &self.content.spec { Some(transfer) } else { None }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::definitions::All;
+    use crate::definitions::fixtures::{json, put};
+
+    #[test]
+    fn a_transfer_is_read_back_as_it_was_written_and_can_lose_its_signatures() {
+        let text = r#"{"input":"https://a/in?sig=1","output":"https://a/out?sig=1","blob":"d",
+            "configurationsBlob":"c","excludeKeys":true,"status":"failed","progress":40,"attempt":2,"problem":"p"}"#;
+        let transfer = Transfer::read(&json(text)).expect("legal");
+        assert_eq!(transfer.document(), json(text));
+        assert_eq!(transfer.unsigned().document(), json(&text.replace("?sig=1", "")));
+    }
+
+    #[test]
+    fn one_transfer_is_active_at_a_time() {
+        let mut all = All::new();
+        for (name, status, is_admitted) in [
+            ("a", "enqueued", true),
+            ("a", "running", true),
+            ("b", "enqueued", false),
+            ("b", "cancelled", true),
+            ("a", "completed", true),
+            ("c", "enqueued", true),
+        ] {
+            let text = format!(r#"{{"output":"s3://a","blob":"d","status":"{status}"}}"#);
+            assert_eq!(
+                put(&mut all, Kind::Transfer, name, &text).is_ok(),
+                is_admitted,
+                "{name} {status}"
+            );
+        }
+    }
+}

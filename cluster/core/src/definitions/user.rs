@@ -249,6 +249,7 @@ impl Definition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::definitions::fixtures::{assert_room, json};
     use crate::definitions::{All, Change, admit, admit_and_apply, apply};
     use crate::device::Condition;
     use crate::ids::{Etag, LogTime};
@@ -306,6 +307,10 @@ mod tests {
         admit(&all, &change("ada", Some("{role:viewer,provider:company}"))).expect("legal");
         let disabled = "{role:administrator,provider:company,disabled:true}";
         admit(&all, &change("ada", Some(disabled))).expect_err("the last one");
+        admit(&all, &change("ada", Some("{role:viewer}"))).expect_err("not by the provider");
+        let all = users(&[("ada", ADMINISTRATOR)]);
+        admit(&all, &change("ada", Some("{role:viewer,provider:company}")))
+            .expect_err("a local one");
     }
 
     #[test]
@@ -321,7 +326,8 @@ mod tests {
             (7, "{role:operator,passwordHash:x}", "7"),
         ] {
             let (key, mut document) = ((Kind::User, "ada".to_owned()), object(document));
-            User::keep_sessions(&mut document, all.get(&key).map(|known| &**known));
+            let is_kept = User::keep_sessions(&mut document, all.get(&key).map(|known| &**known));
+            assert_eq!(is_kept, stamp != etag.to_string());
             let put = Change { document: Some(document), ..change("ada", None) };
             let made = admit_and_apply(&all, &put, Etag::new(etag), LogTime::new(1));
             let made = made.expect("legal").expect("it is there");
@@ -334,6 +340,8 @@ mod tests {
     fn mistakes_name_their_key() {
         for (name, document, key) in [
             ("Ada", "{role:viewer}", "name"),
+            (&"a".repeat(65), "{role:viewer}", "name"),
+            ("ada", "{role:viewer,fullName:a\nb}", "fullName"),
             ("ada", "{}", "role"),
             ("ada", "{role:boss}", "role"),
             ("ada", "{role:viewer,startBoard:a/b}", "startBoard"),
@@ -345,5 +353,40 @@ mod tests {
             assert!(refusal.to_string().starts_with(key), "{refusal}");
         }
         assert_eq!(User::legal_name("Jörg (IT)@Plant.example"), "j-rg--it-@plant.example");
+        assert_eq!(User::legal_name(&"7".repeat(65)), "7".repeat(64));
+        assert_eq!(User::legal_full_name(&"ä\n".repeat(65)), "ä".repeat(64));
+    }
+
+    #[test]
+    fn an_administrator_sees_keys_and_others_only_if_that_is_granted() {
+        for (given, written) in [
+            ("{role:viewer,scope:tags.a = 1}", "{role:viewer,deviceKeys:false,scope:tags.a = 1}"),
+            ("{role:viewer,deviceKeys:true}", "{role:viewer,deviceKeys:true}"),
+            (ADMINISTRATOR, "{role:administrator,deviceKeys:true}"),
+        ] {
+            assert_eq!(User::read(&object(given)).expect(given).rights.document(), object(written));
+        }
+        let names = |role: UserRole| {
+            role.permissions().into_iter().map(Permission::name).collect::<BTreeSet<_>>()
+        };
+        let expected: [BTreeSet<_>; 4] = [
+            ["service-read"].into(),
+            ["service-operate"].into(),
+            ["service-connect", "registry-write"].into(),
+            ["service-connect", "registry-write", "cluster-admin"].into(),
+        ];
+        assert_eq!(UserRole::ALL.map(names), expected);
+    }
+
+    #[test]
+    fn a_put_keeps_the_preferences_that_it_does_not_mention() {
+        let mut document = object("{timeZone:null}");
+        User::keep_preferences(&mut document, &object("{timeZone:UTC,startBoard:b,disabled:true}"));
+        assert_eq!(document, object("{timeZone:null,startBoard:b}"));
+    }
+
+    #[test]
+    fn a_hub_has_at_most_1000_users() {
+        assert_room(Kind::User, [&json(r#"{"role":"viewer"}"#); 2], 1_000);
     }
 }
