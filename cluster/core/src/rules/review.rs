@@ -117,7 +117,11 @@ fn alarms(
     let Some((oldest, newest)) = backlog.first().zip(backlog.last()) else { return Vec::new() };
     let rule = &version.rule;
     let reach_ms = rule.conditions().map(Condition::reach_ms).fold(rule.stale_ms, u64::max);
-    let near = oldest.time.minus_ms(reach_ms)..=newest.time.plus_ms(reach_ms);
+    // An alarm can begin one reach after the backlog. The second reach shows whether the later samples have raised it already.
+    let near = oldest.time.minus_ms(reach_ms)..=newest.time.plus_ms(2 * reach_ms);
+    // The test lacks the samples that came on time, so it proves nothing from the next of them on.
+    let on_time = known.iter().filter(|it| it.time > newest.time && !is_late(it.time, it.received));
+    let present = on_time.map(|sample| sample.time).min();
     let is_context =
         |sample: &&Arrived| near.contains(&sample.time) && is_late(sample.time, sample.received);
     let context: Vec<_> = known.into_iter().filter(is_context).collect();
@@ -127,7 +131,9 @@ fn alarms(
     let is_of_sample = |time| backlog.binary_search_by_key(&time, |sample| sample.time).is_ok();
     let periods = new.into_iter().filter_map(|alarm| Some((alarm.raised, alarm.cleared?)));
     periods
-        .filter(|(raised, cleared)| *raised <= newest.time && *cleared >= oldest.time)
+        .filter(|(raised, cleared)| {
+            present.is_none_or(|it| *raised < it) && *cleared >= oldest.time
+        })
         .filter(|(raised, _)| !rule.when.notices_silence() || is_of_sample(*raised))
         .collect()
 }

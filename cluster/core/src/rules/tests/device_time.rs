@@ -122,6 +122,25 @@ fn a_backlog_after_the_present_is_recorded_once_and_leaves_the_live_alarm_alone(
 }
 
 #[test]
+fn a_duration_that_spans_two_parts_of_a_backlog_is_recorded_once_in_either_order() {
+    let now = 6 * HOUR;
+    let parts = |rule, first: &str, second: &str| {
+        let present = (now, sample(now, 4));
+        story(rule, &[present, (now + 1, first.to_owned()), (now + 300, second.to_owned())])
+    };
+    let (older, newer) = (array([(6_600, 4), (7_200, 9)]), array([(7_800, 9), (8_400, 4)]));
+    assert_eq!(parts(LASTING, &older, &newer), "+8110L -8400");
+    assert_eq!(parts(LASTING, &newer, &older), "+8110L -8400");
+
+    let long = array((13..=31).map(|step| (step * 600, if step < 31 { 9 } else { 4 })));
+    let recorded = parts(r#"{"when":"t > 8 for '2h'"}"#, &long, &older);
+    assert_eq!(recorded, "+15010L -18600", "the newer part has raised it already");
+
+    let interrupted = [(7_500, sample(7_500, 4)), (9_000, newer), (9_100, older)];
+    assert_eq!(story(LASTING, &interrupted), "", "a sample that came on time ends the duration");
+}
+
+#[test]
 fn a_repeated_message_raises_nothing_again() {
     let messages = [(6 * HOUR, array(trip(DAY))), (7 * HOUR, array(trip(DAY)))];
     assert_eq!(story(WARM, &messages), "+7200L -10800");
