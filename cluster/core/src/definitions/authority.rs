@@ -162,7 +162,7 @@ mod tests {
         let refusal = MetaRefusal::AuthorityAlreadyExists { name: "factory".to_owned() };
         assert_eq!(create(&mut all, "other", b"factory"), Err(refusal));
         create(&mut all, "largest", &[0; 16_384]).expect("16 KiB");
-        create(&mut all, "larger", &[0; 16_385]).expect_err("one byte more");
+        create(&mut all, "larger", &vec![0; 16_385]).expect_err("one byte more");
     }
 
     #[test]

@@ -118,7 +118,7 @@ fn alarms(
     let rule = &version.rule;
     let reach_ms = rule.conditions().map(Condition::reach_ms).fold(rule.stale_ms, u64::max);
     // An alarm can begin one reach after the backlog. The second reach shows whether the later samples have raised it already.
-    let near = oldest.time.minus_ms(reach_ms)..=newest.time.plus_ms(2 * reach_ms);
+    let near = oldest.time.minus_ms(reach_ms)..=newest.time.plus_ms(reach_ms).plus_ms(reach_ms);
     // The test lacks the samples that came on time, so it proves nothing from the next of them on.
     let on_time = known.iter().filter(|it| it.time > newest.time && !is_late(it.time, it.received));
     let present = on_time.map(|sample| sample.time).min();

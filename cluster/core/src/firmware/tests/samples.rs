@@ -36,7 +36,7 @@ fn action(state: &str, id: u32, firmware: &str) -> Action {
     let (firmware, token, dialect) = (firmware.to_owned(), String::new(), Dialect::Plain);
     let offer = Offer { id, at: second(1), firmware, token, dialect, is_seen: true };
     let (offer, attempts) = (is_offered.then_some(offer), is_offered.into());
-    Action { state, offer, attempts, ..Action::waiting(second(50)) }
+    Action { state, attempts, offer, ..Action::waiting(second(50)) }
 }
 
 /// It runs 1.0. A word such as `spring=failed` adds the update of a campaign, and the words after it change that.

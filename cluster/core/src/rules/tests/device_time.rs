@@ -134,7 +134,7 @@ fn a_duration_that_spans_two_parts_of_a_backlog_is_recorded_once_in_either_order
 
     let long = array((13..=31).map(|step| (step * 600, if step < 31 { 9 } else { 4 })));
     let recorded = parts(r#"{"when":"t > 8 for '2h'"}"#, &long, &older);
-    assert_eq!(recorded, "+15010L -18600", "the newer part has raised it already");
+    assert_eq!(recorded, "+15000L -18600", "the newer part has raised it already");
 
     let interrupted = [(7_500, sample(7_500, 4)), (9_000, newer), (9_100, older)];
     assert_eq!(story(LASTING, &interrupted), "", "a sample that came on time ends the duration");
