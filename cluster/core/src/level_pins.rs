@@ -172,11 +172,12 @@ fn sources(name: &str) -> Vec<(PathBuf, String)> {
     if path.is_dir() {
         let entries = fs::read_dir(path).expect("a folder").flatten();
         let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let names = names.filter(|file| !["tests.rs", "accuracy.rs"].contains(&file.as_str()));
+        let names = names
+            .filter(|file| !["tests.rs", "fixtures.rs", "accuracy.rs"].contains(&file.as_str()));
         return names.flat_map(|file| sources(&format!("{name}/{file}"))).collect();
     }
     let source = fs::read_to_string(path).expect(name);
-    let product = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let product = source.split("mod tests {").next().unwrap_or_default();
     let code: Vec<_> =
         product.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
     vec![(name.into(), code.join("\n"))]

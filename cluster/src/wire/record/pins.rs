@@ -194,9 +194,7 @@ fn add_numbers(folder: &Path, found: &mut BTreeSet<String>) {
             add_numbers(&path, found);
         } else if path.extension().is_some_and(|it| it == "rs") && !path.ends_with("pins.rs") {
             let source = fs::read_to_string(&path).expect("a source file");
-            found.extend(numbers(
-                source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default(),
-            ));
+            found.extend(numbers(source.split("mod tests {").next().unwrap_or_default()));
         }
     }
 }
