@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::repeats::FindSent;
+use crate::sessions::flow_control::Lane;
 use crate::storage::repeats::fingerprints;
 use crate::wire::message::{Content, before_results, body_of};
 
@@ -76,7 +77,8 @@ impl Cluster {
         };
         let Some((first, last)) = period else { return Ok(()) };
         let read = || self.read(shard, FindSent { device: device.clone(), first, last });
-        let (mut sent, newest) = self.with_permit(shard, device, read).await?;
+        let turn = self.wait_for_turn(shard, Lane::Search, device);
+        let (mut sent, newest) = self.in_turn(device, turn, read).await?;
         if let Some(mark) = mark {
             mark.lock().load(newest);
         }

@@ -564,7 +564,7 @@ impl Cluster {
     /// The request begins in its turn, so that its deadline counts from then on.
     ///
     /// The future is made here, because an async function has room for a future that it is given twice.
-    async fn in_turn<T, F: Future<Output = Result<T, Error>>>(
+    pub(super) async fn in_turn<T, F: Future<Output = Result<T, Error>>>(
         &self,
         device: &DeviceId,
         turn: BoxFuture<'_, Result<Turn, Error>>,
@@ -626,7 +626,7 @@ impl Cluster {
     }
 
     /// Fails if the group has answered no request for the length of a deadline.
-    fn wait_for_turn<'a>(
+    pub(super) fn wait_for_turn<'a>(
         &'a self,
         shard: ShardId,
         lane: Lane,

@@ -97,13 +97,15 @@ pub(crate) enum Lane {
     Batch,
     /// Ends of connections for which no client waits. After an outage, the logins would queue behind those of a whole fleet.
     End,
+    /// Searches for repeats. One may wait until the leader has fetched a file of history, and logins must not wait with it.
+    Search,
 }
 
 /// The windows of a node, for each group and lane. A connection has one request in flight, so a busy device or shard cannot take
 /// the turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 4]>>,
+    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 5]>>,
     overloads: Mutex<Option<Overloads>>,
     waiting: Mutex<BTreeMap<ShardId, Waiting>>,
     /// When this node last held back each MQTT user whose topics name devices.
@@ -190,7 +192,7 @@ impl FlowControl {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {
             let answered = Arc::new(Mutex::new(Instant::now()));
-            [(); 4].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+            [(); 5].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
         });
         Arc::clone(&lanes[lane as usize])
     }
@@ -415,7 +417,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_one_kind_leaves_room_for_the_others() {
         let control = FlowControl::default();
-        let lanes = [Lane::Batch, Lane::End, Lane::Control, Lane::Message];
+        let lanes = [Lane::Batch, Lane::End, Lane::Control, Lane::Message, Lane::Search];
         let turns = lanes.map(|lane| fill(&control.window(GroupId::Meta, lane)));
         assert!(turns.iter().all(|turns| turns.len() == START));
     }

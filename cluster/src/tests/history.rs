@@ -482,7 +482,7 @@ async fn a_heavy_device_displaces_no_other_while_a_file_is_lost() {
     assert_eq!(stream().first, Offset::default(), "the other device has lost its message");
 }
 
-fn timed(time: LogTime) -> Message {
+pub(super) fn timed(time: LogTime) -> Message {
     Content { body: format!(r#"{{"ts":{},"t":1}}"#, time.get()).into(), ..Content::default() }
         .encode()
 }

@@ -11,11 +11,11 @@ use drover_core::ids::FamilyHash;
 use futures::future::{join, join_all, join3};
 use tokio::time::Instant;
 
-use super::history::paused_clock;
+use super::history::{paused_clock, timed};
 use super::partition::held_elsewhere;
 use super::*;
 use crate::reads::streams::GetOutages;
-use crate::sessions::flow_control::Lane;
+use crate::sessions::flow_control::{Lane, Turn};
 use crate::shard::router::address;
 use crate::storage::rules::alarms;
 use crate::wire::request::{Failure, Request};
@@ -25,17 +25,22 @@ async fn watch_silence(cluster: &Cluster) {
     cluster.define(Kind::Rule, "silent", Condition::Any, rule).await.expect("a rule");
 }
 
+async fn take_all_turns(cluster: &Cluster, device: &DeviceId, lane: Lane) -> Vec<Turn> {
+    let group = cluster.shared.groups.group_of(shard(cluster, device));
+    let (window, mut turns) = (cluster.shared.flow_control.window(group, lane), Vec::new());
+    while !window.is_full() {
+        turns.push(Arc::clone(&window).enter(Duration::ZERO, || false).await.expect("a free turn"));
+    }
+    turns
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_login_does_not_wait_behind_the_ends_of_connections() {
     let Node { cluster, .. } = start_in_memory(1).await.remove(0);
     let pump = id("pump-7");
     create(&cluster, &pump).await;
     let (former, _queue) = open(&cluster, &pump).await;
-    let group = cluster.shared.groups.group_of(shard(&cluster, &pump));
-    let (ends, mut turns) = (cluster.shared.flow_control.window(group, Lane::End), Vec::new());
-    while !ends.is_full() {
-        turns.push(Arc::clone(&ends).enter(Duration::ZERO, || false).await.expect("a free turn"));
-    }
+    let turns = take_all_turns(&cluster, &pump, Lane::End).await;
     let mut closing = Box::pin(former.close(None));
     let waited = timeout(Duration::from_secs(1), &mut closing).await;
     assert!(waited.is_err(), "the end has taken a turn of the logins");
@@ -44,6 +49,24 @@ async fn a_login_does_not_wait_behind_the_ends_of_connections() {
     drop(turns);
     closing.await.ok();
     session.append(vec![message("a")]).await.expect("the late end spares the new session");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_does_not_wait_behind_searches_for_repeats() {
+    let clock = paused_clock();
+    let (_pipes, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, pump, valve) = (&nodes[0].cluster, id("pump-7"), id("valve"));
+    create(cluster, &pump).await;
+    create(cluster, &valve).await;
+    let (session, _queue) = open(cluster, &pump).await;
+    let turns = take_all_turns(cluster, &pump, Lane::Search).await;
+    let mut sending = Box::pin(session.append(vec![timed(cluster.now())]));
+    let waited = timeout(Duration::from_secs(1), &mut sending).await;
+    assert!(waited.is_err(), "the search has taken a turn of another lane");
+
+    let _connected = open(cluster, &valve).await;
+    drop(turns);
+    sending.await.expect("stored");
 }
 
 #[tokio::test(start_paused = true)]
