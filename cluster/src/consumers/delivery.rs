@@ -3,8 +3,8 @@
 //! A rejection alone does not show whether the event or the receiver is at fault. So an event becomes a dead letter only if the
 //! receiver accepts a later event, and then rejects this one again.
 
-use std::slice;
 use std::time::Duration;
+use std::{mem, slice};
 
 use drover_core::definitions::Delivery;
 use drover_core::ids::{DeviceId, Offset};
@@ -101,16 +101,16 @@ impl<'f> Courier<'f> {
 
     async fn deliver_one(&mut self, event: &Routed, batching: Batching) -> Result<(), Error> {
         let after = event.stored.offset.next();
-        // A probe may overtake the event. A receiver that fails one request in ten would otherwise reorder one event in 100,000.
-        if self.accepted < Some(after) && self.send(slice::from_ref(event), batching).await.is_ok()
-        {
-            return Ok(());
-        }
+        let mut is_first_rejection = true;
         let (mut untried, mut of_others, mut round) = (after, after, 0_u32);
         while let Err(reason) = self.send(slice::from_ref(event), batching).await {
             if self.accepted >= Some(after) {
                 self.is_rejecting = true;
                 return self.letters.add(event, &reason).await;
+            }
+            // A probe may overtake the event. A receiver that fails one request in ten would otherwise reorder one event in 100,000.
+            if mem::take(&mut is_first_rejection) {
+                continue;
             }
             // Earlier probes may have met an outage. The next event is always tried first, to keep the order if it has ended.
             round += 1;
