@@ -1,5 +1,7 @@
 //! `drover notifications`: which alarms go to which contacts, and who is next.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use drover_proto::admin::Definition;
 use serde_json::{Value, json};
@@ -76,7 +78,8 @@ pub(super) async fn call(
             let stored =
                 definitions::put_keeping_switch(client, KIND, put.name, document, String::new())
                     .await?;
-            for warning in unknown_rules(client, &put.rules).await.into_iter().flatten() {
+            let warnings = unknown_rules(client, &put.rules).await;
+            for warning in put.rules.iter().filter_map(|rule| warnings.get(rule)) {
                 eprintln!("warning: {warning}");
             }
             list(&[stored], out)
@@ -97,19 +100,19 @@ pub(super) async fn call(
     }
 }
 
-/// For each name, a warning if there is no such rule: a misspelt rule would call no contact. It is no error, because the rule may
-/// be created later.
-pub(super) async fn unknown_rules(client: &Client, named: &[String]) -> Vec<Option<String>> {
+/// Maps each name without a rule to a warning: a misspelt rule would call no contact. It is no error, because the rule may be
+/// created later.
+pub(super) async fn unknown_rules(client: &Client, named: &[String]) -> BTreeMap<String, String> {
     if named.is_empty() {
-        return Vec::new();
+        return BTreeMap::new();
     }
-    let Ok(rules) = definitions::all(client, "rule").await else { return Vec::new() };
-    let warning = |name: &String| {
-        let is_known = name.starts_with(drover_core::alarm::hub::ID)
-            || rules.iter().any(|rule| rule.name == *name);
-        (!is_known).then(|| format!("there is no rule {name}: `drover rules list` shows the names"))
+    let Ok(rules) = definitions::all(client, "rule").await else { return BTreeMap::new() };
+    let is_known = |name: &str| {
+        name.starts_with(drover_core::alarm::hub::ID) || rules.iter().any(|rule| rule.name == name)
     };
-    named.iter().map(warning).collect()
+    let warning =
+        |name: &str| format!("there is no rule {name}: `drover rules list` shows the names");
+    named.iter().filter(|name| !is_known(name)).map(|name| (name.clone(), warning(name))).collect()
 }
 
 impl Put {

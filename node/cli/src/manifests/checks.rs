@@ -129,15 +129,15 @@ pub(super) async fn targets(client: &Client, steps: &[Step]) -> Vec<String> {
 
 /// Warns of changed notifications that name a missing rule. It follows the changes, too.
 pub(super) async fn reported_rules(client: &Client, steps: &[Step]) -> Vec<String> {
-    let mut named = Vec::new();
+    let mut named: Vec<(&Step, String)> = Vec::new();
     for step in steps.iter().filter(|step| step.id.0 == Kind::Notification) {
         let rules = step.after.as_ref().and_then(|document| document.get("rules"));
         let Some(Value::Array(rules)) = rules else { continue };
         named.extend(rules.iter().filter_map(Value::as_text).map(|rule| (step, rule.to_owned())));
     }
-    let (blamed, rules): (Vec<&Step>, Vec<String>) = named.into_iter().unzip();
-    let warnings = unknown_rules(client, &rules).await.into_iter().zip(blamed);
-    warnings.filter_map(|(warning, step)| Some(step.blame(&warning?))).collect()
+    let rules: Vec<String> = named.iter().map(|(_, rule)| rule.clone()).collect();
+    let warnings = unknown_rules(client, &rules).await;
+    named.iter().filter_map(|(step, rule)| Some(step.blame(warnings.get(rule)?))).collect()
 }
 
 /// Lets the hub compile the changed codecs and types, and run their examples. Returns the problems.
