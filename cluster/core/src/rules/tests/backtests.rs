@@ -57,6 +57,17 @@ fn a_hold_hides_no_alarm_of_a_backlog_that_comes_after_the_present() {
     assert_eq!([raised(&shard), tested(&shard)], [[170], [170]]);
 }
 
+#[test]
+fn an_outage_hides_no_alarm_of_a_backlog_that_comes_after_the_present() {
+    let mut shard = shard(DURATIONS[0]);
+    shard.send(10, r#"{"t":9}"#);
+    shard.send(400, r#"{"t":1}"#);
+    shard.add_outage(465, 495);
+    // At the first of these samples, the outage postpones the timer to the second 115. The next is reviewed, without outages.
+    shard.send(500, &array([(50, 9), (100, 1)]));
+    assert_eq!(tested(&shard), [80]);
+}
+
 /// A linear congruential generator, so that each run has the same histories.
 struct Random(u64);
 
