@@ -94,6 +94,12 @@ impl History {
         hold
     }
 
+    /// No fetch begins while the result exists.
+    #[cfg(test)]
+    pub(crate) fn take_all_lanes(&self) -> Vec<tokio::sync::MutexGuard<'_, ()>> {
+        self.lanes.iter().map(|lane| lane.try_lock().expect("no fetch runs")).collect()
+    }
+
     fn is_held(&self) -> bool {
         Arc::strong_count(&self.holds) > 1
     }

@@ -20,13 +20,16 @@ use crate::clock::Clock;
 use crate::hub::deletions::IfTaken;
 use crate::hub::streams::ReadLimits;
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
+use crate::reads::{Read, ReadError, ShardView, serve_encoded};
 use crate::storage::files::Found;
 use crate::storage::occupancy::Meter;
 use crate::storage::segments::{Segment, sealed_until};
 use crate::storage::{Order, ScanLimit, Table, erasure, keys, manifest, state};
-use crate::wire::history::{FileKind, FileName};
+use crate::wire::history::{FileKind, FileName, HistoryFile};
 use crate::wire::message::{Content, samples};
 use crate::wire::publication::{Meaning, Publication};
+use crate::wire::record;
+use crate::wire::request::{Failure, decode_response};
 
 const START: LogTime = LogTime::new(1_800_000_000_000);
 const EVER: std::ops::Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
@@ -719,6 +722,33 @@ async fn the_rate_of_an_unsealed_shard_follows_new_messages_without_reading_them
         assert_eq!(rate(&mut meter), Some(expected));
         assert_eq!(nodes[0].disk.take_scans(Table::Stream).min(1), scans);
     }
+}
+
+/// A read that needs a file which no node has.
+#[derive(minicbor::Encode, minicbor::Decode)]
+struct ReadMissingFile;
+
+impl Read for ReadMissingFile {
+    type Answer = bool;
+
+    fn run(&self, view: &ShardView<'_>) -> Result<bool, ReadError> {
+        let (first, end, kind) = (Offset::new(0), Offset::new(1), FileKind::Segment);
+        let name = FileName { shard: view.shard, first, end, version: 0, kind, sha256: [0; 32] };
+        let file = HistoryFile { name, bytes: 1, times: (START, START) };
+        Err(ReadError::Failed(Failure::Missing(Box::new(file))))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_read_of_a_peer_waits_for_a_missing_file_only_until_its_deadline() {
+    let nodes = start_in_memory(1).await;
+    let (cluster, read) = (&nodes[0].cluster, record::encode(&ReadMissingFile));
+    cluster.stream_state(ShardId::FIRST).await.expect("a leader");
+    let _lanes = cluster.shared.history.take_all_lanes();
+    let served = Box::pin(serve_encoded::<ReadMissingFile>(&cluster.shared, ShardId::FIRST, read));
+    let limit = cluster.shared.config.limits.deadline + Duration::from_secs(1);
+    let answer = decode_response::<bool>(timeout(limit, served).await.expect("an answer in time"));
+    assert!(matches!(answer, Err(Failure::Busy { .. })), "{answer:?}");
 }
 
 /// How long a pass of the scrubber takes.
