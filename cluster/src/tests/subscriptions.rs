@@ -11,9 +11,11 @@ use super::broker::{join, key_apart};
 use super::history::paused_clock;
 use super::*;
 use crate::features::broker::StreamFollower;
+use crate::reads::serve_encoded;
 use crate::storage::shared_subscriptions;
 use crate::wire::record;
-use crate::wire::selection::{MemberPoll, Selection};
+use crate::wire::request::{Failure, decode_response};
+use crate::wire::selection::{Dispatched, MemberPoll, Selection};
 use crate::wire::subscription::{self, CHECKPOINT, FILTER, Options, Place, SavedFilter};
 
 /// Much shorter than the time for which a leader holds the commit index back.
@@ -134,6 +136,30 @@ async fn a_new_member_gets_the_backlog_as_long_as_a_session_has_the_subscription
     session.end(false, Some(0)).await.expect("it has ended");
     assert_eq!(Box::pin(visit(cluster, home, new)).await, []);
     assert_eq!(shared_subscriptions::all(&*cluster.shared.storage, home), Ok(BTreeMap::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn polls_do_not_pile_up_while_the_shard_of_a_stored_member_does_not_answer() {
+    let (node, session, _queue) = Box::pin(hub_with_session()).await;
+    let (cluster, router) = (&node.cluster, &node.cluster.shared.router);
+    let home = shard(cluster, &key_apart(cluster, session.device()));
+    let old = MemberPoll { keep_s: 1, ..joining("old") };
+    assert_eq!(Box::pin(visit(cluster, home, old)).await, []);
+    // After the member's time, only the shard of its session knows whether the group continues.
+    sleep(Duration::from_secs(2)).await;
+    let mut replicas = (*router.replicas()).clone();
+    replicas.remove(&shard(cluster, session.device()));
+    router.set_replicas(replicas);
+
+    // Nothing cancels the polls of peers.
+    let polls = ["first", "second"].map(|member| {
+        let poll = record::encode(&joining(member));
+        Box::pin(serve_encoded::<MemberPoll>(&cluster.shared, home, poll))
+    });
+    let limit = cluster.shared.config.limits.deadline + Duration::from_secs(1);
+    for answer in timeout(limit, join_all(polls)).await.expect("both answers in time") {
+        assert_eq!(decode_response::<Dispatched>(answer).err(), Some(Failure::Unknown));
+    }
 }
 
 #[tokio::test(start_paused = true)]
