@@ -210,6 +210,8 @@ async fn a_state_that_is_saved_after_the_deletion_of_its_device_reaches_no_new_o
     hub.send(1, r#"{"t":9}"#).await;
     until("the state is saved", async || !stored(&hub).expect("readable").is_empty()).await;
     let (before, state) = (hub.progress(), stored(&hub).expect("readable"));
+    // The rules read this message again when the new device exists. With the saved state, it would raise an alarm there.
+    hub.send(1, r#"{"t":1}"#).await;
     cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
     create(&cluster, &pump).await;
     // This is the run of a runner that has not read the deletion yet.
