@@ -59,7 +59,8 @@ pub(crate) fn apply_stream<'a>(
     let mut transaction = Transaction::default();
     let outcome = change.apply(stream, &mut transaction);
     let applied = Applied::accepted(Done::Finished(()));
-    (Applied { outcome, follows: transaction.follows, ..applied }, transaction.writes)
+    let follows = transaction.follows.into_iter().map(|(it, change)| (it.id, change)).collect();
+    (Applied { outcome, follows, ..applied }, transaction.writes)
 }
 
 /// Puts a definition, as the shell does.

@@ -215,9 +215,9 @@ impl ShardState {
         chunk.skip(self.stream.jumps().skipped(next..self.stream.next));
         let (mut outcomes, mut effects) = (Vec::new(), Vec::new());
         if outcome.is_ok() {
-            for (id, change) in &transaction.follows {
-                let (outcome, more) = match transaction.check(id, self.records.generation(id)?) {
-                    Ok(()) => self.apply_device(chunk, id, change, at)?,
+            for (device, change) in &transaction.follows {
+                let (outcome, more) = match device.check(self.records.generation(&device.id)?) {
+                    Ok(()) => self.apply_device(chunk, &device.id, change, at)?,
                     Err(refusal) => (Err(refusal), Vec::new()),
                 };
                 outcomes.push(outcome);

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use drover_core::device::Generations;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::job::{JobKey, Page, Progress, Read, State, Task};
 
@@ -50,23 +49,6 @@ pub fn read(storage: &dyn Storage, shard: ShardId, read: &Read) -> Result<Page, 
 
 fn decode_task(value: Bytes) -> Result<Task, Error> {
     decoded("a task of a job", record::decode(value))
-}
-
-/// The identities that the job has found under these ids. Their tasks must be pending.
-pub(crate) fn generations(
-    storage: &dyn Storage,
-    shard: ShardId,
-    job: &JobKey,
-    devices: &[DeviceId],
-) -> Result<Generations, Error> {
-    let mut all = Generations::new();
-    for device in devices {
-        let task = storage.get(Table::Job, &keys::task(shard, job, device))?;
-        if let Some(generation) = task.map(decode_task).transpose()?.and_then(|it| it.generation) {
-            all.insert(device.clone(), generation);
-        }
-    }
-    Ok(all)
 }
 
 /// The writes that remove the answers of these devices from all jobs. Their tasks stay, because the progress counts them.

@@ -1,7 +1,7 @@
 //! An active device's twin and commands come from its actor and not from the store, and are never stale (P2).
 
 use drover_core::alarm::{Budget, Severity};
-use drover_core::device::Generations;
+use drover_core::device::DeviceRef;
 use drover_core::firmware::action::CampaignKey;
 use drover_core::ids::{Etag, LogTime};
 use drover_core::job::{JobKey, Step, Work};
@@ -38,7 +38,7 @@ async fn with_a_device() -> (Node, DeviceId) {
 }
 
 /// A run of the rules that sets desired properties.
-fn run_of_rules(device: &DeviceId, desired: Object) -> Run {
+fn run_of_rules(device: DeviceRef, desired: Object) -> Run {
     let raise = Raise {
         severity: Severity::Low,
         text: String::new(),
@@ -55,16 +55,8 @@ fn run_of_rules(device: &DeviceId, desired: Object) -> Run {
     };
     let (rule, verdict) = ("rule".to_owned(), Verdict::Raise(Box::new(raise)));
     let decide = Decide { rule, origin: Etag::new(1), cause: Offset::default(), verdict };
-    let (until, decisions) = (LogTime::default(), vec![(device.clone(), decide)]);
-    Run {
-        number: 0,
-        next: None,
-        until,
-        decisions,
-        remembered: Vec::new(),
-        saved: None,
-        generations: None,
-    }
+    let (until, decisions) = (LogTime::default(), vec![(device, decide)]);
+    Run { number: 0, next: None, until, decisions, remembered: Vec::new(), saved: None }
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,15 +90,15 @@ async fn a_read_sees_the_acknowledged_change_of_each_kind_of_writer() {
     let (node, device) = with_a_device().await;
     let (cluster, start) = (&node.cluster, LogTime::default());
     let (shard, speed) = (shard(cluster, &device), |value| object("speed", value));
+    let planned = || DeviceRef::any(device.clone());
     desire(cluster, &device, 1).await.expect("a back end");
     assert_eq!(held(&node, &device).await.desired.properties, speed(1));
 
     let work = Work::Patch {
-        devices: vec![device.clone()],
+        devices: vec![planned()],
         tags: None,
         desired: Some(speed(2)),
         refused: None,
-        generations: None,
     };
     let step = Step { job: JobKey { start, name: "job".to_owned() }, number: 0, work };
     cluster.ask_shard(shard, Box::new(step)).await.expect("a job");
@@ -119,13 +111,13 @@ async fn a_read_sees_the_acknowledged_change_of_each_kind_of_writer() {
     cluster.ask_shard(shard, ConfigureTwins { plans }).await.expect("a configuration");
     assert_eq!(held(&node, &device).await.desired.properties, speed(3));
 
-    cluster.ask_shard(shard, Box::new(run_of_rules(&device, speed(4)))).await.expect("a rule");
+    cluster.ask_shard(shard, Box::new(run_of_rules(planned(), speed(4)))).await.expect("a rule");
     assert_eq!(held(&node, &device).await.desired.properties, speed(4));
 
     let campaign = CampaignKey { start, name: "campaign".to_owned() };
     let step = ActionStep::Enroll { phase: 0, forget: Vec::new() };
-    let moves = vec![(device.clone(), MoveAction { campaign, step })];
-    cluster.ask_shard(shard, MoveActions { moves, generations: None }).await.expect("a campaign");
+    let moves = vec![(planned(), MoveAction { campaign, step })];
+    cluster.ask_shard(shard, MoveActions { moves }).await.expect("a campaign");
     assert!(held(&node, &device).await.updates.is_some());
 }
 
@@ -135,26 +127,23 @@ async fn a_step_that_was_planned_for_a_deleted_device_changes_no_new_one_with_it
     let (cluster, start) = (&node.cluster, LogTime::default());
     let (shard, former) =
         (shard(cluster, &device), cluster.device(&device).await.expect("a device"));
-    let planned = || Some(Generations::from([(device.clone(), former.generation)]));
+    let planned = || DeviceRef::new(device.clone(), former.generation);
     cluster.ask(&device, Delete::new(Condition::Any)).await.expect("deleted");
     create(cluster, &device).await;
     let before = cluster.twin(&device).await.expect("a twin");
 
-    let (devices, desired) = (vec![device.clone()], Some(object("speed", 1)));
-    let work = Work::Patch { devices, tags: None, desired, refused: None, generations: planned() };
+    let (devices, desired) = (vec![planned()], Some(object("speed", 1)));
+    let work = Work::Patch { devices, tags: None, desired, refused: None };
     let step = Step { job: JobKey { start, name: "job".to_owned() }, number: 0, work };
     cluster.ask_shard(shard, Box::new(step)).await.expect("a job");
 
-    let run = Run { generations: planned(), ..run_of_rules(&device, object("speed", 2)) };
+    let run = run_of_rules(planned(), object("speed", 2));
     cluster.ask_shard(shard, Box::new(run)).await.expect("a rule");
 
     let campaign = CampaignKey { start, name: "campaign".to_owned() };
     let step = ActionStep::Enroll { phase: 0, forget: Vec::new() };
-    let moves = vec![(device.clone(), MoveAction { campaign, step })];
-    cluster
-        .ask_shard(shard, MoveActions { moves, generations: planned() })
-        .await
-        .expect("a campaign");
+    let moves = vec![(planned(), MoveAction { campaign, step })];
+    cluster.ask_shard(shard, MoveActions { moves }).await.expect("a campaign");
     assert_eq!(cluster.twin(&device).await.expect("a twin"), before);
 }
 

@@ -2,6 +2,7 @@
 //! with the present.
 
 use drover_core::definitions::{ABSENT, JobStatus, Kind};
+use drover_core::device::DeviceRef;
 use drover_core::documents::{iso_time, members, text};
 use drover_core::job::{self, JobKey, Step, Work};
 use drover_core::method::MethodResponse;
@@ -20,8 +21,8 @@ async fn hub_with_pump() -> (Node, DeviceId) {
 async fn begin(cluster: &Cluster, name: &str, device: &DeviceId, later: Vec<Work>) -> JobKey {
     let key = JobKey { start: cluster.now(), name: name.to_owned() };
     let generation = cluster.device(device).await.ok().map(|it| it.generation);
-    let generations = generation.map(|it| [(device.clone(), it)].into());
-    let select = Work::Select { devices: vec![device.clone()], next: None, generations };
+    let devices = vec![DeviceRef { id: device.clone(), generation }];
+    let select = Work::Select { devices, next: None };
     for (number, work) in (0..).zip([select].into_iter().chain(later)) {
         let step = Box::new(Step { job: key.clone(), number, work });
         cluster.ask_shard(shard(cluster, device), step).await.expect("the next step");
@@ -44,7 +45,7 @@ async fn an_erasure_removes_the_answers_of_its_device_from_all_jobs() {
     let mut all = Vec::new();
     for (name, device) in [("first", &pump), ("second", &other), ("third", &pump)] {
         let calls = vec![
-            Work::Call { ended: Vec::new(), begun: vec![device.clone()] },
+            Work::Call { ended: Vec::new(), begun: vec![DeviceRef::any(device.clone())] },
             Work::Call { ended: vec![(device.clone(), answered.clone())], begun: Vec::new() },
         ];
         all.push((Box::pin(begin(&cluster, name, device, calls)).await, device));

@@ -223,7 +223,6 @@ async fn a_state_that_is_saved_after_the_deletion_of_its_device_reaches_no_new_o
             decisions: Vec::new(),
             remembered: vec![(pump.clone(), state.clone())],
             saved: None,
-            generations: None,
         };
         cluster.ask_shard(hub.shard, Box::new(run)).await.is_ok()
     })

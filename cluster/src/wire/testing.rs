@@ -18,7 +18,7 @@ use drover_core::change::{Batch, Change, Condition, DeviceChange, DeviceSpec, Me
 use drover_core::change::{DeadLetter, Sender, StreamChange, Thinning, TwinUpdate};
 use drover_core::decimal::Decimal;
 use drover_core::device::{
-    Authentication, Channel, Device, Generations, Key, Presence, Qos, Status, Subscriptions,
+    Authentication, Channel, Device, DeviceRef, Key, Presence, Qos, Status, Subscriptions,
 };
 use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
@@ -78,6 +78,10 @@ fn node() -> impl Strategy<Value = Option<NodeId>> {
 fn device_id() -> impl Strategy<Value = DeviceId> {
     "[a-zA-Z0-9:$%#]{1,8}(/[a-z$#]{1,8})?"
         .prop_map(|id| DeviceId::from_key(&id).expect("a legal id"))
+}
+
+fn device_ref() -> impl Strategy<Value = DeviceRef> {
+    device_id().prop_map(|id| DeviceRef::new(id, GenerationId::new(7)))
 }
 
 fn modules() -> impl Strategy<Value = BTreeSet<ModuleId>> {
@@ -352,11 +356,7 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
         .prop_map(StreamChange::from),
         run_assets().prop_map(StreamChange::from),
         broker::stream_change(),
-        (device_id(), firmware::step()).prop_map(|step| MoveActions {
-            generations: generations([&step.0]),
-            moves: vec![step]
-        }
-        .into()),
+        (device_ref(), firmware::step()).prop_map(|step| MoveActions { moves: vec![step] }.into()),
     ]
 }
 
@@ -632,11 +632,4 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
 
 fn family() -> FamilyHash {
     FamilyHash::of(&DeviceId::client("user", "client"))
-}
-
-/// `None` without devices, so that both forms occur.
-fn generations<'a>(devices: impl IntoIterator<Item = &'a DeviceId>) -> Option<Generations> {
-    let all: Generations =
-        devices.into_iter().map(|id| (id.clone(), GenerationId::new(7))).collect();
-    (!all.is_empty()).then_some(all)
 }

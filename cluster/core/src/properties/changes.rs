@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use crate::alarm::{Budget, Handling, Severity};
 use crate::change::{Batch, Change, StreamChange};
 use crate::device::{
-    Authentication, Channel, Condition, DeviceSpec, Qos, Sender, Status, Subscriptions,
+    Authentication, Channel, Condition, DeviceRef, DeviceSpec, Qos, Sender, Status, Subscriptions,
 };
 use crate::document::{Object, Value};
 use crate::ids::{
@@ -276,8 +276,8 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             next
         })),
         offset().prop_map(|before| StreamChange::from(RetainFeedback { before })),
-        (0_u64..3, prop::collection::vec((device_id(), decide()), 0..4)).prop_map(
-            |(run, decisions)| {
+        (0_u64..3, prop::collection::vec((device_id().prop_map(DeviceRef::any), decide()), 0..4))
+            .prop_map(|(run, decisions)| {
                 StreamChange::RunRules(Box::new(Run {
                     number: run,
                     next: Some(Offset::new(run)),
@@ -285,10 +285,8 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
                     decisions,
                     remembered: Vec::new(),
                     saved: None,
-                    generations: None,
                 }))
-            }
-        ),
+            }),
     ]
 }
 

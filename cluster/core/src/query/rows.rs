@@ -8,6 +8,7 @@ use super::Datum;
 use super::partial::Partial;
 use super::statement::{Aggregate, Column, Item, Query, Select, Selectable};
 use crate::decimal::Decimal;
+use crate::device::DeviceRef;
 use crate::document::{Object, Value, json_size_of};
 use crate::ids::{DeviceId, GenerationId};
 
@@ -41,6 +42,12 @@ pub struct Found {
     pub row: String,
     #[n(2)]
     pub generation: GenerationId,
+}
+
+impl From<Found> for DeviceRef {
+    fn from(found: Found) -> Self {
+        Self::new(found.device, found.generation)
+    }
 }
 
 /// Devices with the same values of the `GROUP BY` attributes.

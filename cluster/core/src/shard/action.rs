@@ -22,9 +22,6 @@ pub struct ActionPlan {
     pub ttl_ms: u64,
     #[n(3)]
     pub trigger: Option<Trigger>,
-    /// One for each target, if a condition has found them. A target that is named by its id can be any identity.
-    #[n(4)]
-    pub generations: Option<Vec<GenerationId>>,
 }
 
 /// The sample that has raised or cleared an alarm.

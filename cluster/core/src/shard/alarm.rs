@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 
 use self::notices::Notices;
+use crate::device::DeviceRef;
 use crate::ids::{DeviceId, Etag, LogTime, Offset, ShardCount};
 use crate::named::named;
 use crate::refusal::Refusal;
@@ -111,11 +112,22 @@ pub struct PendingClear {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Targets {
     /// Empty in the plan of `onClear`: all that got the raise.
+    /// Each id occurs once. It has a generation if a condition has found it, and only a raise checks that.
     #[n(0)]
-    pub devices: BTreeSet<DeviceId>,
+    pub devices: BTreeSet<DeviceRef>,
     /// Finds their shards.
     #[n(1)]
     pub shards: ShardCount,
+}
+
+impl Targets {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &DeviceId> {
+        self.devices.iter().map(|device| &device.id)
+    }
+
+    pub(crate) fn has(&self, id: &DeviceId) -> bool {
+        self.ids().any(|it| it == id)
+    }
 }
 
 /// How the hub has learnt of a late alarm.

@@ -3,7 +3,7 @@
 //! Rules for changing an identity and for accepting its credentials. `shard` checks them together with the device's other records
 //! and announces the results. Commands are in `mailbox`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use minicbor::bytes::ByteSlice;
@@ -183,8 +183,34 @@ pub struct Device {
     pub past_start: Option<Box<PastStart>>,
 }
 
-/// The identities that a leader has read when it planned a change. Other identities may have their ids when the change is applied.
-pub type Generations = BTreeMap<DeviceId, GenerationId>;
+/// The device or module that a planned change is for. Another identity may have its id when the change is applied.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct DeviceRef {
+    #[n(0)]
+    pub id: DeviceId,
+    /// `None`: any identity with this id.
+    #[n(1)]
+    pub generation: Option<GenerationId>,
+}
+
+impl DeviceRef {
+    pub fn new(id: DeviceId, generation: GenerationId) -> Self {
+        Self { id, generation: Some(generation) }
+    }
+
+    pub fn any(id: DeviceId) -> Self {
+        Self { id, generation: None }
+    }
+
+    /// Refuses a change if its device was deleted since the plan. `present`: the generation that has the id now.
+    pub fn check(&self, present: Option<GenerationId>) -> Result<(), Refusal> {
+        if self.generation.is_none() || self.generation == present {
+            Ok(())
+        } else {
+            Err(Refusal::not_found(&self.id))
+        }
+    }
+}
 
 /// Whether an update ended the live connection's right to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

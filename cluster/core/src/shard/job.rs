@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use minicbor::{Decode, Encode};
 
-use crate::device::Generations;
+use crate::device::DeviceRef;
 use crate::document::Object;
 use crate::ids::{DeviceId, GenerationId, LogTime};
 use crate::method::MethodResponse;
@@ -43,17 +43,15 @@ pub enum Work {
     #[n(0)]
     Select {
         #[n(0)]
-        devices: Vec<DeviceId>,
+        devices: Vec<DeviceRef>,
         #[n(1)]
         next: Option<DeviceId>,
-        #[n(2)]
-        generations: Option<Generations>,
     },
     /// Patches the twins of the next devices.
     #[n(1)]
     Patch {
         #[n(0)]
-        devices: Vec<DeviceId>,
+        devices: Vec<DeviceRef>,
         #[n(1)]
         tags: Option<Object>,
         #[n(2)]
@@ -61,8 +59,6 @@ pub enum Work {
         /// The results of those devices whose types refuse the patch. Their twins stay as they are.
         #[n(3)]
         refused: Option<BTreeMap<DeviceId, State>>,
-        #[n(4)]
-        generations: Option<Generations>,
     },
     /// Records the results of calls, and that the next devices are about to be called. A call that was not sent because the job
     /// had to stop ends as [`State::Pending`].
@@ -71,7 +67,7 @@ pub enum Work {
         #[n(0)]
         ended: Vec<(DeviceId, State)>,
         #[n(1)]
-        begun: Vec<DeviceId>,
+        begun: Vec<DeviceRef>,
     },
     /// Ends the job in this shard. Devices that are still pending stay untouched.
     #[n(3)]
@@ -199,13 +195,13 @@ impl Counts {
 
 impl Step {
     /// The changes of devices that are committed with this step.
-    pub fn follows(&self) -> Vec<(DeviceId, DeviceChange)> {
-        let Work::Patch { devices, tags, desired, refused, .. } = &self.work else {
+    pub fn follows(&self) -> Vec<(DeviceRef, DeviceChange)> {
+        let Work::Patch { devices, tags, desired, refused } = &self.work else {
             return Vec::new();
         };
         let patch = DeviceChange::from(UpdateTwin::merge(tags.clone(), desired.clone()));
         let is_accepted =
-            |device: &&DeviceId| refused.as_ref().is_none_or(|it| !it.contains_key(*device));
+            |device: &&DeviceRef| refused.as_ref().is_none_or(|it| !it.contains_key(&device.id));
         devices.iter().filter(is_accepted).map(|device| (device.clone(), patch.clone())).collect()
     }
 }
@@ -232,10 +228,9 @@ impl Progress {
         };
         let mut tasks = Vec::new();
         match &step.work {
-            Work::Select { devices, next, generations } => {
-                for device in devices {
-                    let generation = generations.as_ref().and_then(|all| all.get(device)).copied();
-                    tasks.push(Task { generation, ..task(device, State::Pending, None) });
+            Work::Select { devices, next } => {
+                for DeviceRef { id, generation } in devices {
+                    tasks.push(Task { generation: *generation, ..task(id, State::Pending, None) });
                 }
                 self.counts.devices += u32::try_from(devices.len()).unwrap_or_default();
                 (self.after, self.is_selected) = (next.clone(), next.is_none());
@@ -244,7 +239,7 @@ impl Progress {
                 let mut states = outcomes.iter().map(|outcome| {
                     outcome.as_ref().map_or_else(State::failed, |_| State::Completed(None))
                 });
-                for device in devices {
+                for DeviceRef { id: device, .. } in devices {
                     let refusal = refused.as_ref().and_then(|all| all.get(device)).cloned();
                     let Some(state) = refusal.or_else(|| states.next()) else { break };
                     tasks.push(task(device, state, Some(at)));
@@ -259,7 +254,7 @@ impl Progress {
                         tasks.push(task(device, state.clone(), started));
                     }
                 }
-                for device in begun {
+                for DeviceRef { id: device, .. } in begun {
                     self.calls.insert(device.clone(), at);
                     tasks.push(task(device, State::Running, Some(at)));
                     self.after = Some(device.clone());
@@ -293,6 +288,10 @@ mod tests {
         ["a", "b"].map(|id| id.parse().expect("a legal id")).into()
     }
 
+    fn devices() -> Vec<DeviceRef> {
+        ids().into_iter().map(DeviceRef::any).collect()
+    }
+
     /// Takes the step, and checks that it cannot be taken again.
     fn take(progress: &mut Progress, work: Work, outcomes: &[Outcome]) -> Vec<Task> {
         let job = JobKey { start: LogTime::new(1), name: "job".to_owned() };
@@ -305,20 +304,14 @@ mod tests {
 
     fn selected() -> Progress {
         let mut progress = Progress::default();
-        take(&mut progress, Work::Select { devices: ids(), next: None, generations: None }, &[]);
+        take(&mut progress, Work::Select { devices: devices(), next: None }, &[]);
         progress
     }
 
     #[test]
     fn a_refused_patch_fails_its_device_only() {
         let (mut progress, gone) = (selected(), Refusal::not_found(&ids()[0]));
-        let patch = Work::Patch {
-            devices: ids(),
-            tags: None,
-            desired: None,
-            refused: None,
-            generations: None,
-        };
+        let patch = Work::Patch { devices: devices(), tags: None, desired: None, refused: None };
         let tasks = take(&mut progress, patch, &[Err(gone.clone()), Ok(Done::Finished(()))]);
         assert_eq!(tasks[0].state, State::failed(&gone));
         assert_eq!(progress.counts, Counts { devices: 2, running: 0, succeeded: 1, failed: 1 });
@@ -328,7 +321,7 @@ mod tests {
     #[test]
     fn the_result_of_a_call_counts_once() {
         let mut progress = selected();
-        take(&mut progress, Work::Call { ended: Vec::new(), begun: ids() }, &[]);
+        take(&mut progress, Work::Call { ended: Vec::new(), begun: devices() }, &[]);
         let ended = vec![(ids()[0].clone(), State::Completed(None))];
         let answered = Work::Call { ended, begun: Vec::new() };
         assert_eq!(take(&mut progress, answered.clone(), &[])[0].started, Some(LogTime::new(1)));
@@ -353,20 +346,15 @@ mod tests {
         let job = JobKey { start: LogTime::new(1), name: "job".to_owned() };
         let (tags, refused) = (Some(Object::new()), [(ids()[0].clone(), State::Pending)].into());
         let patch = UpdateTwin::merge(tags.clone(), None).into();
-        let work = Work::Patch {
-            devices: ids(),
-            tags,
-            desired: None,
-            refused: Some(refused),
-            generations: None,
-        };
-        assert_eq!(Step { job, number: 1, work }.follows(), [(ids()[1].clone(), patch)]);
+        let work = Work::Patch { devices: devices(), tags, desired: None, refused: Some(refused) };
+        assert_eq!(Step { job, number: 1, work }.follows(), [(devices()[1].clone(), patch)]);
     }
 
     #[test]
     fn a_task_keeps_the_generation_that_the_search_has_found() {
-        let generations = Some([(ids()[1].clone(), GenerationId::new(7))].into());
-        let select = Work::Select { devices: ids(), next: None, generations };
+        let mut devices = devices();
+        devices[1].generation = Some(GenerationId::new(7));
+        let select = Work::Select { devices, next: None };
         let tasks = take(&mut Progress::default(), select, &[]);
         assert_eq!([tasks[0].generation, tasks[1].generation], [None, Some(GenerationId::new(7))]);
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use crate::device::Generations;
+use crate::device::DeviceRef;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
 use crate::mutants::{Mutation, is_planted};
 use crate::operations::Decide;
@@ -28,16 +28,13 @@ pub struct Run {
     #[n(2)]
     pub until: LogTime,
     #[n(3)]
-    pub decisions: Vec<(DeviceId, Decide)>,
+    pub decisions: Vec<(DeviceRef, Decide)>,
     /// Replaces what the rules have remembered of these devices.
     #[n(4)]
     pub remembered: Vec<(DeviceId, Vec<Remembered>)>,
     /// Everything that has changed is saved.
     #[n(5)]
     pub saved: Option<Saved>,
-    /// The identities that the decisions are about.
-    #[n(6)]
-    pub generations: Option<Generations>,
 }
 
 /// The saved state of one rule for one device.
@@ -109,10 +106,9 @@ mod tests {
             number,
             next: Some(Offset::new(next)),
             until: LogTime::new(next),
-            decisions: vec![(DeviceId::smallest(), decide.clone())],
+            decisions: vec![(DeviceRef::any(DeviceId::smallest()), decide.clone())],
             remembered: Vec::new(),
             saved: None,
-            generations: None,
         };
         let mut progress = RulesProgress::default();
         progress.apply(&run(0, 5)).expect("the first");

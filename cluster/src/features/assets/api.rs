@@ -9,9 +9,9 @@ use drover_core::assets::{AssetCounts, Identity};
 use drover_core::definitions::{
     ASSET_MEMBERS_MAX, Asset, AssetInput, AssetType, Definition, DeviceType, Kind, Scope, Selector,
 };
-use drover_core::device::Generations;
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
+use drover_core::query::Found;
 use tokio::time::{sleep, timeout};
 
 use super::reads::{IDENTITIES_MAX, LookUp};
@@ -121,11 +121,9 @@ impl Cluster {
     async fn members_of(&self, input: &AssetInput) -> Result<Vec<DeviceId>, Error> {
         let mut ids: BTreeSet<_> = input.ids().cloned().collect();
         if let Some(selector) = input.selector() {
-            let mut found = Generations::new();
             for shard in self.shard_count()?.shards() {
-                self.add_matches(shard, selector, &mut found).await?;
+                self.add_matches(shard, selector, &mut ids, |it| it.device).await?;
             }
-            ids.extend(found.into_keys());
         }
         if ids.len() > ASSET_MEMBERS_MAX {
             return Err(invalid(
@@ -139,17 +137,18 @@ impl Cluster {
         Ok(ids.into_iter().collect())
     }
 
-    /// Adds the devices of a shard that match, until there are too many for an asset.
-    pub(crate) async fn add_matches(
+    /// Adds the devices of a shard that match, until there are too many for an asset. `keep` takes what the caller needs of each.
+    pub(crate) async fn add_matches<T: Ord>(
         &self,
         shard: ShardId,
         selector: &Selector,
-        ids: &mut Generations,
+        ids: &mut BTreeSet<T>,
+        keep: fn(Found) -> T,
     ) -> Result<(), Error> {
         let (statement, mut after) = (selector.statement(), None);
         while ids.len() <= ASSET_MEMBERS_MAX {
             let page = self.query_shard(&statement, shard, after, 1_000).await?;
-            ids.extend(page.rows.into_iter().map(|found| (found.device, found.generation)));
+            ids.extend(page.rows.into_iter().map(keep));
             after = page.next;
             if after.is_none() {
                 break;

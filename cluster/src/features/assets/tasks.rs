@@ -3,11 +3,11 @@
 //! Each shard has a loop of its own, so one that does not answer delays only the assets that need it. A further loop reads
 //! histories for gaps and for the past. All loops share one task, and so take at most one core.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use drover_core::assets::{Engine, Fill, Identity, Load, Member, Step};
 use drover_core::definitions::{DeviceType, Kind};
-use drover_core::device::Generations;
 use drover_core::ids::{DeviceId, GenerationId, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::operations::KeepAsset;
@@ -194,10 +194,11 @@ impl Runner {
     async fn resolve(&self, shard: ShardId) -> Result<bool, Error> {
         let selectors = self.engine.lock().unresolved(shard);
         for selector in &selectors {
-            let mut ids = Generations::new();
-            let found = match self.cluster.add_matches(shard, selector, &mut ids).await {
+            let mut ids = BTreeSet::new();
+            let added = self.cluster.add_matches(shard, selector, &mut ids, |it| it.device).await;
+            let found = match added {
                 Err(Error::Refused(refusal)) => Err(refusal.to_string()),
-                added => Ok(added.map(|()| ids.into_keys().collect())?),
+                added => Ok(added.map(|()| ids)?),
             };
             self.engine.lock().resolve(shard, selector.text(), found);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drover_core::change::Condition;
 use drover_core::definitions::{Campaign, Definition, Kind};
-use drover_core::firmware::candidate::Candidate;
+use drover_core::device::DeviceRef;
 use drover_core::firmware::decision::decide;
 use drover_core::firmware::pass::{Environment, Pass, Tally};
 use drover_core::firmware::window::LocalTime;
@@ -173,9 +173,12 @@ impl Runner {
                 let read = self.cluster.read(shard, ListCandidates { campaign, after, windows });
                 let (page, outages) = self.pace.paced(read).await?;
                 pass.set_outages(outages);
-                let look = |device: &_| pass.look(device);
-                let moves = page.items.iter().map(look).zip(&page.items);
-                let moves: Vec<_> = moves.filter_map(|(step, it)| Some((it, step?))).collect();
+                let mut moves = Vec::new();
+                for it in &page.items {
+                    if let Some(step) = pass.look(it) {
+                        moves.push((DeviceRef::new(it.device.clone(), it.generation), step));
+                    }
+                }
                 if !self.commit(definition, shard, &moves).await? {
                     return Ok(None);
                 }
@@ -193,7 +196,7 @@ impl Runner {
         &self,
         definition: &Definition,
         shard: ShardId,
-        moves: &[(&Candidate, MoveAction)],
+        moves: &[(DeviceRef, MoveAction)],
     ) -> Result<bool, Error> {
         let at_once = moves.iter().map(|(_, step)| twins_per_step(step.content())).min();
         for moves in moves.chunks(at_once.unwrap_or(1)) {
@@ -202,11 +205,7 @@ impl Runner {
                 if !self.leader.still_leads().await || !self.is_current(definition) {
                     return Ok(false);
                 }
-                let generations =
-                    moves.iter().map(|(it, _)| (it.device.clone(), it.generation)).collect();
-                let moves =
-                    moves.iter().map(|(it, step)| (it.device.clone(), step.clone())).collect();
-                let moves = MoveActions { moves, generations: Some(generations) };
+                let moves = MoveActions { moves: moves.to_vec() };
                 self.cluster.ask_shard(shard, moves).await.map(|()| true)
             };
             if !self.pace.paced(step).await? {

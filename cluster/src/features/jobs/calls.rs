@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_core::definitions::{Action, Job};
-use drover_core::device::Generations;
-use drover_core::ids::{DeviceId, GenerationId};
+use drover_core::device::DeviceRef;
+use drover_core::ids::DeviceId;
 use drover_core::job::{JobKey, Progress, State};
 use drover_core::method::MethodFailure;
 use tokio::task::{JoinError, JoinSet};
@@ -33,20 +33,13 @@ impl Calls {
     pub(super) const MAX: usize = 64;
 
     /// Calls devices, after a step has recorded that.
-    pub(super) fn begin(
-        &mut self,
-        worker: &Worker,
-        job: &JobKey,
-        devices: Vec<DeviceId>,
-        generations: &Generations,
-    ) {
+    pub(super) fn begin(&mut self, worker: &Worker, job: &JobKey, devices: Vec<DeviceRef>) {
         for device in devices {
-            let generation = generations.get(&device).copied();
-            self.known.insert(device.clone(), None);
+            self.known.insert(device.id.clone(), None);
             let (worker, job) = (worker.clone(), job.clone());
             self.tasks.spawn(async move {
-                let state = call(&worker, &job, &device, generation).await;
-                (device, state)
+                let state = call(&worker, &job, &device).await;
+                (device.id, state)
             });
         }
     }
@@ -95,12 +88,7 @@ impl Calls {
 }
 
 /// Calls the device at most once. It tries again only after errors which say that the device was not called.
-async fn call(
-    worker: &Worker,
-    job: &JobKey,
-    device: &DeviceId,
-    generation: Option<GenerationId>,
-) -> State {
+async fn call(worker: &Worker, job: &JobKey, device: &DeviceRef) -> State {
     let began = Instant::now();
     loop {
         let _place = worker.pace.calls.acquire().await;
@@ -115,7 +103,7 @@ async fn call(
             connect_timeout: left.min(CONNECT_SLICE),
             response_timeout: Duration::from_secs(wanted.response_seconds.into()),
         };
-        match worker.cluster.invoke(device, generation, call).await {
+        match worker.cluster.invoke(&device.id, device.generation, call).await {
             Ok(answer) => return State::Completed(Some(answer)),
             Err(Error::Method(MethodFailure::NotConnected | MethodFailure::NotSubscribed))
                 if left > CONNECT_SLICE => {}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Action, Job, Kind};
-use drover_core::device::Generations;
+use drover_core::device::DeviceRef;
 use drover_core::ids::DeviceId;
 use drover_core::job::{JobKey, Progress, Read, State, Step, Work};
 use tokio::time::sleep;
@@ -98,17 +98,16 @@ impl Runner {
         let work = self.plan(job.as_ref(), progress)?;
         let step = Step { job: self.key.clone(), number: progress.steps, work: work.clone() };
         if work == Work::End
-            || matches!(&work, Work::Select { devices, next: None, .. } if devices.is_empty())
+            || matches!(&work, Work::Select { devices, next: None } if devices.is_empty())
         {
             return Ok(Some(Box::new(step)));
         }
         let Work::Call { ended, begun } = work else {
             return self.worker.leader.commit(Box::new(step)).await.map(|()| None);
         };
-        let generations = self.generations(&begun)?;
         self.worker.leader.commit(Box::new(step)).await?;
         self.calls.forget(&ended);
-        self.calls.begin(&self.worker, &self.key, begun, &generations);
+        self.calls.begin(&self.worker, &self.key, begun);
         Ok(None)
     }
 
@@ -129,19 +128,15 @@ impl Runner {
                 let ShardLeader { shared, shard, .. } = &self.worker.leader;
                 shared.note_over_budget(*shard, Kind::Job, &self.key.name, &device);
             }
-            let devices = page.rows.iter().map(|found| found.device.clone()).collect();
-            let found = page.rows.into_iter().map(|found| (found.device, found.generation));
-            let generations = Some(found.collect());
-            return Ok(Work::Select { devices, next: page.next, generations });
+            let devices = page.rows.into_iter().map(DeviceRef::from).collect();
+            return Ok(Work::Select { devices, next: page.next });
         }
         Ok(match &job.action {
             Action::Patch { tags, desired } => {
                 let devices = self.next(progress, twins_per_step(tags.iter().chain(desired)))?;
                 let sent = Sent { tags: tags.as_ref(), desired: desired.as_ref(), command: None };
                 let refused = Some(self.refused(&devices, sent)?).filter(|all| !all.is_empty());
-                let generations = Some(self.generations(&devices)?);
-                let (tags, desired) = (tags.clone(), desired.clone());
-                Work::Patch { devices, tags, desired, refused, generations }
+                Work::Patch { devices, tags: tags.clone(), desired: desired.clone(), refused }
             }
             Action::Call(_) => {
                 let room = Calls::MAX.saturating_sub(progress.calls.len() - ended.len());
@@ -156,22 +151,17 @@ impl Runner {
         })
     }
 
-    /// The identities of pending devices. The job must not reach a new device with such an id.
-    fn generations(&self, devices: &[DeviceId]) -> Result<Generations, Error> {
-        self.worker.leader.read(|store, shard| jobs::generations(store, shard, &self.key, devices))
-    }
-
     /// The results of the devices whose types refuse the patch.
     fn refused(
         &self,
-        devices: &[DeviceId],
+        devices: &[DeviceRef],
         sent: Sent<'_>,
     ) -> Result<BTreeMap<DeviceId, State>, Error> {
         let (leader, mut refused) = (&self.worker.leader, BTreeMap::new());
         leader.read(|_, _| {
             for device in devices {
-                if let Some(refusal) = leader.check_model(device, sent)? {
-                    refused.insert(device.clone(), State::failed(&refusal));
+                if let Some(refusal) = leader.check_model(&device.id, sent)? {
+                    refused.insert(device.id.clone(), State::failed(&refusal));
                 }
             }
             Ok(refused)
@@ -179,10 +169,11 @@ impl Runner {
     }
 
     /// The next devices that are pending.
-    fn next(&self, progress: &Progress, limit: usize) -> Result<Vec<DeviceId>, Error> {
+    fn next(&self, progress: &Progress, limit: usize) -> Result<Vec<DeviceRef>, Error> {
         let (job, after) = (self.key.clone(), progress.after.clone());
         let read = Read { job, device: None, after, limit: limit as u32 };
         let page = self.worker.leader.read(|store, shard| jobs::read(store, shard, &read))?;
-        Ok(page.tasks.into_iter().map(|task| task.device).collect())
+        let tasks = page.tasks.into_iter();
+        Ok(tasks.map(|task| DeviceRef { id: task.device, generation: task.generation }).collect())
     }
 }

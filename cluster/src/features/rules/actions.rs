@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use drover_core::definitions::Rule;
+use drover_core::device::DeviceRef;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{CommandId, DeviceId, ShardId};
 use drover_core::mailbox::{Ack, Expiry, NewCommand};
@@ -24,8 +25,8 @@ pub(super) fn decide(
     group: Option<DeviceId>,
     commands: &CommandSettings,
     rules: &Rules,
-) -> Option<(DeviceId, Decide)> {
-    let Decision { device, rule, origin, cause, what, .. } = decision;
+) -> Option<(DeviceRef, Decide)> {
+    let Decision { rule, origin, cause, what, .. } = decision;
     let alarm = |rule: &Rule, text: &str| Raise {
         severity: rule.severity,
         text: text.to_owned(),
@@ -88,12 +89,13 @@ pub(super) fn decide(
         // Its review has taken its place.
         Transition::Backlog { .. } => return None,
     };
-    Some((device.clone(), Decide { rule: rule.clone(), origin: *origin, cause, verdict }))
+    let device = DeviceRef::new(decision.device.clone(), decision.generation);
+    Some((device, Decide { rule: rule.clone(), origin: *origin, cause, verdict }))
 }
 
 /// The devices that get the actions of a rule. `None`: the watched one. The runner adds those of `toInput` later.
-fn targets(rule: &Rule) -> Option<BTreeSet<DeviceId>> {
-    rule.has_targets().then(|| rule.to.clone())
+fn targets(rule: &Rule) -> Option<BTreeSet<DeviceRef>> {
+    rule.has_targets().then(|| rule.to.iter().cloned().map(DeviceRef::any).collect())
 }
 
 fn plan(
@@ -112,7 +114,6 @@ fn plan(
         has_on_clear: rule.on_clear.is_some(),
         ttl_ms: commands.ttl_ms,
         trigger,
-        generations: None,
     })
 }
 
@@ -180,7 +181,7 @@ mod tests {
     }
 
     fn bytes(
-        decisions: Vec<(DeviceId, Decide)>,
+        decisions: Vec<(DeviceRef, Decide)>,
         remembered: Vec<(DeviceId, Vec<Remembered>)>,
     ) -> usize {
         let run = Run {
@@ -190,7 +191,6 @@ mod tests {
             decisions,
             remembered,
             saved: None,
-            generations: Some([(longest_id(), GenerationId::new(LARGE))].into()),
         };
         record::encode(&Change::Stream(StreamChange::RunRules(Box::new(run)))).len()
     }

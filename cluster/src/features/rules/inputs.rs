@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::definitions::{Kind, Selector, TARGETS_MAX};
-use drover_core::device::Generations;
-use drover_core::ids::{DeviceId, GenerationId, ShardId};
+use drover_core::device::DeviceRef;
+use drover_core::ids::{DeviceId, ShardId};
 use drover_core::operations::{Decide, Raise, Verdict};
 use drover_core::rules::{Decision, Timing, Transition};
 use futures::future::try_join_all;
@@ -36,17 +36,16 @@ const OVERDUE: &str = "it still waits for its targets, because a shard does not 
 const SEARCHES_MAX: usize = 32;
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The targets, with their generations if a condition has found them, or why there are none.
-/// A reason names neither a member nor a condition, because callers with a scope read it.
-type Found = Result<(BTreeSet<DeviceId>, Option<Vec<GenerationId>>), String>;
+/// The targets, or why there are none. A reason names neither a member nor a condition, because callers with a scope read it.
+type Found = Result<BTreeSet<DeviceRef>, String>;
 
 /// The members in the shards that have answered.
-type Matches = Arc<Mutex<Generations>>;
+type Matches = Arc<Mutex<BTreeSet<DeviceRef>>>;
 
 enum Members {
     Known(Found),
     /// Those that are known so far.
-    Pending(BTreeSet<DeviceId>),
+    Pending(BTreeSet<DeviceRef>),
 }
 
 #[derive(Debug)]
@@ -90,7 +89,7 @@ impl Inputs {
     pub(super) async fn add_targets<'d>(
         &self,
         leader: &ShardLeader,
-        decided: &mut Vec<(&'d Decision, (DeviceId, Decide))>,
+        decided: &mut Vec<(&'d Decision, (DeviceRef, Decide))>,
     ) -> Result<Vec<&'d Decision>, storage::Error> {
         self.searches.lock().retain(|_, it| it.began.elapsed() < SEARCH_AGE_MAX);
         let stalled_for = self.stalled_for();
@@ -104,7 +103,7 @@ impl Inputs {
                 && (!raise.is_halted || raise.plan.as_ref().is_some_and(|it| it.has_on_clear))
             {
                 // A device can have the name of an asset.
-                let identity = state::device(leader.storage(), leader.shard, &device)?;
+                let identity = state::device(leader.storage(), leader.shard, &device.id)?;
                 let found = if identity.is_some_and(|it| it.asset.is_some()) {
                     self.members(decision, input, deadline).await
                 } else {
@@ -113,14 +112,14 @@ impl Inputs {
                     ))
                 };
                 match found {
-                    Members::Known(Ok((devices, generations))) => aim(raise, devices, generations),
+                    Members::Known(Ok(devices)) => aim(raise, devices),
                     Members::Known(Err(reason)) => raise.refusal = Some(reason),
                     // It waits already.
-                    Members::Pending(devices) if is_late => aim(raise, devices, None),
+                    Members::Pending(devices) if is_late => aim(raise, devices),
                     // A halted raise waits, too, because it must hold its targets.
                     Members::Pending(devices) => {
                         postponed.push(decision);
-                        aim(raise, devices, None);
+                        aim(raise, devices);
                         (raise.command, raise.desired) = (None, None);
                         if !matches!(decision.what, Transition::Act(_)) {
                             decide.verdict = Verdict::RaiseLate(raise.clone(), decision.at, true);
@@ -148,7 +147,8 @@ impl Inputs {
             return Members::Known(Err(format!("the asset has no input {input}")));
         };
         let Some(selector) = given.selector() else {
-            return Members::Known(counted(input, given.ids().cloned().collect(), None));
+            let named = given.ids().cloned().map(DeviceRef::any).collect();
+            return Members::Known(counted(input, named));
         };
         let key = (asset.clone(), decision.rule.clone());
         let former = self.searches.lock().remove(&key);
@@ -165,18 +165,15 @@ impl Inputs {
         if let Ok(found) = timeout_at(deadline, &mut search.task).await {
             return Members::Known(found.unwrap_or_else(|_| Err(failure(input))));
         }
-        let known = search.matches.lock().keys().take(TARGETS_MAX).cloned().collect();
+        let known = search.matches.lock().iter().take(TARGETS_MAX).cloned().collect();
         self.searches.lock().insert(key, search);
         Members::Pending(known)
     }
 }
 
-fn aim(raise: &mut Raise, devices: BTreeSet<DeviceId>, generations: Option<Vec<GenerationId>>) {
-    if let Some(plan) = raise.plan.as_deref_mut()
-        && let Some(targets) = &mut plan.targets
-    {
+fn aim(raise: &mut Raise, devices: BTreeSet<DeviceRef>) {
+    if let Some(targets) = raise.plan.as_mut().and_then(|it| it.targets.as_mut()) {
         targets.devices = devices;
-        plan.generations = generations;
     }
 }
 
@@ -188,7 +185,7 @@ async fn find(cluster: Cluster, selector: Selector, input: String, matches: Matc
     }
     try_join_all(searches).await?;
     let all = matches.lock().clone();
-    counted(&input, all.keys().cloned().collect(), Some(all.values().copied().collect()))
+    counted(&input, all)
 }
 
 async fn find_in(
@@ -198,11 +195,13 @@ async fn find_in(
     input: &str,
     matches: &Matches,
 ) -> Result<(), String> {
-    let mut ids = Generations::new();
-    while let Err(error) = cluster.add_matches(shard, selector, &mut ids).await {
+    let mut ids = BTreeSet::new();
+    while let Err(error) = cluster.add_matches(shard, selector, &mut ids, DeviceRef::from).await {
         if !error.is_retryable() {
             return Err(failure(input));
         }
+        // The next attempt may find another generation of an id.
+        ids.clear();
         sleep(RETRY).await;
     }
     let mut all = matches.lock();
@@ -210,13 +209,13 @@ async fn find_in(
     if all.len() > TARGETS_MAX { Err(too_many(input)) } else { Ok(()) }
 }
 
-fn counted(input: &str, ids: BTreeSet<DeviceId>, generations: Option<Vec<GenerationId>>) -> Found {
+fn counted(input: &str, ids: BTreeSet<DeviceRef>) -> Found {
     if ids.is_empty() {
         Err(format!("the input {input} has no members"))
     } else if ids.len() > TARGETS_MAX {
         Err(too_many(input))
     } else {
-        Ok((ids, generations))
+        Ok(ids)
     }
 }
 

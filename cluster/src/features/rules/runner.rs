@@ -2,12 +2,12 @@
 //!
 //! After the change of a scope's rule, the runner itself restarts its reading, when its schedule allows that.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drover_core::change::{Change, StreamChange};
 use drover_core::definitions::{Definition, Kind};
-use drover_core::device::Generations;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::rules::{Decision, Transition};
 use drover_core::run::Run;
@@ -294,12 +294,9 @@ impl Runner {
     async fn commit(&self, reading: &mut Reading<'_>) -> Result<bool, storage::Error> {
         let Due { next, until, decisions: mut decided } = reading.take_due();
         // Of several identities with one id, only the last can still exist.
-        let generations: Generations =
+        let last: BTreeMap<_, _> =
             decided.iter().map(|it| (it.device.clone(), it.generation)).collect();
-        decided.retain(|it| {
-            generations.get(&it.device) == Some(&it.generation) && !self.has_stopped(it)
-        });
-        let generations = (!generations.is_empty()).then_some(generations);
+        decided.retain(|it| last.get(&it.device) == Some(&it.generation) && !self.has_stopped(it));
         let commands = &self.leader.shared.config.commands;
         let mut check = ActionCheck::default();
         let mut changes = Vec::new();
@@ -308,7 +305,7 @@ impl Runner {
             if let Some((device, mut decide)) =
                 actions::decide(decision, group, commands, &self.rules)
             {
-                self.leader.check_verdict(&device, &mut decide.verdict, &mut check)?;
+                self.leader.check_verdict(&device.id, &mut decide.verdict, &mut check)?;
                 changes.push((decision, (device, decide)));
             }
         }
@@ -318,8 +315,7 @@ impl Runner {
         let decisions: Vec<_> = changes.into_iter().map(|(_, change)| change).collect();
         metrics::rules_decided(decisions.len());
         let (remembered, saved) = (reading.take_stale(), reading.checked.take());
-        let run =
-            Run { next: Some(next), until, decisions, remembered, saved, generations, ..run(0) };
+        let run = Run { next: Some(next), until, decisions, remembered, saved, ..run(0) };
         if !self.propose_next(reading, run).await {
             return Ok(false);
         }
@@ -439,6 +435,5 @@ fn run(number: u64) -> Run {
         decisions: Vec::new(),
         remembered: Vec::new(),
         saved: None,
-        generations: None,
     }
 }

@@ -100,15 +100,7 @@ async fn a_replica_that_catches_up_forgets_what_rules_knew_of_a_deleted_device()
     };
     let remembered = vec![(id("pump"), vec![known])];
     let (next, until) = (Some(Offset::new(0)), LogTime::new(1));
-    let run = Run {
-        number: 0,
-        next,
-        until,
-        decisions: Vec::new(),
-        remembered,
-        saved: None,
-        generations: None,
-    };
+    let run = Run { number: 0, next, until, decisions: Vec::new(), remembered, saved: None };
     let changes = [
         Change::Device(id("pump"), create()),
         Change::Stream(Box::new(run).into()),

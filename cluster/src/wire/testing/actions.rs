@@ -1,8 +1,9 @@
 //! The actions of rules on other devices.
 
 use drover_core::alarm::{Budget, Spending};
+use drover_core::device::DeviceRef;
 use drover_core::event::Event;
-use drover_core::ids::{DeviceId, Etag, GenerationId, LogTime, Offset, ShardId};
+use drover_core::ids::{Etag, GenerationId, LogTime, Offset, ShardId};
 use drover_core::operations::{
     ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, PendingClear,
     RemoteAction, SentAction, Targets, Trigger,
@@ -11,9 +12,9 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::broker::shards;
-use super::{device_id, mailbox, object};
+use super::{device_id, device_ref, mailbox, object};
 
-fn targets(device: DeviceId) -> Targets {
+fn targets(device: DeviceRef) -> Targets {
     Targets { devices: [device].into(), shards: shards() }
 }
 
@@ -32,7 +33,7 @@ pub(super) fn control(seed: u64) -> Control {
 }
 
 pub(super) fn pending_clear(is_held: bool) -> PendingClear {
-    let targets = Some(targets("pump".parse().expect("a legal id")));
+    let targets = Some(targets(DeviceRef::any("pump".parse().expect("a legal id"))));
     PendingClear { targets, is_held }
 }
 
@@ -46,11 +47,10 @@ fn trigger() -> impl Strategy<Value = Trigger> {
 }
 
 pub(super) fn plan() -> BoxedStrategy<Box<ActionPlan>> {
-    let parts = (device_id(), any::<(bool, u64)>(), option::of(trigger()));
+    let parts = (device_ref(), any::<(bool, u64)>(), option::of(trigger()));
     let plan = parts.prop_map(|(device, (has_on_clear, ttl_ms), trigger)| {
         let targets = Some(targets(device));
-        let generations = has_on_clear.then(|| vec![GenerationId::new(ttl_ms)]);
-        Box::new(ActionPlan { targets, has_on_clear, ttl_ms, trigger, generations })
+        Box::new(ActionPlan { targets, has_on_clear, ttl_ms, trigger })
     });
     plan.boxed()
 }

@@ -23,7 +23,7 @@ use drover_core::rules::timeline::{Disorder, Distrust, Stall, Stretch, Timeline}
 use drover_core::run::{Remembered, Run, Saved};
 use proptest::prelude::*;
 
-use super::{actions, device_id, generations, mailbox, object};
+use super::{actions, device_id, device_ref, mailbox, object};
 
 fn time() -> impl Strategy<Value = LogTime> {
     any::<u64>().prop_map(LogTime::new)
@@ -367,15 +367,14 @@ pub(crate) fn saved() -> impl Strategy<Value = Saved> {
 }
 
 pub(super) fn run() -> impl Strategy<Value = StreamChange> {
-    let decisions = prop::collection::vec((device_id(), decide()), 0..3);
+    let decisions = prop::collection::vec((device_ref(), decide()), 0..3);
     let remembered = (device_id(), prop::collection::vec(remembered(), 0..3));
 
     let rest = (prop::collection::vec(remembered, 0..3), prop::option::of(saved()));
     (any::<u64>(), prop::option::of(any::<u64>()), time(), decisions, rest).prop_map(
         |(number, next, until, decisions, (remembered, saved))| {
             let next = next.map(Offset::new);
-            let generations = generations(decisions.iter().map(|(id, _)| id));
-            let run = Run { number, next, until, decisions, remembered, saved, generations };
+            let run = Run { number, next, until, decisions, remembered, saved };
             StreamChange::RunRules(Box::new(run))
         },
     )

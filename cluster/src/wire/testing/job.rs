@@ -6,7 +6,7 @@ use drover_core::method::MethodResponse;
 use proptest::option;
 use proptest::prelude::*;
 
-use super::{device_id, generations, object};
+use super::{device_id, device_ref, object};
 
 fn time() -> impl Strategy<Value = LogTime> {
     any::<u64>().prop_map(LogTime::new)
@@ -55,23 +55,14 @@ pub(crate) fn progress() -> impl Strategy<Value = Progress> {
 }
 
 pub(super) fn step() -> impl Strategy<Value = Step> {
-    let devices = || prop::collection::vec(device_id(), 0..3);
+    let devices = || prop::collection::vec(device_ref(), 0..3);
     let ended = prop::collection::vec((device_id(), state()), 0..3);
     let refused = prop::collection::btree_map(device_id(), state(), 0..3);
     let work = prop_oneof![
-        (devices(), option::of(device_id())).prop_map(|(devices, next)| Work::Select {
-            generations: generations(&devices),
-            devices,
-            next
-        }),
+        (devices(), option::of(device_id()))
+            .prop_map(|(devices, next)| Work::Select { devices, next }),
         (devices(), option::of(object()), option::of(object()), option::of(refused)).prop_map(
-            |(devices, tags, desired, refused)| Work::Patch {
-                generations: generations(&devices),
-                devices,
-                tags,
-                desired,
-                refused
-            }
+            |(devices, tags, desired, refused)| Work::Patch { devices, tags, desired, refused }
         ),
         (ended, devices()).prop_map(|(ended, begun)| Work::Call { ended, begun }),
         Just(Work::End),

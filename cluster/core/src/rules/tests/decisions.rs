@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::alarm::Targets;
+use crate::device::DeviceRef;
 use crate::ids::ShardCount;
 
 const WARM: &str = r#"{"when":"t > 8"}"#;
@@ -114,7 +115,7 @@ fn only_the_rule_of_a_postponed_action_waits_and_only_until_its_alarm_ends() {
 #[test]
 fn an_alarm_acts_again_only_if_its_rule_has_got_another_target() {
     for (held, is_waiting) in [("pump", false), ("fan", true)] {
-        let devices = [held.parse().expect("a legal id")].into();
+        let devices = [DeviceRef::any(held.parse().expect("a legal id"))].into();
         let targets = Some(Targets { devices, shards: ShardCount::DEFAULT });
         let mut alarm = crate::alarm::tests::alarm("r1", Etag::new(1));
         alarm.pending_clear = Some(Box::new(PendingClear { targets, is_held: false }));

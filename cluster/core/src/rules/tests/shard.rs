@@ -302,7 +302,6 @@ fn verdict(what: Transition) -> Verdict {
                     has_on_clear: true,
                     ttl_ms: 1,
                     trigger: None,
-                    generations: None,
                 })
             }),
             group: None,

@@ -9,7 +9,7 @@ use super::{Activity, Facts, Mail, Operation, Raise, UpdateTwin};
 use crate::alarm::{Alarm, Alarms, Budget, PendingClear, Response, Severity, Step, Targets};
 use crate::broker::{Account, BrokerWrite, Parcel, Wakeup};
 use crate::command::{Expiry, NewCommand};
-use crate::device::Device;
+use crate::device::{Device, DeviceRef};
 use crate::document::{self, Object};
 use crate::event::Event;
 use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
@@ -399,7 +399,7 @@ impl Cause<'_> {
     /// Releases the targets that are not in `kept`.
     fn release(self, held: Option<&Targets>, kept: Option<&Targets>, subject: &mut Subject<'_>) {
         let Some(held) = held else { return };
-        for target in held.devices.iter().filter(|target| !has(kept, target)) {
+        for target in held.ids().filter(|target| !has(kept, target)) {
             self.send(target, held.shards, ActionRequest::Release, subject);
         }
     }
@@ -416,7 +416,7 @@ impl Cause<'_> {
             refusal: None,
             generation: None,
         };
-        for target in held.devices.iter().filter(|target| !has(kept, target)) {
+        for target in held.ids().filter(|target| !has(kept, target)) {
             let request = ActionRequest::Clear(Box::new(nothing.clone()));
             self.send(target, held.shards, request, subject);
         }
@@ -484,11 +484,11 @@ impl Cause<'_> {
 }
 
 fn has(targets: Option<&Targets>, device: &DeviceId) -> bool {
-    targets.is_some_and(|it| it.devices.contains(device))
+    targets.is_some_and(|it| it.has(device))
 }
 
 fn has_room(targets: &Targets, subject: &Subject<'_>) -> bool {
-    let mut homes = targets.devices.iter().map(|it| ShardId::of(it, targets.shards));
+    let mut homes = targets.ids().map(|it| ShardId::of(it, targets.shards));
     let relays = subject.stream.broker.as_ref();
     relays.is_none_or(|relays| homes.all(|home| relays.check_room(home).is_ok()))
 }
@@ -518,11 +518,12 @@ impl Raise {
         let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let restored = subject.stream.restore().map(|it| it.at).unwrap_or_default();
-        for target in targets.devices.iter().filter(|target| !has(held, target)) {
+        for target in targets.ids().filter(|target| !has(held, target)) {
             cause.send(target, targets.shards, ActionRequest::Hold(restored), subject);
         }
         let mut all = targets.clone();
-        all.devices.extend(held.into_iter().flat_map(|it| &it.devices).cloned());
+        let former = held.into_iter().flat_map(|it| &it.devices);
+        all.devices.extend(former.filter(|it| !targets.has(&it.id)).cloned());
         let pending = PendingClear { targets: Some(all), is_held: false };
         alarm.pending_clear = Some(Box::new(pending));
     }
@@ -535,7 +536,7 @@ impl Raise {
         if let Some(reason) = &self.refusal {
             cause.fail(reason, subject);
         } else if has_room(targets, subject) {
-            for target in &targets.devices {
+            for target in targets.ids() {
                 cause.send(target, targets.shards, ActionRequest::Withheld, subject);
             }
         } else {
@@ -592,19 +593,20 @@ impl Raise {
                 return Response::Refused(NO_ROOM.to_owned());
             }
             // A target that is still missing raises it again. A source that is a target, too, waits for the result.
-            if !targets.devices.contains(subject.id) {
+            if !targets.has(subject.id) {
                 cause.end_failure(subject);
             }
             let record = self.log_sending(cause, plan, false, subject);
-            for (place, target) in targets.devices.iter().enumerate() {
+            for DeviceRef { id: target, generation } in &targets.devices {
                 let holding = match (plan.has_on_clear, has(held, target)) {
                     (false, _) => Holding::No,
                     (true, false) => Holding::Begins,
                     (true, true) => Holding::Continues,
                 };
-                let generation = plan.generations.as_ref().and_then(|all| all.get(place)).copied();
-                let action =
-                    Box::new(SentAction { generation, ..self.sent(plan, record, subject.at) });
+                let action = Box::new(SentAction {
+                    generation: *generation,
+                    ..self.sent(plan, record, subject.at)
+                });
                 cause.send(target, targets.shards, ActionRequest::Raise(action, holding), subject);
             }
         } else {
@@ -681,7 +683,7 @@ impl Raise {
             let targets = held.filter(|_| targets.devices.is_empty()).unwrap_or(targets);
             cause.release(held, Some(targets), subject);
             let record = self.log_sending(cause, plan, true, subject);
-            for target in targets.devices.iter().filter(|target| has(held, target)) {
+            for target in targets.ids().filter(|target| has(held, target)) {
                 let action = Box::new(self.sent(plan, record, subject.at));
                 cause.send(target, targets.shards, ActionRequest::Clear(action), subject);
             }
@@ -791,7 +793,7 @@ impl Subject<'_> {
         let holds: Vec<_> = alarms.filter_map(held).collect();
         for (rule, origin, targets, has_responded) in holds {
             let cause = Cause { rule: &rule, origin };
-            for target in &targets.devices {
+            for target in targets.ids() {
                 cause.send(target, targets.shards, ActionRequest::Hold(restored), self);
                 if has_responded {
                     cause.send(target, targets.shards, ActionRequest::Withheld, self);

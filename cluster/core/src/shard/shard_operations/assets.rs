@@ -36,8 +36,9 @@ impl ShardOperation for RunAssets {
         for family in &self.held {
             stream.outages.get_or_insert_default().hold(*family, transaction.at);
         }
-        transaction.follows =
-            self.changes.iter().map(|(id, it)| (id.clone(), it.clone().into())).collect();
+        for (id, change) in &self.changes {
+            transaction.follow(id, change.clone());
+        }
         Ok(())
     }
 }

@@ -40,7 +40,7 @@ impl ShardOperation for Relay {
             };
             if !relays.has_received(self.from, *number) || is_planted(mistake) {
                 relays.received.insert(self.from, *number);
-                transaction.follows.push((parcel.key.clone(), parcel.clone().into()));
+                transaction.follow(&parcel.key, parcel.clone());
             }
         }
         Ok(())
@@ -102,8 +102,7 @@ impl ShardOperation for RunTimers {
         for timer in &self.timers {
             match timer {
                 Timer::Session(id) => {
-                    let run = RunSessionTimer { logins_done: self.logins_done };
-                    transaction.follows.push((id.clone(), run.into()));
+                    transaction.follow(id, RunSessionTimer { logins_done: self.logins_done });
                 }
                 Timer::Receipts(id) => {
                     transaction.writes.push(ShardWrite::ExpireReceipts(id, transaction.at));

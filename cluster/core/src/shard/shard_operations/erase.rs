@@ -65,8 +65,9 @@ impl ShardOperation for Erase {
         if self.thinning.from < self.thinning.before && !self.thinning.devices.is_empty() {
             transaction.writes.push(ShardWrite::Erase(&self.thinning));
         }
-        let forget = |id: &DeviceId| (id.clone(), ForgetDeletions::ALL.into());
-        transaction.follows.extend(self.thinning.devices.iter().map(forget));
+        for id in &self.thinning.devices {
+            transaction.follow(id, ForgetDeletions::ALL);
+        }
         if self.is_last {
             transaction.writes.push(ShardWrite::EraseRollups(&self.thinning));
             if self.thinning.sources.has(Source::Publications) {

@@ -66,8 +66,8 @@ impl ShardOperation for Box<EraseItems> {
             let post = |message| Post { key: None, message, retain: None };
             let posts = self.rests.iter().cloned().map(post).collect();
             let (key, account) = (self.key.clone(), Account::of(&self.key, true));
-            let parcel = Parcel { key: key.clone(), account, posts, action: None, named: None };
-            transaction.follows.push((key, parcel.into()));
+            let parcel = Parcel { key, account, posts, action: None, named: None };
+            transaction.follow(&self.key, parcel);
         }
         Ok(())
     }

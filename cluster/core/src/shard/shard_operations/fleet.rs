@@ -3,9 +3,9 @@
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
-use crate::device::Generations;
+use crate::device::DeviceRef;
 use crate::ids::{DeviceId, LogTime};
-use crate::job::{Step, Work};
+use crate::job::Step;
 use crate::operations::{Configure, DeviceChange, MoveAction};
 use crate::refusal::Refusal;
 use crate::run::Run;
@@ -22,7 +22,6 @@ impl ShardOperation for Box<Run> {
     ) -> Result<(), Refusal> {
         stream.rules.apply(self)?;
         transaction.follows = changes(&self.decisions);
-        transaction.generations = self.generations.as_ref();
         transaction.writes.push(ShardWrite::Rules(self));
         Ok(())
     }
@@ -42,9 +41,6 @@ impl ShardOperation for Box<Step> {
     ) -> Result<(), Refusal> {
         transaction.job.check(self)?;
         transaction.follows = self.follows();
-        if let Work::Patch { generations, .. } = &self.work {
-            transaction.generations = generations.as_ref();
-        }
         Ok(())
     }
 
@@ -94,7 +90,9 @@ impl ShardOperation for ConfigureTwins {
         _: &mut Stream,
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
-        transaction.follows = changes(&self.plans);
+        for (id, plan) in &self.plans {
+            transaction.follow(id, plan.clone());
+        }
         Ok(())
     }
 }
@@ -103,9 +101,7 @@ impl ShardOperation for ConfigureTwins {
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct MoveActions {
     #[n(0)]
-    pub moves: Vec<(DeviceId, MoveAction)>,
-    #[n(1)]
-    pub generations: Option<Generations>,
+    pub moves: Vec<(DeviceRef, MoveAction)>,
 }
 
 impl ShardOperation for MoveActions {
@@ -116,13 +112,15 @@ impl ShardOperation for MoveActions {
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
         transaction.follows = changes(&self.moves);
-        transaction.generations = self.generations.as_ref();
         Ok(())
     }
 }
 
 fn changes<O: Clone + Into<DeviceChange>>(
-    operations: &[(DeviceId, O)],
-) -> Vec<(DeviceId, DeviceChange)> {
-    operations.iter().map(|(id, operation)| (id.clone(), operation.clone().into())).collect()
+    operations: &[(DeviceRef, O)],
+) -> Vec<(DeviceRef, DeviceChange)> {
+    operations
+        .iter()
+        .map(|(device, operation)| (device.clone(), operation.clone().into()))
+        .collect()
 }

@@ -73,8 +73,9 @@ impl ShardOperation for AdvanceRestore {
                 transaction.writes.push(ShardWrite::RenumberAudit(restore));
             }
         }
-        let follow = |device: &DeviceId| (device.clone(), FollowRestore { restore }.into());
-        transaction.follows = self.devices.iter().map(follow).collect();
+        for device in &self.devices {
+            transaction.follow(device, FollowRestore { restore });
+        }
         Ok(())
     }
 }

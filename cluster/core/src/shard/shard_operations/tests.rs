@@ -6,6 +6,7 @@ use super::*;
 use crate::audit::{Actor, Pending, Protocol, Record};
 use crate::broker::{Account, Outbox, Parcel, Post, RelayNumber, Timer};
 use crate::change::{DeviceChange, Message, Thinning};
+use crate::device::DeviceRef;
 use crate::firmware::action::CampaignKey;
 use crate::gaps::ReaderKind;
 use crate::ids::{
@@ -52,7 +53,8 @@ fn writes<'a>(stream: &mut Stream, operation: &'a impl ShardOperation) -> Vec<Sh
 
 #[track_caller]
 fn follows(stream: &mut Stream, operation: &impl ShardOperation) -> Vec<(DeviceId, DeviceChange)> {
-    apply(stream, operation).expect("accepted").follows
+    let follows = apply(stream, operation).expect("accepted").follows;
+    follows.into_iter().map(|(device, change)| (device.id, change)).collect()
 }
 
 fn thinning(range: Range<u64>, devices: &[&str]) -> Thinning {
@@ -183,7 +185,7 @@ fn each_step_of_an_erasure_counts_once_and_the_last_one_removes_what_was_derived
         ShardWrite::ForgetGaps(ReaderKind::MqttSession.named("a")),
     ];
     assert_eq!(transaction.writes, all);
-    assert_eq!(transaction.follows, [(id("a"), ForgetDeletions::ALL.into())]);
+    assert_eq!(transaction.follows, [(DeviceRef::any(id("a")), ForgetDeletions::ALL.into())]);
     assert_eq!((stream.bytes, stream.erased), (70, Some(CutCount::new(1))));
     assert_eq!(apply(&mut stream, &last).err(), Some(Refusal::HistoryChanged));
 }
@@ -305,22 +307,15 @@ fn a_run_of_assets_is_stored_once_and_holds_the_silent_ones() {
 
 #[test]
 fn a_step_of_a_job_patches_the_planned_identities_and_records_their_outcomes() {
-    let (job, generations) = (
-        JobKey { start: NOW, name: "j".to_owned() },
-        Some([(id("a"), GenerationId::new(1))].into()),
-    );
-    let work = Work::Patch {
-        devices: vec![id("a")],
-        tags: None,
-        desired: None,
-        refused: None,
-        generations,
-    };
+    let job = JobKey { start: NOW, name: "j".to_owned() };
+    let device = DeviceRef::new(id("a"), GenerationId::new(1));
+    let work =
+        Work::Patch { devices: vec![device.clone()], tags: None, desired: None, refused: None };
     let step = Box::new(Step { job: job.clone(), number: 0, work });
     assert_eq!(step.facts().job, Some(&job));
     let mut transaction = apply(&mut stream(), &step).expect("accepted");
-    assert_eq!(transaction.follows, [(id("a"), UpdateTwin::merge(None, None).into())]);
-    let is_planned = |number| transaction.check(&id("a"), Some(GenerationId::new(number))).is_ok();
+    assert_eq!(transaction.follows, [(device.clone(), UpdateTwin::merge(None, None).into())]);
+    let is_planned = |number| device.check(Some(GenerationId::new(number))).is_ok();
     assert_eq!([1, 2].map(is_planned), [true, false]);
     step.finish(&[Ok(Done::Finished(()))], &mut transaction);
     let [ShardWrite::Job(_, progress, tasks)] = &transaction.writes[..] else {
@@ -337,6 +332,6 @@ fn the_plans_of_configurations_and_campaigns_become_changes_of_their_devices() {
     assert_eq!(follows(&mut stream(), &configure), [(id("a"), plan.into())]);
     let campaign = CampaignKey { start: NOW, name: "two".to_owned() };
     let enroll = MoveAction { campaign, step: ActionStep::Enroll { phase: 1, forget: Vec::new() } };
-    let step = MoveActions { moves: vec![(id("a"), enroll.clone())], generations: None };
+    let step = MoveActions { moves: vec![(DeviceRef::any(id("a")), enroll.clone())] };
     assert_eq!(follows(&mut stream(), &step), [(id("a"), enroll.into())]);
 }

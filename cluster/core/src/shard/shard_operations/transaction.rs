@@ -7,13 +7,12 @@ use minicbor::{Decode, Encode};
 use super::{EraseItems, Replace, SaveShare, SetExtents, TrimAudit};
 use crate::audit::Pending;
 use crate::broker::RelayNumber;
-use crate::device::Generations;
+use crate::device::DeviceRef;
 use crate::gaps::{Gap, Reader};
-use crate::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
+use crate::ids::{DeviceId, LogTime, Offset, ShardId};
 use crate::job::{JobKey, Progress, Task};
 use crate::message::Thinning;
 use crate::operations::DeviceChange;
-use crate::refusal::Refusal;
 use crate::restore::Restore;
 use crate::run::Run;
 
@@ -24,21 +23,14 @@ pub struct Transaction<'a> {
     /// The progress of the job that the facts name.
     pub job: Progress,
     /// Changes of devices, to be applied next.
-    pub follows: Vec<(DeviceId, DeviceChange)>,
-    /// The identities that `follows` are meant for. An id that is not listed means any identity.
-    pub generations: Option<&'a Generations>,
+    pub follows: Vec<(DeviceRef, DeviceChange)>,
     pub writes: Vec<ShardWrite<'a>>,
 }
 
 impl Transaction<'_> {
-    /// Refuses one of `follows` if its device was deleted since the plan, even if a new device has the id.
-    pub fn check(&self, id: &DeviceId, present: Option<GenerationId>) -> Result<(), Refusal> {
-        let planned = self.generations.and_then(|all| all.get(id));
-        if planned.is_none_or(|planned| present == Some(*planned)) {
-            Ok(())
-        } else {
-            Err(Refusal::not_found(id))
-        }
+    /// Adds a change for any identity with this id.
+    pub(super) fn follow(&mut self, id: &DeviceId, change: impl Into<DeviceChange>) {
+        self.follows.push((DeviceRef::any(id.clone()), change.into()));
     }
 }
 

@@ -8,7 +8,7 @@ use super::*;
 use crate::alarm::Handling;
 use crate::broker::RelayNumber;
 use crate::command::{Ack, Limits, Settlement};
-use crate::device::Condition;
+use crate::device::{Condition, DeviceRef};
 use crate::ids::{GenerationId, NodeId};
 use crate::mailbox::Lock;
 use crate::message::Item;
@@ -146,11 +146,13 @@ impl Station {
             },
         };
         let plan = ActionPlan {
-            targets: Some(Targets { devices: [id("pump")].into(), shards: self.shards }),
+            targets: Some(Targets {
+                devices: [DeviceRef::any(id("pump"))].into(),
+                shards: self.shards,
+            }),
             has_on_clear: true,
             ttl_ms: 9_000,
             trigger: None,
-            generations: None,
         };
         Raise {
             severity: Severity::Low,
@@ -488,7 +490,7 @@ fn a_source_holds_the_targets_that_its_search_has_found_so_far() {
     let found = |station: &mut Station, name: &str| {
         let mut raise = Raise { command: None, ..station.action() };
         let targets = raise.plan.as_mut().and_then(|plan| plan.targets.as_mut());
-        targets.expect("targets").devices = [id(name)].into();
+        targets.expect("targets").devices = [DeviceRef::any(id(name))].into();
         Box::new(raise)
     };
     station.raise("a");
@@ -615,8 +617,9 @@ fn an_action_for_a_found_member_does_not_reach_a_new_device_with_its_id() {
     let mut station = Station::new(1, "tank pump");
     let for_generation = |number| {
         move |raise: &mut Raise| {
-            raise.plan.as_mut().expect("a plan").generations =
-                Some(vec![GenerationId::new(number)]);
+            let pump = DeviceRef::new(id("pump"), GenerationId::new(number));
+            let targets = raise.plan.as_mut().and_then(|plan| plan.targets.as_mut());
+            targets.expect("targets").devices = [pump].into();
         }
     };
     station.apply("pump", Delete::new(Condition::Any));
@@ -783,7 +786,7 @@ fn stopped_rules_and_changed_targets_send_nothing_at_the_end() {
     station.raise("tank");
     station.clear_with("tank", |action| {
         let targets = action.plan.as_mut().and_then(|plan| plan.targets.as_mut());
-        targets.expect("targets").devices = [id("valve")].into();
+        targets.expect("targets").devices = [DeviceRef::any(id("valve"))].into();
     });
     assert_eq!(station.log, ["stop", "start skipped"].repeat(2));
     let valve = station.records[&id("valve")].device.as_ref().expect("a device");
