@@ -41,8 +41,8 @@ const CONDITION_FACTOR: usize = 24;
 pub const STATES_MAX: usize = 2_000;
 /// How many devices `to` may name, and how many members the input of `toInput` may have.
 pub const TARGETS_MAX: usize = 32;
-/// The id of a module in a list.
-const TARGET_BYTES_MAX: usize = 260;
+/// The id of a module and its generation, in a list.
+const TARGET_BYTES_MAX: usize = 270;
 /// The most that a decision, a command, a group or a finding adds to a log entry for its ids and fixed texts.
 pub(crate) const PART_BYTES: usize = 400;
 /// How far the rule of a scope may look back. The reviews of backlogs and the back-tests read that period.
@@ -579,8 +579,8 @@ mod tests {
     use super::*;
     use crate::definitions::fixtures::{assert_room, json};
     use crate::definitions::{All, Change, admit_and_apply};
-    use crate::device::Condition as IfMatch;
-    use crate::ids::{Etag, LogTime};
+    use crate::device::{Condition as IfMatch, DeviceRef};
+    use crate::ids::{Etag, GenerationId, LogTime};
     use crate::testing::object;
 
     fn text(text: &str) -> Value {
@@ -787,13 +787,20 @@ mod tests {
             (r#""when":"x""#, [400, 800, 24]),
             (
                 r#""when":"x","command":"go","toInput":"fans""#,
-                [6 * 400 + 32 * 260 + 4, 800, 24 + 10],
+                [6 * 400 + 32 * 270 + 4, 800, 24 + 10],
             ),
             (large, [10 * 400 + 15 + 12 + 10 + 3 * 7, 4 * 400 + 12, 240 + 23 + 649]),
         ] {
             let rule = read(members);
             assert_eq!([rule.action_bytes(), rule.ended_alarm_bytes(), rule.footprint()], expected);
         }
+    }
+
+    #[test]
+    fn the_size_of_a_found_target_includes_its_generation() {
+        let id = DeviceId::from_key(&format!("{0}/{0}", "d".repeat(128))).expect("a legal id");
+        let bytes = minicbor::to_vec(DeviceRef::new(id, GenerationId::new(u64::MAX)));
+        assert_eq!(bytes.expect("it fits into memory").len(), TARGET_BYTES_MAX);
     }
 
     #[test]
