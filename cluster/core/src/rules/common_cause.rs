@@ -6,18 +6,20 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::withdrawal;
 use crate::alarm::{Alarm, Common, DEVICE_REMOVED};
 use crate::definitions::{Definition, GroupBy, Rule};
-use crate::ids::{DeviceId, Etag, LogTime, Offset};
+use crate::ids::{DeviceId, Etag, LogTime, Offset, stable_hash};
 use crate::operations::{Decide, Gather, Verdict};
 use crate::outages::Outages;
 
 /// Devices that the alarm of a group names. All are counted.
 const NAMED_MAX: usize = 10;
+/// Further devices whose hashes it stores. At nine bytes each, they fit into one log entry.
+const UNNAMED_MAX: usize = 100_000;
 /// Alarms can be newer than the beginning of a survey, but not by more than this.
 const AHEAD_MS_MAX: u64 = 600_000;
 
@@ -154,7 +156,7 @@ impl Group {
             return Some((alarm.origin, Verdict::Escalate(severity)));
         }
         let wanted = wanted.filter(|_| terms.is_some()).unwrap_or_else(|| {
-            let common = Common { revision, count: 0, devices: Vec::new() };
+            let common = Common { revision, count: 0, devices: Vec::new(), unnamed: None };
             let reason = match &self.last_end {
                 _ if terms.is_none() => withdrawal(rules, alarm.origin),
                 _ if known.is_some_and(|known| self.has_lost_device(known)) => DEVICE_REMOVED,
@@ -170,12 +172,13 @@ impl Group {
     }
 
     /// Whether a device of the group's alarm has neither a held nor an ended alarm. A deletion removes both.
-    /// For a device that is not named, only the count shows that. The ended alarms of earlier recoveries can hide it.
     fn has_lost_device(&self, known: &Common) -> bool {
-        let is_held = |device: &DeviceId| self.held.iter().any(|held| held.device == *device);
-        let found = (self.held.len() + self.ended.len()) as u64;
-        found < known.count
-            || known.devices.iter().any(|device| !is_held(device) && !self.ended.contains(device))
+        let held = self.held.iter().map(|held| &held.device);
+        let found: BTreeSet<_> = held.chain(&self.ended).map(hash).collect();
+        let unnamed = known.unnamed.iter().flatten().copied();
+        // Beyond `UNNAMED_MAX`, only the count shows a loss.
+        (found.len() as u64) < known.count
+            || known.devices.iter().map(hash).chain(unnamed).any(|it| !found.contains(&it))
     }
 
     /// `None`: too few devices are concerned.
@@ -184,6 +187,8 @@ impl Group {
         let mut devices: Vec<_> = held.map(|held| held.device.clone()).collect();
         let count = devices.len() as u64;
         devices.sort_unstable();
+        let unnamed: Option<Vec<_>> = (devices.len() > NAMED_MAX)
+            .then(|| devices.iter().skip(NAMED_MAX).take(UNNAMED_MAX).map(hash).collect());
         devices.truncate(NAMED_MAX);
         let separator = if rule.text.is_empty() { "" } else { ": " };
         (count >= by.at_least.into()).then(|| {
@@ -191,7 +196,7 @@ impl Group {
                 severity: rule.severity,
                 text: format!("{count} devices{separator}{}", rule.text),
                 advice: rule.advice.clone(),
-                common: Common { revision, count, devices },
+                common: Common { revision, count, devices, unnamed },
             })
         })
     }
@@ -203,6 +208,10 @@ impl Group {
         });
         self.held.iter().filter(move |held| is_over && has_passed(wait_ms, held.raised, now))
     }
+}
+
+fn hash(device: &DeviceId) -> u64 {
+    stable_hash(device.as_str().bytes())
 }
 
 /// Also true for a time that a wrong clock has stamped. Waiting for it would hide an alarm.

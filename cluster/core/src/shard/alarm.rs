@@ -183,6 +183,9 @@ pub struct Common {
     /// The first of their devices.
     #[n(2)]
     pub devices: Vec<DeviceId>,
+    /// Hashes of the other devices, to notice the deletion of one. Events leave them out.
+    #[n(3)]
+    pub unnamed: Option<Vec<u64>>,
 }
 
 /// An action on an alarm, with its author and time.

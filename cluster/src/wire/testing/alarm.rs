@@ -52,8 +52,14 @@ fn response() -> impl Strategy<Value = Response> {
 }
 
 fn common() -> impl Strategy<Value = Common> {
-    (any::<[u64; 2]>(), prop::collection::vec(device_id(), 0..3))
-        .prop_map(|([revision, count], devices)| Common { revision, count, devices })
+    (any::<[u64; 2]>(), prop::collection::vec(device_id(), 0..3)).prop_map(
+        |([revision, count], devices)| Common {
+            revision,
+            count,
+            devices,
+            unnamed: Some(vec![count]),
+        },
+    )
 }
 
 fn told() -> impl Strategy<Value = Told> {

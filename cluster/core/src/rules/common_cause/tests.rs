@@ -48,6 +48,7 @@ impl Site {
             applied.outcome.expect("accepted");
             for item in applied.appended {
                 if let Item::Event(Event::AlarmChanged { step, alarm }) = item {
+                    assert_eq!(alarm.common().and_then(|it| it.unnamed.as_ref()), None);
                     told.push(format!("{device} {} {}", step.name(), alarm.text).trim().to_owned());
                 }
             }
@@ -264,6 +265,40 @@ fn a_common_alarm_notices_the_deletion_of_a_device_that_it_does_not_name() {
         assert_eq!(site.at(2), "@site=north cleared 11 devices");
         assert_eq!(site.reason(), reason);
     }
+}
+
+/// Eleven devices are a common cause. `a` to `l` were down, and `a` has recovered.
+fn large_site() -> Site {
+    let rules = vec![rule(&[("when", "x"), ("group", "{by:tags.site,atLeast:11}")])];
+    let mut site = Site { rules, ..Site::new() };
+    site.each("f g h i j k l m", Create { generation: GenerationId::new(1), spec: spec() });
+    site.fail("a b c d e f g h i j k l");
+    assert_eq!(site.at(1), "@site=north raised 12 devices");
+    site.decide("a", Verdict::Clear);
+    assert_eq!(site.at(2), "@site=north updated 11 devices");
+    site
+}
+
+#[test]
+fn an_earlier_recovery_neither_hides_nor_feigns_a_deletion_in_a_large_group() {
+    for (deleted, reason) in [("l", "device removed"), ("a", "")] {
+        let mut site = large_site();
+        site.decide("b", Verdict::Clear);
+        site.records.remove(&id(deleted));
+        assert_eq!(site.at(3), "@site=north cleared 11 devices");
+        assert_eq!(site.reason(), reason);
+    }
+}
+
+#[test]
+fn a_common_alarm_follows_an_exchange_of_devices_that_it_does_not_name() {
+    let mut site = large_site();
+    site.decide("l", Verdict::Clear);
+    site.fail("m");
+    assert_eq!([3, 4].map(|second| site.at(second)), ["@site=north updated 11 devices", ""]);
+    site.records.remove(&id("m"));
+    assert_eq!(site.at(5), "@site=north cleared 11 devices");
+    assert_eq!(site.reason(), "device removed");
 }
 
 #[test]

@@ -462,6 +462,9 @@ impl Subject<'_> {
     fn announce(&mut self, step: Step, mut alarm: Alarm) {
         // The list of targets can be long, and they may be in other scopes.
         alarm.pending_clear = None;
+        if let Grouping::Common(common) = &mut alarm.grouping {
+            common.unnamed = None;
+        }
         self.notify(Event::AlarmChanged { step, alarm: Arc::new(alarm) });
     }
 }

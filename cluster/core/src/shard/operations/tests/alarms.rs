@@ -110,7 +110,7 @@ fn a_second_report_of_the_hub_replaces_the_texts_without_an_event() {
 #[test]
 fn the_alarm_of_a_group_follows_its_revisions_and_ends_with_its_last_device() {
     let mut shard = Shard::with(&[]);
-    let common = |revision, count| Common { revision, count, devices: Vec::new() };
+    let common = |revision, count| Common { revision, count, devices: Vec::new(), unnamed: None };
     let gather = |revision, count, text: &str| {
         let (Raise { severity, advice, .. }, text) = (raise(), text.to_owned());
         let gather = Gather { severity, text, advice, common: common(revision, count) };
