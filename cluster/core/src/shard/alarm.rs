@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 
 use self::notices::Notices;
-use crate::device::DeviceRef;
 use crate::ids::{DeviceId, Etag, LogTime, Offset, ShardCount};
 use crate::named::named;
 use crate::refusal::Refusal;
+use crate::shard::device_ref::DeviceRef;
 
 /// Why an alarm is withdrawn although its rule is still enabled.
 pub(crate) const NO_LONGER_APPLIES: &str = "rule no longer applies";

@@ -21,6 +21,7 @@ use crate::provisioning::Registration;
 use crate::refusal::Refusal;
 use crate::secret::Secrets;
 use crate::shard::action::Control;
+pub use crate::shard::device_ref::DeviceRef;
 use crate::upload::Uploads;
 
 named! {
@@ -181,35 +182,6 @@ pub struct Device {
     /// `None`: its past was never cleaned.
     #[n(17)]
     pub past_start: Option<Box<PastStart>>,
-}
-
-/// The device or module that a planned change is for. Another identity may have its id when the change is applied.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct DeviceRef {
-    #[n(0)]
-    pub id: DeviceId,
-    /// `None`: any identity with this id.
-    #[n(1)]
-    pub generation: Option<GenerationId>,
-}
-
-impl DeviceRef {
-    pub fn new(id: DeviceId, generation: GenerationId) -> Self {
-        Self { id, generation: Some(generation) }
-    }
-
-    pub fn any(id: DeviceId) -> Self {
-        Self { id, generation: None }
-    }
-
-    /// Refuses a change if its device was deleted since the plan. `present`: the generation that has the id now.
-    pub fn check(&self, present: Option<GenerationId>) -> Result<(), Refusal> {
-        if self.generation.is_none() || self.generation == present {
-            Ok(())
-        } else {
-            Err(Refusal::not_found(&self.id))
-        }
-    }
 }
 
 /// Whether an update ended the live connection's right to send.

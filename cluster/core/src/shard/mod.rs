@@ -9,6 +9,7 @@ pub(crate) mod command;
 pub mod deletion;
 pub mod delivery;
 pub mod device;
+mod device_ref;
 pub(crate) mod effect;
 pub(crate) mod ending;
 pub mod event;
