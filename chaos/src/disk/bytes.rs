@@ -1,17 +1,16 @@
 //! The bytes of one file, with an undo log of all writes since its last sync.
 //!
-//! The current bytes are in an unlinked file in the backing folder, so reads are cheap and no file is left behind. Each write and
-//! each change of length adds a note with the bytes that it replaced; an append replaces none. A sync clears the notes. A power
-//! loss undoes them, newest first.
+//! Each write and each change of length adds a note with the bytes that it replaced; an append replaces none. A sync clears the
+//! notes. A power loss undoes them, newest first.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
+
+use super::content::Content;
 
 /// A disk writes a sector whole or not at all.
 const SECTOR_BYTES: u64 = 512;
@@ -19,7 +18,7 @@ const SECTOR_BYTES: u64 = 512;
 const NOTES_MAX: usize = 65_536;
 
 pub(super) struct Bytes {
-    file: File,
+    content: Content,
     length: u64,
     /// Oldest first.
     notes: VecDeque<Note>,
@@ -45,9 +44,8 @@ pub(super) struct Taken {
 }
 
 impl Bytes {
-    pub(super) fn new(folder: &Path) -> io::Result<Self> {
-        let file = tempfile::tempfile_in(folder)?;
-        Ok(Self { file, length: 0, notes: VecDeque::new(), is_doomed: false })
+    pub(super) fn new(folder: &Path) -> Self {
+        Self { content: Content::new(folder), length: 0, notes: VecDeque::new(), is_doomed: false }
     }
 
     pub(super) fn length(&self) -> u64 {
@@ -58,14 +56,14 @@ impl Bytes {
     pub(super) fn read(&self, offset: u64, size: u64) -> io::Result<Vec<u8>> {
         let size = size.min(self.length.saturating_sub(offset));
         let mut bytes = vec![0; usize::try_from(size).map_err(io::Error::other)?];
-        self.file.read_exact_at(&mut bytes, offset)?;
+        self.content.read_exact_at(&mut bytes, offset)?;
         Ok(bytes)
     }
 
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         let written = data.len() as u64;
         let old = self.read(offset, written)?;
-        self.file.write_all_at(data, offset)?;
+        self.content.write_all_at(data, offset)?;
         let length = self.length;
         self.length = length.max(offset + written);
         self.note(Note { offset, old, length, written });
@@ -77,7 +75,7 @@ impl Bytes {
             return Ok(());
         }
         let old = self.read(length, u64::MAX)?;
-        self.file.set_len(length)?;
+        self.content.set_len(length)?;
         let before = std::mem::replace(&mut self.length, length);
         self.note(Note { offset: length, old, length: before, written: 0 });
         Ok(())
@@ -121,8 +119,8 @@ impl Bytes {
                 taken.bytes -= note.keep_until(at);
                 taken.torn += 1;
             }
-            self.file.write_all_at(&note.old, note.offset)?;
-            self.file.set_len(note.length)?;
+            self.content.write_all_at(&note.old, note.offset)?;
+            self.content.set_len(note.length)?;
             self.length = note.length;
         }
         self.notes.clear();
@@ -133,8 +131,8 @@ impl Bytes {
     /// Flips a stored bit, for good.
     pub(super) fn flip(&mut self, byte: u64, bit: u8) -> io::Result<()> {
         let mut value = [0];
-        self.file.read_exact_at(&mut value, byte)?;
-        self.file.write_all_at(&[value[0] ^ (1 << (bit % 8))], byte)
+        self.content.read_exact_at(&mut value, byte)?;
+        self.content.write_all_at(&[value[0] ^ (1 << (bit % 8))], byte)
     }
 }
 
@@ -165,7 +163,7 @@ mod tests {
 
     fn bytes() -> (tempfile::TempDir, Bytes) {
         let folder = tempfile::tempdir().unwrap();
-        let bytes = Bytes::new(folder.path()).unwrap();
+        let bytes = Bytes::new(folder.path());
         (folder, bytes)
     }
 

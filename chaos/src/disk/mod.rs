@@ -9,6 +9,7 @@
 mod behaviour;
 mod block;
 mod bytes;
+mod content;
 mod mounted;
 mod rot;
 mod server;

@@ -40,7 +40,7 @@ fn is_root() -> bool {
 }
 
 impl Disk {
-    /// Mounts an empty disk at the existing folder `mountpoint`. Its data goes to unlinked files in `backing`.
+    /// Mounts an empty disk at the existing folder `mountpoint`. Large files go to unlinked files in `backing`.
     pub fn mount(mountpoint: &Path, backing: &Path) -> io::Result<Self> {
         let folder = fs::metadata(mountpoint)?;
         let owner = Owner { permissions: 0o755, user: folder.uid(), group: folder.gid() };

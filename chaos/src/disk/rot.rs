@@ -10,8 +10,7 @@ use super::behaviour::Flips;
 use super::block::is_block;
 use super::volume::Volume;
 
-/// File extensions of tables and of logs.
-pub(super) const TABLE: &str = "sst";
+/// The file extension of logs.
 const LOG: &str = "log";
 /// One in this many blocks is damaged until there are enough. The first blocks that are read are those that every start needs, so
 /// they should not all be hit.

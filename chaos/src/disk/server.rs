@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::behaviour::{Behaviour, Counters, Sync, Waiting, Writes};
 use super::block;
-use super::rot::{self, Rot};
+use super::rot::Rot;
 use super::volume::{Inode, Kind, Owner, Volume};
 
 /// The kernel must cache nothing, because a power loss changes the volume without telling it.
@@ -148,8 +148,7 @@ impl State {
         if let Some(rot) = &mut self.rot {
             let from = offset.saturating_sub(block::PRECEDING_BYTES as u64);
             let preceding = self.volume.file(number)?.read(from, offset - from)?;
-            let may_draw =
-                self.volume.has_extension(number, rot::TABLE) && !block::follows_filter(&preceding);
+            let may_draw = self.volume.is_table(number) && !block::follows_filter(&preceding);
             let is_spoilt = rot.spoil(number, may_draw, offset, &mut bytes);
             self.counters.flipped += u64::from(is_spoilt);
         }
@@ -160,7 +159,7 @@ impl State {
     /// asked for.
     fn open(&mut self, number: u64, access: OpenAccMode) -> Result<FopenFlags, Errno> {
         self.volume.open(number)?;
-        let is_table = self.volume.has_extension(number, rot::TABLE);
+        let is_table = self.volume.is_table(number);
         let is_direct = is_table && access == OpenAccMode::O_RDONLY;
         Ok(if is_direct { FopenFlags::FOPEN_DIRECT_IO } else { FopenFlags::empty() })
     }
@@ -482,11 +481,14 @@ impl Filesystem for Server {
         let own = [(OsStr::new("."), inode.0), (OsStr::new(".."), inode.0)];
         let held = entries.iter().map(|(name, number)| (name.as_os_str(), *number));
         for (next, (name, number)) in (1..).zip(own.into_iter().chain(held)) {
+            if next <= offset {
+                continue;
+            }
             let kind = match state.attributes(number) {
                 Ok(attributes) => attributes.kind,
                 Err(error) => return reply.error(error),
             };
-            if next > offset && reply.add(INodeNo(number), next, kind, name) {
+            if reply.add(INodeNo(number), next, kind, name) {
                 break;
             }
         }

@@ -25,6 +25,8 @@ use rand::rngs::StdRng;
 use super::bytes::Bytes;
 
 pub(super) const ROOT: u64 = 1;
+/// The file extension of tables.
+const TABLE: &str = "sst";
 
 /// How much unsynced data survives a power loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,8 @@ pub(super) struct Inode {
     pub(super) modified: SystemTime,
     /// Names that point to this inode.
     pub(super) links: u32,
+    /// Those of them that are names of tables.
+    table_links: u32,
     /// Changes in the journal that would give it a name again if undone.
     pins: u32,
     /// References that the kernel has: it may still use the number.
@@ -91,7 +95,7 @@ struct Binding {
 }
 
 impl Volume {
-    /// An empty volume. Its data goes to unlinked files in `folder`.
+    /// An empty volume. Large files go to unlinked files in `folder`.
     pub(super) fn new(folder: &Path, owner: Owner, now: SystemTime) -> Self {
         let root = Inode { lookups: 1, ..Inode::new(Kind::Directory(BTreeMap::new()), owner, now) };
         Self {
@@ -137,9 +141,9 @@ impl Volume {
         })
     }
 
-    /// Whether one of the file's names has this extension.
-    pub(super) fn has_extension(&self, number: u64, extension: &str) -> bool {
-        self.with_extension(extension).any(|found| found == number)
+    /// Whether one of the file's names is that of a table.
+    pub(super) fn is_table(&self, number: u64) -> bool {
+        self.inodes.get(&number).is_some_and(|inode| inode.table_links > 0)
     }
 
     /// The longest file with this extension, and its length.
@@ -194,7 +198,7 @@ impl Volume {
         owner: Owner,
         now: SystemTime,
     ) -> Result<u64, Errno> {
-        let bytes = Bytes::new(&self.folder)?;
+        let bytes = Bytes::new(&self.folder);
         self.enter(directory, name, Inode::new(Kind::File(bytes), owner, now))
     }
 
@@ -293,8 +297,10 @@ impl Volume {
 
     /// Points `name` to `target` and returns what it pointed to before.
     fn bind(&mut self, directory: u64, name: &OsStr, target: Option<u64>) -> Option<u64> {
+        let table_links = u32::from(Path::new(name).extension().is_some_and(|end| end == TABLE));
         if let Some(inode) = target.and_then(|target| self.inodes.get_mut(&target)) {
             inode.links += 1;
+            inode.table_links += table_links;
         }
         let Some(Inode { kind: Kind::Directory(entries), .. }) = self.inodes.get_mut(&directory)
         else {
@@ -306,6 +312,7 @@ impl Volume {
         };
         if let Some(inode) = before.and_then(|before| self.inodes.get_mut(&before)) {
             inode.links -= 1;
+            inode.table_links -= table_links;
         }
         before
     }
@@ -391,7 +398,16 @@ impl Volume {
 
 impl Inode {
     fn new(kind: Kind, owner: Owner, now: SystemTime) -> Self {
-        Self { kind, owner, modified: now, links: 0, pins: 0, lookups: 0, handles: 0 }
+        Self {
+            kind,
+            owner,
+            modified: now,
+            links: 0,
+            table_links: 0,
+            pins: 0,
+            lookups: 0,
+            handles: 0,
+        }
     }
 
     pub(super) fn length(&self) -> u64 {
