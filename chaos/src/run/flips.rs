@@ -33,11 +33,15 @@ const STORAGE_FAILED: i32 = 11;
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for a node to notice a flipped bit.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a node to answer at all. It has just been restarted.
+const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How a node reacts to flipped bits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Notice {
     Nothing,
+    /// It gives no status, for this reason.
+    Silent(String),
     /// Its process ended, with this exit code; `None` after a signal.
     Ended(Option<i32>),
     /// It stopped these groups, with the reason for each.
@@ -90,8 +94,9 @@ pub(super) async fn heal(site: &Site, nodes: &mut Nodes, node: usize) -> anyhow:
     let flipped = disk.counters().flipped;
     let begin = Instant::now();
     let notice = loop {
+        let waited = begin.elapsed();
         let notice = look(nodes, node).await?;
-        if flipped == 0 || notice != Notice::Nothing || begin.elapsed() > NOTICE_TIMEOUT {
+        if flipped == 0 || notice.is_final(waited) {
             break notice;
         }
         sleep(POLL).await;
@@ -102,7 +107,7 @@ pub(super) async fn heal(site: &Site, nodes: &mut Nodes, node: usize) -> anyhow:
         nodes.kill(node).await?;
         nodes.restart(node)?;
     }
-    let evidence = if notice == Notice::Nothing { 0 } else { flipped };
+    let evidence = if matches!(notice, Notice::Nothing | Notice::Silent(_)) { 0 } else { flipped };
     let detail = format!("{flipped} answers with a wrong bit: {}", notice.text());
     Ok(Seen::of(evidence, detail).complaining(notice.complaint(node, flipped)))
 }
@@ -113,13 +118,24 @@ async fn look(nodes: &mut Nodes, node: usize) -> anyhow::Result<Notice> {
     {
         return Ok(Notice::Ended(status.code()));
     }
-    let problems = nodes.admin().status_at(node).await.map(|status| problems(&status, node));
-    // A node that does not answer may be about to end, so keep waiting.
-    let problems = problems.unwrap_or_default();
+    let problems = match nodes.admin().status_at(node).await {
+        Ok(status) => problems(&status, node),
+        Err(error) => return Ok(Notice::Silent(format!("{error:#}"))),
+    };
     Ok(if problems.is_empty() { Notice::Nothing } else { Notice::Stopped(problems) })
 }
 
 impl Notice {
+    /// Whether the wait ends with this answer. `waited` is the time before the question.
+    fn is_final(&self, waited: Duration) -> bool {
+        match self {
+            Self::Nothing => waited > NOTICE_TIMEOUT,
+            // The node may still be starting, or be about to end.
+            Self::Silent(_) => waited > ANSWER_TIMEOUT,
+            Self::Ended(_) | Self::Stopped(_) => true,
+        }
+    }
+
     /// A violation by the node, if any, after this many reads with a flipped bit.
     fn complaint(&self, node: usize, flipped: u64) -> Option<String> {
         let node = node + 1;
@@ -134,7 +150,10 @@ impl Notice {
                 problems.join(", ")
             )),
             Self::Stopped(_) => None,
-            Self::Nothing if flipped == 0 => None,
+            Self::Nothing | Self::Silent(_) if flipped == 0 => None,
+            Self::Silent(why) => {
+                Some(format!("node {node} gives no status after a wrong bit: {why}"))
+            }
             Self::Nothing => Some(format!(
                 "node {node} goes on after {flipped} answers of its disk with a wrong bit"
             )),
@@ -144,6 +163,7 @@ impl Notice {
     fn text(&self) -> String {
         match self {
             Self::Nothing => "nothing was noticed".to_owned(),
+            Self::Silent(why) => format!("no status: {why}"),
             Self::Ended(code) => format!("the node ended with {code:?}"),
             Self::Stopped(problems) => format!("stopped {}", problems.join(", ")),
         }
@@ -318,6 +338,15 @@ mod tests {
         let complaint = Notice::Nothing.complaint(1, 3).expect("it has noticed nothing");
         assert!(complaint.contains("node 2 goes on after 3"), "{complaint}");
         assert_eq!(Notice::Nothing.complaint(1, 0), None, "it has read nothing wrong");
+    }
+
+    #[test]
+    fn a_node_without_a_status_is_asked_again_and_not_for_ever() {
+        let silent = Notice::Silent("it starts".to_owned());
+        assert!(Notice::Nothing.is_final(NOTICE_TIMEOUT * 2));
+        assert!(!silent.is_final(NOTICE_TIMEOUT * 2));
+        assert!(silent.is_final(ANSWER_TIMEOUT * 2));
+        assert!(silent.complaint(0, 1).is_some());
     }
 
     #[test]
