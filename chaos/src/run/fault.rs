@@ -7,6 +7,7 @@ use drover_proto::admin::ClusterStatus;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::backup::Copying;
@@ -121,7 +122,7 @@ pub(super) async fn install(site: &Site, nodes: &mut Nodes, draw: &Draw) -> anyh
         Nemesis::Partition => Links::of(site, node).cut_all(Cut::Silence).await,
         Nemesis::Reset => Links::of(site, node).cut_all(Cut::Reset).await,
         Nemesis::OneWay => Links::of(site, node).cut_one_way(random.random()).await,
-        Nemesis::Bridge => Links::of(site, node).cut_one(&mut random).await,
+        Nemesis::Bridge => Links::of(site, node).cut_one(nodes.count(), &mut random).await,
         Nemesis::Loss => {
             let percent = random.random_range(5..30);
             site.network().lose(node, percent).await?;
@@ -231,7 +232,8 @@ async fn cut_all_power(
     let all: Vec<usize> = (0..nodes.count()).collect();
     let named = files::named(nodes).await?;
     let seen = cut_power(site, nodes, &all, random).await?;
-    let lost = files::on_minority(&named, &files::folders(nodes));
+    let folders = files::folders(nodes);
+    let lost = spawn_blocking(move || files::on_minority(&named, &folders)).await?;
     Ok(seen.complaining(lost.map(|it| it.to_string())))
 }
 
@@ -340,8 +342,9 @@ impl<'a> Links<'a> {
         Ok(Seen::of(0, format!("nobody hears node {node}")))
     }
 
-    async fn cut_one(&self, random: &mut StdRng) -> anyhow::Result<Seen> {
-        let other = self.others[random.random_range(0..self.others.len())];
+    /// Cuts the link to another founder. The host of a node that joins is mostly empty.
+    async fn cut_one(&self, founders: usize, random: &mut StdRng) -> anyhow::Result<Seen> {
+        let other = (self.victim + random.random_range(1..founders)) % founders;
         self.network.cut(self.victim, &[other], Cut::Silence).await?;
         self.network.cut(other, &[self.victim], Cut::Silence).await?;
         Ok(Seen::of(0, format!("nodes {} and {}", self.victim + 1, other + 1)))

@@ -4,7 +4,7 @@
 //! real processes leave in real folders.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, DirEntry};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use serde::Serialize;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::plan::Plan;
@@ -28,12 +29,12 @@ use crate::peers::until_ok;
 use crate::promises::Violation;
 
 const FEW_DAYS: Age = Age { devices: 24, days: 6, filler_bytes: 20_000 };
-/// Each file stays open in the simulated disks, and each backup is verified in full. So the year is small.
+/// Each backup is verified in full. So the year is small.
 const YEAR: Age = Age { devices: 400, days: YEAR_DAYS, filler_bytes: 60_000 };
 const DAMAGED_AT_ONCE: usize = 4;
 /// The time for reading the manifests.
 const PATIENCE: Duration = Duration::from_mins(1);
-/// The most comparisons of the folders. Each reads all files, which slows the nodes' scrub.
+/// The most comparisons of the folders. Each copies all groups, which slows the nodes' scrub.
 const COMPARISONS_MAX: u32 = 120;
 
 /// The history at the end of a run.
@@ -69,13 +70,15 @@ impl Past {
     /// Call this when all faults have ended.
     pub(super) async fn check(&self, nodes: &Nodes) -> anyhow::Result<Files> {
         until_ok("a scrub begins", PATIENCE, async || nodes.admin().scrub().await).await?;
-        let (named, folders) = (named(nodes).await?, folders(nodes));
-        let (mut violations, begin) = (differences(&named, &folders), Instant::now());
+        let named = named(nodes).await?;
+        let mut violations = compare(nodes, named.clone(), |_| true).await?;
+        let begin = Instant::now();
         // Sealing continues, so only a difference that lasts counts.
         while !violations.is_empty() && begin.elapsed() < self.patience {
             sleep(self.patience / COMPARISONS_MAX).await;
-            let now = differences(&self::named(nodes).await?, &folders);
-            violations.retain(|old| now.iter().any(|new| new.subject == old.subject));
+            let old: BTreeSet<String> = violations.into_iter().map(|it| it.subject).collect();
+            let now = self::named(nodes).await?;
+            violations = compare(nodes, now, move |subject| old.contains(subject)).await?;
         }
         for node in 0..nodes.count() {
             let same = read(&self.aged, nodes, node).await.and_then(|items| {
@@ -133,24 +136,45 @@ pub(super) fn folders(nodes: &Nodes) -> Vec<PathBuf> {
     (0..nodes.count()).map(|node| history_in(&nodes.data(node))).collect()
 }
 
-/// The relative paths of all files in a node's folder of history.
-fn list(folder: &Path) -> BTreeSet<String> {
+/// All files in a node's folder of history, with their relative paths.
+fn list(folder: &Path) -> impl Iterator<Item = (String, DirEntry)> {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
-    let files = entries(folder.to_owned()).flat_map(|shard| entries(shard.path()));
-    files.filter_map(|it| Some(it.path().strip_prefix(folder).ok()?.to_str()?.to_owned())).collect()
+    let files = entries(folder.to_owned()).flat_map(move |shard| entries(shard.path()));
+    files.filter_map(move |file| {
+        let path = file.path().strip_prefix(folder).ok()?.to_str()?.to_owned();
+        Some((path, file))
+    })
 }
 
-/// Each node must have every named file intact, and nothing else.
-fn differences(named: &[HistoryFile], folders: &[PathBuf]) -> Vec<Violation> {
+/// Finds the [`differences`] on another thread, because a node closes the connection of a client that does not answer.
+async fn compare(
+    nodes: &Nodes,
+    named: Vec<HistoryFile>,
+    is_wanted: impl Fn(&str) -> bool + Send + 'static,
+) -> anyhow::Result<Vec<Violation>> {
+    let folders = folders(nodes);
+    Ok(spawn_blocking(move || differences(&named, &folders, is_wanted)).await?)
+}
+
+/// Each node must have every named file intact, and nothing else. `is_wanted` selects files by the subject of their violation.
+fn differences(
+    named: &[HistoryFile],
+    folders: &[PathBuf],
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<Violation> {
     let mut all = Vec::new();
     for (folder, node) in folders.iter().zip(1..) {
+        let subject = |path: &str| format!("{path} at node {node}");
         let mut add = |invariant, path: &str, seen: &str| {
-            all.push(Violation::new(invariant, format!("{path} at node {node}"), seen));
+            all.push(Violation::new(invariant, subject(path), seen));
         };
-        let mut others = list(folder);
+        let mut others: BTreeSet<String> = list(folder).map(|(path, _)| path).collect();
         for HistoryFile { name, .. } in named {
             let path = name.to_string();
             others.remove(&path);
+            if !is_wanted(&subject(&path)) {
+                continue;
+            }
             match fs::read(folder.join(&path)) {
                 Ok(bytes) if name.matches(&bytes) => {}
                 Ok(_) => add("H6 repair", &path, "it stays damaged"),
@@ -158,7 +182,9 @@ fn differences(named: &[HistoryFile], folders: &[PathBuf]) -> Vec<Violation> {
             }
         }
         for path in others {
-            add("H5 removal", &path, "no manifest names it");
+            if is_wanted(&subject(&path)) {
+                add("H5 removal", &path, "no manifest names it");
+            }
         }
     }
     all
@@ -168,21 +194,23 @@ fn differences(named: &[HistoryFile], folders: &[PathBuf]) -> Vec<Violation> {
 ///
 /// This compares only lengths, because the run may have flipped bits.
 pub(super) fn on_minority(named: &[HistoryFile], folders: &[PathBuf]) -> Option<Violation> {
-    let held = |folder: &PathBuf| -> Vec<(FileName, u64)> {
-        let file = |path: &String| {
-            let bytes = fs::metadata(folder.join(path)).ok()?.len();
+    let held = |folder: &PathBuf| -> BTreeSet<(FileName, u64)> {
+        let file = |(path, entry): (String, DirEntry)| {
+            let bytes = entry.metadata().ok()?.len();
             Some((path.trim_end_matches(".damaged").parse().ok()?, bytes))
         };
-        list(folder).iter().filter_map(file).collect()
+        list(folder).filter_map(file).collect()
     };
     let held: Vec<_> = folders.iter().map(held).collect();
     named.iter().find_map(|&HistoryFile { name, bytes, .. }| {
-        let serves = |&(other, length): &(FileName, u64)| {
+        let replaces = |&(other, _): &(FileName, u64)| {
             let is_alike = (other.shard, other.kind) == (name.shard, name.kind);
-            let replaces = other.version > name.version && other.overlaps(&name.offsets());
-            (other, length) == (name, bytes) || is_alike && replaces
+            is_alike && other.version > name.version && other.overlaps(&name.offsets())
         };
-        let copies = held.iter().filter(|files| files.iter().any(serves)).count();
+        let copies = held
+            .iter()
+            .filter(|files| files.contains(&(name, bytes)) || files.iter().any(replaces))
+            .count();
         let seen = format!("{copies} of {} nodes have it after a power cut", held.len());
         (2 * copies <= held.len()).then(|| Violation::new("H1 durable", name.to_string(), seen))
     })
@@ -198,7 +226,7 @@ pub(super) fn damage(
     random: &mut StdRng,
 ) -> anyhow::Result<usize> {
     let folder = history_in(&nodes.data(node));
-    let names = list(&folder).into_iter().filter_map(|path| path.parse::<FileName>().ok());
+    let names = list(&folder).filter_map(|(path, _)| path.parse::<FileName>().ok());
     let own = names.filter(|name| usize::from(name.sha256[31]) % nodes.count() == node);
     let chosen = own.choose_multiple(random, DAMAGED_AT_ONCE);
     for name in &chosen {
@@ -226,7 +254,7 @@ mod tests {
         let path = |node: usize, file: &HistoryFile| folders[node].join(file.name.to_string());
         let found = || {
             let seen: Vec<_> =
-                differences(&named, &folders).into_iter().map(|it| it.seen).collect();
+                differences(&named, &folders, |_| true).into_iter().map(|it| it.seen).collect();
             (seen.join(", "), on_minority(&named, &folders).is_some())
         };
         for (node, folder) in folders.iter().enumerate() {
@@ -242,5 +270,6 @@ mod tests {
         assert_eq!(found(), (both.to_owned(), true));
         fs::write(path(1, &file(2, "merged")), "merged").unwrap();
         assert_eq!(found(), (format!("{both}, no manifest names it"), false));
+        assert_eq!(differences(&named, &folders, |it| it.ends_with("node 1")).len(), 1);
     }
 }
