@@ -13,8 +13,9 @@ use super::files::Layout;
 use super::{HOST, NodeSetup, Nodes, READY_TIMEOUT, bootstrap_token, logs, spawn};
 use crate::peers::until_ok;
 
-/// A backup waits for leaders, and starts a copy again if its leader fails. This is longer than all of that takes.
-const TIMEOUT: Duration = Duration::from_mins(3);
+/// A backup waits for leaders, and starts a copy again if its leader fails. This is longer than all of that takes, even with
+/// the files of an hour.
+const TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Runs the command line against one node.
 #[derive(Debug, Clone)]

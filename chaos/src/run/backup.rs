@@ -165,6 +165,7 @@ pub(super) async fn restore_scheduled(
     let begin_ms = now().get() - begin.elapsed().as_millis() as u64;
     let run_ms = begin_ms..begin_ms + plan.workload.duration.as_millis() as u64;
     let Some((id, began_ms)) = last_whole(&listed, &run_ms) else {
+        tracing::warn!(?run_ms, %listed, "no scheduled backup of the run is whole");
         return Ok(Restored::default());
     };
     // Its start is by the clock of a node, and its end is unknown.

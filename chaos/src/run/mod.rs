@@ -144,14 +144,15 @@ async fn check_copies(
         return (faults, driven, Copies::default());
     }
     let shelf = site.shelf();
-    let restored = backup::restore(&shelf, nodes, plan.workload.shards, begin, &driven);
-    let (restored, files) = tokio::join!(restored, past.check(nodes));
-    let (restored, files) = (driven.note(restored), driven.note(files));
+    // This comes first, because the schedule goes on and prunes the backups of the run.
     let mut scheduled = None;
     if plan.has_schedule {
         let found = Box::pin(backup::restore_scheduled(&shelf, nodes, plan, begin, &driven)).await;
         scheduled = driven.note(found);
     }
+    let restored = backup::restore(&shelf, nodes, plan.workload.shards, begin, &driven);
+    let (restored, files) = tokio::join!(restored, past.check(nodes));
+    let (restored, files) = (driven.note(restored), driven.note(files));
     let (restored, files) = (restored.unwrap_or_default(), files.unwrap_or_default());
     (faults, driven, Copies { restored, scheduled, files })
 }
