@@ -190,8 +190,8 @@ fn overload(figures: &Figures) -> Vec<Claim> {
     vec![
         at_most("10,000 devices back after their node died", 30.0, back),
         at_most("peak memory for each device that comes back", 64.0, memory),
-        at_most("20,000 connections at full speed: leader changes", 0.0, elections),
-        at_most("20,000 connections at full speed: connections lost", 0.0, lost),
+        at_most("up to 20,000 connections at full speed: leader changes", 0.0, elections),
+        at_most("up to 20,000 connections at full speed: connections lost", 0.0, lost),
         at_least(surge::KEPT, 0.8, get(Row::Surge, surge::KEPT, TIMES)),
         none(surge::ELECTIONS),
         none(surge::LOST),

@@ -119,7 +119,7 @@ pub enum Row {
     Mailboxes,
     /// 10,000 devices connect to one node by TLS, and the node is killed: time and memory until all have reconnected.
     Herd,
-    /// 20,000 connections publish as fast as they can: throughput, and connections lost.
+    /// 20,000 connections, or as many as the limit on open files allows, publish as fast as they can: throughput, and losses.
     Overload,
     /// Three times the load that three nodes can take, during which 10,000 devices reconnect at once.
     Surge,
@@ -135,7 +135,7 @@ pub enum Row {
     Queries,
     /// A job that patches 100,000 twins, and telemetry meanwhile.
     Jobs,
-    /// Telemetry while older messages become segments.
+    /// Telemetry into six shards while older messages become segments.
     Sealing,
     /// Bytes per sealed message: of 1,000 devices with three kinds of bodies, and of nine devices over four weeks.
     Storage,

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use tokio::time::sleep;
 
 use super::figures::System;
-use super::hub::{DEVICES, SHARDS};
+use super::hub::DEVICES;
 use super::{Row, Sitting};
 use crate::http::{self, metric};
 use crate::load::{Kind, Payload, closed};
@@ -28,6 +28,8 @@ const PATIENCE: Duration = Duration::from_mins(10);
 /// Serving metrics takes CPU time too.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 const NODES: usize = 3;
+/// With the default number, hardly a shard fills a segment during the burst, so there would be nothing to postpone.
+const SHARDS: u32 = 6;
 
 pub(super) async fn all(sitting: &mut Sitting) {
     if sitting.options.wants(Row::Sealing) {
@@ -96,7 +98,7 @@ async fn load(setup: NodeSetup, duration: Duration) -> anyhow::Result<Loaded> {
 impl Loaded {
     /// The seconds that the nodes need to seal the rest. Sealing that falls behind would look cheap without them.
     ///
-    /// The nodes also wait for the last segment's period to end, so this counts their CPU time. Each seals on one thread.
+    /// The nodes also wait for the last segment's period to end, so this counts their CPU time, spread over the cores.
     async fn catch_up(&self) -> anyhow::Result<f64> {
         let before = self.nodes.usage()?.cpu;
         for node in 0..NODES {
