@@ -249,14 +249,13 @@ fn aged_hub(figures: &Figures) -> Vec<Claim> {
 fn storage(figures: &Figures) -> Vec<Claim> {
     use analysis::{FEW_PER_SHARD, FLEET_SIZES, SMALL_HUB_SIZES};
     let size = |metric| plain(figures.get(Row::Storage, Drover1, metric), " bytes");
-    let rate = |metric| figures.get(Row::Sealing, Drover3, metric);
-    let burst = ratio(rate(sealing::BURST), rate(sealing::WITHOUT));
+    let times = |metric| plain(figures.get(Row::Sealing, Drover3, metric), TIMES);
     vec![
         at_most("sealed message with four readings and a timestamp", 12.0, size(FLEET_SIZES[0])),
         at_most("sealed message, 340 devices", 12.0, size(FEW_PER_SHARD)),
         at_most("sealed message, nine devices every ten minutes", 40.0, size(SMALL_HUB_SIZES[0])),
-        at_least("a burst of telemetry that postpones sealing, to no sealing", 0.95, burst),
-        at_least(sealing::LASTING, 0.8, plain(rate(sealing::LASTING), TIMES)),
+        at_least(sealing::BURST_RATIO, 0.95, times(sealing::BURST_RATIO)),
+        at_least(sealing::LASTING, 0.8, times(sealing::LASTING)),
     ]
 }
 

@@ -13,8 +13,9 @@ use crate::load::{Kind, Payload, closed};
 use crate::nodes::{NodeSetup, Nodes};
 use crate::peers::until_ok;
 
-pub(super) const WITHOUT: &str = "a second, nothing is sealed";
-pub(super) const BURST: &str = "a second, in a burst that postpones sealing";
+const WITHOUT: &str = "a second, nothing is sealed";
+const BURST: &str = "a second, in a burst that postpones sealing";
+pub(super) const BURST_RATIO: &str = "a burst of telemetry that postpones sealing, to no sealing";
 pub(super) const LASTING: &str = "lasting telemetry while sealing keeps up, to no sealing";
 const SUSTAINED: &str = "a second, while sealing is too far behind to pause";
 const BURST_SEALED: &str = "% sealed when the burst ends";
@@ -38,31 +39,42 @@ pub(super) async fn all(sitting: &mut Sitting) {
     }
 }
 
-/// Each of the three loads takes a minute, so it runs once.
+/// The loads take turns, and a ratio compares the loads of one round.
 async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     // Sealing pauses between segments, so a short run would see only its work or only its pause.
     let duration = sitting.options.duration() * 5;
+    let mut rounds = Vec::new();
+    for _ in 0..sitting.options.repeats() {
+        rounds.push(round(duration).await?);
+    }
+    for (index, (metric, _)) in rounds.first().into_iter().flatten().enumerate() {
+        let values = rounds.iter().map(|figures| figures[index].1).collect();
+        sitting.add(Row::Sealing, System::Drover3, *metric, values);
+    }
+    Ok(())
+}
+
+async fn round(duration: Duration) -> anyhow::Result<[(&'static str, f64); 7]> {
     // Segments have their usual size.
     let soon = ("DROVER_STORAGE__SEAL_AFTER".to_owned(), "1s".to_owned());
     let sealing = NodeSetup { environment: vec![soon], ..NodeSetup::default() };
-    let Loaded { per_second: without, messages, seconds, .. } =
-        load(NodeSetup::default(), duration).await?;
     let Loaded { per_second: burst, percent_sealed: burst_sealed, .. } =
         load(sealing, duration).await?;
+    // The reference runs between the two loads that it is compared with.
+    let Loaded { per_second: without, messages, seconds, .. } =
+        load(NodeSetup::default(), duration).await?;
     let loaded = load(NodeSetup::default().sealing_soon(), duration).await?;
     let lasting =
         loaded.messages / (loaded.seconds + loaded.catch_up().await?) / (messages / seconds);
-    for (metric, value) in [
+    Ok([
         (WITHOUT, without),
         (BURST, burst),
+        (BURST_RATIO, burst / without),
         (BURST_SEALED, burst_sealed),
         (SUSTAINED, loaded.per_second),
         (SUSTAINED_SEALED, loaded.percent_sealed),
         (LASTING, lasting),
-    ] {
-        sitting.add(Row::Sealing, System::Drover3, metric, vec![value]);
-    }
-    Ok(())
+    ])
 }
 
 /// A cluster whose load has just ended.

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::ensure;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -44,20 +44,22 @@ pub async fn run<T>(plan: Plan, beside: impl Future<Output = T>) -> anyhow::Resu
 }
 
 async fn all(plan: &Plan, has_ended: &AtomicBool) -> anyhow::Result<f64> {
-    let (begun, tls, bytes) = (Instant::now(), plan.tls.without_resumption(), AtomicU64::new(0));
+    let (begun, tls) = (Instant::now(), plan.tls.without_resumption());
     let is_due = |number: &usize| *number < plan.least || !has_ended.load(Ordering::Relaxed);
+    // Each download is a task. The futures of one task share its budget, and some would starve until their handshake times out.
     let download = async |number: usize| {
         let address = plan.addresses[number % plan.addresses.len()];
-        one(&tls, address, &plan.paths[number % plan.paths.len()], plan.bytes).await?;
-        bytes.fetch_add(plan.bytes, Ordering::Relaxed);
-        anyhow::Ok(())
+        let path = plan.paths[number % plan.paths.len()].clone();
+        tokio::spawn(one(tls.clone(), address, path, plan.bytes)).await?
     };
     let downloads = stream::iter((0..).take_while(is_due)).map(download);
-    downloads.buffer_unordered(AT_ONCE.min(plan.paths.len())).try_collect::<()>().await?;
-    Ok(bytes.into_inner() as f64 / begun.elapsed().as_secs_f64())
+    let downloads = downloads.buffer_unordered(AT_ONCE.min(plan.paths.len()));
+    let sizes: Vec<u64> = downloads.try_collect().await?;
+    Ok(sizes.iter().sum::<u64>() as f64 / begun.elapsed().as_secs_f64())
 }
 
-async fn one(tls: &Tls, address: SocketAddr, path: &str, bytes: u64) -> anyhow::Result<()> {
+/// Returns the bytes of the body.
+async fn one(tls: Tls, address: SocketAddr, path: String, bytes: u64) -> anyhow::Result<u64> {
     let mut stream = BufReader::with_capacity(BUFFER_BYTES, tls.connect(address).await?);
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n").as_bytes()).await?;
     stream.flush().await?;
@@ -75,5 +77,5 @@ async fn one(tls: &Tls, address: SocketAddr, path: &str, bytes: u64) -> anyhow::
         stream.consume(length);
         received += length as u64;
     }
-    Ok(())
+    Ok(received)
 }

@@ -26,7 +26,9 @@ pub(super) struct History {
 
 impl History {
     pub(super) async fn start(traffic: Traffic) -> anyhow::Result<Self> {
-        let environment = vec![("DROVER_RETENTION__BYTES".to_owned(), "64GiB".to_owned())];
+        // On slow cores, a scan of ten million bodies outlasts the default `sql.time`.
+        let limits = [("DROVER_RETENTION__BYTES", "64GiB"), ("DROVER_SQL__TIME", "10m")];
+        let environment = limits.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         // The commit delay would raise the p99 without scans, and so hide their effect.
         let setup = NodeSetup { environment, ..NodeSetup::default() }.without_delay();
         Self::start_at(setup, traffic).await
