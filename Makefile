@@ -135,7 +135,7 @@ dist: release ## build an archive, a Debian package and an OCI image into target
 dist-test: dist ## install and run these packages; needs root
 	deploy/test $(DIST)
 
-bench: clients ## measure the release build for over two hours, write its tables and plots; resumes: make bench ARGS="--stop-after 90m"
+bench: clients ## measure the release build for over three hours, write its tables and plots; resumes: make bench ARGS="--stop-after 90m"
 	@.ci/setup bench
 	$(RELEASE_BUILD) --bins
 	$(RELEASE)/chaos bench $(ARGS)

@@ -49,7 +49,7 @@ async fn compare(sitting: &mut Sitting) -> anyhow::Result<()> {
     }
     for (index, (metric, _)) in rounds.first().into_iter().flatten().enumerate() {
         let values = rounds.iter().map(|figures| figures[index].1).collect();
-        sitting.add(Row::Sealing, System::Drover3, *metric, values);
+        sitting.add(Row::Sealing, System::Drover3, metric, values);
     }
     Ok(())
 }
