@@ -12,8 +12,12 @@ use tempfile::TempDir;
 
 use crate::users::Terminal;
 
-/// Runs a script against a node that seals at once, and delays no input.
 async fn search(script: &str) -> Result<()> {
+    search_with(script, &[]).await
+}
+
+/// Runs a script against a node that seals at once, and delays no input.
+async fn search_with(script: &str, more_settings: &[(&str, &str)]) -> Result<()> {
     let folders = [TempDir::new()?, TempDir::new()?];
     let [uploads, transfers] =
         folders.each_ref().map(|it| format!("file://{}", it.path().display()));
@@ -25,6 +29,7 @@ async fn search(script: &str) -> Result<()> {
         ("transfers.url", transfers.as_str()),
         ("uploads.url", uploads.as_str()),
     ];
+    let settings = [&settings, more_settings].concat();
     let nodes = Nodes::start_in(1, Layout { shards: 1, groups: 1 }, &settings).await?;
     let mut command = service_sdks::script(&nodes, 0, &format!("hostile/{script}"))?;
     command
@@ -62,7 +67,8 @@ async fn no_message_of_a_device_exhausts_the_node() -> Result<()> {
 #[needs("python:azure-iot-device", "python:grpcio-reflection")]
 #[tokio::test]
 async fn small_requests_do_not_decode_many_large_twins_at_once() -> Result<()> {
-    search("twins.py").await
+    // The last of 120 requests waits for all others. In a test build that takes two seconds of CPU, and over ten on a busy machine.
+    search_with("twins.py", &[("limits.request_timeout", "60s")]).await
 }
 
 #[tokio::test]
