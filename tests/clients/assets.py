@@ -241,7 +241,7 @@ def check_consumption(counters):
     assert all(it.any() for it in (is_reset & ~is_shallow, is_shallow, is_false, increase < 0)), "the seed lacks a kind of fall"
     local = pandas.to_datetime(steps.time, unit="s", utc=True).dt.tz_convert(ZONE).dt.tz_localize(None)
     for per, period in (("day", "D"), ("month", "M")):
-        bars = local.dt.to_period(period).dt.start_time.dt.tz_localize(ZONE).astype("int64") // 1_000_000
+        bars = local.dt.to_period(period).dt.start_time.dt.tz_localize(ZONE).dt.as_unit("ms").astype("int64")
         expected = steps.assign(time=bars).groupby(["device", "time"])[["increase", "resets", "incomplete"]].sum()
         found = sql(f"SELECT device, time, increase, resets, incomplete FROM consumption('kwh', '{per}', '{ZONE}', '2020-03-01 12:00+00', '2020-11-30 12:00+00')")
         found, expected = found.set_index(["device", "time"]).astype(float).align(expected.astype(float))

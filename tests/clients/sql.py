@@ -39,5 +39,7 @@ with psycopg.connect(**connection) as hub:
 
 engine = sqlalchemy.create_engine("postgresql+psycopg://", creator=lambda: psycopg.connect(**connection))
 frame = pandas.read_sql("SELECT time, value FROM readings WHERE name = 't' ORDER BY time", engine)
+# pandas 2 chooses nanoseconds, and pandas 3 microseconds.
+frame["time"] = frame["time"].dt.as_unit("ns")
 say("pandas", {"types": [str(kind) for kind in frame.dtypes], "mean": frame["value"].mean()})
 say("tables", sorted(sqlalchemy.inspect(engine).get_table_names()))

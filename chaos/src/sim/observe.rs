@@ -234,9 +234,9 @@ impl Observer {
                         self.claims.violate("I-34 readable", machine.number, group, seen);
                     }
                 }
-                self.look_at_durable_vote(node, &machine.disk, group);
             }
         }
+        self.look_at_durable_votes(machines);
         self.count_quorums(machines);
         self.claims.see_tails(&tails);
         standings
@@ -424,10 +424,16 @@ impl Observer {
         Ok(())
     }
 
-    fn look_at_durable_vote(&mut self, node: NodeId, disk: &SimulatedDisk, group: GroupId) {
-        let stored = disk.durable(Table::Log, &log_record::mark_key(group, Mark::Vote));
-        if let Ok(Some(vote)) = decoded::<record::Vote>(stored) {
-            self.claims.see_durable_vote(durable_replica(node, disk, group), group, vote);
+    /// Comes after the look at all machines, because the claims must know the leaders.
+    fn look_at_durable_votes(&mut self, machines: &[Machine]) {
+        for Machine { number, disk, .. } in machines {
+            let Some(node) = self.directory.node(*number) else { continue };
+            for group in (0..=self.plan.shards).filter_map(GroupId::from_number) {
+                let stored = disk.durable(Table::Log, &log_record::mark_key(group, Mark::Vote));
+                if let Ok(Some(vote)) = decoded::<record::Vote>(stored) {
+                    self.claims.see_durable_vote(durable_replica(node, disk, group), group, vote);
+                }
+            }
         }
     }
 
