@@ -275,7 +275,7 @@ impl Reader {
             let status = self.admin.status_at(self.node).await?;
             let problems = problems(&status, self.node);
             for shard in shards(&problems) {
-                // The request is refused while a replica of the shard is being rebuilt.
+                // The request is refused once the new replica runs.
                 if self.admin.rebuild(number, shard).await.is_ok() {
                     begun.insert(shard);
                 }

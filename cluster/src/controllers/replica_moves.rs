@@ -228,11 +228,18 @@ impl Way<'_> {
             if replicas.is_changing
                 || is_safe(self.group.replica(), &replicas, &wanted)
                     && history.is_safe_with(self.group, &wanted).await
+                    && self.is_current().await?
             {
                 change_voters(self.group, &replicas, wanted, Demoted::Leave).await?;
             }
         }
         Ok(Step::Again)
+    }
+
+    /// Whether the move still has this goal. This node may not know yet that another leader has ended it after a cancellation.
+    async fn is_current(&self) -> Result<bool, Error> {
+        let current = self.cluster.current_meta().await?;
+        Ok(current.membership.begun(self.shard).is_some_and(|it| it.id == self.moving.id))
     }
 
     /// A replica that is to vote and does not follow yet. `None` while moves are paused.

@@ -10,7 +10,7 @@ use drover_core::ids::{GroupId, LogTime, NodeId, ShardId};
 use drover_core::membership::{
     Departure, JoinToken, Joining, MembershipChange, MembershipRefusal, Rotation, Signer,
 };
-use drover_core::meta::MetaChange;
+use drover_core::meta::{Meta, MetaChange};
 
 use crate::clock::Clock;
 use crate::error::Error;
@@ -142,23 +142,38 @@ impl Cluster {
     /// Ends the drain of this node if it was drained for a restart. Any other drain, or a removal, continues.
     pub async fn end_restart(&self) -> Result<(), Error> {
         let node = self.shared.config.node;
-        let meta = self.meta().ok_or(Error::NotInitialized)?;
-        let Some(store) = meta.membership.stores.get(&node).copied() else { return Ok(()) };
-        // This changes nothing, but returns the current state. The local copy may be from before the stop.
-        let barrier = MetaChange::Membership(MembershipChange::Bind { node, store });
-        let current = self.propose_meta(barrier).await?;
+        // The local copy may be from before the stop.
+        let current = self.current_meta().await?;
         if current.membership.departures.get(&node) == Some(&Departure::Restarting) {
             self.undrain(node).await?;
         }
         Ok(())
     }
 
+    /// The meta state as its leader has it now. This costs an entry of the log. A node whose store is not yet noted answers its own
+    /// copy: it is new, and has no replicas.
+    pub(crate) async fn current_meta(&self) -> Result<Meta, Error> {
+        let node = self.shared.config.node;
+        let meta = self.meta().ok_or(Error::NotInitialized)?;
+        let Some(store) = meta.membership.stores.get(&node).copied() else {
+            return Ok(Meta::clone(&meta));
+        };
+        // This changes nothing but the version.
+        self.propose_meta(MetaChange::Membership(MembershipChange::Bind { node, store })).await
+    }
+
     /// Rebuilds a replica from the others that was stopped because its data cannot be trusted. Refused while another replica of
-    /// the shard's group moves, and with fewer than three replicas: its data may be needed.
+    /// the shard's group moves, and with fewer than three replicas: its data may be needed. A replica for which a move waits is
+    /// rebuilt only if it has stopped, so a repeated request discards no copy.
     pub async fn rebuild(&self, node: NodeId, shard: ShardId) -> Result<(), Error> {
         let meta = self.meta().ok_or(Error::NotInitialized)?;
         let shard = meta.group_of(shard);
         let replica = meta.replica(shard, node);
+        if meta.membership.begun(shard).is_some()
+            && !has_stopped(&self.status().await?, node, shard)
+        {
+            return Err(refused(MembershipRefusal::NoSuchMove { shard }));
+        }
         self.change_members(MembershipChange::Rebuild { shard, replica }).await
     }
 
@@ -208,6 +223,14 @@ impl Cluster {
             refused(MembershipRefusal::MemberNotFound { node: NodeId::new(number, 0) })
         })
     }
+}
+
+/// Whether the node reports a stopped replica, and does not run the group that begins with this shard.
+fn has_stopped(status: &ClusterStatus, node: NodeId, first: ShardId) -> bool {
+    status.nodes.iter().filter(|it| it.node == node).any(|it| {
+        let runs = it.summary.groups.iter().any(|view| view.group == GroupId::Shard(first));
+        it.summary.stopped_replica.is_some() && !runs
+    })
 }
 
 /// Whether every group keeps a majority without the node, and can restore its replicas.

@@ -285,6 +285,31 @@ async fn paused_moves_wait_and_cancelled_ones_leave_everything_as_it_was() {
 }
 
 #[tokio::test]
+async fn a_node_that_dies_while_its_replica_is_rebuilt_can_be_removed() {
+    let mut nodes = start(3, |_| {}).await;
+    let (alive, dead) = (nodes[0].cluster.clone(), NodeId::new(3, 0));
+    let publishing = Publishing::start(&alive).await;
+    alive.pause_moves().await.expect("a cluster");
+    let fourth = join(&mut nodes, 4).await;
+    alive.rebuild(dead, ShardId::FIRST).await.expect("two are left");
+    until("the new replica runs", async || {
+        let group = nodes[2].cluster.shared.groups.get(GroupId::Shard(ShardId::FIRST));
+        group.is_some_and(|group| group.replica() == ReplicaId::new(dead, 1))
+    })
+    .await;
+    alive.rebuild(dead, ShardId::FIRST).await.expect_err("a repeat must not discard the new one");
+    nodes.remove(2).cluster.stop(1_000).await;
+    until("it is removed", async || alive.remove(dead).await.is_ok()).await;
+    alive.resume_moves().await.expect("a cluster");
+    until("the fourth node has taken its place", async || {
+        let is_member = alive.meta().expect("a cluster").members.contains_key(&dead);
+        !is_member && share(&alive, fourth).await.0 == 4
+    })
+    .await;
+    publishing.check(&nodes).await;
+}
+
+#[tokio::test]
 async fn the_only_node_is_not_drained() {
     let node = single().await;
     let refused = node.cluster.drain(NodeId::new(1, 0)).await.expect_err("nobody else is there");

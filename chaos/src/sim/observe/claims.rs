@@ -271,10 +271,11 @@ impl Claims {
         if vote.term < before.term || (is_promise && (before.committed || vote != before)) {
             self.violate_of("I-32 monotone votes", replica, group, &seen);
         }
-        // The refusal of a pre-vote names the leader, and openraft stores that in the form of a vote.
+        // The refusal of a pre-vote names the leader, and openraft stores that in the form of a vote. Only that of a voter could count.
         let names_leader =
             self.leaders.get(&(group, vote.term)) == Some(&ReplicaId::from_u64(vote.node));
-        let is_cast = vote != before && !vote.committed && !names_leader;
+        let is_voter = self.newest_voters(group).is_some_and(|it| it.all().contains(&replica));
+        let is_cast = vote != before && !vote.committed && (is_voter || !names_leader);
         if is_cast && self.removed.contains(&replica.node()) {
             self.violate_of("I-35 removed for good", replica, group, &seen);
         }

@@ -330,8 +330,8 @@ mod tests {
         change(&mut meta, MembershipChange::SetReplicas(1));
         plan(&mut meta);
         let before = meta.placement.clone();
-        let (shard, id) = begun(&meta)[0];
         change(&mut meta, MembershipChange::CancelMoves);
+        let (shard, id) = begun(&meta)[0];
         assert_eq!(meta.voters(shard).len(), 3);
         change(&mut meta, MembershipChange::EndMove { shard, id });
         assert_eq!(meta.placement, before);

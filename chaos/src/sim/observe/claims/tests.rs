@@ -217,9 +217,12 @@ fn a_removed_node_may_store_the_leader_that_a_refusal_names() {
     claims.see_durable_vote(node(2), GROUP, vote(3, node(2).to_u64(), true));
     claims.see_removed(&BTreeSet::from([NodeId::new(2, 0)]));
     claims.see_leader(1, GROUP, 4, node(1));
-    claims.see_leader(1, GROUP, 5, node(1));
     claims.see_durable_vote(node(2), GROUP, vote(4, node(1).to_u64(), false));
-    assert_eq!(broken(&claims), [""; 0]);
-    claims.see_durable_vote(node(2), GROUP, vote(5, node(3).to_u64(), false));
-    assert_eq!(broken(&claims), ["I-35 removed for good"]);
+    assert_eq!(broken(&claims), ["I-35 removed for good"], "the vote of a voter may have counted");
+    claims.see_committed_voters(GROUP, 9, voters(&[1, 3]));
+    claims.see_leader(1, GROUP, 5, node(1));
+    claims.see_durable_vote(node(2), GROUP, vote(5, node(1).to_u64(), false));
+    assert_eq!(broken(&claims).len(), 1);
+    claims.see_durable_vote(node(2), GROUP, vote(6, node(3).to_u64(), false));
+    assert_eq!(broken(&claims), ["I-35 removed for good"; 2]);
 }

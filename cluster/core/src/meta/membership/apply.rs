@@ -3,13 +3,23 @@
 use super::departures::{depart, forget, recover};
 use super::groups::{end_split, plan_split, regroup};
 use super::joins::{add_token, bind, join, set_address, set_signer, set_zone};
-use super::replicas::{begin_moves, end_move, plan_moves, rebuild};
+use super::replicas::{begin_moves, bypass_removed, cancel_moves, end_move, plan_moves, rebuild};
 use super::{MembershipChange, MembershipRefusal, rotation};
 use crate::ids::LogTime;
 use crate::meta::Meta;
 
 /// Applies one change. A refusal changes nothing.
 pub(crate) fn apply(
+    meta: &mut Meta,
+    change: &MembershipChange,
+    at: LogTime,
+) -> Result<(), MembershipRefusal> {
+    dispatch(meta, change, at)?;
+    bypass_removed(meta);
+    Ok(())
+}
+
+fn dispatch(
     meta: &mut Meta,
     change: &MembershipChange,
     at: LogTime,
@@ -50,11 +60,7 @@ pub(crate) fn apply(
             Ok(())
         }
         MembershipChange::CancelMoves => {
-            meta.membership.is_paused = true;
-            meta.membership.drop_plan();
-            // A rebuild cannot be cancelled: the replica that it replaces is void already.
-            let moves = meta.membership.moves.values_mut();
-            moves.filter(|m| m.from != Some(m.to)).for_each(|m| m.is_cancelled = true);
+            cancel_moves(meta);
             Ok(())
         }
         MembershipChange::Rebuild { shard, replica } => rebuild(meta, *shard, *replica, at),

@@ -80,7 +80,7 @@ pub enum MembershipChange {
     },
     #[n(11)]
     PauseMoves(#[n(0)] bool),
-    /// Cancels the moves that are not done yet, and pauses.
+    /// Cancels the moves that are not done yet, and pauses. Rebuilds and moves from a removed node are only paused.
     #[n(12)]
     CancelMoves,
     /// The data of a replica cannot be trusted: it starts again, empty, on the same node.

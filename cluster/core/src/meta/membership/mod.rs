@@ -12,6 +12,8 @@ mod joins;
 mod refusal;
 mod replicas;
 mod rotation;
+#[cfg(test)]
+mod search;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -59,7 +59,7 @@ refusals! {
             "node {node} still has replicas: wait until they have moved to other nodes";
         NoSuchMove { shard: ShardId }
             => Conflict, "NO_SUCH_MOVE",
-            "this move of shard {shard} has ended, or another one has replaced it";
+            "shard {shard} has no such move or replica now. A rebuild needs three replicas, and waits for other moves and splits of the group: see drover cluster status --groups";
         NoSuchSplit { shard: ShardId }
             => Precondition, "NO_SUCH_SPLIT",
             "no group can be split at shard {shard}: name a shard of the cluster that is not the first of its group";

@@ -6,7 +6,7 @@ use super::{Departure, Membership, MembershipRefusal, Move, PlannedMove};
 use crate::ids::{LogTime, NodeId, ReplicaId, ShardId};
 use crate::meta::Meta;
 
-/// A damaged replica is rebuilt only if the placement has at least this many: without it the others are still a majority.
+/// A damaged replica is rebuilt only if the group is to have at least this many: without it the others are still a majority.
 const REPLICAS_TO_REBUILD_MIN: usize = 3;
 
 impl Meta {
@@ -96,9 +96,56 @@ pub(super) fn end_move(meta: &mut Meta, shard: ShardId, id: u64) -> Result<(), M
     Ok(())
 }
 
+pub(super) fn cancel_moves(meta: &mut Meta) {
+    meta.membership.is_paused = true;
+    meta.membership.drop_plan();
+    // A rebuild cannot be cancelled: the replica that it replaces is void already.
+    let is_open = |m: &&mut Move| m.from != Some(m.to) && !m.is_cancelled;
+    for under_way in meta.membership.moves.values_mut().filter(is_open) {
+        (under_way.id, under_way.is_cancelled) = (meta.version, true);
+    }
+}
+
+/// Changes the moves that would wait for a removed node for ever.
+///
+/// | removed | the move |
+/// |---|---|
+/// | the source | goes on even if it was cancelled, because the source may have lost its vote already |
+/// | the target | is cancelled |
+/// | both, as in a rebuild | only removes the source. A later move adds a replica |
+pub(super) fn bypass_removed(meta: &mut Meta) {
+    let is_removed = |node: NodeId| meta.membership.is_leaving(node);
+    let mut changed = Vec::new();
+    for (shard, before) in meta.membership.moves.iter().filter(|(_, m)| m.began.is_some()) {
+        let placed = meta.placed(*shard);
+        let keeper = placed.iter().copied().find(|node| !is_removed(*node));
+        let lacks_target = is_removed(before.to) && !before.only_leaves(placed);
+        let (to, is_cancelled) = match (before.from.is_some_and(is_removed), lacks_target, keeper) {
+            (true, false, _) => (before.to, false),
+            (false, true, _) => (before.to, true),
+            (true, true, Some(keeper)) => (keeper, false),
+            (true, true, None) | (false, false, _) => continue,
+        };
+        if (to, is_cancelled) != (before.to, before.is_cancelled) {
+            changed.push((
+                *shard,
+                before.to,
+                Move { id: meta.version, to, is_cancelled, ..*before },
+            ));
+        }
+    }
+    for (shard, former_target, after) in changed {
+        if after.to != former_target {
+            meta.membership.retire(shard, former_target);
+        }
+        meta.membership.moves.insert(shard, after);
+    }
+}
+
 /// Refused while another replica of the shard moves, or if there are too few: the data of this one may still be needed.
 ///
 /// It replaces a move that has not begun. That move may wait for the rebuild of a split-off group, which waits for this replica.
+/// If a move is waiting for this replica, it begins again with an empty one.
 pub(super) fn rebuild(
     meta: &mut Meta,
     shard: ShardId,
@@ -107,17 +154,20 @@ pub(super) fn rebuild(
 ) -> Result<(), MembershipRefusal> {
     let node = replica.node();
     let placed = meta.placed(shard);
-    let begins = meta.group_of(shard) == shard
-        && meta.membership.begun(shard).is_none()
+    let is_possible = meta.group_of(shard) == shard
         && meta.splitting(shard).is_none()
         && meta.replica(shard, node) == replica
-        && placed.contains(&node)
-        && placed.len() >= REPLICAS_TO_REBUILD_MIN;
-    if !begins {
-        return Err(MembershipRefusal::NoSuchMove { shard });
-    }
-    let (id, from) = (meta.version, Some(node));
-    let begun = Move { id, from, to: node, is_cancelled: false, began: Some(at) };
+        && meta.voters(shard).len() >= REPLICAS_TO_REBUILD_MIN;
+    let (id, began) = (meta.version, Some(at));
+    let begun = match meta.membership.begun(shard) {
+        None if is_possible && placed.contains(&node) => {
+            Move { id, from: Some(node), to: node, is_cancelled: false, began }
+        }
+        Some(under_way) if is_possible && under_way.awaited(placed) == Some(node) => {
+            Move { id, began, ..*under_way }
+        }
+        _ => return Err(MembershipRefusal::NoSuchMove { shard }),
+    };
     meta.membership.moves.insert(shard, begun);
     meta.membership.retire(shard, node);
     Ok(())

@@ -114,7 +114,7 @@ pub enum Departure {
 /// A replica that moves.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Move {
-    /// The version of the state in which it was planned. Distinguishes it from other moves of the shard.
+    /// The version of the state in which the move got its present goal. So a leader that has reached an earlier goal cannot end it.
     #[n(0)]
     pub id: u64,
     /// The node that gives up its replica. `None`: the shard has too few replicas. Equal to `to`: a damaged replica is rebuilt.
@@ -138,6 +138,11 @@ impl Move {
             Some(place) => placed[place] = self.to,
             None => placed.push(self.to),
         }
+    }
+
+    /// The node whose replica may have to catch up: the target, or the source if the move is cancelled.
+    pub(crate) fn awaited(&self, placed: &[NodeId]) -> Option<NodeId> {
+        if self.is_cancelled { self.from } else { (!self.only_leaves(placed)).then_some(self.to) }
     }
 
     /// Whether a replica is removed and none comes in its place.

@@ -357,6 +357,9 @@ fn a_cancelled_move_leaves_the_placement_and_what_it_had_copied_is_void() {
     change(&mut state, MembershipChange::CancelMoves).expect("always");
     assert!(of(state.as_ref()).membership.is_paused);
     assert_eq!(of(state.as_ref()).voters(shard), before);
+    let late = change(&mut state, MembershipChange::EndMove { shard, id });
+    late.expect_err("its sender has given the target a vote");
+    let id = of(state.as_ref()).membership.moves[&shard].id;
     change(&mut state, MembershipChange::EndMove { shard, id }).expect("it is under way");
     assert_eq!(of(state.as_ref()).placement[&shard], [node(1), node(2), node(3)]);
     assert_eq!(of(state.as_ref()).replica(shard, node(4)), ReplicaId::new(node(4), 1));
@@ -384,6 +387,44 @@ fn one_damaged_replica_of_three_is_rebuilt_under_a_new_id_and_a_second_waits() {
     assert_eq!(of(state.as_ref()).placement[&shard], placed);
     assert_eq!(of(state.as_ref()).replica(shard, node(2)), rebuilt);
     assert_eq!(change(&mut state, rebuild(2, 0)), refusal, "that one is gone already");
+}
+
+#[test]
+fn a_replica_that_is_damaged_while_it_arrives_is_copied_again() {
+    let shard = ShardId::FIRST;
+    let rebuild = |replica| MembershipChange::Rebuild { shard, replica };
+    let refusal = Err(MembershipRefusal::NoSuchMove { shard });
+    let [first, second, third] = [0, 1, 2].map(|it| ReplicaId::new(node(4), it));
+    let voters = BTreeSet::from([ReplicaId::first(node(2)), ReplicaId::first(node(3)), third]);
+    let moving = &mut Some(placed_on(&[1, 2, 3]));
+    begin(moving, 1, 4);
+    change(moving, rebuild(first)).expect("the move brings it");
+    let rebuilding = &mut Some(placed_on(&[4, 2, 3]));
+    change(rebuilding, rebuild(first)).expect("it is placed");
+    for state in [moving, rebuilding] {
+        let id_of = |state: &Option<Meta>| of(state.as_ref()).membership.moves[&shard].id;
+        let former = id_of(state);
+        assert_eq!(change(state, rebuild(first)), refusal, "that one is gone already");
+        change(state, rebuild(second)).expect("it arrives");
+        assert_eq!(change(state, MembershipChange::EndMove { shard, id: former }), refusal);
+        let id = id_of(state);
+        change(state, MembershipChange::EndMove { shard, id }).expect("it is under way");
+        assert_eq!(of(state.as_ref()).voters(shard), voters);
+    }
+}
+
+#[test]
+fn a_replica_for_which_its_move_does_not_wait_is_not_rebuilt() {
+    let shard = ShardId::FIRST;
+    let cancelled = &mut Some(placed_on(&[1, 2, 3]));
+    begin(cancelled, 1, 4);
+    change(cancelled, MembershipChange::CancelMoves).unwrap();
+    let removing = &mut Some(placed_on(&[1, 2, 3, 4]));
+    begin(removing, 1, 4);
+    for state in [cancelled, removing] {
+        let rebuild = MembershipChange::Rebuild { shard, replica: ReplicaId::first(node(4)) };
+        assert_eq!(change(state, rebuild), Err(MembershipRefusal::NoSuchMove { shard }));
+    }
 }
 
 #[test]
