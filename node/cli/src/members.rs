@@ -52,7 +52,7 @@ pub(crate) enum Moves {
     Pause,
     /// Continue after a pause.
     Resume,
-    /// Cancel unfinished moves, and pause.
+    /// Cancel unfinished moves, and pause. Rebuilds and moves from a removed node are only paused.
     Cancel,
 }
 

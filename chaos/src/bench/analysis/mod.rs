@@ -102,7 +102,7 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
     sitting.add(row, drover, SQL_BUCKETS, p50(&sql_buckets(&history).await?));
     let statement =
         format!("SELECT device, avg(value) FROM readings WHERE name = '{READING}' GROUP BY device");
-    // A scan of all bodies takes about a minute.
+    // A scan of all bodies takes minutes, so it runs once.
     let often = MEANS_ASKED * sitting.options.repeats();
     for (metric, statement, rows, times) in
         [(MEANS, &*statement, devices, often), (BODIES, SCAN, 1, 1)]
