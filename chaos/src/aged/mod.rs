@@ -1,4 +1,4 @@
-//! Gives a new cluster a year of history within minutes (`docs/internals/performance.md`, "An aged hub").
+//! Gives a new cluster a year of history within minutes (`docs/internals/benchmark-method.md`, "An aged hub").
 //!
 //! The history is written once, into a store of its own ([`days`]). Each node is then stopped, and gets those records and links to
 //! those files ([`install`]).

@@ -137,7 +137,7 @@ pub(super) fn tables(results: &Results) -> String {
     let figures = results.figures();
     let mut parts = vec![
         format!(
-            "# All benchmark results\n\n`make bench` writes this page. [Performance]({SUMMARY}) explains the method."
+            "# All benchmark results\n\n`make bench` writes this page. See also the [summary]({SUMMARY}) and the [method](benchmark-method.md)."
         ),
         origin(results, &figures),
     ];
