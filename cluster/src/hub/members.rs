@@ -15,7 +15,7 @@ use drover_core::meta::{Meta, MetaChange};
 use crate::clock::Clock;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::status::ClusterStatus;
+use crate::hub::status::{ClusterStatus, ShardStatus};
 use crate::storage;
 
 impl Cluster {
@@ -163,16 +163,20 @@ impl Cluster {
     }
 
     /// Rebuilds a replica from the others that was stopped because its data cannot be trusted. Refused while another replica of
-    /// the shard's group moves, and with fewer than three replicas: its data may be needed. A replica for which a move waits is
-    /// rebuilt only if it has stopped, so a repeated request discards no copy.
+    /// the shard's group moves, with fewer than three replicas, and unless the others that answer are a majority: its data may be
+    /// needed. A replica for which a move waits is rebuilt only if it has stopped, so a repeated request discards no copy.
     pub async fn rebuild(&self, node: NodeId, shard: ShardId) -> Result<(), Error> {
         let meta = self.meta().ok_or(Error::NotInitialized)?;
         let shard = meta.group_of(shard);
         let replica = meta.replica(shard, node);
-        if meta.membership.begun(shard).is_some()
-            && !has_stopped(&self.status().await?, node, shard)
-        {
+        let status = self.status().await?;
+        if meta.membership.begun(shard).is_some() && !has_stopped(&status, node, shard) {
             return Err(refused(MembershipRefusal::NoSuchMove { shard }));
+        }
+        // The meta group refuses a smaller group, and its reason is the better one.
+        if meta.voters(shard).len() > 2 {
+            let mut rows = status.shards.iter().filter(|row| row.shard == Some(shard));
+            rows.try_for_each(|row| check_majority_without(row, node))?;
         }
         self.change_members(MembershipChange::Rebuild { shard, replica }).await
     }
@@ -235,24 +239,22 @@ fn has_stopped(status: &ClusterStatus, node: NodeId, first: ShardId) -> bool {
 
 /// Whether every group keeps a majority without the node, and can restore its replicas.
 fn check_removal(status: &ClusterStatus, node: NodeId) -> Result<(), Error> {
-    let alive: BTreeSet<NodeId> =
-        status.nodes.iter().filter(|node| node.reachable).map(|node| node.node).collect();
-    if alive.contains(&node) && status.meta.holds_replicas(node) {
+    let is_alive = status.nodes.iter().any(|it| it.node == node && it.reachable);
+    if is_alive && status.meta.holds_replicas(node) {
         return Err(refused(MembershipRefusal::IsAlive { node }));
     }
-    for shard in status.groups() {
-        let voters: BTreeSet<NodeId> = shard.replicas.iter().map(|(node, ..)| *node).collect();
-        if !voters.contains(&node) {
-            continue;
-        }
-        let answering = |(voter, _, problem): &&(NodeId, Option<u64>, String)| {
-            *voter != node && alive.contains(voter) && problem.is_empty()
-        };
-        let left = shard.replicas.iter().filter(answering).count();
-        if left * 2 <= voters.len() {
-            let group = shard.shard.map_or(GroupId::Meta, GroupId::Shard);
-            return Err(refused(MembershipRefusal::LosesQuorum { group, left }));
-        }
+    let votes = |row: &&ShardStatus| row.replicas.iter().any(|(voter, ..)| *voter == node);
+    status.groups().filter(votes).try_for_each(|row| check_majority_without(row, node))
+}
+
+/// Whether a majority of the group's voters runs and answers at other nodes.
+fn check_majority_without(row: &ShardStatus, node: NodeId) -> Result<(), Error> {
+    let voters: BTreeSet<NodeId> = row.replicas.iter().map(|(voter, ..)| *voter).collect();
+    let others = row.replicas.iter().filter(|(voter, ..)| *voter != node);
+    let left = others.filter(|(.., problem)| problem.is_empty()).count();
+    if left * 2 <= voters.len() {
+        let group = row.shard.map_or(GroupId::Meta, GroupId::Shard);
+        return Err(refused(MembershipRefusal::LosesQuorum { group, left }));
     }
     Ok(())
 }

@@ -100,10 +100,15 @@ fn shard_status(
         };
         (*node, *matched, problem.to_owned())
     };
+    // A follower names its last leader until another is elected. Without a majority, that never happens.
+    let denies = |leader: &NodeId| {
+        matches!(summaries.get(leader), Some(Some(_)))
+            && !views.iter().any(|(of, view)| of == leader && view.leader == Some(*leader))
+    };
     ShardStatus {
         shard,
         group,
-        leader: best.leader,
+        leader: best.leader.filter(|leader| !denies(leader)),
         term: best.term,
         committed_index: best.committed_index,
         replicas: best.replicas.iter().map(replica).collect(),
@@ -309,6 +314,23 @@ mod tests {
         let nodes =
             [node(1, 1, vec![file.clone()]), node(2, 2, vec![file]), node(3, 1, Vec::new())];
         assert_eq!(fetching(&nodes, &[row(0, [1, 2]), row(1, [2, 3])]), [id(2), id(3)]);
+    }
+
+    #[test]
+    fn a_node_that_says_it_does_not_lead_is_not_shown_as_the_leader() {
+        let leader_if = |answer: Option<Vec<GroupSummary>>| {
+            let answers = [(1, answer), (2, Some(vec![view(0..1, 1, false)]))];
+            let summaries = BTreeMap::from(answers.map(|(node, groups)| {
+                let summary = groups.map(|groups| NodeSummary { groups, ..NodeSummary::default() });
+                (NodeId::new(node, 0), summary)
+            }));
+            shard_status(Some(shard(0)), Some(shard(0)), &summaries).leader.map(NodeId::number)
+        };
+        assert_eq!(leader_if(Some(Vec::new())), None, "its replica has stopped");
+        let empty = GroupSummary { leader: None, term: 0, ..view(0..1, 1, false) };
+        assert_eq!(leader_if(Some(vec![empty])), None, "its replica is being rebuilt");
+        assert_eq!(leader_if(Some(vec![view(0..1, 1, false)])), Some(1), "it was just elected");
+        assert_eq!(leader_if(None), Some(1), "perhaps only this node cannot reach it");
     }
 
     #[test]

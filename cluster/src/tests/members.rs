@@ -310,6 +310,19 @@ async fn a_node_that_dies_while_its_replica_is_rebuilt_can_be_removed() {
 }
 
 #[tokio::test]
+async fn no_replica_is_rebuilt_while_the_others_are_no_majority() {
+    let mut nodes = start(3, |_| {}).await;
+    let cluster = nodes[0].cluster.clone();
+    nodes.remove(2).cluster.stop(1_000).await;
+    until("the meta group has a leader", async || cluster.current_meta().await.is_ok()).await;
+    for node in [1, 2].map(|number| NodeId::new(number, 0)) {
+        let refusal = cluster.rebuild(node, ShardId::FIRST).await.expect_err("one would be left");
+        assert!(refusal.to_string().contains("would lose its quorum"), "{refusal}");
+    }
+    assert!(is_at_rest(&cluster));
+}
+
+#[tokio::test]
 async fn the_only_node_is_not_drained() {
     let node = single().await;
     let refused = node.cluster.drain(NodeId::new(1, 0)).await.expect_err("nobody else is there");

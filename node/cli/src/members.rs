@@ -120,7 +120,7 @@ pub(crate) async fn moves(
         }
         Moves::Cancel => {
             client.call(CancelMovesRequest {}).await?;
-            said(out, "Moves are cancelled and paused: drover cluster moves resume plans anew")
+            said(out, "Moves are cancelled where possible, and paused: drover cluster moves resume")
         }
     }
 }
