@@ -20,6 +20,8 @@ use crate::outages::Outages;
 const NAMED_MAX: usize = 10;
 /// Further devices whose hashes it stores. At nine bytes each, they fit into one log entry.
 const UNNAMED_MAX: usize = 100_000;
+/// Why an alarm with more devices than that has ended, if nothing else is known.
+const TOO_MANY: &str = "too many devices to rule out a removal";
 /// Alarms can be newer than the beginning of a survey, but not by more than this.
 const AHEAD_MS_MAX: u64 = 600_000;
 
@@ -160,7 +162,10 @@ impl Group {
             let reason = match &self.last_end {
                 _ if terms.is_none() => withdrawal(rules, alarm.origin),
                 _ if known.is_some_and(|known| self.has_lost_device(known)) => DEVICE_REMOVED,
-                Some((at, reason)) if *at >= alarm.raised => reason,
+                Some((at, reason)) if *at >= alarm.raised && !reason.is_empty() => reason,
+                _ if known.is_some_and(|it| it.count > (NAMED_MAX + UNNAMED_MAX) as u64) => {
+                    TOO_MANY
+                }
                 Some(_) | None => "",
             };
             let (text, advice) = (reason.to_owned(), String::new());
@@ -176,7 +181,7 @@ impl Group {
         let held = self.held.iter().map(|held| &held.device);
         let found: BTreeSet<_> = held.chain(&self.ended).map(hash).collect();
         let unnamed = known.unnamed.iter().flatten().copied();
-        // Beyond `UNNAMED_MAX`, only the count shows a loss.
+        // Beyond `UNNAMED_MAX`, only the count shows a loss, and earlier recoveries can make up for it.
         (found.len() as u64) < known.count
             || known.devices.iter().map(hash).chain(unnamed).any(|it| !found.contains(&it))
     }

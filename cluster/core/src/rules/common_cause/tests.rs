@@ -291,6 +291,27 @@ fn an_earlier_recovery_neither_hides_nor_feigns_a_deletion_in_a_large_group() {
 }
 
 #[test]
+fn a_group_that_is_too_large_for_its_hashes_ends_without_claiming_a_recovery() {
+    for (count, reason) in [(100_010, "device removed"), (100_011, TOO_MANY)] {
+        // The devices with these numbers have copies of the alarm of `a`.
+        let round = |site: &mut Site, numbers: std::ops::Range<u32>| {
+            let (mut survey, records) = (site.survey(), &site.records[&id("a")]);
+            let alarm = &records.alarms.as_ref().expect("loaded")["warm"];
+            numbers.for_each(|number| survey.add(id(&format!("z{number:06}")), alarm.clone()));
+            let (group, decide) = plan(&survey, &site.rules, site.now).remove(0);
+            site.each(group.as_str(), decide)
+        };
+        let mut site = Site::new();
+        site.fail("a");
+        assert_eq!(round(&mut site, 1..count), [format!("@site=north raised {count} devices")]);
+        site.decide("a", Verdict::Clear);
+        // The last device is deleted, and an earlier recovery makes up for it.
+        round(&mut site, 0..count - 1);
+        assert_eq!(site.reason(), reason);
+    }
+}
+
+#[test]
 fn a_common_alarm_follows_an_exchange_of_devices_that_it_does_not_name() {
     let mut site = large_site();
     site.decide("l", Verdict::Clear);
