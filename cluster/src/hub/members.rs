@@ -174,9 +174,10 @@ impl Cluster {
             return Err(refused(MembershipRefusal::NoSuchMove { shard }));
         }
         // The meta group refuses a smaller group, and its reason is the better one.
-        if meta.voters(shard).len() > 2 {
-            let mut rows = status.shards.iter().filter(|row| row.shard == Some(shard));
-            rows.try_for_each(|row| check_majority_without(row, node))?;
+        if meta.is_large_enough_to_rebuild(shard)
+            && let Some(row) = status.shards.iter().find(|row| row.shard == Some(shard))
+        {
+            check_majority_without(row, node)?;
         }
         self.change_members(MembershipChange::Rebuild { shard, replica }).await
     }

@@ -120,7 +120,10 @@ pub(crate) async fn moves(
         }
         Moves::Cancel => {
             client.call(CancelMovesRequest {}).await?;
-            said(out, "Moves are cancelled where possible, and paused: drover cluster moves resume")
+            said(
+                out,
+                "Moves are cancelled where possible, and paused: plan them anew with drover cluster moves resume",
+            )
         }
     }
 }

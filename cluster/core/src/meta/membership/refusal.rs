@@ -53,7 +53,7 @@ refusals! {
             "node {node} is alive and still has replicas: drain it first, then remove it";
         LosesQuorum { group: GroupId, left: usize }
             => Precondition, "LOSES_QUORUM",
-            "{group} would lose its quorum, because only {left} of its other replicas answer: start the nodes of the others first";
+            "{group} would lose its quorum, because only {left} of its other replicas answer: see why in drover cluster status --groups";
         StillHolds { node: NodeId }
             => Precondition, "NODE_HOLDS_REPLICAS",
             "node {node} still has replicas: wait until they have moved to other nodes";

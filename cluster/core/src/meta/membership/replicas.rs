@@ -10,6 +10,11 @@ use crate::meta::Meta;
 const REPLICAS_TO_REBUILD_MIN: usize = 3;
 
 impl Meta {
+    /// Whether a shard's group is large enough to rebuild one replica from the others.
+    pub fn is_large_enough_to_rebuild(&self, shard: ShardId) -> bool {
+        self.voters(shard).len() >= REPLICAS_TO_REBUILD_MIN
+    }
+
     /// The id of the replica that a node has or is to have of a shard.
     pub fn replica(&self, shard: ShardId, node: NodeId) -> ReplicaId {
         ReplicaId::new(node, self.membership.retired(shard, node))
@@ -157,7 +162,7 @@ pub(super) fn rebuild(
     let is_possible = meta.group_of(shard) == shard
         && meta.splitting(shard).is_none()
         && meta.replica(shard, node) == replica
-        && meta.voters(shard).len() >= REPLICAS_TO_REBUILD_MIN;
+        && meta.is_large_enough_to_rebuild(shard);
     let (id, began) = (meta.version, Some(at));
     let begun = match meta.membership.begun(shard) {
         None if is_possible && placed.contains(&node) => {
