@@ -63,8 +63,10 @@ impl Cluster {
 
     async fn import_new(&self, device: &DeviceId, samples: &mut Samples) -> Result<(), Error> {
         let find = FindStored { device: device.clone(), times: samples.times() };
-        let (seen, stored) = self.read(self.shard_of(device)?, find).await?;
+        let (seen, stored, rolled) = self.read(self.shard_of(device)?, find).await?;
         samples.drop_stored(&stored);
+        samples.drop_stored(&rolled.last);
+        samples.drop_doubtful(&rolled.doubtful);
         let message = |body: String| Content { body: body.into(), ..Content::default() }.encode();
         let messages: Vec<_> = samples.bodies().into_iter().map(message).collect();
         if messages.is_empty() {

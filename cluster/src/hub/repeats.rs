@@ -1,19 +1,31 @@
 //! The node that receives a message marks its repeated samples before the proposal, so that all readers of the stream agree.
 
-use drover_core::change::Message;
-use drover_core::ids::{DeviceId, ShardId};
+use std::ops::ControlFlow;
+
+use drover_core::change::{Message, Refusal};
+use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::message::Source;
 use drover_core::readings::clock::times_in;
-use drover_core::readings::repeats::{HighWaterMark, PROPERTY};
+use drover_core::readings::import::{Times, fingerprint};
+use drover_core::readings::repeats::{Fingerprint, HighWaterMark, PROPERTY, SentSamples};
 use drover_core::readings::samples::TimeSource;
+use drover_core::readings::visit;
 use parking_lot::Mutex;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::repeats::FindSent;
 use crate::sessions::flow_control::Lane;
-use crate::storage::repeats::fingerprints;
+use crate::storage::repeats::{Sent, fingerprints};
 use crate::wire::message::{Content, before_results, body_of};
+
+/// How often rollups are searched again when sealing or retention has overtaken the search.
+const ATTEMPTS_MAX: usize = 16;
+/// Names that are looked for in rollups. A day has room for far fewer.
+const NAMES_MAX: usize = 4_096;
+
+/// A message, with the fingerprints of its samples.
+type Parsed<'a> = (Vec<Option<Fingerprint>>, Content, &'a mut Message);
 
 impl Cluster {
     /// Adds the layout of the device's type to its telemetry, and then marks the repeats, whose times depend on that layout.
@@ -76,18 +88,74 @@ impl Cluster {
             times.clone().min().zip(times.max())
         };
         let Some((first, last)) = period else { return Ok(()) };
-        let read = || self.read(shard, FindSent { device: device.clone(), first, last });
-        let turn = self.wait_for_turn(shard, Lane::Search, device);
-        let (mut sent, newest) = self.in_turn(device, turn, read).await?;
+        let find = |unknown| FindSent { device: device.clone(), first, last, unknown };
+        let mut sent = self.find_sent(shard, find(None)).await?;
+        if sent.lacks_messages {
+            let unknown = unknown_readings(&all, now, &sent.samples);
+            sent = Box::pin(self.find_and_mark(shard, || find(Some(unknown.clone())))).await?;
+            let is_rolled =
+                |it: &Fingerprint| sent.rolled.contains(&it.time) && !sent.samples.has_like(it);
+            let prints = all.iter().flat_map(|it| &it.0).copied();
+            let rolled: Vec<_> = prints.filter(|it| it.as_ref().is_some_and(is_rolled)).collect();
+            sent.samples.add(&rolled);
+        }
         if let Some(mark) = mark {
-            mark.lock().load(newest);
+            mark.lock().load(sent.newest);
         }
         for (samples, mut content, message) in all {
-            if let Some(repeats) = sent.add(&samples) {
+            if let Some(repeats) = sent.samples.add(&samples) {
                 content.system.push((PROPERTY.to_owned(), Some(repeats)));
                 *message = content.encode();
             }
         }
         Ok(())
     }
+
+    async fn find_sent(&self, shard: ShardId, find: FindSent) -> Result<Sent, Error> {
+        let device = find.device.clone();
+        let turn = self.wait_for_turn(shard, Lane::Search, &device);
+        self.in_turn(&device, turn, || self.read(shard, find)).await
+    }
+
+    /// Searches rollups too, and marks the hours as incomplete in which they may have a sample already.
+    async fn find_and_mark(
+        &self,
+        shard: ShardId,
+        find: impl Fn() -> FindSent,
+    ) -> Result<Sent, Error> {
+        let mut attempt = 1;
+        loop {
+            let mut sent = self.find_sent(shard, find()).await?;
+            let Some(mark) = sent.mark.take() else { return Ok(sent) };
+            match self.ask_shard(shard, mark).await {
+                Err(Error::Refused(Refusal::HistoryChanged)) if attempt < ATTEMPTS_MAX => {
+                    attempt += 1;
+                }
+                outcome => return outcome.map(|()| sent),
+            }
+        }
+    }
+}
+
+/// The readings of the samples whose time and names no sent message has.
+fn unknown_readings(all: &[Parsed<'_>], now: LogTime, sent: &SentSamples) -> Times {
+    let mut unknown = Times::new();
+    for (prints, content, _) in all {
+        let samples = prints.iter().zip(content.samples_as_sent(now, Source::Telemetry));
+        for (_, sample) in samples.filter(|(print, _)| print.is_some_and(|it| !sent.has_like(&it)))
+        {
+            visit(&sample.values, &mut |name, value| {
+                if unknown.len() < NAMES_MAX || unknown.contains_key(name) {
+                    let reading = (sample.time, fingerprint(value));
+                    unknown.entry(name.to_owned()).or_default().push(reading);
+                }
+                ControlFlow::Continue(())
+            });
+        }
+    }
+    for readings in unknown.values_mut() {
+        readings.sort_unstable();
+        readings.dedup();
+    }
+    unknown
 }

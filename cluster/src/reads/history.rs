@@ -14,6 +14,7 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::former::Former;
+use crate::storage::readings::Subject;
 use crate::storage::{self, Storage, at_length, duplicates, erasure, manifest, state};
 use crate::wire::history::{FileName, HistoryFile};
 use crate::wire::request::Response;
@@ -28,7 +29,7 @@ pub(crate) struct FindStored {
 }
 
 impl Read for FindStored {
-    type Answer = (ImportVersion, Times);
+    type Answer = (ImportVersion, Times, duplicates::Rolled);
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         // The version is read first: an import that is applied during the search changes it.
@@ -38,7 +39,9 @@ impl Read for FindStored {
             return Err(Refusal::ImportMustWait { shard }.into());
         }
         let stored = at_length(|| duplicates::find(view.store, view.shard, &device, &self.times))?;
-        Ok((ImportVersion::of(&device), stored))
+        let subject = Subject::new(view.store, view.shard, &device.id)?;
+        let rolled = at_length(|| subject.compare_with_deleted(&self.times, Offset::default()))?;
+        Ok((ImportVersion::of(&device), stored, rolled))
     }
 }
 

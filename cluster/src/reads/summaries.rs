@@ -127,7 +127,7 @@ pub enum Entry {
     /// The device was deleted, and with it the alarms before this entry.
     #[n(3)]
     Deleted(#[n(0)] LogTime),
-    /// Hours before this time are incomplete: retention has deleted messages that no rollups replace.
+    /// Hours before this time are incomplete: retention has deleted messages that no rollups replace, or that were perhaps sent again.
     #[n(4)]
     Incomplete(#[n(0)] LogTime),
     /// Retention has deleted messages that this read still needed. A new read may succeed.

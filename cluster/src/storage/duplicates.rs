@@ -1,25 +1,132 @@
 //! Finds the readings of an import that a device already has, from telemetry or from earlier imports.
 //!
 //! Only messages with a sample at one of the import's times are parsed, so a first import costs almost nothing here.
+//! Where messages cannot be read any more, rollups show which readings are certainly new. Telemetry asks them too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 
 use drover_core::device::Device;
-use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::past_start::PastStart;
 use drover_core::readings::import::{Times, fingerprint};
+use drover_core::readings::rollup::DAY_MS;
 use drover_core::readings::visit;
+use minicbor::{Decode, Encode};
 
 use super::measured::Opened;
 use super::readings::{SOURCES, Subject};
 use super::segments::Segment;
 use super::stream::between_cuts;
-use super::{Error, Storage};
+use super::{Error, Storage, rollups};
 
 /// Rows that are closer than this are read together: they are probably in the same pages.
 const GAP_MIN: usize = 256;
+
+/// What rollups show of some readings. An hour has the times of its first and last reading, so one outside of them is new.
+#[derive(Debug, Default, Encode, Decode)]
+pub(crate) struct Rolled {
+    /// The stored values at those times that are the last of their hour.
+    #[n(0)]
+    pub(crate) last: Times,
+    /// The other readings between the first and the last. Nothing shows whether the hour counts them.
+    #[n(1)]
+    pub(crate) doubtful: Times,
+    /// Whether rollups may lack a name or a day of the readings.
+    #[n(2)]
+    pub(super) is_partial: bool,
+}
+
+/// From the first through the last of these readings.
+fn period_of(readings: &Times) -> Option<Range<LogTime>> {
+    let times = readings.values().flatten().map(|(time, _)| *time);
+    Some(times.clone().min()?..times.max()?.plus_ms(1))
+}
+
+pub(super) fn at_times(readings: &Times, is_wanted: impl Fn(LogTime) -> bool) -> Times {
+    let of_name = |(name, all): (&String, &Vec<(LogTime, u64)>)| {
+        let wanted: Vec<_> = all.iter().copied().filter(|(time, _)| is_wanted(*time)).collect();
+        (!wanted.is_empty()).then(|| (name.clone(), wanted))
+    };
+    readings.iter().filter_map(of_name).collect()
+}
+
+impl Subject<'_> {
+    /// Compares readings with the rollups of deleted messages from an offset on. Call it after reading messages.
+    pub(crate) fn compare_with_deleted(
+        &self,
+        wanted: &Times,
+        from: Offset,
+    ) -> Result<Rolled, Error> {
+        let losses = self.losses()?;
+        let is_deleted = |time: LogTime| {
+            losses.since(CutCount::default(), from, &(time..time.plus_ms(1))).is_some()
+        };
+        self.compare_with_rollups(&at_times(wanted, is_deleted), losses.end())
+    }
+
+    /// Compares readings with the rollups of the messages before an offset.
+    pub(super) fn compare_with_rollups(
+        &self,
+        wanted: &Times,
+        before: Offset,
+    ) -> Result<Rolled, Error> {
+        let Some(period) = period_of(wanted) else { return Ok(Rolled::default()) };
+        between_cuts(self.storage, self.shard, |_| {
+            let mut rolled = Rolled::default();
+            let horizon = rollups::horizon(self.storage, self.shard, self.device)?
+                .max(rollups::expired_before(self.storage, self.shard)?);
+            let kept = period.start.max(horizon)..period.end;
+            rollups::visit_before(*self, before, &kept, |stored| {
+                if self.has(stored.generation) {
+                    rolled.add(wanted, &stored);
+                }
+            })?;
+            rolled.is_partial |= period.start < horizon || !self.given_up(&period)?.is_empty();
+            Ok(rolled)
+        })
+    }
+}
+
+impl Rolled {
+    /// For whole samples: the times at which the rollups have all wanted readings, and the others at which they may have some.
+    pub(super) fn times(&self, wanted: &Times) -> (BTreeSet<LogTime>, BTreeSet<LogTime>) {
+        let times = |all: &Times| all.values().flatten().map(|(time, _)| *time).collect();
+        let (last, mut doubtful): (BTreeSet<_>, BTreeSet<_>) =
+            (times(&self.last), times(&self.doubtful));
+        for (name, readings) in wanted {
+            let stored: BTreeSet<_> = self.last.get(name).into_iter().flatten().collect();
+            let others = readings.iter().filter(|it| last.contains(&it.0) && !stored.contains(it));
+            doubtful.extend(others.map(|(time, _)| *time));
+        }
+        (&last - &doubtful, doubtful)
+    }
+
+    fn add(&mut self, wanted: &Times, rollups::Stored { midnight, day, .. }: &rollups::Stored) {
+        self.is_partial |= day.has_others;
+        for (name, readings) in day.names().filter_map(|name| wanted.get_key_value(name)) {
+            let hours = day.hours(name).unwrap_or_default();
+            for hour in hours.buckets(*midnight, &(*midnight..midnight.plus_ms(DAY_MS)), |at| at) {
+                let Some(((first, last), value)) = hour.times.zip(hour.last) else { continue };
+                let rest = &readings[readings.partition_point(|(time, _)| *time < first)..];
+                let mut within = &rest[..rest.partition_point(|(time, _)| *time <= last)];
+                // One value cannot tell of several at its time, nor of the names that had no room.
+                if let Some(((time, _), earlier)) = within.split_last()
+                    && *time == last
+                    && earlier.last().is_none_or(|(time, _)| *time < last)
+                    && !day.has_others
+                {
+                    self.last.entry(name.clone()).or_default().push((last, fingerprint(&value)));
+                    within = earlier;
+                }
+                if !within.is_empty() {
+                    self.doubtful.entry(name.clone()).or_default().extend(within);
+                }
+            }
+        }
+    }
+}
 
 /// The stored values at the names and times of `wanted`. Of several at one time, the wanted one is returned.
 pub fn find(

@@ -12,6 +12,8 @@ use drover_core::ids::{CutCount, DeviceId, GenerationId, LogTime, Offset, ShardI
 use drover_core::message::Sources;
 use drover_core::outages::cover;
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
+use drover_core::readings::rollup::HOUR_MS;
+use drover_core::shard_operations::MarkIncomplete;
 use drover_core::stream::Stream;
 use drover_proto::record;
 use minicbor::{Decode, Encode};
@@ -58,7 +60,7 @@ struct DeletedSamples {
     end: Offset,
     #[n(2)]
     periods: Periods,
-    /// The periods that the rollups lack too, by generation of the device.
+    /// The periods that the rollups lack too, or in which they may count a sample twice, by generation of the device.
     #[n(3)]
     unrolled: BTreeMap<u64, Periods>,
 }
@@ -143,6 +145,27 @@ pub(crate) fn erase(shard: ShardId, device: &DeviceId) -> Write {
     Write::Delete { table: Table::StreamNote, key: key(shard, Some(device.as_str())) }
 }
 
+pub(crate) fn mark(
+    storage: &dyn Storage,
+    shard: ShardId,
+    MarkIncomplete { device, generation, hours, .. }: &MarkIncomplete,
+) -> Result<Write, Error> {
+    let key = key(shard, Some(device.as_str()));
+    let mut deleted = read(storage, &key)?.unwrap_or_default();
+    for periods in [&mut deleted.periods, deleted.unrolled.entry(generation.get()).or_default()] {
+        for hour in hours {
+            cover(&mut periods.0, *hour..hour.plus_ms(HOUR_MS), PERIODS_MAX);
+        }
+    }
+    Ok(Write::Put { table: Table::StreamNote, key, value: encode(&deleted) })
+}
+
+/// The bounds of the samples in a segment.
+pub(super) fn sealed_bounds(chunk: &record::Chunk) -> impl Iterator<Item = record::Measured> {
+    let sections = chunk.segment.iter().flat_map(|it| it.prompt.iter().chain(&it.late));
+    sections.filter_map(|section| section.measured)
+}
+
 /// The writes that record a cut of these chunks and segments. Without `thinning`, they lose all items. `stream` counts the cut.
 pub(crate) fn writes(
     storage: &dyn Storage,
@@ -162,8 +185,7 @@ pub(crate) fn writes(
     }
     let mut found = BTreeMap::<Option<&str>, Vec<_>>::new();
     for chunk in chunks {
-        let sections = chunk.segment.iter().flat_map(|it| it.prompt.iter().chain(&it.late));
-        for bounds in sections.filter_map(|section| section.measured) {
+        for bounds in sealed_bounds(chunk) {
             for owner in &owners {
                 found.entry(*owner).or_default().push((chunk_end(chunk), bounds, None));
             }
@@ -248,6 +270,11 @@ fn overlap(one: &Range<LogTime>, other: &Range<LogTime>) -> Option<Range<LogTime
 }
 
 impl Losses {
+    /// All deleted messages were before this offset.
+    pub(super) fn end(&self) -> Offset {
+        self.deleted.iter().map(|it| it.end).max().unwrap_or_default()
+    }
+
     /// If the messages may lack samples of a period: the time at which that loss ends.
     pub(crate) fn in_messages(&self, times: &Range<LogTime>) -> Option<LogTime> {
         self.since(CutCount::default(), Offset::default(), times)

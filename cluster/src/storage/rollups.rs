@@ -19,6 +19,7 @@ use drover_proto::record::{Pair, Rollups};
 use prost::Message as _;
 
 use super::files::{self, Checked, blocks};
+use super::readings::Subject;
 use super::scan::{for_each, id_in};
 use super::segments::encoded::Encoded;
 use super::state::{self, decoded};
@@ -262,15 +263,19 @@ impl Reader<'_> {
         Ok(all)
     }
 
-    /// Shows the days that overlap a period, from either end. It reads `at_once` days of the calendar at first.
+    /// Shows the days that overlap a period, from either end, and only from the files that begin `before` an offset.
+    ///
+    /// It reads `at_once` days of the calendar at first.
     fn visit(
         &self,
+        before: Offset,
         times: &Range<LogTime>,
         order: Order,
         at_once: usize,
         look: &mut dyn FnMut(Stored) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let mut files = if times.is_empty() { Vec::new() } else { self.files()? };
+        files.retain(|file| file.first < before.get());
         let mut left = day_of(times.start)..day_of(times.end.minus_ms(1)).saturating_add(1);
         let mut width = at_once.clamp(1, DAYS_AT_ONCE) as u32;
         loop {
@@ -336,13 +341,38 @@ pub fn fold_while<T: Default>(
     between_cuts(storage, shard, |view| {
         let (mut folded, mut seen) = (T::default(), 0);
         let times = times.start.max(horizon(storage, shard, device)?)..times.end;
-        Reader { storage, shard, device }.visit(&times, order, count, &mut |day| {
-            seen += 1;
-            let has_room = add(&mut folded, day) && seen < count;
-            if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
+        Reader { storage, shard, device }.visit(
+            Offset::new(u64::MAX),
+            &times,
+            order,
+            count,
+            &mut |day| {
+                seen += 1;
+                let has_room = add(&mut folded, day) && seen < count;
+                if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            },
+        )?;
         Ok((folded, view.sealed.rolled_until()))
     })
+}
+
+/// Shows the days of a device that overlap a period, as the files that begin before an offset have them.
+pub(super) fn visit_before(
+    Subject { storage, shard, device, .. }: Subject<'_>,
+    before: Offset,
+    times: &Range<LogTime>,
+    mut look: impl FnMut(Stored),
+) -> Result<(), Error> {
+    Reader { storage, shard, device }.visit(
+        before,
+        times,
+        Order::Ascending,
+        usize::MAX,
+        &mut |day| {
+            look(day);
+            ControlFlow::Continue(())
+        },
+    )
 }
 
 /// Up to `count` days of a device that overlap a period, from either end. One day can take megabytes.

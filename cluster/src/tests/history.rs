@@ -522,7 +522,7 @@ async fn a_leader_fetches_a_missing_file_to_recognise_a_repeated_sample() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_file_stops_no_sample_and_hides_no_repeat_of_other_messages() {
+async fn a_lost_file_stops_no_new_sample_and_hides_no_repeat_of_other_messages() {
     let nodes = sealing_with(1, unmerged).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     create(cluster, &pump).await;
@@ -533,6 +533,98 @@ async fn a_lost_file_stops_no_sample_and_hides_no_repeat_of_other_messages() {
     cluster.shared.storage.files().remove(shard(cluster, &pump), &[lost]).expect("removed");
     assert_eq!(counted(cluster, &session, &[after, last]).await, [after, last]);
     assert_eq!(counted(cluster, &session, &[before, after, fresh]).await, [fresh]);
+}
+
+/// A pump with samples at three times of one hour, all in one segment.
+async fn three_sealed_samples(nodes: &[Node]) -> ([LogTime; 3], Found) {
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    let (session, _queue) = open(cluster, &pump).await;
+    let (shard, times) = (shard(cluster, &pump), [30, 20, 10].map(|s| START.minus_ms(s * 1_000)));
+    let offset = session.append(times.map(timed).into()).await.expect("stored");
+    until_sealed(nodes, shard).await;
+    (times, Found { name: segment_at(&nodes[0], shard, offset), is_damaged: false })
+}
+
+/// The readings that the hours count. `None`: they are incomplete.
+async fn hourly_count(cluster: &Cluster, device: &DeviceId) -> Option<u64> {
+    let count = |entry: &Entry| {
+        let Entry::Day(midnight, day) = entry else { return None };
+        Some(day.total("t")?.buckets(*midnight, &EVER, |at| at)[0].count)
+    };
+    all_hours(cluster, device).await.iter().map(count).sum()
+}
+
+/// Removes all messages of a shard, as retention does.
+async fn delete_messages(cluster: &Cluster, shard: ShardId) {
+    let stream = state::stream(&*cluster.shared.storage, shard).expect("readable");
+    let retain = Retain { cuts: stream.cuts, before: stream.next, bytes: stream.bytes };
+    cluster.ask_shard(shard, retain).await.expect("cut");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_that_a_lost_file_may_have_waits_until_the_file_is_back() {
+    let nodes = sealing_with(1, unmerged).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let ([first, middle, last], file) = three_sealed_samples(&nodes).await;
+    let (name, storage) = (file.name, &*cluster.shared.storage);
+    let listed = manifest::without(storage, &name).expect("readable").expect("listed").0;
+    let backup = cluster.read_history_file(&listed).await.expect("a copy");
+    storage.files().remove(name.shard, &[file]).expect("removed");
+    let (session, _queue) = open(cluster, &pump).await;
+    let (older, newer) = (first.minus_ms(1), last.plus_ms(1));
+    assert_eq!(counted(cluster, &session, &[older]).await, [older]);
+    assert_eq!(counted(cluster, &session, &[last]).await, []);
+    assert_eq!(counted(cluster, &session, &[newer]).await, [newer]);
+    let other = format!(r#"{{"ts":{},"t":2,"other":1}}"#, last.get());
+    let other = Content { body: other.into(), ..Content::default() }.encode();
+    for message in [timed(first), timed(middle), timed(middle.plus_ms(1)), other] {
+        let refusal = session.append(vec![message]).await;
+        assert!(matches!(refusal, Err(Error::FileUnavailable { .. })), "{refusal:?}");
+    }
+    cluster.restore_history_file(name, backup).await.expect("restored");
+    let between = middle.plus_ms(1);
+    assert_eq!(counted(cluster, &session, &[first, middle, between]).await, [between]);
+    assert_eq!(hourly_count(cluster, &pump).await, Some(6));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_hour_counts_a_sample_twice_whose_first_copy_is_gone() {
+    for (is_lost, place) in [false, true].into_iter().flat_map(|it| [(it, 0), (it, 1), (it, 2)]) {
+        let nodes = sealing_with(1, unmerged).await;
+        let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+        let (times, file) = three_sealed_samples(&nodes).await;
+        let name = file.name;
+        if is_lost {
+            cluster.shared.storage.files().remove(name.shard, &[file]).expect("removed");
+            cluster.accept_gap(&name.to_string()).await.expect("given up");
+        } else {
+            delete_messages(cluster, name.shard).await;
+        }
+        let (session, _queue) = open(cluster, &pump).await;
+        let older = times[0].minus_ms(1);
+        assert_eq!(counted(cluster, &session, &[older]).await, [older]);
+        until_sealed(&nodes, name.shard).await;
+        assert_eq!(hourly_count(cluster, &pump).await, Some(4));
+        let is_last = place == 2;
+        assert_eq!(counted(cluster, &session, &[times[place]]).await.is_empty(), is_last);
+        assert_eq!(hourly_count(cluster, &pump).await, is_last.then_some(4), "{is_lost} {place}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_adds_nothing_that_the_rollups_of_deleted_messages_may_have() {
+    let nodes = sealing_with(1, unmerged).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let (times, file) = three_sealed_samples(&nodes).await;
+    delete_messages(cluster, file.name.shard).await;
+    let all = times.into_iter().chain([times[2].plus_ms(1)]);
+    let given = all.map(|time| (time, r#"{"t":1,"other":2}"#.to_owned())).collect();
+    let done = cluster.import_readings(&pump, given).await.expect("answered");
+    assert_eq!((done.stored, done.duplicates), (5, 1));
+    assert_eq!(done.refused.iter().map(|(place, _)| *place).collect::<Vec<_>>(), [0, 1]);
+    assert!(done.refused[0].1.starts_with("t has only rollups around this time"), "{done:?}");
+    assert_eq!(hourly_count(cluster, &pump).await, Some(4));
 }
 
 #[tokio::test(start_paused = true)]
@@ -673,9 +765,7 @@ async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_refused()
     let entries = all_hours(cluster, &pump).await;
     assert!(matches!(entries[..], [Entry::Day(..)]), "{entries:?}");
 
-    let stream = state::stream(storage, shard).expect("readable");
-    let retain = Retain { cuts: stream.cuts, before: stream.next, bytes: stream.bytes };
-    cluster.ask_shard(shard, retain).await.expect("cut");
+    delete_messages(cluster, shard).await;
     for expired in manifest::expired_extents(storage, shard).expect("readable") {
         cluster.ask_shard(shard, expired).await.expect("current");
     }

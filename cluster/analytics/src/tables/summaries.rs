@@ -270,7 +270,7 @@ impl Reading {
 fn incomplete(device: &str, until: LogTime) -> Error {
     let seconds = until.get().div_ceil(1_000);
     let text = format!(
-        "readings_hourly would be incomplete, because retention has deleted messages of {device} that have no rollups: \
+        "readings_hourly would be incomplete, because retention has deleted messages of {device} that have no rollups, or were perhaps sent again: \
          add time >= to_timestamp({seconds}), add device <> '{device}', or use the table readings"
     );
     Error::new(TOO_LARGE, text)

@@ -1,7 +1,7 @@
 //! Prepares the samples of an import for one device: checks them, drops duplicates, and packs the rest into bodies.
 //!
 //! A reading is a duplicate if the device already has one of the same time, name and value. With another value it is a conflict:
-//! the first one stays, and the caller is told.
+//! the first one stays, and the caller is told. A reading is *doubtful*, and refused too, if only rollups may have it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -33,6 +33,8 @@ const AHEAD_MS_MAX: u64 = 60_000;
 /// Ends the description of a conflict.
 pub const CONFLICT: &str = "another value at this time";
 
+const DOUBT: &str = "only rollups around this time, which may count it already: to replace them, erase the device first";
+
 /// For each name, some times in ascending order, each with the [`fingerprint`] of its value.
 pub type Times = BTreeMap<String, Vec<(LogTime, u64)>>;
 
@@ -60,7 +62,7 @@ pub struct Samples {
     is_full: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Row {
     /// Its place among the offered samples, including refused ones.
     index: usize,
@@ -71,6 +73,7 @@ struct Row {
     /// The names of the others.
     duplicates: Vec<String>,
     conflicts: Vec<String>,
+    doubtful: Vec<String>,
 }
 
 impl Samples {
@@ -87,7 +90,7 @@ impl Samples {
         }
         let values = checked(&json)?;
         let place = self.rows.len();
-        let mut row = Row { index, time, json, new: 0, duplicates: vec![], conflicts: vec![] };
+        let mut row = Row { index, time, json, ..Row::default() };
         visit(&values, &mut |name, value| {
             self.name_bytes += name.len();
             self.is_full = self.name_bytes > NAME_BYTES_MAX || self.new.len() >= NAMES_MAX;
@@ -127,15 +130,28 @@ impl Samples {
 
     /// Drops the readings that the device already has.
     pub fn drop_stored(&mut self, stored: &Times) {
-        for (name, times) in stored {
+        self.drop_into(
+            stored,
+            |row, is_equal| {
+                if is_equal { &mut row.duplicates } else { &mut row.conflicts }
+            },
+        );
+    }
+
+    /// Drops the readings that the device's rollups may have.
+    pub fn drop_doubtful(&mut self, doubtful: &Times) {
+        self.drop_into(doubtful, |row, _| &mut row.doubtful);
+    }
+
+    /// `list` chooses a list of the row, by whether the values are equal.
+    fn drop_into(&mut self, dropped: &Times, list: fn(&mut Row, bool) -> &mut Vec<String>) {
+        for (name, times) in dropped {
             let Some(new) = self.new.get_mut(name) else { continue };
             for (time, first_value) in times {
                 let Some((place, value)) = new.remove(time) else { continue };
                 let row = &mut self.rows[place];
                 row.new -= 1;
-                let dropped =
-                    if value == *first_value { &mut row.duplicates } else { &mut row.conflicts };
-                dropped.push(name.clone());
+                list(row, value == *first_value).push(name.clone());
             }
         }
     }
@@ -146,15 +162,20 @@ impl Samples {
         (self.rows.iter().map(|row| row.new).sum(), duplicates)
     }
 
-    /// The place of each sample that has conflicts, and a description of them.
+    /// The place of each sample that has conflicts or doubtful readings, and a description of them.
     pub fn conflicts(&self) -> impl Iterator<Item = (usize, String)> {
         self.rows.iter().filter_map(|row| {
-            let (first, others) = row.conflicts.split_first()?;
+            let (names, problem) = if row.doubtful.is_empty() {
+                (&row.conflicts, CONFLICT)
+            } else {
+                (&row.doubtful, DOUBT)
+            };
+            let (first, others) = names.split_first()?;
             let subject = match others.len() {
                 0 => format!("{first:.60} has"),
                 count => format!("{first:.60} and {count} more have"),
             };
-            Some((row.index, format!("{subject} {CONFLICT}")))
+            Some((row.index, format!("{subject} {problem}")))
         })
     }
 
@@ -181,11 +202,10 @@ impl Samples {
 impl Row {
     /// `None`: all of its readings are new.
     fn only_new(&self) -> Option<String> {
-        self.duplicates.first().or(self.conflicts.first())?;
+        let dropped = || self.duplicates.iter().chain(&self.conflicts).chain(&self.doubtful);
+        dropped().next()?;
         let mut values = parse_value(self.json.as_bytes()).ok()?;
-        for path in
-            self.duplicates.iter().chain(&self.conflicts).filter_map(|name| Path::parse(name).ok())
-        {
+        for path in dropped().filter_map(|name| Path::parse(name).ok()) {
             remove(&mut values, &path.segments);
         }
         Some(render_value(&values))
@@ -260,6 +280,16 @@ mod tests {
         assert_eq!(samples.conflicts().map(|(index, _)| index).collect::<Vec<_>>(), [2, 3]);
         samples.drop_stored(&samples.times());
         assert_eq!((samples.bodies().len(), samples.counts()), (0, (0, 7)));
+    }
+
+    #[test]
+    fn a_doubtful_reading_is_refused_and_the_others_of_its_sample_stay() {
+        let (mut samples, time) = (Samples::default(), LogTime::new(1));
+        samples.add(time, r#"{"t":1,"h":2}"#.to_owned(), NOW).expect("it is valid");
+        samples.drop_doubtful(&[("t".to_owned(), vec![(time, 0)])].into());
+        assert_eq!(samples.bodies(), [r#"[{"ts":1,"values":{"h":2}}]"#]);
+        assert_eq!(samples.counts(), (1, 0));
+        assert_eq!(samples.conflicts().collect::<Vec<_>>(), [(0, format!("t has {DOUBT}"))]);
     }
 
     #[test]

@@ -51,6 +51,11 @@ fn chained(hash: u64, bytes: &[u8]) -> u64 {
 pub struct SentSamples(#[n(0)] BTreeMap<(LogTime, u64), u64>);
 
 impl SentSamples {
+    /// Whether a message has had the time and the names of this sample.
+    pub fn has_like(&self, sample: &Fingerprint) -> bool {
+        self.0.contains_key(&(sample.time, sample.names))
+    }
+
     /// Adds the samples of the next message. Returns its [`PROPERTY`] if it has repeats.
     pub fn add(&mut self, samples: &[Option<Fingerprint>]) -> Option<String> {
         let mut places = BTreeMap::<(LogTime, u64), Vec<(usize, u64)>>::new();
