@@ -1,6 +1,7 @@
 //! Gives a node a disk that returns flipped bits: in blocks of tables while it runs, or in the log when it starts.
 //!
 //! The node must notice. It must either exit with the code for a store that cannot be trusted, or stop the replica and report it.
+//! A reader that can do without the record goes on, as at the start of a replica (decision 97). The status must then show the damage.
 //! It must not serve any flipped bit. So this fault reads all streams from the node meanwhile, and compares them with another
 //! node's at the end. The stored data is intact. After the fault, an ended node is restarted and stopped replicas are rebuilt, as
 //! an operator would do.
@@ -40,6 +41,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Notice {
     Nothing,
+    /// It has stopped no group, but its status shows a damaged record.
+    Reported,
     /// It gives no status, for this reason.
     Silent(String),
     /// Its process ended, with this exit code; `None` after a signal.
@@ -118,18 +121,30 @@ async fn look(nodes: &mut Nodes, node: usize) -> anyhow::Result<Notice> {
     {
         return Ok(Notice::Ended(status.code()));
     }
-    let problems = match nodes.admin().status_at(node).await {
-        Ok(status) => problems(&status, node),
-        Err(error) => return Ok(Notice::Silent(format!("{error:#}"))),
-    };
-    Ok(if problems.is_empty() { Notice::Nothing } else { Notice::Stopped(problems) })
+    Ok(match nodes.admin().status_at(node).await {
+        Ok(status) => Notice::in_status(&status, node),
+        Err(error) => Notice::Silent(format!("{error:#}")),
+    })
 }
 
 impl Notice {
+    fn in_status(status: &ClusterStatus, node: usize) -> Self {
+        let stopped = problems(status, node);
+        if !stopped.is_empty() {
+            Self::Stopped(stopped)
+        } else if all_problems(status, node)
+            .any(|it| it.starts_with("it has read a damaged record"))
+        {
+            Self::Reported
+        } else {
+            Self::Nothing
+        }
+    }
+
     /// Whether the wait ends with this answer. `waited` is the time before the question.
     fn is_final(&self, waited: Duration) -> bool {
         match self {
-            Self::Nothing => waited > NOTICE_TIMEOUT,
+            Self::Nothing | Self::Reported => waited > NOTICE_TIMEOUT,
             // The node may still be starting, or be about to end.
             Self::Silent(_) => waited > ANSWER_TIMEOUT,
             Self::Ended(_) | Self::Stopped(_) => true,
@@ -149,7 +164,10 @@ impl Notice {
                 "node {node} read no wrong bit, and has stopped {}",
                 problems.join(", ")
             )),
-            Self::Stopped(_) => None,
+            Self::Reported if flipped == 0 => {
+                Some(format!("node {node} read no wrong bit, and reports a damaged record"))
+            }
+            Self::Stopped(_) | Self::Reported => None,
             Self::Nothing | Self::Silent(_) if flipped == 0 => None,
             Self::Silent(why) => {
                 Some(format!("node {node} gives no status after a wrong bit: {why}"))
@@ -163,6 +181,7 @@ impl Notice {
     fn text(&self) -> String {
         match self {
             Self::Nothing => "nothing was noticed".to_owned(),
+            Self::Reported => "the node reports a damaged record".to_owned(),
             Self::Silent(why) => format!("no status: {why}"),
             Self::Ended(code) => format!("the node ended with {code:?}"),
             Self::Stopped(problems) => format!("stopped {}", problems.join(", ")),
@@ -175,16 +194,20 @@ impl Notice {
     }
 }
 
-/// The groups that a node reports as stopped.
-fn problems(status: &ClusterStatus, node: usize) -> Vec<String> {
-    let is_it = |number: u32| usize::try_from(number) == Ok(node + 1);
+fn all_problems(status: &ClusterStatus, node: usize) -> impl Iterator<Item = String> {
+    let is_it = move |number: u32| usize::try_from(number) == Ok(node + 1);
     let of_node = status
         .nodes
         .iter()
-        .filter(|of| of.member.as_ref().is_some_and(|member| is_it(member.number)));
+        .filter(move |of| of.member.as_ref().is_some_and(|member| is_it(member.number)));
+    of_node.flat_map(|of| of.problems.clone())
+}
+
+/// The groups that a node reports as stopped.
+fn problems(status: &ClusterStatus, node: usize) -> Vec<String> {
     let names_group =
         |problem: &String| problem.starts_with("meta:") || problem.starts_with("shard ");
-    of_node.flat_map(|of| of.problems.clone()).filter(names_group).collect()
+    all_problems(status, node).filter(names_group).collect()
 }
 
 /// The numbers of the shards among these groups.
@@ -362,6 +385,8 @@ mod tests {
         let stopped = Notice::Stopped(vec!["shard 5: corrupt".to_owned()]);
         assert_eq!(stopped.complaint(0, 1), None);
         assert!(stopped.complaint(0, 0).is_some());
+        assert_eq!(Notice::Reported.complaint(0, 1), None);
+        assert!(Notice::Reported.complaint(0, 0).is_some());
     }
 
     #[test]
@@ -394,5 +419,9 @@ mod tests {
         assert_eq!(shards(&problems(&status, 1)), [12]);
         assert!(Notice::Stopped(problems(&status, 1)).concerns_meta());
         assert!(!Notice::Stopped(problems(&status, 0)).concerns_meta());
+        let nodes = vec![of(1, &["it has read a damaged record: a"]), of(2, &["disk is full"])];
+        let status = ClusterStatus { nodes, ..ClusterStatus::default() };
+        let notices = [0, 1].map(|node| Notice::in_status(&status, node));
+        assert_eq!(notices, [Notice::Reported, Notice::Nothing]);
     }
 }

@@ -32,6 +32,8 @@ const RECORD_BYTES_MIN: usize = 1_024;
 const STEP_BYTES: u64 = 256 * 1024;
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 const RECORDS_AT_ONCE: ScanLimit = ScanLimit { records: 1_024, bytes: 256 * 1024 };
+const DAMAGED_RECORD: &str =
+    "it has read a damaged record: check the disk, and run drover history scrub";
 
 /// The number of a table, and a key in it.
 type Place = (u8, Vec<u8>);
@@ -177,7 +179,9 @@ impl History {
 
     pub(super) fn scrubber_summary(&self) -> HistorySummary {
         let ScrubberState { scrubbed, began, damaged, .. } = ScrubberState::load(&*self.storage);
-        let (is_scrubbing, damaged_table) = (began.is_some(), damaged.as_ref().map(advice));
+        let skipped = self.storage.files().has_damaged_record().then(|| DAMAGED_RECORD.to_owned());
+        let (is_scrubbing, damaged_table) =
+            (began.is_some(), damaged.as_ref().map(advice).or(skipped));
         HistorySummary {
             scrubbed,
             is_scrubbing,

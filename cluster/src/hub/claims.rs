@@ -122,7 +122,7 @@ impl Cluster {
     /// This node's replica may be behind, so it must neither admit nor refuse a client.
     fn look_up_here(&self, shard: ShardId, claim: &LoginClaim) -> Option<Claimed> {
         self.local_store(shard)?;
-        claim.look_up(&self.shared.storage, shard).ok()
+        self.if_readable(claim.look_up(&self.shared.storage, shard))
     }
 }
 

@@ -212,6 +212,7 @@ impl Tail {
         let read = Self::read(storage, shard, &offsets);
         if let Err(error @ Error::Corrupt { .. }) = &read {
             warn!(%shard, %error, "recent messages cannot be read");
+            storage.files().report_if_corrupt(error);
             return Ok(Self::read_around_damage(storage, shard, offsets));
         }
         read

@@ -181,7 +181,7 @@ pub struct HistorySummary {
     pub scrubbed: Option<LogTime>,
     #[n(7)]
     pub is_scrubbing: bool,
-    /// What the scrubber has found in the tables.
+    /// The damage that the scrubber or another reader has found in the tables.
     #[n(8)]
     pub damaged_table: Option<String>,
     /// It has found a damaged file within the last day.

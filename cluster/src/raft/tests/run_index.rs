@@ -243,6 +243,7 @@ async fn a_damaged_chunk_fails_sealing_and_after_a_start_the_end_of_its_block() 
             replica.restart();
         }
         replica.apply(send()).await;
+        assert_eq!(replica.storage.files().has_damaged_record(), has_restarted);
 
         let before = records(&replica);
         let ended = replica.try_apply_all(vec![send(); 2_048]).await;

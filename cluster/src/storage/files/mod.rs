@@ -9,6 +9,7 @@ mod folder;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drover_core::ids::{LogTime, Offset, ShardId};
@@ -17,6 +18,7 @@ use drover_proto::record;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tracing::warn;
 
 pub(super) use self::folder::Disk;
@@ -35,6 +37,8 @@ const PIECES_MAX: usize = 64;
 const DAMAGED: &str = ".damaged";
 /// Further files are fetched in the usual order.
 const WANTED_MAX: usize = 256;
+/// How long the node reports a damaged record that has stopped no replica.
+const REPORTED_FOR: Duration = Duration::from_hours(24);
 
 /// A node's files of history, and the caches of their readers.
 pub struct Files {
@@ -54,6 +58,8 @@ struct State {
     wanted: BTreeSet<FileName>,
     lost: BTreeSet<FileName>,
     damaged: u64,
+    /// When a reader last went on without a damaged record.
+    damaged_record: Option<Instant>,
 }
 
 /// A file in the folder.
@@ -173,6 +179,18 @@ impl Files {
     /// The files that were set aside since the store was opened.
     pub(crate) fn damaged(&self) -> u64 {
         self.state.lock().damaged
+    }
+
+    /// For a reader that goes on after an error of the store. If that is damage, the node's status must still show it.
+    pub(crate) fn report_if_corrupt(&self, error: &Error) {
+        if matches!(error, Error::Corrupt { .. }) {
+            self.state.lock().damaged_record = Some(Instant::now());
+        }
+    }
+
+    /// Whether that has happened within the last day, and since the store was opened.
+    pub(crate) fn has_damaged_record(&self) -> bool {
+        self.state.lock().damaged_record.is_some_and(|at| at.elapsed() < REPORTED_FOR)
     }
 
     fn want(&self, name: FileName) {
