@@ -38,6 +38,7 @@ mod planned;
 mod positions;
 mod presence;
 mod queries;
+mod repeats;
 mod reports;
 mod requests;
 mod retention;

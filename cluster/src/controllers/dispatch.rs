@@ -143,10 +143,10 @@ fn take(
 ) {
     match (group, request) {
         (GroupId::Shard(shard), Request::Change(change)) => {
-            change_of_peer(shared, shard, change, Urgency::Immediate, from, reply);
+            change_of_peer(shared, shard, change, Urgency::Immediate, Vec::new(), from, reply);
         }
-        (GroupId::Shard(shard), Request::DelayedChange { urgency, change }) => {
-            change_of_peer(shared, shard, change, urgency, from, reply);
+        (GroupId::Shard(shard), Request::ChangeWith { urgency, change, guards }) => {
+            change_of_peer(shared, shard, change, urgency, guards, from, reply);
         }
         (GroupId::Shard(shard), Request::Invoke(invoke)) => {
             methods::submit(shared, shard, *invoke, Caller::Peer(reply));

@@ -14,6 +14,7 @@ use drover_core::document::Object;
 use drover_core::ids::{DeviceId, FamilyHash, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
+use drover_core::readings::repeats::Guard;
 use drover_core::shard_operations::ShardOperation;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
@@ -327,17 +328,28 @@ impl Cluster {
         change: Change,
         urgency: Urgency,
     ) -> BoxFuture<'_, Result<Done, Error>> {
+        self.change_guarded(shard, change, urgency, Vec::new())
+    }
+
+    /// The leader refuses the change with [`Refusal::HistoryChanged`](drover_core::change::Refusal) unless all guards hold.
+    pub(crate) fn change_guarded(
+        &self,
+        shard: ShardId,
+        change: Change,
+        urgency: Urgency,
+        guards: Vec<Guard>,
+    ) -> BoxFuture<'_, Result<Done, Error>> {
         if let Some(scope) = &self.scope {
-            return Box::pin(self.change_within(scope, shard, change));
+            return Box::pin(self.change_within(scope, shard, change, guards));
         }
         self.note_mistyped(&change);
         if self.needs_model(&change) {
             return Box::pin(async move {
                 self.check_model(shard, &change).await?;
-                self.send_change(shard, change, urgency).await
+                self.send_change(shard, change, urgency, guards).await
             });
         }
-        self.send_change(shard, change, urgency)
+        self.send_change(shard, change, urgency, guards)
     }
 
     fn send_change(
@@ -345,10 +357,12 @@ impl Cluster {
         shard: ShardId,
         change: Change,
         urgency: Urgency,
+        guards: Vec<Guard>,
     ) -> BoxFuture<'_, Result<Done, Error>> {
         let family =
             if let Change::Device(id, _) = &change { Some(FamilyHash::of(id)) } else { None };
         let entry = self.audited(change).and_then(|change| self.encode(shard, &change, urgency));
+        let entry = entry.map(|entry| Entry { guards, ..entry });
         Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;

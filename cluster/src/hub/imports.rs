@@ -1,10 +1,11 @@
 //! Imports: the method of the [`Cluster`] handle that adds readings of any age to the history of a device.
 
-use drover_core::change::Refusal;
+use drover_core::change::{Change, Refusal};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::EXPANSION_MAX;
 use drover_core::operations::Import;
 use drover_core::readings::import::{BYTES_MAX, SAMPLES_MAX, Samples};
+use drover_core::readings::repeats::Guard;
 
 use crate::error::Error;
 use crate::hub::audit::current_holder;
@@ -12,8 +13,9 @@ use crate::hub::cluster::Cluster;
 use crate::reads::history::FindStored;
 use crate::storage::at_length;
 use crate::wire::message::Content;
+use crate::wire::request::Urgency;
 
-/// How often an import is tried when other imports of the device overtake it.
+/// How often an import is tried when other samples of the device overtake it.
 const ATTEMPTS_MAX: usize = 8;
 
 /// The result of an import.
@@ -63,15 +65,16 @@ impl Cluster {
 
     async fn import_new(&self, device: &DeviceId, samples: &mut Samples) -> Result<(), Error> {
         let find = FindStored { device: device.clone(), times: samples.times() };
-        let (seen, stored, rolled) = self.read(self.shard_of(device)?, find).await?;
+        let shard = self.shard_of(device)?;
+        let (seen, end, stored, rolled) = self.read(shard, find).await?;
         samples.drop_stored(&stored);
         samples.drop_stored(&rolled.last);
         samples.drop_doubtful(&rolled.doubtful);
         let message = |body: String| Content { body: body.into(), ..Content::default() }.encode();
         let messages: Vec<_> = samples.bodies().into_iter().map(message).collect();
-        if messages.is_empty() {
-            return Ok(());
-        }
-        self.ask(device, Import { seen, messages }).await
+        let Some(times) = samples.period() else { return Ok(()) };
+        let guard = Guard { device: device.clone(), times, searched: Some(end), ticket: None };
+        let change = Change::Device(device.clone(), Import { seen, messages }.into());
+        self.change_guarded(shard, change, Urgency::Immediate, vec![guard]).await.map(drop)
     }
 }

@@ -31,7 +31,7 @@ pub mod queries;
 pub mod readings;
 pub mod registrations;
 pub mod registry;
-mod repeats;
+pub(crate) mod repeats;
 pub mod requests;
 mod scopes;
 pub mod session;

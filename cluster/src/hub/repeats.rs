@@ -1,114 +1,175 @@
 //! The node that receives a message marks its repeated samples before the proposal, so that all readers of the stream agree.
 
-use std::ops::ControlFlow;
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::sync::{Arc, Weak};
 
 use drover_core::change::{Message, Refusal};
-use drover_core::ids::{DeviceId, LogTime, ShardId};
+use drover_core::ids::{DeviceId, FamilyHash, LogTime, ShardId};
 use drover_core::message::Source;
 use drover_core::readings::clock::times_in;
 use drover_core::readings::import::{Times, fingerprint};
-use drover_core::readings::repeats::{Fingerprint, HighWaterMark, PROPERTY, SentSamples};
-use drover_core::readings::samples::TimeSource;
+use drover_core::readings::repeats::{
+    Fingerprint, Guard, HighWaterMark, PROPERTY, SentSamples, Sought,
+};
+use drover_core::readings::samples::{Sample, TimeSource};
 use drover_core::readings::visit;
 use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout_at;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::session::Session;
 use crate::reads::repeats::FindSent;
 use crate::sessions::flow_control::Lane;
 use crate::storage::repeats::{Sent, fingerprints};
-use crate::wire::message::{Content, before_results, body_of};
+use crate::wire::message::{Content, before_results};
+use crate::wire::publication::topic;
 
-/// How often rollups are searched again when sealing or retention has overtaken the search.
-const ATTEMPTS_MAX: usize = 16;
-/// Names that are looked for in rollups. A day has room for far fewer.
+/// How often a search is repeated when other samples, sealing or retention have overtaken it.
+const ATTEMPTS_MAX: u32 = 32;
+/// Names that are looked for in imports and rollups. A day of rollups has room for far fewer.
 const NAMES_MAX: usize = 4_096;
 
 /// A message, with the fingerprints of its samples.
 type Parsed<'a> = (Vec<Option<Fingerprint>>, Content, &'a mut Message);
 
+/// The attempts to commit a change with guards.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    refused: u32,
+    /// The messages were marked when they were published.
+    is_relayed: bool,
+    turn: Option<OwnedMutexGuard<()>>,
+}
+
+/// The turns of the families whose requests overtake each other. Of many at once, each round would admit only one.
+#[derive(Default)]
+struct Turns(Mutex<BTreeMap<FamilyHash, Weak<tokio::sync::Mutex<()>>>>);
+
+impl Attempts {
+    pub(crate) fn of_relay() -> Self {
+        Self { is_relayed: true, ..Self::default() }
+    }
+
+    /// Notes a refusal, and waits until the next attempt may begin.
+    pub(crate) async fn next(&mut self, cluster: &Cluster, sender: &DeviceId) -> Result<(), Error> {
+        self.refused += 1;
+        // The first refusal is common: a new leader has no tickets.
+        if self.refused == 2 {
+            let turn = cluster.shared.state::<Turns>().of(FamilyHash::of(sender));
+            self.turn = Box::pin(timeout_at(cluster.deadline(), turn.lock_owned())).await.ok();
+        }
+        if self.refused < 2 || self.turn.is_some() && self.refused < ATTEMPTS_MAX {
+            return Ok(());
+        }
+        cluster.note_unheard(sender);
+        Err(Error::Busy { what: format!("the queue for samples of {sender} with the same times") })
+    }
+}
+
+impl Turns {
+    fn of(&self, family: FamilyHash) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = self.0.lock();
+        all.retain(|_, turn| turn.strong_count() > 0);
+        let turn = all.get(&family).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(family, Arc::downgrade(&turn));
+        turn
+    }
+}
+
 impl Cluster {
-    /// Adds the layout of the device's type to its telemetry, and then marks the repeats, whose times depend on that layout.
-    ///
-    /// It may ask the shard's leader, so check the rate limit first. A single request has no `mark`.
+    /// Adds the layout of the device's type to its telemetry. It may ask the shard's leader, so check the rate limit first.
     pub(crate) async fn annotate(
         &self,
         shard: ShardId,
         device: &DeviceId,
-        mark: Option<&Mutex<HighWaterMark>>,
         mut messages: Vec<&mut Message>,
     ) -> Result<(), Error> {
         if self.shared.groups.has_layouts() && !device.is_client() && !messages.is_empty() {
             Box::pin(self.add_layout(shard, device, &mut messages)).await?;
         }
-        if self.may_repeat(mark, &messages) {
-            Box::pin(self.mark_repeats(shard, device, mark, messages)).await?;
-        }
         Ok(())
     }
 
-    /// Advances a connection's mark, and returns whether the messages need a search.
-    fn may_repeat(&self, mark: Option<&Mutex<HighWaterMark>>, messages: &[&mut Message]) -> bool {
-        let (now, mut are_new) = (self.now(), true);
-        let mut mark = mark.map(Mutex::lock);
-        for message in messages {
-            let mut times = times_in(before_results(&message.0), now);
-            let Some(first) = times.next() else { continue };
-            let Some(mark) = &mut mark else { return true };
-            if let (Some(time), None) = (first, times.next()) {
-                are_new &= mark.advance_with(time, &body_of(message));
-            } else {
-                let content = Content::decode(Message::clone(message)).unwrap_or_default();
-                let mut samples = content.samples_as_sent(now, Source::Telemetry);
-                samples.sort_by_key(|sample| sample.time);
-                for sample in samples.iter().filter(|it| it.source != TimeSource::Received) {
-                    are_new &= mark.advance(sample.time);
-                }
+    /// Gives [`PROPERTY`] to the annotated messages with repeats.
+    ///
+    /// The messages must be committed with the guard. `None`: no sample has its own time.
+    pub(crate) async fn mark_repeats(
+        &self,
+        device: &DeviceId,
+        session: Option<&Session>,
+        attempts: &Attempts,
+        messages: Vec<&mut Message>,
+    ) -> Result<Option<Guard>, Error> {
+        let mark = session.map(|session| &session.mark);
+        // After a refusal the mark covers these messages already.
+        match glance(mark.filter(|_| attempts.refused == 0), &messages, self.now()) {
+            Glance::Untimed => Ok(None),
+            Glance::New(times, ticket) => {
+                let (device, ticket) = (device.clone(), Some(ticket));
+                Ok(Some(Guard { device, times, searched: None, ticket }))
             }
+            Glance::MayRepeat => Box::pin(self.search(device, mark, attempts, messages)).await,
         }
-        !are_new
     }
 
-    /// Asks the shard's leader what the device has sent, and adds [`PROPERTY`] to the messages with repeats.
-    async fn mark_repeats(
+    /// Asks the shard's leader what the device has sent.
+    async fn search(
         &self,
-        shard: ShardId,
         device: &DeviceId,
         mark: Option<&Mutex<HighWaterMark>>,
+        attempts: &Attempts,
         messages: Vec<&mut Message>,
-    ) -> Result<(), Error> {
-        let (now, mut all) = (self.now(), Vec::new());
+    ) -> Result<Option<Guard>, Error> {
+        let shard = self.shard_of(device)?;
+        let (now, mut all, mut sought) = (self.now(), Vec::new(), Sought::new());
         for message in messages {
             if let Ok(content) = Content::decode(message.clone()) {
                 all.push((fingerprints(&content, now), content, message));
             }
         }
-        let period = {
-            let times = all.iter().flat_map(|it| &it.0).flatten().map(|sample| sample.time);
-            times.clone().min().zip(times.max())
+        for print in all.iter().flat_map(|it| &it.0).flatten() {
+            sought.entry(print.time).or_default().insert(print.names);
+        }
+        let Some((first, last)) = sought.keys().next().zip(sought.keys().next_back()) else {
+            return Ok(None);
         };
-        let Some((first, last)) = period else { return Ok(()) };
-        let find = |unknown| FindSent { device: device.clone(), first, last, unknown };
+        let find = |unknown| FindSent { device: device.clone(), sought: sought.clone(), unknown };
         let mut sent = self.find_sent(shard, find(None)).await?;
-        if sent.lacks_messages {
-            let unknown = unknown_readings(&all, now, &sent.samples);
-            sent = Box::pin(self.find_and_mark(shard, || find(Some(unknown.clone())))).await?;
-            let is_rolled =
-                |it: &Fingerprint| sent.rolled.contains(&it.time) && !sent.samples.has_like(it);
-            let prints = all.iter().flat_map(|it| &it.0).copied();
-            let rolled: Vec<_> = prints.filter(|it| it.as_ref().is_some_and(is_rolled)).collect();
-            sent.samples.add(&rolled);
+        let unknown = sent.needs_readings.then(|| unknown_readings(&all, now, &sent.samples));
+        if let Some(unknown) = unknown.filter(|it| !it.is_empty()) {
+            let found = Box::pin(self.find_and_mark(shard, || find(Some(unknown.clone())))).await;
+            // A file that was lost since must not hold up the relay. The first search has read it, so its marks stay.
+            let keeps_marks =
+                attempts.is_relayed && matches!(found, Err(Error::FileUnavailable { .. }));
+            if !keeps_marks {
+                sent = found?;
+            }
+            let elsewhere = unknown_samples(&all, now, &sent.samples).filter(|(_, sample)| {
+                keeps_marks && sample.is_repeat
+                    || sent.rolled.contains(&sample.time)
+                    || is_among(sample, &sent.imported)
+            });
+            let elsewhere: Vec<_> = elsewhere.map(|(print, _)| Some(print)).collect();
+            sent.samples.add(&elsewhere);
         }
-        if let Some(mark) = mark {
-            mark.lock().load(sent.newest);
-        }
+        let ticket = mark.map(|mark| {
+            let ticket = self.shared.draw();
+            mark.lock().load(sent.newest, ticket);
+            ticket
+        });
         for (samples, mut content, message) in all {
-            if let Some(repeats) = sent.samples.add(&samples) {
-                content.system.push((PROPERTY.to_owned(), Some(repeats)));
+            let repeats = sent.samples.add(&samples);
+            if repeats.as_deref() != content.system_property(PROPERTY) {
+                content.system.retain(|(name, _)| name != PROPERTY);
+                content.system.extend(repeats.map(|it| (PROPERTY.to_owned(), Some(it))));
                 *message = content.encode();
             }
         }
-        Ok(())
+        let (device, searched) = (device.clone(), Some(sent.end));
+        Ok(Some(Guard { device, times: *first..=*last, searched, ticket }))
     }
 
     async fn find_sent(&self, shard: ShardId, find: FindSent) -> Result<Sent, Error> {
@@ -117,7 +178,7 @@ impl Cluster {
         self.in_turn(&device, turn, || self.read(shard, find)).await
     }
 
-    /// Searches rollups too, and marks the hours as incomplete in which they may have a sample already.
+    /// Searches imports and rollups too. Marks the hours as incomplete in which rollups may have a sample already.
     async fn find_and_mark(
         &self,
         shard: ShardId,
@@ -137,21 +198,80 @@ impl Cluster {
     }
 }
 
-/// The readings of the samples whose time and names no sent message has.
+/// What a node knows of some messages without a search.
+enum Glance {
+    Untimed,
+    /// From the first through the last sample, and the connection's ticket.
+    New(RangeInclusive<LogTime>, u64),
+    MayRepeat,
+}
+
+/// Advances a connection's mark.
+fn glance(mark: Option<&Mutex<HighWaterMark>>, messages: &[&mut Message], now: LogTime) -> Glance {
+    let (mut mark, mut are_new, mut period) = (mark.map(Mutex::lock), true, None);
+    let mut note = |time: LogTime| {
+        let (first, last) = period.unwrap_or((time, time));
+        period = Some((time.min(first), time.max(last)));
+    };
+    for message in messages {
+        let mut times = times_in(before_results(&message.0), now);
+        let Some(first) = times.next() else { continue };
+        let Some(mark) = &mut mark else { return Glance::MayRepeat };
+        if let (Some(time), None) = (first, times.next())
+            && mark.advance_unparsed(time)
+        {
+            note(time);
+            continue;
+        }
+        let content = Content::decode(Message::clone(message)).unwrap_or_default();
+        let mut samples = content.samples_as_sent(now, Source::Telemetry);
+        samples.sort_by_key(|sample| sample.time);
+        for sample in samples.iter().filter(|it| it.source != TimeSource::Received) {
+            are_new &= mark.advance(sample, topic(&content).unwrap_or_default());
+            note(sample.time);
+        }
+    }
+    match (period, mark.and_then(|mark| mark.ticket)) {
+        (None, _) => Glance::Untimed,
+        (Some((first, last)), Some(ticket)) if are_new => Glance::New(first..=last, ticket),
+        (Some(_), _) => Glance::MayRepeat,
+    }
+}
+
+/// Whether these readings include all of a sample.
+fn is_among(sample: &Sample, readings: &Times) -> bool {
+    let (mut found, mut all) = (0, 0);
+    visit(&sample.values, &mut |name, value| {
+        let reading = (sample.time, fingerprint(value));
+        found += u32::from(readings.get(name).is_some_and(|it| it.binary_search(&reading).is_ok()));
+        all += 1;
+        ControlFlow::Continue(())
+    });
+    found > 0 && found == all
+}
+
+/// The samples whose time and names no sent message has.
+fn unknown_samples(
+    all: &[Parsed<'_>],
+    now: LogTime,
+    sent: &SentSamples,
+) -> impl Iterator<Item = (Fingerprint, Sample)> {
+    all.iter().flat_map(move |(prints, content, _)| {
+        let samples = prints.iter().zip(content.samples_as_sent(now, Source::Telemetry));
+        samples.filter_map(|(print, sample)| Some((print.filter(|it| !sent.has_like(it))?, sample)))
+    })
+}
+
 fn unknown_readings(all: &[Parsed<'_>], now: LogTime, sent: &SentSamples) -> Times {
     let mut unknown = Times::new();
-    for (prints, content, _) in all {
-        let samples = prints.iter().zip(content.samples_as_sent(now, Source::Telemetry));
-        for (_, sample) in samples.filter(|(print, _)| print.is_some_and(|it| !sent.has_like(&it)))
-        {
-            visit(&sample.values, &mut |name, value| {
-                if unknown.len() < NAMES_MAX || unknown.contains_key(name) {
-                    let reading = (sample.time, fingerprint(value));
-                    unknown.entry(name.to_owned()).or_default().push(reading);
-                }
-                ControlFlow::Continue(())
-            });
-        }
+    for (_, sample) in unknown_samples(all, now, sent) {
+        visit(&sample.values, &mut |name, value| {
+            if unknown.len() < NAMES_MAX || unknown.contains_key(name) {
+                let reading = (sample.time, fingerprint(value));
+                unknown.entry(name.to_owned()).or_default().push(reading);
+            }
+            ControlFlow::Continue(())
+        });
     }
     for readings in unknown.values_mut() {
         readings.sort_unstable();

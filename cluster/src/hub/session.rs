@@ -27,7 +27,7 @@ use drover_core::operations::{
     Answer as _, Appended, Connect, Connected, Disconnect, Interrupt, Join, JoinChild, Leave,
     Operation, PatchReported, SettleCommand, Subscribe, Telemetry, Unsubscribe,
 };
-use drover_core::readings::repeats::HighWaterMark;
+use drover_core::readings::repeats::{Guard, HighWaterMark};
 use drover_core::twin::{Twin, check_reported};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -39,6 +39,7 @@ use tracing::debug;
 use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
+use crate::hub::repeats::Attempts;
 use crate::sessions::commit_delay::Recency;
 use crate::sessions::flow_control::{Lane, Turn, UNHEARD_WAIT};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
@@ -258,16 +259,12 @@ impl Session {
     pub async fn append_in_turn(
         &self,
         turn: Turn,
-        mut messages: Vec<Message>,
+        messages: Vec<Message>,
     ) -> Result<Offset, Error> {
-        let Self { cluster, shard, device, mark, .. } = self;
+        let Self { cluster, shard, device, .. } = self;
         check_rate(self.rate_limit.as_deref(), |it, now| it.take(&messages, now))?;
-        cluster.annotate(*shard, device, Some(mark), messages.iter_mut().collect()).await?;
         let sender = Sender::Session(self.epoch);
-        let send = || cluster.ask(device, Telemetry { sender, messages });
-        let appended = cluster.in_turn(device, Box::pin(ready(Ok(turn))), send).await;
-        self.recency.touch();
-        Ok(appended?.first)
+        cluster.append_paid(*shard, device, sender, Some(self), Some(turn), messages).await
     }
 
     /// Exempts the message in progress, or one that follows soon, from the commit delay. Call it when other work waits behind it.
@@ -515,23 +512,50 @@ impl Cluster {
         sender: Sender,
         rate_limit: Option<&RateLimit>,
         session: Option<&Session>,
-        mut messages: Vec<Message>,
+        messages: Vec<Message>,
     ) -> Result<Offset, Error> {
         check_rate(rate_limit, |it, now| it.take(&messages, now))?;
-        let mark = session.map(|session| &session.mark);
-        self.annotate(shard, device, mark, messages.iter_mut().collect()).await?;
-        let change = Telemetry { sender, messages }.into();
-        let done = self.commit_messages(shard, device, session, change).await?;
-        Ok(Appended::from_done(done).ok_or_else(|| unexpected(shard))?.first)
+        self.append_paid(shard, device, sender, session, None, messages).await
     }
 
-    /// Commits a change with messages of a device, after the commit delay if that applies.
+    async fn append_paid(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        sender: Sender,
+        session: Option<&Session>,
+        mut turn: Option<Turn>,
+        mut messages: Vec<Message>,
+    ) -> Result<Offset, Error> {
+        self.annotate(shard, device, messages.iter_mut().collect()).await?;
+        let mut attempts = Attempts::default();
+        loop {
+            let guard = self
+                .mark_repeats(device, session, &attempts, messages.iter_mut().collect())
+                .await?;
+            let kept = guard.is_some().then(|| messages.clone());
+            let (change, guards) = (Telemetry { sender, messages }.into(), Vec::from_iter(guard));
+            let done =
+                self.commit_messages(shard, device, session, turn.take(), change, guards).await;
+            match (done, kept) {
+                (Err(Error::Refused(Refusal::HistoryChanged)), Some(kept)) => messages = kept,
+                (done, _) => {
+                    return Ok(Appended::from_done(done?).ok_or_else(|| unexpected(shard))?.first);
+                }
+            }
+            attempts.next(self, device).await?;
+        }
+    }
+
+    /// Commits a change with messages of a device. Without a `turn` it waits for one, after the commit delay if that applies.
     pub(crate) async fn commit_messages(
         &self,
         shard: ShardId,
         device: &DeviceId,
         session: Option<&Session>,
+        turn: Option<Turn>,
         change: DeviceChange,
+        guards: Vec<Guard>,
     ) -> Result<Done, Error> {
         let of_requests;
         let recency: &Recency = if let Some(session) = session {
@@ -540,14 +564,18 @@ impl Cluster {
             of_requests = self.shared.commit_delay.recency_of(device);
             &of_requests
         };
-        let (lane, urgency) = if is_single_message(&change) {
-            (Lane::Message, self.shared.commit_delay.hold(recency).await)
+        let (turn, urgency): (BoxFuture<'_, _>, _) = if let Some(turn) = turn {
+            (Box::pin(ready(Ok(turn))), Urgency::Immediate)
+        } else if is_single_message(&change) {
+            let urgency = self.shared.commit_delay.hold(recency).await;
+            (self.wait_for_turn(shard, Lane::Message, device), urgency)
         } else {
             recency.flush().await;
-            (Lane::Batch, Urgency::Immediate)
+            (self.wait_for_turn(shard, Lane::Batch, device), Urgency::Immediate)
         };
-        let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
-        let done = self.in_turn(device, self.wait_for_turn(shard, lane, device), send).await;
+        let send =
+            || self.change_guarded(shard, Change::Device(device.clone(), change), urgency, guards);
+        let done = self.in_turn(device, turn, send).await;
         // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
         recency.touch();
         done

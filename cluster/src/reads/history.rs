@@ -14,12 +14,12 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::former::Former;
-use crate::storage::readings::Subject;
+use crate::storage::readings::{SOURCES, Subject};
 use crate::storage::{self, Storage, at_length, duplicates, erasure, manifest, state};
 use crate::wire::history::{FileName, HistoryFile};
 use crate::wire::request::Response;
 
-/// Which of these readings a device already has. Refused while the shard has no room for an import.
+/// Which of these readings a device already has, and the end of the stream before the search. Refused while the shard has no room for an import.
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct FindStored {
     #[n(0)]
@@ -29,19 +29,25 @@ pub(crate) struct FindStored {
 }
 
 impl Read for FindStored {
-    type Answer = (ImportVersion, Times, duplicates::Rolled);
+    type Answer = (ImportVersion, Offset, Times, duplicates::Rolled);
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         // The version is read first: an import that is applied during the search changes it.
         let device = view.device(&self.device)?;
-        let (shard, bytes) = (view.shard, state::stream(view.store, view.shard)?.bytes);
-        if view.shared.occupancy.lock().get(&shard).is_some_and(|it| it.awaits_sealing(bytes)) {
+        let (shard, stream) = (view.shard, state::stream(view.store, view.shard)?);
+        if view
+            .shared
+            .occupancy
+            .lock()
+            .get(&shard)
+            .is_some_and(|it| it.awaits_sealing(stream.bytes))
+        {
             return Err(Refusal::ImportMustWait { shard }.into());
         }
-        let stored = at_length(|| duplicates::find(view.store, view.shard, &device, &self.times))?;
-        let subject = Subject::new(view.store, view.shard, &device.id)?;
-        let rolled = at_length(|| subject.compare_with_deleted(&self.times, Offset::default()))?;
-        Ok((ImportVersion::of(&device), stored, rolled))
+        let subject = Subject::of(view.store, shard, &device);
+        let stored = at_length(|| duplicates::find(subject, &SOURCES, &self.times))?;
+        let rolled = at_length(|| subject.compare_with_deleted(&self.times))?;
+        Ok((ImportVersion::of(&device), stream.next, stored, rolled))
     }
 }
 

@@ -110,7 +110,15 @@ mod tests {
         let shard = ShardId::new(shard, ShardCount::DEFAULT).expect("a shard");
         let permit = RequestLimiter::new(1, 1).enter(0).expect("room");
         let reply = Waiting::new(Caller::Here(oneshot::channel().0), None, permit);
-        Proposal { shard, change: text.into(), connects: None, frees: false, due, reply }
+        Proposal {
+            shard,
+            change: text.into(),
+            connects: None,
+            frees: false,
+            due,
+            guards: Vec::new(),
+            reply,
+        }
     }
 
     #[test]

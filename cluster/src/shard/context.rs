@@ -56,8 +56,15 @@ impl DeviceContext {
         let change = record::encode(&Change::Device(device.clone(), change));
         let (caller, answer) = oneshot::channel();
         let reply = Waiting::new(Caller::Here(caller), Some(device), permit);
-        let proposal =
-            Proposal { shard: self.shard, change, connects: None, frees: true, due: None, reply };
+        let proposal = Proposal {
+            shard: self.shard,
+            change,
+            connects: None,
+            frees: true,
+            due: None,
+            guards: Vec::new(),
+            reply,
+        };
         self.proposer.push(proposal);
         Some(answer)
     }

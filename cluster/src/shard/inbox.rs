@@ -11,6 +11,7 @@ use drover_core::ids::{
 use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
 use drover_core::method::MethodResponse;
+use drover_core::readings::repeats::Guard;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -93,6 +94,7 @@ pub(crate) struct Proposal {
     pub(crate) frees: bool,
     /// Until when it may wait for others. `None`, which sorts first: it must not wait.
     pub(crate) due: Option<Instant>,
+    pub(crate) guards: Vec<Guard>,
     pub(crate) reply: Waiting,
 }
 

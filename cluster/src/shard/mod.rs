@@ -25,6 +25,7 @@ pub(crate) mod context;
 pub(crate) mod device;
 pub(crate) mod device_actors;
 pub(crate) mod disconnects;
+mod guards;
 pub(crate) mod inbox;
 pub(crate) mod leader;
 pub(crate) mod mailbox_timer;

@@ -30,6 +30,7 @@ use crate::raft::group::Group;
 use crate::raft::{Error, Response};
 use crate::sessions::live::LiveHub;
 use crate::shard::batching::{DELAYED_MAX, Pause, count_urgent, delayed_until, gather};
+use crate::shard::guards::Tickets;
 use crate::shard::inbox::{Connected, Growth, Proposal, ShardMsg};
 use crate::shard::mutant::{acknowledge_early, connect_early};
 use crate::shard::queue::{Queue, redirect};
@@ -72,7 +73,8 @@ impl Proposer {
     pub(super) async fn run(self) {
         let (mut leadership, mut is_time_known) =
             (self.group.leadership(), self.shared.clock.is_settled());
-        let (mut waiting, mut last) = (Vec::new(), LogTime::new(0));
+        let (mut waiting, mut last, mut tickets) =
+            (Vec::new(), LogTime::new(0), Tickets::default());
         while !self.queue.is_closed() {
             if waiting.is_empty() {
                 self.queue.until(1, None).await;
@@ -91,7 +93,7 @@ impl Proposer {
                 }
             } else if *is_time_known.borrow() {
                 last = last.followed_by(self.shared.clock.now());
-                self.commit(&mut waiting, last, now.term).await;
+                self.commit(&mut waiting, &mut tickets, last, now.term).await;
             } else {
                 tokio::select! {
                     biased;
@@ -104,8 +106,15 @@ impl Proposer {
     }
 
     /// Proposes the next entry, answers its callers, and pauses if that makes the next one cheaper.
-    async fn commit(&self, waiting: &mut Vec<Proposal>, at: LogTime, term: u64) {
-        let mut proposals = self.refuse_if_full(gather(waiting, &self.shared.config.limits));
+    async fn commit(
+        &self,
+        waiting: &mut Vec<Proposal>,
+        tickets: &mut Tickets,
+        at: LogTime,
+        term: u64,
+    ) {
+        let proposals = self.refuse_if_full(gather(waiting, &self.shared.config.limits));
+        let mut proposals = tickets.admit(&*self.shared.storage, &self.group, term, proposals);
         let (changes, proposed) = (proposals.len(), Instant::now());
         if changes == 0 {
             return;

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use drover_core::alarm::hub;
 use drover_core::change::{Change, DeviceChange, StreamChange};
 use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
+use drover_core::readings::repeats::Guard;
 use drover_core::shard_operations::Heartbeat;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -470,6 +471,7 @@ pub(crate) struct Entry {
     pub(crate) urgency: Urgency,
     /// How long it may wait for another change, whatever its urgency. It is not forwarded.
     pub(crate) wait_ms: u16,
+    pub(crate) guards: Vec<Guard>,
 }
 
 impl Entry {
@@ -488,22 +490,24 @@ impl Entry {
             }
         };
         let urgency = if is_bookkeeping(change) { Urgency::NextTick } else { urgency };
-        Self { encoded, device, connects, frees, urgency, wait_ms: 0 }
+        Self { encoded, device, connects, frees, urgency, wait_ms: 0, guards: Vec::new() }
     }
 
     /// The request for a leader at another node.
     pub(crate) fn request(&self) -> Request {
         let (change, urgency) = (self.encoded.clone(), self.urgency);
-        match urgency {
-            Urgency::Immediate => Request::Change(change),
-            Urgency::Released | Urgency::NextTick => Request::DelayedChange { urgency, change },
+        if urgency == Urgency::Immediate && self.guards.is_empty() {
+            Request::Change(change)
+        } else {
+            Request::ChangeWith { urgency, change, guards: self.guards.clone() }
         }
     }
 }
 
 /// Only the message of a quiet sender takes the commit delay. Nothing waits behind it.
 fn is_quiet(request: &Request, on_held: Option<OnHeld<'_>>) -> bool {
-    on_held.is_some() && matches!(request, Request::DelayedChange { .. })
+    on_held.is_some()
+        && matches!(request, Request::ChangeWith { urgency, .. } if *urgency != Urgency::Immediate)
 }
 
 /// Whether a change only records progress, so that it can travel with telemetry.

@@ -6,20 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 
-use drover_core::device::Device;
-use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
-use drover_core::message::StoredMessage;
-use drover_core::past_start::PastStart;
+use drover_core::ids::{LogTime, Offset};
+use drover_core::message::{Source, StoredMessage};
 use drover_core::readings::import::{Times, fingerprint};
 use drover_core::readings::rollup::DAY_MS;
 use drover_core::readings::visit;
 use minicbor::{Decode, Encode};
 
 use super::measured::Opened;
-use super::readings::{SOURCES, Subject};
+use super::readings::Subject;
 use super::segments::Segment;
 use super::stream::between_cuts;
-use super::{Error, Storage, rollups};
+use super::{Error, rollups};
 
 /// Rows that are closer than this are read together: they are probably in the same pages.
 const GAP_MIN: usize = 256;
@@ -53,16 +51,10 @@ pub(super) fn at_times(readings: &Times, is_wanted: impl Fn(LogTime) -> bool) ->
 }
 
 impl Subject<'_> {
-    /// Compares readings with the rollups of deleted messages from an offset on. Call it after reading messages.
-    pub(crate) fn compare_with_deleted(
-        &self,
-        wanted: &Times,
-        from: Offset,
-    ) -> Result<Rolled, Error> {
+    /// Compares readings with the rollups of deleted messages. Call it after reading messages.
+    pub(crate) fn compare_with_deleted(&self, wanted: &Times) -> Result<Rolled, Error> {
         let losses = self.losses()?;
-        let is_deleted = |time: LogTime| {
-            losses.since(CutCount::default(), from, &(time..time.plus_ms(1))).is_some()
-        };
+        let is_deleted = |time: LogTime| losses.in_messages(&(time..time.plus_ms(1))).is_some();
         self.compare_with_rollups(&at_times(wanted, is_deleted), losses.end())
     }
 
@@ -129,19 +121,16 @@ impl Rolled {
 }
 
 /// The stored values at the names and times of `wanted`. Of several at one time, the wanted one is returned.
-pub fn find(
-    storage: &dyn Storage,
-    shard: ShardId,
-    device: &Device,
+pub(crate) fn find(
+    subject: Subject<'_>,
+    sources: &[Source],
     wanted: &Times,
 ) -> Result<Times, Error> {
     let mut times: Vec<_> = wanted.values().flatten().map(|(time, _)| *time).collect();
     times.sort();
     times.dedup();
     let Some((first, last)) = times.first().zip(times.last()) else { return Ok(Times::new()) };
-    let (generation, start) = (Some(device.generation), PastStart::default());
-    between_cuts(storage, shard, |view| {
-        let subject = Subject { storage, shard, device: &device.id, generation, start };
+    between_cuts(subject.storage, subject.shard, |view| {
         let mut found: BTreeMap<&String, BTreeMap<LogTime, u64>> = BTreeMap::new();
         let mut search = |messages: Vec<StoredMessage>| {
             subject.for_samples(&messages, |_, sample| {
@@ -160,9 +149,9 @@ pub fn find(
                 });
             });
         };
-        for source in SOURCES {
+        for source in sources {
             let period = *first..last.plus_ms(1);
-            let mut runs = subject.runs(view, source, period, Offset::default())?;
+            let mut runs = subject.runs(view, *source, period, Offset::default())?;
             while let Some((run, opened)) = runs.next_opened()? {
                 let bounds = run.measured();
                 let next = times.get(times.partition_point(|time| time.get() < bounds.earliest_ms));
@@ -182,7 +171,7 @@ pub fn find(
 }
 
 /// The rows of the messages that have a sample at one of these times.
-fn rows_at(
+pub(super) fn rows_at(
     segment: &Segment<'_>,
     rows: &Range<usize>,
     times: &[LogTime],

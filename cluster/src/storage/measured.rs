@@ -60,7 +60,15 @@ impl Run {
     pub(super) fn sealed(run: &record::SegmentRun) -> Self {
         let record::SegmentRun { count, bytes, source, measured, generation, .. } = *run;
         let (at_ms, first) = (run.first_at_ms, run.first_offset);
-        let record = record::HistoryRun { chunk: 0, count, bytes, source, measured, at_ms, first };
+        let record = record::HistoryRun {
+            count,
+            bytes,
+            source,
+            measured,
+            at_ms,
+            first,
+            ..Default::default()
+        };
         Self { generation, stated_ms: run.stated_ms, ..Self::of(record) }
     }
 

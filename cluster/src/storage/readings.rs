@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
+use drover_core::device::Device;
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
@@ -31,7 +32,7 @@ const NEWEST_DAYS: usize = 31;
 const NAMES_MAX: usize = 1_000;
 /// When a page has parsed this much, it ends at the time that it has reached.
 pub(super) const PARSED_BYTES_MAX: u64 = 2 * 1024 * 1024;
-pub(super) const SOURCES: [Source; 2] = [Source::Telemetry, Source::Imports];
+pub(crate) const SOURCES: [Source; 2] = [Source::Telemetry, Source::Imports];
 pub(super) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 
 /// A longer message can take over 4 MB once it is parsed.
@@ -63,6 +64,11 @@ impl<'a> Subject<'a> {
     ) -> Result<Self, Error> {
         let generation = state::device(storage, shard, device)?.map(|device| device.generation);
         Ok(Self { storage, shard, device, generation, start: PastStart::default() })
+    }
+
+    pub(crate) fn of(storage: &'a dyn Storage, shard: ShardId, device: &'a Device) -> Self {
+        let generation = Some(device.generation);
+        Self { storage, shard, device: &device.id, generation, start: PastStart::default() }
     }
 
     /// The same device without the past that it hides from scopes.

@@ -4,12 +4,12 @@
 //! its key has those of its last item. The later runs are the [`Tail`], which apply keeps in memory and rebuilds from the chunks.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
-use drover_core::readings::clock::{AHEAD_MS_MAX, late_since};
+use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, own_times};
 use drover_core::stream::Stream;
 use drover_proto::record::{self, HistoryRun};
 use parking_lot::RwLock;
@@ -18,6 +18,7 @@ use tracing::warn;
 
 use super::keys::Shelf;
 use super::scan::for_each;
+use super::stream::earliest_stamp;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, chunks, keys};
 use crate::wire::message::before_results;
 use crate::wire::record::{chunk_end, places, source_from_record};
@@ -41,30 +42,51 @@ pub(crate) fn shelf(run: &HistoryRun) -> Shelf {
 
 /// The entry of a run that begins at `first`.
 pub(crate) fn entry(chunk: &record::Chunk, first: Offset, run: &record::Run) -> HistoryRun {
+    let at = LogTime::new(chunk.at_ms);
+    let own = own_bounds(run, at);
     HistoryRun {
         chunk: chunk.first_offset,
         count: run.messages.len() as u64,
         bytes: run.messages.iter().map(|message| message.len() as u64).sum(),
         source: run.source,
-        measured: late_bounds(run, LogTime::new(chunk.at_ms)),
+        measured: own.and_then(|own| if_late(run, own, at)),
         at_ms: chunk.at_ms,
         first: first.get(),
+        own_lag_ms: own.map_or(0, |it| chunk.at_ms.wrapping_sub(it.earliest_ms).cast_signed()),
+        own_span_ms: own.map_or(0, |it| (it.latest_ms - it.earliest_ms).saturating_add(1)),
     }
+}
+
+/// Bounds for the samples of an entry that have their own time.
+pub(super) fn own(run: &HistoryRun) -> Option<RangeInclusive<LogTime>> {
+    let first = LogTime::new(run.at_ms.wrapping_sub(run.own_lag_ms.cast_unsigned()));
+    Some(first..=first.plus_ms(run.own_span_ms.checked_sub(1)?))
 }
 
 /// Bounds for the samples of a run that is appended at `at`. `None`: it has no late ones.
 pub(super) fn late_bounds(run: &record::Run, at: LogTime) -> Option<record::Measured> {
-    let latest_ms = at.plus_ms(AHEAD_MS_MAX).get();
+    if_late(run, own_bounds(run, at)?, at)
+}
+
+fn if_late(run: &record::Run, own: record::Measured, at: LogTime) -> Option<record::Measured> {
     if run.source() == record::Source::Imports {
-        let times = run.messages.iter().flat_map(|message| imported_times(message));
-        let bounds =
-            times.map(|ms| (ms, ms)).reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)));
-        let (earliest_ms, latest_ms) = bounds.unwrap_or((0, latest_ms));
-        return Some(record::Measured { earliest_ms, latest_ms });
+        return Some(own);
     }
-    let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
-    let earliest = messages.filter_map(|message| late_since(before_results(message), at)).min()?;
-    Some(record::Measured { earliest_ms: earliest.get(), latest_ms })
+    let is_late = at.since_ms(LogTime::new(own.earliest_ms)) > LATE_MS;
+    is_late.then_some(record::Measured { latest_ms: at.plus_ms(AHEAD_MS_MAX).get(), ..own })
+}
+
+fn own_bounds(run: &record::Run, at: LogTime) -> Option<record::Measured> {
+    let hull = |all: (u64, u64), one: (u64, u64)| (all.0.min(one.0), all.1.max(one.1));
+    let (earliest_ms, latest_ms) = if run.source() == record::Source::Imports {
+        let times = run.messages.iter().flat_map(|message| imported_times(message));
+        times.map(|ms| (ms, ms)).reduce(hull).unwrap_or((0, at.plus_ms(AHEAD_MS_MAX).get()))
+    } else {
+        let messages = run.messages.iter().filter(|_| run.source() == record::Source::Telemetry);
+        let bounds = messages.filter_map(|message| own_times(before_results(message), at));
+        bounds.map(|it| (it.start().get(), it.end().get())).reduce(hull)?
+    };
+    Some(record::Measured { earliest_ms, latest_ms })
 }
 
 /// The hub writes the bodies of imports, so each time follows these very bytes.
@@ -156,6 +178,8 @@ enum Packed {
         count: u16,
         bytes: u16,
         source: u8,
+        own_lag_ms: i32,
+        own_span_ms: u32,
     },
     Large(Box<HistoryRun>),
 }
@@ -170,6 +194,8 @@ impl Packed {
                 count: u16::try_from(run.count).ok()?,
                 bytes: u16::try_from(run.bytes).ok()?,
                 source: u8::try_from(run.source).ok()?,
+                own_lag_ms: i32::try_from(run.own_lag_ms).ok()?,
+                own_span_ms: u32::try_from(run.own_span_ms).ok()?,
             })
         };
         small().unwrap_or_else(|| Self::Large(Box::new(run)))
@@ -177,15 +203,19 @@ impl Packed {
 
     fn unpack(&self) -> HistoryRun {
         match *self {
-            Self::Small { at_ms, first, within, count, bytes, source } => HistoryRun {
-                chunk: first - u64::from(within),
-                count: count.into(),
-                bytes: bytes.into(),
-                source: source.into(),
-                measured: None,
-                at_ms,
-                first,
-            },
+            Self::Small { at_ms, first, within, count, bytes, source, own_lag_ms, own_span_ms } => {
+                HistoryRun {
+                    chunk: first - u64::from(within),
+                    count: count.into(),
+                    bytes: bytes.into(),
+                    source: source.into(),
+                    measured: None,
+                    at_ms,
+                    first,
+                    own_lag_ms: own_lag_ms.into(),
+                    own_span_ms: own_span_ms.into(),
+                }
+            }
             Self::Large(ref run) => **run,
         }
     }
@@ -389,6 +419,7 @@ pub(crate) struct Listing<'a> {
     device: &'a str,
     shelf: Shelf,
     left: Range<Place>,
+    from: Offset,
 }
 
 impl<'a> Listing<'a> {
@@ -401,7 +432,18 @@ impl<'a> Listing<'a> {
         times: Range<LogTime>,
     ) -> Self {
         let left = (times.start, Offset::default())..(times.end, Offset::default());
-        Self { storage, shard, stream, device: device.as_str(), shelf, left }
+        let from = Offset::default();
+        Self { storage, shard, stream, device: device.as_str(), shelf, left, from }
+    }
+
+    /// Leaves out the runs that begin before an offset. If the tail has the others, the store is not read.
+    pub(super) fn since(mut self, from: Offset) -> Result<Self, Error> {
+        let Self { storage, shard, stream, .. } = self;
+        if (stream.sealed.until..stream.unindexed().start).contains(&from) {
+            let start = (earliest_stamp(storage, shard, stream, from)?, Offset::default());
+            self.left.start = self.left.start.max(start);
+        }
+        Ok(Self { from, ..self })
     }
 
     /// Takes the oldest runs that are left. An empty page is the end.
@@ -418,7 +460,7 @@ impl<'a> Listing<'a> {
     }
 
     fn find(&self, order: Order, count: usize) -> Result<Vec<HistoryRun>, Error> {
-        let Self { storage, shard, stream, device, shelf, ref left } = *self;
+        let Self { storage, shard, stream, device, shelf, ref left, .. } = *self;
         if left.is_empty() {
             return Ok(Vec::new());
         }
@@ -432,7 +474,8 @@ impl<'a> Listing<'a> {
         let (recent, unread) = (self.in_tail(&tail, order, enough), tail.unread(stream));
         drop(tail);
         let needed = if order == Order::Descending { enough - recent.len() } else { enough };
-        let (listed, mut found) = (stream.sealed.until.get()..from.get(), BTreeMap::new());
+        let listed = stream.sealed.until.max(self.from).get()..from.get();
+        let mut found = BTreeMap::new();
         if needed > 0 && !listed.is_empty() {
             let key = |bound: Place| keys::history(shard, device, shelf, bound);
             walk(storage, key(left.start)..key(LAST_PLACE), order, |_, mut runs| {
@@ -445,7 +488,7 @@ impl<'a> Listing<'a> {
             })?;
         }
         found.extend(recent.into_iter().map(|run| (place(&run), run)));
-        if !unread.is_empty() {
+        if !unread.is_empty() && self.from < unread.end {
             let page = take(found.keys().copied(), order, count);
             let searched = match (page.last().filter(|_| page.len() == count), order) {
                 (Some(last), Order::Ascending) => left.start..*last,
@@ -461,7 +504,9 @@ impl<'a> Listing<'a> {
     }
 
     fn in_tail(&self, tail: &Tail, order: Order, count: usize) -> Vec<HistoryRun> {
-        let runs = tail.runs(self.stream, self.device, self.shelf).iter().map(Packed::unpack);
+        let runs = tail.runs(self.stream, self.device, self.shelf);
+        let earlier = runs.partition_point(|run| run.unpack().first < self.from.get());
+        let runs = runs[earlier..].iter().map(Packed::unpack);
         take(runs.filter(|run| self.left.contains(&place(run))), order, count)
     }
 
@@ -491,12 +536,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ordinary_run_takes_24_bytes_and_no_run_is_changed() {
+    fn an_ordinary_run_takes_32_bytes_and_no_run_is_changed() {
         let run = HistoryRun { chunk: 7, first: 9, count: 1, bytes: 130, ..HistoryRun::default() };
         assert!(matches!(Packed::new(run), Packed::Small { .. }));
-        assert_eq!(size_of::<Packed>(), 24);
+        assert_eq!(size_of::<Packed>(), 32);
         for other in [
             HistoryRun { at_ms: u64::MAX, source: 2, ..run },
+            HistoryRun { own_lag_ms: -5, own_span_ms: 1, ..run },
+            HistoryRun { own_lag_ms: 1 << 31, ..run },
+            HistoryRun { own_span_ms: 1 << 32, ..run },
             HistoryRun { first: 1 << 40, ..run },
             HistoryRun { count: 1 << 16, ..run },
             HistoryRun { bytes: 1 << 16, ..run },

@@ -20,12 +20,11 @@ pub use super::chunks::decode_chunk;
 use super::chunks::{chunk_at, hole};
 use super::keys::Shelf;
 use super::runs::{Listing, place};
-use super::segments::history::{IfMissing, Sealed};
+use super::segments::history::Sealed;
 use super::segments::{self, Segment};
 use super::state::decoded;
 use super::{Error, Order, ScanLimit, Storage, Table, extents, former, keys};
 use crate::wire;
-use crate::wire::history::HistoryFile;
 
 /// Chunks read at once: a chunk is at most about a megabyte.
 const CHUNKS_AT_ONCE: usize = 16;
@@ -502,17 +501,6 @@ pub fn newest(
     device: &DeviceId,
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
-    newest_with(storage, shard, device, limit, |_| IfMissing::Fail)
-}
-
-/// Like [`newest`], for a reader that does not need every file.
-pub(super) fn newest_with(
-    storage: &dyn Storage,
-    shard: ShardId,
-    device: &DeviceId,
-    limit: PageLimit,
-    if_missing: impl Fn(&HistoryFile) -> IfMissing,
-) -> Result<Vec<StoredMessage>, Error> {
     between_cuts(storage, shard, |View { stream, sealed }| {
         let ever = LogTime::default()..stream.at.plus_ms(1);
         let listing = Listing::new(storage, shard, stream, device, Shelf::Telemetry, ever);
@@ -527,7 +515,7 @@ pub(super) fn newest_with(
                 return Ok(messages);
             }
         }
-        segments::history::newest(storage, shard, stream, device, &if_missing, |message| {
+        segments::history::newest(storage, shard, stream, device, |message| {
             bytes += message.message.0.len();
             messages.push(message);
             messages.len() >= limit.messages || bytes >= limit.bytes

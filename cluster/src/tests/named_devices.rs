@@ -36,6 +36,7 @@ async fn create_named(cluster: &Cluster, user: &str, device: DeviceId) -> NamedP
         messages: vec![message("a")],
         reported: Vec::new(),
         topics: None,
+        guard: None,
     }
 }
 

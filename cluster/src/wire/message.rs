@@ -184,16 +184,6 @@ pub fn samples(stored: &StoredMessage) -> Vec<Sample> {
     content.map(|content| content.samples(stored.at, stored.source)).unwrap_or_default()
 }
 
-/// The body of an encoded message, without decoding its properties.
-pub(crate) fn body_of(message: &Message) -> Bytes {
-    #[derive(prost::Message)]
-    struct Outline {
-        #[prost(bytes = "bytes", tag = "1")]
-        body: Bytes,
-    }
-    Outline::decode(message.0.clone()).unwrap_or_default().body
-}
-
 /// The part of an encoded message that can have the times of its samples: all before the results of formulas.
 ///
 /// Each replica searches each message for times. Results would slow the search down, and could pass for times.

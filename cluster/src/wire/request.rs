@@ -8,6 +8,7 @@ use drover_core::change::Done;
 use drover_core::gaps::ReaderKind;
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
+use drover_core::readings::repeats::Guard;
 use minicbor::{Decode, Encode};
 
 use super::consumer::Loss;
@@ -54,13 +55,15 @@ pub enum Request {
     /// The oldest records in the outbox of the audit log, from the leader of the meta group.
     #[n(8)]
     AuditOutbox,
-    /// An encoded `Change` that may wait for others at the leader.
+    /// An encoded `Change` that may wait for others at the leader, or that the leader must check.
     #[n(9)]
-    DelayedChange {
+    ChangeWith {
         #[n(0)]
         urgency: Urgency,
         #[cbor(n(1), with = "drover_core::encoding::bytes")]
         change: Bytes,
+        #[n(2)]
+        guards: Vec<Guard>,
     },
     /// Whether the broker's logins that are in progress at the node end soon. Goes to any node.
     #[n(10)]
@@ -73,7 +76,7 @@ pub enum Request {
 impl Request {
     /// Such a request must not be repeated once it may have arrived.
     pub(crate) fn has_effect(&self) -> bool {
-        matches!(self, Self::Change(_) | Self::DelayedChange { .. } | Self::Invoke(_))
+        matches!(self, Self::Change(_) | Self::ChangeWith { .. } | Self::Invoke(_))
     }
 }
 

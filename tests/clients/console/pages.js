@@ -164,13 +164,17 @@ module.exports = {
     await page.getByLabel('Range').selectOption('24h');
     await eachPage(page, async (name) => {
       // The first seconds may have the end of the load, or of a bucket of a chart. A page that polls is never quiet.
-      for (let attempts = 1, before = -1; before !== (await calls()).length; attempts++) {
-        assert.ok(attempts <= 8, `${name} keeps asking: ${(await calls()).slice(before).map((call) => call.name)}`);
-        before = (await calls()).length;
+      // This clock outruns the hub's heartbeats, so the page sometimes takes its stream for dead, and opens another after a pause.
+      let seen = await calls();
+      const streams = () => seen.filter(({ isEnded, name }) => !isEnded && /Follow|Watch|Tail/.test(name)).map((call) => call.name);
+      for (let attempts = 1, before = -1; before !== seen.length || !streams().length; attempts++) {
+        assert.ok(attempts <= 8, `${name} has no stream, or keeps asking: ${seen.slice(before).map((call) => call.name)}`);
+        before = seen.length;
         await page.clock.runFor(4_000);
         await page.settled();
+        seen = await calls();
       }
-      assert.deepEqual((await calls()).filter(({ isEnded, name }) => !isEnded && /Follow|Watch|Tail/.test(name)).map((call) => call.name), [STREAM], name);
+      assert.deepEqual(streams(), [STREAM], name);
     }, { device: '/devices/pump-1', followed: '/query?live=1' });
     await page.answer('^1 device matches now');
     drover(given, 'devices', 'create', 'pump-2');

@@ -1,5 +1,7 @@
 //! The times that devices write: their formats, and which of them are plausible.
 
+use std::ops::RangeInclusive;
+
 use time::format_description::well_known::Rfc3339;
 use time::{OffsetDateTime, UtcOffset};
 
@@ -95,25 +97,33 @@ impl Zone {
     }
 }
 
-/// A time that no sample of an encoded message is older than, if one of them may be late.
+/// Bounds for the samples of an encoded message that have their own time. `None`: it has none.
 ///
 /// This runs for every message, so it parses no JSON. It takes anything that looks like a plausible time for one.
+pub fn own_times(message: &[u8], received: LogTime) -> Option<RangeInclusive<LogTime>> {
+    let latest = received.plus_ms(AHEAD_MS_MAX);
+    let bounds = meanings(message, received).map(|(from, exact)| (from, exact.unwrap_or(latest)));
+    let (first, last) = bounds.reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))?;
+    Some(first..=last)
+}
+
+/// A time that no sample of an encoded message is older than, if one of them may be late.
 pub fn late_since(message: &[u8], received: LogTime) -> Option<LogTime> {
-    let plausible = received.minus_ms(BEHIND_MS_MAX + 24 * HOUR_MS + ZONE_MS_MAX);
-    let times = candidates(message).filter_map(|word| earliest_meaning(str::from_utf8(word).ok()?));
-    let earliest = times.filter(|time| *time >= plausible).min()?;
+    let earliest = *own_times(message, received)?.start();
     (received.since_ms(earliest) > LATE_MS).then_some(earliest)
 }
 
 /// The words of an encoded message that look like plausible times, without parsing JSON. A time that needs a zone is `None`.
 pub fn times_in(message: &[u8], now: LogTime) -> impl Iterator<Item = Option<LogTime>> {
+    meanings(message, now).map(|(_, exact)| exact)
+}
+
+/// For each word that looks like a plausible time: the earliest time that it can mean, and the only one if it needs no zone.
+fn meanings(message: &[u8], now: LogTime) -> impl Iterator<Item = (LogTime, Option<LogTime>)> {
     let earliest = now.minus_ms(BEHIND_MS_MAX + 24 * HOUR_MS + ZONE_MS_MAX);
     let plausible = earliest..=now.plus_ms(AHEAD_MS_MAX);
-    candidates(message).filter_map(move |word| {
-        let text = str::from_utf8(word).ok()?;
-        let time = earliest_meaning(text).filter(|time| plausible.contains(time))?;
-        Some(if word.get(4) == Some(&b'-') { rfc_3339(text) } else { Some(time) })
-    })
+    let all = candidates(message).filter_map(|word| meaning(str::from_utf8(word).ok()?));
+    all.filter(move |(earliest, _)| plausible.contains(earliest))
 }
 
 /// 1 for each byte that a time may have, and 0 for the others.
@@ -148,12 +158,13 @@ pub(super) fn candidates(mut left: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn earliest_meaning(word: &str) -> Option<LogTime> {
+fn meaning(word: &str) -> Option<(LogTime, Option<LogTime>)> {
+    let exact = |time| (time, Some(time));
     if word.as_bytes().get(4) != Some(&b'-') {
-        return epoch(word.parse().ok()?, None);
+        return epoch(word.parse().ok()?, None).map(exact);
     }
     let midnight = || rfc_3339(&format!("{}T00:00:00Z", word.get(..DATE_BYTES)?));
-    rfc_3339(word).or_else(|| Some(midnight()?.minus_ms(ZONE_MS_MAX)))
+    rfc_3339(word).map(exact).or_else(|| Some((midnight()?.minus_ms(ZONE_MS_MAX), None)))
 }
 
 #[cfg(test)]
@@ -185,6 +196,10 @@ mod tests {
             format!("{before} {first} {last} {after} 2026-10-25T03:00:00Z 2026-10-25T03:00:00");
         let found: Vec<_> = times_in(message.as_bytes(), NOW).collect();
         assert_eq!(found, [Some(first), Some(last), Some(NOW), None]);
+        let bounds = |message: &str| own_times(message.as_bytes(), NOW);
+        assert_eq!(bounds(&format!("{NOW} {first} {after}")), Some(first..=NOW));
+        assert_eq!(bounds("2026-10-25 03:00"), Some(NOW.minus_ms(17 * 3_600_000)..=last));
+        assert_eq!(bounds(&after.to_string()), None);
     }
 
     #[test]

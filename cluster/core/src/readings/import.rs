@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use super::{is_double, number, visit};
 use crate::document::Value;
@@ -126,6 +126,12 @@ impl Samples {
             (name.clone(), times.iter().map(|(time, (_, value))| (*time, *value)).collect())
         };
         self.new.iter().filter(|(_, times)| !times.is_empty()).map(of_name).collect()
+    }
+
+    /// From the first through the last of them.
+    pub fn period(&self) -> Option<RangeInclusive<LogTime>> {
+        let times = self.rows.iter().filter(|row| row.new > 0).map(|row| row.time);
+        Some(times.clone().min()?..=times.max()?)
     }
 
     /// Drops the readings that the device already has.

@@ -3,26 +3,30 @@
 //! A sample with its own time is a *repeat* if it equals the last one with the same time, topic and names. Only the last one is
 //! compared, because "on, off, on" within one tick of a clock must end as "on".
 
-use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{ControlFlow, RangeInclusive};
 
 use minicbor::{Decode, Encode};
 
 use super::samples::{Sample, TimeSource};
 use super::visit;
-use crate::ids::{LogTime, stable_hash};
+use crate::ids::{DeviceId, LogTime, Offset, stable_hash};
 use crate::json::render_value;
 
 /// The system property of a message with repeats: for each sample `1` if it is one, else `0`. No device can set it.
 pub const PROPERTY: &str = "drover-repeats";
-/// Bodies with the same time that a connection tells apart without a search.
-const BODIES_MAX: usize = 256;
+/// Samples with the same time that a connection tells apart without a search.
+const TIES_MAX: usize = 16_384;
+
+/// For each time, hashes of the topic and names of its samples.
+pub type Sought = BTreeMap<LogTime, BTreeSet<u64>>;
 
 /// The time of a sample, and hashes of the rest.
 #[derive(Debug, Clone, Copy)]
 pub struct Fingerprint {
     pub time: LogTime,
-    names: u64,
+    /// It covers the topic, too.
+    pub names: u64,
     values: u64,
 }
 
@@ -78,46 +82,67 @@ impl SentSamples {
     }
 }
 
+/// The condition under which the marks of a device's messages hold. The shard's leader checks it just before it proposes them.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Guard {
+    #[n(0)]
+    pub device: DeviceId,
+    /// From the first through the last sample.
+    #[n(1)]
+    pub times: RangeInclusive<LogTime>,
+    /// The end of the stream at the search. No later message of the device may have samples of these times.
+    ///
+    /// `None`: a connection knows that the samples are new. The leader must still have its `ticket` then.
+    #[n(2)]
+    pub searched: Option<Offset>,
+    /// A random number that names a connection's last search. The leader keeps it until another sender gives the device samples.
+    #[n(3)]
+    pub ticket: Option<u64>,
+}
+
 /// The newest time of a connected device. Samples beyond it are new, so they need no search.
 #[derive(Debug, Default)]
 pub struct HighWaterMark {
     time: LogTime,
-    /// Hashes of all bodies with that time. Empty if they are not known.
-    bodies: Vec<u64>,
-    /// Whether it covers the messages from before the connection.
-    is_loaded: bool,
+    /// Hashes of all samples with that time. Empty if they are not known.
+    ties: BTreeSet<u64>,
+    /// Whether two samples of the connection have had the same time. Until then, none is hashed.
+    has_ties: bool,
+    /// See [`Guard::ticket`]. `None`: the mark does not cover what others have sent.
+    pub ticket: Option<u64>,
 }
 
 impl HighWaterMark {
     /// Notes the newest time that a search has found.
-    pub fn load(&mut self, stored: LogTime) {
-        self.advance(stored);
-        self.is_loaded = true;
-    }
-
-    /// Notes a sample. Returns whether it is known to be new.
-    pub fn advance(&mut self, time: LogTime) -> bool {
-        let is_newer = time > self.time;
-        if time >= self.time {
-            self.time = time;
-            self.bodies.clear();
+    pub fn load(&mut self, stored: LogTime, ticket: u64) {
+        if stored >= self.time {
+            self.time = stored;
+            self.ties.clear();
         }
-        is_newer && self.is_loaded
+        self.ticket = Some(ticket);
     }
 
-    /// The same for a body that has only this time. The order of its members does not count.
-    pub fn advance_with(&mut self, time: LogTime, body: &[u8]) -> bool {
-        let members = body.split(|byte| matches!(*byte, b',' | b'{' | b'}' | b'[' | b']'));
-        let hash = |member: &[u8]| stable_hash(member.iter().copied().filter(|byte| *byte > b' '));
-        let hash = members.filter(|member| member.len() > 1).map(hash).fold(0, u64::wrapping_add);
-        let is_another = time == self.time
-            && (1..BODIES_MAX).contains(&self.bodies.len())
-            && !self.bodies.contains(&hash);
-        let is_new = is_another || self.advance(time);
+    /// Notes a message with only this time, if that is known to be new without parsing it.
+    pub fn advance_unparsed(&mut self, time: LogTime) -> bool {
+        let is_new = time > self.time && !self.has_ties;
         if is_new {
-            self.bodies.push(hash);
+            self.time = time;
         }
         is_new
+    }
+
+    /// Notes a sample with its own time. Returns whether it differs from all that the mark covers.
+    pub fn advance(&mut self, sample: &Sample, topic: &str) -> bool {
+        let is_newer = sample.time > self.time;
+        self.has_ties |= sample.time == self.time;
+        if is_newer {
+            self.time = sample.time;
+            self.ties.clear();
+        } else if sample.time < self.time || !(1..TIES_MAX).contains(&self.ties.len()) {
+            return false;
+        }
+        let print = self.has_ties.then(|| Fingerprint::of(sample, topic)).flatten();
+        print.map_or(is_newer, |it| self.ties.insert(chained(it.names, &it.values.to_le_bytes())))
     }
 }
 
@@ -147,20 +172,33 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_time_or_another_body_needs_no_search() {
+    fn only_a_later_time_or_another_sample_needs_no_search() {
+        let envelope = Envelope { received: LogTime::new(60_000), ..Envelope::default() };
+        let are_new = |mark: &mut HighWaterMark, bodies: &[&str]| {
+            let all = bodies.iter().flat_map(|body| samples::of(body.as_bytes(), &envelope));
+            all.map(|sample| if mark.advance(&sample, "") { 'y' } else { 'n' }).collect::<String>()
+        };
         let mut mark = HighWaterMark::default();
-        assert!(!mark.advance(LogTime::new(1)));
-        mark.load(LogTime::new(5));
-        for (time, body, is_new) in [
-            (5, "{a:1}", false),
-            (6, "{a:1,b:2}", true),
-            (6, "{a:2,b:1}", true),
-            (6, "[{b: 2, a: 1}]", false),
-            (4, "{a:3}", false),
-            (7, "{a:1}", true),
-            (7, "{a:1}\n", false),
-        ] {
-            assert_eq!(mark.advance_with(LogTime::new(time), body.as_bytes()), is_new, "{body}");
-        }
+        mark.load(LogTime::new(5_000), 1);
+        let unparsed = [5_000, 6_000, 6_000].map(|ms| mark.advance_unparsed(LogTime::new(ms)));
+        assert_eq!((unparsed, mark.ticket), ([false, true, false], Some(1)));
+        let first_tie = [r#"{"ts":7,"a":1}"#, r#"{"ts":7,"a":2}"#, r#"{"ts":7,"a":3}"#];
+        assert_eq!(are_new(&mut mark, &first_tie), "ynn");
+        assert!(!mark.advance_unparsed(LogTime::new(8_000)), "its samples must be hashed");
+        let ties = [
+            r#"{"ts":8,"a":1}"#,
+            r#"{"ts":8,"a":2}"#,
+            r#"[{"ts":8,"b":2},{"values":{"a":1},"ts":8}]"#,
+            r#"{"ts":4,"a":9}"#,
+        ];
+        assert_eq!(are_new(&mut mark, &ties), "yyynn");
+        mark.load(LogTime::new(7_999), 2);
+        assert_eq!(are_new(&mut mark, &[r#"{"ts":8,"a":3}"#]), "y");
+        mark.load(LogTime::new(8_000), 3);
+        assert_eq!(
+            are_new(&mut mark, &[r#"{"ts":8,"a":4}"#]),
+            "n",
+            "another sender may have had it"
+        );
     }
 }

@@ -11,7 +11,6 @@ use drover_proto::record::SegmentRun;
 use super::Segment;
 use super::index::{Walk, rows};
 use crate::storage::{Error, Order, Storage};
-use crate::wire::history::HistoryFile;
 
 /// Rows read at once for a page.
 const ROWS_AT_ONCE: usize = 1_024;
@@ -111,55 +110,31 @@ impl Open<'_> {
     }
 }
 
-/// What a read of the newest messages does at a file that this node does not have.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::storage) enum IfMissing {
-    Fail,
-    /// Continue with older files.
-    Skip,
-    /// Return the messages that were found so far.
-    Stop,
-}
-
 /// The device's newest telemetry in segments, newest first, until `enough` says so.
 pub(in crate::storage) fn newest(
     storage: &dyn Storage,
     shard: ShardId,
     stream: &Stream,
     device: &DeviceId,
-    if_missing: impl Fn(&HistoryFile) -> IfMissing,
     mut enough: impl FnMut(StoredMessage) -> bool,
 ) -> Result<(), Error> {
     let all = stream.first..stream.next;
     let mut walk =
         Walk::new(storage, shard, stream, device, Sources::TELEMETRY, all, Order::Descending)?;
-    // Returns whether the read is complete.
-    let mut read_segment = || -> Result<bool, Error> {
-        let Some((segment, runs)) = walk.next(|_| true)? else { return Ok(true) };
-        let mut rows = rows(&runs[0]);
-        while rows.start < rows.end {
-            let start = rows.end.saturating_sub(ROWS_AT_ONCE).max(rows.start);
-            let messages = segment.rows(start..rows.end)?;
-            rows.end = start;
-            for message in messages.into_iter().rev() {
+    while let Some((segment, runs)) = walk.next(|_| true)? {
+        for rows in backwards(rows(&runs[0])) {
+            for message in segment.rows(rows)?.into_iter().rev() {
                 if message.offset < stream.first || enough(message) {
-                    return Ok(true);
+                    return Ok(());
                 }
             }
         }
-        Ok(false)
-    };
-    loop {
-        let is_complete = match read_segment() {
-            Err(Error::Missing(file)) => match if_missing(&file) {
-                IfMissing::Fail => return Err(Error::Missing(file)),
-                IfMissing::Skip => false,
-                IfMissing::Stop => true,
-            },
-            read => read?,
-        };
-        if is_complete {
-            return Ok(());
-        }
     }
+    Ok(())
+}
+
+/// The parts in which these rows are read, last first.
+pub(in crate::storage) fn backwards(rows: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let ends = (rows.start + 1..=rows.end).rev().step_by(ROWS_AT_ONCE);
+    ends.map(move |end| end.saturating_sub(ROWS_AT_ONCE).max(rows.start)..end)
 }

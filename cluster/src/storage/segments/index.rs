@@ -192,24 +192,42 @@ impl<'a> Walk<'a> {
         &mut self,
         is_wanted: impl Fn(&Segment<'_>) -> bool,
     ) -> Result<Option<(Segment<'a>, Vec<SegmentRun>)>, Error> {
-        while let Some(chunk) = self.next_chunk()?.filter(|it| it.at_ms < self.until.get()) {
-            let Some(segment) = Segment::of(self.storage, self.shard, &chunk) else { continue };
-            let may_have = |source: Source| {
-                let mut extents = self.extents.iter().filter(|(own, _)| *own == source);
-                extents.any(|(_, extent)| segment.file.listed.name.overlaps(&extent.offsets))
-            };
-            if segment.sources().any(|(source, _)| may_have(source)) && is_wanted(&segment) {
-                let mut runs = segment.runs_of(self.device.as_str())?;
-                runs.retain(|run| {
-                    may_have(source_from_record(run.source())) && !segment.is_removed(run)
-                });
+        while let Some(segment) = self.next_segment()? {
+            if is_wanted(&segment) {
+                let runs = self.runs(&segment)?;
                 if !runs.is_empty() {
                     return Ok(Some((segment, runs)));
                 }
             }
         }
+        Ok(None)
+    }
+
+    /// The next segment that may have runs of the device. It reads no file.
+    pub(in crate::storage) fn next_segment(&mut self) -> Result<Option<Segment<'a>>, Error> {
+        while let Some(chunk) = self.next_chunk()?.filter(|it| it.at_ms < self.until.get()) {
+            if let Some(segment) = Segment::of(self.storage, self.shard, &chunk)
+                && segment.sources().any(|(source, _)| self.may_have(&segment, source))
+            {
+                return Ok(Some(segment));
+            }
+        }
         (self.left, self.read) = Default::default();
         Ok(None)
+    }
+
+    /// The device's runs in a segment, one for each source.
+    pub(in crate::storage) fn runs(&self, segment: &Segment<'_>) -> Result<Vec<SegmentRun>, Error> {
+        let mut runs = segment.runs_of(self.device.as_str())?;
+        runs.retain(|run| {
+            self.may_have(segment, source_from_record(run.source())) && !segment.is_removed(run)
+        });
+        Ok(runs)
+    }
+
+    fn may_have(&self, segment: &Segment<'_>, source: Source) -> bool {
+        let mut extents = self.extents.iter().filter(|(own, _)| *own == source);
+        extents.any(|(_, extent)| segment.file.listed.name.overlaps(&extent.offsets))
     }
 
     fn next_chunk(&mut self) -> Result<Option<record::Chunk>, Error> {

@@ -186,6 +186,11 @@ impl<'a> Segment<'a> {
         start..if has(self.record.late.as_ref()) { end } else { middle }
     }
 
+    /// The bounds of the samples in each of its sections.
+    pub(super) fn bounds(&self) -> impl Iterator<Item = record::Measured> {
+        self.record.prompt.iter().chain(&self.record.late).filter_map(|section| section.measured)
+    }
+
     /// All messages that are left, by offset.
     pub fn messages(&self) -> Result<Arc<Vec<StoredMessage>>, Error> {
         self.storage.files().read_ahead.get(self.cache_key(), || {

@@ -80,6 +80,7 @@ fn named_part() -> BoxedStrategy<NamedPart> {
             messages,
             reported,
             topics: topics(generation.get()),
+            guard: None,
         })
         .boxed()
 }

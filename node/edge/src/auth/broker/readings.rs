@@ -118,6 +118,7 @@ impl Authenticator {
             messages,
             reported,
             topics,
+            guard: None,
         }))
     }
 

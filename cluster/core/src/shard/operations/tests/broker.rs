@@ -90,7 +90,14 @@ fn a_device_remembers_its_last_eight_publishers() {
     shard.device("a").authentication = Authentication::Shared { user: "ann".to_owned() };
     for name in "1 2 3 4 5 6 7 8 9 9".split(' ') {
         let (device, messages, reported) = (id("a"), Vec::new(), Vec::new());
-        let part = NamedPart { device, generation: GENERATION, messages, reported, topics: None };
+        let part = NamedPart {
+            device,
+            generation: GENERATION,
+            messages,
+            reported,
+            topics: None,
+            guard: None,
+        };
         let account = Account { name: name.to_owned(), is_large: true };
         shard.accept("a", Parcel { account, named: Some(Box::new(part)), ..parcel("a") });
     }

@@ -1,0 +1,368 @@
+//! A sample with its own time counts once, however late, in whatever order and by whatever way it is sent again.
+
+use std::collections::BTreeSet;
+
+use drover_core::broker::{NamedPart, Post, Terms};
+use drover_core::change::{Change, Sender};
+use drover_core::ids::{GenerationId, LogTime};
+use drover_core::json::render_value;
+use drover_core::operations::Telemetry;
+use drover_core::readings::repeats::Guard;
+use futures::future::{join_all, try_join_all};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+
+use super::broker::join;
+use super::history::{paused_clock, sealing_soon, until_sealed};
+use super::*;
+use crate::features::broker::Writes;
+use crate::wire::message::{Content, samples};
+use crate::wire::request::Urgency;
+
+/// A time, a name and a value.
+type Reading = (LogTime, &'static str, u64);
+
+fn body(text: String) -> Message {
+    Content { body: text.into(), ..Content::default() }.encode()
+}
+
+fn plain((time, name, value): Reading) -> Message {
+    body(format!(r#"{{"ts":{},"{name}":{value}}}"#, time.get()))
+}
+
+/// Packs readings into messages of random shapes.
+fn messages(readings: &[Reading], random: &mut StdRng) -> Vec<Message> {
+    let object = |(time, name, value): &Reading, shape: u8| match shape {
+        0 => format!(r#"{{"ts":{},"{name}":{value}}}"#, time.get()),
+        1 => format!(r#"{{"values":{{"{name}":{value}}},"ts":{}}}"#, time.get()),
+        _ => format!(r#"{{"{name}": {value}, "time": "{}000"}}"#, time.get()),
+    };
+    let length = [1, 1, 3, 40][random.random_range(0..4)];
+    let message = |some: &[Reading]| {
+        let objects: Vec<_> = some.iter().map(|it| object(it, random.random_range(0..3))).collect();
+        body(if length == 1 { objects.join("") } else { format!("[{}]", objects.join(",")) })
+    };
+    readings.chunks(length).map(message).collect()
+}
+
+/// The readings that count, with each as often as it does.
+async fn counted(cluster: &Cluster, device: &DeviceId) -> Vec<(LogTime, String)> {
+    let (shard, mut from, mut all) = (shard(cluster, device), Offset::default(), Vec::new());
+    let end = cluster.stream_state(shard).await.expect("a leader").next;
+    while from < end {
+        let limits = ReadLimits { sources: Sources::SAMPLES, ..PAGE };
+        let page = cluster.read_stream(shard, from, limits).await.expect("a page");
+        let own = page.messages.iter().filter(|it| it.device == *device).flat_map(samples);
+        all.extend(own.map(|sample| (sample.time, render_value(&sample.values))));
+        from = page.next;
+    }
+    all.sort();
+    all
+}
+
+async fn assert_once(cluster: &Cluster, device: &DeviceId, sent: &BTreeSet<Reading>, case: &str) {
+    let shown = |(time, name, value): &Reading| (*time, format!(r#"{{"{name}":{value}}}"#));
+    let mut expected: Vec<_> = sent.iter().map(shown).collect();
+    expected.sort();
+    let found = counted(cluster, device).await;
+    let place = found.iter().zip(&expected).take_while(|(one, other)| one == other).count();
+    assert_eq!(found.get(place), expected.get(place), "{case}: {} of {}", found.len(), sent.len());
+}
+
+/// A device that every kind of sender may give samples to.
+struct Tap {
+    proven: ProvenDevice,
+    generation: GenerationId,
+    connection: (Session, Deliveries),
+    /// The first has its session in the device's shard. The others need the relay.
+    bridges: Vec<(Session, Deliveries)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    Append,
+    Publish,
+    Request,
+    PublishingRequest,
+    Bridge(usize),
+    Import,
+}
+
+const WAYS: [Way; 9] = [
+    Way::Append,
+    Way::Publish,
+    Way::Request,
+    Way::PublishingRequest,
+    Way::Bridge(0),
+    Way::Bridge(1),
+    Way::Bridge(2),
+    Way::Bridge(3),
+    Way::Import,
+];
+
+impl Tap {
+    async fn new(cluster: &Cluster) -> Self {
+        let (device, user) = (id("tap"), "bridge".to_owned());
+        let spec = DeviceSpec {
+            status: Status::Enabled,
+            status_reason: None,
+            authentication: Authentication::Shared { user },
+            tags: Object::new(),
+            desired: Object::new(),
+        };
+        let created = cluster.create_device(device.clone(), spec).await.expect("created");
+        let (home, mut bridges) = (shard(cluster, &device).number(), Vec::new());
+        let mut clients = (0..).map(|number| DeviceId::client("bridge", &number.to_string()));
+        for step in [0, 1, 1, 2] {
+            let client = clients.find(|it| shard(cluster, it).number() == (home + step) % SHARDS);
+            bridges.push(join(cluster, &client.expect("endless"), Terms::default()).await);
+        }
+        let connection = open(cluster, &device).await;
+        let proven = ProvenDevice { device, credentials: created.etag };
+        Self { proven, generation: created.generation, connection, bridges }
+    }
+
+    async fn send(&self, cluster: &Cluster, way: Way, readings: &[Reading], seed: u64) {
+        let (device, generation) = (self.proven.device.clone(), self.generation);
+        let messages = messages(readings, &mut StdRng::seed_from_u64(seed));
+        let post = |message: &Message| Post { key: None, message: message.clone(), retain: None };
+        let posts = messages.iter().map(post).collect();
+        let sent = match way {
+            Way::Append => self.connection.0.append(messages).await.map(drop),
+            Way::Publish => self.connection.0.publish(posts, vec![], vec![]).await.map(drop),
+            Way::Request => {
+                let requests = cluster.requests_of(self.proven.clone()).expect("a shard");
+                requests.append(messages).await.map(drop)
+            }
+            Way::PublishingRequest => {
+                let writes = Writes { posts, reported: Vec::new() };
+                cluster.publish(&self.proven, writes, &[]).await.map(drop)
+            }
+            Way::Bridge(number) => {
+                let (reported, topics, guard) = Default::default();
+                let part = NamedPart { device, generation, messages, reported, topics, guard };
+                self.bridges[number].0.publish_with_named(vec![], vec![], vec![part]).await
+            }
+            Way::Import => {
+                let row =
+                    |(time, name, value): &Reading| (*time, format!(r#"{{"{name}":{value}}}"#));
+                cluster.import_readings(&device, readings.iter().map(row).collect()).await.map(drop)
+            }
+        };
+        sent.unwrap_or_else(|error| panic!("{way:?}: {error}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_counts_once_if_any_two_ways_bring_it_in_turn_or_at_once() {
+    let clock = paused_clock();
+    let (_pipes, nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
+    let (tap, mut sent) = (Tap::new(&nodes[0].cluster).await, BTreeSet::new());
+    let mut time = nodes[0].cluster.now().minus_ms(5_000);
+    let mut next = || {
+        time = time.plus_ms(1);
+        sent.insert((time, "litres", 1));
+        [(time, "litres", 1)]
+    };
+    let is_connection = |way| matches!(way, Way::Append | Way::Publish);
+    for (place, (one, other)) in WAYS.iter().flat_map(|one| WAYS.map(|it| (*one, it))).enumerate() {
+        let [here, there] = [place, place / 3].map(|number| &nodes[number % 3].cluster);
+        for is_at_once in [false, true] {
+            // The connection has a ticket afterwards, so it does not search for its next sample.
+            for _ in 0..2 {
+                tap.send(here, Way::Append, &next(), 0).await;
+            }
+            let sample = next();
+            let both = (tap.send(here, one, &sample, 1), tap.send(there, other, &sample, 2));
+            if is_at_once && !(is_connection(one) && is_connection(other)) {
+                tokio::join!(both.0, both.1);
+            } else {
+                both.0.await;
+                both.1.await;
+            }
+        }
+    }
+    assert_once(&nodes[0].cluster, &id("tap"), &sent, "all pairs").await;
+}
+
+/// Clocks ahead and behind, ties, backlogs in any order, overlapping resends, new connections, and sealing in between.
+#[tokio::test(start_paused = true)]
+async fn random_resends_count_once() {
+    for seed in 0..2 {
+        let (nodes, mut random) = (sealing_soon(1, None).await, StdRng::seed_from_u64(seed));
+        let (cluster, device) = (&nodes[0].cluster, id("tap"));
+        let (mut tap, mut log) = (Tap::new(cluster).await, Vec::<Reading>::new());
+        for _ in 0..30 {
+            let age_ms = [0, 240_000, 240_000, 300_000, 4_000_000][random.random_range(0..5)];
+            let first = cluster.now().plus_ms(240_000).minus_ms(age_ms).get() / 10;
+            for step in 0..[0, 1, 5, 120][random.random_range(0..4)] {
+                let (time, name) = (first + step / 2, ["a", "b"][random.random_range(0..2)]);
+                log.push((LogTime::new(time * 10), name, time % 3));
+            }
+            // A connection sends one request at a time.
+            let mut ways = WAYS.to_vec();
+            ways.remove(random.random_range(0..2));
+            ways.shuffle(&mut random);
+            let mut sends = Vec::new();
+            for way in ways.into_iter().take(random.random_range(1..=3)) {
+                let start = log.len().saturating_sub(random.random_range(1..300));
+                let mut part = log[start..random.random_range(start..=log.len())].to_vec();
+                if random.random_bool(0.3) {
+                    part.shuffle(&mut random);
+                }
+                sends.push((way, part, random.random()));
+            }
+            join_all(sends.iter().map(|(way, part, seed)| tap.send(cluster, *way, part, *seed)))
+                .await;
+            match random.random_range(0..6) {
+                0 => tap.connection = open(cluster, &device).await,
+                1 => until_sealed(&nodes, shard(cluster, &device)).await,
+                _ => {}
+            }
+        }
+        for part in log.chunks(100) {
+            tap.send(cluster, Way::Append, part, seed).await;
+        }
+        assert_once(cluster, &device, &log.into_iter().collect(), &format!("seed {seed}")).await;
+    }
+}
+
+/// The requests leave shortcuts, and the index has more than one block.
+#[tokio::test(start_paused = true)]
+async fn a_long_buffer_counts_once_when_it_is_sent_again_message_by_message() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, device) = (&node.cluster, id("tap"));
+    let (tap, first) = (Tap::new(cluster).await, cluster.now().minus_ms(30_000));
+    let all: Vec<_> = (0..300).map(|number| (first.plus_ms(number * 100), "litres", 1)).collect();
+    for (way, step) in [(Way::Request, 1), (Way::Append, 1), (Way::Request, 7)] {
+        for reading in all.iter().step_by(step) {
+            tap.send(cluster, way, &[*reading], 0).await;
+        }
+        tap.connection.0.append(vec![message("untimed"); 2_048]).await.expect("stored");
+    }
+    // Each request is a little behind the one before.
+    let recent: Vec<_> =
+        (0..99).map(|number| (first.plus_ms(40_000 + number * 100), "a", 1)).collect();
+    for some in recent.windows(3) {
+        tap.send(cluster, Way::Request, &some[2..], 0).await;
+        tap.send(cluster, Way::Request, &some[..1], 0).await;
+    }
+    let all = [all, recent].concat();
+    assert_once(cluster, &device, &all.into_iter().collect(), "three passes").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_trust_what_a_connection_remembers() {
+    let clock = paused_clock();
+    let (_pipes, nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, device) = (&nodes[0].cluster, id("tap"));
+    let (tap, mut sent) = (Tap::new(cluster).await, BTreeSet::new());
+    let group = cluster.shared.groups.group_of(shard(cluster, &device));
+    let leader = || nodes.iter().find(|node| node.cluster.leads(&device));
+    let hand_over = async |to: NodeId| {
+        let replica = leader().and_then(|it| it.cluster.shared.groups.get(group));
+        replica.expect("a leader").transfer_leader(to).await.expect("handed over");
+        until("it leads", async || leader().is_some_and(|it| it.cluster.shared.config.node == to))
+            .await;
+    };
+    let former = leader().expect("a leader").cluster.shared.config.node;
+    let mut ids = nodes.iter().map(|node| node.cluster.shared.config.node);
+    let [first, second] = [2, 1].map(|ms| (cluster.now().minus_ms(ms), "litres", 1));
+    sent.extend([first, second]);
+    tap.send(cluster, Way::Append, &[first], 0).await;
+    hand_over(ids.find(|node| *node != former).expect("three nodes")).await;
+    tap.send(cluster, Way::Request, &[second], 0).await;
+    hand_over(former).await;
+    tap.send(cluster, Way::Append, &[second], 0).await;
+    assert_once(cluster, &device, &sent, "the first leader is back").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_requests_with_one_time_are_all_stored() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, time) = (&node.cluster, node.cluster.now());
+    let requests = cluster.requests_of(Tap::new(cluster).await.proven).expect("a shard");
+    let all: BTreeSet<_> = (0..50).map(|value| (time, "litres", value)).collect();
+    try_join_all(all.iter().map(|it| requests.append(vec![plain(*it)]))).await.expect("stored");
+    assert_once(cluster, &id("tap"), &all, "one time").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_with_a_second_time_overtakes_no_change_of_the_period_between() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, device, now) = (&node.cluster, id("tap"), node.cluster.now());
+    let (tap, shard) = (Tap::new(cluster).await, shard(cluster, &device));
+    let searched = Some(cluster.stream_state(shard).await.expect("a leader").next);
+    let live = body(format!(r#"{{"ts":{now},"boot":{}}}"#, now.minus_ms(9_000)));
+    tap.connection.0.append(vec![live]).await.expect("stored");
+    for (time, holds) in [(now.minus_ms(5_000), true), (now, false)] {
+        let guard = Guard { device: device.clone(), times: time..=time, searched, ticket: None };
+        let (sender, messages) = (Sender::Request(tap.proven.credentials), Vec::new());
+        let change = Change::Device(device.clone(), Telemetry { sender, messages }.into());
+        let done = cluster.change_guarded(shard, change, Urgency::Immediate, vec![guard]).await;
+        assert_eq!(done.err(), (!holds).then(|| Refusal::HistoryChanged.into()));
+    }
+}
+
+/// The shard has newer samples of another device in the same segment.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_needs_one_search_after_a_new_connection_and_a_repeat() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, device) = (&nodes[0].cluster, id("tap"));
+    let (mut tap, home) = (Tap::new(cluster).await, shard(cluster, &device));
+    let mut others = (0..).map(|number| id(&format!("other-{number}")));
+    let other = others.find(|it| shard(cluster, it) == home).expect("endless");
+    create(cluster, &other).await;
+    let first = cluster.now().minus_ms(3_600_000);
+    let reading = |number| [(first.plus_ms(number), "litres", 1)];
+    let (live, _queue) = open(cluster, &other).await;
+    live.append(vec![plain((cluster.now(), "litres", 1))]).await.expect("stored");
+    tap.send(cluster, Way::Append, &reading(0), 0).await;
+    until_sealed(&nodes, home).await;
+    tap.connection = open(cluster, &device).await;
+    let mut tickets = BTreeSet::new();
+    for number in 0..3 {
+        tap.send(cluster, Way::Append, &reading(number), 0).await;
+        tickets.insert(tap.connection.0.mark.lock().ticket);
+    }
+    assert_eq!(tickets.len(), 1, "each search draws a ticket");
+}
+
+#[tokio::test(start_paused = true)]
+async fn samples_in_order_and_ties_need_no_search() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, first) = (&node.cluster, node.cluster.now());
+    let tap = Tap::new(cluster).await;
+    let mut tickets = BTreeSet::new();
+    for second in 0..5 {
+        for name in ["a", "b", "c"] {
+            tap.send(cluster, Way::Append, &[(first.plus_ms(second * 1_000), name, 1)], 0).await;
+        }
+        tickets.insert(tap.connection.0.mark.lock().ticket.expect("it has searched"));
+    }
+    assert_eq!(tickets.len(), 1, "each search draws a ticket");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_ends_for_a_clock_that_stands_still() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, time) = (&node.cluster, node.cluster.now());
+    let (tap, padding) = (Tap::new(cluster).await, " ".repeat(250_000));
+    let long = |value| body(format!(r#"{{"ts":{},"b":{value}{padding}}}"#, time.get()));
+    let mut counts = Vec::new();
+    for fillers in [0, 3, 68] {
+        for value in 0..fillers {
+            tap.connection.0.append(vec![long(value)]).await.expect("stored");
+        }
+        tap.connection.0.append(vec![plain((time, "a", 1))]).await.expect("stored");
+        let all = counted(cluster, &id("tap")).await;
+        counts.push(all.iter().filter(|(_, values)| values.contains('a')).count());
+    }
+    assert_eq!(counts, [1, 1, 2]);
+}
