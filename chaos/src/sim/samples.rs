@@ -2,12 +2,11 @@
 //!
 //! A crash within a sealing, a snapshot, a merge or the erasure of another device must not change the rollups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use drover_cluster::storage::buckets::Chart;
 use drover_cluster::storage::readings::Subject;
 use drover_cluster::storage::{self, Order, Storage, rollups};
-use drover_cluster::wire::message;
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, GroupId, LogTime, ShardId};
 use drover_core::message::StoredMessage;
@@ -31,13 +30,13 @@ pub(super) fn check(
     for device in evidence.devices.iter().filter(|device| speaks_mqtt(device.as_str())) {
         let shard = ShardId::of(device, shards);
         let stream = streams.get(&shard.number()).into_iter().flatten();
-        let (mut sent, mut sequences) = (Vec::new(), BTreeSet::new());
+        let (mut sent, mut last) = (Vec::new(), BTreeMap::new());
         for stored in stream.filter(|stored| stored.device == *device) {
             let Some(copy) = copy_of(stored) else { continue };
-            // Only a further copy of a message may have repeats.
-            let (is_first, counted) = (sequences.insert(copy.sequence), message::samples(stored));
-            let counts = |time: LogTime| is_first || counted.iter().any(|it| it.time == time);
-            sent.extend(samples(copy.sequence).filter(|(time, _)| counts(*time)));
+            // A sample counts unless it equals the last one with its time. The hub's own marks are not asked.
+            let counts =
+                |(time, value): &(LogTime, i64)| last.insert(*time, *value) != Some(*value);
+            sent.extend(samples(copy.sequence).filter(counts));
         }
         let hosts = evidence.observer.hosts(GroupId::Shard(shard));
         for machine in evidence.machines.iter().filter(|machine| hosts.contains(&machine.number)) {

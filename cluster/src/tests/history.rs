@@ -8,8 +8,8 @@ use drover_core::ids::{FamilyHash, LogTime};
 use drover_core::json::{parse_object, render_value};
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::{Delete, UpdateTwin};
-use drover_core::readings::Grid;
 use drover_core::readings::horizons::{Horizons, sender};
+use drover_core::readings::{Grid, repeats};
 use drover_core::shard::retention::Retention;
 use drover_core::shard_operations::{Heartbeat, Replace, Retain, Thin};
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ use super::clock::{Clocks, NOTICED};
 use super::*;
 use crate::clock::Clock;
 use crate::hub::deletions::IfTaken;
+use crate::hub::repeats::Attempts;
 use crate::hub::streams::ReadLimits;
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::reads::{Read, ReadError, ShardView, serve_encoded};
@@ -350,7 +351,7 @@ async fn the_limit_by_size_counts_compressed_bytes() {
 /// Many rounds of upkeep, in paused time.
 const ROUNDS: Duration = Duration::from_secs(10);
 
-fn unmerged(config: &mut Config) {
+pub(super) fn unmerged(config: &mut Config) {
     config.sealing.merge_ms_max = config.sealing.span_ms;
 }
 
@@ -582,6 +583,13 @@ async fn a_sample_that_a_lost_file_may_have_waits_until_the_file_is_back() {
         let refusal = session.append(vec![message]).await;
         assert!(matches!(refusal, Err(Error::FileUnavailable { .. })), "{refusal:?}");
     }
+    // The relay must go on. It keeps the marks from before the loss.
+    let mut repeat = Content::decode(timed(first)).expect("a message");
+    repeat.system.push((repeats::PROPERTY.to_owned(), Some("1".to_owned())));
+    let (published, relay) = ([repeat.encode(), timed(middle.plus_ms(1))], Attempts::of_relay());
+    let mut relayed = published.clone();
+    cluster.mark_repeats(&pump, None, &relay, relayed.iter_mut().collect()).await.expect("marked");
+    assert_eq!(relayed, published);
     cluster.restore_history_file(name, backup).await.expect("restored");
     let between = middle.plus_ms(1);
     assert_eq!(counted(cluster, &session, &[first, middle, between]).await, [between]);

@@ -14,7 +14,8 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::broker::join;
-use super::history::{paused_clock, sealing_soon, until_sealed};
+use super::clock::{Clocks, NOTICED};
+use super::history::{paused_clock, sealing_soon, sealing_with, unmerged, until_sealed};
 use super::*;
 use crate::features::broker::Writes;
 use crate::wire::message::{Content, samples};
@@ -299,13 +300,40 @@ async fn a_message_with_a_second_time_overtakes_no_change_of_the_period_between(
     let searched = Some(cluster.stream_state(shard).await.expect("a leader").next);
     let live = body(format!(r#"{{"ts":{now},"boot":{}}}"#, now.minus_ms(9_000)));
     tap.connection.0.append(vec![live]).await.expect("stored");
-    for (time, holds) in [(now.minus_ms(5_000), true), (now, false)] {
-        let guard = Guard { device: device.clone(), times: time..=time, searched, ticket: None };
+    let between = now.minus_ms(5_000);
+    // The first search has missed a newer sample, so its ticket is void.
+    for (time, searched, holds) in
+        [(between, searched, true), (now, searched, false), (now, None, false)]
+    {
+        let guard = Guard { device: device.clone(), times: time..=time, searched, ticket: Some(7) };
         let (sender, messages) = (Sender::Request(tap.proven.credentials), Vec::new());
         let change = Change::Device(device.clone(), Telemetry { sender, messages }.into());
         let done = cluster.change_guarded(shard, change, Urgency::Immediate, vec![guard]).await;
-        assert_eq!(done.err(), (!holds).then(|| Refusal::HistoryChanged.into()));
+        assert_eq!(done.err(), (!holds).then(|| Refusal::HistoryChanged.into()), "{searched:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_is_found_behind_the_segments_of_a_clock_that_was_wrong() {
+    let clocks = Clocks::new(1);
+    let nodes = sealing_with(1, |config| {
+        clocks.give(config);
+        unmerged(config);
+    })
+    .await;
+    let (cluster, device) = (&nodes[0].cluster, id("tap"));
+    let (tap, mut sent) = (Tap::new(cluster).await, Vec::new());
+    for ahead_ms in [0, -3 * 3_600_000, 0] {
+        clocks.set_all(ahead_ms);
+        sleep(NOTICED).await;
+        sent.push((cluster.now(), "litres", 1));
+        tap.send(cluster, Way::Request, &sent[sent.len() - 1..], 0).await;
+        until_sealed(&nodes, shard(cluster, &device)).await;
+    }
+    for reading in &sent {
+        tap.send(cluster, Way::Request, &[*reading], 0).await;
+    }
+    assert_once(cluster, &device, &sent.into_iter().collect(), "the time was set back").await;
 }
 
 /// The shard has newer samples of another device in the same segment.
