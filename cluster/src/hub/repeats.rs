@@ -111,7 +111,7 @@ impl Cluster {
                 let (device, ticket) = (device.clone(), Some(ticket));
                 Ok(Some(Guard { device, times, searched: None, ticket }))
             }
-            Glance::MayRepeat => Box::pin(self.search(device, mark, attempts, messages)).await,
+            Glance::MayRepeat => Box::pin(self.search(device, session, attempts, messages)).await,
         }
     }
 
@@ -119,11 +119,11 @@ impl Cluster {
     async fn search(
         &self,
         device: &DeviceId,
-        mark: Option<&Mutex<HighWaterMark>>,
+        session: Option<&Session>,
         attempts: &Attempts,
         messages: Vec<&mut Message>,
     ) -> Result<Option<Guard>, Error> {
-        let shard = self.shard_of(device)?;
+        let (shard, epoch) = (self.shard_of(device)?, session.map(Session::epoch));
         let (now, mut all, mut sought) = (self.now(), Vec::new(), Sought::new());
         for message in messages {
             if let Ok(content) = Content::decode(message.clone()) {
@@ -136,7 +136,8 @@ impl Cluster {
         let Some((first, last)) = sought.keys().next().zip(sought.keys().next_back()) else {
             return Ok(None);
         };
-        let find = |unknown| FindSent { device: device.clone(), sought: sought.clone(), unknown };
+        let find =
+            |unknown| FindSent { device: device.clone(), sought: sought.clone(), unknown, epoch };
         let mut sent = self.find_sent(shard, find(None)).await?;
         let unknown = sent.needs_readings.then(|| unknown_readings(&all, now, &sent.samples));
         if let Some(unknown) = unknown.filter(|it| !it.is_empty()) {
@@ -155,9 +156,9 @@ impl Cluster {
             let elsewhere: Vec<_> = elsewhere.map(|(print, _)| Some(print)).collect();
             sent.samples.add(&elsewhere);
         }
-        let ticket = mark.map(|mark| {
+        let ticket = session.map(|session| {
             let ticket = self.shared.draw();
-            mark.lock().load(sent.newest, ticket);
+            session.mark.lock().load(sent.newest, ticket);
             ticket
         });
         for (samples, mut content, message) in all {

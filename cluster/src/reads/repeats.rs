@@ -1,6 +1,6 @@
 //! The read that precedes messages whose samples may be repeats.
 
-use drover_core::ids::DeviceId;
+use drover_core::ids::{DeviceId, SessionEpoch};
 use drover_core::readings::import::Times;
 use drover_core::readings::repeats::Sought;
 use minicbor::{Decode, Encode};
@@ -20,6 +20,9 @@ pub(crate) struct FindSent {
     /// For a second read, if the first asks for it: the readings that no message has.
     #[n(2)]
     pub(crate) unknown: Option<Times>,
+    /// The connection that asks.
+    #[n(3)]
+    pub(crate) epoch: Option<SessionEpoch>,
 }
 
 impl Read for FindSent {
@@ -34,7 +37,7 @@ impl Read for FindSent {
             return Ok(Sent { end, ..Sent::default() });
         };
         let (sought, unknown) = (&self.sought, self.unknown.as_ref());
-        let question = Question { device: &device, sought, unknown, deadline };
+        let question = Question { device: &device, epoch: self.epoch, sought, unknown, deadline };
         let sent = sent_samples(store, shard, &view.shared.state::<Shortcuts>(), &question)?;
         let busy = || Failure::Busy { what: "the search for repeats".to_owned() };
         Ok(Sent { end, ..sent.ok_or_else(|| ReadError::Failed(busy()))? })

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Range, RangeInclusive};
 
 use drover_core::device::Device;
-use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, SessionEpoch, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, own_times};
 use drover_core::readings::import::Times;
-use drover_core::readings::repeats::{Fingerprint, Guard, SentSamples, Sought};
+use drover_core::readings::repeats::{Collector, Fingerprint, Guard, SentSamples, Sought};
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::samples::TimeSource;
 use drover_core::shard_operations::MarkIncomplete;
@@ -40,7 +40,7 @@ const RUNS_AT_ONCE: usize = 1_024;
 const TIE_BYTES_MAX: u64 = 16 << 20;
 /// What a short message counts for that limit.
 const MESSAGE_BYTES_MIN: u64 = 1_024;
-/// Once it has found all samples, a search looks for the newest time in this many more segments. Then it takes an upper bound.
+/// Once it needs no older samples, a search looks for the newest time in this many more segments. Then it takes an upper bound.
 const SPARE_SEGMENTS: usize = 256;
 /// A search that has listed or opened this many runs leaves a [shortcut](Shortcuts).
 const SHORTCUT_LISTED_MIN: usize = 64;
@@ -93,6 +93,7 @@ pub(crate) struct Shortcuts(Mutex<HashMap<DeviceId, (LogTime, Offset)>>);
 /// A question about one device.
 pub(crate) struct Question<'a> {
     pub(crate) device: &'a Device,
+    pub(crate) epoch: Option<SessionEpoch>,
     pub(crate) sought: &'a Sought,
     /// The readings that imports and rollups are searched for.
     pub(crate) unknown: Option<&'a Times>,
@@ -160,12 +161,12 @@ struct Search<'a> {
     view: &'a View,
     question: &'a Question<'a>,
     steps_left: usize,
-    /// For each time: the names that are not found yet, and the bytes of the messages that have had that time.
+    /// For each time: the names that older messages matter for, and the bytes of the messages that have had that time.
     open: BTreeMap<LogTime, (BTreeSet<u64>, u64)>,
     /// Earlier samples do not matter.
     floor: LogTime,
     newest: LogTime,
-    samples: SentSamples,
+    samples: Collector,
     /// The files that it has skipped.
     lost: Vec<HistoryFile>,
     has_imports: bool,
@@ -186,14 +187,14 @@ impl<'a> Search<'a> {
             open: open.collect(),
             floor: question.start().minus_ms(SHORTCUT_SLACK_MS),
             newest: LogTime::default(),
-            samples: SentSamples::default(),
+            samples: Collector::new(question.epoch),
             lost: Vec::new(),
             has_imports: false,
         }
     }
 
     fn findings(self) -> Findings {
-        let sent = Sent { samples: self.samples, newest: self.newest, ..Sent::default() };
+        let sent = Sent { samples: self.samples.finish(), newest: self.newest, ..Sent::default() };
         Findings { sent, lost: self.lost, has_imports: self.has_imports }
     }
 
@@ -397,9 +398,8 @@ impl<'a> Search<'a> {
             self.open.get(&it.time).is_some_and(|(names, _)| names.contains(&it.names))
         };
         prints.retain(|print| print.is_some_and(is_sought));
-        self.samples.add(&prints);
-        for print in prints.into_iter().flatten() {
-            self.open.entry(print.time).or_default().0.remove(&print.names);
+        for (time, names) in self.samples.add(&prints, stored.epoch, stored.at) {
+            self.open.entry(time).or_default().0.remove(&names);
         }
         for time in times {
             self.note(&(time..=time));

@@ -281,6 +281,26 @@ async fn a_new_leader_does_not_trust_what_a_connection_remembers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clock_in_whole_seconds_doubles_no_sample_that_a_new_connection_resends() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, device) = (&nodes[0].cluster, id("tap"));
+    let (mut tap, first) = (Tap::new(cluster).await, cluster.now());
+    let all: Vec<_> = (0..12).map(|it| (first.plus_ms(it / 4 * 1_000), "litres", it)).collect();
+    for (way, part) in
+        [(Way::Append, 0..6), (Way::Append, 1..9), (Way::Publish, 0..12), (Way::Append, 5..12)]
+    {
+        for (seed, some) in (0..).zip(all[part].chunks(if way == Way::Publish { 5 } else { 1 })) {
+            tap.send(cluster, way, some, seed).await;
+        }
+        if way == Way::Publish {
+            until_sealed(&nodes, shard(cluster, &device)).await;
+        }
+        tap.connection = open(cluster, &device).await;
+    }
+    assert_once(cluster, &device, &all.into_iter().collect(), "four connections").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn many_requests_with_one_time_are_all_stored() {
     let clock = paused_clock();
     let node = single_with(|config| config.clock = Arc::clone(&clock)).await;

@@ -1,22 +1,26 @@
 //! Recognises samples that a device sends again, as after a lost acknowledgement (`docs/decisions/0086`).
 //!
-//! A sample with its own time is a *repeat* if it equals the last one with the same time, topic and names. Only the last one is
-//! compared, because "on, off, on" within one tick of a clock must end as "on".
+//! A sample with its own time is a *repeat* if it equals the last one with the same time, topic and names. An earlier one is not
+//! enough, because "on, off, on" within one tick of a clock must end as "on". But a device resends when it has connected again.
+//! So a new connection may begin by repeating the earlier ones too, in their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, RangeInclusive};
 
 use minicbor::{Decode, Encode};
 
+use super::import::fingerprint;
 use super::samples::{Sample, TimeSource};
 use super::visit;
-use crate::ids::{DeviceId, LogTime, Offset, stable_hash};
-use crate::json::render_value;
+use crate::document::Value;
+use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, stable_hash};
 
 /// The system property of a message with repeats: for each sample `1` if it is one, else `0`. No device can set it.
 pub const PROPERTY: &str = "drover-repeats";
 /// Samples with the same time that a connection tells apart without a search.
 const TIES_MAX: usize = 16_384;
+/// The samples of one tick arrive within this time. If they take longer, the clock may stand still.
+const TICK_MS_MAX: u64 = 10_000;
 
 /// For each time, hashes of the topic and names of its samples.
 pub type Sought = BTreeMap<LogTime, BTreeSet<u64>>;
@@ -28,6 +32,7 @@ pub struct Fingerprint {
     /// It covers the topic, too.
     pub names: u64,
     values: u64,
+    is_repeat: bool,
 }
 
 impl Fingerprint {
@@ -39,8 +44,8 @@ impl Fingerprint {
                 names = chained(names, name.as_bytes());
                 ControlFlow::Continue(())
             });
-            let values = stable_hash(render_value(&sample.values).bytes());
-            Self { time: sample.time, names, values }
+            let values = hashed(0, &sample.values);
+            Self { time: sample.time, names, values, is_repeat: sample.is_repeat }
         })
     }
 }
@@ -49,10 +54,66 @@ fn chained(hash: u64, bytes: &[u8]) -> u64 {
     stable_hash(hash.to_le_bytes().into_iter().chain(bytes.iter().copied()))
 }
 
-/// For each time and set of names, a hash of the values in the last message that had them.
+/// A buffer on a disk may change the spelling of a number, so `1` and `1.0` are equal.
+fn hashed(hash: u64, value: &Value) -> u64 {
+    match value {
+        Value::Null => chained(hash, b"n"),
+        Value::Bool(is_true) => chained(hash, &[u8::from(*is_true)]),
+        Value::Integer(_) | Value::Decimal(_) => chained(hash, &fingerprint(value).to_le_bytes()),
+        Value::Text(text) => chained(chained(hash, b"\""), text.as_bytes()),
+        Value::Array(items) => chained(items.iter().fold(chained(hash, b"["), hashed), b"]"),
+        Value::Object(members) => {
+            let member =
+                |hash, (key, value): (&String, _)| hashed(chained(hash, key.as_bytes()), value);
+            chained(members.iter().fold(chained(hash, b"{"), member), b"}")
+        }
+    }
+}
+
+/// The samples of a message with each time and names, and their places in it.
+fn alike(samples: &[Option<Fingerprint>]) -> BTreeMap<(LogTime, u64), Vec<(usize, Fingerprint)>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for (place, sample) in samples.iter().enumerate() {
+        if let Some(sample) = sample {
+            all.entry((sample.time, sample.names)).or_default().push((place, *sample));
+        }
+    }
+    all
+}
+
+/// The last samples with one time and the same names.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+struct Tick {
+    /// Hashes of the values that have counted, oldest first.
+    #[n(0)]
+    counted: Vec<u64>,
+    /// While a new connection has only repeated them: the place of the last one that it has sent.
+    #[n(1)]
+    replayed: Option<usize>,
+}
+
+impl Tick {
+    /// Adds the values of a message. Returns how many of the first ones are repeats.
+    fn add(&mut self, values: &[u64]) -> usize {
+        let mut repeats = 0;
+        while let Some((from, value)) = self.replayed.zip(values.get(repeats)) {
+            let found = self.counted.iter().skip(from).position(|it| it == value);
+            self.replayed = found.map(|distance| from + distance);
+            repeats += usize::from(found.is_some());
+        }
+        if repeats == values.len() || self.counted.ends_with(values) {
+            return values.len();
+        }
+        repeats += usize::from(self.counted.last() == values.get(repeats));
+        self.counted.extend(&values[repeats..]);
+        repeats
+    }
+}
+
+/// What a device has sent, for each time and set of names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
-pub struct SentSamples(#[n(0)] BTreeMap<(LogTime, u64), u64>);
+pub struct SentSamples(#[n(0)] BTreeMap<(LogTime, u64), Tick>);
 
 impl SentSamples {
     /// Whether a message has had the time and the names of this sample.
@@ -62,23 +123,91 @@ impl SentSamples {
 
     /// Adds the samples of the next message. Returns its [`PROPERTY`] if it has repeats.
     pub fn add(&mut self, samples: &[Option<Fingerprint>]) -> Option<String> {
-        let mut places = BTreeMap::<(LogTime, u64), Vec<(usize, u64)>>::new();
-        for (place, sample) in samples.iter().enumerate() {
-            if let Some(Fingerprint { time, names, values }) = *sample {
-                places.entry((time, names)).or_default().push((place, values));
-            }
-        }
         let mut marks: Vec<_> = samples.iter().map(Option::is_some).collect();
-        for (key, mut alike) in places {
-            alike.dedup_by_key(|(_, values)| *values);
-            let all = alike.iter().fold(0, |all, (_, values)| chained(all, &values.to_le_bytes()));
-            if self.0.insert(key, all) != Some(all) {
-                for (place, _) in alike {
-                    marks[place] = false;
-                }
+        for (key, mut alike) in alike(samples) {
+            alike.dedup_by_key(|(_, sample)| sample.values);
+            let values: Vec<_> = alike.iter().map(|(_, sample)| sample.values).collect();
+            for (place, _) in &alike[self.0.entry(key).or_default().add(&values)..] {
+                marks[*place] = false;
             }
         }
         marks.contains(&true).then(|| marks.iter().map(|it| if *it { '1' } else { '0' }).collect())
+    }
+}
+
+/// Collects [`SentSamples`] from stored messages, newest first.
+#[derive(Debug)]
+pub struct Collector {
+    /// The connection that asks.
+    epoch: Option<SessionEpoch>,
+    ticks: BTreeMap<(LogTime, u64), Collected>,
+}
+
+/// Its lists have the newest value first.
+#[derive(Debug, Default)]
+struct Collected {
+    counted: Vec<u64>,
+    /// The repeats of the connection that asks.
+    replayed: Vec<u64>,
+    /// The values of the last message. They stand in if those that have counted are not found.
+    last: Vec<u64>,
+    /// When the last one that has counted arrived.
+    counted_at: Option<LogTime>,
+    /// The connection of the oldest message so far, and when its last one arrived.
+    stretch: Option<(Option<SessionEpoch>, LogTime)>,
+    /// The sender cannot be replaying, so older messages do not matter.
+    is_complete: bool,
+}
+
+impl Collector {
+    pub fn new(epoch: Option<SessionEpoch>) -> Self {
+        Self { epoch, ticks: BTreeMap::new() }
+    }
+
+    /// Adds the samples of an older message. Returns the times and names for which it needs no further ones.
+    pub fn add(
+        &mut self,
+        samples: &[Option<Fingerprint>],
+        epoch: Option<SessionEpoch>,
+        arrival: LogTime,
+    ) -> Vec<(LogTime, u64)> {
+        let (is_own, mut complete) = (epoch == self.epoch, Vec::new());
+        for (key, alike) in alike(samples) {
+            let tick = self.ticks.entry(key).or_default();
+            let values = |is_wanted: fn(&Fingerprint) -> bool| {
+                alike.iter().rev().filter(move |(_, it)| is_wanted(it)).map(|(_, it)| it.values)
+            };
+            if tick.last.is_empty() {
+                tick.last.extend(values(|_| true));
+                tick.last.dedup();
+            }
+            tick.counted.extend(values(|it| !it.is_repeat));
+            tick.replayed.extend(values(|it| it.is_repeat).filter(|_| is_own));
+            let stretch = tick.stretch.filter(|it| it.0 == epoch).unwrap_or((epoch, arrival));
+            tick.stretch = Some(stretch);
+            tick.is_complete = stretch.1.since_ms(arrival) > TICK_MS_MAX;
+            if values(|it| !it.is_repeat).next().is_some() {
+                let took_ms = tick.counted_at.get_or_insert(arrival).since_ms(arrival);
+                tick.is_complete |= is_own || took_ms > TICK_MS_MAX;
+            }
+            complete.extend(tick.is_complete.then_some(key));
+        }
+        complete
+    }
+
+    pub fn finish(self) -> SentSamples {
+        let tick = |Collected { counted, replayed, last, is_complete, .. }| {
+            let mut counted = if Vec::is_empty(&counted) { last } else { counted };
+            counted.reverse();
+            let mut place = (self.epoch.is_some() && !is_complete).then_some(0);
+            for value in replayed.iter().rev() {
+                place = place.and_then(|from| {
+                    Some(from + counted[from..].iter().position(|it| it == value)?)
+                });
+            }
+            Tick { counted, replayed: place }
+        };
+        SentSamples(self.ticks.into_iter().map(|(key, found)| (key, tick(found))).collect())
     }
 }
 
@@ -159,6 +288,8 @@ mod tests {
             (r#"{"ts":1,"a":5}"#, None),
             (r#"{"ts":1,"b":5}"#, None),
             (r#"{"a":5,"ts":1}"#, Some("1")),
+            (r#"{"a":5.0,"ts":1}"#, Some("1")),
+            (r#"{"ts":1,"b":"5"}"#, None),
             (r#"[{"ts":1,"a":5},{"ts":2,"a":5},{"ts":2,"a":5},{"a":5},{"a":5}]"#, Some("10100")),
             (r#"{"ts":2,"a":6}"#, None),
             (r#"{"ts":2,"a":5}"#, None),
@@ -169,6 +300,56 @@ mod tests {
             let all: Vec<_> = all.iter().map(|sample| Fingerprint::of(sample, "")).collect();
             assert_eq!(sent.add(&all).as_deref(), expected, "{body}");
         }
+    }
+
+    /// Sends one sample for each letter, all with the same time. `|` is a new connection, and `.` a pause of ten seconds.
+    /// Returns the letters that count.
+    fn counting(script: &str, has_connection: bool) -> String {
+        let (mut epoch, mut at) =
+            (has_connection.then(|| SessionEpoch::new(1)), LogTime::new(60_000));
+        let (mut stored, mut counted) = (Vec::new(), String::new());
+        for letter in script.chars() {
+            at = at.plus_ms(if letter == '.' { TICK_MS_MAX } else { 1 });
+            epoch = epoch.map(|it| if letter == '|' { it.next() } else { it });
+            if !letter.is_alphabetic() {
+                continue;
+            }
+            let envelope = Envelope { received: at, ..Envelope::default() };
+            let body = format!(r#"{{"ts":1,"a":"{letter}"}}"#);
+            let mut print =
+                Fingerprint::of(&samples::of(body.as_bytes(), &envelope)[0], "").unwrap();
+            let mut collector = Collector::new(epoch);
+            for (print, epoch, at) in stored.iter().rev().copied() {
+                if !collector.add(&[Some(print)], epoch, at).is_empty() {
+                    break;
+                }
+            }
+            print.is_repeat = collector.finish().add(&[Some(print)]).is_some();
+            counted.extend((!print.is_repeat).then_some(letter));
+            stored.push((print, epoch, at));
+        }
+        counted
+    }
+
+    #[test]
+    fn a_new_connection_may_repeat_all_samples_of_a_tick_in_their_order() {
+        for (script, expected) in [
+            ("abab", "abab"),
+            ("ab|ab", "ab"),
+            ("ab.|ab.|a|aabb", "ab"),
+            ("abab|ababc", "ababc"),
+            ("ab|aba", "aba"),
+            ("ab|ba", "aba"),
+            ("ab|ca", "abca"),
+            ("a|ab|ab", "ab"),
+            // The clock stands still.
+            ("a.b|a.|b.|b", "abab"),
+            ("a.|b.|a", "aba"),
+            ("aa.a.a|a.b", "ab"),
+        ] {
+            assert_eq!(counting(script, true), expected, "{script}");
+        }
+        assert_eq!(counting("aab.ba", false), "aba");
     }
 
     #[test]
