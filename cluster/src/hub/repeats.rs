@@ -1,6 +1,6 @@
 //! The node that receives a message marks its repeated samples before the proposal, so that all readers of the stream agree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::{Arc, Weak};
 
@@ -148,8 +148,10 @@ impl Cluster {
             if !keeps_marks {
                 sent = found?;
             }
-            let elsewhere = unknown_samples(&all, now, &sent.samples).filter(|(_, sample)| {
-                keeps_marks && sample.is_repeat
+            let mut ticks = BTreeSet::new();
+            let elsewhere = unknown_samples(&all, now, &sent.samples).filter(|(print, sample)| {
+                // A later one may repeat a sample of these very messages.
+                keeps_marks && ticks.insert((print.time, print.names)) && sample.is_repeat
                     || sent.rolled.contains(&sample.time)
                     || is_among(sample, &sent.imported)
             });

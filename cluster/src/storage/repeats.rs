@@ -10,7 +10,9 @@ use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, SessionEpoch, ShardI
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, own_times};
 use drover_core::readings::import::Times;
-use drover_core::readings::repeats::{Collector, Fingerprint, Guard, SentSamples, Sought};
+use drover_core::readings::repeats::{
+    Collector, Fingerprint, Guard, PROPERTY, SentSamples, Sought,
+};
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::samples::TimeSource;
 use drover_core::shard_operations::MarkIncomplete;
@@ -397,8 +399,11 @@ impl<'a> Search<'a> {
         let is_sought = |it: Fingerprint| {
             self.open.get(&it.time).is_some_and(|(names, _)| names.contains(&it.names))
         };
-        prints.retain(|print| print.is_some_and(is_sought));
-        for (time, names) in self.samples.add(&prints, stored.epoch, stored.at) {
+        for print in &mut prints {
+            *print = print.filter(|it| is_sought(*it));
+        }
+        let marks = content.system_property(PROPERTY).unwrap_or_default();
+        for (time, names) in self.samples.add(&prints, marks, stored.epoch, stored.at) {
             self.open.entry(time).or_default().0.remove(&names);
         }
         for time in times {

@@ -584,9 +584,13 @@ async fn a_sample_that_a_lost_file_may_have_waits_until_the_file_is_back() {
         assert!(matches!(refusal, Err(Error::FileUnavailable { .. })), "{refusal:?}");
     }
     // The relay must go on. It keeps the marks from before the loss.
-    let mut repeat = Content::decode(timed(first)).expect("a message");
-    repeat.system.push((repeats::PROPERTY.to_owned(), Some("1".to_owned())));
-    let (published, relay) = ([repeat.encode(), timed(middle.plus_ms(1))], Attempts::of_relay());
+    let repeat = |time| {
+        let mut content = Content::decode(timed(time)).expect("a message");
+        content.system.push((repeats::PROPERTY.to_owned(), Some("1".to_owned())));
+        content.encode()
+    };
+    let published = [repeat(first), timed(middle.plus_ms(1)), repeat(middle.plus_ms(1))];
+    let relay = Attempts::of_relay();
     let mut relayed = published.clone();
     cluster.mark_repeats(&pump, None, &relay, relayed.iter_mut().collect()).await.expect("marked");
     assert_eq!(relayed, published);

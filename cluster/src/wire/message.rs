@@ -80,7 +80,7 @@ impl Content {
         let mut all = body.map(|body| samples::of(body, &envelope)).unwrap_or_default();
         let marks = self.system_property(repeats::PROPERTY).unwrap_or_default();
         for (sample, mark) in all.iter_mut().zip(marks.bytes()) {
-            sample.is_repeat = mark == b'1' && sample.source != TimeSource::Received;
+            sample.is_repeat = mark != b'0' && sample.source != TimeSource::Received;
         }
         all
     }

@@ -15,7 +15,9 @@ use super::visit;
 use crate::document::Value;
 use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, stable_hash};
 
-/// The system property of a message with repeats: for each sample `1` if it is one, else `0`. No device can set it.
+/// The system property of a message with repeats. No device can set it.
+///
+/// It has a digit for each sample: `0` if that counts, `1` if it repeats the last value of its time, and `2` for an earlier one.
 pub const PROPERTY: &str = "drover-repeats";
 /// Samples with the same time that a connection tells apart without a search.
 const TIES_MAX: usize = 16_384;
@@ -32,7 +34,6 @@ pub struct Fingerprint {
     /// It covers the topic, too.
     pub names: u64,
     values: u64,
-    is_repeat: bool,
 }
 
 impl Fingerprint {
@@ -45,7 +46,7 @@ impl Fingerprint {
                 ControlFlow::Continue(())
             });
             let values = hashed(0, &sample.values);
-            Self { time: sample.time, names, values, is_repeat: sample.is_repeat }
+            Self { time: sample.time, names, values }
         })
     }
 }
@@ -123,15 +124,20 @@ impl SentSamples {
 
     /// Adds the samples of the next message. Returns its [`PROPERTY`] if it has repeats.
     pub fn add(&mut self, samples: &[Option<Fingerprint>]) -> Option<String> {
-        let mut marks: Vec<_> = samples.iter().map(Option::is_some).collect();
+        let mut marks = vec!['0'; samples.len()];
         for (key, mut alike) in alike(samples) {
+            let (tick, all) = (self.0.entry(key).or_default(), alike.clone());
             alike.dedup_by_key(|(_, sample)| sample.values);
             let values: Vec<_> = alike.iter().map(|(_, sample)| sample.values).collect();
-            for (place, _) in &alike[self.0.entry(key).or_default().add(&values)..] {
-                marks[*place] = false;
+            let repeats = tick.add(&values);
+            for (place, sample) in all {
+                marks[place] = if tick.counted.last() == Some(&sample.values) { '1' } else { '2' };
+            }
+            for (place, _) in &alike[repeats..] {
+                marks[*place] = '0';
             }
         }
-        marks.contains(&true).then(|| marks.iter().map(|it| if *it { '1' } else { '0' }).collect())
+        marks.iter().any(|mark| *mark != '0').then(|| marks.into_iter().collect())
     }
 }
 
@@ -149,14 +155,12 @@ struct Collected {
     counted: Vec<u64>,
     /// The repeats of the connection that asks.
     replayed: Vec<u64>,
-    /// The values of the last message. They stand in if those that have counted are not found.
-    last: Vec<u64>,
-    /// When the last one that has counted arrived.
-    counted_at: Option<LogTime>,
-    /// The connection of the oldest message so far, and when its last one arrived.
-    stretch: Option<(Option<SessionEpoch>, LogTime)>,
-    /// The sender cannot be replaying, so older messages do not matter.
-    is_complete: bool,
+    /// The last value that has counted, if a repeat shows it. A steady value has too many repeats to read them all.
+    last: Option<u64>,
+    /// When the last sample that has counted arrived, and the last repeat.
+    arrivals: [Option<LogTime>; 2],
+    /// The sender cannot be replaying, so only the last value matters.
+    is_closed: bool,
 }
 
 impl Collector {
@@ -164,42 +168,39 @@ impl Collector {
         Self { epoch, ticks: BTreeMap::new() }
     }
 
-    /// Adds the samples of an older message. Returns the times and names for which it needs no further ones.
+    /// Adds an older message with its [`PROPERTY`]. Returns the times and names for which it needs no further ones.
     pub fn add(
         &mut self,
         samples: &[Option<Fingerprint>],
+        marks: &str,
         epoch: Option<SessionEpoch>,
         arrival: LogTime,
     ) -> Vec<(LogTime, u64)> {
         let (is_own, mut complete) = (epoch == self.epoch, Vec::new());
         for (key, alike) in alike(samples) {
             let tick = self.ticks.entry(key).or_default();
-            let values = |is_wanted: fn(&Fingerprint) -> bool| {
-                alike.iter().rev().filter(move |(_, it)| is_wanted(it)).map(|(_, it)| it.values)
-            };
-            if tick.last.is_empty() {
-                tick.last.extend(values(|_| true));
-                tick.last.dedup();
+            for (place, Fingerprint { values, .. }) in alike.into_iter().rev() {
+                let mark = marks.as_bytes().get(place).copied().unwrap_or(b'0');
+                let latest = tick.arrivals[usize::from(mark != b'0')].get_or_insert(arrival);
+                tick.is_closed |= latest.since_ms(arrival) > TICK_MS_MAX || is_own && mark == b'0';
+                if mark == b'0' {
+                    tick.counted.push(values);
+                } else {
+                    tick.last = tick.last.or((mark == b'1').then_some(values));
+                    tick.replayed.extend(is_own.then_some(values));
+                }
             }
-            tick.counted.extend(values(|it| !it.is_repeat));
-            tick.replayed.extend(values(|it| it.is_repeat).filter(|_| is_own));
-            let stretch = tick.stretch.filter(|it| it.0 == epoch).unwrap_or((epoch, arrival));
-            tick.stretch = Some(stretch);
-            tick.is_complete = stretch.1.since_ms(arrival) > TICK_MS_MAX;
-            if values(|it| !it.is_repeat).next().is_some() {
-                let took_ms = tick.counted_at.get_or_insert(arrival).since_ms(arrival);
-                tick.is_complete |= is_own || took_ms > TICK_MS_MAX;
-            }
-            complete.extend(tick.is_complete.then_some(key));
+            let has_last = tick.last.is_some() || !tick.counted.is_empty();
+            complete.extend((tick.is_closed && has_last).then_some(key));
         }
         complete
     }
 
     pub fn finish(self) -> SentSamples {
-        let tick = |Collected { counted, replayed, last, is_complete, .. }| {
-            let mut counted = if Vec::is_empty(&counted) { last } else { counted };
+        let tick = |Collected { counted, replayed, last, is_closed, .. }| {
+            let mut counted = if Vec::is_empty(&counted) { Vec::from_iter(last) } else { counted };
             counted.reverse();
-            let mut place = (self.epoch.is_some() && !is_complete).then_some(0);
+            let mut place = (self.epoch.is_some() && !is_closed).then_some(0);
             for value in replayed.iter().rev() {
                 place = place.and_then(|from| {
                     Some(from + counted[from..].iter().position(|it| it == value)?)
@@ -207,7 +208,8 @@ impl Collector {
             }
             Tick { counted, replayed: place }
         };
-        SentSamples(self.ticks.into_iter().map(|(key, found)| (key, tick(found))).collect())
+        let all = self.ticks.into_iter().map(|(key, found)| (key, tick(found)));
+        SentSamples(all.filter(|(_, tick)| !tick.counted.is_empty()).collect())
     }
 }
 
@@ -294,7 +296,7 @@ mod tests {
             (r#"{"ts":2,"a":6}"#, None),
             (r#"{"ts":2,"a":5}"#, None),
             (r#"[{"ts":3,"a":1},{"ts":3,"a":2}]"#, None),
-            (r#"[{"ts":3,"a":1},{"ts":3,"a":2}]"#, Some("11")),
+            (r#"[{"ts":3,"a":1},{"ts":3,"a":2}]"#, Some("21")),
         ] {
             let all = samples::of(body.as_bytes(), &envelope);
             let all: Vec<_> = all.iter().map(|sample| Fingerprint::of(sample, "")).collect();
@@ -307,7 +309,7 @@ mod tests {
     fn counting(script: &str, has_connection: bool) -> String {
         let (mut epoch, mut at) =
             (has_connection.then(|| SessionEpoch::new(1)), LogTime::new(60_000));
-        let (mut stored, mut counted) = (Vec::new(), String::new());
+        let (mut stored, mut counted) = (Vec::<(_, String, _, _)>::new(), String::new());
         for letter in script.chars() {
             at = at.plus_ms(if letter == '.' { TICK_MS_MAX } else { 1 });
             epoch = epoch.map(|it| if letter == '|' { it.next() } else { it });
@@ -316,17 +318,16 @@ mod tests {
             }
             let envelope = Envelope { received: at, ..Envelope::default() };
             let body = format!(r#"{{"ts":1,"a":"{letter}"}}"#);
-            let mut print =
-                Fingerprint::of(&samples::of(body.as_bytes(), &envelope)[0], "").unwrap();
+            let print = Fingerprint::of(&samples::of(body.as_bytes(), &envelope)[0], "").unwrap();
             let mut collector = Collector::new(epoch);
-            for (print, epoch, at) in stored.iter().rev().copied() {
-                if !collector.add(&[Some(print)], epoch, at).is_empty() {
+            for (print, marks, epoch, at) in stored.iter().rev() {
+                if !collector.add(&[Some(*print)], marks, *epoch, *at).is_empty() {
                     break;
                 }
             }
-            print.is_repeat = collector.finish().add(&[Some(print)]).is_some();
-            counted.extend((!print.is_repeat).then_some(letter));
-            stored.push((print, epoch, at));
+            let marks = collector.finish().add(&[Some(print)]);
+            counted.extend(marks.is_none().then_some(letter));
+            stored.push((print, marks.unwrap_or_default(), epoch, at));
         }
         counted
     }
@@ -336,7 +337,7 @@ mod tests {
         for (script, expected) in [
             ("abab", "abab"),
             ("ab|ab", "ab"),
-            ("ab.|ab.|a|aabb", "ab"),
+            ("ab.|a|aabb.|a", "ab"),
             ("abab|ababc", "ababc"),
             ("ab|aba", "aba"),
             ("ab|ba", "aba"),
@@ -346,6 +347,9 @@ mod tests {
             ("a.b|a.|b.|b", "abab"),
             ("a.|b.|a", "aba"),
             ("aa.a.a|a.b", "ab"),
+            ("ab|a.a.a.a", "aba"),
+            ("ab.|a.|a.|a", "aba"),
+            ("a|b.|a.|b.|a.|b.|a", "ababa"),
         ] {
             assert_eq!(counting(script, true), expected, "{script}");
         }
