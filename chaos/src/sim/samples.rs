@@ -2,11 +2,12 @@
 //!
 //! A crash within a sealing, a snapshot, a merge or the erasure of another device must not change the rollups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drover_cluster::storage::buckets::Chart;
 use drover_cluster::storage::readings::Subject;
 use drover_cluster::storage::{self, Order, Storage, rollups};
+use drover_cluster::wire::message;
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, GroupId, LogTime, ShardId};
 use drover_core::message::StoredMessage;
@@ -30,13 +31,18 @@ pub(super) fn check(
     for device in evidence.devices.iter().filter(|device| speaks_mqtt(device.as_str())) {
         let shard = ShardId::of(device, shards);
         let stream = streams.get(&shard.number()).into_iter().flatten();
-        let (mut sent, mut last) = (Vec::new(), BTreeMap::new());
+        let (mut sent, mut last, mut sequences) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
         for stored in stream.filter(|stored| stored.device == *device) {
             let Some(copy) = copy_of(stored) else { continue };
-            // A sample counts unless it equals the last one with its time. The hub's own marks are not asked.
-            let counts =
-                |(time, value): &(LogTime, i64)| last.insert(*time, *value) != Some(*value);
-            sent.extend(samples(copy.sequence).filter(counts));
+            let (is_first, counted) = (sequences.insert(copy.sequence), message::samples(stored));
+            for (time, value) in samples(copy.sequence) {
+                // A further copy must not count, unless it follows another value of its time. Then it may be a value that has returned.
+                let may_count = last.get(&time) != Some(&value);
+                if is_first || may_count && counted.iter().any(|it| it.time == time) {
+                    last.insert(time, value);
+                    sent.push((time, value));
+                }
+            }
         }
         let hosts = evidence.observer.hosts(GroupId::Shard(shard));
         for machine in evidence.machines.iter().filter(|machine| hosts.contains(&machine.number)) {
