@@ -10,7 +10,7 @@ use drover_core::message::Source;
 use drover_core::readings::clock::times_in;
 use drover_core::readings::import::{Times, fingerprint};
 use drover_core::readings::repeats::{
-    Fingerprint, Guard, HighWaterMark, PROPERTY, SentSamples, Sought,
+    Fingerprint, Guard, HighWaterMark, PROPERTY, RESENT, SentSamples, Sought,
 };
 use drover_core::readings::samples::{Sample, TimeSource};
 use drover_core::readings::visit;
@@ -23,14 +23,16 @@ use crate::hub::cluster::Cluster;
 use crate::hub::session::Session;
 use crate::reads::repeats::FindSent;
 use crate::sessions::flow_control::Lane;
-use crate::storage::repeats::{Sent, fingerprints};
+use crate::storage::repeats::{Sent, fingerprints, resent_in};
 use crate::wire::message::{Content, before_results};
 use crate::wire::publication::topic;
 
 /// How often a search is repeated when other samples, sealing or retention have overtaken it.
 const ATTEMPTS_MAX: u32 = 32;
-/// Names that are looked for in imports and rollups. A day of rollups has room for far fewer.
-const NAMES_MAX: usize = 4_096;
+/// Limit of the names that are looked for in imports and rollups. A long key before a large array costs far more than its JSON.
+const NAME_BYTES_MAX: usize = 1 << 20;
+/// What a short name counts for that limit. So there is room for the 32,768 names of an import.
+const NAME_BYTES_MIN: usize = 32;
 
 /// A message, with the fingerprints of its samples.
 type Parsed<'a> = (Vec<Option<Fingerprint>>, Content, &'a mut Message);
@@ -79,6 +81,18 @@ impl Turns {
     }
 }
 
+impl Session {
+    /// Notes that this back end may have sent the telemetry of a device before. It may then replay the samples of a tick.
+    pub fn note_resent(&self, messages: &mut [Message]) {
+        for message in messages {
+            if let Ok(mut content) = Content::decode(message.clone()) {
+                content.system.push((RESENT.to_owned(), Some(self.epoch().to_string())));
+                *message = content.encode();
+            }
+        }
+    }
+}
+
 impl Cluster {
     /// Adds the layout of the device's type to its telemetry. It may ask the shard's leader, so check the rate limit first.
     pub(crate) async fn annotate(
@@ -123,7 +137,7 @@ impl Cluster {
         attempts: &Attempts,
         messages: Vec<&mut Message>,
     ) -> Result<Option<Guard>, Error> {
-        let (shard, epoch) = (self.shard_of(device)?, session.map(Session::epoch));
+        let shard = self.shard_of(device)?;
         let (now, mut all, mut sought) = (self.now(), Vec::new(), Sought::new());
         for message in messages {
             if let Ok(content) = Content::decode(message.clone()) {
@@ -131,8 +145,13 @@ impl Cluster {
             }
         }
         for print in all.iter().flat_map(|it| &it.0).flatten() {
-            sought.entry(print.time).or_default().insert(print.names);
+            for time in print.times() {
+                sought.entry(time).or_default().insert(print.names);
+            }
         }
+        let epoch_of =
+            |content: &Content| session.map(Session::epoch).or_else(|| resent_in(content));
+        let epoch = all.iter().find_map(|(_, content, _)| epoch_of(content));
         let Some((first, last)) = sought.keys().next().zip(sought.keys().next_back()) else {
             return Ok(None);
         };
@@ -156,7 +175,7 @@ impl Cluster {
                     || is_among(sample, &sent.imported)
             });
             let elsewhere: Vec<_> = elsewhere.map(|(print, _)| Some(print)).collect();
-            sent.samples.add(&elsewhere);
+            sent.samples.add(&elsewhere, epoch);
         }
         let ticket = session.map(|session| {
             let ticket = self.shared.draw();
@@ -164,7 +183,7 @@ impl Cluster {
             ticket
         });
         for (samples, mut content, message) in all {
-            let repeats = sent.samples.add(&samples);
+            let repeats = sent.samples.add(&samples, epoch_of(&content));
             if repeats.as_deref() != content.system_property(PROPERTY) {
                 content.system.retain(|(name, _)| name != PROPERTY);
                 content.system.extend(repeats.map(|it| (PROPERTY.to_owned(), Some(it))));
@@ -266,10 +285,12 @@ fn unknown_samples(
 }
 
 fn unknown_readings(all: &[Parsed<'_>], now: LogTime, sent: &SentSamples) -> Times {
-    let mut unknown = Times::new();
+    let (mut unknown, mut bytes) = (Times::new(), 0);
     for (_, sample) in unknown_samples(all, now, sent) {
         visit(&sample.values, &mut |name, value| {
-            if unknown.len() < NAMES_MAX || unknown.contains_key(name) {
+            let is_listed = unknown.contains_key(name);
+            bytes += if is_listed { 0 } else { name.len().max(NAME_BYTES_MIN) };
+            if is_listed || bytes <= NAME_BYTES_MAX {
                 let reading = (sample.time, fingerprint(value));
                 unknown.entry(name.to_owned()).or_default().push(reading);
             }

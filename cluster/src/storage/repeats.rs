@@ -11,7 +11,7 @@ use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, own_times};
 use drover_core::readings::import::Times;
 use drover_core::readings::repeats::{
-    Collector, Fingerprint, Guard, PROPERTY, SentSamples, Sought,
+    Collector, Fingerprint, Guard, PROPERTY, RESENT, SentSamples, Sought,
 };
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::samples::TimeSource;
@@ -59,6 +59,11 @@ pub(crate) fn fingerprints(content: &Content, received: LogTime) -> Vec<Option<F
     let topic = publication::topic(content).unwrap_or_default();
     let samples = content.samples_as_sent(received, Source::Telemetry);
     samples.iter().map(|sample| Fingerprint::of(sample, topic)).collect()
+}
+
+/// The connection over which a back end has resent a message.
+pub(crate) fn resent_in(content: &Content) -> Option<SessionEpoch> {
+    content.system_property(RESENT)?.parse().ok().map(SessionEpoch::new)
 }
 
 /// The result of a search.
@@ -403,7 +408,8 @@ impl<'a> Search<'a> {
             *print = print.filter(|it| is_sought(*it));
         }
         let marks = content.system_property(PROPERTY).unwrap_or_default();
-        for (time, names) in self.samples.add(&prints, marks, stored.epoch, stored.at) {
+        let epoch = stored.epoch.or_else(|| resent_in(&content));
+        for (time, names) in self.samples.add(&prints, marks, epoch, stored.at) {
             self.open.entry(time).or_default().0.remove(&names);
         }
         for time in times {

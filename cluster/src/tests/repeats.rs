@@ -7,11 +7,14 @@ use drover_core::change::{Change, Sender};
 use drover_core::ids::{GenerationId, LogTime};
 use drover_core::json::render_value;
 use drover_core::operations::Telemetry;
+use drover_core::readings::clock::Zone;
+use drover_core::readings::layout::Layout;
 use drover_core::readings::repeats::Guard;
 use futures::future::{join_all, try_join_all};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
+use time::{OffsetDateTime, UtcOffset};
 
 use super::broker::join;
 use super::clock::{Clocks, NOTICED};
@@ -298,6 +301,46 @@ async fn a_clock_in_whole_seconds_doubles_no_sample_that_a_new_connection_resend
         tap.connection = open(cluster, &device).await;
     }
     assert_once(cluster, &device, &all.into_iter().collect(), "four connections").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_time_that_occurs_twice_counts_once_for_each_pass_in_any_batch() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, tap) = (&node.cluster, Tap::new(&node.cluster).await);
+    let change = LogTime::new((cluster.now().get() / 3_600_000 - 2) * 3_600_000);
+    let summer = UtcOffset::from_hms(1, 0, 0).expect("an offset");
+    let zone = Zone { offsets: vec![(LogTime::new(0), summer), (change, UtcOffset::UTC)] };
+    let layout = Some(Layout { zone, ..Layout::default() }.encode());
+    let time = |step: u64| change.minus_ms(3_600_000).plus_ms(step * 600_000);
+    let all: Vec<_> = (0..12).map(|step| (time(step), "litres", step)).collect();
+    let row = |(_, name, step): &Reading| {
+        let seconds = (time(6 + step % 6).get() / 1_000).cast_signed();
+        let local = OffsetDateTime::from_unix_timestamp(seconds).expect("a time");
+        let (date, hour, minute) = (local.date(), local.hour(), local.minute());
+        format!(r#"{{"ts":"{date} {hour:02}:{minute:02}:00","{name}":{step}}}"#)
+    };
+    for some in [12, 6, 5, 1].into_iter().flat_map(|length| all.chunks(length)) {
+        let rows: Vec<_> = some.iter().map(row).collect();
+        let system = vec![(Layout::PROPERTY.to_owned(), layout.clone())];
+        let body = format!("[{}]", rows.join(",")).into();
+        let message = Content { body, system, ..Content::default() }.encode();
+        tap.connection.0.append(vec![message]).await.expect("stored");
+    }
+    assert_once(cluster, &id("tap"), &all.into_iter().collect(), "four lengths").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_sample_with_thousands_of_names_counts_once() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, device, time) = (&node.cluster, id("tap"), node.cluster.now());
+    let (tap, cells) = (Tap::new(cluster).await, format!(r#"{{"cells":{:?}}}"#, vec![1; 5_000]));
+    cluster.import_readings(&device, vec![(time, cells.clone())]).await.expect("imported");
+    assert_eq!(counted(cluster, &device).await.len(), 1, "the import is stored");
+    let sample = body(format!(r#"{{"ts":{time},"values":{cells}}}"#));
+    tap.connection.0.append(vec![sample]).await.expect("stored");
+    assert_eq!(counted(cluster, &device).await.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

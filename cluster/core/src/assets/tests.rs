@@ -21,7 +21,7 @@ use crate::outages::Outages;
 use crate::past_start::PastStart;
 use crate::query::Segment;
 use crate::query::formula::Need;
-use crate::readings::samples::{self, Envelope, Sample, TimeSource};
+use crate::readings::samples::{self, Envelope, Sample, TimeDetail, TimeSource};
 use crate::testing::define;
 
 pub(super) const START: LogTime = LogTime::new(1_800_000_000_000);
@@ -69,8 +69,8 @@ pub(super) fn parse(stored: &StoredMessage) -> Vec<Sample> {
 
 fn send(member: &mut Member, time: LogTime, at: LogTime, value: i64) {
     let values = Value::Object([("p".to_owned(), Value::Integer(value))].into());
-    let (source, stated) = (TimeSource::Body, Some(time));
-    let sample = Sample { time, source, claimed: None, stated, values, is_repeat: false };
+    let (source, detail, stated) = (TimeSource::Body, TimeDetail::default(), Some(time));
+    let sample = Sample { time, source, detail, claimed: None, stated, values, is_repeat: false };
     member.take(&message("meter", at, ""), &[sample], None);
 }
 

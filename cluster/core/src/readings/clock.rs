@@ -64,10 +64,30 @@ pub fn time_of(value: &Value, unit: Option<Unit>) -> Option<LogTime> {
 
 #[expect(clippy::cast_sign_loss, reason = "the number is not negative")]
 fn epoch(number: f64, unit: Option<Unit>) -> Option<LogTime> {
-    let unit = unit.unwrap_or_else(|| Unit::by_magnitude(number));
-    // A double may be slightly below the millisecond that it stands for.
-    let ms = number * 1e3 / unit.per_second() + 0.000_5;
+    let ms = milliseconds(number, unit);
     (0.0..1e15).contains(&ms).then(|| LogTime::new(ms as u64))
+}
+
+fn milliseconds(number: f64, unit: Option<Unit>) -> f64 {
+    let unit = unit.unwrap_or_else(|| Unit::by_magnitude(number));
+    // A double may be slightly below the time that it stands for.
+    number * 1e3 / unit.per_second() + 0.000_5
+}
+
+/// The microseconds of a time beyond its millisecond, from 0 to 999.
+#[expect(clippy::cast_sign_loss, reason = "a time is not negative")]
+pub(super) fn microseconds_of(value: &Value, unit: Option<Unit>) -> u16 {
+    super::number(value).map_or_else(
+        || value.as_text().map_or(0, microseconds_in),
+        |number| (milliseconds(number, unit).fract() * 1e3) as u16,
+    )
+}
+
+/// The same for a date with a time, with or without a zone.
+pub(super) fn microseconds_in(text: &str) -> u16 {
+    let Some((_, fraction)) = text.split_once('.') else { return 0 };
+    let digits = fraction.bytes().take_while(u8::is_ascii_digit).chain(std::iter::repeat(b'0'));
+    digits.skip(3).take(3).fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0'))
 }
 
 /// Reads a time with a zone (RFC 3339, section 5.6). A space may stand for the `T`. A time before 1970 is 1970.

@@ -10,7 +10,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 use minicbor::{Decode, Encode};
 
 use super::import::fingerprint;
-use super::samples::{Sample, TimeSource};
+use super::samples::{Sample, TimeDetail, TimeSource};
 use super::visit;
 use crate::document::Value;
 use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, stable_hash};
@@ -19,6 +19,8 @@ use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, stable_hash};
 ///
 /// It has a digit for each sample: `0` if that counts, `1` if it repeats the last value of its time, and `2` for an earlier one.
 pub const PROPERTY: &str = "drover-repeats";
+/// The system property of a message that a back end has sent again, with the MQTT flag DUP: the epoch of its connection.
+pub const RESENT: &str = "drover-resent";
 /// Samples with the same time that a connection tells apart without a search.
 const TIES_MAX: usize = 16_384;
 /// The samples of one tick arrive within this time. If they take longer, the clock may stand still.
@@ -31,7 +33,9 @@ pub type Sought = BTreeMap<LogTime, BTreeSet<u64>>;
 #[derive(Debug, Clone, Copy)]
 pub struct Fingerprint {
     pub time: LogTime,
-    /// It covers the topic, too.
+    /// The other meaning of a local time that occurs twice.
+    alternative: Option<LogTime>,
+    /// It also covers the topic and the microseconds.
     pub names: u64,
     values: u64,
 }
@@ -40,14 +44,20 @@ impl Fingerprint {
     /// `None`: the sample has no time of its own.
     pub fn of(sample: &Sample, topic: &str) -> Option<Self> {
         (sample.source != TimeSource::Received).then(|| {
-            let mut names = stable_hash(topic.bytes());
+            let TimeDetail { microseconds, alternative } = sample.detail;
+            let mut names = chained(microseconds.into(), topic.as_bytes());
             visit(&sample.values, &mut |name, _| {
                 names = chained(names, name.as_bytes());
                 ControlFlow::Continue(())
             });
             let values = hashed(0, &sample.values);
-            Self { time: sample.time, names, values }
+            Self { time: sample.time, alternative, names, values }
         })
+    }
+
+    /// The times that an earlier copy may have got.
+    pub fn times(&self) -> impl Iterator<Item = LogTime> {
+        self.alternative.into_iter().chain([self.time])
     }
 }
 
@@ -91,17 +101,38 @@ struct Tick {
     /// While a new connection has only repeated them: the place of the last one that it has sent.
     #[n(1)]
     replayed: Option<usize>,
+    /// That connection.
+    #[n(2)]
+    epoch: Option<SessionEpoch>,
+    /// See [`Collected::is_closed`].
+    #[n(3)]
+    is_closed: bool,
 }
 
 impl Tick {
+    fn begin_replay(&mut self, epoch: Option<SessionEpoch>) {
+        self.epoch = epoch;
+        self.replayed = (epoch.is_some() && !self.is_closed).then_some(0);
+    }
+
+    /// Returns how many of the first values continue the replay. Any other ends it.
+    fn replay(&mut self, values: &[u64]) -> usize {
+        let follows = |value: &&u64| {
+            let place =
+                |from| Some(from + self.counted[from..].iter().position(|it| it == *value)?);
+            self.replayed = self.replayed.and_then(place);
+            self.replayed.is_some()
+        };
+        values.iter().take_while(follows).count()
+    }
+
     /// Adds the values of a message. Returns how many of the first ones are repeats.
-    fn add(&mut self, values: &[u64]) -> usize {
-        let mut repeats = 0;
-        while let Some((from, value)) = self.replayed.zip(values.get(repeats)) {
-            let found = self.counted.iter().skip(from).position(|it| it == value);
-            self.replayed = found.map(|distance| from + distance);
-            repeats += usize::from(found.is_some());
+    fn add(&mut self, values: &[u64], epoch: Option<SessionEpoch>) -> usize {
+        // The relay marks the messages of several connections together.
+        if epoch != self.epoch {
+            self.begin_replay(epoch);
         }
+        let mut repeats = self.replay(values);
         if repeats == values.len() || self.counted.ends_with(values) {
             return values.len();
         }
@@ -122,14 +153,30 @@ impl SentSamples {
         self.0.contains_key(&(sample.time, sample.names))
     }
 
-    /// Adds the samples of the next message. Returns its [`PROPERTY`] if it has repeats.
-    pub fn add(&mut self, samples: &[Option<Fingerprint>]) -> Option<String> {
-        let mut marks = vec!['0'; samples.len()];
-        for (key, mut alike) in alike(samples) {
+    /// A resent local time can get its other meaning. It occurs only twice, so a third sample with it is a copy if it equals one.
+    fn has_at_alternative(&self, sample: &Fingerprint) -> bool {
+        let has_it =
+            |time| Some(self.0.get(&(time, sample.names))?.counted.contains(&sample.values));
+        sample.alternative.and_then(has_it) == Some(true) && has_it(sample.time) == Some(false)
+    }
+
+    /// Adds the samples of the next message, which has come over this connection. Returns its [`PROPERTY`] if it has repeats.
+    pub fn add(
+        &mut self,
+        samples: &[Option<Fingerprint>],
+        epoch: Option<SessionEpoch>,
+    ) -> Option<String> {
+        let (mut marks, mut samples) = (vec!['0'; samples.len()], samples.to_vec());
+        for (mark, sample) in marks.iter_mut().zip(&mut samples) {
+            if sample.take_if(|it| self.has_at_alternative(it)).is_some() {
+                *mark = '2';
+            }
+        }
+        for (key, mut alike) in alike(&samples) {
             let (tick, all) = (self.0.entry(key).or_default(), alike.clone());
             alike.dedup_by_key(|(_, sample)| sample.values);
             let values: Vec<_> = alike.iter().map(|(_, sample)| sample.values).collect();
-            let repeats = tick.add(&values);
+            let repeats = tick.add(&values, epoch);
             for (place, sample) in all {
                 marks[place] = if tick.counted.last() == Some(&sample.values) { '1' } else { '2' };
             }
@@ -197,16 +244,15 @@ impl Collector {
     }
 
     pub fn finish(self) -> SentSamples {
-        let tick = |Collected { counted, replayed, last, is_closed, .. }| {
+        let epoch = self.epoch;
+        let tick = |Collected { counted, mut replayed, last, is_closed, .. }| {
             let mut counted = if Vec::is_empty(&counted) { Vec::from_iter(last) } else { counted };
             counted.reverse();
-            let mut place = (self.epoch.is_some() && !is_closed).then_some(0);
-            for value in replayed.iter().rev() {
-                place = place.and_then(|from| {
-                    Some(from + counted[from..].iter().position(|it| it == value)?)
-                });
-            }
-            Tick { counted, replayed: place }
+            replayed.reverse();
+            let mut tick = Tick { counted, is_closed, ..Tick::default() };
+            tick.begin_replay(epoch);
+            tick.replay(&replayed);
+            tick
         };
         let all = self.ticks.into_iter().map(|(key, found)| (key, tick(found)));
         SentSamples(all.filter(|(_, tick)| !tick.counted.is_empty()).collect())
@@ -264,6 +310,10 @@ impl HighWaterMark {
 
     /// Notes a sample with its own time. Returns whether it differs from all that the mark covers.
     pub fn advance(&mut self, sample: &Sample, topic: &str) -> bool {
+        // A copy of either meaning can be stored at the other.
+        if sample.detail.alternative.is_some() && sample.time <= self.time {
+            return false;
+        }
         let is_newer = sample.time > self.time;
         self.has_ties |= sample.time == self.time;
         if is_newer {
@@ -292,6 +342,8 @@ mod tests {
             (r#"{"a":5,"ts":1}"#, Some("1")),
             (r#"{"a":5.0,"ts":1}"#, Some("1")),
             (r#"{"ts":1,"b":"5"}"#, None),
+            (r#"{"ts":1.0002,"a":5}"#, None),
+            (r#"{"ts":"1970-01-01T00:00:01.0002Z","a":5}"#, Some("1")),
             (r#"[{"ts":1,"a":5},{"ts":2,"a":5},{"ts":2,"a":5},{"a":5},{"a":5}]"#, Some("10100")),
             (r#"{"ts":2,"a":6}"#, None),
             (r#"{"ts":2,"a":5}"#, None),
@@ -300,7 +352,7 @@ mod tests {
         ] {
             let all = samples::of(body.as_bytes(), &envelope);
             let all: Vec<_> = all.iter().map(|sample| Fingerprint::of(sample, "")).collect();
-            assert_eq!(sent.add(&all).as_deref(), expected, "{body}");
+            assert_eq!(sent.add(&all, None).as_deref(), expected, "{body}");
         }
     }
 
@@ -325,7 +377,7 @@ mod tests {
                     break;
                 }
             }
-            let marks = collector.finish().add(&[Some(print)]);
+            let marks = collector.finish().add(&[Some(print)], epoch);
             counted.extend(marks.is_none().then_some(letter));
             stored.push((print, marks.unwrap_or_default(), epoch, at));
         }
@@ -354,6 +406,20 @@ mod tests {
             assert_eq!(counting(script, true), expected, "{script}");
         }
         assert_eq!(counting("aab.ba", false), "aba");
+    }
+
+    #[test]
+    fn each_connection_among_relayed_messages_may_replay() {
+        let envelope = Envelope { received: LogTime::new(60_000), ..Envelope::default() };
+        let mut sent = SentSamples::default();
+        let counts = |(value, epoch): (u8, Option<u64>)| {
+            let body = format!(r#"{{"ts":1,"a":{value}}}"#);
+            let print = Fingerprint::of(&samples::of(body.as_bytes(), &envelope)[0], "");
+            sent.add(&[print], epoch.map(SessionEpoch::new)).is_none()
+        };
+        let resent = [(1, Some(7)), (2, Some(7)), (1, Some(8))];
+        let all = [(1, None), (2, None)].into_iter().chain(resent).chain([(1, None)]);
+        assert_eq!(all.map(counts).collect::<Vec<_>>(), [true, true, false, false, false, true]);
     }
 
     #[test]

@@ -448,7 +448,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::readings::samples::TimeSource;
+    use crate::readings::samples::{TimeDetail, TimeSource};
     use crate::readings::{Buckets, Grid};
     use crate::testing::object;
 
@@ -509,6 +509,7 @@ mod tests {
         Sample {
             time,
             source: TimeSource::Body,
+            detail: TimeDetail::default(),
             claimed: None,
             stated: None,
             values,

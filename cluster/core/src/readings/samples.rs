@@ -14,6 +14,8 @@ use crate::restore::EARLIEST;
 const TIME_KEYS: [&str; 3] = ["ts", "time", "timestamp"];
 /// Beside a time, this member holds the readings, as at `ThingsBoard`.
 const VALUES: &str = "values";
+/// A device that is online sends a batch at most this long after its last sample.
+const BATCH_AGE_MS_MAX: u64 = 15 * 60_000;
 /// The name of a reading that is the whole body.
 pub(crate) const VALUE: &str = "value";
 /// The system property that says how many outer members of the body are the name that its topic gives it.
@@ -24,6 +26,7 @@ pub const NAME_LEVELS: &str = "mqtt-name-levels";
 pub struct Sample {
     pub time: LogTime,
     pub source: TimeSource,
+    pub detail: TimeDetail,
     /// The time that the device gave, even if it is not plausible.
     pub claimed: Option<LogTime>,
     /// The time that decides its customer (decision 109): the earliest one that was read for it, plausible or not.
@@ -41,6 +44,15 @@ impl Sample {
     pub fn postdated_from(&self) -> Option<LogTime> {
         self.stated.filter(|stated| *stated < self.time)
     }
+}
+
+/// What the device's time says beyond [`Sample::time`]. It serves to recognise repeats.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TimeDetail {
+    /// Beyond the millisecond, from 0 to 999.
+    pub microseconds: u16,
+    /// For a local time that occurs twice: the meaning that it did not get, if that is plausible.
+    pub alternative: Option<LogTime>,
 }
 
 /// Where the time of a sample comes from.
@@ -121,6 +133,7 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
         if sample.source == TimeSource::Received || !envelope.is_plausible(sample.time) {
             sample.time = envelope.received;
             sample.source = TimeSource::Received;
+            sample.detail = TimeDetail::default();
         }
     }
     reader.samples
@@ -141,6 +154,7 @@ pub(crate) fn is_time_key(key: &str) -> bool {
 struct Timed {
     time: LogTime,
     source: TimeSource,
+    detail: TimeDetail,
     claimed: Option<LogTime>,
     stated: Option<LogTime>,
 }
@@ -149,7 +163,8 @@ struct Timed {
 #[derive(Debug, Clone, Copy)]
 enum Place {
     Alone,
-    InArray,
+    /// With the time of the sample before it in that array.
+    InArray(Option<LogTime>),
 }
 
 struct Reader<'a> {
@@ -167,7 +182,9 @@ impl Reader<'_> {
             Some(time) => (time, TimeSource::CreationTime),
             None => (self.envelope.received, TimeSource::Received),
         };
-        Timed { time, source, claimed, stated }
+        let microseconds = self.envelope.created.map_or(0, clock::microseconds_in);
+        let detail = TimeDetail { microseconds, alternative: None };
+        Timed { time, source, detail, claimed, stated }
     }
 
     /// No hub is older than [`EARLIEST`]. An earlier time that is not plausible is an uptime, or the default of a clock.
@@ -257,9 +274,11 @@ impl Reader<'_> {
     }
 
     fn array(&mut self, items: Vec<Value>, outer: Timed, prefix: Option<&str>) {
+        let first = self.samples.len();
         for item in items {
             let Value::Object(mut object) = item else { continue };
-            let timed = self.take_time(&mut object, outer, Place::InArray);
+            let before = self.samples[first..].last().map(|sample| sample.time);
+            let timed = self.take_time(&mut object, outer, Place::InArray(before));
             if self.is_tag(&object) {
                 self.push_tag(&object, timed);
                 continue;
@@ -269,6 +288,7 @@ impl Reader<'_> {
             }
             self.push(object, timed);
         }
+        find_second_pass(&mut self.samples[first..], self.envelope.received);
     }
 
     fn is_tag(&self, object: &Object) -> bool {
@@ -319,21 +339,21 @@ impl Reader<'_> {
         let times = members.filter_map(|(key, value)| Some((key, self.time(value, place)?)));
         let (mut first, mut stated) = (None, None);
         let found = times
-            .inspect(|(_, time)| {
+            .inspect(|(_, (time, _))| {
                 first = first.or(Some(*time));
                 stated = earliest(stated, self.is_of_set_clock(*time).then_some(*time));
             })
-            .find(|(_, time)| self.is_trusted(*time));
+            .find(|(_, (time, _))| self.is_trusted(*time));
         let timed = match found.map(|(key, time)| (key.cloned(), time)) {
-            Some((Some(key), time)) => {
+            Some((Some(key), (time, detail))) => {
                 object.remove(&key);
-                Timed { time, source: TimeSource::Body, claimed: Some(time), stated }
+                Timed { time, source: TimeSource::Body, detail, claimed: Some(time), stated }
             }
-            Some((None, time)) => {
+            Some((None, (time, detail))) => {
                 if let TimeField::At(path) = &self.layout.time {
                     take(object, path);
                 }
-                Timed { time, source: TimeSource::DeviceType, claimed: Some(time), stated }
+                Timed { time, source: TimeSource::DeviceType, detail, claimed: Some(time), stated }
             }
             None => {
                 let claimed =
@@ -349,28 +369,55 @@ impl Reader<'_> {
         timed
     }
 
-    fn time(&self, value: &Value, place: Place) -> Option<LogTime> {
+    fn time(&self, value: &Value, place: Place) -> Option<(LogTime, TimeDetail)> {
         let unit =
             if self.envelope.is_import { Some(Unit::Milliseconds) } else { self.layout.unit };
-        clock::time_of(value, unit).or_else(|| {
-            let mut times = self.layout.zone.times(value.as_text()?);
-            let (earlier, later) = (times.next()?, times.next());
-            let is_meant = |later: &LogTime| match place {
-                Place::Alone => self.is_trusted(*later),
-                // Tags repeat their time.
-                Place::InArray if self.layout.tag_list.is_some() => {
-                    self.samples.last().is_some_and(|last| last.time > earlier)
-                }
-                Place::InArray => self.samples.last().is_some_and(|last| last.time >= earlier),
-            };
-            Some(later.filter(is_meant).unwrap_or(earlier))
+        let (time, alternative) = match clock::time_of(value, unit) {
+            Some(time) => (time, None),
+            None => self.local_time(value.as_text()?, place)?,
+        };
+        Some((time, TimeDetail { microseconds: clock::microseconds_of(value, unit), alternative }))
+    }
+
+    /// The meaning that a time without a zone gets, and its other plausible one.
+    fn local_time(&self, text: &str, place: Place) -> Option<(LogTime, Option<LogTime>)> {
+        let mut times = self.layout.zone.times(text);
+        let (earlier, later) = (times.next()?, times.next().filter(|it| self.is_trusted(*it)));
+        let is_second_pass = match place {
+            Place::Alone => true,
+            // Tags repeat their time.
+            Place::InArray(before) if self.layout.tag_list.is_some() => before > Some(earlier),
+            Place::InArray(before) => before >= Some(earlier),
+        };
+        Some(match later {
+            Some(later) if is_second_pass => (later, Some(earlier)),
+            later => (earlier, later),
         })
     }
 
-    fn push(&mut self, values: Object, Timed { time, source, claimed, stated }: Timed) {
+    fn push(&mut self, values: Object, Timed { time, source, detail, claimed, stated }: Timed) {
         if !values.is_empty() {
-            let values = Value::Object(values);
-            self.samples.push(Sample { time, source, claimed, stated, values, is_repeat: false });
+            let (values, is_repeat) = (Value::Object(values), false);
+            self.samples.push(Sample { time, source, detail, claimed, stated, values, is_repeat });
+        }
+    }
+}
+
+/// Gives the later meaning to the local times at the start of an array, if the next sample or the arrival follows that meaning.
+fn find_second_pass(array: &mut [Sample], received: LogTime) {
+    let length = array.iter().take_while(|it| it.detail.alternative > Some(it.time)).count();
+    let (start, rest) = array.split_at_mut(length);
+    let Some(end) = start.iter().filter_map(|it| it.detail.alternative).max() else { return };
+    let is_fresh = received.since_ms(end) <= BATCH_AGE_MS_MAX;
+    if !rest.first().map_or(is_fresh, |next| next.time > end) {
+        return;
+    }
+    for sample in start {
+        let (earlier, later) = (Some(sample.time), sample.detail.alternative);
+        sample.time = later.unwrap_or(sample.time);
+        (sample.claimed, sample.detail.alternative) = (later, earlier);
+        if sample.stated == earlier {
+            sample.stated = later;
         }
     }
 }

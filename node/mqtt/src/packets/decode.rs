@@ -182,7 +182,14 @@ fn will(flags: u8, version: Version, body: &mut Fields<'_>) -> Result<Publish, R
     let topic = body.text()?;
     check_topic_name(&topic)?;
     let payload = Bytes::copy_from_slice(body.binary()?);
-    Ok(Publish { topic, payload, qos: qos(flags >> 3)?, retain: flags & 0x20 != 0, properties })
+    Ok(Publish {
+        topic,
+        payload,
+        qos: qos(flags >> 3)?,
+        retain: flags & 0x20 != 0,
+        dup: false,
+        properties,
+    })
 }
 
 /// Reads the two lowest bits.
@@ -199,7 +206,8 @@ fn publish(first: u8, qos: u8, version: Version, body: &mut Fields<'_>) -> Resul
         check_topic_name(&topic)?;
     }
     let payload = Bytes::copy_from_slice(std::mem::take(&mut body.0));
-    let publish = Publish { topic, payload, qos, retain: first & 1 != 0, properties };
+    let publish =
+        Publish { topic, payload, qos, retain: first & 1 != 0, dup: first & DUP != 0, properties };
     Ok(Packet::Publish { packet_id, publish })
 }
 

@@ -65,6 +65,7 @@ pub struct Publish {
     pub payload: Bytes,
     pub qos: u8,
     pub retain: bool,
+    pub dup: bool,
     pub properties: Properties,
 }
 

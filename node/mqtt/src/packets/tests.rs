@@ -24,7 +24,7 @@ pub(crate) fn connect_as(client_id: &str, user: &str) -> Connect {
 
 pub(crate) fn publish_to(topic: &str, qos: u8, payload: &[u8]) -> Publish {
     let (topic, payload) = (topic.to_owned(), Bytes::copy_from_slice(payload));
-    Publish { topic, payload, qos, retain: false, properties: Properties::default() }
+    Publish { topic, payload, qos, retain: false, dup: false, properties: Properties::default() }
 }
 
 /// Properties with their length.

@@ -198,6 +198,53 @@ fn a_type_names_the_array_and_the_time_and_the_zone_of_the_night_when_summer_tim
 }
 
 #[test]
+fn an_array_within_the_repeated_hour_is_of_the_second_pass_if_that_has_just_happened() {
+    let offset = |from, hours| (LogTime::new(from), UtcOffset::from_hms(hours, 0, 0).unwrap());
+    let zone = Zone { offsets: vec![offset(0, 2), offset(NOW - 7_200_000, 1)] };
+    let layout = Layout { zone, ..Layout::default() }.encode();
+    // The first pass begins 180 minutes before `NOW`, and the second 120.
+    for (received, body, expected) in [
+        (160, "[02:10,02:20]", vec![170, 160]),
+        (100, "[02:10,02:20]", vec![110, 100]),
+        (85, "[02:10,02:20]", vec![110, 100]),
+        (84, "[02:10,02:20]", vec![170, 160]),
+        (123, "[02:00,02:56]", vec![180, 124]),
+        (170, "[02:10,02:10]", vec![170, 170]),
+        (0, "[01:50,02:10]", vec![190, 170]),
+        (0, "[02:10,01:50]", vec![170, 190]),
+        (0, "[02:50,03:10]", vec![70, 50]),
+        (0, "[02:00,02:00]", vec![180, 120]),
+        (0, r#"{"a":[01:50,02:10],"b":[01:50,02:10]}"#, vec![190, 170, 190, 170]),
+    ] {
+        let row =
+            |body: String, at| body.replace(at, &format!(r#"{{"t":1,"ts":"2026-10-25 {at}:00"}}"#));
+        let times = ["01:50", "02:00", "02:10", "02:20", "02:50", "02:56", "03:10"];
+        let rows = times.into_iter().fold(body.to_owned(), row);
+        let received = LogTime::new(NOW - received * 60_000);
+        let all = of(rows.as_bytes(), &Envelope { received, layout: Some(&layout), ..envelope() });
+        let ages: Vec<_> = all.iter().map(|it| (NOW - it.time.get()) / 60_000).collect();
+        assert_eq!(ages, expected, "{body}");
+        assert!(all.iter().all(|it| [it.claimed, it.stated] == [Some(it.time); 2]), "{body}");
+    }
+}
+
+#[test]
+fn each_notation_of_a_time_gives_the_same_microseconds() {
+    for microseconds in 0..2_000 {
+        let (all, fraction) = ((NOW - 1_000) * 1_000 + microseconds, format!("{microseconds:06}"));
+        let date = format!("2026-10-25T02:59:59.{fraction}Z");
+        let seconds = format!("{}.{fraction}", NOW / 1_000 - 1);
+        let members = [all.to_string(), format!(r#""{all}""#), seconds, format!(r#""{date}""#)];
+        let bodies = members.map(|time| (format!(r#"{{"ts":{time},"t":1}}"#), None));
+        for (body, created) in bodies.into_iter().chain([("1".to_owned(), Some(&*date))]) {
+            let sample = of(body.as_bytes(), &Envelope { created, ..envelope() }).remove(0);
+            let found = sample.time.get() * 1_000 + u64::from(sample.detail.microseconds);
+            assert_eq!(found, all, "{body}");
+        }
+    }
+}
+
+#[test]
 fn the_value_under_the_levels_of_a_name_is_read_like_a_body() {
     for (levels, body, expected) in [
         ("1", r#"{"a":{"ts":1792897100,"t":1}}"#, "100s a.t=1"),

@@ -26,7 +26,7 @@ fn connect(version: Version) -> Connect {
 
 fn publish(topic: &str, qos: u8) -> Publish {
     let (payload, properties) = (Bytes::from_static(b"body"), Properties::default());
-    Publish { topic: topic.into(), payload, qos, retain: false, properties }
+    Publish { topic: topic.into(), payload, qos, retain: false, dup: false, properties }
 }
 
 fn ack(step: Step, packet_id: u16, reason: Reason) -> Reply {

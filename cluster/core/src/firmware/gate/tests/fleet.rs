@@ -28,7 +28,7 @@ use crate::outages::Outages;
 use crate::query::Datum;
 use crate::query::fleet::Row;
 use crate::query::routing::Message;
-use crate::readings::samples::{Sample, TimeSource};
+use crate::readings::samples::{Sample, TimeDetail, TimeSource};
 use crate::readings::shortest;
 use crate::restore::Restore;
 use crate::shard::{Records, Stream, apply_device};
@@ -436,9 +436,9 @@ impl History for Device {
             let message = &Message { properties, system, body: None, twin: None };
             let (source, values) = (TimeSource::Received, body.clone());
             let is_repeat = last.replace((at, body)) == Some((at, body));
-            let time = at.minus_ms(self.delay_ms);
+            let (time, detail) = (at.minus_ms(self.delay_ms), TimeDetail::default());
             let samples =
-                &[Sample { time, source, claimed: None, stated: None, values, is_repeat }];
+                &[Sample { time, source, detail, claimed: None, stated: None, values, is_repeat }];
             look(
                 *at,
                 crate::rules::Item { source: Source::Telemetry, message, samples, stated: None },
