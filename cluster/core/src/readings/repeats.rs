@@ -25,6 +25,8 @@ pub const RESENT: &str = "drover-resent";
 const TIES_MAX: usize = 16_384;
 /// The samples of one tick arrive within this time. If they take longer, the clock may stand still.
 const TICK_MS_MAX: u64 = 10_000;
+/// Once more connections have repeated the samples of a tick, the clock may stand still too.
+const REPLAYS_MAX: usize = 8;
 
 /// For each time, hashes of the topic and names of its samples.
 pub type Sought = BTreeMap<LogTime, BTreeSet<u64>>;
@@ -204,8 +206,10 @@ struct Collected {
     replayed: Vec<u64>,
     /// The last value that has counted, if a repeat shows it. A steady value has too many repeats to read them all.
     last: Option<u64>,
-    /// When the last sample that has counted arrived, and the last repeat.
-    arrivals: [Option<LogTime>; 2],
+    /// When the last sample that has counted arrived.
+    counted_at: Option<LogTime>,
+    /// For each connection with repeats: when its last one arrived.
+    replays: BTreeMap<Option<SessionEpoch>, LogTime>,
     /// The sender cannot be replaying, so only the last value matters.
     is_closed: bool,
 }
@@ -228,15 +232,19 @@ impl Collector {
             let tick = self.ticks.entry(key).or_default();
             for (place, Fingerprint { values, .. }) in alike.into_iter().rev() {
                 let mark = marks.as_bytes().get(place).copied().unwrap_or(b'0');
-                let latest = tick.arrivals[usize::from(mark != b'0')].get_or_insert(arrival);
-                tick.is_closed |= latest.since_ms(arrival) > TICK_MS_MAX || is_own && mark == b'0';
-                if mark == b'0' {
+                let latest = if mark == b'0' {
                     tick.counted.push(values);
+                    tick.is_closed |= is_own;
+                    *tick.counted_at.get_or_insert(arrival)
                 } else {
                     tick.last = tick.last.or((mark == b'1').then_some(values));
                     tick.replayed.extend(is_own.then_some(values));
-                }
+                    *tick.replays.entry(epoch).or_insert(arrival)
+                };
+                tick.is_closed |= latest.since_ms(arrival) > TICK_MS_MAX;
             }
+            tick.is_closed |=
+                tick.replays.keys().filter(|it| **it != self.epoch).count() > REPLAYS_MAX;
             let has_last = tick.last.is_some() || !tick.counted.is_empty();
             complete.extend((tick.is_closed && has_last).then_some(key));
         }
@@ -395,13 +403,15 @@ mod tests {
             ("ab|ba", "aba"),
             ("ab|ca", "abca"),
             ("a|ab|ab", "ab"),
+            ("abcd.|abcd.|a.|abcd.|abcde", "abcde"),
+            (&format!("abc{}", ".|abc".repeat(9)), "abc"),
             // The clock stands still.
             ("a.b|a.|b.|b", "abab"),
             ("a.|b.|a", "aba"),
             ("aa.a.a|a.b", "ab"),
             ("ab|a.a.a.a", "aba"),
-            ("ab.|a.|a.|a", "aba"),
-            ("a|b.|a.|b.|a.|b.|a", "ababa"),
+            (&format!("ab{}", ".|a".repeat(10)), "aba"),
+            (&format!("a|b{}", ".|a.|b".repeat(6)), "abab"),
         ] {
             assert_eq!(counting(script, true), expected, "{script}");
         }
