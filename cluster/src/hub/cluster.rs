@@ -361,8 +361,8 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<Done, Error>> {
         let family =
             if let Change::Device(id, _) = &change { Some(FamilyHash::of(id)) } else { None };
-        let entry = self.audited(change).and_then(|change| self.encode(shard, &change, urgency));
-        let entry = entry.map(|entry| Entry { guards, ..entry });
+        let entry =
+            self.audited(change).and_then(|change| self.encode(shard, &change, urgency, guards));
         Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;
@@ -394,12 +394,20 @@ impl Cluster {
         })
     }
 
-    fn encode(&self, shard: ShardId, change: &Change, urgency: Urgency) -> Result<Entry, Error> {
+    fn encode(
+        &self,
+        shard: ShardId,
+        change: &Change,
+        urgency: Urgency,
+        guards: Vec<Guard>,
+    ) -> Result<Entry, Error> {
         let level = self.shared.check_level(change.level());
         level.map_err(|failure| error_of(address(shard), failure))?;
         let encoded = record::encode(change);
-        self.check_size(encoded.len(), entries_allowed(change))?;
-        Ok(Entry::new(encoded, change, urgency))
+        // The marks of repeats must not make a batch too large, or its device would send it for ever.
+        let marks = usize::from(!guards.is_empty());
+        self.check_size(encoded.len(), entries_allowed(change).max(1 + marks))?;
+        Ok(Entry { guards, ..Entry::new(encoded, change, urgency) })
     }
 
     /// Refuses a change that does not fit into a log entry. Copying a larger entry would delay heartbeats.

@@ -104,7 +104,7 @@ impl Cluster {
     pub fn try_formulas(&self, kind: &DeviceType, mut content: Content) -> Vec<Value> {
         let Some(formulas) = kind.formulas.as_deref() else { return Vec::new() };
         // A stored message has the properties of its former type.
-        let added = [Layout::PROPERTY, computed::PROPERTY, repeats::PROPERTY];
+        let added = [Layout::PROPERTY, computed::PROPERTY, repeats::PROPERTY, repeats::IMPORTED];
         content.system.retain(|(name, _)| !added.contains(&name.as_str()));
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
         add_type(&mut content, self.layout(kind).as_deref(), Some(formulas), now, &mut room_bytes);

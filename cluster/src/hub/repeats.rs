@@ -8,9 +8,10 @@ use drover_core::change::{Message, Refusal};
 use drover_core::ids::{DeviceId, FamilyHash, LogTime, ShardId};
 use drover_core::message::Source;
 use drover_core::readings::clock::times_in;
-use drover_core::readings::import::{Times, fingerprint};
+use drover_core::readings::import::fingerprint;
+use drover_core::readings::repeats::marks::{imported_readings, name_hash};
 use drover_core::readings::repeats::{
-    Fingerprint, Guard, HighWaterMark, PROPERTY, RESENT, SentSamples, Sought,
+    Fingerprint, Guard, HighWaterMark, IMPORTED, PROPERTY, RESENT, SentSamples, Sought,
 };
 use drover_core::readings::samples::{Sample, TimeSource};
 use drover_core::readings::visit;
@@ -23,15 +24,15 @@ use crate::hub::cluster::Cluster;
 use crate::hub::session::Session;
 use crate::reads::repeats::FindSent;
 use crate::sessions::flow_control::Lane;
-use crate::storage::repeats::{Sent, fingerprints, resent_in};
+use crate::storage::repeats::{Sent, Unknown, compared_samples, fingerprints, resent_in};
 use crate::wire::message::{Content, before_results};
 use crate::wire::publication::topic;
 
 /// How often a search is repeated when other samples, sealing or retention have overtaken it.
 const ATTEMPTS_MAX: u32 = 32;
-/// Limit of the names that are looked for in imports and rollups. A long key before a large array costs far more than its JSON.
+/// Limit of the names that are looked for in rollups. A long key before a large array costs far more than its JSON.
 const NAME_BYTES_MAX: usize = 1 << 20;
-/// What a short name counts for that limit. So there is room for the 32,768 names of an import.
+/// What a short name counts for that limit.
 const NAME_BYTES_MIN: usize = 32;
 
 /// A message, with the fingerprints of its samples.
@@ -84,8 +85,11 @@ impl Turns {
 impl Session {
     /// Notes that this back end may have sent the telemetry of a device before. It may then replay the samples of a tick.
     pub fn note_resent(&self, messages: &mut [Message]) {
+        let now = self.cluster.now();
         for message in messages {
-            if let Ok(mut content) = Content::decode(message.clone()) {
+            if times_in(before_results(&message.0), now).next().is_some()
+                && let Ok(mut content) = Content::decode(message.clone())
+            {
                 content.system.push((RESENT.to_owned(), Some(self.epoch().to_string())));
                 *message = content.encode();
             }
@@ -159,7 +163,7 @@ impl Cluster {
             |unknown| FindSent { device: device.clone(), sought: sought.clone(), unknown, epoch };
         let mut sent = self.find_sent(shard, find(None)).await?;
         let unknown = sent.needs_readings.then(|| unknown_readings(&all, now, &sent.samples));
-        if let Some(unknown) = unknown.filter(|it| !it.is_empty()) {
+        if let Some(unknown) = unknown.filter(|it| !it.names.is_empty()) {
             let found = Box::pin(self.find_and_mark(shard, || find(Some(unknown.clone())))).await;
             // A file that was lost since must not hold up the relay. The first search has read it, so its marks stay.
             let keeps_marks =
@@ -167,14 +171,14 @@ impl Cluster {
             if !keeps_marks {
                 sent = found?;
             }
-            let mut ticks = BTreeSet::new();
-            let elsewhere = unknown_samples(&all, now, &sent.samples).filter(|(print, sample)| {
-                // A later one may repeat a sample of these very messages.
-                keeps_marks && ticks.insert((print.time, print.names)) && sample.is_repeat
-                    || sent.rolled.contains(&sample.time)
-                    || is_among(sample, &sent.imported)
-            });
-            let elsewhere: Vec<_> = elsewhere.map(|(print, _)| Some(print)).collect();
+            let mut elsewhere = if keeps_marks { marked(&all) } else { Vec::new() };
+            for (_, content, message) in &mut all {
+                let imported = find_elsewhere(content, now, &sent, &mut elsewhere);
+                // An import is never undone, so the relay keeps what the first search has found.
+                if imported.is_some() {
+                    set_marks(content, message, IMPORTED, imported);
+                }
+            }
             sent.samples.add(&elsewhere, epoch);
         }
         let ticket = session.map(|session| {
@@ -184,11 +188,7 @@ impl Cluster {
         });
         for (samples, mut content, message) in all {
             let repeats = sent.samples.add(&samples, epoch_of(&content));
-            if repeats.as_deref() != content.system_property(PROPERTY) {
-                content.system.retain(|(name, _)| name != PROPERTY);
-                content.system.extend(repeats.map(|it| (PROPERTY.to_owned(), Some(it))));
-                *message = content.encode();
-            }
+            set_marks(&mut content, message, PROPERTY, repeats);
         }
         let (device, searched) = (device.clone(), Some(sent.end));
         Ok(Some(Guard { device, times: *first..=*last, searched, ticket }))
@@ -260,46 +260,106 @@ fn glance(mark: Option<&Mutex<HighWaterMark>>, messages: &[&mut Message], now: L
     }
 }
 
-/// Whether these readings include all of a sample.
-fn is_among(sample: &Sample, readings: &Times) -> bool {
-    let (mut found, mut all) = (0, 0);
-    visit(&sample.values, &mut |name, value| {
-        let reading = (sample.time, fingerprint(value));
-        found += u32::from(readings.get(name).is_some_and(|it| it.binary_search(&reading).is_ok()));
-        all += 1;
-        ControlFlow::Continue(())
-    });
-    found > 0 && found == all
+fn set_marks(content: &mut Content, message: &mut Message, name: &str, marks: Option<String>) {
+    if marks.as_deref() != content.system_property(name) {
+        content.system.retain(|(other, _)| other != name);
+        content.system.extend(marks.map(|it| (name.to_owned(), Some(it))));
+        *message = content.clone().encode();
+    }
 }
 
-/// The samples whose time and names no sent message has.
-fn unknown_samples(
-    all: &[Parsed<'_>],
+/// The samples that an earlier search has found outside these messages.
+fn marked(all: &[Parsed<'_>]) -> Vec<Option<Fingerprint>> {
+    let (mut ticks, mut marked) = (BTreeSet::new(), Vec::new());
+    for (prints, content, _) in all {
+        let mut marks = content.system_property(PROPERTY).unwrap_or_default().bytes();
+        let prints =
+            prints.iter().filter_map(|it| Some((marks.next().unwrap_or(b'0'), it.as_ref()?)));
+        // A later one may repeat a sample of these very messages.
+        let firsts = prints.filter(|(_, print)| ticks.insert((print.time, print.names)));
+        marked.extend(firsts.filter(|(mark, _)| *mark != b'0').map(|(_, print)| Some(*print)));
+    }
+    marked
+}
+
+/// A sample as it is compared, and with all results.
+struct Candidate {
+    compared: Sample,
+    full: Sample,
+    /// Those of its fingerprints whose time and names no sent message has.
+    unknown: Vec<Option<Fingerprint>>,
+}
+
+impl Candidate {
+    fn all_in(content: &Content, now: LogTime, sent: &SentSamples) -> impl Iterator<Item = Self> {
+        let full = content.samples_with_results(now, |_| true);
+        compared_samples(content, now).into_iter().zip(full).map(move |(compared, full)| {
+            let mut unknown = Fingerprint::of(&compared, topic(content).unwrap_or_default());
+            unknown.retain(|print| print.is_some_and(|it| !sent.has_like(&it)));
+            Self { compared, full, unknown }
+        })
+    }
+
+    /// A message may have the time of a local sample only because it has got the wrong meaning.
+    fn may_be_imported(&self) -> bool {
+        !self.unknown.is_empty() || self.compared.detail.alternative.is_some()
+    }
+}
+
+/// Adds the samples of a message that rollups or imports have as a whole. Returns its [`IMPORTED`] if imports have parts of others.
+fn find_elsewhere(
+    content: &Content,
     now: LogTime,
-    sent: &SentSamples,
-) -> impl Iterator<Item = (Fingerprint, Sample)> {
-    all.iter().flat_map(move |(prints, content, _)| {
-        let samples = prints.iter().zip(content.samples_as_sent(now, Source::Telemetry));
-        samples.filter_map(|(print, sample)| Some((print.filter(|it| !sent.has_like(it))?, sample)))
-    })
+    sent: &Sent,
+    whole: &mut Vec<Option<Fingerprint>>,
+) -> Option<String> {
+    let mut marks = Vec::new();
+    for sample in Candidate::all_in(content, now, &sent.samples) {
+        let (compared, may_be_imported) = (&sample.compared, sample.may_be_imported());
+        let found = imported_readings(compared, compared, &sent.imported);
+        let is_imported = !found.is_empty() && !found.contains(&false);
+        let mut digits = String::new();
+        if !sample.unknown.is_empty() && (is_imported || sent.rolled.contains(&compared.time)) {
+            whole.extend(&sample.unknown);
+        } else if may_be_imported && found.contains(&true) {
+            let found = imported_readings(compared, &sample.full, &sent.imported);
+            digits.extend(found.into_iter().map(|it| if it { '1' } else { '0' }));
+        }
+        marks.push(digits.trim_end_matches('0').to_owned());
+    }
+    Some(marks.join(",").trim_end_matches(',').to_owned()).filter(|it| !it.is_empty())
 }
 
-fn unknown_readings(all: &[Parsed<'_>], now: LogTime, sent: &SentSamples) -> Times {
-    let (mut unknown, mut bytes) = (Times::new(), 0);
-    for (_, sample) in unknown_samples(all, now, sent) {
-        visit(&sample.values, &mut |name, value| {
-            let is_listed = unknown.contains_key(name);
+fn unknown_readings(all: &[Parsed<'_>], now: LogTime, sent: &SentSamples) -> Unknown {
+    let (Unknown { mut readings, mut names }, mut bytes) = (Unknown::default(), 0);
+    let samples = all.iter().flat_map(|(_, content, _)| Candidate::all_in(content, now, sent));
+    for Candidate { compared, full, unknown } in samples.filter(Candidate::may_be_imported) {
+        let mut hashes = Vec::new();
+        for sample in [&compared, &full] {
+            visit(&sample.values, &mut |name, _| {
+                hashes.push(name_hash(name));
+                ControlFlow::Continue(())
+            });
+        }
+        for time in full.detail.alternative.into_iter().chain([full.time]) {
+            names.entry(time).or_default().extend(&hashes);
+        }
+        if unknown.is_empty() {
+            continue;
+        }
+        visit(&compared.values, &mut |name, value| {
+            let is_listed = readings.contains_key(name);
             bytes += if is_listed { 0 } else { name.len().max(NAME_BYTES_MIN) };
             if is_listed || bytes <= NAME_BYTES_MAX {
-                let reading = (sample.time, fingerprint(value));
-                unknown.entry(name.to_owned()).or_default().push(reading);
+                let reading = (compared.time, fingerprint(value));
+                readings.entry(name.to_owned()).or_default().push(reading);
             }
             ControlFlow::Continue(())
         });
     }
-    for readings in unknown.values_mut() {
+    for readings in readings.values_mut() {
         readings.sort_unstable();
         readings.dedup();
     }
-    unknown
+    Unknown { readings, names }
 }

@@ -14,7 +14,7 @@ use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
 use crate::storage::former::Former;
-use crate::storage::readings::{SOURCES, Subject};
+use crate::storage::readings::Subject;
 use crate::storage::{self, Storage, at_length, duplicates, erasure, manifest, state};
 use crate::wire::history::{FileName, HistoryFile};
 use crate::wire::request::Response;
@@ -45,7 +45,7 @@ impl Read for FindStored {
             return Err(Refusal::ImportMustWait { shard }.into());
         }
         let subject = Subject::of(view.store, shard, &device);
-        let stored = at_length(|| duplicates::find(subject, &SOURCES, &self.times))?;
+        let stored = at_length(|| duplicates::find(subject, &self.times))?;
         let rolled = at_length(|| subject.compare_with_deleted(&self.times))?;
         Ok((ImportVersion::of(&device), stream.next, stored, rolled))
     }

@@ -1,12 +1,11 @@
 //! The read that precedes messages whose samples may be repeats.
 
 use drover_core::ids::{DeviceId, SessionEpoch};
-use drover_core::readings::import::Times;
 use drover_core::readings::repeats::Sought;
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};
-use crate::storage::repeats::{Question, Sent, Shortcuts, sent_samples};
+use crate::storage::repeats::{Question, Sent, Shortcuts, Unknown, sent_samples};
 use crate::storage::state;
 use crate::wire::request::Failure;
 
@@ -19,7 +18,7 @@ pub(crate) struct FindSent {
     pub(crate) sought: Sought,
     /// For a second read, if the first asks for it: the readings that no message has.
     #[n(2)]
-    pub(crate) unknown: Option<Times>,
+    pub(crate) unknown: Option<Unknown>,
     /// The connection that asks.
     #[n(3)]
     pub(crate) epoch: Option<SessionEpoch>,

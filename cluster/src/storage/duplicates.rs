@@ -6,15 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 
+use drover_core::document::Value;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::message::{Source, StoredMessage};
 use drover_core::readings::import::{Times, fingerprint};
+use drover_core::readings::repeats::Sought;
+use drover_core::readings::repeats::marks::{Imported, name_hash};
 use drover_core::readings::rollup::DAY_MS;
 use drover_core::readings::visit;
 use minicbor::{Decode, Encode};
 
 use super::measured::Opened;
-use super::readings::Subject;
+use super::readings::{SOURCES, Subject};
 use super::segments::Segment;
 use super::stream::between_cuts;
 use super::{Error, rollups};
@@ -121,30 +124,50 @@ impl Rolled {
 }
 
 /// The stored values at the names and times of `wanted`. Of several at one time, the wanted one is returned.
-pub(crate) fn find(
+pub(crate) fn find(subject: Subject<'_>, wanted: &Times) -> Result<Times, Error> {
+    type Found<'a> = BTreeMap<&'a String, BTreeMap<LogTime, u64>>;
+    let times = wanted.values().flatten().map(|(time, _)| *time).collect();
+    let found = collect(subject, &SOURCES, times, |found: &mut Found<'_>, time, name, value| {
+        if let Some((name, times)) = wanted.get_key_value(name)
+            && let Ok(place) = times.binary_search_by_key(&time, |it| it.0)
+        {
+            let value = fingerprint(value);
+            let kept = found.entry(name).or_default().entry(time).or_insert(value);
+            if value == times[place].1 {
+                *kept = value;
+            }
+        }
+    })?;
+    Ok(found.into_iter().map(|(name, times)| (name.clone(), Vec::from_iter(times))).collect())
+}
+
+/// The imported values at some times, each with hashes of names.
+pub(super) fn find_imported(subject: Subject<'_>, wanted: &Sought) -> Result<Imported, Error> {
+    let times = wanted.keys().copied().collect();
+    collect(subject, &[Source::Imports], times, |found: &mut Imported, time, name, value| {
+        let name = name_hash(name);
+        if wanted.get(&time).is_some_and(|names| names.contains(&name)) {
+            found.insert((time, name), fingerprint(value));
+        }
+    })
+}
+
+/// Calls `add` with at least the readings at these times.
+fn collect<T: Default>(
     subject: Subject<'_>,
     sources: &[Source],
-    wanted: &Times,
-) -> Result<Times, Error> {
-    let mut times: Vec<_> = wanted.values().flatten().map(|(time, _)| *time).collect();
+    mut times: Vec<LogTime>,
+    add: impl Fn(&mut T, LogTime, &str, &Value),
+) -> Result<T, Error> {
     times.sort();
     times.dedup();
-    let Some((first, last)) = times.first().zip(times.last()) else { return Ok(Times::new()) };
+    let Some((first, last)) = times.first().zip(times.last()) else { return Ok(T::default()) };
     between_cuts(subject.storage, subject.shard, |view| {
-        let mut found: BTreeMap<&String, BTreeMap<LogTime, u64>> = BTreeMap::new();
+        let mut found = T::default();
         let mut search = |messages: Vec<StoredMessage>| {
             subject.for_samples(&messages, |_, sample| {
                 visit(&sample.values, &mut |name, value| {
-                    if let Some((name, times)) = wanted.get_key_value(name)
-                        && let Ok(place) = times.binary_search_by_key(&sample.time, |it| it.0)
-                    {
-                        let value = fingerprint(value);
-                        let kept =
-                            found.entry(name).or_default().entry(sample.time).or_insert(value);
-                        if value == times[place].1 {
-                            *kept = value;
-                        }
-                    }
+                    add(&mut found, sample.time, name, value);
                     ControlFlow::Continue(())
                 });
             });
@@ -166,7 +189,7 @@ pub(crate) fn find(
                 }
             }
         }
-        Ok(found.into_iter().map(|(name, times)| (name.clone(), Vec::from_iter(times))).collect())
+        Ok(found)
     })
 }
 

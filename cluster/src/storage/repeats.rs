@@ -10,11 +10,12 @@ use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, SessionEpoch, ShardI
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS, own_times};
 use drover_core::readings::import::Times;
+use drover_core::readings::repeats::marks::Imported;
 use drover_core::readings::repeats::{
     Collector, Fingerprint, Guard, PROPERTY, RESENT, SentSamples, Sought,
 };
 use drover_core::readings::rollup::HOUR_MS;
-use drover_core::readings::samples::TimeSource;
+use drover_core::readings::samples::{Sample, TimeSource};
 use drover_core::shard_operations::MarkIncomplete;
 use drover_core::stream::Stream;
 use drover_proto::record::{self, HistoryRun};
@@ -54,11 +55,15 @@ const SHORTCUTS_MAX: usize = 16_384;
 const GUARD_RUNS_MAX: usize = 64;
 const GUARD_BYTES_MAX: u64 = 64 * 1024;
 
-/// One for each sample of a message, including its repeats.
+/// The samples of a message as they are compared. Tags have their results, because another grouping gives some of them again.
+pub(crate) fn compared_samples(content: &Content, received: LogTime) -> Vec<Sample> {
+    content.samples_with_results(received, |sample| sample.tags.is_some())
+}
+
+/// One for each digit of a message's [`PROPERTY`].
 pub(crate) fn fingerprints(content: &Content, received: LogTime) -> Vec<Option<Fingerprint>> {
     let topic = publication::topic(content).unwrap_or_default();
-    let samples = content.samples_as_sent(received, Source::Telemetry);
-    samples.iter().map(|sample| Fingerprint::of(sample, topic)).collect()
+    compared_samples(content, received).iter().flat_map(|it| Fingerprint::of(it, topic)).collect()
 }
 
 /// The connection over which a back end has resent a message.
@@ -85,10 +90,21 @@ pub(crate) struct Sent {
     pub(crate) mark: Option<MarkIncomplete>,
     /// The imported values at the names and times of the unknown readings.
     #[n(5)]
-    pub(crate) imported: Times,
+    pub(crate) imported: Imported,
     /// The end of the stream before the search.
     #[n(6)]
     pub(crate) end: Offset,
+}
+
+/// The readings that no message has.
+#[derive(Debug, Clone, Default, Encode, Decode)]
+pub(crate) struct Unknown {
+    /// For rollups.
+    #[n(0)]
+    pub(crate) readings: Times,
+    /// For imports: hashes of all names, also of results and at the other meaning of a local time.
+    #[n(1)]
+    pub(crate) names: Sought,
 }
 
 /// For busy devices: a time, and an offset before which no message has a sample that late.
@@ -103,7 +119,7 @@ pub(crate) struct Question<'a> {
     pub(crate) epoch: Option<SessionEpoch>,
     pub(crate) sought: &'a Sought,
     /// The readings that imports and rollups are searched for.
-    pub(crate) unknown: Option<&'a Times>,
+    pub(crate) unknown: Option<&'a Unknown>,
     pub(crate) deadline: Instant,
 }
 
@@ -139,9 +155,9 @@ pub(crate) fn sent_samples(
     sent.needs_readings = has_imports || !lost.is_empty() || deleted.is_some();
     if let Some(unknown) = question.unknown {
         if has_imports {
-            sent.imported = at_length(|| duplicates::find(subject, &[Source::Imports], unknown))?;
+            sent.imported = at_length(|| duplicates::find_imported(subject, &unknown.names))?;
         }
-        at_length(|| subject.search_rollups(&lost, unknown, &mut sent))?;
+        at_length(|| subject.search_rollups(&lost, &unknown.readings, &mut sent))?;
     }
     Ok(Some(sent))
 }

@@ -1,15 +1,19 @@
 //! A sample with its own time counts once, however late, in whatever order and by whatever way it is sent again.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 use drover_core::broker::{NamedPart, Post, Terms};
 use drover_core::change::{Change, Sender};
 use drover_core::ids::{GenerationId, LogTime};
 use drover_core::json::render_value;
 use drover_core::operations::Telemetry;
+use drover_core::query::Segment;
 use drover_core::readings::clock::Zone;
 use drover_core::readings::layout::Layout;
 use drover_core::readings::repeats::Guard;
+use drover_core::readings::tag_list::TagList;
+use drover_core::readings::visit;
 use futures::future::{join_all, try_join_all};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -50,6 +54,21 @@ fn messages(readings: &[Reading], random: &mut StdRng) -> Vec<Message> {
     readings.chunks(length).map(message).collect()
 }
 
+/// Packs readings into tag lists of random lengths.
+fn tag_lists(readings: &[Reading], random: &mut StdRng) -> Vec<Message> {
+    let [name, value] = ["id", "v"].map(|key| vec![Segment::Member(key.to_owned())]);
+    let tag_list = Some(Box::new(TagList { name, value, quality: None, good: None }));
+    let layout = Layout { tag_list, ..Layout::default() }.encode();
+    let tag =
+        |(time, name, value): &Reading| format!(r#"{{"ts":{time},"id":"{name}","v":{value}}}"#);
+    let message = |some: &[Reading]| {
+        let body = format!("[{}]", some.iter().map(tag).collect::<Vec<_>>().join(",")).into();
+        let system = vec![(Layout::PROPERTY.to_owned(), Some(layout.clone()))];
+        Content { body, system, ..Content::default() }.encode()
+    };
+    readings.chunks([1, 2, 3, 40][random.random_range(0..4)]).map(message).collect()
+}
+
 /// The readings that count, with each as often as it does.
 async fn counted(cluster: &Cluster, device: &DeviceId) -> Vec<(LogTime, String)> {
     let (shard, mut from, mut all) = (shard(cluster, device), Offset::default(), Vec::new());
@@ -58,7 +77,12 @@ async fn counted(cluster: &Cluster, device: &DeviceId) -> Vec<(LogTime, String)>
         let limits = ReadLimits { sources: Sources::SAMPLES, ..PAGE };
         let page = cluster.read_stream(shard, from, limits).await.expect("a page");
         let own = page.messages.iter().filter(|it| it.device == *device).flat_map(samples);
-        all.extend(own.map(|sample| (sample.time, render_value(&sample.values))));
+        for sample in own {
+            visit(&sample.values, &mut |name, value| {
+                all.push((sample.time, format!("{name}={}", render_value(value))));
+                ControlFlow::Continue(())
+            });
+        }
         from = page.next;
     }
     all.sort();
@@ -66,7 +90,7 @@ async fn counted(cluster: &Cluster, device: &DeviceId) -> Vec<(LogTime, String)>
 }
 
 async fn assert_once(cluster: &Cluster, device: &DeviceId, sent: &BTreeSet<Reading>, case: &str) {
-    let shown = |(time, name, value): &Reading| (*time, format!(r#"{{"{name}":{value}}}"#));
+    let shown = |(time, name, value): &Reading| (*time, format!("{name}={value}"));
     let mut expected: Vec<_> = sent.iter().map(shown).collect();
     expected.sort();
     let found = counted(cluster, device).await;
@@ -81,6 +105,7 @@ struct Tap {
     connection: (Session, Deliveries),
     /// The first has its session in the device's shard. The others need the relay.
     bridges: Vec<(Session, Deliveries)>,
+    pack: fn(&[Reading], &mut StdRng) -> Vec<Message>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,12 +149,12 @@ impl Tap {
         }
         let connection = open(cluster, &device).await;
         let proven = ProvenDevice { device, credentials: created.etag };
-        Self { proven, generation: created.generation, connection, bridges }
+        Self { proven, generation: created.generation, connection, bridges, pack: messages }
     }
 
     async fn send(&self, cluster: &Cluster, way: Way, readings: &[Reading], seed: u64) {
         let (device, generation) = (self.proven.device.clone(), self.generation);
-        let messages = messages(readings, &mut StdRng::seed_from_u64(seed));
+        let messages = (self.pack)(readings, &mut StdRng::seed_from_u64(seed));
         let post = |message: &Message| Post { key: None, message: message.clone(), retain: None };
         let posts = messages.iter().map(post).collect();
         let sent = match way {
@@ -190,13 +215,13 @@ async fn a_sample_counts_once_if_any_two_ways_bring_it_in_turn_or_at_once() {
     assert_once(&nodes[0].cluster, &id("tap"), &sent, "all pairs").await;
 }
 
-/// Clocks ahead and behind, ties, backlogs in any order, overlapping resends, new connections, and sealing in between.
+/// Clocks ahead and behind, ties, backlogs in any order, overlapping resends, new connections, tags in other groups, and sealing in between.
 #[tokio::test(start_paused = true)]
 async fn random_resends_count_once() {
-    for seed in 0..2 {
+    for (seed, pack) in (0..).zip([messages, messages, tag_lists]) {
         let (nodes, mut random) = (sealing_soon(1, None).await, StdRng::seed_from_u64(seed));
         let (cluster, device) = (&nodes[0].cluster, id("tap"));
-        let (mut tap, mut log) = (Tap::new(cluster).await, Vec::<Reading>::new());
+        let (mut tap, mut log) = (Tap { pack, ..Tap::new(cluster).await }, Vec::<Reading>::new());
         for _ in 0..30 {
             let age_ms = [0, 240_000, 240_000, 300_000, 4_000_000][random.random_range(0..5)];
             let first = cluster.now().plus_ms(240_000).minus_ms(age_ms).get() / 10;
@@ -320,7 +345,12 @@ async fn a_local_time_that_occurs_twice_counts_once_for_each_pass_in_any_batch()
         let (date, hour, minute) = (local.date(), local.hour(), local.minute());
         format!(r#"{{"ts":"{date} {hour:02}:{minute:02}:00","{name}":{step}}}"#)
     };
-    for some in [12, 6, 5, 1].into_iter().flat_map(|length| all.chunks(length)) {
+    // Alone in an array, the row of the second pass gets the first.
+    tap.send(cluster, Way::Import, &[all[0], all[6]], 0).await;
+    for some in [&all[6..7]]
+        .into_iter()
+        .chain([12, 6, 5, 1].map(|length| all.chunks(length)).into_iter().flatten())
+    {
         let rows: Vec<_> = some.iter().map(row).collect();
         let system = vec![(Layout::PROPERTY.to_owned(), layout.clone())];
         let body = format!("[{}]", rows.join(",")).into();
@@ -331,16 +361,21 @@ async fn a_local_time_that_occurs_twice_counts_once_for_each_pass_in_any_batch()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_imported_sample_with_thousands_of_names_counts_once() {
+async fn only_the_new_reading_of_a_sample_counts_if_its_other_34_000_were_imported() {
     let clock = paused_clock();
     let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
     let (cluster, device, time) = (&node.cluster, id("tap"), node.cluster.now());
-    let (tap, cells) = (Tap::new(cluster).await, format!(r#"{{"cells":{:?}}}"#, vec![1; 5_000]));
-    cluster.import_readings(&device, vec![(time, cells.clone())]).await.expect("imported");
-    assert_eq!(counted(cluster, &device).await.len(), 1, "the import is stored");
-    let sample = body(format!(r#"{{"ts":{time},"values":{cells}}}"#));
-    tap.connection.0.append(vec![sample]).await.expect("stored");
-    assert_eq!(counted(cluster, &device).await.len(), 1);
+    let (tap, cells) = (Tap::new(cluster).await, format!("{:?}", vec![1; 17_000]));
+    for name in ["a", "b"] {
+        let row = (time, format!(r#"{{"{name}":{cells}}}"#));
+        cluster.import_readings(&device, vec![row]).await.expect("imported");
+    }
+    assert_eq!(counted(cluster, &device).await.len(), 34_000, "the imports are stored");
+    let sample = body(format!(r#"{{"ts":{time},"a":{cells},"b":{cells},"new":1}}"#));
+    for _ in 0..2 {
+        tap.connection.0.append(vec![sample.clone()]).await.expect("stored");
+        assert_eq!(counted(cluster, &device).await.len(), 34_001);
+    }
 }
 
 #[tokio::test(start_paused = true)]

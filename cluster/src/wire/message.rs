@@ -9,7 +9,7 @@ use drover_core::ids::LogTime;
 use drover_core::message::{Source, StoredMessage};
 use drover_core::query::formula::Formulas;
 use drover_core::readings::layout::Layout;
-use drover_core::readings::samples::{self, Envelope, Sample, TimeSource};
+use drover_core::readings::samples::{self, Envelope, Sample};
 use drover_core::readings::{computed, repeats};
 use drover_proto::record;
 use prost::Message as _;
@@ -67,22 +67,34 @@ impl Content {
 
     pub(crate) fn samples_with_repeats(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let mut all = self.samples_as_sent(received, source);
-        if let Some(results) = self.system_property(computed::PROPERTY) {
-            computed::add(results, &mut all);
-        }
-        all
+        let results = self.system_property(computed::PROPERTY);
+        let formulas = results.map(|it| computed::add(it, &mut all)).unwrap_or_default();
+        let marks = |name| self.system_property(name).unwrap_or_default();
+        repeats::marks::apply(all, marks(repeats::PROPERTY), marks(repeats::IMPORTED), &formulas)
     }
 
-    /// Including repeats, and without the results of formulas.
+    /// Without the marks of repeats, and without the results of formulas.
     pub(crate) fn samples_as_sent(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let envelope = self.envelope(received, source);
         let body = self.json().filter(|_| source.has_samples() && self.has_readings());
-        let mut all = body.map(|body| samples::of(body, &envelope)).unwrap_or_default();
-        let marks = self.system_property(repeats::PROPERTY).unwrap_or_default();
-        for (sample, mark) in all.iter_mut().zip(marks.bytes()) {
-            sample.is_repeat = mark != b'0' && sample.source != TimeSource::Received;
-        }
-        all
+        body.map(|body| samples::of(body, &envelope)).unwrap_or_default()
+    }
+
+    /// The samples of telemetry as sent, with the results of formulas in those that are chosen.
+    pub(crate) fn samples_with_results(
+        &self,
+        received: LogTime,
+        is_chosen: fn(&Sample) -> bool,
+    ) -> Vec<Sample> {
+        let sent = self.samples_as_sent(received, Source::Telemetry);
+        let results = self.system_property(computed::PROPERTY);
+        let Some(results) = results.filter(|_| sent.iter().any(is_chosen)) else { return sent };
+        let mut full = sent.clone();
+        computed::add(results, &mut full);
+        sent.into_iter()
+            .zip(full)
+            .map(|(sent, full)| if is_chosen(&sent) { full } else { sent })
+            .collect()
     }
 
     /// Like [`Sample::stated`], for a message without samples.

@@ -36,9 +36,12 @@ pub fn system(stored: &StoredMessage, content: &Content) -> BTreeMap<String, Opt
 pub fn all(message: &Routed, content: &Content) -> BTreeMap<String, String> {
     let application = content.application.iter().filter(|(name, _)| !is_reserved(name)).cloned();
     let all = application.chain(system(&message.stored, content));
-    // The results of formulas can be longer than a header or an MQTT property.
+    // The results of formulas can be longer than a header or an MQTT property. So can the marks of very many repeats.
     let all = all.filter(|(name, _)| name.strip_prefix("iothub-") != Some(computed::PROPERTY));
     let all = all.map(|(name, value)| (name, value.unwrap_or_default()));
+    let all = all.filter(|(name, value)| {
+        !name.starts_with("iothub-drover-") || u16::try_from(value.len()).is_ok()
+    });
     all.chain([(ID.to_owned(), message.id())]).collect()
 }
 

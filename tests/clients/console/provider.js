@@ -24,6 +24,7 @@ const newKey = () => crypto.generateKeyPairSync('rsa', { modulusLength: 2048 }).
  * Starts a provider, and registers it at the hub as `company`. `accounts` has the claims of each person, such as `{ ada: { name, groups } }`,
  * and `groups` is the hub's mapping. A scenario may set `forge(claims, key)` of the result to replace ID tokens, and `detour(url)` to change the
  * address of callbacks. `redeemed` counts the codes that it has received. With `refusesBasic`, it takes the secret only in the form.
+ * It answers for a code only after the promise `held`.
  */
 async function startProvider(given, accounts, groups) {
   const { default: Provider } = await import(require.resolve('oidc-provider'));
@@ -44,6 +45,7 @@ async function startProvider(given, accounts, groups) {
     if (ctx.path === '/token') control.redeemed++;
     if (control.refusesBasic && ctx.get('authorization').startsWith('Basic ')) return void Object.assign(ctx, { status: 401, body: { message: '' } });
     await next();
+    if (ctx.path === '/token') await control.held;
     const [idToken, location] = [ctx.body?.id_token, ctx.response.get('location')];
     if (idToken && control.forge) ctx.body.id_token = control.forge(JSON.parse(Buffer.from(idToken.split('.')[1], 'base64url')), key);
     if (location?.startsWith(given.url) && control.detour) ctx.set('location', control.detour(location));

@@ -5,6 +5,7 @@ const assert = require('node:assert/strict');
 const { execFile } = require('node:child_process');
 const { once } = require('node:events');
 const readline = require('node:readline');
+const { setTimeout: sleep } = require('node:timers/promises');
 const { promisify } = require('node:util');
 const { addresses, drover, inspect, person, say, signedIn, signInWithPassword } = require('./person');
 const { newKey, signInAtProvider, startProvider, token } = require('./provider');
@@ -12,7 +13,9 @@ const { newKey, signInAtProvider, startProvider, token } = require('./provider')
 const PASSWORD = 'correct horse battery';
 const ALARM = '/alarms/pump-1/too-warm?span=6h';
 
-const alert = (page, text) => page.getByRole('alert').filter({ hasText: text }).waitFor();
+const alert = (page, text) => page.getByRole('alert').filter({ hasText: text }).waitFor().catch(async () => {
+  assert.fail(`${page.url()} has no alert ${text}, but: ${await page.locator('body').innerText()} ${page.errors.at(-1)}`);
+});
 const row = (page, name) => page.getByRole('row', { name });
 
 const look = (page, name) => (say(`seen ${name}`), inspect(page, name).finally(() => say(`seen ${name}`)));
@@ -25,6 +28,16 @@ async function addUser(page, button, name, fullName, role) {
   if (role) await page.getByLabel('Role').selectOption(role);
   await page.button('Add user').click();
   await row(page, new RegExp(`^${name} ${fullName} ${role ?? 'administrator'}`)).waitFor();
+}
+
+/** The hub cuts the connections of a session 15 to 20 seconds after its end. A sign-in that lasts through that time must not notice. */
+async function signsInAgainSlowly(page, provider) {
+  await page.button('Sign out').click();
+  await page.button('Continue with Company').waitFor();
+  provider.held = sleep(20_000);
+  await sleep(14_000);
+  await page.button('Continue with Company').click();
+  await page.link('Grace Hopper').waitFor();
 }
 
 /** Each forged token is refused with its reason. The browser has a session at the provider. */
@@ -183,6 +196,8 @@ module.exports = {
     provider.detour = undefined;
     await signsInTheCommandLine(grace, given);
 
+    await signsInAgainSlowly(grace, provider);
+    say('seen a slow sign-in');
     await grace.button('Sign out').click();
     await refusesForgedTokens(grace, provider);
     // Providers send claims with other types than the standard's, and Zitadel adds its project as an audience.

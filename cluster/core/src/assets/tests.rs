@@ -70,7 +70,16 @@ pub(super) fn parse(stored: &StoredMessage) -> Vec<Sample> {
 fn send(member: &mut Member, time: LogTime, at: LogTime, value: i64) {
     let values = Value::Object([("p".to_owned(), Value::Integer(value))].into());
     let (source, detail, stated) = (TimeSource::Body, TimeDetail::default(), Some(time));
-    let sample = Sample { time, source, detail, claimed: None, stated, values, is_repeat: false };
+    let sample = Sample {
+        time,
+        source,
+        detail,
+        claimed: None,
+        stated,
+        values,
+        is_repeat: false,
+        tags: None,
+    };
     member.take(&message("meter", at, ""), &[sample], None);
 }
 

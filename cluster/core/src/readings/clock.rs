@@ -55,35 +55,29 @@ impl Unit {
 
 /// Reads RFC 3339, or a number since 1970, to the millisecond. Without a unit, the number's magnitude decides.
 pub fn time_of(value: &Value, unit: Option<Unit>) -> Option<LogTime> {
+    precise_time_of(value, unit).map(|(time, _)| time)
+}
+
+/// Like [`time_of`], with the microseconds beyond the millisecond.
+pub(super) fn precise_time_of(value: &Value, unit: Option<Unit>) -> Option<(LogTime, u16)> {
     match value {
-        Value::Text(text) => rfc_3339(text).or_else(|| epoch(super::number(value)?, unit)),
+        Value::Text(text) => rfc_3339(text)
+            .map(|time| (time, microseconds_in(text)))
+            .or_else(|| epoch(super::number(value)?, unit)),
         Value::Integer(_) | Value::Decimal(_) => epoch(super::number(value)?, unit),
         Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
     }
 }
 
 #[expect(clippy::cast_sign_loss, reason = "the number is not negative")]
-fn epoch(number: f64, unit: Option<Unit>) -> Option<LogTime> {
-    let ms = milliseconds(number, unit);
-    (0.0..1e15).contains(&ms).then(|| LogTime::new(ms as u64))
-}
-
-fn milliseconds(number: f64, unit: Option<Unit>) -> f64 {
+fn epoch(number: f64, unit: Option<Unit>) -> Option<(LogTime, u16)> {
     let unit = unit.unwrap_or_else(|| Unit::by_magnitude(number));
     // A double may be slightly below the time that it stands for.
-    number * 1e3 / unit.per_second() + 0.000_5
+    let ms = number * 1e3 / unit.per_second() + 0.000_5;
+    (0.0..1e15).contains(&ms).then(|| (LogTime::new(ms as u64), (ms.fract() * 1e3) as u16))
 }
 
-/// The microseconds of a time beyond its millisecond, from 0 to 999.
-#[expect(clippy::cast_sign_loss, reason = "a time is not negative")]
-pub(super) fn microseconds_of(value: &Value, unit: Option<Unit>) -> u16 {
-    super::number(value).map_or_else(
-        || value.as_text().map_or(0, microseconds_in),
-        |number| (milliseconds(number, unit).fract() * 1e3) as u16,
-    )
-}
-
-/// The same for a date with a time, with or without a zone.
+/// The microseconds of a date with a time beyond its millisecond, from 0 to 999. It may lack a zone.
 pub(super) fn microseconds_in(text: &str) -> u16 {
     let Some((_, fraction)) = text.split_once('.') else { return 0 };
     let digits = fraction.bytes().take_while(u8::is_ascii_digit).chain(std::iter::repeat(b'0'));
@@ -181,7 +175,7 @@ pub(super) fn candidates(mut left: &[u8]) -> impl Iterator<Item = &[u8]> {
 fn meaning(word: &str) -> Option<(LogTime, Option<LogTime>)> {
     let exact = |time| (time, Some(time));
     if word.as_bytes().get(4) != Some(&b'-') {
-        return epoch(word.parse().ok()?, None).map(exact);
+        return epoch(word.parse().ok()?, None).map(|(time, _)| exact(time));
     }
     let midnight = || rfc_3339(&format!("{}T00:00:00Z", word.get(..DATE_BYTES)?));
     rfc_3339(word).map(exact).or_else(|| Some((midnight()?.minus_ms(ZONE_MS_MAX), None)))

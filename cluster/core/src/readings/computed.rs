@@ -109,8 +109,10 @@ pub fn divided(property: &str) -> Option<LogTime> {
 }
 
 /// Puts the results into the samples of their message. A member of the body with the name of a formula is never a reading.
-pub fn add(property: &str, samples: &mut [Sample]) {
-    let Ok(Value::Array(parts)) = parse_value(property.as_bytes()) else { return };
+///
+/// Returns the names of the formulas.
+pub fn add(property: &str, samples: &mut [Sample]) -> Vec<Value> {
+    let Ok(Value::Array(parts)) = parse_value(property.as_bytes()) else { return Vec::new() };
     let mut lists = parts
         .into_iter()
         .filter_map(|part| if let Value::Array(items) = part { Some(items) } else { None });
@@ -129,6 +131,7 @@ pub fn add(property: &str, samples: &mut [Sample]) {
             }
         }
     }
+    names
 }
 
 /// The stored form of [`PROPERTY`]. It is never longer than the text, and [`unpack`] restores any text exactly.

@@ -13,6 +13,7 @@ pub mod rollup;
 pub mod samples;
 pub mod tag_list;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::{ControlFlow, Range};
@@ -270,11 +271,18 @@ pub fn visit(body: &Value, visit: &mut dyn FnMut(&str, &Value) -> ControlFlow<()
 type Visitor<'v> = &'v mut dyn FnMut(&str, &Value) -> ControlFlow<()>;
 
 fn visit_members(object: &Object, name: &str, visit: Visitor<'_>) -> ControlFlow<()> {
-    object.iter().filter(|(key, _)| name.len() + key.len() <= NAME_BYTES_MAX).try_for_each(
-        |(key, value)| {
-            let key = Segment::written(key);
-            let name = if name.is_empty() { key } else { [name, ".", &key].concat().into() };
-            visit_value(value, &name, visit)
+    named_members(object, name).try_for_each(|(_, name, value)| visit_value(value, &name, visit))
+}
+
+/// The members of an object with this name: the key, the whole name and the value of each.
+fn named_members<'a>(
+    object: &'a Object,
+    name: &str,
+) -> impl Iterator<Item = (&'a str, Cow<'a, str>, &'a Value)> {
+    object.iter().filter(|(key, _)| name.len() + key.len() <= NAME_BYTES_MAX).map(
+        move |(key, value)| {
+            let last = Segment::written(key);
+            (&**key, if name.is_empty() { last } else { [name, ".", &last].concat().into() }, value)
         },
     )
 }

@@ -3,6 +3,10 @@
 //! A sample with its own time is a *repeat* if it equals the last one with the same time, topic and names. An earlier one is not
 //! enough, because "on, off, on" within one tick of a clock must end as "on". But a device resends when it has connected again.
 //! So a new connection may begin by repeating the earlier ones too, in their order.
+//!
+//! Each tag of a tag list is compared by itself, like a sample of its own.
+
+pub mod marks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, RangeInclusive};
@@ -11,14 +15,19 @@ use minicbor::{Decode, Encode};
 
 use super::import::fingerprint;
 use super::samples::{Sample, TimeDetail, TimeSource};
-use super::visit;
+use super::{named_members, visit_value};
 use crate::document::Value;
 use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, stable_hash};
 
 /// The system property of a message with repeats. No device can set it.
 ///
-/// It has a digit for each sample: `0` if that counts, `1` if it repeats the last value of its time, and `2` for an earlier one.
+/// It has a digit for each sample or tag: `0` if that counts, `1` if it repeats the last value of its time, and `2` for an earlier one.
 pub const PROPERTY: &str = "drover-repeats";
+/// The system property of a message with samples of which only a part was imported. No device can set it.
+///
+/// It has a digit for each reading, including the results of formulas: `1` if an import has it. A comma ends a sample.
+/// Zeros and commas at the end are left out.
+pub const IMPORTED: &str = "drover-imported";
 /// The system property of a message that a back end has sent again, with the MQTT flag DUP: the epoch of its connection.
 pub const RESENT: &str = "drover-resent";
 /// Samples with the same time that a connection tells apart without a search.
@@ -31,7 +40,7 @@ const REPLAYS_MAX: usize = 8;
 /// For each time, hashes of the topic and names of its samples.
 pub type Sought = BTreeMap<LogTime, BTreeSet<u64>>;
 
-/// The time of a sample, and hashes of the rest.
+/// The time of a sample or tag, and hashes of the rest.
 #[derive(Debug, Clone, Copy)]
 pub struct Fingerprint {
     pub time: LogTime,
@@ -43,24 +52,56 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// `None`: the sample has no time of its own.
-    pub fn of(sample: &Sample, topic: &str) -> Option<Self> {
-        (sample.source != TimeSource::Received).then(|| {
-            let TimeDetail { microseconds, alternative } = sample.detail;
-            let mut names = chained(microseconds.into(), topic.as_bytes());
-            visit(&sample.values, &mut |name, _| {
-                names = chained(names, name.as_bytes());
-                ControlFlow::Continue(())
-            });
-            let values = hashed(0, &sample.values);
-            Self { time: sample.time, alternative, names, values }
-        })
+    /// One for the sample, or one for each of its tags. `None`: it has no time of its own.
+    pub fn of(sample: &Sample, topic: &str) -> Vec<Option<Self>> {
+        let (time, TimeDetail { microseconds, alternative }) = (sample.time, sample.detail);
+        let print = |part: &Part<'_>| {
+            let own = sample.tags.as_ref().and_then(|tags| tags.microseconds.get(part.key));
+            let mut names = chained(own.copied().unwrap_or(microseconds).into(), topic.as_bytes());
+            names = chained(names, part.name.as_bytes());
+            part.visit(|name, _| names = chained(names, name.as_bytes()));
+            Self { time, alternative, names, values: hashed(0, part.value) }
+        };
+        let is_timed = sample.source != TimeSource::Received;
+        parts(sample).iter().map(|part| is_timed.then(|| print(part))).collect()
     }
 
     /// The times that an earlier copy may have got.
     pub fn times(&self) -> impl Iterator<Item = LogTime> {
         self.alternative.into_iter().chain([self.time])
     }
+}
+
+/// What is compared as a whole: a tag, or else all values of a sample.
+#[derive(Debug)]
+struct Part<'a> {
+    /// Both are empty for a whole sample.
+    key: &'a str,
+    name: String,
+    value: &'a Value,
+}
+
+impl Part<'_> {
+    fn visit(&self, mut each: impl FnMut(&str, &Value)) {
+        match visit_value(self.value, &self.name, &mut |name, value| {
+            each(name, value);
+            ControlFlow::Continue(())
+        }) {
+            ControlFlow::Continue(()) | ControlFlow::Break(()) => {}
+        }
+    }
+}
+
+fn parts(sample: &Sample) -> Vec<Part<'_>> {
+    fn add<'a>(part: Part<'a>, levels: usize, all: &mut Vec<Part<'a>>) {
+        let (Value::Object(members), 1..) = (part.value, levels) else { return all.push(part) };
+        for (key, name, value) in named_members(members, &part.name) {
+            add(Part { key, name: name.into_owned(), value }, levels - 1, all);
+        }
+    }
+    let (mut all, levels) = (Vec::new(), sample.tags.as_ref().map_or(0, |tags| tags.depth + 1));
+    add(Part { key: "", name: String::new(), value: &sample.values }, levels, &mut all);
+    all
 }
 
 fn chained(hash: u64, bytes: &[u8]) -> u64 {
@@ -330,15 +371,24 @@ impl HighWaterMark {
         } else if sample.time < self.time || !(1..TIES_MAX).contains(&self.ties.len()) {
             return false;
         }
-        let print = self.has_ties.then(|| Fingerprint::of(sample, topic)).flatten();
-        print.map_or(is_newer, |it| self.ties.insert(chained(it.names, &it.values.to_le_bytes())))
+        if !self.has_ties {
+            return is_newer;
+        }
+        let prints = Fingerprint::of(sample, topic).into_iter().flatten();
+        let hashes: Vec<_> = prints.map(|it| chained(it.names, &it.values.to_le_bytes())).collect();
+        let known = self.ties.len();
+        self.ties.extend(&hashes);
+        self.ties.len() == known + hashes.len()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::query::Segment;
+    use crate::readings::layout::Layout;
     use crate::readings::samples::{self, Envelope};
+    use crate::readings::tag_list::TagList;
 
     #[test]
     fn a_repeat_equals_the_last_sample_with_its_time_and_names() {
@@ -359,7 +409,27 @@ mod tests {
             (r#"[{"ts":3,"a":1},{"ts":3,"a":2}]"#, Some("21")),
         ] {
             let all = samples::of(body.as_bytes(), &envelope);
-            let all: Vec<_> = all.iter().map(|sample| Fingerprint::of(sample, "")).collect();
+            let all: Vec<_> = all.iter().flat_map(|sample| Fingerprint::of(sample, "")).collect();
+            assert_eq!(sent.add(&all, None).as_deref(), expected, "{body}");
+        }
+    }
+
+    #[test]
+    fn a_tag_is_a_repeat_in_any_group() {
+        let [name, value] = ["id", "v"].map(|key| vec![Segment::Member(key.to_owned())]);
+        let tag_list = Some(Box::new(TagList { name, value, quality: None, good: None }));
+        let layout = Layout { tag_list, ..Layout::default() }.encode();
+        let (received, layout) = (LogTime::new(60_000), Some(&*layout));
+        let envelope = Envelope { received, layout, component: Some("plc"), ..Envelope::default() };
+        let mut sent = SentSamples::default();
+        for (body, expected) in [
+            (r#"[{"ts":1.0001,"id":"a","v":1},{"ts":1.0007,"id":"b","v":1}]"#, None),
+            (r#"[{"ts":1.0007,"id":"b","v":1},{"ts":1.0007,"id":"a","v":1}]"#, Some("01")),
+            (r#"[{"ts":2,"id":"dose","v":{"channel":1,"litres":5}}]"#, None),
+            (r#"[{"ts":2,"id":"dose","v":{"channel":2,"litres":5}}]"#, None),
+        ] {
+            let all = samples::of(body.as_bytes(), &envelope);
+            let all: Vec<_> = all.iter().flat_map(|sample| Fingerprint::of(sample, "")).collect();
             assert_eq!(sent.add(&all, None).as_deref(), expected, "{body}");
         }
     }
@@ -378,7 +448,8 @@ mod tests {
             }
             let envelope = Envelope { received: at, ..Envelope::default() };
             let body = format!(r#"{{"ts":1,"a":"{letter}"}}"#);
-            let print = Fingerprint::of(&samples::of(body.as_bytes(), &envelope)[0], "").unwrap();
+            let print =
+                Fingerprint::of(&samples::of(body.as_bytes(), &envelope)[0], "")[0].unwrap();
             let mut collector = Collector::new(epoch);
             for (print, marks, epoch, at) in stored.iter().rev() {
                 if !collector.add(&[Some(*print)], marks, *epoch, *at).is_empty() {
@@ -425,7 +496,7 @@ mod tests {
         let counts = |(value, epoch): (u8, Option<u64>)| {
             let body = format!(r#"{{"ts":1,"a":{value}}}"#);
             let print = Fingerprint::of(&samples::of(body.as_bytes(), &envelope)[0], "");
-            sent.add(&[print], epoch.map(SessionEpoch::new)).is_none()
+            sent.add(&print, epoch.map(SessionEpoch::new)).is_none()
         };
         let resent = [(1, Some(7)), (2, Some(7)), (1, Some(8))];
         let all = [(1, None), (2, None)].into_iter().chain(resent).chain([(1, None)]);

@@ -514,6 +514,7 @@ mod tests {
             stated: None,
             values,
             is_repeat: false,
+            tags: None,
         }
     }
 

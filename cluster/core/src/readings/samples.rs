@@ -1,5 +1,7 @@
 //! Turns a message into samples. Charts, SQL, rules, back-tests and sealing all call [`of`], so they agree on names and times.
 
+use std::collections::BTreeMap;
+
 use minicbor::{Decode, Encode};
 
 use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, Unit};
@@ -37,6 +39,17 @@ pub struct Sample {
     pub values: Value,
     /// The device has sent it before. Only rules see such samples.
     pub is_repeat: bool,
+    /// If it was made of the elements of a tag list. The device may group those differently when it sends them again.
+    pub tags: Option<Box<Tags>>,
+}
+
+/// What tells the tags of a sample apart.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tags {
+    /// How many levels of members are around them.
+    pub depth: usize,
+    /// For the tags that differ from the sample in [`TimeDetail::microseconds`].
+    pub microseconds: BTreeMap<String, u16>,
 }
 
 impl Sample {
@@ -201,6 +214,9 @@ impl Reader<'_> {
         for sample in &mut self.samples {
             let values = std::mem::replace(&mut sample.values, Value::Null);
             sample.values = Value::Object([(name.to_owned(), values)].into());
+            if let Some(tags) = &mut sample.tags {
+                tags.depth += 1;
+            }
         }
     }
 
@@ -303,11 +319,16 @@ impl Reader<'_> {
             && (last.time, last.source) == (timed.time, timed.source)
             && let Value::Object(values) = &mut last.values
             && !values.contains_key(&name)
+            && let Some(tags) = &mut last.tags
         {
+            if timed.detail.microseconds != last.detail.microseconds {
+                tags.microseconds.insert(name.clone(), timed.detail.microseconds);
+            }
             values.insert(name, value);
             last.stated = earliest(last.stated, timed.stated);
         } else {
             self.push([(name, value)].into(), timed);
+            self.samples.last_mut().expect("it has a member").tags = Some(Box::default());
         }
     }
 
@@ -372,11 +393,12 @@ impl Reader<'_> {
     fn time(&self, value: &Value, place: Place) -> Option<(LogTime, TimeDetail)> {
         let unit =
             if self.envelope.is_import { Some(Unit::Milliseconds) } else { self.layout.unit };
-        let (time, alternative) = match clock::time_of(value, unit) {
-            Some(time) => (time, None),
-            None => self.local_time(value.as_text()?, place)?,
-        };
-        Some((time, TimeDetail { microseconds: clock::microseconds_of(value, unit), alternative }))
+        if let Some((time, microseconds)) = clock::precise_time_of(value, unit) {
+            return Some((time, TimeDetail { microseconds, alternative: None }));
+        }
+        let text = value.as_text()?;
+        let (time, alternative) = self.local_time(text, place)?;
+        Some((time, TimeDetail { microseconds: clock::microseconds_in(text), alternative }))
     }
 
     /// The meaning that a time without a zone gets, and its other plausible one.
@@ -397,8 +419,9 @@ impl Reader<'_> {
 
     fn push(&mut self, values: Object, Timed { time, source, detail, claimed, stated }: Timed) {
         if !values.is_empty() {
-            let (values, is_repeat) = (Value::Object(values), false);
-            self.samples.push(Sample { time, source, detail, claimed, stated, values, is_repeat });
+            let (values, is_repeat, tags) = (Value::Object(values), false, None);
+            let sample = Sample { time, source, detail, claimed, stated, values, is_repeat, tags };
+            self.samples.push(sample);
         }
     }
 }

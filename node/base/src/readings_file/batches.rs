@@ -191,6 +191,10 @@ impl Batches {
         Ok(())
     }
 
+    pub(super) fn note(&self, text: &str) {
+        self.counts.note(text);
+    }
+
     /// Names each column that is not imported, once.
     pub fn leave_out(&mut self, titles: &[String]) {
         for title in titles {

@@ -1,24 +1,73 @@
 //! Turns the names of readings into places in a sample. `air.humidity` means what it means in `drover readings`.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use drover_core::document::Value;
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::{Path, Segment};
+use drover_core::readings::import::SAMPLE_BYTES_MAX;
 use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, is_reading, written};
 
-/// A name with a larger index is a plain key, because all elements before it would have to be written.
-const INDEX_MAX: usize = 1_000;
+/// From this index on, a name such as `HR[40001]` is a plain key, unless the table has the beginning of that array.
+const LARGE_INDEX: usize = 1_000;
+/// From this index on, the nulls before an element would nearly fill a sample.
+const PADDED_MAX: usize = SAMPLE_BYTES_MAX / 8;
 /// The memory of one row as a tree, and that of an object in it.
 const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
 const OBJECT_BYTES: usize = 640;
 
-pub fn path(name: &str) -> Vec<Segment> {
-    let is_small = |part: &Segment| !matches!(part, Segment::Item(INDEX_MAX..));
+/// Decides which names of a table are elements of arrays.
+#[derive(Debug, Default)]
+pub struct Arrays {
+    /// Whether the table has named element 0 or 1 before any large index.
+    have_begun: BTreeMap<String, bool>,
+    /// Those of a wide table. They can fill an array that is this long.
+    columns: usize,
+    /// The first name that became a key although its array has begun.
+    pub cut: Option<String>,
+}
+
+impl Arrays {
+    /// An upper bound of its memory.
+    pub fn bytes(&self) -> usize {
+        self.have_begun.len() * 2 * NAME_BYTES_MAX
+    }
+
+    pub fn path(&mut self, name: &str) -> Vec<Segment> {
+        let path = parsed(name);
+        self.note_beginnings(&path);
+        let is_key = |(array, index): (&[Segment], usize)| {
+            if !*self.have_begun.entry(written(array)).or_default() {
+                return true;
+            }
+            let is_cut = index > PADDED_MAX.max(self.columns);
+            self.cut = self.cut.take().or_else(|| is_cut.then(|| name.to_owned()));
+            is_cut
+        };
+        let is_key = elements(&path).filter(|(_, index)| *index >= LARGE_INDEX).any(is_key);
+        if is_key { vec![Segment::Member(name.to_owned())] } else { path }
+    }
+
+    fn note_beginnings(&mut self, path: &[Segment]) {
+        for (array, _) in elements(path).filter(|(_, index)| *index <= 1) {
+            self.have_begun.entry(written(array)).or_insert(true);
+        }
+    }
+}
+
+fn parsed(name: &str) -> Vec<Segment> {
     let may_nest = name.len() <= NAME_BYTES_MAX && name.contains(['.', '[']);
-    let path = may_nest.then(|| Path::parse(name).ok()).flatten().map(|path| path.segments);
-    path.filter(|path| path.iter().all(is_small))
-        .unwrap_or_else(|| vec![Segment::Member(name.to_owned())])
+    let path = may_nest.then(|| Path::parse(name).ok()).flatten();
+    path.map_or_else(|| vec![Segment::Member(name.to_owned())], |path| path.segments)
+}
+
+/// The arrays on a path, each with the index in it.
+fn elements(path: &[Segment]) -> impl Iterator<Item = (&[Segment], usize)> {
+    path.iter().enumerate().filter_map(|(place, segment)| match segment {
+        Segment::Member(_) => None,
+        Segment::Item(index) => Some((&path[..place], *index)),
+    })
 }
 
 pub fn quoted(text: &str) -> String {
@@ -62,18 +111,33 @@ pub struct Place {
 }
 
 /// Gives each column a place of its own. Beside `power`, the column `power.max` cannot be nested.
-pub fn places(mut columns: Vec<(usize, &str)>) -> Result<Vec<Place>, String> {
-    let weight = |segment: Segment| match segment {
-        Segment::Member(_) => OBJECT_BYTES,
-        Segment::Item(index) => OBJECT_BYTES + index * size_of::<Value>(),
-    };
-    if columns.iter().flat_map(|(_, name)| path(name)).map(weight).sum::<usize>() > ROW_BYTES_MAX {
-        return Err("it has too many columns: split it".to_owned());
+pub fn places(columns: Vec<(usize, &str)>) -> Result<Vec<Place>, String> {
+    let too_many = || Err("it has too many columns: split it".to_owned());
+    let mut bytes: usize = columns.iter().map(|(_, name)| parsed(name).len() * OBJECT_BYTES).sum();
+    if bytes > ROW_BYTES_MAX {
+        return too_many();
     }
-    columns.sort_by_cached_key(|(_, name)| path(name).len());
-    let (mut places, mut taken) = (Vec::new(), Value::Null);
+    let mut arrays = Arrays { columns: columns.len(), ..Arrays::default() };
+    let (mut lengths, mut paths) = (BTreeMap::new(), Vec::new());
+    for (_, name) in &columns {
+        arrays.note_beginnings(&parsed(name));
+    }
     for (column, name) in columns {
-        let choices = [path(name), vec![Segment::Member(name.to_owned())]];
+        let path = arrays.path(name);
+        for (array, index) in elements(&path) {
+            let length = lengths.entry(written(array)).or_insert(0);
+            bytes += index.saturating_sub(*length) * size_of::<Value>();
+            *length = index.max(*length);
+        }
+        paths.push((column, name, path));
+    }
+    if bytes > ROW_BYTES_MAX {
+        return too_many();
+    }
+    paths.sort_by_key(|(_, _, path)| path.len());
+    let (mut places, mut taken) = (Vec::new(), Value::Null);
+    for (column, name, path) in paths {
+        let choices = [path, vec![Segment::Member(name.to_owned())]];
         let free = choices.into_iter().find(|path| insert(&mut taken, path, Value::Bool(true)));
         let path = free.ok_or_else(|| format!("it has two columns {name}: rename one"))?;
         let key = if let [Segment::Member(key)] = &path[..] { Some(quoted(key)) } else { None };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use drover_core::document::Value;
 use drover_core::json::{parse_value, render_value};
+use drover_core::query::Segment;
 use drover_core::readings::import::fingerprint;
 use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, written};
 use jiff::Timestamp;
@@ -12,7 +13,7 @@ use jiff::civil::DateTime;
 
 use super::batches::{Batches, Row};
 use super::columns::Columns;
-use super::names::{nested, object, overlong, path, quoted};
+use super::names::{Arrays, nested, object, overlong, quoted};
 use super::numbers::{Guess, Numbers};
 use super::options::Options;
 use super::repeated_hour::{Series, When};
@@ -50,6 +51,7 @@ pub struct Table {
     pub numbers: Numbers,
     /// The first unit of each device, name and column. Grafana writes `900 W` and then `1.2 kW`.
     units: BTreeMap<[String; 3], String>,
+    arrays: Arrays,
 }
 
 impl Table {
@@ -58,7 +60,7 @@ impl Table {
         times.format.clone_from(&options.time_format);
         let numbers =
             Numbers { decimal: options.decimal, has_kelvin: options.kelvin, ..Numbers::default() };
-        Self { times, numbers, units: BTreeMap::new() }
+        Self { times, numbers, units: BTreeMap::new(), arrays: Arrays::default() }
     }
 
     /// Adds each cell that can be a reading. The error describes all others.
@@ -79,9 +81,7 @@ impl Table {
             Ok(column) => cells[*column].text(),
             Err(id) => id.into(),
         };
-        let parts = columns.names.iter().map(|column| cells[*column].text());
-        let prefix: Vec<_> =
-            parts.filter(|part| !part.is_empty()).flat_map(|part| path(&part)).collect();
+        let prefix = self.name(columns, cells, batches)?;
         let name = written(&prefix);
         let series = (&*device, &*name);
         let (time, date) = self.time(columns, cells, series)?;
@@ -124,6 +124,28 @@ impl Table {
             self.times.repeated.add(line, row, batches)?;
         }
         if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
+    }
+
+    /// The name in a row of a long table.
+    fn name(
+        &mut self,
+        columns: &Columns,
+        cells: &[Cell<'_>],
+        batches: &mut Batches,
+    ) -> Result<Vec<Segment>, String> {
+        let parts = columns.names.iter().map(|column| cells[*column].text());
+        let (known_bytes, was_cut) = (self.arrays.bytes(), self.arrays.cut.is_some());
+        let path = parts
+            .filter(|part| !part.is_empty())
+            .flat_map(|part| self.arrays.path(&part))
+            .collect();
+        if let Some(name) = self.arrays.cut.as_ref().filter(|_| !was_cut) {
+            batches.note(&format!(
+                "{name} is imported as one key: import such long arrays as JSON lines"
+            ));
+        }
+        batches.spend(self.arrays.bytes() - known_bytes)?;
+        Ok(path)
     }
 
     /// Also returns the column of the date, if it was needed.

@@ -57,6 +57,30 @@ fn common_exports_give_their_readings() {
     }
 }
 
+#[test]
+fn a_large_index_is_an_element_if_the_table_has_the_beginning_of_its_array() {
+    let names = || (0..3_000).map(|index| format!("a[{index}]"));
+    let wide = format!(
+        "time,r[4001],{}\n1700000000{}",
+        names().rev().collect::<Vec<_>>().join(","),
+        ",1".repeat(3_001)
+    );
+    let (found, broken) = imported(wide.as_bytes(), "").expect("a table");
+    let key = r#"[["r[4001]"]]"#.to_owned();
+    let mut expected: Vec<_> = names().chain([key]).map(|name| name + "@0=1").collect();
+    expected.sort();
+    assert_eq!((found, broken), (expected, 0));
+
+    let rows = ["a[1]", "a[1500]", "a[40000]", "r[1500]", "r[0]", "r[1501]"];
+    let long = rows
+        .iter()
+        .fold("time,name,value".to_owned(), |all, it| format!("{all}\n1700000000,{it},1"));
+    let (found, broken) = imported(long.as_bytes(), "").expect("a table");
+    let expected =
+        r#"[["a[40000]"]]@0=1 [["r[1500]"]]@0=1 [["r[1501]"]]@0=1 a[1500]@0=1 a[1]@0=1 r[0]@0=1"#;
+    assert_eq!((&*found.join(" "), broken), (expected, 0));
+}
+
 fn pick<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())]
 }

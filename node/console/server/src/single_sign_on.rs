@@ -4,13 +4,14 @@
 
 use axum::Router;
 use axum::extract::{Extension, Path, Query, State};
-use axum::http::header::{CACHE_CONTROL, LOCATION, REFERRER_POLICY};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, LOCATION, REFERRER_POLICY};
 use axum::http::{HeaderMap, HeaderName, StatusCode};
-use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::routing::get;
 use drover_base::client_log::{self, Who};
 use drover_base::credentials::session::SCHEME;
 use drover_cluster::Cluster;
+use drover_edge::logins::{self, Login};
 use drover_edge::origin::requested_host;
 use drover_edge::peer::Peer;
 use drover_edge::users::oidc::Attempt;
@@ -25,6 +26,8 @@ const CALLBACK: &str = "/console/sso/callback";
 /// A cookie has at most 4 KiB. These limits leave room for its encoding.
 const NEXT_BYTES_MAX: usize = 2_000;
 const PROBLEM_CHARACTERS_MAX: usize = 500;
+/// Enough for a callback with all its waits and calls to the provider.
+const CALLBACK_S_MAX: u64 = 120;
 
 #[derive(Deserialize)]
 struct Start {
@@ -74,6 +77,19 @@ async fn finish(
     Extension(peer): Extension<Peer>,
     Path(provider): Path<String>,
     Query(callback): Query<Callback>,
+    headers: HeaderMap,
+) -> impl IntoResponse {
+    // The connection may be that of a session that has just ended. If it were cut now, the browser would send the used code again.
+    logins::watch(&cluster, &peer.permit, Login::Until(cluster.now_s() + CALLBACK_S_MAX));
+    // It ends with the answer, so that callbacks cannot keep it open.
+    ([(CONNECTION, "close")], redeem(cluster, peer, &provider, callback, headers).await)
+}
+
+async fn redeem(
+    cluster: Cluster,
+    peer: Peer,
+    provider: &str,
+    callback: Callback,
     headers: HeaderMap,
 ) -> Response {
     let kept = ATTEMPT.get(&cluster, &headers);

@@ -15,6 +15,8 @@ use tokio::time::timeout;
 
 /// How long a call may wait for a permit, and then for its answer. Azure's SDKs wait 30 seconds for a whole registration.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// A call fails if the server closes the idle connection at that moment. Gunicorn does so after two seconds, Node after five.
+const IDLE_MAX: Duration = Duration::from_secs(1);
 /// Calls to one server at a time, each with a socket. A slow server delays only its own devices.
 const CALLS_MAX: usize = 64;
 /// Enough for the largest twin with its metadata.
@@ -96,6 +98,7 @@ impl Outbound {
         let client = Client::builder()
             .tls_backend_preconfigured(Arc::unwrap_or_clone(tls))
             .timeout(TIMEOUT)
+            .pool_idle_timeout(IDLE_MAX)
             // Another address must not get the keys of devices.
             .redirect(redirect::Policy::none())
             .build()?;

@@ -437,8 +437,16 @@ impl History for Device {
             let (source, values) = (TimeSource::Received, body.clone());
             let is_repeat = last.replace((at, body)) == Some((at, body));
             let (time, detail) = (at.minus_ms(self.delay_ms), TimeDetail::default());
-            let samples =
-                &[Sample { time, source, detail, claimed: None, stated: None, values, is_repeat }];
+            let samples = &[Sample {
+                time,
+                source,
+                detail,
+                claimed: None,
+                stated: None,
+                values,
+                is_repeat,
+                tags: None,
+            }];
             look(
                 *at,
                 crate::rules::Item { source: Source::Telemetry, message, samples, stated: None },
