@@ -24,7 +24,7 @@ use crate::hub::cluster::Cluster;
 use crate::hub::session::Session;
 use crate::reads::repeats::FindSent;
 use crate::sessions::flow_control::Lane;
-use crate::storage::repeats::{Sent, Unknown, compared_samples, fingerprints, resent_in};
+use crate::storage::repeats::{Sent, Unknown, fingerprints, resent_in};
 use crate::wire::message::{Content, before_results};
 use crate::wire::publication::topic;
 
@@ -171,7 +171,7 @@ impl Cluster {
             if !keeps_marks {
                 sent = found?;
             }
-            let mut elsewhere = if keeps_marks { marked(&all) } else { Vec::new() };
+            let mut elsewhere = if keeps_marks { marked(&all, &sent.samples) } else { Vec::new() };
             for (_, content, message) in &mut all {
                 let imported = find_elsewhere(content, now, &sent, &mut elsewhere);
                 // An import is never undone, so the relay keeps what the first search has found.
@@ -269,93 +269,91 @@ fn set_marks(content: &mut Content, message: &mut Message, name: &str, marks: Op
 }
 
 /// The samples that an earlier search has found outside these messages.
-fn marked(all: &[Parsed<'_>]) -> Vec<Option<Fingerprint>> {
+fn marked(all: &[Parsed<'_>], known: &SentSamples) -> Vec<Option<Fingerprint>> {
     let (mut ticks, mut marked) = (BTreeSet::new(), Vec::new());
     for (prints, content, _) in all {
         let mut marks = content.system_property(PROPERTY).unwrap_or_default().bytes();
         let prints =
             prints.iter().filter_map(|it| Some((marks.next().unwrap_or(b'0'), it.as_ref()?)));
         // A later one may repeat a sample of these very messages.
-        let firsts = prints.filter(|(_, print)| ticks.insert((print.time, print.names)));
+        let firsts = prints
+            .filter(|(_, print)| !known.has_like(print) && ticks.insert((print.time, print.names)));
         marked.extend(firsts.filter(|(mark, _)| *mark != b'0').map(|(_, print)| Some(*print)));
     }
     marked
 }
 
-/// A sample as it is compared, and with all results.
+/// A sample that imports or rollups may have.
 struct Candidate {
-    compared: Sample,
+    sent: Sample,
+    /// With the results of formulas.
     full: Sample,
-    /// Those of its fingerprints whose time and names no sent message has.
+    /// Those of its fingerprints whose time and names no message has had.
     unknown: Vec<Option<Fingerprint>>,
 }
 
-impl Candidate {
-    fn all_in(content: &Content, now: LogTime, sent: &SentSamples) -> impl Iterator<Item = Self> {
-        let full = content.samples_with_results(now, |_| true);
-        compared_samples(content, now).into_iter().zip(full).map(move |(compared, full)| {
-            let mut unknown = Fingerprint::of(&compared, topic(content).unwrap_or_default());
-            unknown.retain(|print| print.is_some_and(|it| !sent.has_like(&it)));
-            Self { compared, full, unknown }
-        })
-    }
-
-    /// A message may have the time of a local sample only because it has got the wrong meaning.
-    fn may_be_imported(&self) -> bool {
-        !self.unknown.is_empty() || self.compared.detail.alternative.is_some()
-    }
+/// One for each sample of a message.
+fn candidates(
+    content: &Content,
+    now: LogTime,
+    known: &SentSamples,
+) -> impl Iterator<Item = Option<Candidate>> {
+    let all = content.samples_as_sent(now, Source::Telemetry);
+    content.with_results(all.clone()).into_iter().zip(all).map(move |(full, sent)| {
+        let mut unknown = Fingerprint::of(&sent, topic(content).unwrap_or_default());
+        unknown.retain(|print| print.is_some_and(|it| !known.has_like(&it)));
+        // A message may have the time of a local sample only because it has got the wrong meaning.
+        let is_candidate = !unknown.is_empty() || sent.detail.alternative.is_some();
+        is_candidate.then_some(Candidate { sent, full, unknown })
+    })
 }
 
 /// Adds the samples of a message that rollups or imports have as a whole. Returns its [`IMPORTED`] if imports have parts of others.
 fn find_elsewhere(
     content: &Content,
     now: LogTime,
-    sent: &Sent,
+    found: &Sent,
     whole: &mut Vec<Option<Fingerprint>>,
 ) -> Option<String> {
-    let mut marks = Vec::new();
-    for sample in Candidate::all_in(content, now, &sent.samples) {
-        let (compared, may_be_imported) = (&sample.compared, sample.may_be_imported());
-        let found = imported_readings(compared, compared, &sent.imported);
-        let is_imported = !found.is_empty() && !found.contains(&false);
-        let mut digits = String::new();
-        if !sample.unknown.is_empty() && (is_imported || sent.rolled.contains(&compared.time)) {
-            whole.extend(&sample.unknown);
-        } else if may_be_imported && found.contains(&true) {
-            let found = imported_readings(compared, &sample.full, &sent.imported);
-            digits.extend(found.into_iter().map(|it| if it { '1' } else { '0' }));
+    let mut digits = |Candidate { sent, full, unknown }| {
+        let readings = imported_readings(&sent, &sent, &found.imported);
+        let (has_any, has_all) = (readings.contains(&true), !readings.contains(&false));
+        if !unknown.is_empty() && (has_any && has_all || found.rolled.contains(&sent.time)) {
+            whole.extend(unknown);
+            return None;
         }
-        marks.push(digits.trim_end_matches('0').to_owned());
-    }
+        let readings = has_any.then(|| imported_readings(&sent, &full, &found.imported))?;
+        let digits: String = readings.into_iter().map(|it| if it { '1' } else { '0' }).collect();
+        Some(digits.trim_end_matches('0').to_owned())
+    };
+    let all = candidates(content, now, &found.samples);
+    let marks: Vec<_> = all.map(|it| it.and_then(&mut digits).unwrap_or_default()).collect();
     Some(marks.join(",").trim_end_matches(',').to_owned()).filter(|it| !it.is_empty())
 }
 
-fn unknown_readings(all: &[Parsed<'_>], now: LogTime, sent: &SentSamples) -> Unknown {
+fn unknown_readings(all: &[Parsed<'_>], now: LogTime, known: &SentSamples) -> Unknown {
     let (Unknown { mut readings, mut names }, mut bytes) = (Unknown::default(), 0);
-    let samples = all.iter().flat_map(|(_, content, _)| Candidate::all_in(content, now, sent));
-    for Candidate { compared, full, unknown } in samples.filter(Candidate::may_be_imported) {
-        let mut hashes = Vec::new();
-        for sample in [&compared, &full] {
-            visit(&sample.values, &mut |name, _| {
-                hashes.push(name_hash(name));
-                ControlFlow::Continue(())
+    for (_, content, _) in all {
+        for Candidate { sent, full, .. } in candidates(content, now, known).flatten() {
+            let mut hashes = Vec::new();
+            for sample in [&sent, &full] {
+                visit(&sample.values, &mut |name, _| {
+                    hashes.push(name_hash(name));
+                    ControlFlow::Continue(())
+                });
+            }
+            for time in sent.detail.alternative.into_iter().chain([sent.time]) {
+                names.entry(time).or_default().extend(&hashes);
+            }
+            known.visit_unknown(&sent, topic(content).unwrap_or_default(), |name, value| {
+                let is_listed = readings.contains_key(name);
+                bytes += if is_listed { 0 } else { name.len().max(NAME_BYTES_MIN) };
+                if is_listed || bytes <= NAME_BYTES_MAX {
+                    let reading = (sent.time, fingerprint(value));
+                    readings.entry(name.to_owned()).or_default().push(reading);
+                }
             });
         }
-        for time in full.detail.alternative.into_iter().chain([full.time]) {
-            names.entry(time).or_default().extend(&hashes);
-        }
-        if unknown.is_empty() {
-            continue;
-        }
-        visit(&compared.values, &mut |name, value| {
-            let is_listed = readings.contains_key(name);
-            bytes += if is_listed { 0 } else { name.len().max(NAME_BYTES_MIN) };
-            if is_listed || bytes <= NAME_BYTES_MAX {
-                let reading = (compared.time, fingerprint(value));
-                readings.entry(name.to_owned()).or_default().push(reading);
-            }
-            ControlFlow::Continue(())
-        });
     }
     for readings in readings.values_mut() {
         readings.sort_unstable();

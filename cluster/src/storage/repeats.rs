@@ -15,7 +15,7 @@ use drover_core::readings::repeats::{
     Collector, Fingerprint, Guard, PROPERTY, RESENT, SentSamples, Sought,
 };
 use drover_core::readings::rollup::HOUR_MS;
-use drover_core::readings::samples::{Sample, TimeSource};
+use drover_core::readings::samples::TimeSource;
 use drover_core::shard_operations::MarkIncomplete;
 use drover_core::stream::Stream;
 use drover_proto::record::{self, HistoryRun};
@@ -55,15 +55,14 @@ const SHORTCUTS_MAX: usize = 16_384;
 const GUARD_RUNS_MAX: usize = 64;
 const GUARD_BYTES_MAX: u64 = 64 * 1024;
 
-/// The samples of a message as they are compared. Tags have their results, because another grouping gives some of them again.
-pub(crate) fn compared_samples(content: &Content, received: LogTime) -> Vec<Sample> {
-    content.samples_with_results(received, |sample| sample.tags.is_some())
-}
-
-/// One for each digit of a message's [`PROPERTY`].
+/// One for each digit of a message's [`PROPERTY`]. Tags include their results, because another grouping gives some of those again.
 pub(crate) fn fingerprints(content: &Content, received: LogTime) -> Vec<Option<Fingerprint>> {
     let topic = publication::topic(content).unwrap_or_default();
-    compared_samples(content, received).iter().flat_map(|it| Fingerprint::of(it, topic)).collect()
+    let sent = content.samples_as_sent(received, Source::Telemetry);
+    let full = sent.iter().any(|it| it.tags.is_some()).then(|| content.with_results(sent.clone()));
+    let both = sent.iter().zip(full.as_ref().unwrap_or(&sent));
+    let compared = both.map(|(sent, full)| if sent.tags.is_some() { full } else { sent });
+    compared.flat_map(|it| Fingerprint::of(it, topic)).collect()
 }
 
 /// The connection over which a back end has resent a message.

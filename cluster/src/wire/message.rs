@@ -80,21 +80,12 @@ impl Content {
         body.map(|body| samples::of(body, &envelope)).unwrap_or_default()
     }
 
-    /// The samples of telemetry as sent, with the results of formulas in those that are chosen.
-    pub(crate) fn samples_with_results(
-        &self,
-        received: LogTime,
-        is_chosen: fn(&Sample) -> bool,
-    ) -> Vec<Sample> {
-        let sent = self.samples_as_sent(received, Source::Telemetry);
-        let results = self.system_property(computed::PROPERTY);
-        let Some(results) = results.filter(|_| sent.iter().any(is_chosen)) else { return sent };
-        let mut full = sent.clone();
-        computed::add(results, &mut full);
-        sent.into_iter()
-            .zip(full)
-            .map(|(sent, full)| if is_chosen(&sent) { full } else { sent })
-            .collect()
+    /// Adds the results of formulas to its samples as sent.
+    pub(crate) fn with_results(&self, mut samples: Vec<Sample>) -> Vec<Sample> {
+        if let Some(results) = self.system_property(computed::PROPERTY) {
+            computed::add(results, &mut samples);
+        }
+        samples
     }
 
     /// Like [`Sample::stated`], for a message without samples.

@@ -78,6 +78,7 @@ fn send(member: &mut Member, time: LogTime, at: LogTime, value: i64) {
         stated,
         values,
         is_repeat: false,
+        is_rest: false,
         tags: None,
     };
     member.take(&message("meter", at, ""), &[sample], None);

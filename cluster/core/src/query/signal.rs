@@ -164,6 +164,8 @@ pub struct Cached<'a, 'm> {
     message: &'a Message<'m>,
     values: Option<&'a Value>,
     pub(crate) is_repeat: bool,
+    /// See [`Sample::is_rest`].
+    pub(crate) is_rest: bool,
     /// See [`Sample::stated`].
     pub(crate) stated: Option<LogTime>,
     found: [Cell<Option<(Key, Found)>>; CACHED],
@@ -178,13 +180,13 @@ impl<'a, 'm> Cached<'a, 'm> {
 
     fn of(message: &'a Message<'m>, values: Option<&'a Value>, is_repeat: bool) -> Self {
         let (found, position) = (Default::default(), OnceCell::new());
-        Self { message, values, is_repeat, stated: None, found, position }
+        Self { message, values, is_repeat, is_rest: false, stated: None, found, position }
     }
 
     /// A sample with its time.
     pub(crate) fn timed(message: &'a Message<'m>, sample: &'a Sample) -> (LogTime, Self) {
         let cached = Self::of(message, Some(&sample.values), sample.is_repeat);
-        (sample.time, Self { stated: sample.stated, ..cached })
+        (sample.time, Self { is_rest: sample.is_rest, stated: sample.stated, ..cached })
     }
 
     fn position(&self) -> Datum<'_> {

@@ -196,6 +196,15 @@ impl SentSamples {
         self.0.contains_key(&(sample.time, sample.names))
     }
 
+    /// Visits the readings of a sample whose time and names no message has had. Of tags, that may be only some.
+    pub fn visit_unknown(&self, sample: &Sample, topic: &str, mut each: impl FnMut(&str, &Value)) {
+        for (part, print) in parts(sample).iter().zip(Fingerprint::of(sample, topic)) {
+            if print.is_some_and(|it| !self.has_like(&it)) {
+                part.visit(&mut each);
+            }
+        }
+    }
+
     /// A resent local time can get its other meaning. It occurs only twice, so a third sample with it is a copy if it equals one.
     fn has_at_alternative(&self, sample: &Fingerprint) -> bool {
         let has_it =

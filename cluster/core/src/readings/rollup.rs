@@ -514,6 +514,7 @@ mod tests {
             stated: None,
             values,
             is_repeat: false,
+            is_rest: false,
             tags: None,
         }
     }

@@ -39,6 +39,8 @@ pub struct Sample {
     pub values: Value,
     /// The device has sent it before. Only rules see such samples.
     pub is_repeat: bool,
+    /// It has the new readings of the sample before it, which is a repeat only in part. A reader takes one of the two.
+    pub is_rest: bool,
     /// If it was made of the elements of a tag list. The device may group those differently when it sends them again.
     pub tags: Option<Box<Tags>>,
 }
@@ -419,8 +421,9 @@ impl Reader<'_> {
 
     fn push(&mut self, values: Object, Timed { time, source, detail, claimed, stated }: Timed) {
         if !values.is_empty() {
-            let (values, is_repeat, tags) = (Value::Object(values), false, None);
-            let sample = Sample { time, source, detail, claimed, stated, values, is_repeat, tags };
+            let (values, is_repeat, is_rest, tags) = (Value::Object(values), false, false, None);
+            let sample =
+                Sample { time, source, detail, claimed, stated, values, is_repeat, is_rest, tags };
             self.samples.push(sample);
         }
     }

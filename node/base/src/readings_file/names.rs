@@ -22,8 +22,8 @@ const OBJECT_BYTES: usize = 640;
 pub struct Arrays {
     /// Whether the table has named element 0 or 1 before any large index.
     have_begun: BTreeMap<String, bool>,
-    /// Those of a wide table. They can fill an array that is this long.
-    columns: usize,
+    /// Those of a wide table. A longer array would be mostly nulls.
+    columns: Option<usize>,
     /// The first name that became a key although its array has begun.
     pub cut: Option<String>,
 }
@@ -41,7 +41,7 @@ impl Arrays {
             if !*self.have_begun.entry(written(array)).or_default() {
                 return true;
             }
-            let is_cut = index > PADDED_MAX.max(self.columns);
+            let is_cut = index > self.columns.unwrap_or(PADDED_MAX);
             self.cut = self.cut.take().or_else(|| is_cut.then(|| name.to_owned()));
             is_cut
         };
@@ -117,7 +117,7 @@ pub fn places(columns: Vec<(usize, &str)>) -> Result<Vec<Place>, String> {
     if bytes > ROW_BYTES_MAX {
         return too_many();
     }
-    let mut arrays = Arrays { columns: columns.len(), ..Arrays::default() };
+    let mut arrays = Arrays { columns: Some(columns.len()), ..Arrays::default() };
     let (mut lengths, mut paths) = (BTreeMap::new(), Vec::new());
     for (_, name) in &columns {
         arrays.note_beginnings(&parsed(name));

@@ -19,7 +19,7 @@ pub fn name_hash(name: &str) -> u64 {
     chained(0, name.as_bytes())
 }
 
-/// For each reading of a sample with its results: whether an import has it. `sent` is the sample as it is compared.
+/// For each reading of a sample with its results: whether an import has it. `sent` lacks those results.
 pub fn imported_readings(sent: &Sample, full: &Sample, imported: &Imported) -> Vec<bool> {
     let compare = |part: &Part<'_>, time| {
         let mut are_equal = Vec::new();
@@ -30,7 +30,8 @@ pub fn imported_readings(sent: &Sample, full: &Sample, imported: &Imported) -> V
         are_equal
     };
     let mut found = Vec::new();
-    for (part, with_results) in parts(sent).iter().zip(parts(full)) {
+    let compared = if sent.tags.is_some() { full } else { sent };
+    for (part, with_results) in parts(compared).iter().zip(parts(full)) {
         // With `"channel": 2` in place of `"channel": 1`, an equal `litres` is another reading.
         let agrees = |time: &LogTime| !compare(part, *time).contains(&Some(false));
         // So a local time that occurs twice is a copy from the other pass only if its own pass is taken.
@@ -43,7 +44,8 @@ pub fn imported_readings(sent: &Sample, full: &Sample, imported: &Imported) -> V
 
 /// Applies [`PROPERTY`](super::PROPERTY) and [`IMPORTED`](super::IMPORTED) to the samples of a message, which have their results.
 ///
-/// A sample with repeated and new readings becomes two. The results of `formulas` are never new by themselves.
+/// A sample with repeated and new readings is followed by its [rest](Sample::is_rest).
+/// The results of `formulas` do not decide whether a sample has either.
 pub fn apply(
     samples: Vec<Sample>,
     repeats: &str,
@@ -57,70 +59,63 @@ pub fn apply(
     let (mut repeats, mut imported) = (repeats.bytes(), imported.split(','));
     let mut all = Vec::with_capacity(samples.len());
     for mut sample in samples {
-        let repeated = repeated(&sample, &mut repeats, imported.next().unwrap_or_default());
-        if sample.source == TimeSource::Received || repeated.is_empty() {
-            all.push(sample);
-            continue;
-        }
-        if repeated != [ptr::from_ref(&sample.values)]
-            && let [Some(old), Some(Value::Object(new))] =
-                divide(&sample.values, &mut repeated.iter().peekable())
-            && new.iter().any(|(key, value)| is_sent(key) && *value != Value::Null)
-        {
-            sample.values = Value::Null;
-            all.push(Sample { values: old, is_repeat: true, ..sample.clone() });
-            sample.values = Value::Object(new);
-        } else {
-            sample.is_repeat = true;
-        }
-        all.push(sample);
+        let repeated =
+            repeated(&sample, &mut repeats, imported.next().unwrap_or_default(), is_sent);
+        sample.is_repeat = sample.source != TimeSource::Received && !repeated.is_empty();
+        let rest =
+            sample.is_repeat.then(|| without(&sample.values, &mut repeated.iter().peekable()));
+        let has_new = |rest: &Value| {
+            let Value::Object(members) = rest else { return false };
+            members.iter().any(|(key, value)| is_sent(key) && *value != Value::Null)
+        };
+        let rest = rest.flatten().filter(has_new).map(|values| Sample {
+            values,
+            is_repeat: false,
+            is_rest: true,
+            tags: None,
+            ..sample
+        });
+        all.extend([sample].into_iter().chain(rest));
     }
     all
 }
 
-/// The addresses of the parts and readings of a sample that have a mark, in their order.
-fn repeated(sample: &Sample, repeats: &mut Bytes<'_>, imported: &str) -> Vec<*const Value> {
+/// The addresses of the parts and readings of a sample that have a mark, in their order. Empty if only results have one.
+fn repeated(
+    sample: &Sample,
+    repeats: &mut Bytes<'_>,
+    imported: &str,
+    is_sent: impl Fn(&str) -> bool,
+) -> Vec<*const Value> {
     let is_set = |digit: Option<u8>| digit.is_some_and(|it| it != b'0');
-    let (mut found, mut imported) = (Vec::new(), imported.bytes());
+    let (mut found, mut has_sent, mut imported) = (Vec::new(), false, imported.bytes());
     for part in parts(sample) {
-        let is_repeat = is_set(repeats.next());
+        let (is_repeat, before) = (is_set(repeats.next()), found.len());
         found.extend(is_repeat.then_some(ptr::from_ref(part.value)));
         if imported.len() > 0 {
             part.visit(|_, value| {
-                found.extend(
-                    (is_set(imported.next()) && !is_repeat).then_some(ptr::from_ref(value)),
-                );
+                let is_listed = is_set(imported.next()) && !is_repeat;
+                found.extend(is_listed.then_some(ptr::from_ref(value)));
             });
         }
+        has_sent = has_sent || found.len() > before && is_sent(part.key);
     }
-    found
+    if has_sent { found } else { Vec::new() }
 }
 
-/// What is listed of a value, and the rest. An array that is in both gets nulls, so that no name changes.
-fn divide(
-    value: &Value,
-    listed: &mut Peekable<slice::Iter<'_, *const Value>>,
-) -> [Option<Value>; 2] {
+/// A copy without what is listed. An element of an array becomes null, so that no other is renamed.
+fn without(value: &Value, listed: &mut Peekable<slice::Iter<'_, *const Value>>) -> Option<Value> {
     if listed.next_if(|it| ptr::eq(**it, value)).is_some() {
-        [Some(value.clone()), None]
+        None
     } else if let Value::Object(members) = value {
-        let mut halves = [Object::new(), Object::new()];
-        for (key, member) in members {
-            for (half, part) in halves.iter_mut().zip(divide(member, listed)) {
-                half.extend(part.map(|it| (key.clone(), it)));
-            }
-        }
-        halves.map(|half| (!half.is_empty()).then_some(Value::Object(half)))
+        let left = members.iter().filter_map(|(key, it)| Some((key.clone(), without(it, listed)?)));
+        Some(left.collect::<Object>()).filter(|it| !it.is_empty()).map(Value::Object)
     } else if let Value::Array(items) = value {
-        let halves: (Vec<_>, Vec<_>) = items.iter().map(|it| divide(it, listed).into()).unzip();
-        <[Vec<Option<Value>>; 2]>::from(halves).map(|half| {
-            let has_any = half.iter().flatten().any(|it| *it != Value::Null);
-            has_any.then(|| {
-                Value::Array(half.into_iter().map(|it| it.unwrap_or(Value::Null)).collect())
-            })
-        })
+        let left: Vec<_> =
+            items.iter().map(|it| without(it, listed).unwrap_or(Value::Null)).collect();
+        left.iter().any(|it| *it != Value::Null).then_some(Value::Array(left))
     } else {
-        [None, Some(value.clone())]
+        Some(value.clone())
     }
 }
 
@@ -139,19 +134,21 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_with_repeated_and_new_readings_becomes_two() {
+    fn a_sample_with_repeated_and_new_readings_is_followed_by_its_rest() {
         let body = r#"[{"ts":1,"7":[1,2],"b":3,"f":4},{"ts":2,"b":5},{"b":6}]"#;
         for (has_tags, repeats, imported, expected) in [
-            (false, "011", "", r#"{"7":[1,2],"b":3,"f":4} -{"b":5} {"b":6}"#),
-            (false, "", "01,1", r#"-{"7":[null,2]} {"7":[1,null],"b":3,"f":4} -{"b":5} {"b":6}"#),
-            (false, "1", "001,1", r#"-{"7":[1,2],"b":3,"f":4} -{"b":5} {"b":6}"#),
-            (true, "01111", "", r#"-{"b":3,"f":4} {"7":[1,2]} -{"b":5} {"b":6}"#),
-            (true, "2000", "001", r#"-{"7":[1,2],"b":3,"f":4} {"b":5} {"b":6}"#),
+            (false, "011", "", r#"ALL -{"b":5} {"b":6}"#),
+            (false, "", "01,1", r#"-ALL {"7":[1,null],"b":3,"f":4} -{"b":5} {"b":6}"#),
+            (false, "1", "001,1", r#"-ALL -{"b":5} {"b":6}"#),
+            (true, "01111", "", r#"-ALL {"7":[1,2]} -{"b":5} {"b":6}"#),
+            (true, "2000", "001", r#"-ALL {"b":5} {"b":6}"#),
+            (true, "001", "", r#"ALL {"b":5} {"b":6}"#),
         ] {
             let all =
                 apply(read(body, has_tags), repeats, imported, &[Value::Text("f".to_owned())]);
             let show = |it: &Sample| "-".repeat(it.is_repeat.into()) + &render_value(&it.values);
             let shown: Vec<_> = all.iter().map(show).collect();
+            let expected = expected.replace("ALL", r#"{"7":[1,2],"b":3,"f":4}"#);
             assert_eq!(shown.join(" "), expected, "{repeats} {imported}");
         }
     }

@@ -50,10 +50,16 @@ impl Instance {
         }
         let newest = touching.clone().rfind(|timed| !is_aside(timed));
         let is_trusted = newest.is_none_or(|(newest, _)| self.judge(version, *newest, received));
+        let mut was_known = false;
         for timed @ (time, sample) in touching {
             let is_recent = || self.pause_ms(received) <= version.rule.stale_ms;
             // With a clock that stands still, a steady value looks like repeats. It counts once the clock is distrusted.
-            if sample.is_repeat && is_trusted && *time <= self.latest {
+            let is_known = sample.is_repeat && is_trusted && *time <= self.latest;
+            let follows_taken = !std::mem::replace(&mut was_known, is_known);
+            if sample.is_rest && follows_taken {
+                continue;
+            }
+            if is_known {
                 self.note_arrival(version, sample, arrival, steps);
             } else if is_aside(timed) && self.lag_s != 0 && is_recent() {
                 self.step(version, Some(sample), self.moment(version, received), is_replay, steps);

@@ -7,6 +7,7 @@ use crate::alarm::{Response, Step};
 use crate::event::Event;
 use crate::firmware::window::LocalTime;
 use crate::operations::{Decide, DeviceChange, Raise, Recorded, Verdict};
+use crate::readings::repeats::marks;
 use crate::readings::samples::{self, Envelope};
 use crate::rules::backtest::Sorted;
 use crate::rules::review::Review;
@@ -113,9 +114,14 @@ impl Shard {
 
     /// The device sends a body, which is received at this second.
     pub(super) fn send(&mut self, at: i64, body: &str) {
+        self.send_imported(at, body, "");
+    }
+
+    /// With the digits for the readings that an import has.
+    pub(super) fn send_imported(&mut self, at: i64, body: &str, imported: &str) {
         self.pass(at);
         let envelope = Envelope { received: time(at), ..Envelope::default() };
-        let mut samples = samples::of(body.as_bytes(), &envelope);
+        let mut samples = marks::apply(samples::of(body.as_bytes(), &envelope), "", imported, &[]);
         samples.sort_by_key(|sample| sample.time);
         self.messages.push((time(at), samples));
         let decisions = self.read(self.messages.len() - 1);

@@ -445,6 +445,7 @@ impl History for Device {
                 stated: None,
                 values,
                 is_repeat,
+                is_rest: false,
                 tags: None,
             }];
             look(
