@@ -144,6 +144,9 @@ mod tests {
                     }
                     for sample in &mut expected {
                         sample.values = nested(&path, sample.values.clone());
+                        if let Some(tags) = &mut sample.tags {
+                            tags.depth += path.len();
+                        }
                     }
                     let found = samples(&content, layout);
                     assert_eq!(found, expected, "{body} on {name} with {layout}");
