@@ -8,8 +8,8 @@ use drover_core::change::{Message, Refusal};
 use drover_core::ids::{DeviceId, FamilyHash, LogTime, ShardId};
 use drover_core::message::Source;
 use drover_core::readings::clock::times_in;
-use drover_core::readings::import::fingerprint;
-use drover_core::readings::repeats::marks::{imported_readings, name_hash};
+use drover_core::readings::import::{fingerprint, name_hash};
+use drover_core::readings::repeats::marks::imported_readings;
 use drover_core::readings::repeats::{
     Fingerprint, Guard, HighWaterMark, IMPORTED, PROPERTY, RESENT, SentSamples, Sought,
 };
@@ -30,10 +30,6 @@ use crate::wire::publication::topic;
 
 /// How often a search is repeated when other samples, sealing or retention have overtaken it.
 const ATTEMPTS_MAX: u32 = 32;
-/// Limit of the names that are looked for in rollups. A long key before a large array costs far more than its JSON.
-const NAME_BYTES_MAX: usize = 1 << 20;
-/// What a short name counts for that limit.
-const NAME_BYTES_MIN: usize = 32;
 
 /// A message, with the fingerprints of its samples.
 type Parsed<'a> = (Vec<Option<Fingerprint>>, Content, &'a mut Message);
@@ -332,7 +328,7 @@ fn find_elsewhere(
 }
 
 fn unknown_readings(all: &[Parsed<'_>], now: LogTime, known: &SentSamples) -> Unknown {
-    let (Unknown { mut readings, mut names }, mut bytes) = (Unknown::default(), 0);
+    let Unknown { mut readings, mut names } = Unknown::default();
     for (_, content, _) in all {
         for Candidate { sent, full, .. } in candidates(content, now, known).flatten() {
             let mut hashes = Vec::new();
@@ -346,12 +342,7 @@ fn unknown_readings(all: &[Parsed<'_>], now: LogTime, known: &SentSamples) -> Un
                 names.entry(time).or_default().extend(&hashes);
             }
             known.visit_unknown(&sent, topic(content).unwrap_or_default(), |name, value| {
-                let is_listed = readings.contains_key(name);
-                bytes += if is_listed { 0 } else { name.len().max(NAME_BYTES_MIN) };
-                if is_listed || bytes <= NAME_BYTES_MAX {
-                    let reading = (sent.time, fingerprint(value));
-                    readings.entry(name.to_owned()).or_default().push(reading);
-                }
+                readings.entry(name_hash(name)).or_default().push((sent.time, fingerprint(value)));
             });
         }
     }

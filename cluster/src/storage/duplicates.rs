@@ -9,9 +9,9 @@ use std::ops::{ControlFlow, Range};
 use drover_core::document::Value;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::message::{Source, StoredMessage};
-use drover_core::readings::import::{Times, fingerprint};
+use drover_core::readings::import::{Times, fingerprint, name_hash};
 use drover_core::readings::repeats::Sought;
-use drover_core::readings::repeats::marks::{Imported, name_hash};
+use drover_core::readings::repeats::marks::Imported;
 use drover_core::readings::rollup::DAY_MS;
 use drover_core::readings::visit;
 use minicbor::{Decode, Encode};
@@ -46,9 +46,9 @@ fn period_of(readings: &Times) -> Option<Range<LogTime>> {
 }
 
 pub(super) fn at_times(readings: &Times, is_wanted: impl Fn(LogTime) -> bool) -> Times {
-    let of_name = |(name, all): (&String, &Vec<(LogTime, u64)>)| {
+    let of_name = |(name, all): (&u64, &Vec<(LogTime, u64)>)| {
         let wanted: Vec<_> = all.iter().copied().filter(|(time, _)| is_wanted(*time)).collect();
-        (!wanted.is_empty()).then(|| (name.clone(), wanted))
+        (!wanted.is_empty()).then_some((*name, wanted))
     };
     readings.iter().filter_map(of_name).collect()
 }
@@ -100,7 +100,8 @@ impl Rolled {
 
     fn add(&mut self, wanted: &Times, rollups::Stored { midnight, day, .. }: &rollups::Stored) {
         self.is_partial |= day.has_others;
-        for (name, readings) in day.names().filter_map(|name| wanted.get_key_value(name)) {
+        for name in day.names() {
+            let Some((hash, readings)) = wanted.get_key_value(&name_hash(name)) else { continue };
             let hours = day.hours(name).unwrap_or_default();
             for hour in hours.buckets(*midnight, &(*midnight..midnight.plus_ms(DAY_MS)), |at| at) {
                 let Some(((first, last), value)) = hour.times.zip(hour.last) else { continue };
@@ -112,11 +113,11 @@ impl Rolled {
                     && earlier.last().is_none_or(|(time, _)| *time < last)
                     && !day.has_others
                 {
-                    self.last.entry(name.clone()).or_default().push((last, fingerprint(&value)));
+                    self.last.entry(*hash).or_default().push((last, fingerprint(&value)));
                     within = earlier;
                 }
                 if !within.is_empty() {
-                    self.doubtful.entry(name.clone()).or_default().extend(within);
+                    self.doubtful.entry(*hash).or_default().extend(within);
                 }
             }
         }
@@ -125,10 +126,11 @@ impl Rolled {
 
 /// The stored values at the names and times of `wanted`. Of several at one time, the wanted one is returned.
 pub(crate) fn find(subject: Subject<'_>, wanted: &Times) -> Result<Times, Error> {
-    type Found<'a> = BTreeMap<&'a String, BTreeMap<LogTime, u64>>;
+    type Found = BTreeMap<u64, BTreeMap<LogTime, u64>>;
     let times = wanted.values().flatten().map(|(time, _)| *time).collect();
-    let found = collect(subject, &SOURCES, times, |found: &mut Found<'_>, time, name, value| {
-        if let Some((name, times)) = wanted.get_key_value(name)
+    let found = collect(subject, &SOURCES, times, |found: &mut Found, time, name, value| {
+        let name = name_hash(name);
+        if let Some(times) = wanted.get(&name)
             && let Ok(place) = times.binary_search_by_key(&time, |it| it.0)
         {
             let value = fingerprint(value);
@@ -138,7 +140,7 @@ pub(crate) fn find(subject: Subject<'_>, wanted: &Times) -> Result<Times, Error>
             }
         }
     })?;
-    Ok(found.into_iter().map(|(name, times)| (name.clone(), Vec::from_iter(times))).collect())
+    Ok(found.into_iter().map(|(name, times)| (name, Vec::from_iter(times))).collect())
 }
 
 /// The imported values at some times, each with hashes of names.

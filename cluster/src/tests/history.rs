@@ -625,6 +625,21 @@ async fn no_hour_counts_a_sample_twice_whose_first_copy_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_rollups_of_deleted_messages_are_searched_for_any_number_of_names() {
+    let nodes = sealing_with(1, unmerged).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let ([first, _, last], file) = three_sealed_samples(&nodes).await;
+    delete_messages(cluster, file.name.shard).await;
+    let (session, _queue) = open(cluster, &pump).await;
+    let wide = format!(r#"{{"ts":{},"a":{:?}}}"#, first.get(), vec![1; 33_000]).replace(' ', "");
+    let wide = Content { body: wide.into(), ..Content::default() }.encode();
+    let offset = session.append(vec![wide, timed(last)]).await.expect("stored");
+    let page = cluster.read_stream(file.name.shard, offset, PAGE).await.expect("a page");
+    let counts: Vec<_> = page.messages.iter().map(|it| samples(it).len()).collect();
+    assert_eq!(counts, [1, 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_import_adds_nothing_that_the_rollups_of_deleted_messages_may_have() {
     let nodes = sealing_with(1, unmerged).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));

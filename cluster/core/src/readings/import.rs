@@ -9,7 +9,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 
 use super::{is_double, number, visit};
 use crate::document::Value;
-use crate::ids::LogTime;
+use crate::ids::{LogTime, stable_hash};
 use crate::json::{parse_value, render_value};
 use crate::query::{Path, Segment};
 
@@ -35,8 +35,13 @@ pub const CONFLICT: &str = "another value at this time";
 
 const DOUBT: &str = "only rollups around this time, which may count it already: to replace them, erase the device first";
 
-/// For each name, some times in ascending order, each with the [`fingerprint`] of its value.
-pub type Times = BTreeMap<String, Vec<(LogTime, u64)>>;
+/// For each [`name_hash`], some times in ascending order, each with the [`fingerprint`] of its value.
+pub type Times = BTreeMap<u64, Vec<(LogTime, u64)>>;
+
+/// Stands for the name of a reading. A long key before a large array gives far longer names than its JSON.
+pub fn name_hash(name: &str) -> u64 {
+    stable_hash(name.bytes())
+}
 
 /// Identifies the value of a reading. Exports change the spelling, so `1`, `1.0`, `"1"` and `true` are equal.
 pub fn fingerprint(value: &Value) -> u64 {
@@ -123,7 +128,7 @@ impl Samples {
     /// The readings that are new so far.
     pub fn times(&self) -> Times {
         let of_name = |(name, times): (&String, &BTreeMap<LogTime, (usize, u64)>)| {
-            (name.clone(), times.iter().map(|(time, (_, value))| (*time, *value)).collect())
+            (name_hash(name), times.iter().map(|(time, (_, value))| (*time, *value)).collect())
         };
         self.new.iter().filter(|(_, times)| !times.is_empty()).map(of_name).collect()
     }
@@ -151,8 +156,8 @@ impl Samples {
 
     /// `list` chooses a list of the row, by whether the values are equal.
     fn drop_into(&mut self, dropped: &Times, list: fn(&mut Row, bool) -> &mut Vec<String>) {
-        for (name, times) in dropped {
-            let Some(new) = self.new.get_mut(name) else { continue };
+        for (name, new) in &mut self.new {
+            let Some(times) = dropped.get(&name_hash(name)) else { continue };
             for (time, first_value) in times {
                 let Some((place, value)) = new.remove(time) else { continue };
                 let row = &mut self.rows[place];
@@ -276,7 +281,7 @@ mod tests {
         }
         let stored = [("cells[0]", 2, 3), ("[[a b]]", 2, 1), ("t", 3, 6), ("h", 2, 9)];
         let stored = stored.map(|(name, time, value)| {
-            (name.to_owned(), vec![(LogTime::new(time), fingerprint(&Value::Integer(value)))])
+            (name_hash(name), vec![(LogTime::new(time), fingerprint(&Value::Integer(value)))])
         });
         samples.drop_stored(&stored.into());
         let expected = r#"[{"ts":1,"values":{"t":7}},{"ts":1,"values":{"h":9}},
@@ -292,7 +297,7 @@ mod tests {
     fn a_doubtful_reading_is_refused_and_the_others_of_its_sample_stay() {
         let (mut samples, time) = (Samples::default(), LogTime::new(1));
         samples.add(time, r#"{"t":1,"h":2}"#.to_owned(), NOW).expect("it is valid");
-        samples.drop_doubtful(&[("t".to_owned(), vec![(time, 0)])].into());
+        samples.drop_doubtful(&[(name_hash("t"), vec![(time, 0)])].into());
         assert_eq!(samples.bodies(), [r#"[{"ts":1,"values":{"h":2}}]"#]);
         assert_eq!(samples.counts(), (1, 0));
         assert_eq!(samples.conflicts().collect::<Vec<_>>(), [(0, format!("t has {DOUBT}"))]);

@@ -111,6 +111,8 @@ pub struct Columns {
     /// The index of pandas. It is a reading unless it is the number of a row.
     pub index: Option<usize>,
     pub readings: Vec<Place>,
+    /// The first title that became a key because of its index.
+    pub first_key: Option<String>,
     /// The columns of `--text-column`, and declared strings.
     pub verbatim: Vec<usize>,
     /// The titles of the exporter's own columns.
@@ -200,7 +202,7 @@ impl Columns {
         let date = free.find(DATE);
         let text = value.and(free.find(&["text", "vValue"]));
         let quality = value.and(free.find(&["quality", "StatusCode", "Validity"]));
-        let readings = places(free.places.into_iter().zip(free.titles).collect())?;
+        let (readings, first_key) = places(free.places.into_iter().zip(free.titles).collect())?;
         let given = options.text_column.iter().filter_map(|name| find(&titles, &[name.as_str()]));
         let verbatim = given.chain(header.strings.iter().copied()).collect();
         Ok(Self {
@@ -214,6 +216,7 @@ impl Columns {
             quality,
             index,
             readings,
+            first_key,
             verbatim,
             left_out,
         })

@@ -24,8 +24,8 @@ pub struct Arrays {
     have_begun: BTreeMap<String, bool>,
     /// Those of a wide table. A longer array would be mostly nulls.
     columns: Option<usize>,
-    /// The first name that became a key although its array has begun.
-    pub cut: Option<String>,
+    /// The first name that became a key because of its index.
+    pub first_key: Option<String>,
 }
 
 impl Arrays {
@@ -37,16 +37,19 @@ impl Arrays {
     pub fn path(&mut self, name: &str) -> Vec<Segment> {
         let path = parsed(name);
         self.note_beginnings(&path);
+        self.path_or_key(name, path)
+    }
+
+    fn path_or_key(&mut self, name: &str, path: Vec<Segment>) -> Vec<Segment> {
         let is_key = |(array, index): (&[Segment], usize)| {
-            if !*self.have_begun.entry(written(array)).or_default() {
-                return true;
-            }
-            let is_cut = index > self.columns.unwrap_or(PADDED_MAX);
-            self.cut = self.cut.take().or_else(|| is_cut.then(|| name.to_owned()));
-            is_cut
+            !*self.have_begun.entry(written(array)).or_default()
+                || index > self.columns.unwrap_or(PADDED_MAX)
         };
-        let is_key = elements(&path).filter(|(_, index)| *index >= LARGE_INDEX).any(is_key);
-        if is_key { vec![Segment::Member(name.to_owned())] } else { path }
+        if !elements(&path).filter(|(_, index)| *index >= LARGE_INDEX).any(is_key) {
+            return path;
+        }
+        self.first_key.get_or_insert_with(|| name.to_owned());
+        vec![Segment::Member(name.to_owned())]
     }
 
     fn note_beginnings(&mut self, path: &[Segment]) {
@@ -111,25 +114,28 @@ pub struct Place {
 }
 
 /// Gives each column a place of its own. Beside `power`, the column `power.max` cannot be nested.
-pub fn places(columns: Vec<(usize, &str)>) -> Result<Vec<Place>, String> {
+///
+/// Also returns [`Arrays::first_key`].
+pub fn places(columns: Vec<(usize, &str)>) -> Result<(Vec<Place>, Option<String>), String> {
     let too_many = || Err("it has too many columns: split it".to_owned());
-    let mut bytes: usize = columns.iter().map(|(_, name)| parsed(name).len() * OBJECT_BYTES).sum();
-    if bytes > ROW_BYTES_MAX {
-        return too_many();
-    }
     let mut arrays = Arrays { columns: Some(columns.len()), ..Arrays::default() };
-    let (mut lengths, mut paths) = (BTreeMap::new(), Vec::new());
-    for (_, name) in &columns {
-        arrays.note_beginnings(&parsed(name));
-    }
+    let (mut bytes, mut lengths, mut paths) = (0, BTreeMap::new(), Vec::new());
     for (column, name) in columns {
-        let path = arrays.path(name);
-        for (array, index) in elements(&path) {
+        let path = parsed(name);
+        bytes += path.len() * OBJECT_BYTES;
+        if bytes > ROW_BYTES_MAX {
+            return too_many();
+        }
+        arrays.note_beginnings(&path);
+        paths.push((column, name, path));
+    }
+    for (_, name, path) in &mut paths {
+        *path = arrays.path_or_key(name, std::mem::take(path));
+        for (array, index) in elements(path) {
             let length = lengths.entry(written(array)).or_insert(0);
             bytes += index.saturating_sub(*length) * size_of::<Value>();
             *length = index.max(*length);
         }
-        paths.push((column, name, path));
     }
     if bytes > ROW_BYTES_MAX {
         return too_many();
@@ -144,7 +150,7 @@ pub fn places(columns: Vec<(usize, &str)>) -> Result<Vec<Place>, String> {
         places.push(Place { column, name_bytes: written(&path).len(), path, key });
     }
     places.sort_by_key(|place| place.column);
-    Ok(places)
+    Ok((places, arrays.first_key))
 }
 
 /// The JSON object with these values, each of which is JSON.

@@ -52,6 +52,7 @@ pub struct Table {
     /// The first unit of each device, name and column. Grafana writes `900 W` and then `1.2 kW`.
     units: BTreeMap<[String; 3], String>,
     arrays: Arrays,
+    has_noted_key: bool,
 }
 
 impl Table {
@@ -60,7 +61,8 @@ impl Table {
         times.format.clone_from(&options.time_format);
         let numbers =
             Numbers { decimal: options.decimal, has_kelvin: options.kelvin, ..Numbers::default() };
-        Self { times, numbers, units: BTreeMap::new(), arrays: Arrays::default() }
+        let (units, arrays) = Default::default();
+        Self { times, numbers, units, arrays, has_noted_key: false }
     }
 
     /// Adds each cell that can be a reading. The error describes all others.
@@ -82,6 +84,13 @@ impl Table {
             Err(id) => id.into(),
         };
         let prefix = self.name(columns, cells, batches)?;
+        if let Some(key) = columns.first_key.as_ref().or(self.arrays.first_key.as_ref())
+            && !std::mem::replace(&mut self.has_noted_key, true)
+        {
+            batches.note(&format!(
+                "the name {key} is read as one key, because of its large index: to fill an array, import JSON lines"
+            ));
+        }
         let name = written(&prefix);
         let series = (&*device, &*name);
         let (time, date) = self.time(columns, cells, series)?;
@@ -134,16 +143,11 @@ impl Table {
         batches: &mut Batches,
     ) -> Result<Vec<Segment>, String> {
         let parts = columns.names.iter().map(|column| cells[*column].text());
-        let (known_bytes, was_cut) = (self.arrays.bytes(), self.arrays.cut.is_some());
+        let known_bytes = self.arrays.bytes();
         let path = parts
             .filter(|part| !part.is_empty())
             .flat_map(|part| self.arrays.path(&part))
             .collect();
-        if let Some(name) = self.arrays.cut.as_ref().filter(|_| !was_cut) {
-            batches.note(&format!(
-                "{name} is imported as one key: import such long arrays as JSON lines"
-            ));
-        }
         batches.spend(self.arrays.bytes() - known_bytes)?;
         Ok(path)
     }

@@ -81,6 +81,26 @@ fn a_large_index_is_an_element_if_the_table_has_the_beginning_of_its_array() {
     assert_eq!((&*found.join(" "), broken), (expected, 0));
 }
 
+#[test]
+fn the_first_name_that_its_index_makes_a_key_is_reported() {
+    let options = Line::parse_from(["import", "--device", "a"]).options;
+    for (file, expected) in [
+        ("time,a[999]\n1700000000,1", None),
+        ("time,a[1000],b[1000]\n1700000000,1,1\n1700000001,1,1", Some("a[1000]")),
+        ("time,a[0],a[1000]\n1700000000,1,1", Some("a[1000]")),
+        ("time,name,value\n1700000000,a[0],1\n1700000000,a[1000],1", None),
+        ("time,name,value\n1700000000,a[1000],1\n1700000000,b[1000],1", Some("a[1000]")),
+        ("time,name,value\n1700000000,a[0],1\n1700000000,a[9000],1", Some("a[9000]")),
+    ] {
+        let counts = Arc::<Counts>::default();
+        let mut batches = Batches::new(Vec::new(), Arc::clone(&counts));
+        text_file::read(file.as_bytes(), &options, &mut batches).expect(file);
+        let notes = counts.notes();
+        let keys = notes.iter().filter_map(|it| it.split(' ').nth(2));
+        assert_eq!(keys.collect::<Vec<_>>(), Vec::from_iter(expected), "{file}");
+    }
+}
+
 fn pick<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())]
 }

@@ -5,19 +5,14 @@ use std::iter::Peekable;
 use std::str::Bytes;
 use std::{ptr, slice};
 
-use super::{Part, chained, parts};
+use super::{Part, parts};
 use crate::document::{Object, Value};
 use crate::ids::LogTime;
-use crate::readings::import::fingerprint;
+use crate::readings::import::{fingerprint, name_hash};
 use crate::readings::samples::{Sample, TimeSource};
 
 /// For a time and a [`name_hash`]: the [`fingerprint`] of the imported value.
 pub type Imported = BTreeMap<(LogTime, u64), u64>;
-
-/// Stands for the name of a reading. A long key before a large array gives far longer names than its JSON.
-pub fn name_hash(name: &str) -> u64 {
-    chained(0, name.as_bytes())
-}
 
 /// For each reading of a sample with its results: whether an import has it. `sent` lacks those results.
 pub fn imported_readings(sent: &Sample, full: &Sample, imported: &Imported) -> Vec<bool> {
