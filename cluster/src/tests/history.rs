@@ -557,7 +557,7 @@ async fn hourly_count(cluster: &Cluster, device: &DeviceId) -> Option<u64> {
 }
 
 /// Removes all messages of a shard, as retention does.
-async fn delete_messages(cluster: &Cluster, shard: ShardId) {
+pub(super) async fn delete_messages(cluster: &Cluster, shard: ShardId) {
     let stream = state::stream(&*cluster.shared.storage, shard).expect("readable");
     let retain = Retain { cuts: stream.cuts, before: stream.next, bytes: stream.bytes };
     cluster.ask_shard(shard, retain).await.expect("cut");

@@ -16,11 +16,12 @@ use parking_lot::Mutex;
 
 use super::emptied::revive;
 use super::feature_state::restored_from;
-use super::history::{paused_clock, until_sealed};
+use super::history::{delete_messages, paused_clock, until_sealed};
 use super::*;
 use crate::clock::Clock;
 use crate::consumers::{MakeSink, Routed, Sink, SinkError};
 use crate::features::event_hubs::Access;
+use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::storage::dead_letters::ERASED;
 use crate::storage::{Order, ScanLimit, Table, consumers, erasure};
 use crate::wire::message::{Content, samples};
@@ -246,6 +247,22 @@ impl Hub {
         Box::pin(self.check(History::whole(), SECRET)).await;
     }
 
+    /// Whether an hour of the pump is incomplete. Checks that an import still finds its reading, whose message may be deleted.
+    async fn has_incomplete_hour(&self) -> bool {
+        assert_eq!(Box::pin(self.send_and_import()).await, 0);
+        let mut page = None;
+        until("the hours are read", async || {
+            let (summary, devices) = (Summary::Hours, Some(vec![self.pump.clone()]));
+            let times = self.began.minus_ms(2 * DAY_MS)..self.began.plus_ms(DAY_MS);
+            let read = ReadSummary { summary, devices, names: None, times, place: None };
+            page = Box::pin(self.cluster().summary(self.shard, read)).await.ok();
+            page.is_some()
+        })
+        .await;
+        let entries = page.expect("it was waited for").entries;
+        entries.iter().any(|(_, entry)| matches!(entry, Entry::Incomplete(_)))
+    }
+
     /// Gives the last shard a group of its own.
     async fn split(&self) {
         let (cluster, at) = (self.cluster(), self.shard);
@@ -313,6 +330,24 @@ async fn history_and_readers_outlast_a_split_a_failover_an_outage_and_a_restore(
     Box::pin(hub.restore()).await;
     Box::pin(hub.check_unchanged()).await;
     assert!(hub.cluster().meta().is_some_and(|meta| meta.restore.is_some()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn losses_of_history_outlast_a_split_a_failover_an_outage_and_a_restore() {
+    let mut hub = Box::pin(Hub::start()).await;
+    Box::pin(until_sealed(&hub.nodes, hub.shard)).await;
+    Box::pin(delete_messages(hub.cluster(), hub.shard)).await;
+    assert!(!Box::pin(hub.has_incomplete_hour()).await);
+    Box::pin(hub.send(&hub.pump, &format!(r#"{{"ts":{},"t":3}}"#, hub.began.get()))).await;
+    assert!(Box::pin(hub.has_incomplete_hour()).await, "the rollups have another value");
+    Box::pin(hub.split()).await;
+    assert!(Box::pin(hub.has_incomplete_hour()).await, "after a split");
+    let former = Box::pin(hub.fail_over()).await;
+    assert!(Box::pin(hub.has_incomplete_hour()).await, "after a failover");
+    Box::pin(hub.lose_power(former)).await;
+    assert!(Box::pin(hub.has_incomplete_hour()).await, "after an outage");
+    Box::pin(hub.restore()).await;
+    assert!(Box::pin(hub.has_incomplete_hour()).await, "after a restore");
 }
 
 #[tokio::test(start_paused = true)]

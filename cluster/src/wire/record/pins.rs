@@ -1,7 +1,8 @@
 //! Pins the formats, so that no change of a type makes stored data unreadable or gives it another meaning.
 //!
 //! `pinned_bytes.txt` has encoded samples of each kind of record. `pinned_numbers.txt` has the number of every field, variant,
-//! operation and read. `UPDATE_PINS=1` adds missing lines. Edit a line only to follow a rename, and never delete one.
+//! operation and read, the types of their answers, and the public aliases in those types.
+//! `UPDATE_PINS=1` adds missing lines. Edit a line only to follow a rename, and never delete one.
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
@@ -210,7 +211,11 @@ fn numbers(source: &str) -> Vec<String> {
         let of_type = item.strip_prefix("struct ").or_else(|| item.strip_prefix("enum "));
         let attribute = text.strip_prefix("#[n(").or_else(|| text.strip_prefix("#[cbor(n("));
         let row = text.split_once(" => ").filter(|(number, _)| number.parse::<u32>().is_ok());
-        if of_type.is_some() || indentation == 0 && !text.is_empty() {
+        if item.starts_with("type ") && line.starts_with("pub") {
+            found.push(item.to_owned());
+        } else if item.starts_with("type Answer =") {
+            found.push(format!("{owner} {item}"));
+        } else if of_type.is_some() || indentation == 0 && !text.is_empty() {
             (owner, members) = (of_type.unwrap_or(text), indentation + 4);
         } else if let Some(attribute) = attribute {
             let (given, rest) = attribute.split_once(')').expect("a number in brackets");
@@ -236,11 +241,19 @@ fn numbers(source: &str) -> Vec<String> {
     found
 }
 
+fn drop_unused_aliases(lines: &mut BTreeSet<String>) {
+    let others = lines.iter().filter(|line| !line.starts_with("type "));
+    let types = others.filter_map(|line| Some(line.split_once([':', '(', '='])?.1));
+    let used: BTreeSet<_> = types.flat_map(names).collect();
+    lines.retain(|line| line.strip_prefix("type ").is_none_or(|it| used.contains(&names(it)[0])));
+}
+
 #[test]
 fn no_field_variant_operation_or_read_changes_its_number() {
     let (pins, mut found) = (Pins::read("pinned_numbers.txt"), BTreeSet::new());
     add_numbers(&package().join("core/src"), &mut found);
     add_numbers(&package().join("src"), &mut found);
+    drop_unused_aliases(&mut found);
     let gone: Vec<_> = pins.lines.iter().filter(|line| !found.remove(*line)).collect();
     assert!(gone.is_empty(), "stored data and older nodes still use these: {gone:#?}");
     pins.require(found.into_iter().collect());

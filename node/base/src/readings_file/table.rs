@@ -88,7 +88,7 @@ impl Table {
             && !std::mem::replace(&mut self.has_noted_key, true)
         {
             batches.note(&format!(
-                "the name {key} is read as one key, because of its large index: to fill an array, import JSON lines"
+                "the name {key} is read as one key, because of its large index: to fill an array, import JSON lines that have the array"
             ));
         }
         let name = written(&prefix);
