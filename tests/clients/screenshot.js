@@ -7,11 +7,10 @@ const fs = require('node:fs');
 const os = require('node:os');
 const path = require('node:path');
 const readline = require('node:readline');
-const { setTimeout: sleep } = require('node:timers/promises');
 const { launch, person } = require('./console/person');
 
-/** The demo runs in real time, and the shortest chart covers ten minutes. */
-const FILL_MS = 10 * 60_000;
+/** A cold room of the demo gets warm within two minutes. */
+const ALARM_MS = 5 * 60_000;
 
 async function signInLink(output) {
   for await (const line of readline.createInterface(output)) {
@@ -25,11 +24,9 @@ async function capture(browser, link, file) {
   const page = await person(browser, { url: new URL(link).origin }, { viewport: { width: 1520, height: 740 } });
   await page.goto(link);
   await page.settled();
-  await page.goto('about:blank');
-  console.log('Waiting ten minutes for the demo to fill its charts');
-  await sleep(FILL_MS);
+  console.log('Waiting for an alarm of the demo');
   await page.at('/?span=10m');
-  await page.getByRole('heading', { name: /^Goods/ }).waitFor({ timeout: FILL_MS });
+  await page.getByRole('heading', { name: /^Goods/ }).waitFor({ timeout: ALARM_MS });
   await page.settled();
   await page.screenshot({ path: file });
 }

@@ -35,7 +35,7 @@ use self::factory::Machine;
 pub use self::factory::{DEVICES, Part};
 use self::firmware::Offer;
 pub use self::firmware::upload_images;
-pub use self::history::{import_history, import_station};
+pub use self::history::Past;
 use self::link::{Link, Received};
 pub use self::rules::rules;
 use self::station::Oil;

@@ -21,6 +21,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 /// A hub started by `drover dev`, and its output until a device could connect.
+#[derive(Debug)]
 pub(crate) struct Hub {
     process: Child,
     said: String,
@@ -144,6 +145,20 @@ async fn fresh_deletes_a_hub_only_when_it_has_stopped() -> Result<()> {
     Ok(())
 }
 
+/// The charts of the demo have each of the last minutes, at the pace of its devices and not twice.
+async fn assert_demo_has_a_past(said: &str) -> Result<()> {
+    for reading in ["cold-room-3 temperature", "truck-8 trip.latitude", "oil-tank level"] {
+        let command = format!("readings {reading} --since 9m --every 1m --json");
+        let minutes = paste(said, "twins get", |line| line.replace("twins get device-1", &command));
+        let minutes = minutes.await?;
+        let count = |line| serde_json::from_str::<serde_json::Value>(line).ok()?["count"].as_u64();
+        let counts: Vec<_> = minutes.lines().filter_map(count).collect();
+        assert!(counts.iter().filter(|count| **count >= 10).count() >= 6, "{reading}: {minutes}");
+        assert!(counts.iter().all(|count| *count < 20), "{reading}: {minutes}");
+    }
+    Ok(())
+}
+
 #[needs("time")]
 #[tokio::test]
 async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() -> Result<()> {
@@ -151,6 +166,7 @@ async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() 
     let data = folder.path().join("hub");
     let mut hub = dev(&data, 32_200, &["--nodes", "3", "--demo"]).await?;
     let said = hub.said.clone();
+    assert_demo_has_a_past(&said).await?;
     drover_tests::until(
         "the thermometer to report",
         async || paste(&said, "twins get", |line| line.replace("device-1", "thermometer-1")).await,
@@ -162,7 +178,7 @@ async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() 
     let hours = drover_tests::until(
         "the history to be imported",
         async || paste(&said, "twins get", |line| line.replace("twins get device-1", week)).await,
-        |hours| hours.as_ref().is_ok_and(|hours| hours.matches("Z  4 ").count() >= 23),
+        |hours| hours.as_ref().is_ok_and(|hours| hours.matches("Z  2 ").count() >= 23),
     )
     .await?;
     assert!(hours.contains("°C"), "{hours}");
@@ -170,9 +186,10 @@ async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() 
     let device = fs::read_to_string(data.join("device-1.connection"))?;
     // The nodes notice that their parent was killed and stop; only then are their ports free.
     let again = drover_tests::until_ok("the hub to start again", async || {
-        dev(&data, 32_200, &["--nodes", "3"]).await.map(drop)
+        dev(&data, 32_200, &["--nodes", "3", "--demo"]).await
     });
-    again.await;
+    let again = again.await;
+    assert_demo_has_a_past(&again.said).await?;
     assert_eq!(fs::read_to_string(data.join("device-1.connection"))?, device, "the same device");
     Ok(())
 }
@@ -247,9 +264,9 @@ async fn dev_applies_the_environment_and_keeps_an_edited_file() -> Result<()> {
     let edited = fs::read_to_string(&file)?
         .replace(":32600", ":32620")
         // A folder from before AMQP lacks this key.
-        .replace("amqps = ", "# amqps = ")
+        .replace("listen.amqps = ", "# listen.amqps = ")
         .replace(":32602", ":32621")
-        .replace("sources = {}", "sources = { alarms = { age = '1day' } } # mine");
+        + "retention.sources = { alarms = { age = '1day' } } # mine\n";
     fs::write(&file, &edited)?;
     let grpc = [("DROVER_LISTEN__GRPC", "127.0.0.1:32622")];
     let hub = dev_with(folder.path(), 32_610, &[], &grpc).await?;
@@ -338,7 +355,11 @@ async fn a_mistyped_key_is_named_with_the_nearest_one_and_code_2() -> Result<()>
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("did you mean retention.age?"));
     let shown = programs::run(Command::new(program()?).args(["config", "show"])).await?;
-    fs::write(&file, shown)?;
+    // Each entry ends with its default as a comment.
+    let entries = shown.split("\n\n").filter_map(|entry| entry.lines().last()?.strip_prefix("# "));
+    let entries: Vec<_> = entries.collect();
+    assert!(entries.contains(&r#"listen.mqtt = "off""#), "{shown}");
+    fs::write(&file, entries.join("\n"))?;
     let output =
         programs::output(Command::new(program()?).args(["config", "check"]).arg(&file)).await?;
     let complaint = String::from_utf8_lossy(&output.stderr);

@@ -11,7 +11,7 @@ use super::firmware::{Flash, INITIAL, OLD};
 use super::readings;
 use super::signals::{
     BOILER, CAPPER, COLD_ROOM, CURTAIN, FLOW_METER, GAS, LABELLER, MAST, METER, OIL_PUMP, OIL_TANK,
-    PUMP, SCALE, Signal, TANK, TANKER, TRANSMITTER, TRUCK, rounded,
+    PUMP, SCALE, Signal, TANK, TANKER, TRANSMITTER, TRUCK, rounded, sawtooth,
 };
 use super::station::{Oil, Role, USUAL_SETPOINT};
 use super::trips::{self, EAST, HARBOUR, NORTH, Place, SOUTH};
@@ -21,6 +21,9 @@ const INTERVAL_S: u64 = 5;
 /// A cold room warms up by this part of the distance to the outside in a second, and cools down as fast.
 const WARMING: f64 = 0.004;
 const OUTSIDE: f64 = 21.0;
+const COOLANT: f64 = -5.25;
+/// In °C, on each side of a cold room's setpoint.
+const BAND: f64 = 2.0;
 /// The compressor that stops runs for so long.
 const TRIPS_AFTER: Duration = Duration::from_secs(40);
 
@@ -296,16 +299,23 @@ impl Machine {
             Habit::Station(role) => return self.oil.measure(role),
             Habit::Plain | Habit::Pumps | Habit::Drifts | Habit::Travels => {}
         }
-        let age = self.begun.elapsed().as_secs_f64();
-        let drift = if self.part.habit == Habit::Drifts { age / 1_800.0 } else { 0.0 };
         let now_ms = clock::unix_ms();
+        let mut values = self.swing(self.begun.elapsed().as_secs_f64(), now_ms);
+        if self.part.habit == Habit::Travels {
+            values["ts"] = json!(now_ms);
+        }
+        values
+    }
+
+    /// The readings of a device that only follows its signals, `age_s` after the demo began.
+    fn swing(&self, age_s: f64, at_ms: u64) -> Value {
+        let drift = if self.part.habit == Habit::Drifts { age_s / 1_800.0 } else { 0.0 };
         let readings = self.part.signals.iter().enumerate().map(|(place, signal)| {
-            let shift = drift + if place == 0 { self.shift() } else { 0.0 };
-            let live = if self.is_running { signal.live(age, self.phase) + shift } else { 0.0 };
-            (signal.name, rounded(signal.total(now_ms).unwrap_or(live)))
+            let shift = drift.max(0.0) + if place == 0 { self.shift() } else { 0.0 };
+            let live = if self.is_running { signal.live(age_s, self.phase) + shift } else { 0.0 };
+            (signal.name, rounded(signal.total(at_ms).unwrap_or(live)))
         });
-        let time = (self.part.habit == Habit::Travels).then(|| ("ts", json!(now_ms)));
-        readings.chain(time).chain(self.position(now_ms)).collect()
+        readings.chain(self.position(at_ms)).collect()
     }
 
     /// How far people have moved its setpoint.
@@ -317,8 +327,32 @@ impl Machine {
         Some(("trip", trips::position(self.part.trip?, at_ms)))
     }
 
-    /// The readings of a time before the demo began.
-    pub(super) fn remember(&self, at_ms: u64) -> Value {
+    /// The readings of a new machine, this long before it began. They lead up to its first live ones.
+    pub(super) fn shortly_before(&self, age_s: u32, at_ms: u64) -> Value {
+        let seconds = f64::from(age_s);
+        match self.part.habit {
+            Habit::Recorded => {
+                let all = &*readings::ALL;
+                json!({ "temperature": all[all.len() - 1 - age_s as usize % all.len()].fahrenheit })
+            }
+            Habit::Cooled | Habit::Trips => {
+                let usual = self.setpoint.unwrap_or_default();
+                let limits = [usual - BAND, usual + BAND];
+                let rates = [OUTSIDE - usual, usual - COOLANT].map(|distance| distance * WARMING);
+                // The room begins on its way down.
+                let left_s = (self.temperature - limits[0]) / rates[1];
+                let (temperature, _) = sawtooth(-left_s - seconds, limits, rates);
+                json!({ "temperature": rounded(temperature), "compressor": "on" })
+            }
+            Habit::Station(role) => with_pressure(role.before(seconds)),
+            Habit::Plain | Habit::Pumps | Habit::Drifts | Habit::Travels => {
+                self.swing(-seconds, at_ms)
+            }
+        }
+    }
+
+    /// The readings of a time that only the charts of days and weeks show.
+    pub(super) fn long_before(&self, at_ms: u64) -> Value {
         // The compressor that stops has done so for an hour every few days.
         let is_warm = self.part.habit == Habit::Trips && (at_ms / 3_600_000).is_multiple_of(67);
         let warming = if is_warm { 5.0 } else { 0.0 };
@@ -326,12 +360,7 @@ impl Machine {
             signal.total(at_ms).unwrap_or_else(|| signal.past(at_ms, self.phase) + warming)
         };
         let readings = self.part.signals.iter().map(|it| (it.name, rounded(value(it))));
-        let mut values: Value = readings.chain(self.position(at_ms)).collect();
-        // An import runs no formulas.
-        if let Some(ma) = values["ma"].as_f64() {
-            values["pressure"] = rounded((ma - 4.0) / 16.0 * 10.0);
-        }
-        values
+        with_pressure(readings.chain(self.position(at_ms)).collect())
     }
 
     /// Keeps measuring for this long without a connection.
@@ -345,13 +374,12 @@ impl Machine {
     }
 
     fn replay(&mut self) -> Value {
-        let all = readings::all();
-        let reading = all[self.recorded % all.len()];
+        let reading = readings::ALL[self.recorded % readings::ALL.len()];
         self.recorded += 1;
         json!({ "temperature": reading.fahrenheit, "recorded": reading.recorded })
     }
 
-    /// The compressor keeps the room within 2 °C of its setpoint, unless a command has switched it off.
+    /// The compressor keeps the room within [`BAND`] of its setpoint, unless a command has switched it off.
     fn cool(&mut self) -> Value {
         let seconds = self.measured.elapsed().as_secs_f64();
         self.measured = Instant::now();
@@ -359,10 +387,10 @@ impl Machine {
             self.is_on = false;
         }
         let excess = self.temperature - self.setpoint.unwrap_or_default();
-        if excess.abs() > 2.0 {
+        if excess.abs() > BAND {
             self.is_cooling = excess > 0.0;
         }
-        let target = if self.is_on && self.is_cooling { -OUTSIDE / 4.0 } else { OUTSIDE };
+        let target = if self.is_on && self.is_cooling { COOLANT } else { OUTSIDE };
         self.temperature += (target - self.temperature) * (WARMING * seconds).min(1.0);
         let compressor = if self.is_on { "on" } else { "off" };
         json!({ "temperature": rounded(self.temperature), "compressor": compressor })
@@ -409,6 +437,14 @@ impl Machine {
             }
         }
     }
+}
+
+/// Adds the result of the transmitter's formula, because an import runs no formulas.
+fn with_pressure(mut values: Value) -> Value {
+    if let Some(ma) = values["ma"].as_f64() {
+        values["pressure"] = rounded((ma - 4.0) / 16.0 * 10.0);
+    }
+    values
 }
 
 #[cfg(test)]
@@ -465,6 +501,20 @@ mod tests {
         truck.stay_away(Duration::from_secs(90)).await;
         assert_eq!(truck.backlog.len(), 18);
         assert!(truck.backlog.iter().all(|it| it["ts"].is_u64() && it["temperature"].is_number()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_past_of_each_device_ends_where_its_live_readings_begin() {
+        for (number, part) in DEVICES.iter().enumerate() {
+            let mut machine = Machine::new(part, number);
+            let past = machine.shortly_before(0, clock::unix_ms());
+            let live = machine.measure();
+            for signal in part.signals {
+                let [past, live] =
+                    [&past, &live].map(|values| values[signal.name].as_f64().expect("a number"));
+                assert!((past - live).abs() < 0.5, "{} {}: {past}, {live}", part.id, signal.name);
+            }
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! 8,759 hourly temperatures of Seattle in 2010, from NOAA's climate data.
 
+use std::sync::LazyLock;
+
 /// One recorded temperature.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Reading {
@@ -10,9 +12,8 @@ pub(super) struct Reading {
 
 const CSV: &str = include_str!("../../../../tests/data/seattle-temps.csv");
 
-pub(super) fn all() -> Vec<Reading> {
-    CSV.lines().skip(1).filter_map(parse).collect()
-}
+pub(super) static ALL: LazyLock<Vec<Reading>> =
+    LazyLock::new(|| CSV.lines().skip(1).filter_map(parse).collect());
 
 fn parse(line: &'static str) -> Option<Reading> {
     let (recorded, fahrenheit) = line.split_once(',')?;
@@ -25,8 +26,7 @@ mod tests {
 
     #[test]
     fn every_line_of_the_data_is_a_reading() {
-        let readings = all();
-        assert_eq!(readings.len(), 8_759);
-        assert_eq!(readings[0], Reading { recorded: "2010/01/01 00:00", fahrenheit: 39.4 });
+        assert_eq!(ALL.len(), 8_759);
+        assert_eq!(ALL[0], Reading { recorded: "2010/01/01 00:00", fahrenheit: 39.4 });
     }
 }

@@ -77,13 +77,13 @@ impl Signal {
         json!({ "label": label, "unit": unit, "decimals": decimals, "counter": is_counter })
     }
 
-    /// The value after the demo has run for this long. It swings fast, so that a viewer sees it move.
+    /// The value after the demo has run for this long, or before it if that is negative. It swings fast, so that a viewer sees it move.
     pub(super) fn live(&self, age_s: f64, phase: f64) -> f64 {
         let turn = TAU * (age_s / self.period + phase);
         self.middle + self.swing * (0.8 * turn.sin() + 0.2 * (turn * 7.3).sin())
     }
 
-    /// The value at a time before the demo began. It follows the days, so that a chart of weeks has a shape.
+    /// The value at a time long before the demo began. It follows the days, so that a chart of weeks has a shape.
     pub(super) fn past(&self, at_ms: u64, phase: f64) -> f64 {
         let wave = |period: f64| (TAU * (seconds(at_ms) / period + phase)).sin();
         let waves = 0.55 * wave(86_400.0) + 0.3 * wave(460_000.0) + 0.15 * wave(self.period * 1.13);
@@ -101,6 +101,15 @@ impl Signal {
 #[expect(clippy::cast_precision_loss, reason = "a time has fewer than 52 bits")]
 fn seconds(at_ms: u64) -> f64 {
     at_ms.saturating_sub(INSTALLED_MS) as f64 / 1_000.0
+}
+
+/// The course of a value that a controller switches between two limits. It moves `up` or `down` each second.
+/// Returns the value `age_s` after it left the lower limit, and whether it rises.
+pub(super) fn sawtooth(age_s: f64, [low, high]: [f64; 2], [up, down]: [f64; 2]) -> (f64, bool) {
+    let (rising_s, falling_s) = ((high - low) / up, (high - low) / down);
+    let age_s = age_s.rem_euclid(rising_s + falling_s);
+    let is_rising = age_s < rising_s;
+    (if is_rising { low + up * age_s } else { high - down * (age_s - rising_s) }, is_rising)
 }
 
 pub(super) fn rounded(value: f64) -> Value {

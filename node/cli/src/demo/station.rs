@@ -6,13 +6,16 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::signals::rounded;
+use super::signals::{rounded, sawtooth};
 
 /// In m³/h.
 pub(super) const USUAL_SETPOINT: f64 = 300.0;
 const OUTFLOW: f64 = 150.0;
 /// The level rises by this many per cent in a second for each m³/h. So the pump stops about every five minutes.
 const RISE: f64 = 0.001;
+const FIRST_LEVEL: f64 = 80.0;
+/// The levels at which the rule starts and stops the pump.
+const LEVELS: [f64; 2] = [70.0, 90.0];
 
 /// What a device measures at the station.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +48,7 @@ impl Filling {
 
 impl Oil {
     pub(super) fn new() -> Self {
-        let filling = Filling { since: Instant::now(), level: 80.0, inflow: USUAL_SETPOINT };
+        let filling = Filling { since: Instant::now(), level: FIRST_LEVEL, inflow: USUAL_SETPOINT };
         Self(Arc::new(watch::Sender::new(filling)))
     }
 
@@ -57,19 +60,30 @@ impl Oil {
 
     pub(super) fn measure(&self, role: Role) -> Value {
         let filling = *self.0.borrow();
-        let (level, inflow) = (filling.level_now(), filling.inflow);
-        let (name, value) = match role {
-            Role::Tank => ("level", level),
-            Role::Pump => ("flow", inflow),
-            Role::Transmitter => ("ma", 4.0 + level / 50.0 + inflow / 45.0),
-            Role::Inflow => ("rate", inflow),
-            Role::Outflow => ("rate", if level > 0.0 { OUTFLOW } else { inflow }),
-        };
-        json!({ name: rounded(value) })
+        role.reading(filling.level_now(), filling.inflow)
     }
 }
 
 impl Role {
+    /// Its reading this long before the demo began, when the rule stopped and started the pump as it does later.
+    pub(super) fn before(self, seconds: f64) -> Value {
+        let rates = [(USUAL_SETPOINT - OUTFLOW) * RISE, OUTFLOW * RISE];
+        let filling_s = (FIRST_LEVEL - LEVELS[0]) / rates[0];
+        let (level, is_pumping) = sawtooth(filling_s - seconds, LEVELS, rates);
+        self.reading(level, if is_pumping { USUAL_SETPOINT } else { 0.0 })
+    }
+
+    fn reading(self, level: f64, inflow: f64) -> Value {
+        let (name, value) = match self {
+            Self::Tank => ("level", level),
+            Self::Pump => ("flow", inflow),
+            Self::Transmitter => ("ma", 4.0 + level / 50.0 + inflow / 45.0),
+            Self::Inflow => ("rate", inflow),
+            Self::Outflow => ("rate", if level > 0.0 { OUTFLOW } else { inflow }),
+        };
+        json!({ name: rounded(value) })
+    }
+
     /// Adds its formula or its model to the document of its device type.
     pub(super) fn describe(self, document: &mut Value) {
         match self {

@@ -9,6 +9,7 @@ mod emulator;
 mod files;
 mod first_device;
 mod layout;
+mod network;
 mod ports;
 mod settings;
 mod welcome;
@@ -54,6 +55,9 @@ pub(super) struct Arguments {
     /// Use consecutive ports from this one on (eight a node) instead of the usual ones.
     #[arg(long, value_name = "PORT")]
     ports: Option<u16>,
+    /// Accept devices and clients from other machines, at this name or IPv4 address [default: this machine's address].
+    #[arg(long, value_name = "HOST", num_args = 0..=1, default_missing_value = "")]
+    network: Option<String>,
     /// Write certificates and configurations, but start no node.
     #[arg(long)]
     prepare: bool,
@@ -76,6 +80,7 @@ pub(super) fn call(arguments: Arguments) -> Result<(), Failure> {
         Some(folder) => folder.clone(),
         None => usual_folder()?,
     };
+    let public_host = arguments.network.as_deref().map(network::host).transpose()?;
     if arguments.fresh {
         delete(&folder)?;
     }
@@ -85,7 +90,7 @@ pub(super) fn call(arguments: Arguments) -> Result<(), Failure> {
     let ports = arguments.ports.map_or(usual, Ports::From);
     // Opening the layout renews certificates and settings, which the build that wrote the folder may not understand.
     store::check_format(&folder.join("node-1/data"))?;
-    let layout = Layout::open(&folder, arguments.nodes, ports, &overrides)?;
+    let layout = Layout::open(&folder, arguments.nodes, ports, public_host.as_deref(), &overrides)?;
     observability::start_logging(&layout.nodes[0].config.log).map_err(Failure::Usage)?;
     layout.nodes.iter().try_for_each(|node| store::prepare(&node.config))?;
     if arguments.prepare {
@@ -102,7 +107,7 @@ pub(crate) async fn embed(
     overrides: &Sources,
     stop: CancellationToken,
 ) -> Result<(tokio::task::JoinHandle<()>, String)> {
-    let layout = Layout::open(folder, 1, Ports::From(ports), overrides)?;
+    let layout = Layout::open(folder, 1, Ports::From(ports), None, overrides)?;
     let running = run_here(layout.nodes[0].config.clone(), stop);
     let node = tokio::spawn(async { running.await.expect("the node does not fail") });
     NewHub::set_up(&layout, 1, 0).await?;
@@ -202,23 +207,21 @@ async fn greet(
         let hub = NewHub::set_up(&layout, arguments.shards, arguments.groups).await?;
         let device = hub.device(&layout, DEVICE).await?;
         // The first device stays free: the lines that a user pastes connect as it.
-        let devices = if arguments.demo {
+        let factory = if arguments.demo {
             let devices = hub.factory().await?;
-            if let Err(failure) = Box::pin(demo::import_station(&layout.folder)).await {
-                tracing::warn!("the assets of the demo have no past: {failure}");
-            }
+            let past = Box::pin(demo::Past::import_recent(&layout.folder)).await;
             hub.definitions(&layout).await?;
-            devices
+            Some(Factory { devices, past })
         } else {
-            Vec::new()
+            None
         };
-        anyhow::Ok((hub, device, devices))
+        anyhow::Ok((hub, device, factory))
     };
     let Some(set_up) = stop.run_until_cancelled(set_up).await else {
         let Some(program) = arguments.command.first() else { return Ok(()) };
         return Err(Failure::Failed(format!("the hub stopped before {program} had run")));
     };
-    let (hub, device, devices) = set_up?;
+    let (hub, device, factory) = set_up?;
     let write = || Environment::write(&layout, &hub.admin, device);
     let environment = arguments.emulator.then(write).transpose()?;
     let in_front = async {
@@ -230,24 +233,30 @@ async fn greet(
         stop.cancel();
         ended
     };
-    tokio::try_join!(in_front, run_demo(devices, &layout, &stop))?;
+    tokio::try_join!(in_front, run_demo(factory, &layout, &stop))?;
     Ok(())
 }
 
-async fn run_demo(
+/// The demo, when it is ready to run.
+struct Factory {
     devices: Vec<(&'static demo::Part, Key)>,
+    past: Result<demo::Past, Failure>,
+}
+
+async fn run_demo(
+    factory: Option<Factory>,
     layout: &Layout,
     stop: &CancellationToken,
 ) -> Result<()> {
-    if !devices.is_empty() {
-        // The images and the history are uploaded while the devices connect, so they do not delay the start.
+    if let Some(Factory { devices, past }) = factory {
+        // The images and the earlier history are uploaded while the devices connect, so they do not delay the start.
         let images = stop.run_until_cancelled(async {
             if let Err(failure) = Box::pin(demo::upload_images(&layout.folder)).await {
                 tracing::warn!("the demo has no firmware images: {failure}");
             }
         });
         let history = stop.run_until_cancelled(async {
-            if let Err(failure) = Box::pin(demo::import_history(&layout.folder)).await {
+            if let Err(failure) = Box::pin(async { past?.import_earlier().await }).await {
                 tracing::warn!("the demo has no history: {failure}");
             }
         });
@@ -260,7 +269,7 @@ fn demo_hub(layout: &Layout) -> Result<demo::Hub> {
     let addresses = layout.nodes.iter().filter_map(|node| node.config.listen.mqtts.address());
     Ok(demo::Hub {
         host_name: "localhost".to_owned(),
-        addresses: addresses.collect(),
+        addresses: addresses.map(network::local).collect(),
         tls: drover_base::tls::trust::client_config(Some(&layout.trusted()?))
             .map_err(anyhow::Error::msg)?,
     })
