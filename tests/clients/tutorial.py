@@ -42,7 +42,7 @@ def follow(shell, folder, page, selected):
     for only, language, code, expected in blocks:
         if language in ("python", "ts"):
             Path(folder, code.split()[1]).write_text(code, encoding="utf-8")
-        elif not only or only in selected:
+        elif language == "sh" and (not only or only in selected):
             print(f"$ {code}", end="", flush=True)
             if only == "checkout":
                 code = f'cd "{CHECKOUT}"\n{code}cd "{folder}"\n'
@@ -61,9 +61,12 @@ def main():
     parser.add_argument("--offline", action="store_true", help="use the SDK of this Python instead of installing it")
     parser.add_argument("--port", type=int, help="redirect the SDK from 8883 to this port; needs --offline")
     parser.add_argument("--https", type=int, default=8443, help="the hub's HTTPS port")
+    parser.add_argument("--replace", nargs=2, action="append", default=[], metavar=("OLD", "NEW"), help="another port or folder")
     parser.add_argument("--clients", metavar="NODE_MODULES", help="also run the blocks for generated clients, with these packages")
     arguments = parser.parse_args()
     page = (CHECKOUT / arguments.page).read_text(encoding="utf-8").replace("localhost:8443", f"localhost:{arguments.https}")
+    for old, new in arguments.replace:
+        page = page.replace(old, new)
     with tempfile.TemporaryDirectory() as folder:
         if arguments.offline:
             os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
