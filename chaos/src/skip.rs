@@ -25,6 +25,7 @@ static DECLARED: Mutex<Vec<&str>> = Mutex::new(Vec::new());
 /// | `python:NAME` | this package of a requirements file in `tests/clients` |
 /// | `debian-python:NAME` | this module of Debian's Python |
 /// | `seaweedfs` | this server of S3, from conda-forge |
+/// | `grpcurl` | this client of gRPC, from conda-forge |
 /// | `file:PATH` | this file |
 /// | `fuse`, `namespaces` | the right to mount with FUSE, or to create user, mount and network namespaces |
 /// | `time` | a long run that is not the main path of a feature |
@@ -55,6 +56,7 @@ fn obstacle(need: &str) -> Option<String> {
         ("python", package) => has_python_package(package),
         ("debian-python", module) => succeeds(DEBIAN_PYTHON, &["-c", &format!("import {module}")]),
         ("seaweedfs", _) => clients(need, "seaweedfs/bin/weed").join("seaweedfs/bin/weed").exists(),
+        ("grpcurl", _) => clients(need, "grpcurl/bin/grpcurl").join("grpcurl/bin/grpcurl").exists(),
         ("file", path) => Path::new(path).exists(),
         ("libfaketime", _) => faketime::library().is_some(),
         ("postgres", _) => postgres::program(need).is_ok(),

@@ -21,7 +21,10 @@ use drover_proto::admin::definitions_client::DefinitionsClient;
 use drover_proto::admin::twins_client::TwinsClient;
 use drover_proto::admin::{Call, ClusterStatus, GetStatusRequest, Paged, StreamCall};
 use http::uri::PathAndQuery;
+use prost::Message;
+use prost::bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::client::Grpc;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -157,8 +160,14 @@ impl Client {
 
     /// The same for a request with its own deadline, or none.
     pub(crate) async fn send<R: Call>(&self, request: Request<R>) -> Result<R::Response, Status> {
-        let path = PathAndQuery::from_static(R::PATH);
-        Ok(self.ready().await?.unary(request, path, ProstCodec::default()).await?.into_inner())
+        let response = self.unary(R::PATH, request.map(|it| it.encode_to_vec())).await?;
+        Message::decode(response).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    /// Takes and returns encoded messages, so that tonic's client is compiled once, and not for each method.
+    async fn unary(&self, path: &'static str, request: Request<Vec<u8>>) -> Result<Bytes, Status> {
+        let path = PathAndQuery::from_static(path);
+        Ok(self.ready().await?.unary(request, path, Encoded).await?.into_inner())
     }
 
     pub(crate) async fn stream<R: StreamCall>(
@@ -232,6 +241,43 @@ impl Client {
     }
 }
 
+/// The codec of messages that the caller encodes and decodes.
+struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Vec<u8>;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Encoded {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+    }
+}
+
 /// Reads a list page by page.
 pub(crate) struct Pages<'a, R> {
     client: &'a Client,
@@ -268,8 +314,8 @@ impl HubArguments {
             ));
         };
         let host = connection.host_name.clone();
-        let of_host = [endpoint_of(&self.with_port_of_profile(&host))];
-        let endpoints = if self.endpoints.is_empty() { &of_host[..] } else { &self.endpoints };
+        let of_host = self.endpoints_of(&host);
+        let endpoints = if self.endpoints.is_empty() { &of_host } else { &self.endpoints };
         let (policy, key) = (policy.clone(), connection.key.clone());
         self.connect(endpoints, Credential::Policy { host, policy, key })
     }
@@ -298,7 +344,7 @@ impl HubArguments {
         if endpoints.is_empty() {
             let advice = "name the hub, such as --endpoint https://hub.example:7443";
             let known = self.connection_string().map_err(|_| Failure::Usage(advice.to_owned()))?;
-            endpoints.push(endpoint_of(&self.with_port_of_profile(&known.host_name)));
+            endpoints = self.endpoints_of(&known.host_name);
         }
         let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
         let (ca, profile) = (self.ca.clone().map(absolute), self.profile().map(absolute));
@@ -417,6 +463,14 @@ impl HubArguments {
         saved.is_none_or(|saved| host_in(&saved) == given)
     }
 
+    /// The URLs of the API for the host of the connection string. The profile of a development cluster lists all its nodes.
+    fn endpoints_of(&self, host: &str) -> Vec<String> {
+        match self.profile_file("endpoints").and_then(|file| user_input::read_text(&file).ok()) {
+            Some(listed) => listed.lines().map(str::to_owned).collect(),
+            None => vec![endpoint_of(&self.with_port_of_profile(host))],
+        }
+    }
+
     /// `drover policies connection-string` prints no port. If `--profile` has the same host, its port is meant.
     fn with_port_of_profile(&self, host: &str) -> String {
         let saved = self.profile.as_ref().and_then(|_| self.saved_connection_string().ok());
@@ -492,6 +546,22 @@ mod tests {
     fn a_host_name_is_an_endpoint_at_the_usual_port_unless_it_has_one() {
         assert_eq!(endpoint_of("hub.example"), "https://hub.example:7443");
         assert_eq!(endpoint_of("localhost:7453"), "https://localhost:7453");
+    }
+
+    #[test]
+    fn the_nodes_that_a_profile_lists_are_tried_only_for_its_own_hub() {
+        const KEY: &str = "SharedAccessKeyName=p;SharedAccessKey=MDEyMzQ1Njc4OWFiY2RlZg==";
+        let folder = tempfile::tempdir().expect("it can be created");
+        let saved = format!("HostName=a:1;{KEY}");
+        for (name, text) in
+            [("admin.connection", &*saved), ("endpoints", "https://a:1\nhttps://a:2\n")]
+        {
+            std::fs::write(folder.path().join(name), text).expect("it can be written");
+        }
+        let own = HubArguments::of_profile(folder.path());
+        assert_eq!(own.endpoints_of("a:1"), ["https://a:1", "https://a:2"]);
+        let other = HubArguments { connection_string: Some(format!("HostName=b;{KEY}")), ..own };
+        assert_eq!(other.endpoints_of("b"), ["https://b:7443"]);
     }
 
     #[test]

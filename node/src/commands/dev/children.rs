@@ -2,10 +2,11 @@
 //!
 //! A child stops when its standard input is closed, so it also stops if this process is killed.
 
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use drover_base::tls::authority::write_secret;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -15,28 +16,36 @@ use super::layout::DevNode;
 
 /// Pause before a restart, so that a port in use or a full disk does not cause a busy loop.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// A killed node of a cluster stays away for this long, so that a person can see the others take over.
+const FAILOVER_PAUSE: Duration = Duration::from_secs(30);
 /// After this many deaths a node counts as broken and is not restarted again.
 const RESTARTS_MAX: u32 = 10;
 
-/// Runs one node until `stop`, and restarts it when it dies.
+/// Runs one node until `stop`, and restarts it when it dies. The file `pid` in its folder has its process id while it runs.
 pub(super) async fn keep_running(node: DevNode, stop: CancellationToken) -> Result<()> {
+    let pid_file = node.file.with_file_name("pid");
     for _ in 0..RESTARTS_MAX {
         let mut child = start(&node)?;
         // Taken out of the child: `wait` would close it, and the node would stop.
         let input = child.stdin.take();
         if let Some(process) = child.id() {
             eprintln!("node {} is process {process}", node.number);
+            write_secret(&pid_file, &format!("{process}\n"))?;
         }
         tokio::spawn(prefix_lines(node.number, child.stdout.take(), stop.clone()));
         tokio::spawn(prefix_lines(node.number, child.stderr.take(), stop.clone()));
-        tokio::select! {
-            () = stop.cancelled() => {
-                drop(input);
-                return end(child, &node).await;
-            }
-            status = child.wait() => report(&node, status?),
-        }
-        if stop.run_until_cancelled(sleep(RESTART_PAUSE)).await.is_none() {
+        let status = stop.run_until_cancelled(child.wait()).await;
+        // Another process may get the id.
+        std::fs::remove_file(&pid_file).ok();
+        let Some(status) = status.transpose()? else {
+            drop(input);
+            return end(child, &node).await;
+        };
+        let has_failed = status.code().is_some_and(|code| code != 0);
+        let is_alone = node.config.peers.len() < 2;
+        let pause = if has_failed || is_alone { RESTART_PAUSE } else { FAILOVER_PAUSE };
+        eprintln!("node {} ended ({status}); it starts again in {pause:?}", node.number);
+        if stop.run_until_cancelled(sleep(pause)).await.is_none() {
             return Ok(());
         }
     }
@@ -58,10 +67,6 @@ fn start(node: &DevNode) -> Result<Child> {
         .kill_on_drop(true)
         .spawn()
         .context("cannot start a node")
-}
-
-fn report(node: &DevNode, status: ExitStatus) {
-    eprintln!("node {} ended ({status}); it is started again", node.number);
 }
 
 /// Waits for a node that was told to stop, and kills it if it takes too long.

@@ -19,6 +19,7 @@ use drover_base::{clock, credentials};
 use drover_cli::{console, demo};
 use drover_core::definitions::OWNER;
 use drover_core::device::Key;
+use drover_edge::origin::https_url;
 use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::cluster_client::ClusterClient;
 use drover_proto::admin::definitions_client::DefinitionsClient;
@@ -70,6 +71,11 @@ impl NewHub {
         };
         // Saved before the cluster gets the key: a start that breaks off in between must not lose it.
         save(&layout.connection_file("admin"), &admin)?;
+        if layout.nodes.len() > 1 {
+            let ports = layout.nodes.iter().map(|node| node.config.listen.grpc.port());
+            let urls: Vec<_> = ports.map(|port| format!("https://localhost:{port}\n")).collect();
+            write_secret(&layout.folder.join("endpoints"), &urls.concat())?;
+        }
         initialize(layout, &channel, &admin.key, shard_count, groups).await?;
         Ok(Self { channel, admin })
     }
@@ -113,8 +119,8 @@ impl NewHub {
     /// A link that opens the console as the administrator, once.
     pub(super) fn console(&self, layout: &Layout) -> Result<Option<String>> {
         let first = layout.nodes.first().context("a hub has at least one node")?;
-        let Some(https) = first.config.listen.https.address() else { return Ok(None) };
-        let link = console::link(&self.admin, https.port(), LINK_LIFE);
+        let Some(port) = first.config.public_https_port() else { return Ok(None) };
+        let link = console::link(&self.admin, &https_url(&layout.host(), port), LINK_LIFE);
         link.map(Some).map_err(|failure| anyhow!("no link to the console: {failure}"))
     }
 
@@ -123,7 +129,7 @@ impl NewHub {
         let device =
             find_or_create(&self.channel, &self.admin, id, <[String; 2]>::default()).await?;
         let connection = ConnectionString {
-            host_name: "localhost".to_owned(),
+            host_name: layout.host(),
             key: primary_key(&device)?,
             subject: Subject::Device(device.id.parse().context("the hub sent an invalid id")?),
         };

@@ -5,10 +5,11 @@
 //! server.pem server.key  the certificate of all nodes for devices and API clients
 //! node-1-0.pem …         the certificate of a node for its peers
 //! admin.connection       connection string of a policy with all permissions
+//! endpoints              the URLs of the API at all nodes of a cluster, which commands try in turn
 //! DEVICE.connection      connection string of the first device
 //! encryption.key         the key that encrypts the secrets of all nodes, and backups
 //! emulator.env           variables for the clients of --emulator, which name ca-bundle.pem
-//! node-1/                node.toml and the node's data
+//! node-1/                node.toml, the node's data, and its pid if it is a child process
 //! files/                 files that devices have uploaded
 //! ```
 
@@ -25,13 +26,13 @@ use drover_cli::output::counted;
 use drover_core::ids::NodeId;
 use url::Url;
 
-use super::emulator;
 use super::ports::Ports;
 use super::settings::{EDITABLE, Settings};
+use super::{emulator, network};
 use crate::run;
 
 /// rustls warns of each SDK that sends the address 127.0.0.1 as its server name.
-const LOG_FILTER: &str = "warn,openraft=off,rumqttd=off,rustls=error";
+const LOG_FILTER: &str = "warn,openraft=error,rumqttd=off,rustls=error";
 
 /// The time zone of this machine, by its IANA name.
 fn time_zone_here() -> String {
@@ -58,19 +59,28 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Creates missing files and new certificates. `overrides` and the environment apply to every node.
+    ///
+    /// `public_host`: the name by which other machines reach the hub. `None`: it listens only on loopback.
     pub(super) fn open(
         folder: &Path,
         count: u16,
         ports: Ports,
+        public_host: Option<&str>,
         overrides: &Sources,
     ) -> Result<Self> {
         make_private_folder(folder).context("cannot make a folder")?;
         let found = folder.canonicalize();
         let folder = found.with_context(|| format!("cannot use {}", folder.display()))?;
-        Self::fill(folder, count, ports, overrides)
+        Self::fill(folder, count, ports, public_host, overrides)
     }
 
-    fn fill(folder: PathBuf, count: u16, ports: Ports, overrides: &Sources) -> Result<Self> {
+    fn fill(
+        folder: PathBuf,
+        count: u16,
+        ports: Ports,
+        public_host: Option<&str>,
+        overrides: &Sources,
+    ) -> Result<Self> {
         refuse_another_size(&folder, count)?;
         // A development machine seldom allows the usual limits, and seldom needs them.
         let limits = run::limits_here()?;
@@ -88,7 +98,7 @@ impl Layout {
         for (number, own) in &listeners {
             let home = folder.join(format!("node-{number}"));
             let peer = authority.issue_node(NodeId::new((*number).into(), 0))?;
-            let config = Config {
+            let mut config = Config {
                 node: Node {
                     number: (*number).into(),
                     data: home.join("data"),
@@ -105,6 +115,9 @@ impl Layout {
                 uploads: Uploads { url: files.to_string(), ..Uploads::default() },
                 ..Config::default()
             };
+            if let Some(host) = public_host {
+                network::open(&mut config, host);
+            }
             let settings = Settings::read(&home, &config.fit_to_memory())?;
             let config = overrides.load_text(&settings.merged).map_err(|error| {
                 anyhow!(
@@ -118,11 +131,17 @@ impl Layout {
         let (mut nodes, mut names) = (Vec::new(), host_names());
         for (number, home, settings, config) in loaded {
             make_private_folder(&home).context("cannot make a folder")?;
-            names.extend_from_slice(&config.node.host_names);
+            names.extend(config.node.names());
             nodes.push(DevNode { number, config, file: settings.write()? });
         }
         authority.issue_server(&names)?;
         Ok(Self { folder, nodes })
+    }
+
+    /// The host name for devices.
+    pub(super) fn host(&self) -> String {
+        let public = self.nodes.first().and_then(|node| node.config.node.public_host());
+        public.unwrap_or_else(|| "localhost".to_owned())
     }
 
     pub(super) fn ca(&self) -> PathBuf {
