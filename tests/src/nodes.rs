@@ -127,7 +127,8 @@ impl Nodes {
         Ok(nodes)
     }
 
-    fn prepare_with_clock() -> Result<(Self, WallClock)> {
+    /// Prepares one node whose wall clock can be set, and does not start it.
+    pub fn prepare_with_clock() -> Result<(Self, WallClock)> {
         let library = faketime::library();
         let library = library.context("libfaketime is missing: run make clients")?;
         let mut nodes = Self::prepare(1, &[])?;
@@ -378,7 +379,7 @@ impl Nodes {
                 "node",
                 "--stop-at-end-of-input",
                 "--log-filter",
-                "info,openraft=off,rumqttd=off",
+                "info,openraft=error,rumqttd=off",
                 "--config",
             ])
             .arg(node.home.join("node.toml"))

@@ -6,6 +6,7 @@
 //!
 //! - The median of a majority's clocks counts as correct. A node uses its own clock as long as that is close to the median.
 //! - A node that is alone has no others to compare with. It accepts a jump of its clock once it has lasted ([`LASTING_MS`]).
+//!   Soon after its start it accepts a step forward at once: a machine without a clock battery starts behind, until NTP answers.
 //! - Deletion by age ignores a jump until the jump itself is that old ([`ClusterTime::aged`]).
 //! - A node cannot tell downtime from a jump. So the steady clock counts only running time, and a [`Checkpoint`] carries it and
 //!   the jumps across restarts.
@@ -21,6 +22,10 @@ use crate::ids::LogTime;
 pub const APART_MS_MAX: u64 = 10_000;
 /// A node that is alone accepts a jump of its clock after this time.
 pub const LASTING_MS: u64 = 30_000;
+/// For this long after a start, a step forward is taken for NTP's first answer.
+const STARTING_MS: u64 = 10 * 60_000;
+/// That step makes up for the time that the machine was off. A larger one must last, like any other jump.
+const FIRST_STEP_MS_MAX: i64 = 30 * 24 * 3_600_000;
 /// A time that has held for this much running time is trusted. Otherwise a new node would delete nothing for as long as data is
 /// kept, which is years.
 const DOUBT_MS_MAX: u64 = 30 * 24 * 3_600_000;
@@ -82,8 +87,8 @@ pub struct Checkpoint {
 #[derive(Debug, Clone)]
 pub struct ClusterTime {
     time: ClockOffset,
-    /// Whether the time may be stamped on log entries.
-    is_settled: bool,
+    /// Since when the time may be stamped on log entries.
+    settled_ms: Option<u64>,
     /// A different time that the clock of a single node shows, and since when.
     doubted: Option<(ClockOffset, u64)>,
     /// By how much the time was set, and when.
@@ -93,7 +98,7 @@ pub struct ClusterTime {
 impl ClusterTime {
     /// `known` is the newest time in the node's own data, if it has any. Its clock should not be behind that.
     pub fn new(own: ClockOffset, known: Option<ClockOffset>) -> Self {
-        Self { time: known.unwrap_or(own), is_settled: false, doubted: None, jumps: Vec::new() }
+        Self { time: known.unwrap_or(own), settled_ms: None, doubted: None, jumps: Vec::new() }
     }
 
     /// Continues after a restart. The time since the checkpoint counts as a jump.
@@ -108,7 +113,7 @@ impl ClusterTime {
     }
 
     pub fn is_settled(&self) -> bool {
-        self.is_settled
+        self.settled_ms.is_some()
     }
 
     /// The agreed time.
@@ -123,18 +128,20 @@ impl ClusterTime {
             return None;
         }
         let agreed = self.agreed(look)?;
-        let was_settled = std::mem::replace(&mut self.is_settled, true);
+        let was_settled = self.is_settled();
+        let settled_ms = *self.settled_ms.get_or_insert(look.steady_ms);
         if agreed.agrees_with(self.time) {
             self.time = agreed;
             self.doubted = None;
             return None;
         }
+        let by = agreed.ahead_of(self.time);
         // After a start, the time may well be later than anything that is stored.
-        let is_start = !was_settled && agreed > self.time;
+        let is_early = look.steady_ms.saturating_sub(settled_ms) < STARTING_MS;
+        let is_start = by > 0 && (!was_settled || (is_early && by <= FIRST_STEP_MS_MAX));
         if look.members == 1 && !is_start && !self.has_lasted(agreed, look.steady_ms) {
             return None;
         }
-        let by = agreed.ahead_of(self.time);
         self.set(agreed, look.steady_ms);
         self.doubted = None;
         was_settled.then_some(by)
@@ -162,7 +169,7 @@ impl ClusterTime {
     fn agreed(&self, look: Clocks<'_>) -> Option<ClockOffset> {
         let mut clocks: Vec<ClockOffset> = look.others.iter().copied().chain([look.own]).collect();
         let is_majority = clocks.len() * 2 > look.members;
-        if !is_majority && (self.is_settled || !look.is_urgent) {
+        if !is_majority && (self.is_settled() || !look.is_urgent) {
             return None;
         }
         clocks.sort_unstable();
@@ -307,6 +314,25 @@ mod tests {
         let mut before = Node::start(1, RIGHT, &[wrong(-YEARS)]);
         assert_eq!(before.see_for(20, &[wrong(-YEARS)]), 0);
         assert_eq!(before.see(&[RIGHT]), 0);
+    }
+
+    #[test]
+    fn a_node_that_is_alone_accepts_a_step_forward_of_up_to_30_days_in_its_first_ten_minutes() {
+        let month = 30 * 24 * HOUR;
+        for (after_s, by, is_accepted) in [
+            (1, 8 * HOUR, true),
+            (599, month, true),
+            (600, 8 * HOUR, false),
+            (1, month + 1, false),
+            (1, -8 * HOUR, false),
+        ] {
+            let mut node = Node::start(1, RIGHT, &[RIGHT]);
+            node.steady_ms += (after_s - 1) * 1_000;
+            let expected = if is_accepted { by } else { 0 };
+            assert_eq!(node.see(&[wrong(by)]), expected, "{by} ms after {after_s} s");
+            let aged = node.keeper.aged(node.steady_ms, 60_000);
+            assert_eq!(aged, RIGHT.at(node.steady_ms), "no data is older for it");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tests a wall clock that jumps, as can happen with a GPS receiver or an NTP server: timestamps stay right.
 
 use anyhow::Result;
+use drover_base::clock::unix_ms;
 use drover_chaos::sas;
 use drover_proto::admin::CommandState;
 use drover_tests::clients::{Device, HOST, Login};
@@ -35,6 +36,28 @@ async fn a_clock_that_is_ten_years_ahead_for_a_moment_leaves_no_trace() -> Resul
     let admin = nodes.admin(0)?;
     let state = async || admin.command("pump", "brief").await.ok().map(|command| command.state());
     until("the command to expire", state, |seen| *seen == Some(CommandState::Expired)).await;
+    Ok(())
+}
+
+#[needs("libfaketime")]
+#[tokio::test]
+async fn samples_keep_their_times_when_ntp_sets_a_clock_that_started_behind() -> Result<()> {
+    let (nodes, clock) = Nodes::prepare_with_clock()?;
+    clock.set(-8 * 3_600)?;
+    let nodes = nodes.started(1).await?;
+    let key = nodes.admin(0)?.create_device("meter").await?;
+    clock.set(0)?;
+    // The node logs these words whether it accepts the jump or not.
+    until("the node to notice", async || nodes.log(0), |log| log.contains("has jumped")).await;
+
+    let mut meter = Device::connect(nodes.mqtt(0), "meter", &key).await?;
+    let times = [3, 2, 1].map(|hours| (unix_ms() / 1_000 - hours * 3_600).to_string());
+    for time in &times {
+        meter.send(&format!(r#"{{"ts":{time},"t":1}}"#)).await?;
+    }
+    let query = "SELECT extract(epoch FROM time)::bigint FROM readings WHERE name = 't' ORDER BY 1";
+    let stored = nodes.drover(0, &["sql", query, "--csv"]).await?;
+    assert_eq!(stored.lines().skip(1).collect::<Vec<_>>(), times);
     Ok(())
 }
 
