@@ -16,7 +16,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} groups have no leader at {{ $labels.instance }}: their devices cannot write"
+          summary: "{{ $labels.instance }} knows no leader for {{ $value }} of its groups: it cannot serve their devices"
           action: "Restart the unreachable nodes: drover cluster status --groups."
 
       - alert: DroverReplicaBehind
@@ -31,7 +31,7 @@ groups:
         expr: drover_raft_groups_stopped_total > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has stopped a replica whose data it cannot trust"
+          summary: "{{ $labels.instance }} has stopped a replica that failed"
           action: "Check the disk, then drover cluster rebuild."
 
       - alert: DroverDownlinkOverwritten
@@ -58,18 +58,18 @@ groups:
       - alert: DroverDiskFillsUp
         expr: >
           drover_storage_free_bytes < 10e9
-          or predict_linear(drover_storage_free_bytes[6h], 2 * 86400) < 0
+          or (drover_storage_free_bytes and predict_linear(drover_storage_free_bytes[6h], 2 * 86400) < 0)
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is almost full: {{ $value | humanize1024 }}B"
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanize1024 }}B free: it is almost full, or may be within two days"
           action: "Enlarge the disk, or keep less telemetry (retention.age, retention.bytes)."
 
       - alert: DroverRouteDead
         expr: sum by (instance) (drover_consumers_running{health="dead"}) > 0
         labels: { severity: warning }
         annotations:
-          summary: "A receiver has refused the events of a route at {{ $labels.instance }} for more than an hour"
+          summary: "A route at {{ $labels.instance }} has failed to deliver for more than an hour"
           action: "drover routes list shows which, and why. Events wait until retention deletes them."
 
       - alert: DroverReaderAtRisk
@@ -91,7 +91,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The hub's CA expires in {{ $value | humanizeDuration }}"
+          summary: "The hub's CA {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
           action: "Run drover cluster ca rotate, give all devices the new CA, then run drover cluster ca finish."
 
       - alert: DroverCertificateExpires
@@ -99,14 +99,14 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
           action: "Replace the files, then systemctl reload drover."
 
       - alert: DroverCertificateExpiresNow
         expr: drover_tls_expiry_seconds{certificate=~"server|peer"} < 3 * 86400
         labels: { severity: critical }
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
           action: "Replace the files, then systemctl reload drover. Clients cannot connect once it has expired."
 
       - alert: DroverEncryptionKeyProblem
@@ -129,7 +129,7 @@ groups:
         expr: drover_tls_expiry_seconds{certificate="acme"} < 3 * 86400
         labels: { severity: critical }
         annotations:
-          summary: "The ACME certificate was not renewed, and expires in {{ $value | humanizeDuration }}"
+          summary: "The ACME certificate was not renewed, and {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}"
           action: "Search the logs of all nodes for ACME. Fix the cause, then restart a node to retry."
 
       - alert: DroverReplicaSilent
@@ -137,7 +137,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} replicas do not follow {{ $labels.instance }}: fewer failures can be survived"
+          summary: "{{ $labels.instance }} gets no answer from {{ $value }} of the replicas that it leads: fewer failures can be survived"
           action: "Restart the unreachable node, or replace it."
 
       - alert: DroverDiskSlow
@@ -146,7 +146,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "An fsync of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
+          summary: "One in 100 fsyncs of {{ $labels.instance }} takes more than about {{ $value | humanizeDuration }}"
           action: "Check for other load on the disk. Every acknowledgement waits for it."
 
       - alert: DroverLeadersChangeOften
