@@ -6,7 +6,7 @@ imagePullSecrets: []
 replicas: 3
 # Cannot be changed later. Few Raft groups hold the shards, and split as the cluster grows.
 shards: 32
-# The names that devices use. The first goes into their connection strings. The Service's name is added.
+# The names that devices use. The first goes into their connection strings, and into links. The Service's name is added.
 hostNames: []
 
 # A Secret whose key `secret` holds 32 or more random characters. If empty, the chart creates one.
@@ -24,6 +24,12 @@ drainSeconds: 60
 service:
   type: ClusterIP
   annotations: {}
+
+# For the Prometheus Operator, which must be installed.
+serviceMonitor:
+  enabled: false
+  # The labels that your Prometheus selects, such as {release: kube-prometheus-stack}.
+  labels: {}
 
 storage:
   # Messages take up to half of it (retention.disk_percent), and rollups up to a quarter.

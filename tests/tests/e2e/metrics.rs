@@ -1,11 +1,17 @@
 //! Tests `/metrics` while the hub works: every documented metric exists and has a plausible value.
 
-use anyhow::Result;
+use std::fs;
+use std::net::SocketAddr;
+
+use anyhow::{Context as _, Result, ensure};
 use drover_chaos::http::metric;
+use drover_chaos::ports;
 use drover_tests::clients::Device;
 use drover_tests::nodes::Nodes;
-use drover_tests::programs::checkout;
+use drover_tests::programs::{self, Running, checkout};
 use drover_tests::{needs, until, until_ok};
+use serde_json::Value;
+use tokio::process::Command;
 
 const MESSAGES: u32 = 20;
 
@@ -68,7 +74,7 @@ async fn each_promised_figure_is_there_and_true() -> Result<()> {
     ] {
         let seen = until_ok(what, async || {
             let sum = sum(&nodes, &all, name).await?;
-            anyhow::ensure!(sum >= at_least, "{name} is {sum}");
+            ensure!(sum >= at_least, "{name} is {sum}");
             Ok(sum)
         });
         seen.await;
@@ -99,7 +105,7 @@ async fn each_promised_figure_is_there_and_true() -> Result<()> {
 #[tokio::test]
 async fn each_documented_metric_is_there_before_anything_has_happened() -> Result<()> {
     let nodes = Nodes::start_without_cluster(1)?;
-    let documented = std::fs::read_to_string(checkout().join("docs/reference/metrics.md"))?;
+    let documented = fs::read_to_string(checkout().join("docs/reference/metrics.md"))?;
     let rows = documented.lines().filter_map(|line| line.strip_prefix("| `drover_"));
     let names: Vec<_> =
         rows.filter_map(|row| Some(format!("drover_{}", row.split_once('`')?.0))).collect();
@@ -151,4 +157,74 @@ async fn a_group_that_has_lost_its_leader_is_counted() -> Result<()> {
     )
     .await;
     Ok(())
+}
+
+/// The series that Prometheus returns for a query.
+async fn query(prometheus: SocketAddr, query: &str) -> Result<Vec<Value>> {
+    let mut promtool = Command::new("promtool");
+    promtool.args(["query", "instant", "--format=json", &format!("http://{prometheus}"), query]);
+    Ok(serde_json::from_str(&programs::run(&mut promtool).await?)?)
+}
+
+/// Starts Prometheus with the manual's configuration and alerts.
+fn start_prometheus(nodes: &Nodes, address: SocketAddr) -> Result<Running> {
+    let manual = checkout().join("docs/operate");
+    let page = fs::read_to_string(manual.join("monitoring.md"))?;
+    let block = page.split("```").find_map(|block| block.strip_prefix("yaml"));
+    let config = block.context("a configuration")?;
+    let config = config.replace("hub1.example.com:9600", &nodes.http(0).to_string());
+    let quickly = "global: { scrape_interval: 1s, evaluation_interval: 1s }";
+    fs::write(nodes.folder().join("prometheus.yml"), format!("{quickly}{config}"))?;
+    fs::copy(manual.join("alerts.yml"), nodes.folder().join("alerts.yml"))?;
+    let mut prometheus = Command::new("prometheus");
+    prometheus.args(["--config.file=prometheus.yml", "--storage.tsdb.path=prometheus"]);
+    prometheus.args(["--log.level=warn", &format!("--web.listen-address={address}")]);
+    Running::start(prometheus.current_dir(nodes.folder()))
+}
+
+#[needs("prometheus")]
+#[tokio::test]
+async fn prometheus_answers_each_query_of_the_dashboard() -> Result<()> {
+    let (nodes, address) = (Nodes::start(1).await?, ports::free()?);
+    let _prometheus = start_prometheus(&nodes, address)?;
+    let key = nodes.admin(0)?.create_device("gauge-1").await?;
+    let mut device = Device::connect(nodes.mqtt(0), "gauge-1", &key).await?;
+    let counted = async || {
+        device.send("1").await?;
+        query(address, "rate(drover_mqtt_messages_total[1m]) > 0").await
+    };
+    until("a rate", counted, |found| found.as_ref().is_ok_and(|found| !found.is_empty())).await?;
+
+    let dashboard = fs::read_to_string(checkout().join("deploy/grafana-dashboard.json"))?;
+    let values = [("$job", "drover"), ("$instance", ".*"), ("$__rate_interval", "1m")];
+    let dashboard = values.iter().fold(dashboard, |text, (name, value)| text.replace(name, value));
+    let dashboard: Value = serde_json::from_str(&dashboard)?;
+    let panels = dashboard["panels"].as_array().context("panels")?;
+    let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
+    let mut queries: Vec<_> = targets
+        .map(|it| (it["expr"].as_str(), it["legendFormat"].as_str()))
+        .map(|(expr, legend)| {
+            (expr, legend.and_then(|it| it.strip_prefix("{{")?.strip_suffix("}}")))
+        })
+        .collect();
+    assert!(queries.len() > 20, "the queries were not found");
+    for variable in dashboard["templating"]["list"].as_array().context("variables")? {
+        let call = variable["query"].as_str().and_then(|it| it.strip_prefix("label_values("));
+        let arguments = call.and_then(|it| it.strip_suffix(')')?.rsplit_once(", "));
+        queries.extend(arguments.map(|(expr, label)| (Some(expr), Some(label))));
+    }
+    for (expr, label) in queries {
+        let expr = expr.context("an expression")?;
+        let is_named = |series: &Value| label.is_none_or(|it| series["metric"][it].is_string());
+        let has_data = |found: &Result<Vec<Value>>| found.iter().flatten().any(is_named);
+        until(expr, async || query(address, expr).await, has_data).await?;
+    }
+    Ok(())
+}
+
+#[needs("promtool")]
+#[tokio::test]
+async fn the_values_in_the_texts_of_alerts_are_true() -> Result<()> {
+    let cases = checkout().join("tests/data/alerts.test.yml");
+    programs::run(Command::new("promtool").args(["test", "rules"]).arg(cases)).await.map(drop)
 }
