@@ -21,17 +21,13 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
+    env:
+      REQUIRE_ADVISORIES: "1"
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v4
+      - uses: ./.github/actions/setup
         with:
-          node-version: 22
-      # For the prebuilt RocksDB and tools.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      - run: rustup component add clippy rustfmt
-      - run: git config --global --add safe.directory "$PWD"
+          save-cache: ${{ github.ref == 'refs/heads/main' }}
       - run: .ci/run
