@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_base::bucket::{self, describe};
+use drover_base::bucket::{self, Parent, describe};
 use drover_base::config::Config;
 use drover_cluster::artifacts::Settings;
 use drover_cluster::artifacts::objects::{OBJECT_BYTES_MAX, Objects};
@@ -26,7 +26,11 @@ pub(crate) fn open(config: &Config, threads: Handle) -> Result<Settings, Error> 
     let store = Box::new(LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true));
     let url = Some(config.firmware.url.as_str()).filter(|url| !url.is_empty());
     Ok(Settings {
-        folder: Arc::new(Folder { store, root: folder.join("artifacts") }),
+        folder: Arc::new(Folder {
+            store,
+            root: folder.join("artifacts"),
+            parent: Parent::default(),
+        }),
         bucket: url.map(open_bucket).transpose()?,
         grace: config.firmware.grace.as_duration(),
         threads: Some(threads),
@@ -35,6 +39,7 @@ pub(crate) fn open(config: &Config, threads: Handle) -> Result<Settings, Error> 
 
 fn open_bucket(url: &str) -> Result<Arc<dyn Objects>, Error> {
     let url = Url::parse(url).map_err(|error| error.to_string());
+    let parent = url.as_ref().map(Parent::of).unwrap_or_default();
     let (store, root) =
         url.and_then(|url| bucket::open(&url, bucket::environment())).map_err(|problem| {
             Error::Failed(format!(
@@ -42,7 +47,7 @@ fn open_bucket(url: &str) -> Result<Arc<dyn Objects>, Error> {
                  az://container/folder or gs://bucket/folder"
             ))
         })?;
-    Ok(Arc::new(Folder { store, root }))
+    Ok(Arc::new(Folder { store, root, parent }))
 }
 
 /// A folder on a disk or in a bucket.
@@ -50,6 +55,7 @@ fn open_bucket(url: &str) -> Result<Arc<dyn Objects>, Error> {
 struct Folder {
     store: Box<dyn ObjectStore>,
     root: Path,
+    parent: Parent,
 }
 
 impl Folder {
@@ -76,6 +82,7 @@ impl Objects for Folder {
     }
 
     async fn put(&self, path: &str, bytes: Bytes) -> Result<(), String> {
+        self.parent.require().await?;
         let put = self.store.put(&self.path(path), bytes.into()).await;
         put.map(drop).map_err(|error| describe(&error))
     }

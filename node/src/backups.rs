@@ -83,6 +83,8 @@ impl Schedule {
 
     async fn attempt(&mut self, cluster_id: &str) -> Result<(), Failure> {
         let mut target = Target::open(&self.settings.url)?;
+        // A schedule creates no folder: the parent may be the mount point of a disk that is not mounted.
+        target.require_folder().await?;
         self.look(&target, cluster_id).await?;
         if !self.settings.unencrypted {
             target.key = Some(KeyFile::read(&self.settings.key_file)?.current().clone());

@@ -54,6 +54,7 @@ impl Shelf {
 
     /// Gives a node the schedule. It prunes during a long run, and keeps the last backups for longer than the checks take.
     pub(super) fn schedule(&self, setup: NodeSetup) -> anyhow::Result<NodeSetup> {
+        std::fs::create_dir_all(&self.scheduled)?;
         let key_file = self.scheduled.with_extension("key");
         std::fs::write(&key_file, ENCRYPTION_KEY.map(|byte| format!("{byte:02x}")).concat())?;
         Ok(setup

@@ -1,6 +1,8 @@
 //! Opens folders and buckets: S3, Azure Blob Storage and Google Cloud Storage.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::PathBuf;
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -48,6 +50,33 @@ pub fn open(
     let options = options(prefix, environment)?;
     let (store, _) = parse_url_opts(url, options).map_err(|error| error.to_string())?;
     Ok((store, folder))
+}
+
+/// The parent of a local folder. A store would create it, and so write to the wrong disk while the right one is not mounted.
+#[derive(Debug, Default)]
+pub struct Parent(Option<PathBuf>);
+
+impl Parent {
+    /// A bucket has none.
+    pub fn of(url: &Url) -> Self {
+        let folder = url.to_file_path().ok().filter(|_| url.scheme() == "file");
+        Self(folder.and_then(|folder| folder.parent().map(PathBuf::from)))
+    }
+
+    /// Call this before a write, because a disk may be unmounted at any time.
+    pub async fn require(&self) -> Result<(), String> {
+        let Some(parent) = &self.0 else { return Ok(()) };
+        require_folder(parent).await
+    }
+}
+
+/// Fails if the folder does not exist. Other problems are left to the write.
+pub async fn require_folder(folder: &std::path::Path) -> Result<(), String> {
+    if tokio::fs::metadata(folder).await.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        let folder = folder.display();
+        return Err(format!("the folder {folder} does not exist: mount its disk, or create it"));
+    }
+    Ok(())
 }
 
 /// The variables of one vendor. An `http://` endpoint allows plain HTTP, as it does in the vendors' own tools.

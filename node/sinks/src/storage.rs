@@ -36,6 +36,7 @@ const PARQUET: (usize, usize) = (256 * 1024, 64 * 1024 * 1024);
 pub(super) struct Storage {
     store: Box<dyn ObjectStore>,
     folder: Path,
+    parent: bucket::Parent,
     format: Format,
     every: Duration,
 }
@@ -57,10 +58,11 @@ impl Storage {
         let url = Url::parse(&route.url).map_err(|error| format!("url: {error}"))?;
         let (store, folder) = bucket::open(&url, bucket::environment())?;
         let every = Duration::from_secs(route.every_s.into());
-        Ok(Self { store, folder, format: route.format, every })
+        Ok(Self { store, folder, parent: bucket::Parent::of(&url), format: route.format, every })
     }
 
     async fn write(&self, messages: &[Routed]) -> Result<(), String> {
+        self.parent.require().await?;
         let day = |message: &Routed| message.stored.at.get() / DAY_MS;
         for messages in messages.chunk_by(|one, next| day(one) == day(next)) {
             let bytes = match self.format {
@@ -165,7 +167,8 @@ mod tests {
     #[test]
     fn a_retry_replaces_its_file_and_a_restored_hub_replaces_none_of_the_original() {
         let (store, folder) = (Box::new(InMemory::new()), Path::from("plant"));
-        let archive = Storage { store, folder, format: Format::Json, every: Duration::ZERO };
+        let (parent, every) = (bucket::Parent::default(), Duration::ZERO);
+        let archive = Storage { store, folder, parent, format: Format::Json, every };
         let mut first = Routed::from(StoredMessage {
             shard: ShardId::FIRST,
             offset: Offset::new(7),

@@ -444,11 +444,11 @@ fn open_to_others(path: &Path) -> Result<Vec<PathBuf>> {
 async fn a_backup_and_the_data_of_a_node_are_for_their_owner_only() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let location = tempfile::tempdir()?;
-    let folder = location.path().join("backups/monday");
+    let folder = location.path().join("monday");
     let made = backup(&nodes, &["create"], &folder).await?;
     ensure!(made.status.success(), "{made:?}");
     assert!(folder.join("backups").exists());
-    assert_eq!(open_to_others(&location.path().join("backups"))?, Vec::<PathBuf>::new());
+    assert_eq!(open_to_others(&folder)?, Vec::<PathBuf>::new());
     assert!(nodes.data(0).exists());
     assert_eq!(open_to_others(&nodes.data(0))?, Vec::<PathBuf>::new());
     Ok(())

@@ -194,6 +194,7 @@ async fn a_scheduled_backup_that_lacks_a_file_is_retried_within_its_period() -> 
     json(&nodes, &["create"], earlier).await?;
     let (_, name) = largest(&nodes, "pump", earlier).await?;
     flip(files_in(&nodes.data(0)).iter().find(|it| it.ends_with(&name)).context("the file")?)?;
+    fs::create_dir(fresh)?;
     schedule(&mut nodes, 0, fresh.to_str().context("a path")?, "365d")?;
     let failures = async || nodes.log(0).matches("lacks 1 file").count();
     until("a failed retry", failures, |count| *count >= 2).await;
@@ -232,17 +233,18 @@ async fn nodes_share_a_schedule_and_a_failing_target_raises_alarms() -> Result<(
     let mut nodes = Nodes::start_in(3, LAYOUT, &[ALARMS]).await?;
     let target = nodes.folder().join("backups");
     let url = target.to_str().context("a path")?;
-    fs::write(&target, "no folder")?;
+    // Only the parent exists, like the mount point of a disk that is not mounted.
     schedule(&mut nodes, 1, url, "1s")?;
     until_alarm(&nodes, "backup-failed:hub", true).await;
     until_alarm(&nodes, "backup-old:hub", true).await;
     assert_eq!(measured(&nodes, 1, "drover_backup_failing").await, Some(1.0));
+    assert!(nodes.log(1).contains("mount its disk") && !target.exists(), "{}", nodes.log(1));
 
     for index in [1, 2] {
         schedule(&mut nodes, index, url, "365d")?;
         nodes.until_ready().await;
     }
-    fs::remove_file(&target)?;
+    fs::create_dir(&target)?;
     until_success(&nodes, 1).await;
     until_success(&nodes, 2).await;
     for name in ["backup-failed:hub", "backup-old:hub"] {
@@ -252,5 +254,32 @@ async fn nodes_share_a_schedule_and_a_failing_target_raises_alarms() -> Result<(
     assert_eq!(json(&nodes, &["verify", "--backup", "1"], &target).await?, only);
     let status = nodes.drover(0, &["cluster", "status"]).await?;
     assert!(status.contains(only["began"].as_str().context("a time")?), "{status}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_backup_archive_or_image_is_written_below_a_folder_that_is_missing() -> Result<()> {
+    let mounts = tempfile::tempdir()?;
+    let disk = mounts.path().join("usb");
+    let [images, archive] =
+        ["images", "archive"].map(|it| format!("file://{}/{it}", disk.display()));
+    let nodes = Nodes::start_with(1, &[("firmware.url", &images)]).await?;
+    let advice = format!("the folder {} does not exist: mount its disk", disk.display());
+
+    let refused = backup(&nodes, &["create"], &disk.join("hub")).await?;
+    ensure!(!refused.status.success() && said(&refused).contains(&advice), "{refused:?}");
+    let refused = nodes.admin(0)?.upload_firmware("pump", "1.0", "pump.bin", b"image").await.err();
+    ensure!(format!("{refused:?}").contains(&advice), "{refused:?}");
+    let put = ["routes", "put", "archive", "--to", &archive, "--every", "1s", "--from-beginning"];
+    nodes.drover(0, &put).await?;
+    let key = nodes.admin(0)?.create_device("pump").await?;
+    Device::connect(nodes.mqtt(0), "pump", &key).await?.send("1").await?;
+    let route = async || nodes.drover(0, &["routes", "get", "archive"]).await.unwrap_or_default();
+    until("the route to say what to do", route, |route| route.contains(&advice)).await;
+    assert!(!disk.exists());
+
+    fs::create_dir(&disk)?;
+    json(&nodes, &["create"], &disk.join("hub")).await?;
+    until("the archive", async || disk.join("archive").exists(), |exists| *exists).await;
     Ok(())
 }

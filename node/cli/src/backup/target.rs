@@ -70,8 +70,17 @@ impl Target {
         Ok(Self { store, local, folder, name, key: None })
     }
 
-    /// Makes an empty place a target, and refuses one with other content.
+    /// Fails if the target is a local folder that does not exist.
+    pub async fn require_folder(&self) -> Result<(), Failure> {
+        let Some(local) = &self.local else { return Ok(()) };
+        bucket::require_folder(local).await.map_err(Failure::Failed)
+    }
+
+    /// Makes an empty place a target, and refuses one with other content. Creates a local folder, but not its parent.
     pub(super) async fn prepare(&self) -> Result<(), Failure> {
+        if let Some(parent) = self.local.as_deref().and_then(std::path::Path::parent) {
+            bucket::require_folder(parent).await.map_err(Failure::Failed)?;
+        }
         if self.is_empty().await? {
             return self.put(MARKER, b"See `drover cluster backup --help`.\n".to_vec()).await;
         }

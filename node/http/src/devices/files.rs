@@ -50,6 +50,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_hours(1);
 pub struct Files {
     store: Arc<dyn ObjectStore>,
     folder: Path,
+    parent: bucket::Parent,
     is_local: bool,
     bytes_max: u64,
     /// Zero: no quota.
@@ -115,6 +116,7 @@ impl Files {
         Ok(Some(Self {
             store: store.into(),
             folder,
+            parent: bucket::Parent::of(&url),
             is_local: url.scheme() == "file",
             bytes_max: config.bytes.bytes(),
             device_bytes_max: config.device_bytes.bytes(),
@@ -250,6 +252,9 @@ impl Files {
         content: Content<'_>,
     ) -> Result<(), Error> {
         let Blob { device, name, upload, attributes } = blob;
+        let failed =
+            |it: String| object_store::Error::Generic { store: "folder", source: it.into() };
+        self.parent.require().await.map_err(failed)?;
         let content = prefetched(content).await?;
         let (quota, store) = (self.quota(device), &*self.store);
         let _transfer = quota.transfer_lock.lock().await;

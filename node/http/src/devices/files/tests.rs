@@ -47,6 +47,17 @@ fn names(folder: &File) -> Vec<String> {
 }
 
 #[tokio::test]
+async fn no_file_is_stored_below_a_folder_that_is_missing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let url = format!("file://{}/usb/uploads", folder.path().display());
+    let files = Files::open(&config::Uploads { url, ..config::Uploads::default() });
+    let files = files.expect("a node starts without the disk").expect("it is configured");
+    let refused = files.put(&blob("x"), received("one".into())).await;
+    assert!(format!("{refused:?}").contains("mount its disk"), "{refused:?}");
+    assert!(!folder.path().join("usb").exists());
+}
+
+#[tokio::test]
 async fn blocks_become_a_file_in_the_order_that_is_named() {
     let folder = tempfile::tempdir().expect("a folder");
     let files = files(&folder, 1);
