@@ -11,7 +11,7 @@ spec:
     - { name: mqtts, port: 8883, targetPort: mqtts }
     - { name: amqps, port: 5671, targetPort: amqps }
     - { name: https, port: 443, targetPort: https }
-    # The links in notifications name the port at which the pods listen.
+    # Without hostNames, links name the port at which the pods listen.
     - { name: https-alt, port: 8443, targetPort: https }
     - { name: admin, port: 7443, targetPort: admin }
 ---

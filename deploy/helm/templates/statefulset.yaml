@@ -73,6 +73,10 @@ spec:
               value: {{ .Values.shards | quote }}
             - name: DROVER_NODE__HOST_NAMES
               value: {{ toJson $hostNames | quote }}
+            {{- with .Values.hostNames }}
+            - name: DROVER_NODE__PUBLIC_URL
+              value: {{ printf "https://%s" (first .) | quote }}
+            {{- end }}
             - name: DROVER_LISTEN__HTTP
               value: 0.0.0.0:9600
             - name: DROVER_STOP__DRAIN

@@ -10,6 +10,7 @@ mod keys;
 pub mod load;
 mod map;
 mod memory;
+mod public_url;
 mod settings;
 pub mod show;
 pub mod units;

@@ -29,31 +29,38 @@ pub async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Fail
     let client = connection.client()?;
     // Also checks the key: a link with a wrong one would only fail in the browser.
     let hub = client.call(GetHubRequest {}).await?;
-    let port = u16::try_from(hub.https_port).ok().filter(|port| *port != 0).ok_or_else(|| {
+    let url = https_url(&hub.public_url, &connection.host_name()?, hub.https_port);
+    let url = url.ok_or_else(|| {
         Failure::Failed("this node serves no console: listen.https is off".to_owned())
     })?;
     // A user signs in on the page.
     let link = match connection.login()? {
-        Some(_) => format!("https://{}:{port}/", connection.host_name()?),
-        None => link(&connection.connection_string()?, port, ttl)?,
+        Some(_) => format!("{url}/"),
+        None => link(&connection.connection_string()?, &url, ttl)?,
     };
     out.either(&json!({ "link": link }), &link)
 }
 
-/// A link to the console at this port of the connection string's host. Browsers do not send what is behind the #, so the
-/// token gets into no log.
-pub fn link(by: &ConnectionString, port: u16, ttl: Duration) -> Result<String, Failure> {
+/// The start of a printed link: the hub's public URL, or else the host that this command has called. `None`: HTTPS is off.
+pub(crate) fn https_url(public_url: &str, called: &str, port: u32) -> Option<String> {
+    if public_url.is_empty() {
+        return (port != 0).then(|| format!("https://{called}:{port}"));
+    }
+    Some(public_url.to_owned())
+}
+
+/// A link to the console at `url`. Browsers do not send what is behind the #, so the token gets into no log.
+pub fn link(by: &ConnectionString, url: &str, ttl: Duration) -> Result<String, Failure> {
     let Subject::Policy(policy) = &by.subject else {
         let text =
             "the console needs an access policy: use a connection string with SharedAccessKeyName";
         return Err(Failure::Usage(text.to_owned()));
     };
-    let host = by.host_name.rsplit_once(':').map_or(by.host_name.as_str(), |(host, _)| host);
     if ttl.as_secs() > LIFE_S_MAX {
         return Err(Failure::Usage("--ttl: use at most 7d".to_owned()));
     }
     let now_s = clock::unix_ms() / 1_000;
     let claims = Claims::new(policy.clone(), by.key.clone(), now_s);
     let token = claims.token(Purpose::Link, now_s + ttl.as_secs());
-    Ok(format!("https://{host}:{port}/#sign-in={}", URL_SAFE_NO_PAD.encode(token)))
+    Ok(format!("{url}/#sign-in={}", URL_SAFE_NO_PAD.encode(token)))
 }

@@ -74,9 +74,6 @@ pub(super) struct Put {
     /// The longest pause between two messages during a flood [default: 1m].
     #[arg(long, value_name = "DURATION", value_parser = times::for_document_or_seconds)]
     every: Option<String>,
-    /// The address of the console, for links [default: that of the node that sends the message].
-    #[arg(long, value_name = "URL")]
-    console: Option<String>,
 }
 
 pub(super) async fn call(
@@ -170,7 +167,6 @@ impl Put {
             "from": self.from,
             "to": Some(&self.to).filter(|to| !to.is_empty()),
             "template": self.template.as_deref().map(json::text_argument).transpose()?,
-            "console": self.console,
         }));
         Ok(given(json!({
             "source": "alarms",

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::client::{Client, HubArguments, host_of};
+use super::console::https_url;
 use super::output::Output;
 use super::password::PasswordSource;
 use super::saved_login::SavedLogin;
@@ -54,16 +55,16 @@ pub(super) async fn login(Login { user, password, connection }: Login) -> Result
 
 /// Generates a token, and waits until a person approves its digest in the console. The browser may be on another machine.
 async fn approved(client: &Client, host: &str) -> Result<String, Failure> {
-    let port = client.call(GetSignInOptionsRequest {}).await?.https_port;
-    if port == 0 {
+    let options = client.call(GetSignInOptionsRequest {}).await?;
+    let Some(url) = https_url(&options.public_url, host, options.https_port) else {
         let advice = "this node serves no console: use another node, or drover login USER";
         return Err(Failure::Failed(advice.to_owned()));
-    }
+    };
     let token = session::generate();
     let digest = session::digest(&token);
     let code = format!("{}-{}", &digest[..4], &digest[4..8]).to_uppercase();
     eprintln!("Open this link, and confirm the code {code}:\n");
-    eprintln!("  https://{host}:{port}/account?approve={digest}\n");
+    eprintln!("  {url}/account?approve={digest}\n");
     let deadline = Instant::now() + APPROVAL_WAIT;
     while !client.call(CheckApprovalRequest { token: token.clone() }).await?.approved {
         if Instant::now() > deadline {

@@ -32,7 +32,7 @@ pub(super) enum Command {
     /// Print the connection string of a policy, for a back end, a dashboard or another operator.
     ConnectionString {
         name: String,
-        /// The host name by which its user connects to the hub, if it differs from the one in your connection string.
+        /// The host name by which its user connects to the hub [default: that of `node.public_url`, or else of your connection string].
         #[arg(long, value_name = "NAME")]
         host_name: Option<String>,
         /// Show the secondary key.
@@ -127,15 +127,19 @@ pub(super) async fn call(
         }
         Command::ConnectionString { name, host_name, secondary, https, event_hubs } => {
             let policy = get(&client, &name).await?;
-            let host = host_name.map_or_else(|| connection.host_name(), Ok)?;
+            let hub = client.call(GetHubRequest {}).await?;
+            let public = hub.host_names.first().filter(|_| !hub.public_url.is_empty()).cloned();
+            let host = host_name.or(public).map_or_else(|| connection.host_name(), Ok)?;
             let key = if secondary { policy.secondary_key } else { policy.primary_key };
             let text = if event_hubs {
-                let port = client.call(GetHubRequest {}).await?.amqps_port;
-                let host = with_port(host, "amqps", port, AMQPS_PORT)?;
+                let host = with_port(host, "amqps", hub.amqps_port, AMQPS_PORT)?;
                 event_hubs_connection_string(&host, &name, &key)
             } else if https {
-                let port = client.call(GetHubRequest {}).await?.https_port;
-                connection_string(&with_port(host, "https", port, HTTPS_PORT)?, &name, &key)
+                connection_string(
+                    &with_port(host, "https", hub.https_port, HTTPS_PORT)?,
+                    &name,
+                    &key,
+                )
             } else {
                 connection_string(&host, &name, &key)
             };

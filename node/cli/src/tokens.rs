@@ -17,6 +17,7 @@ use drover_proto::admin::{Authentication, GetHubRequest};
 use serde_json::json;
 
 use super::client::{Client, HubArguments};
+use super::console::https_url;
 use super::credentials::Identity;
 use super::output::{Form, Output};
 use super::{Failure, devices, modules, policies, times};
@@ -76,7 +77,7 @@ pub(super) struct PolicyToken {
 
 #[derive(Debug, Args)]
 struct HubName {
-    /// The host name by which the device connects, if it is not the first of the hub's `node.host_names`.
+    /// The host name by which the device connects, if it is not the hub's public one.
     #[arg(long, value_name = "NAME")]
     host_name: Option<String>,
 }
@@ -122,14 +123,15 @@ pub(super) async fn of_policy(
     // The name by which this command has called may be valid at one node only.
     let token = policy_token(hub.host_names.first().unwrap_or(&called), &name, &key, expires_s);
     out.either(&json!({ "token": token, "expires": expires_s }), &token)?;
-    if out.form() == Form::People && hub.https_port != 0 {
+    if out.form() == Form::People
+        && let Some(url) = https_url(&hub.public_url, &called, hub.https_port)
+    {
         let quoted = |file: &Path| file.to_string_lossy().replace('\'', r"'\''");
         let trust = connection.ca_file().map(|file| format!("--cacert '{}' ", quoted(&file)));
         eprintln!(
             "drover: with this token in the variable TOKEN, try:\n\
-             curl {}-H \"authorization: Bearer $TOKEN\" 'https://{called}:{}/api/v1/Sessions/GetCaller'",
-            trust.unwrap_or_default(),
-            hub.https_port
+             curl {}-H \"authorization: Bearer $TOKEN\" '{url}/api/v1/Sessions/GetCaller'",
+            trust.unwrap_or_default()
         );
     }
     Ok(())

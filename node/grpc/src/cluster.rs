@@ -41,6 +41,7 @@ impl ClusterMethods for Service {
         let (https_port, mqtts_port, amqps_port) = (port(https), port(mqtts), port(amqps));
         Ok(Response::new(Hub {
             host_names,
+            public_url: self.public_url.clone(),
             https_port,
             mqtts_port,
             amqps_port,

@@ -74,6 +74,7 @@ use std::time::Duration;
 
 use drover_cluster::Cluster;
 use drover_cluster::admission::{self, ConnectionLimiter};
+use drover_cluster::critical_tasks::Task::Endless;
 use drover_edge::definitions::Writer;
 use drover_edge::service::grpc_status as status;
 use drover_edge::service::scoped_definitions;
@@ -149,6 +150,8 @@ pub struct Api {
     pub sql_engine: SqlEngine,
     /// The host names that tokens may be made for. The first one is written into connection strings of devices.
     pub host_names: Vec<String>,
+    /// Empty if `node.public_url` is not set.
+    pub public_url: String,
     /// Allows the owner of this node's data folder to initialize the cluster. `None`: not possible at this node.
     pub bootstrap: Option<BootstrapToken>,
     /// Allows the nodes in `cluster.nodes` to create their own join tokens.
@@ -206,7 +209,8 @@ pub async fn serve(
     stop: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
     let (reporter, health) = health();
-    let watch = tokio::spawn(watch_health(services.cluster, reporter));
+    let tasks = services.cluster.critical_tasks().clone();
+    let watch = tasks.spawn(Endless("gRPC health"), watch_health(services.cluster, reporter));
     let limiter = ConnectionLimiter::behind("api", limits.connections, proxies);
     let connections = listener::connections(listener, tls, limiter);
     let calls = calls::UnderWay::default();
@@ -280,6 +284,7 @@ fn routes(api: Api, limits: Limits, (readers, fleet_readings): (Readers, FleetRe
         sql_engine,
         peer_authorities,
         host_names,
+        public_url: api.public_url,
         ports,
         uploads,
     });

@@ -41,6 +41,7 @@ pub(crate) struct Service {
     pub(crate) writer: Writer,
     /// The names from the configuration come first, then those from the certificate.
     pub(crate) host_names: Vec<String>,
+    pub(crate) public_url: String,
     /// The file with the CAs that this node accepts for peers.
     pub(crate) peer_authorities: PathBuf,
     pub(crate) ports: Ports,
@@ -60,6 +61,7 @@ impl Service {
 /// Other ports of this node, for clients that look for them. `None`: the listener is off.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Ports {
+    /// That of `node.public_url`, if it is set.
     pub https: Option<u16>,
     pub mqtts: Option<u16>,
     pub mqtt: Option<u16>,

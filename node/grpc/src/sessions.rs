@@ -35,7 +35,8 @@ impl SignIn for Service {
         &self,
         _: Request<GetSignInOptionsRequest>,
     ) -> Reply<SignInOptions> {
-        Ok(Response::new(SignInOptions { https_port: self.ports.https.map_or(0, u32::from) }))
+        let https_port = self.ports.https.map_or(0, u32::from);
+        Ok(Response::new(SignInOptions { https_port, public_url: self.public_url.clone() }))
     }
 
     async fn sign_in_with_password(

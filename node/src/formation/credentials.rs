@@ -72,7 +72,7 @@ fn names(config: &Config) -> Vec<String> {
         .chain(local)
         .chain(main_address().map(|address| address.to_string()));
     let mut names = Vec::new();
-    for name in node.host_names.iter().cloned().chain(found) {
+    for name in node.names().into_iter().chain(found) {
         let name = name.trim_matches(['[', ']']).to_owned();
         if ServerName::try_from(name.as_str()).is_ok() && !names.contains(&name) {
             names.push(name);
@@ -82,7 +82,7 @@ fn names(config: &Config) -> Vec<String> {
 }
 
 /// The source address of the default route. Connecting a UDP socket sends nothing.
-fn main_address() -> Option<IpAddr> {
+pub(crate) fn main_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     socket.connect("192.0.2.1:9").ok()?;
     Some(socket.local_addr().ok()?.ip())
@@ -115,7 +115,7 @@ pub(super) fn save_connection(config: &Config, trust: &Trust) -> Result<(), Erro
     let host = if has_automatic_certificate(config) {
         local_host(config)
     } else {
-        config.node.host_names.first().cloned().unwrap_or_else(host_name)
+        config.node.names().into_iter().next().unwrap_or_else(host_name)
     };
     let (port, key) = (config.listen.grpc.port(), key_text(&owner.primary));
     let text =

@@ -60,12 +60,12 @@ impl Findings {
     fn server(&mut self, config: &Config, now_s: u64) {
         let files = config.tls.server();
         let Some(chain) = self.pair(["tls.certificate", "tls.key"], &files, now_s) else { return };
-        for name in &config.node.host_names {
+        for name in &config.node.names() {
             if !covers(&chain, name) && config.acme.name() != Some(name.to_ascii_lowercase()) {
                 let file = files.certificate.display();
                 let text = format!(
-                    "{file} is not valid for {name}, which node.host_names lists: devices that call the hub by that name refuse \
-                     to connect; add it to the certificate's subject alternative names"
+                    "{file} is not valid for {name}, which node.public_url or node.host_names has: devices that call the hub by \
+                     that name refuse to connect; add it to the certificate's subject alternative names"
                 );
                 self.problem("tls.certificate", &text);
             }

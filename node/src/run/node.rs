@@ -11,6 +11,8 @@ use axum::Router;
 use drover_base::config::{self, ByteSize, Config, Listen, Span};
 use drover_base::tls::{self, ServerTls};
 use drover_cluster::admission::{self, ConnectionLimiter};
+use drover_cluster::critical_tasks::CriticalTasks;
+use drover_cluster::critical_tasks::Task::{Endless, Finite};
 use drover_cluster::peers::tls::TlsNetwork;
 use drover_cluster::peers::{IncomingQueue, Peers, PeersConfig};
 use drover_cluster::raft::groups::Timing;
@@ -27,13 +29,14 @@ use drover_edge::{cors, websocket};
 use drover_grpc::bus::Bus;
 use drover_http::devices::files::Files;
 use drover_http::{devices, firmware, server, service};
+use futures::FutureExt as _;
 use ipnet::IpNet;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{error, warn};
 use x509_parser::extensions::GeneralName;
 use {drover_amqp as amqp, drover_console as console, drover_grpc as grpc, drover_mqtt as mqtt};
 
@@ -52,7 +55,7 @@ pub(super) struct RunningNode {
     mqtt: mqtt::Server,
     amqp: amqp::Server,
     https: JoinHandle<()>,
-    grpc: JoinHandle<Result<(), tonic::transport::Error>>,
+    grpc: JoinHandle<()>,
     /// Stops the HTTPS port, the SQL port and the gRPC API.
     stop: CancellationToken,
 }
@@ -62,24 +65,26 @@ impl RunningNode {
         config: &Config,
         sockets: Sockets,
         ports: Ports,
+        tasks: &CriticalTasks,
     ) -> Result<Self, Error> {
         let host_names = host_names(config)?;
         let bootstrap = bootstrap::open(&config.node.data)?;
         let limiter = ConnectionLimiter::new("peers", ports.peers);
         let devices = threads::start(Purpose::Devices)?;
         let (cluster, certificates) =
-            start_cluster(config, sockets.peer, limiter, &devices).await?;
+            start_cluster(config, sockets.peer, limiter, &devices, tasks).await?;
 
         let stop = CancellationToken::new();
         crate::acme::start(&config.acme, &cluster, &certificates.server, &stop);
         let mqtt = mqtt_config(config, ports.devices, host_names.clone());
         let mqtt = mqtt::Server::new(cluster.clone(), mqtt);
-        serve_mqtt(&mqtt, &devices, (sockets.mqtts, sockets.mqtt), &certificates.server);
+        serve_mqtt(&mqtt, &devices, tasks, (sockets.mqtts, sockets.mqtt), &certificates.server);
         let sql = Sql::start(&cluster, config)?;
         start_sinks(&cluster, config, &host_names, &mqtt, &sql, &stop);
         let amqp = amqp_server(config, &cluster, &mqtt, &host_names);
-        serve_amqp(&amqp, &devices, (sockets.amqps, sockets.amqp), &certificates.server);
-        tokio::spawn(Arc::clone(&certificates).show_expiry(cluster.clone(), stop.clone()));
+        serve_amqp(&amqp, &devices, tasks, (sockets.amqps, sockets.amqp), &certificates.server);
+        let expiry = Arc::clone(&certificates).show_expiry(cluster.clone(), stop.clone());
+        tasks.spawn(Endless("certificate expiry"), expiry);
         if let Some(socket) = sockets.sql {
             sql.serve(socket, (&cluster, &certificates), config, ports.sql, stop.clone());
         }
@@ -98,6 +103,7 @@ impl RunningNode {
             bus: start_bus(&cluster),
             sql_engine: sql.engine.clone(),
             host_names,
+            public_url: config.node.public_origin().unwrap_or_default(),
             bootstrap: Some(bootstrap),
             secret: config.cluster.secret.clone(),
             peer_authorities: config.tls.peer_ca.clone(),
@@ -110,18 +116,25 @@ impl RunningNode {
         let others =
             service::routes(back_ends, server::registrations(mqtt.authenticator()).merge(pages));
         let downloads = threads::start(Purpose::Downloads)?;
-        downloads.spawn(crate::backups::schedule(config, &cluster, &stop));
+        let backups = crate::backups::schedule(config, &cluster, &stop);
+        downloads.spawn(tasks.watch(Finite("backup schedule"), backups));
         let firmware = firmware::routes(&cluster, mqtt.authenticator(), config, &downloads);
-        let subprotocols = [&[mqtt.websocket()][..], &amqp.websockets()].concat();
+        let subprotocols = [mqtt.websockets(), amqp.websockets()].concat();
         let websockets = websocket::routes(subprotocols, &config.api.origins);
         let all = websockets.merge(requests).merge(firmware.clone()).merge(others).merge(json);
-        devices.spawn(serve_http(sockets.firmware, None, firmware, &mqtt, config, &stop));
+        let plain = websocket::routes_without_tls(mqtt.websockets());
+        let serve = |listener, tls, routes| {
+            let serving = serve_http(listener, tls, routes, &mqtt, config, &stop);
+            devices.spawn(tasks.watch(Endless("HTTP listener"), serving))
+        };
+        serve(sockets.ws, None, plain);
+        serve(sockets.firmware, None, firmware);
         let (tls, all) = (Some(certificates.server.clone()), all.merge(landing_page(config)));
-        let https = devices.spawn(serve_http(sockets.https, tls, all, &mqtt, config, &stop));
+        let https = serve(sockets.https, tls, all);
         let tls = admin_tls(config, &certificates, &cluster)?;
         let proxies = proxies(config);
         let serving = grpc::serve(sockets.grpc, tls, proxies, services, limits, stop.clone());
-        let grpc = tokio::spawn(serving);
+        let grpc = tasks.spawn(Endless("gRPC listener"), serving.map(log_failure));
         Ok(Self { cluster, certificates, mqtt, amqp, https, grpc, stop })
     }
 
@@ -136,15 +149,19 @@ impl RunningNode {
     /// Completes when the node cannot continue, with the reason.
     pub(super) async fn failure(&self) -> Error {
         tokio::select! {
+            // A failed store may make a task fail, too.
+            biased;
             problem = self.cluster.fatal() => Error::Storage(problem),
             problem = self.cluster.outdated() => Error::Unsupported(problem),
             why = self.cluster.emptied() => Error::Emptied(why),
+            problem = self.cluster.critical_tasks().failed() => Error::Task(problem),
         }
     }
 
     /// Stops the protocols first, so that no client is served by a half-stopped node.
     pub(super) async fn stop(self, within: Duration) {
         let deadline = Instant::now() + within;
+        self.cluster.critical_tasks().begin_stop();
         self.stop.cancel();
         tokio::join!(self.mqtt.stop(within / 2), self.amqp.stop(within / 2));
         if timeout_at(deadline - within / 4, self.https).await.is_err() {
@@ -165,17 +182,19 @@ async fn start_cluster(
     listener: TcpListener,
     limiter: ConnectionLimiter,
     devices: &Handle,
+    tasks: &CriticalTasks,
 ) -> Result<(Cluster, Arc<Certificates>), Error> {
     threads::start_compactions()?;
     let storage = crate::store::open(config).await?;
     let key_file = config.storage.key_file.clone();
-    tokio::spawn(crate::store::keep_encrypted(Arc::downgrade(&storage), key_file));
+    let encrypting = crate::store::keep_encrypted(Arc::downgrade(&storage), key_file);
+    tasks.spawn(Finite("encryption"), encrypting);
     let artifacts = crate::artifacts::open(config, devices.clone())?;
     let loaded = Certificates::load(&config.tls, listener, limiter);
     let (certificates, network) = loaded.map_err(|error| Error::Failed(error.to_string()))?;
     let store = storage::identify(&*storage, rand::random()).await;
     let store = store.map_err(|error| Error::Storage(error.to_string()))?;
-    let (peers, incoming) = start_peers(config, store, network);
+    let (peers, incoming) = start_peers(config, store, network, tasks.clone());
     let background = Some(threads::start(Purpose::Background)?);
     let settings = cluster_config::Config { background, artifacts, ..cluster_config(config) };
     let cluster = Cluster::start(settings, storage, peers, incoming).await;
@@ -202,13 +221,15 @@ type Listeners = (Option<TcpListener>, Option<TcpListener>);
 fn serve_mqtt(
     server: &mqtt::Server,
     threads: &Handle,
+    tasks: &CriticalTasks,
     (secure, plain): Listeners,
     tls: &ServerTls,
 ) {
     let transports = [mqtt::Transport::Tls(tls.clone()), mqtt::Transport::Plain];
     for (listener, transport) in [secure, plain].into_iter().zip(transports) {
         let Some((listener, server)) = listener.map(|it| (it, server.clone())) else { continue };
-        threads.spawn(async move { server.serve(listener, transport).await });
+        let serving = async move { server.serve(listener, transport).await };
+        threads.spawn(tasks.watch(Endless("MQTT listener"), serving));
     }
 }
 
@@ -227,10 +248,11 @@ fn start_sinks(
     cluster.notify_contacts(drover_sinks::messengers(hub, console));
     cluster.send_reports(&config.node.time_zone, drover_sinks::reports(hub, sql.engine.clone()));
     let heartbeat = drover_sinks::heartbeat::run(cluster.clone(), config.monitoring.clone());
+    let heartbeat = cluster.critical_tasks().watch(Finite("heartbeat URL"), heartbeat);
     tokio::spawn(stop.clone().run_until_cancelled_owned(heartbeat));
     let pushing = drover_sinks::ttn::push_downlinks(cluster.clone(), mqtt.authenticator());
-    let stop = stop.clone();
-    tokio::spawn(async move { stop.run_until_cancelled(pushing).await });
+    let pushing = cluster.critical_tasks().watch(Endless("downlinks"), pushing);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(pushing));
 }
 
 /// AMQP shares the connection limits and the count of failed logins with MQTT.
@@ -247,22 +269,30 @@ fn amqp_server(
 fn serve_amqp(
     server: &amqp::Server,
     threads: &Handle,
+    tasks: &CriticalTasks,
     (secure, plain): Listeners,
     tls: &ServerTls,
 ) {
     for (listener, tls) in [(secure, Some(tls.clone())), (plain, None)] {
         let Some((listener, server)) = listener.map(|it| (it, server.clone())) else { continue };
-        threads.spawn(async move { server.serve(listener, tls).await });
+        let serving = async move { server.serve(listener, tls).await };
+        threads.spawn(tasks.watch(Endless("AMQP listener"), serving));
     }
 }
 
 /// The bus opens its feed only while it has readers.
 fn start_bus(cluster: &Cluster) -> Bus {
-    let cluster = cluster.clone();
-    Bus::start(move || {
+    let (tasks, cluster) = (cluster.critical_tasks(), cluster.clone());
+    Bus::start(tasks, move || {
         let cluster = cluster.clone();
         async move { cluster.live(Sources::TELEMETRY).await }
     })
+}
+
+fn log_failure(served: Result<(), tonic::transport::Error>) {
+    if let Err(error) = served {
+        error!(%error, "the listener of the admin API has failed");
+    }
 }
 
 fn not_started(error: drover_cluster::Error) -> Error {
@@ -276,7 +306,7 @@ fn other_ports(config: &Config) -> grpc::Ports {
     let port = |listen: Listen| listen.address().map(|address| address.port());
     let listen = &config.listen;
     let (mqtts, mqtt) = (port(listen.mqtts), port(listen.mqtt));
-    grpc::Ports { https: port(listen.https), mqtts, mqtt, amqps: port(listen.amqps) }
+    grpc::Ports { https: config.public_https_port(), mqtts, mqtt, amqps: port(listen.amqps) }
 }
 
 /// What devices ask for over HTTPS, and the store of their uploads if there is one.
@@ -294,9 +324,10 @@ fn https_routes(
     })?;
     let files = files.map(Arc::new);
     if let Some(files) = &files {
-        let (files, cluster, stop) = (Arc::clone(files), cluster.clone(), stop.clone());
-        let sweeping = files.sweep(move || cluster.now().get());
-        tokio::spawn(async move { stop.run_until_cancelled(sweeping).await });
+        let (tasks, cluster) = (cluster.critical_tasks(), cluster.clone());
+        let sweeping = Arc::clone(files).sweep(move || cluster.now().get());
+        let sweeping = tasks.watch(Endless("upload cleanup"), sweeping);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(sweeping));
     }
     let uploads = files.clone().map(|files| files as Arc<dyn Uploads>);
     let (cluster, authenticator) = (cluster.clone(), mqtt.authenticator());
@@ -340,9 +371,8 @@ fn serve_http(
         head_timeout: config.limits.connect_timeout.as_duration(),
     };
     async move {
-        if let Some(listener) = listener {
-            server::serve(listener, limiter, tls, routes, limits, api_threads, stop).await;
-        }
+        let Some(listener) = listener else { return stop.cancelled().await };
+        server::serve(listener, limiter, tls, routes, limits, api_threads, stop).await;
     }
 }
 
@@ -350,7 +380,7 @@ fn serve_http(
 /// verified. Wildcard names are left out: names that match them must be listed in `node.host_names`.
 fn host_names(config: &Config) -> Result<Vec<String>, Error> {
     let mut names = config.node.host_names.clone();
-    if let Some(public) = config.acme.name() {
+    for public in config.acme.name().into_iter().chain(config.node.public_host()) {
         names.retain(|name| *name != public);
         names.insert(0, public);
     }
@@ -384,6 +414,7 @@ fn start_peers(
     config: &Config,
     store: StoreId,
     network: Arc<TlsNetwork>,
+    tasks: CriticalTasks,
 ) -> (Peers, IncomingQueue) {
     let members: BTreeMap<_, _> =
         config.peers.iter().map(|peer| (peer.id(), peer.peer_address.clone())).collect();
@@ -395,6 +426,7 @@ fn start_peers(
         network,
         snapshot_rate: NonZeroU64::new(config.raft.snapshot_rate.bytes()),
         seed: None,
+        tasks,
     })
 }
 

@@ -25,8 +25,6 @@ pub struct Contact {
     pub to: Vec<String>,
     /// The body of a webhook's request, in the syntax of Jinja. It replaces that of a preset.
     pub template: Option<String>,
-    /// The URL of the console, for links. `None`: that of the node that sends the message.
-    pub console: Option<String>,
 }
 
 named! {
@@ -53,7 +51,6 @@ impl Contact {
             from: members.text("from")?.unwrap_or_default().to_owned(),
             to: members.texts("to")?,
             template: members.text("template")?.map(str::to_owned),
-            console: members.text("console")?.map(console).transpose()?,
         };
         members.end()?;
         let is_mail = contact.channel == Channel::Mail;
@@ -146,16 +143,6 @@ impl Contact {
     }
 }
 
-fn console(url: &str) -> Result<String, Violation> {
-    let is_legal =
-        |character: char| character.is_ascii_graphic() && !"@?#<>|\"".contains(character);
-    if Receiver::of(url) == Some(Receiver::Webhook) && url.len() <= 256 && url.chars().all(is_legal)
-    {
-        return Ok(url.trim_end_matches('/').to_owned());
-    }
-    Err(violation("console", "use the address of the console, such as https://hub.example"))
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -171,8 +158,6 @@ mod tests {
     fn a_contact_has_the_members_that_its_type_needs() {
         let mail = |count| json!({"type": "mail", "from": "a", "to": vec!["b"; count]});
         let webhook = |bytes| json!({"type": "webhook", "template": "x".repeat(bytes)});
-        let linked = |url: &str| json!({"type": "ntfy", "console": url});
-        let long = format!("https://{}", "h".repeat(248));
         for (contact, path) in [
             (mail(50), LEGAL),
             (mail(51), "to"),
@@ -183,16 +168,10 @@ mod tests {
             (json!({"type": "webhook"}), "template"),
             (webhook(8_192), LEGAL),
             (webhook(8_193), "template"),
-            (linked(&long), LEGAL),
-            (linked(&format!("{long}h")), "console"),
-            (linked("s3://hub"), "console"),
-            (linked("https://hub?a"), "console"),
-            (linked("https://a b"), "console"),
         ] {
             let wrong = Contact::read(&parsed(contact.clone())).err();
             assert_eq!(wrong.as_ref().map_or(LEGAL, |it| &it.path), path, "{contact}");
         }
-        assert_eq!(console("https://hub/").as_deref(), Ok("https://hub"));
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl Config {
             problems.push("audit.bytes must be at least 1 MiB, and audit.age 1 hour".to_owned());
         }
         problems.extend(self.retention_problems());
-        problems.extend(self.key_file_problem());
+        problems.extend(self.key_file_problem().into_iter().chain(self.node.public_url_problem()));
         // Flow control would take a longer wait at the leader for load.
         if self.storage.commit_delay.as_millis() > 200 {
             problems.push("storage.commit_delay must be between 0s and 200ms".to_owned());

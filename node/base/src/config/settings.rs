@@ -31,9 +31,12 @@ settings! {
         /// change takes effect when the node restarts. If empty: the zone in `peers`, or the one that the cluster
         /// knows.
         zone: String = String::new(),
-        /// Host names that devices and tokens may use for this hub, in addition to those in `tls.certificate`. A
-        /// wildcard in the certificate does not count: list the names that it stands for. The first name is written
-        /// into the connection strings of devices: use that of the load balancer, not of a node.
+        /// The hub's [public address](../operate/load-balancer.md#the-public-address), such as
+        /// `https://hub.example.com`. Links begin with it, and connection strings and tokens name its host. If empty:
+        /// the hub's first host name, with the port of `listen.https`.
+        public_url: String = String::new(),
+        /// Host names that devices and tokens may use for this hub, in addition to those in `node.public_url` and
+        /// `tls.certificate`. A wildcard in the certificate does not count: list the names that it stands for.
         host_names: Vec<String> = Vec::new(),
         /// Time zone of the site, by its IANA name, such as `Europe/Zurich`. The console shows times in it, and in UTC
         /// when asked.
@@ -81,6 +84,9 @@ settings! {
         /// Address for devices that use MQTT without TLS, or `"off"`. Anyone on the network path can read tokens and
         /// telemetry, so it is off by default.
         mqtt: Listen = Listen::Off,
+        /// Address for MQTT over WebSocket without TLS (`ws://`), or `"off"`. The usual port is 9001. Anyone on the network
+        /// path can read passwords and messages, and any web page can connect, so it is off by default.
+        ws: Listen = Listen::Off,
         /// Address for AMQP over TLS, or `"off"`: devices, back ends and [Event Hubs consumers](../guides/event-hubs.md).
         amqps: Listen = Listen::At(everywhere(5671)),
         /// Address for AMQP without TLS, or `"off"`. The usual port is 5672. Anyone on the network path can read tokens and
@@ -422,9 +428,9 @@ settings! {
         /// Format of the log: `text` or `json`.
         format: LogFormat = LogFormat::Text,
         /// Log filter: a level, or `target=level` pairs as in `RUST_LOG`.
-        // openraft logs an error for each call that is in flight when a replica stops in order. It also returns every
-        // error, and the node logs those that matter. rustls warns of odd handshakes, so any client could fill the log.
-        filter: String = "info,openraft=off,rumqttd=off,rustls=error".to_owned(),
+        // openraft warns of each message that does not reach a peer. rustls warns of odd handshakes, so any client could
+        // fill the log.
+        filter: String = "info,openraft=error,rumqttd=off,rustls=error".to_owned(),
     }
 
     /// [Scheduled backups](../operate/backups.md#schedule-backups).

@@ -11,7 +11,7 @@ export interface Login {
   host: string;
   port: number;
   isPlain: boolean;
-  httpsPort: number;
+  httpsUrl: string;
 }
 
 export interface Setup {
@@ -150,9 +150,9 @@ const KNOWN = new Map(
       example: 'things',
       hasUrl: true,
       advice: 'Add a custom webhook to your application. Each sensor becomes a child of this device.',
-      settings: ({ host, httpsPort, id, secret }) => [
+      settings: ({ httpsUrl, id, secret }) => [
         ['Webhook format', 'JSON'],
-        ['Base URL', `https://${host}:${httpsPort}/ingest/${encodeURIComponent(id)}`],
+        ['Base URL', `${httpsUrl}/ingest/${encodeURIComponent(id)}`],
         ['Header Authorization', `Bearer ${secret}`],
         ['Path of the uplink message', '/up'],
       ],
@@ -182,12 +182,13 @@ export const setupOf = ({ name, dialect }: DeviceType): Setup =>
 
 /** It uses TLS, unless the hub is local and has a port without. */
 export function loginAt(
-  { hostNames: [host = location.hostname], mqttPort, mqttsPort, httpsPort }: Hub,
+  { hostNames: [host = location.hostname], mqttPort, mqttsPort, httpsPort, publicUrl }: Hub,
   id: string,
   secret: string,
 ): Login {
   const isPlain = mqttPort !== 0 && (host === 'localhost' || !mqttsPort);
-  return { id, secret, host, port: isPlain ? mqttPort : mqttsPort, isPlain, httpsPort };
+  const httpsUrl = publicUrl || `https://${host}:${httpsPort}`;
+  return { id, secret, host, port: isPlain ? mqttPort : mqttsPort, isPlain, httpsUrl };
 }
 
 export function addressOf({

@@ -18,7 +18,6 @@
   let from = $state(before?.contact.from ?? ''),
     to = $state(before?.contact.to?.join('\n') ?? '');
   let template = $state(before?.contact.template ?? '');
-  let links = $state(before?.contact.console ?? '');
   let every = $state(before?.every),
     ca = $state(before?.ca ?? ''),
     enabled = $state(before?.enabled !== false);
@@ -34,7 +33,6 @@
     const headers = authorization ? { ...kept?.headers, authorization } : kept?.headers;
     const contact = {
       type,
-      console: links.trim() || undefined,
       ...(isMail
         ? { from: from.trim(), to: listOf(to, /\n/) }
         : { template: template.trim() ? template : type === 'webhook' ? TEMPLATE : undefined }),
@@ -111,14 +109,6 @@
   <details>
     <summary>More settings</summary>
     <div class="more">
-      <label class="field"
-        >Address of the console, for links <input
-          class="mono"
-          bind:value={links}
-          placeholder="that of the node that sends the message"
-          spellcheck="false"
-        /></label
-      >
       <label class="field"
         >Longest pause between digests <input spellcheck="false" bind:value={every} placeholder="1m" /></label
       >

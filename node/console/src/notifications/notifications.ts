@@ -63,7 +63,6 @@ export interface Settings {
   from?: string;
   to?: string[];
   template?: string;
-  console?: string;
 }
 
 export interface Contact extends Route {

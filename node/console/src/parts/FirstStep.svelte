@@ -28,7 +28,7 @@
       host = names.hostNames[0] ?? location.hostname;
     const publish = (password: string) =>
       [
-        `mosquitto_pub -h ${location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i ${shell(name)} -q 1 \\`,
+        `mosquitto_pub -h ${names.publicUrl ? host : location.hostname} -p ${names.mqttsPort || 8883} --cafile ca.pem -i ${shell(name)} -q 1 \\`,
         `  -u ${shell(`${host}/${name}/?api-version=2021-04-12`)} -P ${password} \\`,
         `  -t ${shell(`devices/${name}/messages/events/`)} -m '{"temperature": 21.5}'`,
       ].join('\n');

@@ -37,6 +37,7 @@ mod twins;
 use axum::Router;
 use drover_base::config::Config;
 use drover_cluster::Cluster;
+use drover_cluster::critical_tasks::Task::Endless;
 use drover_edge::definitions::Writer;
 use drover_edge::service::authorization::Authorizer;
 use tokio_util::sync::CancellationToken;
@@ -61,10 +62,10 @@ impl Server {
         config: &Config,
         stop: &CancellationToken,
     ) -> Result<Self, String> {
-        let https_port = config.listen.https.address().map(|address| address.port());
-        let writer = Writer::new(cluster.clone(), host_names, https_port);
+        let writer = Writer::new(cluster.clone(), host_names, config.public_https_port());
         let transfers = Runner::new(cluster.clone(), writer.clone(), &config.transfers)?;
-        tokio::spawn(stop.clone().run_until_cancelled_owned(transfers.clone().run()));
+        let running = cluster.critical_tasks().watch(Endless("transfers"), transfers.clone().run());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(running));
         let authorizer = Authorizer { host_names: host_names.into() };
         Ok(Self { cluster: cluster.clone(), authorizer, writer, transfers })
     }

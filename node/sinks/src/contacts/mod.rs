@@ -29,7 +29,7 @@ pub fn messengers(hub: &str, console: String) -> MakeMessenger {
     let hub = hub.to_owned();
     Arc::new(move |route| {
         let contact = route.contact.as_deref().ok_or("the route is not a contact")?;
-        let console = contact.console.clone().unwrap_or_else(|| console.clone());
+        let console = console.clone();
         let url = route.url.replace(PASSWORD_IN_URL, password(route));
         let protocol = match contact.channel {
             Channel::Mail => Mail::new(route, contact, &hub).map(Box::new).map(Protocol::Mail),
