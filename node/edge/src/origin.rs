@@ -40,16 +40,25 @@ pub fn is_from_here(headers: &HeaderMap) -> bool {
 /// The client can choose it, so use it only in the answer to that client. A page of another origin cannot, unless it is listed and
 /// calls the JSON API.
 pub fn requested_host(headers: &HeaderMap) -> Option<String> {
-    let first = |name: &str| Some(headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
-    let host = first("host").map(split_port);
-    let (name, port) = first("x-forwarded-host").map(split_port).or(host)?;
+    let host = first(headers, "host").map(split_port);
+    let (name, port) = first(headers, "x-forwarded-host").map(split_port).or(host)?;
     // The variable `$host` of nginx has no port. Port 80 is that of an inner proxy, because the hub needs HTTPS.
-    let forwarded = first("x-forwarded-port").and_then(|port| port.parse::<u16>().ok());
+    let forwarded = first(headers, "x-forwarded-port").and_then(|port| port.parse::<u16>().ok());
     let of_host = host.filter(|(other, _)| other.eq_ignore_ascii_case(name)).and_then(|it| it.1);
     Some(match port.or(forwarded.filter(|port| *port != 80)).or(of_host) {
         None | Some(443) => name.to_owned(),
         Some(port) => format!("{name}:{port}"),
     })
+}
+
+/// Whether a reverse proxy has ended the client's TLS. The client can claim that, so use it only in the answer to that client.
+pub fn is_forwarded_https(headers: &HeaderMap) -> bool {
+    first(headers, "x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"))
+}
+
+/// The value that the outermost proxy has set.
+fn first<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    Some(headers.get(name)?.to_str().ok()?.split(',').next()?.trim())
 }
 
 fn split_port(authority: &str) -> (&str, Option<u16>) {

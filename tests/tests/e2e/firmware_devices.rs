@@ -93,7 +93,7 @@ async fn get(client: &mut Https, path: &str, headers: &[&str]) -> Result<Answer>
     client.ask(&format!("GET {path}"), headers, b"").await
 }
 
-async fn curl(nodes: &Nodes, arguments: &[&str]) -> Result<String> {
+pub(crate) async fn curl(nodes: &Nodes, arguments: &[&str]) -> Result<String> {
     let mut curl = Command::new("curl");
     curl.current_dir(nodes.folder()).args([
         "-sS",
@@ -483,6 +483,10 @@ async fn a_ddi_token_opens_only_ddi_and_only_for_its_own_devices() -> Result<()>
     let poll =
         curl(&nodes, &["-H", &header, &format!("{base}/default/controller/v1/pump")]).await?;
     assert!(poll.contains(&format!("{base}/DEFAULT/controller/v1/pump/configData")), "{poll}");
+    let proxied = ["-H", &header, "-H", "Host: proxy", "-H", "X-Forwarded-Proto: https"];
+    let at = format!("{base}/default/controller/v1/pump");
+    let poll = curl(&nodes, &[&proxied[..], &[at.as_str()]].concat()).await?;
+    assert!(poll.contains("https://proxy/DEFAULT/controller/v1/pump/configData"), "{poll}");
     let other = curl(&nodes, &[&format!("{base}/devices/pump/messages/devicebound")]).await;
     assert!(other.is_err_and(|error| error.to_string().contains("error: 404")));
     run(&nodes, "devices disable pump").await?;

@@ -22,7 +22,7 @@ use drover_core::firmware::action::{ActionState, Offer};
 use drover_core::firmware::poll::Poll;
 use drover_core::ids::DeviceId;
 use drover_core::twin::Twin;
-use drover_edge::origin::{is_from_here, requested_host};
+use drover_edge::origin::{is_forwarded_https, is_from_here, requested_host};
 use drover_edge::peer::Peer;
 use metrics::counter;
 use serde::Deserialize;
@@ -76,7 +76,7 @@ struct Client {
     twin: Twin,
     /// The action that the path names.
     action: Option<u32>,
-    /// The URL of its poll, with the scheme, host and port that it has used.
+    /// The URL of its poll, with the scheme, host and port that it has used. Behind a proxy, these are the public ones.
     base: String,
     _turn: Lease,
 }
@@ -102,9 +102,13 @@ impl FromRequestParts<Arc<Server>> for Client {
         let requests = server.authenticator.ddi_client(peer, &device, header).await?;
         let turn = REQUESTS.take(&Holder::device(&device), 1).await;
         let twin = requests.twin().await?;
+        let origin = if is_forwarded_https(&parts.headers) {
+            server.public_url.clone().unwrap_or_else(|| format!("https://{host}"))
+        } else {
+            format!("{}://{host}", connection.scheme())
+        };
         // Zephyr before 4.1 searches links for this spelling of the tenant.
-        let (scheme, id) = (connection.scheme(), percent_encode(device.as_str()));
-        let base = format!("{scheme}://{host}/DEFAULT/controller/v1/{id}");
+        let base = format!("{origin}/DEFAULT/controller/v1/{}", percent_encode(device.as_str()));
         Ok(Self {
             server: Arc::clone(server),
             requests,

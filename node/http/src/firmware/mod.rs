@@ -36,6 +36,7 @@ struct Server {
     /// The threads on which connections continue once they download.
     threads: Handle,
     ddi: config::Ddi,
+    public_url: Option<String>,
 }
 
 /// Downloads run on `threads`. Call it after the metrics recorder is installed.
@@ -52,6 +53,7 @@ pub fn routes(
         limits: Arc::new(limits::Limits::new(&config.downloads)),
         threads: threads.clone(),
         ddi: config.ddi.clone(),
+        public_url: config.node.public_origin(),
     };
     ddi::routes()
         .route("/firmware/{device}/{token}/{sha256}/{file}", get(download::get))
