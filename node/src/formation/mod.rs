@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use drover_base::tls::authority::make_private_folder;
 use tracing::warn;
 
-pub(crate) use credentials::has_automatic_certificate;
+pub(crate) use credentials::{has_automatic_certificate, main_address};
 pub(crate) use maintenance::Maintenance;
 
 use crate::join::identity::{Identity, failed};

@@ -17,7 +17,7 @@ const SAMPLES: &str = r#"
 "#;
 
 /// Runs a shell script in `folder`, on a machine without DNS and with this `/etc/hosts`. Its processes end with it.
-fn machine(folder: &Path, hosts: &str, script: &str) -> Result<Command> {
+pub(crate) fn machine(folder: &Path, hosts: &str, script: &str) -> Result<Command> {
     fs::write(folder.join("hosts"), hosts)?;
     let set_up = "PATH=$PATH:/usr/sbin; ip link set lo up; mount --bind hosts /etc/hosts";
     let mut command = Command::new("unshare");

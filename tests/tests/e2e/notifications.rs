@@ -109,7 +109,7 @@ async fn refusal(nodes: &Nodes, command: &str) -> String {
 }
 
 /// The rule `warm`, and a truck in the north whose alarm is open.
-async fn warm_truck(nodes: &Nodes) -> Result<Device> {
+pub(crate) async fn warm_truck(nodes: &Nodes) -> Result<Device> {
     let mut truck = trucks(nodes, 1).await?;
     run(nodes, 0, r#"twins patch truck-0 --tags {"site":"north","deviceType":"truck"}"#).await?;
     run(nodes, 0, r#"definitions put device-type truck {"readings":{"t":{"unit":"°C"}}}"#).await?;

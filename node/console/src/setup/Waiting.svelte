@@ -89,7 +89,7 @@
   {#if setup.paste}<Paste text={setup.paste(login)} />{/if}
   <p class="mid">
     {#if login.host === 'localhost'}A device on another machine needs the name or the address of this one, in the place
-      of localhost.{/if}
+      of localhost. <code>drover dev</code> accepts it only with <code>--network</code>.{/if}
     With TLS, the device must trust the authority that signed this hub's certificate.
     {#if type && !setup.hasUrl}Its topics are <code
         >{list(

@@ -19,7 +19,7 @@ const USUAL_DISTANCE: u16 = 10;
 const WAIT_S_MAX: u32 = 70;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Which ports a hub uses. All are on loopback.
+/// Which ports a hub uses. All are on loopback, unless `network` opens them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ports {
     Usual,
@@ -50,6 +50,7 @@ impl Ports {
             mqtts: at(mqtts),
             mqtt: at(mqtt),
             amqps: at(amqps),
+            ws: Listen::Off,
             amqp: Listen::Off,
             https: at(https),
             firmware: Listen::Off,
@@ -63,8 +64,8 @@ impl Ports {
     /// Fails early if a port cannot be used, or if two listeners are configured with the same one.
     pub(super) fn refuse_taken<'a>(self, nodes: impl Iterator<Item = &'a Listeners>) -> Result<()> {
         let mut bound = Vec::new();
-        for Listeners { peer, mqtts, mqtt, amqps, amqp, https, grpc, sql, http, .. } in nodes {
-            let optional = [mqtt, mqtts, amqps, amqp, https, http, sql].map(|at| at.address());
+        for Listeners { peer, mqtts, mqtt, ws, amqps, amqp, https, grpc, sql, http, .. } in nodes {
+            let optional = [mqtt, mqtts, ws, amqps, amqp, https, http, sql].map(|at| at.address());
             for address in optional.into_iter().flatten().chain([*grpc, *peer]) {
                 let port = address.port();
                 if bound.iter().any(|(other, _)| *other == address) {

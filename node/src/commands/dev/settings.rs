@@ -62,6 +62,10 @@ fn apply_edits(target: &mut Table, original: &Table, edited: Table) {
             (Some(Value::Table(target)), Some(Value::Table(original)), Value::Table(edited)) => {
                 apply_edits(target, original, edited);
             }
+            // The original has only comments for this section.
+            (Some(Value::Table(target)), None, Value::Table(edited)) => {
+                apply_edits(target, &Table::new(), edited);
+            }
             (_, original, value) if original == Some(&value) => {}
             (_, _, value) => drop(target.insert(key, value)),
         }

@@ -16,6 +16,10 @@ use crate::version::VERSION;
 /// If fewer devices than this can connect, the text says so, because a small load test would fail.
 const DEVICES_EXPECTED: u32 = 1_000;
 
+const NETWORK: &str = "
+Other machines can connect, with a credential. For TLS, copy the CA's file to them.
+On the MQTT port without TLS, anyone on the network path can read passwords and messages.";
+
 /// Prints no keys: terminal output ends up in logs and screenshots. The link to the console works once.
 pub(super) fn print(
     layout: &Layout,
@@ -23,11 +27,13 @@ pub(super) fn print(
     variables: Option<&Path>,
 ) -> Result<()> {
     let mut text = String::from("\nDrover is ready.\n\n");
+    let public = layout.host();
     for node in &layout.nodes {
         let listen = &node.config.listen;
         let listeners = [
             ("MQTT/TLS ", listen.mqtts, ""),
             ("MQTT ", listen.mqtt, ""),
+            ("ws://", listen.ws, ""),
             ("AMQP/TLS ", listen.amqps, ""),
             ("AMQP ", listen.amqp, ""),
             ("WebSocket ", listen.https, ""),
@@ -36,7 +42,9 @@ pub(super) fn print(
             ("metrics http://", listen.http, "/metrics"),
         ];
         let open = listeners.iter().filter_map(|(label, listen, path)| {
-            Some(format!("   {label}localhost:{}{path}", listen.address()?.port()))
+            let address = listen.address()?;
+            let host = if address.ip().is_loopback() { "localhost" } else { &public };
+            Some(format!("   {label}{host}:{}{path}", address.port()))
         });
         line(&mut text, &format!("  node {}{}", node.number, open.collect::<String>()));
     }
@@ -50,6 +58,9 @@ pub(super) fn print(
     line(&mut text, &format!("  key      {key}, which the data and its backups need"));
     let device = layout.connection_file(DEVICE);
     line(&mut text, &format!("  device   {DEVICE}, connection string in {}", device.display()));
+    if public != "localhost" {
+        line(&mut text, NETWORK);
+    }
     line(&mut text, &commands(layout));
     if let Some(file) = variables {
         let file = quoted(&file.display().to_string());
