@@ -20,7 +20,7 @@
 //! | `controllers` | upkeep of the cluster | clients |
 //!
 //! A layer uses only those above it in this table. Every request enters through [`Cluster`]. Beside the layers stand [`admission`],
-//! which every listener of a node has, [`socket_pair`], which connects a node to its SQL engine,
+//! which every listener of a node has, [`critical_tasks`], which watches long-lived tasks, [`socket_pair`], which connects a node to its SQL engine,
 //! [`this_program`], which it starts for that, [`confinement`] for such children, and [`opaque`], which shortens compilation.
 
 pub mod admission;
@@ -33,6 +33,7 @@ pub mod config;
 pub mod confinement;
 pub mod consumers;
 mod controllers;
+pub mod critical_tasks;
 mod deferred;
 pub mod error;
 pub mod features;

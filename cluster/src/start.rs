@@ -21,6 +21,7 @@ use crate::controllers::{
     addresses, announce, dispatch, drain, full_disks, heartbeat, leader_balance, replica_moves,
     scrub, seal, splits, upgrade, zones,
 };
+use crate::critical_tasks::Task::{Endless, Finite};
 use crate::error::Error;
 use crate::features;
 use crate::history::History;
@@ -123,14 +124,15 @@ impl Cluster {
             audit: AuditQueue::default(),
         });
         let name = actor_name(node, "supervisor");
-        let (supervisor, _) = NodeActor::spawn(Some(name), NodeActor, Arc::clone(&shared))
+        let (supervisor, ended) = NodeActor::spawn(Some(name), NodeActor, Arc::clone(&shared))
             .await
             .map_err(|error| stopped(GroupId::Meta, error.to_string()))?;
         let cluster = Self::new(shared, supervisor.clone());
-        cluster.spawn(follow_groups(cluster.shared.arc(), supervisor));
-        cluster.spawn(dispatch::run(cluster.shared.arc(), incoming));
-        cluster.spawn(publisher.run());
-        cluster.spawn(close_dropped(cluster.detached(), closed));
+        let following = follow_groups(cluster.shared.arc(), supervisor, ended);
+        cluster.spawn(Endless("shard supervisor"), following);
+        cluster.spawn(Endless("peer requests"), dispatch::run(cluster.shared.arc(), incoming));
+        cluster.spawn(Endless("live readers"), publisher.run());
+        cluster.spawn(Endless("session ends"), close_dropped(cluster.detached(), closed));
         start_tasks(&cluster);
         Ok(cluster)
     }
@@ -139,27 +141,28 @@ impl Cluster {
 /// Starts the node's background tasks.
 fn start_tasks(cluster: &Cluster) {
     let shared = || cluster.shared.arc();
-    cluster.spawn(announce::run(shared()));
-    cluster.spawn(heartbeat::run(shared()));
-    cluster.spawn(heartbeat::measure_delay(shared()));
-    cluster.spawn(seal::run(shared()));
-    cluster.spawn(Arc::clone(&cluster.shared.history).maintain());
-    cluster.spawn(
-        Arc::clone(&cluster.shared.history).scrub(Arc::clone(cluster.shared.groups.timer_delay())),
-    );
-    cluster.spawn(scrub::run(shared()));
-    cluster.spawn(drain::run(shared()));
-    cluster.spawn(full_disks::run(shared()));
-    cluster.spawn(Arc::clone(&cluster.shared.artifacts).maintain());
-    cluster.spawn(Arc::clone(&cluster.shared.artifacts).scrub_daily());
-    cluster.spawn(replica_moves::run(cluster.detached()));
-    cluster.spawn(splits::run(cluster.detached()));
-    cluster.spawn(leader_balance::run(cluster.detached()));
-    cluster.spawn(upgrade::run(cluster.detached()));
+    let (history, artifacts) = (&cluster.shared.history, &cluster.shared.artifacts);
+    let timer_delay = Arc::clone(cluster.shared.groups.timer_delay());
+    cluster.spawn(Endless("announcements"), announce::run(shared()));
+    cluster.spawn(Endless("heartbeats"), heartbeat::run(shared()));
+    cluster.spawn(Endless("timer delay"), heartbeat::measure_delay(shared()));
+    cluster.spawn(Endless("sealing"), seal::run(shared()));
+    cluster.spawn(Endless("history upkeep"), Arc::clone(history).maintain());
+    cluster.spawn(Endless("history scrubber"), Arc::clone(history).scrub(timer_delay));
+    cluster.spawn(Endless("erasure"), scrub::run(shared()));
+    // This one, and those for moves, splits and upgrades, return if the replica of the meta group stops.
+    cluster.spawn(Finite("drain"), drain::run(shared()));
+    cluster.spawn(Endless("full disks"), full_disks::run(shared()));
+    cluster.spawn(Endless("artifact upkeep"), Arc::clone(artifacts).maintain());
+    cluster.spawn(Endless("artifact scrubber"), Arc::clone(artifacts).scrub_daily());
+    cluster.spawn(Finite("replica moves"), replica_moves::run(cluster.detached()));
+    cluster.spawn(Finite("splits"), splits::run(cluster.detached()));
+    cluster.spawn(Endless("leader balance"), leader_balance::run(cluster.detached()));
+    cluster.spawn(Finite("upgrade"), upgrade::run(cluster.detached()));
     leader_tasks::start(cluster);
     features::start(cluster);
-    cluster.spawn(addresses::run(cluster.detached()));
-    cluster.spawn(zones::run(cluster.detached()));
+    cluster.spawn(Finite("addresses"), addresses::run(cluster.detached()));
+    cluster.spawn(Finite("zone"), zones::run(cluster.detached()));
 }
 
 /// The clock, begun from stored data, before there is any contact with another node.

@@ -11,6 +11,7 @@ mod clock;
 mod commands;
 mod commit_delay;
 mod costs;
+mod critical_tasks;
 mod damage;
 mod deletions;
 mod device_state;
@@ -69,6 +70,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
 use crate::config::Rate;
+use crate::critical_tasks::CriticalTasks;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::initial::Initialization;
@@ -208,7 +210,9 @@ async fn run(
     let store = identify(&*storage, rand::random()).await.expect("a sound disk");
     let network = Arc::new(switch.clone());
     let snapshot_rate = None;
-    let peers = PeersConfig { node, store, members, cluster_id, network, snapshot_rate, seed };
+    let tasks = CriticalTasks::default();
+    let peers =
+        PeersConfig { node, store, members, cluster_id, network, snapshot_rate, seed, tasks };
     let (peers, incoming) = Peers::start(peers);
     let cluster =
         Box::pin(Cluster::start(config, storage, peers, incoming)).await.expect("a node starts");

@@ -32,6 +32,9 @@ pub enum Error {
          To found a new, empty hub, delete that file"
     )]
     WasMember(PathBuf),
+    /// A long-lived task has panicked or ended. This is a bug, and the data is intact.
+    #[error("{0}: this is a bug in Drover. Start the node again, and report its log")]
+    Task(String),
     #[error("{0}")]
     Failed(String),
 }

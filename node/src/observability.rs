@@ -57,6 +57,17 @@ pub(crate) const LIMITS: server::Limits = server::Limits {
 /// How often histograms are compacted and memory is measured. It limits how much data can gather between two scrapes.
 const UPKEEP: Duration = Duration::from_secs(5);
 
+/// Targets that are off unless `log.filter` names them.
+const QUIET: [&str; 4] = [
+    // It opens a span for the life of each actor, which would take memory for each connected device.
+    "ractor=off",
+    // It logs an error for each call that meets a stopped replica or a new leader. The caller gets the same error.
+    "openraft::raft=off",
+    // These two log an error if their replica stops while they work.
+    "openraft::core::heartbeat=off",
+    "openraft::core::sm::handle=off",
+];
+
 /// Appends each panic to the file that `DROVER_PANIC_FILE` names, even one that a task survives. Tests fail if it is not empty.
 pub fn record_panics() {
     let Some(path) = std::env::var_os("DROVER_PANIC_FILE") else { return };
@@ -72,11 +83,14 @@ pub fn record_panics() {
     }));
 }
 
+fn filter(log: &Log) -> Result<EnvFilter, String> {
+    EnvFilter::try_new(format!("{},{}", QUIET.join(","), log.filter))
+        .map_err(|error| format!("log.filter {:?} is not valid: {error}", log.filter))
+}
+
 /// Starts logging to standard error. Call it once in a process.
 pub fn start_logging(log: &Log) -> Result<(), String> {
-    // ractor opens a span for the life of each actor, which would take memory for each connected device.
-    let filter = EnvFilter::try_new(format!("ractor=off,{}", log.filter))
-        .map_err(|error| format!("log.filter {:?} is not valid: {error}", log.filter))?;
+    let filter = filter(log)?;
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // A failed write would be reported with `eprintln!`, which panics if the reader of the log has gone.
     let subscriber = subscriber.log_internal_errors(false);
@@ -101,25 +115,28 @@ pub fn start_metrics() -> Result<PrometheusHandle, String> {
 /// Returns why this node cannot serve, if it cannot.
 pub type Readiness = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
+/// What the listener shows.
 #[derive(Clone)]
-struct Seen {
-    handle: PrometheusHandle,
-    readiness: Readiness,
+pub struct Seen {
+    pub handle: PrometheusHandle,
+    pub readiness: Readiness,
+    /// Set when the node has failed. The process then ends, within `stop.deadline`.
+    pub failure: Arc<OnceLock<String>>,
 }
 
 /// Serves until `stop`.
 pub async fn serve(
     listener: TcpListener,
     connections: admission::Limits,
-    handle: PrometheusHandle,
-    readiness: Readiness,
+    seen: Seen,
     stop: CancellationToken,
 ) {
     let routes = Router::new()
         .route("/metrics", get(exposition))
-        .route("/healthz", get(|| async { "ok\n" }))
+        .route("/healthz", get(healthy))
         .route("/readyz", get(ready))
-        .with_state(Seen { handle, readiness });
+        .route("/readyz/haproxy", get(ready_for_haproxy))
+        .with_state(seen);
     let limiter = ConnectionLimiter::new("observers", connections);
     server::serve(listener, limiter, None, routes, LIMITS, Handle::current(), stop).await;
 }
@@ -138,11 +155,23 @@ async fn exposition(State(seen): State<Seen>) -> impl IntoResponse {
     ([("content-type", "text/plain; version=0.0.4")], seen.handle.render())
 }
 
+async fn healthy(State(seen): State<Seen>) -> impl IntoResponse {
+    match seen.failure.get() {
+        None => (StatusCode::OK, "ok\n".to_owned()),
+        Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, format!("failed: {problem}\n")),
+    }
+}
+
 async fn ready(State(seen): State<Seen>) -> impl IntoResponse {
-    match (seen.readiness)() {
+    match seen.failure.get().cloned().map_or_else(|| (seen.readiness)(), Err) {
         Ok(()) => (StatusCode::OK, "ready\n".to_owned()),
         Err(missing) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {missing}\n")),
     }
+}
+
+/// To HAProxy, 404 means "send no new connections, and keep the open ones" (`http-check disable-on-404`).
+async fn ready_for_haproxy(State(seen): State<Seen>) -> StatusCode {
+    if (seen.readiness)().is_ok() { StatusCode::OK } else { StatusCode::NOT_FOUND }
 }
 
 /// The allocator's statistics, in bytes.
@@ -162,4 +191,23 @@ fn measure_memory() {
     ::metrics::gauge!(metrics::PROCESS_ALLOCATED_BYTES).set(heap.allocated as f64);
     ::metrics::gauge!(metrics::PROCESS_RESIDENT_BYTES).set(heap.resident as f64);
     ::metrics::gauge!(metrics::PROCESS_RETAINED_BYTES).set(heap.retained as f64);
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled};
+
+    use super::*;
+
+    #[test]
+    fn the_default_log_shows_the_errors_of_openraft_unless_they_are_routine() {
+        let filter = filter(&Log::default()).unwrap();
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(enabled!(target: "openraft::core::raft_core", Level::ERROR));
+            assert!(enabled!(target: "openraft::core::sm::worker", Level::ERROR));
+            assert!(!enabled!(target: "openraft::replication", Level::WARN));
+            assert!(!enabled!(target: "openraft::raft::raft_inner", Level::ERROR));
+        });
+    }
 }

@@ -19,6 +19,8 @@ use std::sync::{Arc, OnceLock};
 use drover_base::clock;
 use drover_base::config::{self, Config, Limits};
 use drover_cluster::Cluster;
+use drover_cluster::critical_tasks::CriticalTasks;
+use drover_cluster::critical_tasks::Task::Finite;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -28,7 +30,7 @@ use tracing::{error, info, warn};
 use self::node::RunningNode;
 use crate::error::Error;
 use crate::formation::Maintenance;
-use crate::observability::{self, Readiness};
+use crate::observability::{self, Readiness, Seen};
 use crate::sockets::Sockets;
 
 pub use bootstrap::BOOTSTRAP_TOKEN;
@@ -102,7 +104,7 @@ fn stop_on_signal(stop: CancellationToken) -> Result<JoinHandle<()>, Error> {
     }))
 }
 
-/// Runs a node until `stop`, or until its storage fails. Each `reload` makes it read its certificates again.
+/// Runs a node until `stop`, or until it fails. Each `reload` makes it read its certificates again.
 pub async fn until(
     mut config: Config,
     stop: CancellationToken,
@@ -114,14 +116,17 @@ pub async fn until(
     log_findings(&config);
     let seeing = CancellationToken::new();
     let _seen_to_the_end = seeing.clone().drop_guard();
-    tokio::spawn(observability::upkeep(handle.clone(), seeing.clone()));
-    let cluster = Arc::new(OnceLock::new());
+    let tasks = CriticalTasks::default();
+    tasks.spawn(Finite("metrics upkeep"), observability::upkeep(handle.clone(), seeing.clone()));
+    let (cluster, failure) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
     let maintenance = Maintenance::new(&config);
     if let Some(listener) = sockets.http.take() {
         let readiness = readiness(Arc::clone(&cluster), Arc::clone(&maintenance));
-        tokio::spawn(observability::serve(listener, ports.observers, handle, readiness, seeing));
+        let seen = Seen { handle, readiness, failure: Arc::clone(&failure) };
+        let serving = observability::serve(listener, ports.observers, seen, seeing);
+        tasks.spawn(Finite("monitoring listener"), serving);
     }
-    let node = Box::pin(RunningNode::start(&config, sockets, ports)).await?;
+    let node = Box::pin(RunningNode::start(&config, sockets, ports, &tasks)).await?;
     // This is the only place that sets it, so it cannot fail.
     cluster.set(node.cluster().clone()).ok();
     info!(node = config.node.number, version = crate::version::VERSION, "started");
@@ -135,8 +140,9 @@ pub async fn until(
         never = Box::pin(maintenance.run(node.cluster(), node.certificates())) => match never {},
         never = Box::pin(drain::after_start(&config, node.cluster())) => match never {},
     };
-    if ended.is_ok() {
-        drain::before_stop(&config, node.cluster()).await;
+    match &ended {
+        Ok(()) => drain::before_stop(&config, node.cluster()).await,
+        Err(problem) => drop(failure.set(problem.to_string())),
     }
     info!("stopping");
     node.stop(config.stop.deadline.as_duration()).await;

@@ -19,6 +19,7 @@ use drover_cluster::core::level;
 use drover_cluster::core::membership::Joining;
 use drover_cluster::core::message::Sources;
 use drover_cluster::core::operations::Telemetry;
+use drover_cluster::critical_tasks::CriticalTasks;
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::hub::streams::ReadLimits;
 use drover_cluster::peers::{Peers, PeersConfig};
@@ -123,6 +124,7 @@ impl Site {
             network: Arc::new(SimulatedNetwork { directory: self.directory.clone() }),
             snapshot_rate: None,
             seed: Some(seed),
+            tasks: CriticalTasks::default(),
         });
         let mut config = Config::new(node);
         config.seed = Some(seed);

@@ -17,6 +17,7 @@ use drover_cluster::core::document::Object;
 use drover_cluster::core::ids::{DeviceId, GroupId, NodeId, ShardId};
 use drover_cluster::core::meta::Member;
 use drover_cluster::core::shard::retention::Retention;
+use drover_cluster::critical_tasks::CriticalTasks;
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::peers::{Peers, PeersConfig};
 use drover_cluster::storage::identify;
@@ -105,6 +106,10 @@ impl Machine {
         tokio::select! {
             biased;
             problem = cluster.fatal() => self.fail(problem),
+            problem = cluster.critical_tasks().failed() => {
+                let subject = format!("node {}", self.number);
+                self.history.violate(Violation::new("no panic", subject, &problem));
+            }
             why = cluster.emptied() => {
                 self.history.note(format_args!("node {} ends itself: {why}", self.number));
                 self.history.lock().counts.operator.emptied_turned_away += 1;
@@ -136,6 +141,7 @@ impl Machine {
             network: Arc::new(SimulatedNetwork { directory: self.directory.clone() }),
             snapshot_rate: None,
             seed: Some(draw.random()),
+            tasks: CriticalTasks::default(),
         };
         let (peers, incoming) = Peers::start(peers);
         let ahead_ms = stream(self.plan.seed, "clock", u64::from(self.number))

@@ -13,6 +13,7 @@ use drover_cluster::config::Config;
 use drover_cluster::core::change::{Message, Sender};
 use drover_cluster::core::ids::{DeviceId, LogTime, NodeId, Offset, ShardCount, ShardId};
 use drover_cluster::core::operations::Telemetry;
+use drover_cluster::critical_tasks::CriticalTasks;
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::peers::{Peers, PeersConfig};
 use drover_cluster::storage::identify;
@@ -120,6 +121,7 @@ impl Machine {
             network: Arc::new(SimulatedNetwork { directory: Directory::new(1) }),
             snapshot_rate: None,
             seed,
+            tasks: CriticalTasks::default(),
         });
         let mut config = Config::new(node);
         config.seed = seed;

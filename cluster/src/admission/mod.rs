@@ -22,10 +22,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt as _, Stream, StreamExt};
 use ipnet::IpNet;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use tokio::task::JoinError;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -161,7 +162,7 @@ impl ConnectionLimiter {
         let (ready, met) = mpsc::channel(READY_MAX);
         let stop = CancellationToken::new();
         let dropped = stop.clone().drop_guard();
-        tokio::spawn(async move {
+        let accepting = tokio::spawn(async move {
             self.accept_each(&listener, &stop, |arrival| {
                 let (ready, handshake) = (ready.clone(), handshake.clone());
                 tokio::spawn(async move {
@@ -175,8 +176,15 @@ impl ConnectionLimiter {
             })
             .await;
         });
+        // Passes a panic on to the task of the server, which is watched.
+        let panics = accepting.into_stream().filter_map(|ended| {
+            if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                std::panic::resume_unwind(panic);
+            }
+            std::future::ready(None)
+        });
         // Dropping the stream drops the guard, which closes the listener.
-        ReceiverStream::new(met).inspect(move |_| _ = &dropped)
+        ReceiverStream::new(met).chain(panics).inspect(move |_| _ = &dropped)
     }
 
     async fn arrival(&self, socket: TcpStream, address: SocketAddr) -> Option<Accepted> {

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::broker::subscriptions;
 use crate::consumers::metrics;
+use crate::critical_tasks::Task::Endless;
 use crate::hub::cluster::Cluster;
 use crate::reads::gaps::Readers;
 use crate::shard::leader::ShardLeader;
@@ -25,7 +26,7 @@ struct Sums {
 }
 
 pub(super) async fn measure(cluster: Cluster) {
-    cluster.spawn(subscriptions::backlogs::watch(cluster.detached()));
+    cluster.spawn(Endless("session backlogs"), subscriptions::backlogs::watch(cluster.detached()));
     let mut former = BTreeMap::<String, u64>::new();
     loop {
         let mut sums = Sums::default();

@@ -13,6 +13,7 @@ use tracing::debug;
 use crate::consumers::consumer::Consumer;
 use crate::consumers::outlet::Outlet;
 use crate::consumers::{MakeSink, metrics};
+use crate::critical_tasks::Task::Endless;
 use crate::error::Error;
 use crate::features::notifications::hand_over;
 use crate::hub::cluster::Cluster;
@@ -24,7 +25,7 @@ use crate::storage::dead_letters::replay_cursor;
 impl Cluster {
     /// Lets this node run the consumers of routes, for the shards that it leads. `hub` is the host name of this hub.
     pub fn follow_routes(&self, hub: &str, make: MakeSink) {
-        self.spawn(super::backlogs::measure(self.detached()));
+        self.spawn(Endless("route backlogs"), super::backlogs::measure(self.detached()));
         self.supervise(RunRoutes { hub: hub.into(), make, outlets: BTreeMap::new() });
     }
 }

@@ -26,6 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::admission::requests::Permit;
 use crate::clock::Clock;
+use crate::critical_tasks::{CriticalTasks, Task};
 use crate::error::{Error, check_limit, error_of, unexpected};
 use crate::hub::initial::Initialization;
 use crate::hub::status::ClusterStatus;
@@ -83,9 +84,14 @@ impl Cluster {
         Self { shared: Opaque::new(shared), node: Opaque::new(Arc::new(running)), scope: None }
     }
 
-    /// Runs a task until the node stops.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let task = AbortOnDropHandle::new(tokio::spawn(task));
+    /// Watches the long-lived tasks of this node. If one has failed, the process must end and be restarted.
+    pub fn critical_tasks(&self) -> &CriticalTasks {
+        self.shared.peers.tasks()
+    }
+
+    /// Runs a watched task until the node stops.
+    pub(crate) fn spawn(&self, task: Task, work: impl Future<Output = ()> + Send + 'static) {
+        let task = AbortOnDropHandle::new(self.critical_tasks().spawn(task, work));
         self.node.tasks.lock().push(task);
     }
 
@@ -192,6 +198,9 @@ impl Cluster {
     /// Whether this node can serve: it knows the cluster, has room, and every group on it has a leader and has caught up. The error says
     /// what is missing.
     pub fn ready(&self) -> Result<(), String> {
+        if let Some(problem) = self.critical_tasks().failure() {
+            return Err(problem);
+        }
         if self.is_stopping() {
             return Err("this node is stopping".to_owned());
         }
@@ -242,6 +251,7 @@ impl Cluster {
     /// Ends sessions, then stops the groups, within `deadline_ms`.
     pub async fn stop(&self, deadline_ms: u64) {
         let deadline = Duration::from_millis(deadline_ms);
+        self.critical_tasks().begin_stop();
         // If the other nodes stop as well, the last events of the audit log are lost.
         let events = self.commit_events(Repeats::Now);
         drop(tokio::time::timeout(EVENTS_WAIT_MAX.min(deadline / 4), events).await);

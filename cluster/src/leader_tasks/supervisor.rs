@@ -10,6 +10,7 @@ use tokio::task::unconstrained;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::critical_tasks::Task::Endless;
 use crate::hub::cluster::Cluster;
 use crate::raft::group::Group;
 use crate::raft::timer_coalescing::sleep_aligned;
@@ -103,8 +104,8 @@ type Running<K> = BTreeMap<Term, BTreeMap<K, Option<AbortOnDropHandle<()>>>>;
 
 impl Cluster {
     /// Supervises a task until the node stops.
-    pub(crate) fn supervise(&self, task: impl LeaderTask) {
-        self.spawn(supervise(self.detached(), task));
+    pub(crate) fn supervise<T: LeaderTask>(&self, task: T) {
+        self.spawn(Endless(std::any::type_name::<T>()), supervise(self.detached(), task));
     }
 }
 

@@ -42,6 +42,8 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
+use crate::critical_tasks::CriticalTasks;
+use crate::critical_tasks::Task::Endless;
 use crate::metrics;
 use interest::Interests;
 use last_contact::LastContact;
@@ -88,6 +90,8 @@ pub struct PeersConfig {
     pub snapshot_rate: Option<NonZeroU64>,
     /// Seed for the jitter of reconnects. `None`: from the system.
     pub seed: Option<u64>,
+    /// Watches the long-lived tasks of this layer and of all above it.
+    pub tasks: CriticalTasks,
 }
 
 /// Messages of peers for the layers above Raft. Raft's own messages are answered below.
@@ -169,8 +173,9 @@ impl Peers {
                 None => SmallRng::from_os_rng(),
             }),
             stopping: CancellationToken::new(),
+            tasks: config.tasks,
         });
-        tokio::spawn(serve::listen(Arc::clone(&shared)));
+        shared.tasks.spawn(Endless("peer listener"), serve::listen(Arc::clone(&shared)));
         let peers = Self { shared };
         peers.set_members(config.members);
         (peers, queue)
@@ -344,8 +349,13 @@ impl Peers {
         self.shared.last_contact.silence(node)
     }
 
+    pub(crate) fn tasks(&self) -> &CriticalTasks {
+        &self.shared.tasks
+    }
+
     /// Ends all connections; no request is answered any more.
     pub fn stop(&self) {
+        self.shared.tasks.begin_stop();
         self.shared.stopping.cancel();
         let mut members = self.shared.members();
         let nodes: Vec<NodeId> = members.by_id.keys().copied().collect();
@@ -475,6 +485,7 @@ pub(crate) struct PeerContext {
     pub(crate) network: Arc<dyn PeerNetwork>,
     pub(crate) incoming: mpsc::Sender<Incoming>,
     pub(crate) stopping: CancellationToken,
+    tasks: CriticalTasks,
     /// The last contact with each node, on any connection.
     pub(crate) last_contact: LastContact,
     /// The last answer of each node, on this node's own connection.
@@ -523,7 +534,7 @@ impl Member {
     fn connect(node: NodeId, address: String, shared: &Arc<PeerContext>) -> Self {
         let link = Arc::new(Link::new(node));
         let keeping = link::keep(Arc::clone(&link), address.clone(), Arc::clone(shared));
-        let task = tokio::spawn(keeping).abort_handle();
+        let task = shared.tasks.spawn(Endless("peer link"), keeping).abort_handle();
         Self {
             recorded: address.clone(),
             address,

@@ -31,6 +31,7 @@ use super::transport::{MISDATING_MAX, Transport};
 use super::types::PeerNode;
 use super::{Error, Leadership, incarnation, stored_span};
 use crate::apply::definitions::Definitions;
+use crate::critical_tasks::Task::{self, Finite};
 use crate::metrics;
 use crate::peers::Peers;
 use crate::storage::{self, Storage, spill};
@@ -353,14 +354,15 @@ impl Groups {
         &*self.inner.storage
     }
 
-    /// Runs a task until the node stops.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    /// Runs a watched task until the node stops.
+    pub(crate) fn spawn(&self, task: Task, work: impl Future<Output = ()> + Send + 'static) {
         let stopping = self.inner.stopping.clone();
+        let work = self.peers().tasks().watch(task, work);
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => {}
-                () = task => {}
+                () = work => {}
             }
         });
     }
@@ -478,7 +480,8 @@ impl Groups {
         followers.watch(raft.server_metrics());
         let (group, stopped) = Group::new(id, replica, raft, view);
         let retention = config.log_retention;
-        self.spawn(retention.run(group.clone(), log_size, followers, Arc::clone(storage)));
+        let purging = retention.run(group.clone(), log_size, followers, Arc::clone(storage));
+        self.spawn(Finite("log retention"), purging);
         let rate_limit = peers.snapshot_rate_limit();
         peers.replicas().register(id, Endpoint { group: group.clone(), storage: used, rate_limit });
         self.inner.running.send_modify(|running| {
@@ -486,7 +489,7 @@ impl Groups {
         });
         // Only now: a replica that fails before it is listed would count as ended on purpose, and its failure would be lost.
         let groups = self.clone();
-        tokio::spawn(async move {
+        peers.tasks().spawn(Finite("leadership"), async move {
             let mut stopped = std::pin::pin!(stopped);
             let problem = loop {
                 tokio::select! {
@@ -534,7 +537,7 @@ impl Groups {
             sender.send(result).ok();
         }));
         let groups = self.clone();
-        self.spawn(async move {
+        self.spawn(Finite("store check"), async move {
             match synced.await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => groups.fail(error.to_string()),

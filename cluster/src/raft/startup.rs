@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::groups::{Groups, GroupsConfig, founders};
 use super::{Error, balance, bootstrap, election, failure_detector, load, replication_lag};
+use crate::critical_tasks::Task::{Endless, Finite};
 use crate::peers::Peers;
 use crate::storage::Storage;
 
@@ -29,12 +30,13 @@ impl Groups {
             groups.stop().await;
             return Err(Error::Refused(refusal.into()));
         }
-        groups.spawn(election::watch(groups.clone()));
-        groups.spawn(failure_detector::watch(groups.clone(), published));
-        groups.spawn(balance::run(groups.clone()));
-        groups.spawn(replication_lag::run(groups.clone()));
-        groups.spawn(measure_load(groups.clone()));
-        groups.spawn(groups.clone().follow_meta());
+        groups.spawn(Endless("elections"), election::watch(groups.clone()));
+        let detecting = failure_detector::watch(groups.clone(), published);
+        groups.spawn(Endless("failure detector"), detecting);
+        groups.spawn(Endless("leader transfers"), balance::run(groups.clone()));
+        groups.spawn(Endless("replication lag"), replication_lag::run(groups.clone()));
+        groups.spawn(Endless("group load"), measure_load(groups.clone()));
+        groups.spawn(Finite("replica starts"), groups.clone().follow_meta());
         Ok(groups)
     }
 
@@ -111,7 +113,8 @@ impl Groups {
             let arrives = meta.membership.moves.get(&first).is_some_and(|m| m.to == node);
             let founds = is_placed && split.is_none() && !arrives && meta.restoring.is_none();
             if let Some(group) = self.get(id).filter(|_| founds) {
-                self.spawn(bootstrap::run(self.clone(), group, founders(meta, first)));
+                let founding = bootstrap::run(self.clone(), group, founders(meta, first));
+                self.spawn(Finite("group bootstrap"), founding);
             }
         }
         match self.get(id) {

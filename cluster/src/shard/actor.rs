@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
 use crate::clock::ClusterClock;
+use crate::critical_tasks::Task::Finite;
 use crate::error::unreadable;
 use crate::metrics;
 use crate::raft::Leadership;
@@ -149,9 +150,10 @@ impl ShardState {
         let (node, limits) = (shared.config.node, shared.config.limits.clone());
         let (shard, turn) = (group.shard(), Arc::clone(&shared.search_turn));
         let disconnects = Disconnects::new(group.span(), limits.reconnect_grace, turn);
+        let critical = shared.peers.tasks();
         let tasks = [
-            tokio::spawn(follow(group.leadership(), myself.clone())),
-            tokio::spawn(tick(limits.idle / 2, myself.clone())),
+            critical.spawn(Finite("shard leadership"), follow(group.leadership(), myself.clone())),
+            critical.spawn(Finite("shard timer"), tick(limits.idle / 2, myself.clone())),
         ];
         let context = Arc::new(DeviceContext {
             shard,

@@ -1,6 +1,7 @@
 //! The node's supervisor: starts a proposer for each group that has a replica here, and an actor for each of its shards.
 //!
 //! An actor that fails is restarted, and begins from the committed state. Requests that waited in the failed one are answered.
+//! A proposer that panics ends the process.
 //!
 //! A shard that a split moves to a new group gets a new actor. The old one no longer serves, but stays for a while: it performs the
 //! effects of the entries before the split, and its queued changes are refused by apply and repeated by the router.
@@ -12,9 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use drover_core::ids::{GroupId, NodeId, ShardId};
 use ractor::{Actor, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tracing::error;
 
 use crate::admission::requests::RequestLimiter;
+use crate::critical_tasks::Task::Finite;
 use crate::metrics;
 use crate::raft::group::Group;
 use crate::raft::shard_group::ShardGroup;
@@ -114,7 +117,7 @@ impl Hosted {
             owners: Arc::clone(&owners),
             shared: Arc::clone(shared),
         };
-        tokio::spawn(proposer.run());
+        shared.peers.tasks().spawn(Finite("proposer"), proposer.run());
         let limits = &shared.config.limits;
         let requests = RequestLimiter::new(limits.group_requests_max, limits.node_bytes_max);
         let calls = RequestLimiter::new(limits.group_calls_max, limits.node_bytes_max);
@@ -187,12 +190,21 @@ impl NodeState {
 }
 
 /// Tells the supervisor which groups run here, until either side ends.
-pub(crate) async fn follow_groups(shared: Arc<Shared>, node: ActorRef<NodeMsg>) {
+pub(crate) async fn follow_groups(
+    shared: Arc<Shared>,
+    node: ActorRef<NodeMsg>,
+    mut ended: JoinHandle<()>,
+) {
     let mut groups = shared.groups.watch();
     loop {
         let now = Arc::clone(&groups.borrow_and_update());
-        if node.send_message(NodeMsg::Groups(now)).is_err() || groups.changed().await.is_err() {
+        if node.send_message(NodeMsg::Groups(now)).is_err() {
             return;
+        }
+        tokio::select! {
+            biased;
+            _ = &mut ended => return,
+            changed = groups.changed() => if changed.is_err() { return },
         }
     }
 }

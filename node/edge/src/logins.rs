@@ -11,6 +11,7 @@ use std::time::Duration;
 use drover_base::credentials::{DeviceProof, Grant, connectable};
 use drover_cluster::Cluster;
 use drover_cluster::admission::{ConnectionPermit, Refusal};
+use drover_cluster::critical_tasks::Task::Finite;
 use drover_core::access::ProvenDevice;
 use drover_core::ids::{DeviceId, Etag};
 use futures::{StreamExt as _, stream};
@@ -61,7 +62,8 @@ pub fn watch(cluster: &Cluster, permit: &Arc<ConnectionPermit>, login: Login) {
     let login = login.after(table.entries.remove(&key).map(|former| former.login));
     table.entries.insert(key, Entry { permit: Arc::downgrade(permit), login, age: 0, failures: 0 });
     if !std::mem::replace(&mut table.has_task, true) {
-        tokio::spawn(check_all(cluster.clone(), Arc::clone(&shared)));
+        let checking = check_all(cluster.clone(), Arc::clone(&shared));
+        cluster.critical_tasks().spawn(Finite("login checks"), checking);
     }
 }
 

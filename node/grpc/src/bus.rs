@@ -21,6 +21,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 
 use drover_cluster::Cluster;
+use drover_cluster::critical_tasks::CriticalTasks;
+use drover_cluster::critical_tasks::Task::Finite;
 use drover_core::message::{Live, Sources, StoredMessage};
 use drover_proto::admin::{Message, TailResponse};
 use futures::{Stream, StreamExt as _};
@@ -89,14 +91,14 @@ struct Batch {
 impl Bus {
     /// Starts the bus. `open` asks the cluster for a live feed. It is called when the first reader joins; the feed is
     /// dropped with the last reader. The bus ends when a feed ends. Must be called within a tokio runtime.
-    pub fn start<O, F, L>(open: O) -> Self
+    pub fn start<O, F, L>(tasks: &CriticalTasks, open: O) -> Self
     where
         O: Fn() -> F + Send + 'static,
         F: Future<Output = L> + Send + 'static,
         L: Stream<Item = Live> + Send + Unpin + 'static,
     {
         let (queue, batches) = sync_channel(QUEUE_BATCHES_MAX);
-        let bus = Self::fed_by(open, Some(queue));
+        let bus = Self::fed_by(tasks, open, Some(queue));
         let supervised = Arc::clone(&bus.shared);
         let supervisor = std::thread::Builder::new()
             .name("drover-bus".to_owned())
@@ -110,20 +112,26 @@ impl Bus {
 
     /// A bus for the readers of one scope. A node may have many, so it has no router and no thread.
     pub(crate) fn of_scope(cluster: Cluster) -> Self {
+        let tasks = cluster.critical_tasks().clone();
         let open = move || {
             let cluster = cluster.clone();
             async move { cluster.live(Sources::TELEMETRY).await }
         };
-        Self::fed_by(open, None)
+        Self::fed_by(&tasks, open, None)
     }
 
-    fn fed_by<F, L>(open: impl Fn() -> F + Send + 'static, queue: Option<SyncSender<Batch>>) -> Self
+    fn fed_by<F, L>(
+        tasks: &CriticalTasks,
+        open: impl Fn() -> F + Send + 'static,
+        queue: Option<SyncSender<Batch>>,
+    ) -> Self
     where
         F: Future<Output = L> + Send + 'static,
         L: Stream<Item = Live> + Send + Unpin + 'static,
     {
         let (shared, (demand, demanded)) = (Arc::new(BusState::default()), watch::channel(0));
-        tokio::spawn(Feed { queue, shared: Arc::clone(&shared), demanded, seen: 0 }.run(open));
+        let feed = Feed { queue, shared: Arc::clone(&shared), demanded, seen: 0 };
+        tasks.spawn(Finite("bus feed"), feed.run(open));
         Self { shared, demand: Arc::new(demand) }
     }
 

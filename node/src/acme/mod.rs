@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use drover_base::config;
 use drover_base::tls::{Public, ServerTls};
+use drover_cluster::critical_tasks::Task::Endless;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::Etag;
 use metrics::gauge;
@@ -34,12 +35,14 @@ pub(crate) fn start(
 ) {
     let Some(name) = config.name() else { return };
     let store = Store::new(cluster.clone(), &name, &config.directory);
+    let tasks = cluster.critical_tasks();
     let (config, cluster, tls) = (config.clone(), cluster.clone(), tls.clone());
     let client = Client { name, config, cluster, tls, store };
     let installed = client.install();
-    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-        tokio::join!(client.keep_installed(installed), client.keep_renewed())
-    }));
+    let running = tasks.watch(Endless("ACME"), async move {
+        tokio::join!(client.keep_installed(installed), client.keep_renewed());
+    });
+    tokio::spawn(stop.clone().run_until_cancelled_owned(running));
 }
 
 struct Client {

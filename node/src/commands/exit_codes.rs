@@ -13,6 +13,7 @@ impl From<error::Error> for Failure {
             error::Error::Unsupported(_) => 12,
             error::Error::Emptied(_) | error::Error::WasMember(_) => 13,
             error::Error::Key(_) => 14,
+            error::Error::Task(_) => 15,
         };
         Self::Node { code, message: error.to_string() }
     }

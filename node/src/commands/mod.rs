@@ -31,7 +31,8 @@ Exit codes:
   1  failed           5  no credential, or a wrong one      11  the storage failed
   2  wrong arguments  6  not as expected: read again        12  the build cannot read the data
   3  not found        7  no answer: read before you repeat  13  the node's data is gone: join
-                                                            14  the encryption key is missing";
+                                                            14  the encryption key is missing
+                                                            15  a task failed: start the node again";
 
 /// A self-hosted IoT hub, compatible with Azure IoT Hub.
 #[derive(Debug, Args)]

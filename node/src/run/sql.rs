@@ -5,6 +5,7 @@ use std::sync::Arc;
 use drover_base::config::Config;
 use drover_cluster::Cluster;
 use drover_cluster::admission::{self, ConnectionLimiter};
+use drover_cluster::critical_tasks::Task::Endless;
 use drover_edge::sql_engine::SqlEngine;
 use drover_sql::{Listener, Sessions};
 use tokio::net::TcpListener;
@@ -47,7 +48,8 @@ impl Sql {
             handshake_timeout: limits.handshake_timeout.as_duration(),
             sessions: self.sessions(cluster, config),
         };
-        self.clients.spawn(drover_sql::serve(socket, listener, stop))
+        let serving = drover_sql::serve(socket, listener, stop);
+        self.clients.spawn(cluster.critical_tasks().watch(Endless("SQL listener"), serving))
     }
 
     fn sessions(&self, cluster: &Cluster, config: &Config) -> Sessions {

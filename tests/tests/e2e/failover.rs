@@ -54,6 +54,10 @@ async fn what_was_acknowledged_survives_the_death_of_each_node_in_turn() -> Resu
             assert_eq!(number(twin.reported.as_ref(), "round"), Some(2.0), "{id}");
         }
     }
+    nodes.stop_all()?;
+    for log in (0..3).map(|index| nodes.log(index)) {
+        assert!(!log.contains(" ERROR "), "failovers and stops are routine: {log}");
+    }
     Ok(())
 }
 

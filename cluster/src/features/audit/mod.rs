@@ -6,8 +6,9 @@ mod tasks;
 
 pub use reads::ReadAudit;
 
+use crate::critical_tasks::Task::Endless;
 use crate::hub::cluster::Cluster;
 
 pub(super) fn start(cluster: &Cluster) {
-    cluster.spawn(tasks::run(cluster.detached()));
+    cluster.spawn(Endless("audit log"), tasks::run(cluster.detached()));
 }

@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use crate::admission::ConnectionLimiter;
+use crate::critical_tasks::CriticalTasks;
 use crate::peers::network::PeerNetwork;
 use crate::peers::plain::PlainNetwork;
 use crate::peers::tls::{CONNECTIONS, TlsIdentity, TlsNetwork, certificate_name};
@@ -170,6 +171,7 @@ impl Cluster {
                 network,
                 snapshot_rate: None,
                 seed: None,
+                tasks: CriticalTasks::default(),
             };
             let (peers, incoming) = Peers::start(config);
             let config = GroupsConfig {

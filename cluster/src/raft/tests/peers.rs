@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tonic::transport::server::Connected;
 
 use super::cluster::{Authority, PATIENCE, node_id, tls_network};
+use crate::critical_tasks::CriticalTasks;
 use crate::peers::network::{PeerNetwork, ProvenPeer};
 use crate::peers::plain::PlainNetwork;
 use crate::peers::tls::{CONNECTIONS, HANDSHAKE_TIMEOUT, certificate_name};
@@ -51,6 +52,7 @@ impl As<'_> {
             network,
             snapshot_rate: None,
             seed: Some(7),
+            tasks: CriticalTasks::default(),
         });
         End { peers, incoming, address }
     }

@@ -34,7 +34,7 @@ fn stored(offset: u64, device: &str) -> StoredMessage {
 /// A bus with this feed for its first readers.
 fn start(feed: mpsc::Receiver<Live>) -> Bus {
     let feed = Mutex::new(Some(ReceiverStream::new(feed)));
-    Bus::start(move || {
+    Bus::start(&CriticalTasks::default(), move || {
         let feed = feed.lock().take();
         std::future::ready(feed.expect("the readers of a test stay to its end"))
     })
@@ -174,7 +174,7 @@ async fn readers_end_with_the_feed() {
 #[tokio::test]
 async fn the_bus_has_a_feed_only_while_it_has_readers() {
     let (opened, mut feeds) = mpsc::channel(1);
-    let bus = Bus::start(move || {
+    let bus = Bus::start(&CriticalTasks::default(), move || {
         let opened = opened.clone();
         async move {
             let (live, feed) = mpsc::channel(8);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drover_cluster::Cluster;
+use drover_cluster::critical_tasks::Task::Finite;
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_core::access::ProvenDevice;
@@ -56,9 +57,11 @@ pub async fn push_downlinks(cluster: Cluster, authenticator: Arc<Authenticator>)
             }
             let stop = CancellationToken::new();
             running.push((kind.name.clone(), target.clone(), stop.clone().drop_guard()));
+            let tasks = cluster.critical_tasks();
             let (cluster, authenticator) = (cluster.clone(), Arc::clone(&authenticator));
             let (kind, target) = (Arc::clone(kind), target.clone());
-            tokio::spawn(Pusher { cluster, authenticator, kind, target, stop }.run());
+            let pusher = Pusher { cluster, authenticator, kind, target, stop };
+            tasks.spawn(Finite("downlink pusher"), pusher.run());
         }
     }
 }

@@ -29,6 +29,11 @@ const HOLD_AFTER: Duration = Duration::from_secs(2);
 /// The wait for the session of a user whose topics name devices. The report of a hold must fit into the rest of ten seconds.
 const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
+const UNKNOWN_NAME: &str = "no device or MQTT user has this user name: give the client a name from drover devices list or \
+    drover mqtt users list";
+const NO_NAME: &str =
+    "the client sent no user name: give it a user name and a password, or set mqtt.anonymous_user";
+
 /// The credentials of a client. Those that it has not sent are empty.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Login<'a> {
@@ -100,7 +105,7 @@ impl Authenticator {
         if !login.user.is_empty() {
             return self.claimed_device(peer, login).await;
         }
-        let nothing = Denied::Barred("it has no user name, and mqtt.anonymous_user names no user");
+        let nothing = Denied::Barred(NO_NAME);
         let anonymous = self.anonymous_user.as_deref().and_then(user);
         Ok(anonymous.map_or(Claimant::Unknown(nothing), Claimant::Anonymous))
     }
@@ -172,7 +177,7 @@ impl Authenticator {
             Claimant::Password(device) => {
                 let known = device.as_deref().and_then(passwords);
                 let otherwise = match (device, known) {
-                    (None, _) => Denied::Barred("no device or MQTT user has this name"),
+                    (None, _) => Denied::Barred(UNKNOWN_NAME),
                     (Some(_), None) => Denied::OtherAuthentication,
                     (Some(_), Some(_)) => Denied::WrongPassword,
                 };
@@ -226,7 +231,10 @@ impl Authenticator {
         let who = known_name.as_ref().map_or(client_log::Who::Unknown, |name| refused.who(name));
         client_log::refused(peer.address, who, None, &refused.reason);
         if let Some(name) = &known_name {
-            self.note_problem(name, peer.address, &refused.reason);
+            self.note_refusal(name, peer.address, &refused);
+        } else if refused.error == OpenError::Denied {
+            // The text of another error may repeat the user name.
+            self.note_stranger(None, peer.address, &refused.reason);
         }
         if refused.error == OpenError::Denied {
             self.hold_back(peer.address, &login.name()).await;
@@ -331,6 +339,7 @@ mod tests {
     use drover_cluster::Cluster;
     use drover_cluster::admission::{ConnectionLimiter, Limits};
     use drover_cluster::config::Config;
+    use drover_cluster::critical_tasks::CriticalTasks;
     use drover_cluster::hub::initial::Initialization;
     use drover_cluster::peers::network::{PeerIo, PeerNetwork};
     use drover_cluster::peers::{Peers, PeersConfig};
@@ -374,6 +383,7 @@ mod tests {
             network: Arc::new(NoPeers),
             snapshot_rate: None,
             seed,
+            tasks: CriticalTasks::default(),
         });
         let mut config = Config::new(node);
         config.seed = seed;
