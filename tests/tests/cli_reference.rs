@@ -17,11 +17,13 @@ const ABOUT_SETTINGS: &str = r#"You can set a key in three places. If it is set 
 |---|---|
 | a flag, for the main keys (`drover node --help`) | `--log-format json` |
 | the environment: `DROVER_`, then the key with `__` for the dot | `DROVER_LOG__FORMAT=json` |
-| the file | `format = "json"` below `[log]` |
+| the file | `log.format = "json"` |
+
+The file is TOML, and can have each key only once. If you use headers such as `[log]`, put keys with full names above the first header.
 
 In the environment, `peers` is one list: `DROVER_PEERS='[{number=1,peer_address="…",admin_address="…"}]'`.
 
-`drover config show [FILE]` prints all keys with their values and meaning.
+`drover config show [FILE]` prints all keys with their values and meaning. A key that has its default is a comment.
 
 No key weakens an acknowledgement. It always means "fsynced on a majority".
 "#;

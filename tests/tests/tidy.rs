@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use drover_base::config::{Config, Sources, load, show};
 use drover_tests::programs::checkout;
 
 /// The layers inside `drover-cluster`, from lowest to highest.
@@ -522,6 +523,64 @@ fn the_summary_lists_each_page_of_the_manual_once() {
     let wrong = pages.iter().filter(|page| listed.iter().filter(|each| each == page).count() != 1);
     let wrong: Vec<_> = wrong.map(|page| shown(page)).collect();
     assert_none("docs/SUMMARY.md must list these pages exactly once", &wrong);
+}
+
+/// The settings that a page shows: its blocks of TOML, and each `section.key = value` in its text.
+fn settings_shown(page: &str, keys: &[show::Key]) -> Vec<String> {
+    let blocks = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let is_setting = |code: &&str| {
+        let section = code.split_once(" = ").and_then(|(key, _)| key.split_once('.'));
+        section.is_some_and(|(section, _)| keys.iter().any(|key| key.section == section))
+    };
+    let spans = prose(page).flat_map(|line| line.split('`').skip(1).step_by(2)).filter(is_setting);
+    blocks
+        .filter(|block| !block.starts_with("[integration."))
+        .chain(spans)
+        .map(Into::into)
+        .collect()
+}
+
+#[test]
+fn each_setting_in_the_manual_can_be_pasted_at_the_end_of_a_shipped_or_generated_file() {
+    let keys = show::keys(&Config::default());
+    let pages = files(&checkout().join("docs"), &[".md"]);
+    let settings: Vec<_> = pages.iter().flat_map(|it| settings_shown(&text(it), &keys)).collect();
+    assert!(settings.len() > 15, "{settings:?}");
+    let package = text(&checkout().join("deploy/debian/node.toml"));
+    let generated = show::to_toml(&Sources::default().load_text(&package).expect("it is valid"));
+    let mut refused = Vec::new();
+    for setting in &settings {
+        // The manual says to change this line, which the files have already.
+        let is_replaced = |line: &str| {
+            line.starts_with("cluster.bootstrap") && setting.starts_with("cluster.bootstrap")
+        };
+        // A header would capture the lines that are pasted later.
+        assert!(!setting.lines().any(|line| line.starts_with('[')), "use full names: {setting}");
+        for file in [&package, &generated] {
+            let kept: Vec<_> = file.lines().filter(|line| !is_replaced(line)).collect();
+            match Sources::default().load_text(&format!("{}\n{setting}", kept.join("\n"))) {
+                // Some settings need others.
+                Ok(_) | Err(load::Error::Problems(_)) => {}
+                Err(error) => refused.push(format!("{setting}: {error}")),
+            }
+        }
+    }
+    assert_none("a setting cannot be pasted", &refused);
+}
+
+#[test]
+fn guides_that_use_the_port_without_tls_say_how_to_open_it() {
+    let is_silent = |page: &PathBuf| {
+        let page = text(page);
+        let uses_it = |line: &str| {
+            line.contains("1883") || line.starts_with("$ mosquitto_") && !line.contains("--cafile")
+        };
+        page.lines().any(uses_it)
+            && !page.to_lowercase().replace('-', " ").contains("choose a port")
+    };
+    let pages = files(&checkout().join("docs/guides"), &[".md"]).into_iter().filter(is_silent);
+    let pages: Vec<_> = pages.map(|page| shown(&page)).collect();
+    assert_none("link to docs/guides/mqtt-logins.md#choose-a-port", &pages);
 }
 
 #[test]

@@ -28,7 +28,7 @@ const AUTHORITY_KEY: &str = "ca.key";
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The configuration of any member: its [[peers]] are the nodes that get a certificate.
+    /// The configuration of any member: its peers are the nodes that get a certificate.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// The output folder. It must be new or empty.

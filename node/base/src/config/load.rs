@@ -29,6 +29,10 @@ pub enum Error {
     Value(Box<figment::Error>),
     #[error("there is no key {key}{}", suggestion(nearest.as_deref()))]
     UnknownKey { key: String, nearest: Option<String> },
+    #[error(
+        "a key that begins with `{section}.` stands below the header of `{table}`: move it to the top of the file"
+    )]
+    BelowHeader { table: String, section: String },
     #[error("the configuration cannot work:\n  {}", .0.join("\n  "))]
     Problems(Vec<String>),
 }
@@ -85,10 +89,15 @@ fn refuse_unknown_keys(given: &Figment) -> Result<(), Error> {
     let mut known = plain(&Config::default());
     known["peers"] = Value::Array(vec![plain(&Peer::default())]);
     let paths = paths("", &known);
-    match first_unknown("", &given, &known) {
-        None => Ok(()),
-        Some(key) => Err(Error::UnknownKey { nearest: nearest(&key, &paths), key }),
+    let Some(key) = first_unknown("", &given, &known) else { return Ok(()) };
+    // TOML reads `listen.http` below `[stop]` as `stop.listen.http`.
+    if let Some((table, section)) = key.split_once('.')
+        && known.get(section).is_some()
+        && given[table][section].is_object()
+    {
+        return Err(Error::BelowHeader { table: table.to_owned(), section: section.to_owned() });
     }
+    Err(Error::UnknownKey { nearest: nearest(&key, &paths), key })
 }
 
 fn plain(value: &impl serde::Serialize) -> Value {
@@ -189,6 +198,12 @@ mod tests {
         );
         let error = load("[[peers]]\nnumber = 1\npeer_adress = 'a:1'").expect_err("a mistyped key");
         assert!(error.to_string().ends_with("did you mean peers.peer_address?"), "{error}");
+    }
+
+    #[test]
+    fn a_full_name_below_a_header_is_refused_with_what_to_do() {
+        let error = load("[stop]\nlisten.http = '10.0.0.1:9600'").expect_err("below a header");
+        assert!(error.to_string().ends_with("`stop`: move it to the top of the file"), "{error}");
     }
 
     #[test]

@@ -1,8 +1,6 @@
 //! Writes a configuration as TOML with a comment for each key, for `drover config show` and `drover dev`.
 
-use std::fmt::Write;
-
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::settings::{Config, KEYS};
 
@@ -29,25 +27,16 @@ pub fn keys(config: &Config) -> Vec<Key> {
 }
 
 /// The whole configuration, each key with its meaning. Reading it back gives the same configuration.
+///
+/// Keys have their full names and defaults are comments, so that a line from the manual can be added anywhere.
 pub fn to_toml(config: &Config) -> String {
-    let (mut text, mut former) = (String::new(), "");
-    for Key { section, name, value, meaning } in keys(config) {
-        let meaning = without_markup(meaning);
-        if section.is_empty() {
-            line(&mut text, &format!("\n# {meaning}"));
-            continue;
-        }
-        if section != former {
-            former = section;
-            line(&mut text, &format!("\n[{section}]"));
-        }
-        line(&mut text, &format!("# {meaning}\n{name} = {value}"));
-    }
-    let value = serde_json::to_value(config).expect("a configuration is plain data");
-    for peer in value["peers"].as_array().into_iter().flatten().filter_map(Value::as_object) {
-        line(&mut text, &table("peers", peer));
-    }
-    text
+    let defaults = keys(&Config::default().fit_to_memory());
+    let entry = |(Key { section, name, value, meaning }, default): (Key, Key)| {
+        let comment = if value == default.value { "# " } else { "" };
+        let dot = if section.is_empty() { "" } else { "." };
+        format!("# {}\n{comment}{section}{dot}{name} = {value}\n", without_markup(meaning))
+    };
+    keys(config).into_iter().zip(defaults).map(entry).collect::<Vec<_>>().join("\n")
 }
 
 /// Removes backticks, and replaces each link by its text.
@@ -62,23 +51,15 @@ fn without_markup(markdown: &str) -> String {
     text
 }
 
-fn table(name: &str, entries: &Map<String, Value>) -> String {
-    let mut text = format!("[[{name}]]\n");
-    for (key, value) in entries {
-        line(&mut text, &format!("{key} = {}", literal(value)));
-    }
-    text
-}
-
 /// JSON strings, numbers, booleans and lists of them are also valid TOML. Objects become inline tables.
 fn literal(value: &Value) -> String {
+    if let Some(items) = value.as_array().filter(|items| items.iter().any(Value::is_object)) {
+        let items: Vec<_> = items.iter().map(literal).collect();
+        return format!("[\n    {},\n]", items.join(",\n    "));
+    }
     let Value::Object(entries) = value else { return value.to_string() };
     let entries = entries.iter().map(|(key, value)| format!("{key} = {}", literal(value)));
     format!("{{{}}}", entries.collect::<Vec<_>>().join(", "))
-}
-
-fn line(text: &mut String, line: &str) {
-    writeln!(text, "{line}").expect("a string takes what it is given");
 }
 
 #[cfg(test)]
