@@ -1,15 +1,17 @@
-"""thingsboard-gateway, and a simulated Modbus machine whose temperature rises. Arguments: port, token.
+"""thingsboard-gateway with the files of the guide, and a simulated Modbus machine whose temperature rises. Arguments: port, token, CA.
 
 The machine says when the gateway writes one of its registers.
 """
 
 import asyncio
 import json
-import os
+import re
+import shutil
 import socket
 import sys
 import tempfile
 import threading
+from pathlib import Path
 
 from pymodbus.datastore import ModbusSequentialDataBlock, ModbusServerContext, ModbusSlaveContext
 from pymodbus.server import ModbusTcpServer
@@ -17,9 +19,9 @@ from thingsboard_gateway.gateway.tb_gateway_service import TBGatewayService
 from thingsboard_gateway.tb_utility.tb_updater import TBUpdater
 
 TEMPERATURE, MODEL, COOLER, INTERVAL = range(4)
-HOLDING = 3
+GUIDE = Path(__file__).parents[3] / "docs/guides/devices/thingsboard.md"
 
-port, token = sys.argv[1:]
+port, token, ca = sys.argv[1:]
 
 
 class Machine(ModbusSlaveContext):
@@ -29,6 +31,8 @@ class Machine(ModbusSlaveContext):
         if address == TEMPERATURE:
             self.temperature += 1
             return [self.temperature]
+        if address == MODEL:
+            return [21]
         return super().getValues(function, address, count)
 
     def setValues(self, function, address, values):
@@ -37,34 +41,18 @@ class Machine(ModbusSlaveContext):
         print(f"\n{'command' if address == COOLER else 'desired'} {value}", file=sys.__stdout__)
 
 
-def register(tag, address, function):
-    return {"tag": tag, "type": "16int", "address": address, "objectsCount": 1, "functionCode": function}
-
-
 def run_gateway(machine_port):
-    slave = {
-        "host": "127.0.0.1", "port": machine_port, "type": "tcp", "method": "socket", "unitId": 1,
-        "deviceName": "Boiler 1", "byteOrder": "BIG", "wordOrder": "BIG", "pollPeriod": 200, "timeout": 35,
-        "timeseries": [register("temperature", TEMPERATURE, HOLDING)],
-        "attributes": [register("model", MODEL, HOLDING)],
-        "rpc": [register("cooler", COOLER, 16)],
-        "attributeUpdates": [register("interval", INTERVAL, 16)],
-    }
-    gateway = {
-        "thingsboard": {
-            "host": "127.0.0.1", "port": int(port), "security": {"type": "accessToken", "accessToken": token},
-            "remoteConfiguration": False, "statistics": {"enable": False},
-        },
-        "storage": {"type": "memory"},
-        "connectors": [{"type": "modbus", "name": "Modbus", "configuration": "modbus.json"}],
-    }
-    folder = tempfile.mkdtemp(dir=".")
-    for name, content in [("tb_gateway", gateway), ("modbus", {"master": {"slaves": [slave]}}), ("logs", {"version": 1})]:
-        with open(os.path.join(folder, f"{name}.json"), "w") as file:
-            json.dump(content, file)
+    gateway, modbus = map(json.loads, re.findall(r"```json\n(.*?)```", GUIDE.read_text(), re.DOTALL))
+    gateway["thingsboard"].update(host="localhost", port=int(port))
+    gateway["thingsboard"]["security"]["accessToken"] = token
+    modbus["master"]["slaves"][0].update(host="127.0.0.1", port=machine_port)
+    folder = Path(tempfile.mkdtemp(dir=".")).resolve()
+    (folder / "tb_gateway.json").write_text(json.dumps(gateway))
+    (folder / "modbus.json").write_text(json.dumps(modbus))
+    shutil.copy(ca, folder / "ca.pem")
     # Tests do not talk to the internet.
     TBUpdater.check_for_new_version = lambda _: None
-    TBGatewayService(os.path.join(folder, "tb_gateway.json"))
+    TBGatewayService(str(folder / "tb_gateway.json"))
 
 
 async def main():

@@ -430,8 +430,10 @@ mod large {
         let nodes = hub_with_rule().await?;
         create_with_token(&nodes, "hall").await?;
         let mut gateway = python_in("thingsboard-gateway", "thingsboard_modbus.py");
-        gateway.arg(nodes.mqtt(0).port().to_string()).arg(PASSWORD);
-        whole_way(&nodes, &mut gateway, "hall~Boiler%201").await
+        gateway.arg(nodes.mqtts(0).port().to_string()).arg(PASSWORD).arg(nodes.ca());
+        whole_way(&nodes, &mut gateway, "hall~Boiler%201").await?;
+        assert_eq!(reported(&nodes.admin(0)?, "hall~Boiler%201").await["model"], 21);
+        Ok(())
     }
 
     #[needs("npm:zigbee2mqtt")]
@@ -441,7 +443,7 @@ mod large {
         broker::create_device(&nodes, "zigbee2mqtt", "zigbee2mqtt").await?;
         let mut bridge = programs::node("gateways/zigbee_bridge.js");
         bridge.env("NODE_PATH", programs::clients().join("zigbee2mqtt/node_modules"));
-        bridge.arg(nodes.mqtt(0).port().to_string()).arg(PASSWORD);
+        bridge.arg(nodes.mqtts(0).port().to_string()).arg(PASSWORD).arg(nodes.ca());
         whole_way(&nodes, &mut bridge, "zigbee2mqtt~0x00124b0012345678").await
     }
 }
