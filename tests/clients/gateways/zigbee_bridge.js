@@ -1,13 +1,15 @@
-// The MQTT client of Zigbee2MQTT, without a radio: this script plays one Zigbee device. Arguments: port, password.
+// The MQTT client of Zigbee2MQTT, without a radio: this script plays one Zigbee device. It has the file of the guide. Arguments: port, password, CA.
 // It connects twice, and lists the device only the first time, as Zigbee2MQTT does.
 "use strict";
 
 const fs = require("node:fs");
 
-const [port, password] = process.argv.slice(2);
+const [port, password, ca] = process.argv.slice(2);
 process.env.ZIGBEE2MQTT_DATA = fs.mkdtempSync("zigbee2mqtt-");
-const mqtt = { server: `mqtt://127.0.0.1:${port}`, user: "zigbee2mqtt", password };
-fs.writeFileSync(`${process.env.ZIGBEE2MQTT_DATA}/configuration.yaml`, JSON.stringify({ mqtt, advanced: { log_output: [] } }));
+const guide = fs.readFileSync(`${__dirname}/../../../docs/guides/devices/zigbee2mqtt.md`, "utf8");
+const file = /```yaml\n(.*?)```/s.exec(guide)[1].replace("hub.example.com:8883", `localhost:${port}`);
+const local = file.replace("PASSWORD", password).replace(/ca: .*/, `ca: ${ca}`).replace("advanced:", "advanced:\n  log_output: []");
+fs.writeFileSync(`${process.env.ZIGBEE2MQTT_DATA}/configuration.yaml`, local);
 
 const EventBus = require("zigbee2mqtt/dist/eventBus").default;
 const Mqtt = require("zigbee2mqtt/dist/mqtt").default;
