@@ -135,7 +135,7 @@ fn with_address(meta: &Meta, address: &str) -> Option<NodeId> {
     found.map(|(node, _)| *node)
 }
 
-/// A node that is no longer being drained has returned.
+/// A node that was removed meanwhile has no drain to end.
 fn unless_gone(returned: Result<(), Error>) -> Result<(), Error> {
     match returned {
         Err(Error::RefusedByMeta(MetaRefusal::Membership(MembershipRefusal::MemberNotFound {

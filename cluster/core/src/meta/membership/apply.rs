@@ -1,6 +1,6 @@
 //! Applies a change of membership.
 
-use super::departures::{depart, forget, recover};
+use super::departures::{depart, end_departure, forget, recover};
 use super::groups::{end_split, plan_split, regroup};
 use super::joins::{add_token, bind, join, set_address, set_signer, set_zone};
 use super::replicas::{begin_moves, bypass_removed, cancel_moves, end_move, plan_moves, rebuild};
@@ -36,13 +36,7 @@ fn dispatch(
             Ok(())
         }
         MembershipChange::Depart { node, departure } => depart(meta, *node, *departure),
-        MembershipChange::Return { node } => match meta.membership.departures.remove(node) {
-            Some(_) => {
-                meta.membership.drop_plan();
-                Ok(())
-            }
-            None => Err(MembershipRefusal::MemberNotFound { node: *node }),
-        },
+        MembershipChange::Return { node } => end_departure(meta, *node),
         MembershipChange::Forget { node } => forget(meta, *node),
         MembershipChange::PlanMoves { moves, .. } => {
             plan_moves(meta, moves)?;

@@ -48,6 +48,17 @@ pub(super) fn depart(
     Ok(())
 }
 
+/// A member that is not departing is no error: a node with `stop.drain` ends its drain before the operator does.
+pub(super) fn end_departure(meta: &mut Meta, node: NodeId) -> Result<(), MembershipRefusal> {
+    if !meta.members.contains_key(&node) {
+        return Err(MembershipRefusal::MemberNotFound { node });
+    }
+    if meta.membership.departures.remove(&node).is_some() {
+        meta.membership.drop_plan();
+    }
+    Ok(())
+}
+
 pub(super) fn forget(meta: &mut Meta, node: NodeId) -> Result<(), MembershipRefusal> {
     if !meta.membership.is_leaving(node) {
         return Err(MembershipRefusal::MemberNotFound { node });

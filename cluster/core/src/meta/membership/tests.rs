@@ -319,6 +319,7 @@ fn a_removal_can_be_taken_back_as_long_as_the_node_is_a_member() {
         .expect("three are left");
     change(&mut state, MembershipChange::Return { node: node(4) }).expect("it is a member");
     assert!(of(state.as_ref()).staying().any(|stays| stays == node(4)));
+    change(&mut state, MembershipChange::Return { node: node(4) }).expect("a repeat is no error");
     change(&mut state, MembershipChange::Depart { node: node(4), departure })
         .expect("three are left");
     if let Some(meta) = &mut state {
