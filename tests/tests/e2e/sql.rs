@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 const TABLES: &str = "alarms asset_members assets commands devices events geofences latest messages modules readings readings_hourly type_readings";
 
-async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
+pub(crate) async fn policy(nodes: &Nodes, name: &str) -> Result<Policy> {
     let listed = nodes.admin(0)?.cluster.clone().list_policies(ListPoliciesRequest {}).await?;
     let mut policies = listed.into_inner().policies.into_iter();
     policies.find(|policy| policy.name == name).with_context(|| format!("no policy {name}"))
