@@ -12,7 +12,6 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ask_peer;
 use crate::reads::history::GetFormer;
-use crate::sessions::problems::LATEST_MAX;
 use crate::wire::device_problem::DeviceProblem;
 use crate::wire::record::Record;
 use crate::wire::request::Request;
@@ -30,10 +29,15 @@ pub struct Problems<T = DeviceProblem> {
 }
 
 impl Cluster {
-    /// Remembers for some time, in the memory of this node, why a device was refused or cut off. `device`: also an id that the client
-    /// has not proved.
+    /// Remembers for some time, in the memory of this node, why a device was refused or cut off. `device` exists, but the client
+    /// need not have proved that it is that device.
     pub fn note_problem(&self, device: &DeviceId, address: IpAddr, reason: &str) {
         self.shared.device_problems.note(device, address, reason, self.now());
+    }
+
+    /// The same for a client that names no device, or one that may not exist. Such clients displace only each other's problems.
+    pub fn note_stranger(&self, claimed: Option<&DeviceId>, address: IpAddr, reason: &str) {
+        self.shared.device_problems.note_stranger(claimed, address, reason, self.now());
     }
 
     /// Why the nodes have refused or cut off a device since they were started, as far as they remember.
@@ -59,13 +63,12 @@ impl Cluster {
         Ok(found)
     }
 
-    /// The latest problems of all devices, and of the broker's users.
+    /// The latest problems of all devices, of the broker's users, and of strangers. A stranger without an id has an unowned key.
     pub async fn latest_problems(&self) -> Result<Problems<(DeviceId, DeviceProblem)>, Error> {
         self.check_unscoped()?;
         let own = self.shared.device_problems.latest();
         let mut found = self.ask_nodes(&Request::LatestProblems, own).await?;
         found.problems.sort_by_key(|(_, (_, problem))| Reverse(problem.last));
-        found.problems.truncate(LATEST_MAX);
         Ok(found)
     }
 

@@ -132,7 +132,8 @@ async fn over_tls(acceptor: TlsAcceptor, arrival: Accepted, hub: Arc<Hub>) {
     // Boxed, so that the memory of the handshake is freed when it is complete, and the stream is not kept twice.
     let handshake = Box::pin(async {
         let within = hub.config.handshake_timeout;
-        let (stream, peer) = tls_handshake(&acceptor, arrival, within).await.ok()?;
+        let note = |address, reason: &str| hub.authenticator.note_stranger(None, address, reason);
+        let (stream, peer) = tls_handshake(&acceptor, arrival, within, note).await.ok()?;
         Some((Box::new(stream), peer))
     });
     if let Some(Some((stream, peer))) = hub.stop.run_until_cancelled(handshake).await {

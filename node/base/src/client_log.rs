@@ -20,11 +20,17 @@ use tokio::time::Instant;
 use tracing::field::display;
 use tracing::{debug, info, warn};
 
+use crate::credentials::secret;
+
 const WINDOW: Duration = Duration::from_mins(1);
 /// Lines at `info` for one reason in a window.
 const LINES_MAX: u32 = 5;
 /// Reasons that are counted separately. Further reasons share one budget.
 const REASONS_MAX: usize = 32;
+
+/// The advice for a client that ends its TLS handshake.
+pub const DISTRUST: &str = "it probably does not trust the hub's certificate. Give the client the hub's CA file, and a host name \
+    that is in the certificate";
 
 /// The client that was refused, as far as it is known.
 #[derive(Debug, Clone, Copy)]
@@ -81,26 +87,21 @@ pub fn overtaken(session: &DeviceId, shard: ShardId, missed: u64) {
 
 /// Logs a TLS handshake that failed.
 pub fn handshake_failed(address: IpAddr, error: &io::Error) {
-    let by_tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
-    if let Some(error) = by_tls {
-        refused(address, Who::Unknown, None, &Handshake(error));
+    if let Some(reason) = handshake_problem(error) {
+        refused(address, Who::Unknown, None, &reason);
     } else {
         // Health checks of load balancers cause this every few seconds: they only test whether the port is open.
         debug!(%address, %error, "a client went away during the TLS handshake");
     }
 }
 
-/// A rustls error, with advice where its text alone does not help.
-struct Handshake<'a>(&'a rustls::Error);
-
-impl Display for Handshake<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "the TLS handshake failed: {}", self.0)?;
-        match advice(self.0) {
-            Some(advice) => write!(f, ": {advice}"),
-            None => Ok(()),
-        }
-    }
+/// Why a TLS handshake failed, with advice where the text of rustls does not help. `None`: the client only went away.
+pub fn handshake_problem(error: &io::Error) -> Option<String> {
+    let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
+    Some(match advice(error) {
+        Some(advice) => format!("the TLS handshake failed: {error}: {advice}"),
+        None => format!("the TLS handshake failed: {error}"),
+    })
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "enums of rustls, which adds to them")]
@@ -117,10 +118,10 @@ fn advice(error: &rustls::Error) -> Option<&'static str> {
             }
             _ => return None,
         },
-        rustls::Error::AlertReceived(_) => {
-            "the client ended it, usually because it does not trust the hub's certificate or uses another host name"
+        rustls::Error::AlertReceived(_) => DISTRUST,
+        rustls::Error::InvalidMessage(_) => {
+            "the client does not speak TLS on this port. Turn TLS on in the client, and give it the hub's CA file"
         }
-        rustls::Error::InvalidMessage(_) => "the client does not speak TLS on this port",
         rustls::Error::PeerMisbehaved(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)
         | rustls::Error::InvalidCertificate(_) => {
             "the client has not proved that it holds the key of its certificate"
@@ -129,16 +130,19 @@ fn advice(error: &rustls::Error) -> Option<&'static str> {
     })
 }
 
-/// An id that was not proved. It is hidden if it looks like a key in the wrong field, that is, padded base64 of
-/// sufficient length.
+/// Whether an id looks like a secret in the wrong field: a generated password or token, or padded base64 of sufficient length.
+pub fn may_be_secret(id: &DeviceId) -> bool {
+    let id = id.as_str();
+    id.starts_with(secret::PREFIX)
+        || id.len() >= KEY_CHARACTERS_MIN && id.ends_with('=') && STANDARD.decode(id).is_ok()
+}
+
+/// An id that was not proved. It is hidden if it may be a secret.
 struct Claimed<'a>(&'a DeviceId);
 
 impl Display for Claimed<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let id = self.0.as_str();
-        let is_key =
-            id.len() >= KEY_CHARACTERS_MIN && id.ends_with('=') && STANDARD.decode(id).is_ok();
-        if is_key { f.write_str("(a key, not shown)") } else { self.0.fmt(f) }
+        if may_be_secret(self.0) { f.write_str("(a key, not shown)") } else { self.0.fmt(f) }
     }
 }
 

@@ -88,13 +88,15 @@ pub enum Denied {
     OtherHub,
     #[error("the signature was not made with a key of this identity")]
     WrongSignature,
-    #[error("the password is wrong")]
+    #[error("the password is wrong: correct it in the client, or set a new one")]
     WrongPassword,
-    #[error("no device has this token")]
+    #[error(
+        "the client sent a user name without a password, and no device has that token: give it a password, or correct the token"
+    )]
     UnknownToken,
     #[error("{0}")]
     Barred(&'static str),
-    #[error("the device is unknown")]
+    #[error("the device is unknown: correct the id in the client, or create the device")]
     UnknownDevice,
     #[error("the device or its enrollment is disabled")]
     Disabled,

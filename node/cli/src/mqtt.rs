@@ -39,7 +39,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "ID")]
         client_id: Option<String>,
     },
-    /// List the latest refusals of logins and topics at all nodes.
+    /// List the latest refusals of connections, logins and topics at all nodes.
     Denials,
 }
 
@@ -129,9 +129,10 @@ async fn denials(client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
     let answer = client.call(ListDenialsRequest {}).await?;
     let columns = ["LAST", "CLIENT", "ADDRESS", "TIMES", "REASON"];
     out.list(&answer.denials, json::of, &columns, |denial, table| {
+        let client = name(&denial.device_id, &denial.user);
         table.row([
             json::time_cell(denial.last).as_str(),
-            name(&denial.device_id, &denial.user),
+            if client.is_empty() { "(unknown)" } else { client },
             &denial.address,
             &denial.count.to_string(),
             &denial.reason,

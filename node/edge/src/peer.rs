@@ -1,5 +1,6 @@
 //! The client of a device connection: its address, its connection permit, its certificates. `auth` checks its identity.
 
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,19 +39,38 @@ pub struct Alpn {
     pub serve: Arc<dyn Fn(TlsStream<TcpStream>, Peer) + Send + Sync>,
 }
 
-/// Does the TLS handshake of a device connection.
+/// Does the TLS handshake of a device connection. `note` gets the client's address and the reason if TLS itself has failed. It gets
+/// nothing about a client that only opens the port, such as a health check.
 pub async fn tls_handshake(
     acceptor: &TlsAcceptor,
     arrival: Accepted,
     within: Duration,
+    note: impl FnOnce(IpAddr, &str),
 ) -> Result<(TlsStream<TcpStream>, Peer), HandshakeError> {
     let address = arrival.address();
-    let met = arrival.handshake(within, |socket| refusals::accept(acceptor, socket)).await;
-    let (stream, permit) = met.inspect_err(|reason| match reason {
+    let met = arrival.handshake(within, |socket| async move {
+        // The health check of a load balancer sends only its PROXY header.
+        if socket.peek(&mut [0]).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        // A failure of TLS keeps the permit, which has the client's address from that header.
+        Ok(refusals::accept(acceptor, socket).await)
+    });
+    let (accepted, permit) = met.await.inspect_err(|reason| match reason {
         HandshakeError::Failed(error) => client_log::handshake_failed(address, error),
         HandshakeError::TooLong | HandshakeError::Replaced => {
             let reason = format_args!("the TLS handshake was not completed: {reason}");
             client_log::refused(address, Who::Unknown, None, &reason);
+        }
+    })?;
+    let stream = accepted.inspect_err(|error| {
+        client_log::handshake_failed(permit.address(), error);
+        if let Some(reason) = client_log::handshake_problem(error) {
+            note(permit.address(), &reason);
+        } else if error.kind() == io::ErrorKind::UnexpectedEof {
+            // Node.js refuses a certificate without an alert.
+            let reason = format!("the client closed the TLS handshake: {}", client_log::DISTRUST);
+            note(permit.address(), &reason);
         }
     })?;
     let certificates = stream.get_ref().1.peer_certificates().map(Arc::from);

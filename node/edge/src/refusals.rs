@@ -29,18 +29,16 @@ pub fn are_recent() -> bool {
     LAST.lock().is_some_and(|at| at.elapsed() < RECENT)
 }
 
-/// Does a TLS handshake at a port for devices.
+/// Does a TLS handshake at a port for devices, with a client that has sent its first byte.
 pub(crate) async fn accept(
     acceptor: &TlsAcceptor,
     socket: TcpStream,
 ) -> io::Result<TlsStream<TcpStream>> {
-    // The health check of a load balancer sends only its PROXY header.
-    let has_hello = socket.peek(&mut [0]).await? > 0;
     let mut outcome = acceptor.accept(socket).await;
     let has_refused = match &mut outcome {
         Ok(stream) if HAS_EXPIRED.load(Relaxed) => !matches!(stream.fill_buf().await, Ok([_, ..])),
         Ok(_) => false,
-        Err(error) => has_hello && !is_unsupported(error),
+        Err(error) => !is_unsupported(error),
     };
     if has_refused {
         *LAST.lock() = Some(Instant::now());

@@ -74,6 +74,14 @@ pub enum Error {
     TooLong,
     #[error("the first packet is not CONNECT")]
     NotConnect,
+    #[error(
+        "the client speaks TLS at a port without TLS: use the port of listen.mqtts, usually 8883"
+    )]
+    Tls,
+    #[error(
+        "the client speaks HTTP at a port for MQTT: for WebSocket, use the port of listen.https or listen.ws"
+    )]
+    Http,
     #[error(transparent)]
     Malformed(Reason),
     #[error("quality of service 2 is not supported: use 0 or 1")]
@@ -98,6 +106,9 @@ pub enum Expects {
 /// Takes the first packet from `bytes`: the packet and its length, or `None` if more bytes are needed.
 pub fn decode(bytes: &[u8], expects: Expects) -> Result<Option<(Packet, usize)>, Error> {
     match (expects, bytes) {
+        // The start of a TLS record with a handshake.
+        (Expects::Connect, [0x16, 3, ..]) => Err(Error::Tls),
+        (Expects::Connect, [b'G', b'E', b'T', b' ', ..]) => Err(Error::Http),
         (Expects::Connect, [] | [0x10..=0x1f, ..]) => connect(bytes),
         (Expects::Connect, _) => Err(Error::NotConnect),
         // The provisioning SDK for C# acknowledges QoS 0 with the id 0. It is ignored like any unused id.

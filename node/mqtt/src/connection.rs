@@ -372,24 +372,20 @@ impl<S: Stream> Connection<S> {
     /// elsewhere.
     fn log_fault(&self) {
         let Some(fault) = self.session.fault() else { return };
-        let address = self.peer.address;
-        let note =
-            |device| self.shared.authenticator.note_problem(device, address, &fault.to_string());
+        let (address, authenticator) = (self.peer.address, &self.shared.authenticator);
         if let Some(session) = &self.cluster_session {
-            note(session.device());
+            authenticator.note_problem(session.device(), address, &fault.to_string());
             return client_log::cut_off(address, session.device(), fault);
         }
-        let who = match fault {
-            Fault::Login(Refused { claimed: Some(device), .. }) => {
-                note(device);
-                Who::Claimed(device)
-            }
-            Fault::Login(_)
-            | Fault::Silence(_)
-            | Fault::Packet(_)
-            | Fault::Topic(_)
-            | Fault::Message(_) => Who::Unknown,
+        let claimed = match fault {
+            Fault::Login(Refused { claimed, .. }) => claimed.as_ref(),
+            Fault::Silence(_) | Fault::Packet(_) | Fault::Topic(_) | Fault::Message(_) => None,
         };
+        // A silent client may be a health check.
+        if !matches!(fault, Fault::Silence(_)) {
+            authenticator.note_stranger(claimed, address, &fault.to_string());
+        }
+        let who = claimed.map_or(Who::Unknown, Who::Claimed);
         client_log::refused(address, who, fault.code(), fault);
     }
 

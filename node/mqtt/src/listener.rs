@@ -39,7 +39,7 @@ pub struct Server {
     limiter: ConnectionLimiter,
 }
 
-/// The transport of a listener of its own. MQTT over WebSocket uses the HTTPS port: [`Server::websocket`].
+/// The transport of a listener of its own. MQTT over WebSocket uses an HTTP server: [`Server::websockets`].
 #[derive(Debug, Clone)]
 pub enum Transport {
     Plain,
@@ -108,11 +108,15 @@ impl Server {
         }
     }
 
-    /// MQTT over WebSocket, for the HTTPS port.
-    pub fn websocket(&self) -> Subprotocol {
+    /// MQTT over WebSocket. Clients of MQTT 3.1 ask for the second name.
+    pub fn websockets(&self) -> [Subprotocol; 2] {
+        ["mqtt", "mqttv3.1"].map(|name| self.websocket(name))
+    }
+
+    fn websocket(&self, name: &'static str) -> Subprotocol {
         let server = self.clone();
         Subprotocol {
-            name: "mqtt",
+            name,
             first_bytes_max: CONNECT_BYTES_MAX,
             bytes_max: PACKET_BYTES_MAX,
             serve: Arc::new(move |stream, peer: Peer| {
@@ -172,8 +176,10 @@ async fn over_tcp(arrival: Accepted, shared: Arc<ServerContext>) {
 }
 
 async fn over_tls(acceptor: TlsAcceptor, arrival: Accepted, shared: Arc<ServerContext>) {
+    let within = shared.config.handshake_timeout;
+    let note = |address, reason: &str| shared.authenticator.note_stranger(None, address, reason);
     // Boxed, so that the memory of the handshake is freed when it is complete.
-    let handshake = Box::pin(tls_handshake(&acceptor, arrival, shared.config.handshake_timeout));
+    let handshake = Box::pin(tls_handshake(&acceptor, arrival, within, note));
     match shared.stop.run_until_cancelled(handshake).await {
         Some(Ok((stream, peer))) => connection::run(stream, peer, shared).await,
         Some(Err(HandshakeError::Replaced)) => Meters::closed(CloseReason::CrowdedOut),

@@ -25,7 +25,10 @@ module.exports = {
     const found = await inspect(page, 'add-device');
     say('heard');
 
+    const misspelt = { authorization: `Basic ${btoa(`bolier:${password}`)}` };
+    assert.equal((await page.request.post(`${given.url}/ingest/boiler/mode`, { headers: misspelt })).status(), 401);
     await page.open('Broker');
+    await page.getByText('An unknown client: no device or MQTT user has this user name').waitFor();
     await page.getByRole('region', { name: 'Topics' }).getByRole('listitem').filter({ hasText: /mode\s+eco/ }).waitFor();
     await page.getByText('kitchen/light was denied: the topic belongs to the device kitchen').waitFor();
     say('broker');

@@ -21,6 +21,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::{Denied, DeviceProof, Grant, Registry, connectable};
 use crate::tls::{P521_ALGORITHMS, VERSION_1, common_name};
 
+const UNKNOWN_ISSUER: &str = "its issuer is unknown. Add that CA with drover authorities create, and verify it. The client must \
+    also send its intermediate certificates";
+
 /// SHA-1 and SHA-256 of a certificate, in lower-case hex.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thumbprints {
@@ -136,7 +139,7 @@ pub(super) fn vouched_for<'a>(
         .map_err(|error| why(&error))?;
     let signer = anchors.iter().zip(candidates).find(|(anchor, _)| *anchor == path.anchor());
     let (_, Anchor { name, authority, until_s, .. }) =
-        signer.ok_or(Denied::NotVouchedFor("unknown issuer"))?;
+        signer.ok_or(Denied::NotVouchedFor(UNKNOWN_ISSUER))?;
     let certificate = authority.certificate.clone();
     let grant = Grant::Authority { name: (*name).to_owned(), certificate };
     Ok(Vouched { grant, until_s: *until_s })
@@ -161,7 +164,7 @@ fn why(error: &webpki::Error) -> Denied {
         webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => {
             Denied::Expired
         }
-        webpki::Error::UnknownIssuer => Denied::NotVouchedFor("unknown issuer"),
+        webpki::Error::UnknownIssuer => Denied::NotVouchedFor(UNKNOWN_ISSUER),
         webpki::Error::RequiredEkuNotFoundContext(_) => Denied::NotVouchedFor("not for clients"),
         webpki::Error::CaUsedAsEndEntity => Denied::NotVouchedFor("it is itself an authority"),
         webpki::Error::EndEntityUsedAsCa => {

@@ -16,7 +16,7 @@ use super::mosquitto;
 
 pub const SECRET_BYTES_MAX: usize = 256;
 /// Marks a generated secret, also for scanners that look for leaked ones.
-const PREFIX: &str = "drv_";
+pub(crate) const PREFIX: &str = "drv_";
 /// With the prefix it fits into the 32 characters that some firmware allows.
 const RANDOM_CHARACTERS: usize = 24;
 /// Stored with each hash, so a later build can raise it. A node checks a few dozen passwords a second on one core.

@@ -1,4 +1,4 @@
-<!-- The logins and topics that the nodes have refused lately, and a check of any topic. A refused client is never told the reason. -->
+<!-- The connections, logins and topics that the nodes have refused lately, and a check of any topic. A refused client is never told the reason. -->
 <script lang="ts">
   import type { ListDenialsResponse } from '../gen/drover/admin/v1/mqtt_pb';
   import { hub } from '../lib/hub.svelte';
@@ -30,7 +30,7 @@
         <li>
           <p>
             {#if denial.deviceId}<a class="mono" href={device(denial.deviceId, 'messages')}>{denial.deviceId}</a
-              >{:else}The user {denial.user}{/if}: {short(denial.reason, 400)}.
+              >{:else if denial.user}The user {denial.user}{:else}An unknown client{/if}: {short(denial.reason, 400)}.
           </p>
           <p class="dim">
             {counted(Number(denial.count), 'time')} at node {denial.node}, last at {time(

@@ -39,7 +39,7 @@
     const refused = new Set(
       denials.value.denials
         .filter(({ last }) => (ms(last) ?? 0) > clock.now - HOUR)
-        .map(({ deviceId, user }) => `${deviceId}/${user}`),
+        .map(({ deviceId, user, address }) => (deviceId || user ? `${deviceId}/${user}` : address)),
     ).size;
     const backEnds = sessions.value.isWhole
       ? connected

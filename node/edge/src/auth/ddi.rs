@@ -63,7 +63,7 @@ impl Authenticator {
         let (key, terms) = ddi::key_in_group(device, &groups, token).map_err(Failure::Denied)?;
         let header = format!("TargetToken {}", ddi::target_token(device, &key));
         match self.prove_ddi_client(peer, device, header.as_bytes()).await {
-            Err(Failure::Denied(Denied::UnknownDevice)) => {}
+            Err(Failure::Stranger(Denied::UnknownDevice)) => {}
             proved => return proved,
         }
         let scope = terms.id_scope.as_deref().unwrap_or(ANY_SCOPE);

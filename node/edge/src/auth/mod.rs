@@ -40,7 +40,7 @@ use self::broker::quotas::Quotas;
 pub use self::revocation::Revocation;
 use crate::peer::Peer;
 use crate::provisioning::assignment::Assigner;
-use drover_base::client_log::Who;
+use drover_base::client_log::{self, Who};
 use drover_base::credentials::{self, Denied, DeviceProof, Presented, Registry};
 
 /// How often a connect is tried when the identity changes between the check and the commit. A second conflict means
@@ -106,6 +106,8 @@ pub struct Refused {
     pub error: OpenError,
     pub reason: String,
     is_proved: bool,
+    /// The claimed identity exists.
+    is_known: bool,
 }
 
 impl Refused {
@@ -169,7 +171,7 @@ impl Authenticator {
             Err(failure) => Refused::from(failure),
         };
         log(&refused);
-        self.note_problem(claim.device, peer.address, &refused.reason);
+        self.note_refusal(claim.device, peer.address, &refused);
         if refused.error == OpenError::Denied {
             self.hold_back(peer.address, claim.device).await;
         }
@@ -179,6 +181,20 @@ impl Authenticator {
     /// Remembers why a device was refused or cut off, for `drover messages trace --device`.
     pub fn note_problem(&self, device: &DeviceId, address: IpAddr, reason: &str) {
         self.cluster.note_problem(device, address, reason);
+    }
+
+    /// The same for a client that names no device, or one that may not exist. `drover mqtt denials` lists it.
+    pub fn note_stranger(&self, claimed: Option<&DeviceId>, address: IpAddr, reason: &str) {
+        let claimed = claimed.filter(|id| !client_log::may_be_secret(id));
+        self.cluster.note_stranger(claimed, address, reason);
+    }
+
+    fn note_refusal(&self, claimed: &DeviceId, address: IpAddr, refused: &Refused) {
+        if refused.is_known {
+            self.note_problem(claimed, address, &refused.reason);
+        } else {
+            self.note_stranger(Some(claimed), address, &refused.reason);
+        }
     }
 
     /// Counts a wrong credential, and waits if there were too many. Call it before the refusal is sent.
@@ -253,7 +269,8 @@ impl Authenticator {
         let fits = |identity: &Device| check(Some(identity)).is_ok();
         let identity =
             cluster.claimed_credentials(device, &fits).await.map_err(Failure::Unchecked)?;
-        let proof = check(identity.as_ref()).map_err(Failure::Denied)?;
+        let failure = if identity.is_some() { Failure::Denied } else { Failure::Stranger };
+        let proof = check(identity.as_ref()).map_err(failure)?;
         // From here on, an unauthenticated connection cannot evict this one.
         peer.permit.prove(&admission::Holder::device(device)).map_err(Failure::NoPermit)?;
         Ok(proof)
@@ -263,6 +280,8 @@ impl Authenticator {
 /// Why a connect failed.
 enum Failure {
     Denied(Denied),
+    /// Denied, and no device has the claimed id. The client must not learn the difference (S-16).
+    Stranger(Denied),
     /// The credential was not checked.
     Unchecked(Error),
     /// The credential was right, but the cluster refused the session.
@@ -275,9 +294,10 @@ enum Failure {
 
 impl From<Failure> for Refused {
     fn from(failure: Failure) -> Self {
+        let is_known = !matches!(failure, Failure::Stranger(_) | Failure::Unchecked(_));
         let (is_proved, error, reason) = match failure {
             // Only a device that has proved its identity is reported as disabled.
-            Failure::Denied(denied) => {
+            Failure::Denied(denied) | Failure::Stranger(denied) => {
                 (denied == Denied::Disabled, OpenError::Denied, denied.to_string())
             }
             Failure::Unchecked(error) => (false, open_error(&error), error.to_string()),
@@ -285,7 +305,7 @@ impl From<Failure> for Refused {
             Failure::NoPermit(refusal) => (true, OpenError::Unavailable, refusal.to_string()),
             Failure::GivenUp => (true, OpenError::Unavailable, "the client has hung up".to_owned()),
         };
-        Self { error, reason, is_proved }
+        Self { error, reason, is_proved, is_known }
     }
 }
 

@@ -190,6 +190,7 @@ impl Authenticator {
         let refused = Refused::from(failure);
         let device = applicant.id.device();
         client_log::refused(peer.address, refused.who(device), None, &refused.reason);
+        self.note_stranger(Some(device), peer.address, &refused.reason);
         if refused.error == OpenError::Unavailable {
             return Problem::new(UNAVAILABLE, refused.reason);
         }

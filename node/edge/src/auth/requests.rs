@@ -83,6 +83,8 @@ impl Authenticator {
             Err(failure) => {
                 if let Failure::Denied(denied) = &failure {
                     self.note_problem(device, peer.address, &denied.to_string());
+                } else if let Failure::Stranger(denied) = &failure {
+                    self.note_stranger(Some(device), peer.address, &denied.to_string());
                 }
                 Err(self.refuse_request(peer, device, token, failure).await)
             }
@@ -163,8 +165,10 @@ impl Authenticator {
         let error = match &failure {
             Failure::Denied(Denied::Disabled) => RequestError::Disabled,
             // The signature of a policy is checked before the device is looked for.
-            Failure::Denied(Denied::UnknownDevice) if is_by_policy(token) => RequestError::Unknown,
-            Failure::Denied(_) => RequestError::Denied,
+            Failure::Stranger(Denied::UnknownDevice) if is_by_policy(token) => {
+                RequestError::Unknown
+            }
+            Failure::Denied(_) | Failure::Stranger(_) => RequestError::Denied,
             Failure::NoPermit(admission::Refusal::Crowded) => RequestError::Crowded,
             Failure::Unchecked(_)
             | Failure::Refused(_)

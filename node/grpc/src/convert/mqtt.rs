@@ -132,10 +132,11 @@ pub(crate) fn denial(
     }
 }
 
-/// One of the two is empty.
+/// One of the two is empty, and both are for the key of a stranger.
 fn device_or_user(id: &DeviceId) -> (String, String) {
     match id.client_names() {
         Some((user, _)) => (String::new(), user),
+        None if DeviceId::from_unowned_key(id.as_str()).is_some() => (String::new(), String::new()),
         None => (id.to_string(), String::new()),
     }
 }

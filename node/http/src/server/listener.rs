@@ -104,7 +104,8 @@ fn offering(tls: &ServerTls, other: &Alpn) -> TlsAcceptor {
 async fn answer(arrival: Accepted, shared: Arc<Shared>) {
     let Limits { handshake_timeout, head_timeout } = shared.limits;
     if let Some((acceptor, other)) = &shared.tls {
-        let shaking = tls_handshake(acceptor, arrival, handshake_timeout);
+        // Only logged: browsers end many handshakes, even after their user has accepted the certificate.
+        let shaking = tls_handshake(acceptor, arrival, handshake_timeout, |_, _| {});
         if let Some(Ok((stream, peer))) = shared.stop.run_until_cancelled(shaking).await {
             if stream.get_ref().1.alpn_protocol().is_some_and(|name| other.names.contains(&name)) {
                 return (other.serve)(stream, peer);

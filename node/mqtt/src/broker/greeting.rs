@@ -44,6 +44,7 @@ pub(super) async fn answer(
     let opening = async {
         let logged = |reason: &Reason| {
             client_log::refused(peer.address, Who::Unknown, reason.return_code(), reason);
+            shared.authenticator.note_stranger(None, peer.address, &reason.to_string());
         };
         let connect = greeting.connect.inspect_err(logged)?;
         let hello = hello(&connect, &given_up, &shared).inspect_err(logged)?;

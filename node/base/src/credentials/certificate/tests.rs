@@ -177,7 +177,7 @@ fn a_self_signed_certificate_that_is_not_registered_proves_nothing() {
     let registered = known_by(&Thumbprints::of(&self_signed(params("pump"))).sha256);
     for (device, denied) in [
         (Some(registered), Denied::OtherCertificate),
-        (Some(ca_signed()), Denied::NotVouchedFor("unknown issuer")),
+        (Some(ca_signed()), Denied::NotVouchedFor(UNKNOWN_ISSUER)),
         (Some(pump(Authentication::None)), Denied::OtherAuthentication),
         (None, Denied::UnknownDevice),
     ] {
@@ -235,7 +235,7 @@ fn an_authority_vouches_for_no_device_that_names_another_one() {
     assert!(check(Some(&device("field")), &trust, &chain).is_ok());
     for name in ["factory", "gone"] {
         let refused = check(Some(&device(name)), &trust, &chain).expect_err("another one signed");
-        assert_eq!(refused, Denied::NotVouchedFor("unknown issuer"), "{name}");
+        assert_eq!(refused, Denied::NotVouchedFor(UNKNOWN_ISSUER), "{name}");
     }
 }
 
@@ -259,7 +259,7 @@ fn intermediates_lead_to_an_authority_if_they_are_shown() {
     let trust = trust([("root", ca.registered())]);
     let chain = [own.clone(), line.certificate.clone()];
     assert!(check(Some(&ca_signed()), &trust, &chain).is_ok());
-    assert_eq!(refusal(&ca, &[own]), Denied::NotVouchedFor("unknown issuer"));
+    assert_eq!(refusal(&ca, &[own]), Denied::NotVouchedFor(UNKNOWN_ISSUER));
 }
 
 #[test]
@@ -353,7 +353,7 @@ fn an_authority_that_is_not_proven_or_is_disabled_vouches_for_nobody() {
     ] {
         let trust = trust([("factory", authority)]);
         let denied = check(Some(&ca_signed()), &trust, &chain);
-        assert_eq!(denied, Err(Denied::NotVouchedFor("unknown issuer")));
+        assert_eq!(denied, Err(Denied::NotVouchedFor(UNKNOWN_ISSUER)));
     }
 }
 
