@@ -10,7 +10,7 @@
 //! | [`logins`] | closes the connections of identities that are no longer valid |
 //! | [`provisioning`] | assigns devices that register to a hub |
 //! | [`sql_engine`] | supervises the SQL engine, and serves its reads |
-//! | [`websocket`] | carries MQTT and AMQP over the HTTPS port |
+//! | [`websocket`] | carries MQTT and AMQP over WebSocket |
 //! | [`routed_properties`] | the properties that routes and the broker's own topics give a message |
 //! | [`peer`], [`origin`] | where a connection and a request come from |
 //! | [`cors`] | lets the web pages of listed origins call the JSON API |

@@ -1,4 +1,4 @@
-//! WebSocket (RFC 6455) for MQTT and AMQP: the route on the HTTPS port, and an adapter from WebSocket messages to a stream
+//! WebSocket (RFC 6455) for MQTT and AMQP: the route on the HTTPS port and on `listen.ws`, and an adapter from WebSocket messages to a stream
 //! of bytes.
 //!
 //! After the upgrade the connection is an ordinary one of its protocol. A packet may span several messages, and a message may
@@ -53,14 +53,26 @@ const WAITING_BYTES_MAX: usize = 4 * SENT_BYTES_MAX;
 
 /// The listener sends every request for a WebSocket here, whatever its path. Web pages of `origins` may connect.
 pub fn routes(offered: impl Into<Arc<[Subprotocol]>>, origins: &[String]) -> Router {
-    let port = Port { offered: offered.into(), origins: origins.into() };
-    Router::new().route(WEBSOCKET_PATH, any(upgrade)).with_state(port)
+    Port { offered: offered.into(), origins: Some(origins.into()) }.routes()
+}
+
+/// The same for a port without TLS. Like mosquitto, it admits any origin: a browser has no certificate to present here, and
+/// DNS rebinding would defeat a check.
+pub fn routes_without_tls(offered: impl Into<Arc<[Subprotocol]>>) -> Router {
+    Port { offered: offered.into(), origins: None }.routes()
 }
 
 #[derive(Clone)]
 struct Port {
     offered: Arc<[Subprotocol]>,
-    origins: Arc<[String]>,
+    /// `None` admits any origin.
+    origins: Option<Arc<[String]>>,
+}
+
+impl Port {
+    fn routes(self) -> Router {
+        Router::new().route(WEBSOCKET_PATH, any(upgrade)).with_state(self)
+    }
 }
 
 async fn upgrade(
@@ -68,7 +80,7 @@ async fn upgrade(
     Extension(mut peer): Extension<Peer>,
     mut request: Request,
 ) -> Response {
-    if !is_from_here(request.headers()) {
+    if let Some(origins) = origins.filter(|_| !is_from_here(request.headers())) {
         if listed(&origins, request.headers()).is_none() {
             return refuse(StatusCode::FORBIDDEN, NOT_LISTED);
         }
@@ -86,7 +98,8 @@ async fn upgrade(
         Some((name.clone(), offered.iter().find(is_meant)?.clone()))
     });
     let Some((name, protocol)) = requested else {
-        return refuse(StatusCode::BAD_REQUEST, "send Sec-WebSocket-Protocol: mqtt, or AMQPWSB10");
+        let advice = "send Sec-WebSocket-Protocol: mqtt, or AMQPWSB10 at the HTTPS port";
+        return refuse(StatusCode::BAD_REQUEST, advice);
     };
     upgrade.set_selected_protocol(name);
     tokio::spawn(carry(upgrading, peer, protocol));

@@ -1,9 +1,12 @@
-//! Tests MQTT over WebSocket on the HTTPS port: it works as over TLS, and invalid clients are refused (S-28).
+//! Tests MQTT over WebSocket on the HTTPS port and on `listen.ws`: it works as over TLS, and invalid clients are refused (S-28).
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use drover_chaos::ports;
+use drover_tests::clients::broker::{PASSWORD, create_user};
 use drover_tests::clients::{Device, HOST, Login};
 use drover_tests::nodes::Nodes;
 use drover_tests::websocket::{Opcode, PATH, WebSocket};
+use drover_tests::{needs, programs};
 use serde_json::json;
 
 const MQTT: &str = "Sec-WebSocket-Protocol: mqtt\r\n";
@@ -28,6 +31,20 @@ async fn telemetry_and_twin_work_over_websocket_however_packets_are_cut_into_fra
         admin.patch_desired(&id, &json!({ "speed": 7 })).await?;
         assert_eq!(device.desired().await?.1["speed"], 7);
     }
+    Ok(())
+}
+
+#[needs("npm")]
+#[tokio::test]
+async fn the_port_without_tls_takes_the_clients_of_a_mosquitto_and_serves_nothing_else()
+-> Result<()> {
+    let guide =
+        std::fs::read_to_string(programs::checkout().join("docs/guides/from-mosquitto.md"))?;
+    let setting = guide.lines().find_map(|line| line.strip_suffix(r#" = "0.0.0.0:9001""#));
+    let plain = ports::free()?.to_string();
+    let nodes = Nodes::start_with(1, &[(setting.context("the guide's setting")?, &plain)]).await?;
+    create_user(&nodes, "home", json!({"publish": ["home/#"], "subscribe": ["home/#"]})).await?;
+    programs::run(programs::node("plain_websocket.js").args([&plain, "home", PASSWORD])).await?;
     Ok(())
 }
 
@@ -74,7 +91,8 @@ async fn an_upgrade_that_is_not_in_order_is_refused_with_the_reason() -> Result<
         (PATH, foreign.as_str(), "403"),
         (PATH, "Origin: null\r\nSec-WebSocket-Protocol: mqtt\r\n", "403"),
         (PATH, "", "400"),
-        (PATH, "Sec-WebSocket-Protocol: mqttv3.1\r\n", "400"),
+        (PATH, "Sec-WebSocket-Protocol: chat\r\n", "400"),
+        (PATH, "Sec-WebSocket-Protocol: mqttv3.1\r\n", "101"),
         (PATH, "Sec-WebSocket-Protocol: MQTT\r\n", "101"),
         // The provisioning SDKs for C# and Java.
         ("/", MQTT, "101"),
@@ -84,7 +102,9 @@ async fn an_upgrade_that_is_not_in_order_is_refused_with_the_reason() -> Result<
         let (head, _) = WebSocket::ask(nodes.https(0), &tls, path, headers).await?;
         assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{path} {headers}: {head}");
         if status == "101" {
-            assert!(head.to_lowercase().contains("sec-websocket-protocol: mqtt\r\n"), "{head}");
+            let name = if headers.contains("mqttv3.1") { "mqttv3.1" } else { "mqtt" };
+            let selected = format!("sec-websocket-protocol: {name}\r\n");
+            assert!(head.to_lowercase().contains(&selected), "{head}");
         }
     }
     Ok(())

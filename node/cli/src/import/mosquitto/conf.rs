@@ -235,7 +235,9 @@ fn advice(key: &str, value: &str) -> Option<&'static str> {
         )
         | ("protocol", "mqtt") => return None,
         ("listener" | "port" | "bind_address", _) => "set listen.mqtt or listen.mqtts on each node",
-        ("protocol", "websockets") => "MQTT over WebSocket is on listen.https, with TLS",
+        ("protocol", "websockets") => {
+            "set listen.ws for ws:// on each node. wss:// is on listen.https"
+        }
         ("certfile" | "keyfile", _) => "set tls.certificate and tls.key on each node",
         (
             "cafile"
