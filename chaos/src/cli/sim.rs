@@ -9,6 +9,7 @@ use drover_chaos::sim::plan::Plan;
 use drover_chaos::sim::seeds::{Runner, check_not_vacuous, known, total};
 use drover_chaos::sim::verdict::Verdict;
 use drover_chaos::sim::{self};
+use drover_core::IS_DEVELOPMENT_BUILD;
 use drover_core::ids::ShardCount;
 use drover_core::mutants::{Mutation, plant};
 
@@ -58,6 +59,10 @@ impl Grow {
 
 impl Sim {
     pub(super) async fn run(self) -> anyhow::Result<()> {
+        ensure!(
+            IS_DEVELOPMENT_BUILD || self.mutant.is_none(),
+            "a release build has no mutants: use `make sim` or `make sim-mutants`"
+        );
         match self.seed {
             Some(seed) => self.run_here(seed),
             None => self.run_processes().await,

@@ -47,3 +47,6 @@ mod properties;
 mod script;
 #[cfg(test)]
 mod testing;
+
+/// True unless Cargo built this program with the release profile. Only a development build contains the [`mutants`].
+pub const IS_DEVELOPMENT_BUILD: bool = !matches!(env!("BUILD_PROFILE").as_bytes(), b"release");

@@ -1,12 +1,13 @@
 //! Deliberate bugs (mutants), with which the simulation proves that its checks can fail.
 //!
-//! A mutant is chosen at run time and not by a cargo feature, because a second build of everything would cost each test run
-//! minutes. Only the simulation calls [`plant`]; no configuration, environment or request of a node leads there, and
-//! `tests/tests/tidy.rs` fails if anything in the product names it. If none is planted, a check costs one load of a static.
+//! A release has none of them: there [`is_planted`] is the constant `false`, and `deploy/dist` refuses a program in which it is not.
+//! A development build chooses one at run time, because a second build would cost each test run minutes. Only the simulation calls
+//! [`plant`], and `tests/tests/tidy.rs` fails if anything in the product names it.
 
 use std::str::FromStr;
 use std::sync::OnceLock;
 
+use crate::IS_DEVELOPMENT_BUILD;
 use crate::named::named;
 
 named! {
@@ -100,13 +101,15 @@ impl FromStr for Mutation {
 
 static PLANTED: OnceLock<Mutation> = OnceLock::new();
 
-/// Makes this process behave as the mutation says. Only the first call counts.
+/// Makes this process behave as the mutation says. Only the first call counts, and none in a release.
 pub fn plant(mutation: Mutation) {
     PLANTED.get_or_init(|| mutation);
 }
 
+/// Inlined, so that the compiler removes the bugs from the other packages of a release, too.
+#[inline]
 pub fn is_planted(mutation: Mutation) -> bool {
-    PLANTED.get() == Some(&mutation)
+    IS_DEVELOPMENT_BUILD && PLANTED.get() == Some(&mutation)
 }
 
 #[cfg(test)]
@@ -120,6 +123,6 @@ mod tests {
         for mutation in both {
             plant(mutation);
         }
-        assert_eq!(both.map(is_planted), [true, false]);
+        assert_eq!(both.map(is_planted), [IS_DEVELOPMENT_BUILD, false]);
     }
 }

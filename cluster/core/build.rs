@@ -1,4 +1,4 @@
-//! Tells `src/version.rs` the profile of the build.
+//! Tells `IS_DEVELOPMENT_BUILD` in `src/lib.rs` the profile of the build.
 
 fn main() -> Result<(), std::env::VarError> {
     println!("cargo::rerun-if-changed=build.rs");
