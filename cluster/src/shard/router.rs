@@ -12,6 +12,7 @@
 //!
 //! A request is addressed to a shard. Its group is looked up for each attempt, because a split may have moved the shard.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use drover_core::change::{Change, DeviceChange, StreamChange};
 use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
 use drover_core::readings::repeats::Guard;
 use drover_core::shard_operations::Heartbeat;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use ractor::ActorRef;
@@ -58,6 +60,13 @@ const EXTENSION_MAX: Duration = Duration::from_mins(5);
 /// Called again and again while a request waits at a leader that commits other entries. For a node without a replica, any
 /// contact with the leader is enough.
 type OnHeld<'a> = &'a (dyn Fn() + Sync);
+
+/// An answer without its type.
+type AnyAnswer = Box<dyn Any + Send>;
+
+fn erased<T: Send + 'static>(response: Response<T>) -> Response<AnyAnswer> {
+    Ok(Box::new(response?))
+}
 
 /// The address of a shard in requests and announcements, whichever group holds it.
 pub(crate) fn address(shard: ShardId) -> GroupId {
@@ -220,11 +229,16 @@ impl Router {
         here: H,
     ) -> BoxFuture<'a, Result<T, Error>>
     where
-        T: Record + Send + 'a,
+        T: Record + Send + 'static,
         H: Fn() -> F + Send + Sync + 'a,
         F: Future<Output = Response<T>> + Send + 'a,
     {
-        Box::pin(self.ask_leader(address(shard), request, deadline, None, here))
+        Box::pin(async move {
+            let here = || here().map(erased).boxed();
+            let decode = |encoded| erased(decode_response::<T>(encoded));
+            let answer = self.ask_erased(address(shard), request, deadline, &here, decode).await?;
+            Ok(*answer.downcast().expect("both `here` and `decode` return this type"))
+        })
     }
 
     /// The same for the leader of the meta group.
@@ -241,21 +255,41 @@ impl Router {
         Box::pin(self.ask_leader(GroupId::Meta, request, deadline, None, here))
     }
 
-    /// The same for any address, and for a caller that boxes the future itself.
+    /// All kinds of reads share this one copy of the retry loop.
+    fn ask_erased<'a, 'here: 'a>(
+        &'a self,
+        to: GroupId,
+        request: &'a Request,
+        deadline: Instant,
+        here: &'a (dyn Fn() -> BoxFuture<'here, Response<AnyAnswer>> + Sync),
+        decode: fn(Bytes) -> Response<AnyAnswer>,
+    ) -> BoxFuture<'a, Result<AnyAnswer, Error>> {
+        Box::pin(self.retry(to, request, deadline, None, here, decode))
+    }
+
+    /// The same as [`Self::ask`] for any address, and without an allocation.
     ///
     /// With `on_held`, the deadline of a request in flight restarts whenever this node sees its group commit.
-    pub(crate) async fn ask_leader<T: Record, H, F>(
+    pub(crate) fn ask_leader<T: Record, F: Future<Output = Response<T>>>(
         &self,
         to: GroupId,
         request: &Request,
         deadline: Instant,
         on_held: Option<OnHeld<'_>>,
-        here: H,
-    ) -> Result<T, Error>
-    where
-        H: Fn() -> F,
-        F: Future<Output = Response<T>>,
-    {
+        here: impl Fn() -> F,
+    ) -> impl Future<Output = Result<T, Error>> {
+        self.retry(to, request, deadline, on_held, here, decode_response)
+    }
+
+    async fn retry<T, F: Future<Output = Response<T>>>(
+        &self,
+        to: GroupId,
+        request: &Request,
+        deadline: Instant,
+        on_held: Option<OnHeld<'_>>,
+        here: impl Fn() -> F,
+        decode: fn(Bytes) -> Response<T>,
+    ) -> Result<T, Error> {
         let changes = request.has_effect();
         let mut encoded = None;
         let (mut backoff, mut restarts) = (BACKOFF, 0);
@@ -277,7 +311,7 @@ impl Router {
                     }
                     Target::Node(node) => {
                         let encoded = encoded.get_or_insert_with(|| record::encode(request));
-                        self.ask_peer(node, to, encoded.clone(), deadline).await
+                        self.ask_peer(node, to, encoded.clone(), deadline, decode).await
                     }
                 }
             };
@@ -319,17 +353,18 @@ impl Router {
         }
     }
 
-    async fn ask_peer<T: Record>(
+    async fn ask_peer<T>(
         &self,
         node: NodeId,
         to: GroupId,
         encoded: Bytes,
         deadline: Instant,
+        decode: fn(Bytes) -> Response<T>,
     ) -> Attempt<T> {
         metrics::forwarded();
         let left = deadline.saturating_duration_since(Instant::now());
         match self.peers.forward(node, to, encoded, left).await {
-            Ok(response) => Attempt::Answered(decode_response(response)),
+            Ok(response) => Attempt::Answered(decode(response)),
             Err(CallError::Unreachable { .. } | CallError::Busy { .. }) => {
                 self.learn(to, None);
                 Attempt::Again
