@@ -3,12 +3,13 @@
 # All clones of this user share their compiled files.
 SHARED_TARGET := $(shell .ci/cache)/target
 export CARGO_TARGET_DIR ?= $(SHARED_TARGET)
-# Cargo with a prebuilt RocksDB. Builds select the whole workspace, so that dependencies keep the same features.
+# Cargo with a prebuilt RocksDB, and with Clippy. Builds select the whole workspace, so that dependencies keep the same features.
 CARGO := .ci/cargo
-# Clippy compiles the build for tests, so the lints need no pass of their own over all dependencies.
-LINTED := PATH="$(CURDIR)/.ci/bin:$$PATH" RUSTC_WORKSPACE_WRAPPER=clippy-driver $(CARGO)
-BUILD := $(LINTED) build --workspace --profile test --bins --examples --tests --keep-going
-NEXTEST := $(LINTED) nextest run --workspace
+# Tests use the unoptimised build of `make run`. Only long runs repay the time that optimising takes (decision 1).
+PROFILE = dev
+sim sim-mutants long-runs soak: PROFILE = test
+BUILD = $(CARGO) build --workspace --profile $(PROFILE) --bins --examples --tests --keep-going
+NEXTEST = $(CARGO) nextest run --workspace --cargo-profile $(PROFILE)
 CHAOS := .ci/no-panics $(CARGO_TARGET_DIR)/debug/chaos
 # Releases go where a plain `cargo build --release` puts them, so that neither repeats the work of the other.
 RELEASE_TARGET := $(or $(filter-out $(SHARED_TARGET),$(CARGO_TARGET_DIR)),target)
@@ -35,6 +36,7 @@ clients: npm-clients ## install the clients and servers of `make test-extended`;
 	@.ci/setup extended
 	@.ci/clients python
 	@.ci/clients seaweedfs
+	@.ci/clients grpcurl
 
 run: setup ## run a hub with a demo on this machine: make run ARGS="--no-demo --nodes 3"
 	@.ci/dev --demo $(ARGS)
@@ -47,7 +49,7 @@ build: setup ## build the programs and the tests, with lints
 
 test: ## run the checks and the quick tests; needs no root, and no more system packages than `make run`
 	@.ci/stages npm-clients build check quick-suite
-	@tests=$$(NEXTEST_LOG=warn $(LINTED) nextest list --workspace --profile extended --cargo-quiet --message-format oneline) && \
+	@tests=$$(NEXTEST_LOG=warn $(CARGO) nextest list --workspace --cargo-profile $(PROFILE) --profile extended --cargo-quiet --message-format oneline) && \
 		echo "$$tests" | .ci/left-out
 
 test-extended: ## run the other tests of CI: third-party servers, the browser, faults
@@ -67,10 +69,10 @@ suite: npm-clients ## run quick and extended tests by name, without the checks: 
 
 # `drover` has no unit tests. Selecting it gives the dependencies the features of the whole workspace (decision 46).
 unit: setup ## run the tests beside the code, or those of one package: make unit PACKAGE=mqtt ARGS=codec
-	$(LINTED) nextest run $(if $(PACKAGE),-p drover-$(PACKAGE) -p drover,--workspace) --lib $(ARGS)
+	$(CARGO) nextest run --cargo-profile $(PROFILE) $(if $(PACKAGE),-p drover-$(PACKAGE) -p drover,--workspace) --lib $(ARGS)
 
 e2e: npm-clients ## run the tests of whole processes: make e2e ARGS=failover
-	$(LINTED) build --workspace --profile test --bin drover --example drover-newer
+	$(CARGO) build --workspace --profile $(PROFILE) --bin drover --example drover-newer
 	$(NEXTEST) --test e2e $(ARGS)
 
 large-clients: build clients ## install and run the clients that are too large for CI: JDBC, Go, ODBC, DuckDB, gateways, Home Assistant, Node-RED, OpenAPI tools
@@ -146,9 +148,10 @@ bench-long: ## after `make bench`, add the rows of an hour each: the soak, and 1
 
 check: build ## formatting, lints, layers, stable interfaces, licences; edits nothing
 	cargo fmt --all --check
+	@cargo clippy --version >/dev/null
 	@# Cargo repeats the warnings of a finished build.
 	@! $(BUILD) --quiet --color never --message-format short 2>&1 | grep ': warning'
-	$(LINTED) test --quiet --workspace --test tidy
+	$(CARGO) test --quiet --workspace --profile $(PROFILE) --test tidy
 	@cd node/console && npm run --silent check
 	node tests/stability.mjs
 	@.ci/deny
@@ -164,5 +167,5 @@ book: ## build the manual into target/book
 doc: setup ## build the pages of the code
 	$(CARGO) doc --workspace --no-deps --document-private-items
 
-screenshot: build clients ## take the README's screenshot, after the demo has run for ten minutes
+screenshot: build clients ## take the README's screenshot
 	NODE_PATH=.env/node/node_modules node tests/clients/screenshot.js $(CARGO_TARGET_DIR)/debug/drover docs/console.png
