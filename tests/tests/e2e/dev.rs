@@ -215,6 +215,7 @@ async fn the_gate_stops_the_harmful_firmware_of_the_demo_and_its_devices_roll_ba
     until(&count("< '2.5'"), r#""n":47"#).await?;
     let plan = r#"--devices "IS_DEFINED(firmware.version)" --phases 25%,50%,100% --soak 1m"#;
     drover(&format!("campaigns start spring --firmware controller:2.5.0 {plan}")).await?;
+    until("campaigns list --json", "Phase 1 begins").await?;
     let stopped = until("campaigns list --json", "Stopped in phase 1").await?;
     assert!(stopped.contains("updated devices keep reconnecting"), "{stopped}");
     until("campaigns list --json", "Rolled back").await?;
