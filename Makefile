@@ -5,9 +5,9 @@ SHARED_TARGET := $(shell .ci/cache)/target
 export CARGO_TARGET_DIR ?= $(SHARED_TARGET)
 # Cargo with a prebuilt RocksDB, and with Clippy. Builds select the whole workspace, so that dependencies keep the same features.
 CARGO := .ci/cargo
-# Tests use the unoptimised build of `make run`. Only long runs repay the time that optimising takes (decision 1).
-PROFILE = dev
-sim sim-mutants long-runs soak: PROFILE = test
+# The quick tests use the unoptimised build of `make run`. Only long runs repay the time that optimising takes (decision 1).
+export PROFILE = dev
+test-extended test-all sim sim-mutants long-runs soak: PROFILE = test
 BUILD = $(CARGO) build --workspace --profile $(PROFILE) --bins --examples --tests --keep-going
 NEXTEST = $(CARGO) nextest run --workspace --cargo-profile $(PROFILE)
 CHAOS := .ci/no-panics $(CARGO_TARGET_DIR)/debug/chaos
