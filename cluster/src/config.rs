@@ -43,6 +43,8 @@ pub struct Config {
     pub audit: audit::Limits,
     /// When old messages become segments.
     pub sealing: Sealing,
+    /// Threads with the priority of devices, for leader tasks and announcements. `None`: they run on the cluster's own.
+    pub task_threads: Option<Handle>,
     /// Threads of low priority, for work that can wait. `None`: it runs on the cluster's own.
     pub background: Option<Handle>,
     pub commands: CommandSettings,
@@ -55,6 +57,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// The runtime for work that must not delay Raft (decision 116).
+    pub(crate) fn task_runtime(&self) -> Handle {
+        self.task_threads.clone().unwrap_or_else(Handle::current)
+    }
+
     /// Defaults for everything but the node.
     pub fn new(node: NodeId) -> Self {
         Self {
@@ -72,6 +79,7 @@ impl Config {
             source_limits: Vec::new(),
             audit: audit::Limits::default(),
             sealing: Sealing::default(),
+            task_threads: None,
             background: None,
             commands: CommandSettings::default(),
             alarm_delay: None,

@@ -127,6 +127,8 @@ crate::declare_metrics! {
     const ADMISSION_REJECTED: Counter = "drover_admission_rejected_total" by "port" in PORTS;
     /// Connections that had proved nothing and were closed for a newer one, by port.
     const ADMISSION_REPLACED: Counter = "drover_admission_replaced_total" by "port" in PORTS;
+    /// Connections of devices that were closed at once because the node was busy.
+    const ADMISSION_SHED: Counter = "drover_admission_shed_total";
     /// Requests that exceeded their identity's share or rate, or found the pool full, by pool.
     const POOL_REFUSED: Counter = "drover_pool_refused_total";
     /// Connections that have not proved who they are, by port.
@@ -303,6 +305,10 @@ pub(crate) fn entry_committed(after: Duration) {
 /// `reason` is one of [`REFUSALS`].
 pub(crate) fn refused(reason: &'static str) {
     counter!(REFUSED, "reason" => reason).increment(1);
+}
+
+pub(crate) fn connection_shed() {
+    counter!(ADMISSION_SHED).increment(1);
 }
 
 pub(crate) fn pool_refused(pool: &'static str) {

@@ -142,13 +142,12 @@ impl Cluster {
 fn start_tasks(cluster: &Cluster) {
     let shared = || cluster.shared.arc();
     let (history, artifacts) = (&cluster.shared.history, &cluster.shared.artifacts);
-    let timer_delay = Arc::clone(cluster.shared.groups.timer_delay());
-    cluster.spawn(Endless("announcements"), announce::run(shared()));
+    cluster.spawn_below_raft(Endless("announcements"), announce::run(shared()));
     cluster.spawn(Endless("heartbeats"), heartbeat::run(shared()));
     cluster.spawn(Endless("timer delay"), heartbeat::measure_delay(shared()));
     cluster.spawn(Endless("sealing"), seal::run(shared()));
     cluster.spawn(Endless("history upkeep"), Arc::clone(history).maintain());
-    cluster.spawn(Endless("history scrubber"), Arc::clone(history).scrub(timer_delay));
+    cluster.spawn_below_raft(Endless("history scrubber"), Arc::clone(history).scrub());
     cluster.spawn(Endless("erasure"), scrub::run(shared()));
     // This one, and those for moves, splits and upgrades, return if the replica of the meta group stops.
     cluster.spawn(Finite("drain"), drain::run(shared()));

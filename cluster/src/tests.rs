@@ -2,6 +2,7 @@
 //! memory.
 
 mod actors;
+mod admission;
 mod artifacts;
 mod assets;
 mod audit;

@@ -15,7 +15,7 @@ use crate::moving_average::MovingAverage;
 /// A single long stop counts no more than this: the node has lost its leaderships to elections, and may be well afterwards.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
-/// With this mean delay, long scans make room for other work, and silent nodes get [`SLACK`].
+/// With this mean delay, silent nodes get [`SLACK`].
 const STARVED: Duration = Duration::from_millis(20);
 
 /// It covers the time for which a leader without a lease sends no heartbeats, and a slow round trip.
@@ -37,16 +37,6 @@ impl TimerDelay {
         if self.get() < STARVED { Duration::ZERO } else { SLACK }
     }
 
-    /// Yields between two steps of a long scan. A starved node pauses, because a late heartbeat would start the scan at another node.
-    pub(crate) async fn give_way(&self) {
-        let delay = self.get();
-        if delay < STARVED {
-            tokio::task::yield_now().await;
-        } else {
-            tokio::time::sleep(LATE_MAX.min(4 * delay)).await;
-        }
-    }
-
     pub(crate) fn add(&self, late: Duration) {
         self.recent.lock().add(late.min(LATE_MAX));
     }
@@ -56,8 +46,8 @@ impl TimerDelay {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn many_short_stalls_count_and_a_single_long_one_hardly() {
+    #[test]
+    fn many_short_stalls_count_and_a_single_long_one_hardly() {
         let (starved, stopped) = (TimerDelay::default(), TimerDelay::default());
         for round in 0..100 {
             starved.add(Duration::from_millis(90));
@@ -66,10 +56,5 @@ mod tests {
         assert_eq!(starved.get(), Duration::from_millis(90));
         assert_eq!(stopped.get(), Duration::from_millis(5));
         assert_eq!((starved.slack(), stopped.slack()), (SLACK, Duration::ZERO));
-        for (node, pause_ms) in [(stopped, 0), (starved, 360)] {
-            let began = tokio::time::Instant::now();
-            node.give_way().await;
-            assert_eq!(began.elapsed(), Duration::from_millis(pause_ms));
-        }
     }
 }

@@ -15,6 +15,7 @@ mod proxy;
 pub(crate) mod rates;
 mod refusals;
 pub(crate) mod requests;
+mod shedding;
 mod subnet;
 
 use std::io;
@@ -39,6 +40,7 @@ pub use permits::{Limits, Refusal};
 pub use pool::{Exhausted, Lease, Pool, holding};
 pub use proxy::read_client;
 pub use rates::{Rate, Rates};
+pub use shedding::Load;
 pub use subnet::Subnet;
 
 use crate::backoff::Backoff;
@@ -46,6 +48,7 @@ use crate::metrics::AdmissionMeters;
 use parking_lot::Mutex;
 use permits::{Denied, Number, Permits};
 use proxy::Proxies;
+use shedding::Shedder;
 
 /// Back-off after a failed accept, doubled each time up to the maximum. Without it a node without free file descriptors would
 /// spin.
@@ -61,6 +64,7 @@ const SHARE_MAX: usize = 4_096;
 #[derive(Debug, Clone)]
 pub struct ConnectionLimiter {
     shared: Arc<Shared>,
+    shedder: Option<Arc<Shedder>>,
 }
 
 #[derive(Debug)]
@@ -93,12 +97,21 @@ impl ConnectionLimiter {
         let proven = Pool::new("connections", limits.proven)
             .with_share(limits.proven.div_ceil(2).min(SHARE_MAX))
             .with_device_share(limits.proven_per_device);
-        Self { shared: Arc::new(Shared { permits, proven, proxies, meters }) }
+        Self { shared: Arc::new(Shared { permits, proven, proxies, meters }), shedder: None }
+    }
+
+    /// Makes the port admit only 50 connections a second while the node is busy. Clones share that rate.
+    pub fn shedding(self, load: impl Load + 'static) -> Self {
+        Self { shedder: Some(Arc::new(Shedder::new(Box::new(load)))), ..self }
     }
 
     /// A permit for a client that connects from `address`. `None`: turn it away.
     pub fn admit(&self, address: IpAddr) -> Option<ConnectionPermit> {
-        self.try_admit(address).ok()
+        if self.sheds() { None } else { self.try_admit(address).ok() }
+    }
+
+    fn sheds(&self) -> bool {
+        self.shedder.as_deref().is_some_and(Shedder::sheds)
     }
 
     fn try_admit(&self, address: IpAddr) -> Result<ConnectionPermit, Denied> {
@@ -188,6 +201,9 @@ impl ConnectionLimiter {
     }
 
     async fn arrival(&self, socket: TcpStream, address: SocketAddr) -> Option<Accepted> {
+        if self.sheds() {
+            return None;
+        }
         // Small answers must not wait for more data.
         if let Err(error) = socket.set_nodelay(true) {
             debug!(%address, %error, "the client closed its connection at once");

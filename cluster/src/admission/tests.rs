@@ -1,6 +1,7 @@
 //! Connection limiters with real sockets on loopback. Addresses from 127.0.0.2 on stand for other clients.
 
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -149,5 +150,45 @@ async fn a_connection_whose_permit_is_given_away_breaks_off_unless_it_is_proven(
     let read = timeout(PATIENCE, half_open.read_u8()).await?;
     assert_eq!(read.expect_err("cut off").kind(), io::ErrorKind::ConnectionAborted);
     assert!(futures::poll!(std::pin::pin!(proven.read_u8())).is_pending(), "it goes on");
+    Ok(())
+}
+
+#[derive(Debug, Default)]
+struct TestLoad {
+    is_busy: AtomicBool,
+    shed: AtomicUsize,
+}
+
+impl Load for Arc<TestLoad> {
+    fn is_busy(&self) -> bool {
+        self.is_busy.load(Ordering::Relaxed)
+    }
+
+    fn note_shed(&self) {
+        self.shed.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ports_of_a_busy_node_admit_fifty_connections_a_second_together() -> io::Result<()> {
+    let load = Arc::new(TestLoad::default());
+    let limiter = ConnectionLimiter::new("test", LIMITS).shedding(Arc::clone(&load));
+    let other_port = limiter.clone();
+    let admitted = || (0..200).filter_map(|_| limiter.admit(Ipv4Addr::LOCALHOST.into())).count();
+    assert_eq!(admitted(), 200);
+
+    load.is_busy.store(true, Ordering::Relaxed);
+    assert_eq!(admitted(), 50);
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let mut client = TcpStream::connect(listener.local_addr()?).await?;
+    let (socket, address) = listener.accept().await?;
+    assert!(other_port.arrival(socket, address).await.is_none());
+    assert_eq!(client.read(&mut [0]).await?, 0, "it is closed before its first byte");
+    assert_eq!(load.shed.load(Ordering::Relaxed), 151);
+    sleep(Duration::from_millis(510)).await;
+    assert_eq!(admitted(), 25);
+
+    load.is_busy.store(false, Ordering::Relaxed);
+    assert_eq!(admitted(), 200, "shedding ends at once");
     Ok(())
 }

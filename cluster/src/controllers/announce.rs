@@ -42,7 +42,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// After failures that pause doubles, up to this for each session. A leader that answers late has still read all their records.
 const PAUSE_PER_SESSION: Duration = Duration::from_millis(15);
-/// The leader lets other tasks run after this many records, so that Raft's heartbeats do not wait for whole parts.
+/// The leader lets other tasks run after this many records, so that they do not wait for whole parts.
 const JUDGED_AT_ONCE: usize = 64;
 /// How many shards are announced at the same time.
 const TOGETHER_MAX: usize = 64;
@@ -52,8 +52,8 @@ const DEVICES_MAX: usize = 1000;
 const IN_FLIGHT_MAX: usize = 2 * DEVICES_MAX;
 /// The regular announcements of this many shards drift apart, so that they do not delay the leader together.
 const SPREAD: u32 = 32;
-/// How long a leader may take to answer one part.
-const DEADLINE: Duration = Duration::from_secs(1);
+/// How long a leader may take to answer one part. After a timeout, a slow leader would have to read all records again.
+const DEADLINE: Duration = Duration::from_secs(10);
 /// A more recent interruption may have come after the node has listed its sessions.
 const SURVIVED_AFTER_MS: u64 = 10_000;
 
@@ -177,8 +177,14 @@ async fn announce(
             Target::Here => judge(shared, shard, shared.config.node, part).await,
             Target::Node(node) => {
                 let (group, part) = (address(shard), record::encode(&part));
-                let answer = shared.peers.announce(node, group, part, DEADLINE).await;
-                answer.ok().and_then(|answer| record::decode(answer).ok())
+                tokio::select! {
+                    biased;
+                    // Its successor must not wait for the deadline.
+                    () = shared.groups.until_silent(node) => None,
+                    answer = shared.peers.announce(node, group, part, DEADLINE) => {
+                        answer.ok().and_then(|answer| record::decode(answer).ok())
+                    }
+                }
             }
             Target::Unknown => None,
         };

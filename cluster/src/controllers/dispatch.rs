@@ -85,7 +85,7 @@ pub(crate) async fn run(shared: Arc<Shared>, mut incoming: IncomingQueue) {
             Incoming::Announce { from, group: GroupId::Shard(shard), announce, reply } => {
                 let Ok(permit) = Arc::clone(&tasks).try_acquire_owned() else { continue };
                 let shared = Arc::clone(&shared);
-                tokio::spawn(async move {
+                shared.config.task_runtime().spawn(async move {
                     announce::announced(shared, shard, from, announce, reply).await;
                     drop(permit);
                 });

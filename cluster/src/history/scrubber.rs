@@ -17,7 +17,6 @@ use crate::clock::Clock as _;
 use crate::storage::{
     Batch, Error, Order, ScanLimit, Storage, Table, Write, at_length, keys, manifest,
 };
-use crate::timer_delay::TimerDelay;
 use crate::wire::history::{FileName, HistorySummary};
 use crate::wire::record;
 
@@ -28,8 +27,6 @@ const LOOK_EVERY: Duration = Duration::from_mins(10);
 const BYTES_PER_SECOND: u32 = 8 << 20;
 /// A smaller record counts as this large, because the CPU time of a scan follows the number of records.
 const RECORD_BYTES_MIN: usize = 1_024;
-/// The scrubber gives way after this much, and not after each small file. So a starved node still reads about 1 TB a month.
-const STEP_BYTES: u64 = 256 * 1024;
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 const RECORDS_AT_ONCE: ScanLimit = ScanLimit { records: 1_024, bytes: 256 * 1024 };
 const DAMAGED_RECORD: &str =
@@ -81,7 +78,7 @@ impl History {
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn scrub(self: Arc<Self>, timer_delay: Arc<TimerDelay>) {
+    pub(crate) async fn scrub(self: Arc<Self>) {
         loop {
             let is_asked = timeout(LOOK_EVERY, self.scrub_now.notified()).await.is_ok();
             let (mut state, now) = (ScrubberState::load(&*self.storage), self.clock.now());
@@ -93,7 +90,7 @@ impl History {
             let is_mended =
                 state.damaged.take_if(|place| read(&*self.storage, place).is_ok()).is_some();
             let result = match state.began {
-                Some(_) => self.pass(&mut state, &timer_delay).await,
+                Some(_) => self.pass(&mut state).await,
                 None if is_mended => state.save(&*self.storage),
                 None => Ok(()),
             };
@@ -103,25 +100,15 @@ impl History {
         }
     }
 
-    async fn pass(&self, state: &mut ScrubberState, timer_delay: &TimerDelay) -> Result<(), Error> {
-        let (storage, mut saved, mut step_bytes) = (&*self.storage, Instant::now(), 0_u64);
+    async fn pass(&self, state: &mut ScrubberState) -> Result<(), Error> {
+        let (storage, mut saved) = (&*self.storage, Instant::now());
         state.save(storage)?;
         let mut pause = |state: &ScrubberState, bytes: u64| {
             if saved.elapsed() >= SAVE_EVERY {
                 saved = Instant::now();
                 state.save(storage)?;
             }
-            step_bytes += bytes;
-            let ends_step = step_bytes >= STEP_BYTES;
-            if ends_step {
-                step_bytes = 0;
-            }
-            Ok::<_, Error>(async move {
-                sleep(Duration::from_secs(bytes) / BYTES_PER_SECOND).await;
-                if ends_step {
-                    timer_delay.give_way().await;
-                }
-            })
+            Ok::<_, Error>(sleep(Duration::from_secs(bytes) / BYTES_PER_SECOND))
         };
         let count = self.groups.meta().borrow().as_ref().map(|meta| meta.shard_count);
         let shards: Vec<ShardId> = count.map(|count| count.shards().collect()).unwrap_or_default();

@@ -95,6 +95,16 @@ impl Cluster {
         self.node.tasks.lock().push(task);
     }
 
+    /// The same with the priority of devices. The tasks that it spawns have that priority, too.
+    pub(crate) fn spawn_below_raft(
+        &self,
+        task: Task,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = self.shared.config.task_runtime().spawn(self.critical_tasks().watch(task, work));
+        self.node.tasks.lock().push(AbortOnDropHandle::new(task));
+    }
+
     /// A handle for this node's own tasks. It does not keep other tasks alive.
     pub(crate) fn detached(&self) -> Self {
         Self::new(self.shared.arc(), self.node.supervisor.clone())

@@ -36,6 +36,7 @@ pub mod requests;
 mod scopes;
 pub mod session;
 mod shares;
+mod shedding;
 mod splits;
 pub mod status;
 pub mod streams;

@@ -167,8 +167,11 @@ impl Session {
         let shard = cluster.shard_of(&device)?;
         let rate_limit = cluster.shared.rate_limits.of(&device, Instant::now());
         let mut opened = cluster.shared.sessions.opening(shard, &device);
-        let commit = || Box::pin(cluster.commit_login(shard, &device, change));
-        let answer = cluster.with_permit(shard, &device, commit).await;
+        let commit = || {
+            opened.note_sent();
+            Box::pin(cluster.commit_login(shard, &device, change))
+        };
+        let answer = cluster.in_turn(&device, cluster.login_turn(shard, &device), commit).await;
         let answer = answer.and_then(|done| Connected::from_done(done).ok_or(unexpected(shard)));
         if answer.as_ref().is_err_and(|error| !error.is_unknown()) {
             opened.settle();
@@ -355,7 +358,7 @@ impl Session {
     pub async fn close(self, will: Option<Message>) -> Result<(), Error> {
         let drops_will = will.is_none();
         // The next login may overtake this end. That must not decide whether a will is published.
-        let lane = if drops_will && !self.has_will { Lane::End } else { Lane::Control };
+        let lane = if drops_will && !self.has_will { Lane::End } else { Lane::Login };
         let change = Disconnect { epoch: self.epoch, will, is_lost: false };
         self.finish(change.into(), drops_will, lane).await
     }
@@ -364,7 +367,7 @@ impl Session {
     pub async fn end(&self, publish_will: bool, expiry_s: Option<u32>) -> Result<(), Error> {
         let expiry_s = expiry_s.map(|asked| asked.min(self.cluster.session_expiry_s_max()));
         let change = Leave { epoch: self.epoch, publish_will, expiry_s };
-        self.finish(change.into(), !publish_will, Lane::Control).await
+        self.finish(change.into(), !publish_will, Lane::Login).await
     }
 
     async fn finish(
@@ -470,7 +473,7 @@ pub(crate) async fn close_dropped(cluster: Cluster, closing: mpsc::Receiver<Clos
             async move {
                 let (device, epoch) = (closed.device().clone(), closed.epoch());
                 let change = Disconnect { epoch, will: None, is_lost: true };
-                let done = record_end(&cluster, closed, change.into(), Lane::Control, 0).await;
+                let done = record_end(&cluster, closed, change.into(), Lane::Login, 0).await;
                 if let Err(error) = done {
                     debug!(%device, %epoch, %error, "the end of a session could not be committed");
                 }

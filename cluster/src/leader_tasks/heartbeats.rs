@@ -45,6 +45,8 @@ pub(super) enum Need {
 impl LeaderTask for SendHeartbeats {
     type Leader = ShardLeader;
     type Key = Need;
+    /// A late report of lag would cause false alarms.
+    const RUNS_WITH_RAFT: bool = true;
 
     fn plan(&mut self, cluster: &Cluster) -> Plan<Need> {
         let version = cluster.definitions_version();

@@ -32,6 +32,8 @@ pub(crate) trait LeaderTask: Send + 'static {
     const USES_DEFINITIONS: bool = true;
     /// How long a change of a definition waits for further ones, for tasks whose plans are costly.
     const DEBOUNCE: Duration = Duration::ZERO;
+    /// Whether the task runs on Raft's threads. All others have the priority of devices (decision 116).
+    const RUNS_WITH_RAFT: bool = false;
 
     /// Returns the instances that each leader should run now.
     fn plan(&mut self, cluster: &Cluster) -> Plan<Self::Key>;
@@ -105,7 +107,12 @@ type Running<K> = BTreeMap<Term, BTreeMap<K, Option<AbortOnDropHandle<()>>>>;
 impl Cluster {
     /// Supervises a task until the node stops.
     pub(crate) fn supervise<T: LeaderTask>(&self, task: T) {
-        self.spawn(Endless(std::any::type_name::<T>()), supervise(self.detached(), task));
+        let (name, work) = (Endless(std::any::type_name::<T>()), supervise(self.detached(), task));
+        if T::RUNS_WITH_RAFT {
+            self.spawn(name, work);
+        } else {
+            self.spawn_below_raft(name, work);
+        }
     }
 }
 

@@ -31,6 +31,10 @@ const QUICK: Duration = Duration::from_millis(250);
 /// While answers take longer than this, every fourth one makes the window smaller by one.
 const SLOW: Duration = Duration::from_millis(500);
 const SHRINK_EACH: u64 = 4;
+/// A node sheds new connections while single messages wait longer than this for their turn (decision 116).
+const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// The same for other requests that a client waits for. A shed device backs off, so a crowd logs in sooner if its logins may queue.
+const OTHER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A request that has waited this long while others were answered is in an overload.
 const OVERLOAD_WAIT: Duration = Duration::from_secs(1);
 /// In an overload, a node may lose contact with a group for a moment. Its queue survives this long after the last answer.
@@ -90,8 +94,10 @@ impl Waiting {
 /// Each kind of request has a window of its own, so that it does not wait behind a flood of another kind (decision 99).
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Lane {
-    /// Connects, twins, settlements and all other requests without messages.
+    /// Twins, subscriptions, settlements and all other requests without messages.
     Control,
+    /// Connects, and the ends of connections that they must not overtake. Open connections do not wait behind a crowd that logs in.
+    Login,
     Message,
     /// Several messages of one sender.
     Batch,
@@ -105,7 +111,7 @@ pub(crate) enum Lane {
 /// the turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 5]>>,
+    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 6]>>,
     overloads: Mutex<Option<Overloads>>,
     waiting: Mutex<BTreeMap<ShardId, Waiting>>,
     /// When this node last held back each MQTT user whose topics name devices.
@@ -188,11 +194,29 @@ impl FlowControl {
             .is_some_and(|it| it.length >= LASTING && it.last_sign.elapsed() < LASTING)
     }
 
+    /// The groups at which requests wait too long for their turn.
+    pub(crate) fn congested_groups(&self) -> Vec<GroupId> {
+        let is_congested = |lanes: &[Arc<Window>]| {
+            let wait = |lane: Lane| lanes[lane as usize].queue_delay();
+            wait(Lane::Message) > MESSAGE_WAIT_MAX
+                || [Lane::Login, Lane::Control, Lane::Batch]
+                    .map(wait)
+                    .iter()
+                    .any(|it| *it > OTHER_WAIT_MAX)
+        };
+        let by_group = self.by_group.lock();
+        by_group
+            .iter()
+            .filter(|(_, lanes)| is_congested(&lanes[..]))
+            .map(|(group, _)| *group)
+            .collect()
+    }
+
     pub(crate) fn window(&self, group: GroupId, lane: Lane) -> Arc<Window> {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {
             let answered = Arc::new(Mutex::new(Instant::now()));
-            [(); 5].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+            [(); 6].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
         });
         Arc::clone(&lanes[lane as usize])
     }
@@ -235,16 +259,30 @@ pub(crate) struct Window {
     /// When the group last answered a request of any lane. A refusal for lack of room or of a leader does not count.
     answered: Arc<Mutex<Instant>>,
     slow: AtomicU64,
+    /// How long the latest request has waited for its turn.
+    waited_ms: AtomicU64,
 }
 
 impl Window {
     fn new(answered: Arc<Mutex<Instant>>) -> Self {
         let (permits, size) = (Arc::new(Semaphore::new(START)), AtomicUsize::new(START));
-        Self { permits, size, answered, slow: AtomicU64::default() }
+        Self {
+            permits,
+            size,
+            answered,
+            slow: AtomicU64::default(),
+            waited_ms: AtomicU64::default(),
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
         self.permits.available_permits() == 0
+    }
+
+    /// How long requests wait for their turn at present.
+    fn queue_delay(&self) -> Duration {
+        let waited_ms = if self.is_full() { self.waited_ms.load(Ordering::Relaxed) } else { 0 };
+        Duration::from_millis(waited_ms)
     }
 
     /// Waits for a turn as long as the group answers other requests. `None`: it has answered none for `patience`.
@@ -254,10 +292,12 @@ impl Window {
         is_cut_off: impl Fn() -> bool,
     ) -> Option<Turn> {
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+            self.waited_ms.store(0, Ordering::Relaxed);
             return Some(Turn { window: self, permit });
         }
         let arrived = Instant::now();
         let permit = self.acquire(patience).await?;
+        self.waited_ms.store(arrived.elapsed().as_millis() as u64, Ordering::Relaxed);
         // Without contact a request fails at once. The whole queue would follow, and all its devices would reconnect.
         while self.last_answer() >= arrived + OVERLOAD_WAIT
             && self.last_answer().elapsed() < CONTACT_GRACE
@@ -417,7 +457,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_one_kind_leaves_room_for_the_others() {
         let control = FlowControl::default();
-        let lanes = [Lane::Batch, Lane::End, Lane::Control, Lane::Message, Lane::Search];
+        let lanes =
+            [Lane::Batch, Lane::End, Lane::Control, Lane::Login, Lane::Message, Lane::Search];
         let turns = lanes.map(|lane| fill(&control.window(GroupId::Meta, lane)));
         assert!(turns.iter().all(|turns| turns.len() == START));
     }

@@ -51,7 +51,7 @@ impl Sessions {
     pub(crate) fn opening(&self, shard: ShardId, device: &DeviceId) -> Opened {
         let key = (shard, device.clone());
         self.table().opening.entry(key.clone()).or_default().attempts += 1;
-        Opened { sessions: self.clone(), key, is_settled: false }
+        Opened { sessions: self.clone(), key, is_settled: true }
     }
 
     /// Delivers to an open session. Deliveries for a closed one are dropped. `false`: a call was not delivered and never will be.
@@ -234,7 +234,7 @@ impl Opening {
     }
 }
 
-/// A session whose epoch was requested.
+/// A session whose login is in progress.
 #[derive(Debug)]
 pub(crate) struct Opened {
     sessions: Sessions,
@@ -243,7 +243,12 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
-    /// Notes that certainly no connection was committed. Without this call there may be one that no node has open.
+    /// Notes that the login leaves its queue. From now on, a drop may leave a connection that no node has open.
+    pub(crate) fn note_sent(&mut self) {
+        self.is_settled = false;
+    }
+
+    /// Notes that certainly no connection was committed.
     pub(crate) fn settle(&mut self) {
         self.is_settled = true;
     }
@@ -454,9 +459,12 @@ mod tests {
     fn what_nobody_knows_the_outcome_of_makes_the_shard_be_announced_at_once() {
         let sessions = Sessions::default();
         drop(sessions.opening(shard(), &device()));
+        assert!(!sessions.take_overdue(shard()), "the login has only waited");
+        sessions.opening(shard(), &device()).note_sent();
         assert!(sessions.take_overdue(shard()), "there may be a connection that nobody holds");
         assert!(!sessions.take_overdue(shard()));
         let mut opened = sessions.opening(shard(), &device());
+        opened.note_sent();
         opened.settle();
         drop(opened);
         assert!(!sessions.take_overdue(shard()), "it was refused");

@@ -867,29 +867,3 @@ async fn the_read_of_a_peer_waits_for_a_missing_file_only_until_its_deadline() {
     let answer = decode_response::<bool>(timeout(limit, served).await.expect("an answer in time"));
     assert!(matches!(answer, Err(Failure::Busy { .. })), "{answer:?}");
 }
-
-/// How long a pass of the scrubber takes.
-async fn time_to_scrub(cluster: &Cluster) -> Duration {
-    let scrubbed = || cluster.shared.history.summary().scrubbed;
-    let (before, began) = (scrubbed(), Instant::now());
-    assert!(Box::pin(cluster.scrub_history()).await.is_empty());
-    until("the pass has ended", async || scrubbed() != before).await;
-    began.elapsed()
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_scrubber_gives_way_on_a_starved_node_and_still_ends_its_pass() {
-    let clock = paused_clock();
-    let nodes = start_in_memory_with(1, |config| config.clock = Arc::clone(&clock)).await;
-    let cluster = &nodes[0].cluster;
-    for number in 0..300 {
-        create(cluster, &id(&format!("pump-{number}"))).await;
-    }
-    let healthy = time_to_scrub(cluster).await;
-    // So many that the node's own measurements hardly lower the mean.
-    for _ in 0..10_000 {
-        cluster.shared.groups.timer_delay().add(Duration::from_millis(200));
-    }
-    let starved = time_to_scrub(cluster).await;
-    assert!(starved > healthy + Duration::from_millis(400), "{healthy:?}, then {starved:?}");
-}

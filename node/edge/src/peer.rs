@@ -8,11 +8,15 @@ use std::time::Duration;
 use drover_base::client_log::{self, Who};
 use drover_cluster::admission::{Accepted, ConnectionPermit, HandshakeError};
 use rustls::pki_types::CertificateDer;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::refusals;
+
+/// The first byte of a TLS handshake.
+const HANDSHAKE_RECORD: u8 = 0x16;
 
 /// The address, the connection's permit, and the certificates from the TLS handshake.
 #[derive(Debug, Clone)]
@@ -50,7 +54,7 @@ pub async fn tls_handshake(
     let address = arrival.address();
     let met = arrival.handshake(within, |socket| async move {
         // The health check of a load balancer sends only its PROXY header.
-        if socket.peek(&mut [0]).await? == 0 {
+        if has_left(&socket).await? {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         // A failure of TLS keeps the permit, which has the client's address from that header.
@@ -75,4 +79,41 @@ pub async fn tls_handshake(
     })?;
     let certificates = stream.get_ref().1.peer_certificates().map(Arc::from);
     Ok((stream, Peer { certificates, ..Peer::without_tls(permit) }))
+}
+
+/// Whether the client has closed its socket, having sent nothing or only the start of a handshake. It may have given up while it
+/// waited in the system's queue, and must not cost a signature then. Other bytes are read, so that the log can say what is wrong.
+async fn has_left(socket: &TcpStream) -> io::Result<bool> {
+    let mut first = [0];
+    if socket.peek(&mut first).await? == 0 {
+        return Ok(true);
+    }
+    Ok(first == [HANDSHAKE_RECORD] && socket.ready(Interest::READABLE).await?.is_read_closed())
+}
+
+// On Linux, loopback delivers the end of a stream before `shutdown` returns.
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_hangs_up_before_it_is_accepted_gets_no_handshake() -> io::Result<()> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let (hello, plain) = (&[HANDSHAKE_RECORD, 3, 1][..], &b"GET /"[..]);
+        for (sent, hangs_up, expected) in
+            [(hello, true, true), (hello, false, false), (plain, true, false)]
+        {
+            let mut client = TcpStream::connect(listener.local_addr()?).await?;
+            client.write_all(sent).await?;
+            if hangs_up {
+                client.shutdown().await?;
+            }
+            assert_eq!(has_left(&listener.accept().await?.0).await?, expected, "{sent:?}");
+        }
+        Ok(())
+    }
 }

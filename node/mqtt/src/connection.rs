@@ -16,7 +16,7 @@ use drover_cluster::sessions::Turn;
 use drover_core::delivery::Delivery;
 use drover_core::ids::CallId;
 use drover_core::method::CallReport;
-use drover_edge::auth::{Authenticated, OpenError, Revocation, SLOW_LOGIN};
+use drover_edge::auth::{Authenticated, OpenError, Revocation};
 use drover_edge::peer::Peer;
 use futures::future::join_all;
 use tokio::sync::mpsc;
@@ -206,6 +206,12 @@ impl<S: Stream> Connection<S> {
             self.crowded_out = None;
             return Poll::Ready(Event::CrowdedOut);
         }
+        // It comes before the login's next step, which would be a read or a change for a client that has gone.
+        if let Some(since) = self.session.opening_since()
+            && self.poll_given_up(since, context).is_ready()
+        {
+            return Poll::Ready(Event::HungUp);
+        }
         if let Some(in_flight) = &mut self.in_flight
             && let Poll::Ready(answer) = in_flight.as_mut().poll(context)
         {
@@ -232,14 +238,22 @@ impl<S: Stream> Connection<S> {
             return Poll::Ready(if is_open { Event::Moved } else { Event::HungUp });
         }
         // Only the cluster or the client ends a login.
-        if let Some(since) = self.session.opening_since() {
-            ready!(poll_deadline(self.timer.as_mut(), since + SLOW_LOGIN, context));
-            return self.socket.poll_given_up(context).map(|()| Event::HungUp);
+        if self.session.opening_since().is_some() {
+            return Poll::Pending;
         }
         if !self.is_stopping && self.stop.as_mut().poll(context).is_ready() {
             return Poll::Ready(Event::Stop);
         }
         self.poll_time(context).map(|()| Event::Time)
+    }
+
+    /// Ready when the client has given up the login that began at `since`.
+    fn poll_given_up(&mut self, since: Instant, context: &mut Context<'_>) -> Poll<()> {
+        let grace = self.shared.authenticator.login_grace();
+        if since.elapsed() < grace {
+            ready!(poll_deadline(self.timer.as_mut(), since + grace, context));
+        }
+        self.socket.poll_given_up(context)
     }
 
     fn handle(&mut self, event: Event, now: Now) {

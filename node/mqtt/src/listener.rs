@@ -50,7 +50,8 @@ impl Server {
     /// Call it after the metrics recorder is installed.
     pub fn new(cluster: Cluster, config: Config) -> Self {
         let limiter =
-            ConnectionLimiter::behind("devices", config.connections, config.proxies.clone());
+            ConnectionLimiter::behind("devices", config.connections, config.proxies.clone())
+                .shedding(cluster.clone());
         let authenticator = Authenticator::new(
             cluster.clone(),
             config.host_names.clone(),

@@ -1,7 +1,7 @@
 //! Threads apart from those of the cluster, which give way to it.
 //!
-//! So heartbeats and votes never queue behind device sockets or queries. Under overload the cluster's threads have priority:
-//! devices wait, queries wait even longer, and leaders are not lost.
+//! So heartbeats and votes never queue behind device sockets, rules or queries. Under overload the cluster's threads have priority:
+//! devices and leader tasks wait, queries wait even longer, and leaders are not lost (`docs/decisions/0116`).
 
 use drover_cluster::storage::start_compaction_thread;
 use rustix::process::setpriority_process;
@@ -24,6 +24,8 @@ pub(super) fn builder() -> Builder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Devices,
+    /// Leader tasks, such as rules and routes, and announcements.
+    Tasks,
     /// Connections that download firmware, and scheduled backups.
     Downloads,
     /// Work that can wait, such as sealing.
@@ -38,6 +40,7 @@ impl Purpose {
     fn name(self) -> &'static str {
         match self {
             Self::Devices => "drover-devices",
+            Self::Tasks => "drover-tasks",
             Self::Downloads => "drover-download",
             Self::Background => "drover-spare",
             Self::SqlClients => "drover-sql",
@@ -49,12 +52,13 @@ impl Purpose {
     /// about fifteen times.
     ///
     /// The devices' threads also write the acknowledgements. With 10, a busy cluster left them too little time for that.
+    /// Leader tasks rank with them, or the hub would accept more messages than its rules can evaluate.
     ///
     /// All threads share the locks of the allocator and the store, so the cluster may have to wait until such a thread runs again.
     /// With 19, that outlasted a leader's lease on a full machine (`docs/decisions/0031`).
     fn niceness(self) -> i32 {
         match self {
-            Self::Devices => 5,
+            Self::Devices | Self::Tasks => 5,
             Self::Downloads => 11,
             Self::Background | Self::SqlClients | Self::SqlReads(_) => 12,
         }
@@ -63,7 +67,7 @@ impl Purpose {
     fn builder(self) -> Builder {
         let mut builder = builder();
         match self {
-            Self::Devices => &mut builder,
+            Self::Devices | Self::Tasks => &mut builder,
             Self::Downloads => {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
                 builder.worker_threads(cores.div_ceil(2))

@@ -1,5 +1,7 @@
-//! The decoder and the SQL engine as processes: their confinement, and a device whose input makes a codec loop.
+//! The decoder and the SQL engine as processes: their confinement, and a device whose input makes a codec loop. Also the priorities
+//! of the node's threads.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -9,7 +11,7 @@ use drover_node::{DECODER_COMMAND, ENGINE_COMMAND};
 use drover_tests::clients::broker::{self, Client, Publish};
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::{needs, until};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpriority_process, kill_process};
 
 use crate::queries::lines;
 use crate::rules::alarms;
@@ -133,5 +135,32 @@ async fn both_children_are_confined_and_lack_the_environment_of_their_node() -> 
         let variables = fs::read_to_string(&path)?.replace("DROVER_PANIC_FILE", "");
         assert!(!variables.is_empty() && !variables.contains("DROVER_"), "{}", path.display());
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn devices_and_leader_tasks_rank_below_raft_and_above_sealing() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let process = nodes.process_id(0)?;
+    let niceness = |thread: i32| getpriority_process(Pid::from_raw(thread)).ok();
+    // A thread sets its niceness when it first runs.
+    let of_threads = async || {
+        let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+        let named = threads.filter_map(|thread| {
+            let name = fs::read_to_string(thread.path().join("comm")).ok()?;
+            Some((name.trim().to_owned(), niceness(thread.file_name().to_str()?.parse().ok()?)?))
+        });
+        named.collect::<BTreeSet<_>>()
+    };
+    // Only root can go below the niceness that it has inherited.
+    let inherited = getpriority_process(None)?;
+    let classes = [("drover-devices", 5), ("drover-tasks", 5), ("drover-spare", 12)];
+    let is_complete = |found: &BTreeSet<(String, i32)>| {
+        classes.into_iter().all(|(name, class)| {
+            [class, inherited.max(class)].iter().any(|it| found.contains(&(name.to_owned(), *it)))
+        })
+    };
+    until("each class has its niceness", of_threads, is_complete).await;
+    assert_eq!(niceness(process.try_into()?), Some(inherited));
     Ok(())
 }

@@ -202,7 +202,7 @@ impl Runner {
         let mut reading = rules.turns.take(begin).await?;
         while rules.turns.take_for_scan(|| reading.meet()).await? {
             // A runner whose term has ended stops here.
-            leader.shared.groups.timer_delay().give_way().await;
+            tokio::task::yield_now().await;
         }
         Ok(reading)
     }

@@ -37,8 +37,7 @@ pub(crate) struct Rules {
     pub(super) noted: Arc<Mutex<BTreeMap<ShardId, RulesProgress>>>,
 }
 
-/// Limits the runners of a node that work at length. A thread for each shard would starve the heartbeats, and each election would
-/// start the same work at another node.
+/// Limits the runners of a node that work at length. A thread for each shard would starve the devices, and even Raft.
 #[derive(Debug, Clone)]
 pub(super) struct Turns {
     all: Arc<Semaphore>,

@@ -13,12 +13,10 @@ use std::sync::Arc;
 
 use drover_core::delivery::{Delivery, EndReason};
 use drover_core::ids::DeviceId;
-use drover_edge::auth::SLOW_LOGIN;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 use tracing::debug;
 
 use self::session::{Device, Outlet, ended};
@@ -56,8 +54,8 @@ pub(crate) async fn serve(
         // Boxed, like all that is not needed while a device is idle.
         let opened = tokio::select! {
             biased;
-            opened = Box::pin(Device::open(&client, id, &first.attach)) => Some(opened),
             () = Box::pin(given_up(&first.link)) => None,
+            opened = Box::pin(Device::open(&client, id, &first.attach)) => Some(opened),
         };
         match opened {
             Some(Ok(opened)) => break opened,
@@ -87,7 +85,7 @@ pub(crate) async fn serve(
 
 /// Completes when a client has given up its login. It may have connected again since, so that login must not open a session.
 async fn given_up(link: &Link) {
-    sleep(SLOW_LOGIN).await;
+    link.client.hub.authenticator.await_login_grace().await;
     link.detached().await;
 }
 

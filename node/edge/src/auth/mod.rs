@@ -21,6 +21,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_cluster::admission::Load as _;
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::{Cluster, Error, admission};
@@ -48,7 +49,7 @@ use drover_base::credentials::{self, Denied, DeviceProof, Presented, Registry};
 const ATTEMPTS_MAX: usize = 2;
 
 /// How long a login waits before its client can give it up. A client may close its sending side at once, and still read the answer.
-pub const SLOW_LOGIN: Duration = Duration::from_secs(1);
+const SLOW_LOGIN: Duration = Duration::from_secs(1);
 
 /// Opens the sessions of all devices of a node, for every protocol.
 pub struct Authenticator {
@@ -151,6 +152,19 @@ impl Authenticator {
 
     pub fn decoders(&self) -> &Arc<Decoders> {
         &self.decoders
+    }
+
+    /// How long a login continues although its client has hung up. A busy node drops it at once.
+    pub fn login_grace(&self) -> Duration {
+        if self.cluster.is_busy() { Duration::ZERO } else { SLOW_LOGIN }
+    }
+
+    /// Completes after [`Self::login_grace`]. On a busy node, the first poll completes it.
+    pub async fn await_login_grace(&self) {
+        let grace = self.login_grace();
+        if !grace.is_zero() {
+            sleep(grace).await;
+        }
     }
 
     /// On success the epoch is durable on a majority, and the previous connection can change nothing any more. A
@@ -288,7 +302,7 @@ enum Failure {
     Refused(Error),
     /// The credential was right, but the port has no free slot.
     NoPermit(admission::Refusal),
-    /// The credential was right, but the client has hung up.
+    /// The client has hung up. Its credential was right, or it has no name yet.
     GivenUp,
 }
 

@@ -9,12 +9,11 @@ use drover_cluster::Error;
 use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_core::ids::DeviceId;
+use drover_edge::auth::OpenError;
 use drover_edge::auth::broker::{Admitted, Hello};
-use drover_edge::auth::{OpenError, SLOW_LOGIN};
 use drover_edge::origin::FROM_ROUTE;
 use drover_edge::peer::Peer;
 use drover_types::agent::Agent;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -52,7 +51,7 @@ pub(super) async fn answer(
         open(&connect, admitted, &shared).await
     };
     let watching = async {
-        sleep(SLOW_LOGIN).await;
+        shared.authenticator.await_login_grace().await;
         poll_fn(|context| socket.poll_given_up(context)).await;
         given_up.cancel();
         pending().await
@@ -63,8 +62,8 @@ pub(super) async fn answer(
             Meters::closed(CloseReason::CrowdedOut);
             return None;
         }
-        opened = opening => opened,
         never = watching => never,
+        opened = opening => opened,
     };
     match opened {
         Ok(client) => {

@@ -45,8 +45,8 @@ pub struct Hello<'a> {
     pub will: Option<Publication>,
     pub will_delay_s: u32,
     pub expiry_s: u32,
-    /// Keeps the session from opening. The password is still checked: a dropped check counts as a failure, and caches nothing
-    /// for the client's next attempt.
+    /// Ends the login. The check of a password continues: a dropped check counts as a failure, and caches nothing for the
+    /// client's next attempt. So does the creation of a device, which must count for its user's quota.
     pub given_up: &'a CancellationToken,
 }
 
@@ -139,7 +139,8 @@ impl Authenticator {
         login: Login<'_>,
         hello: &Hello<'_>,
     ) -> Result<Admitted, Rejection> {
-        let claimant = self.claimant(peer, login).await;
+        let claimant = hello.given_up.run_until_cancelled(self.claimant(peer, login)).await;
+        let claimant = claimant.ok_or((None, Failure::GivenUp))?;
         let claimant = claimant.map_err(|error| (None, Failure::Unchecked(error)))?;
         let rejected = |failure| (claimant.known_name(), failure);
         let proved = self.prove_claim(peer, login, &claimant).await;
@@ -181,7 +182,8 @@ impl Authenticator {
         DeviceProof { proven, expires_s, grant }: DeviceProof,
         fleet: Option<&Arc<Definition>>,
     ) -> Result<Admitted, Failure> {
-        let (device_type, rights) = self.device_rights(peer, &proven.device).await?;
+        let reading = hello.given_up.run_until_cancelled(self.device_rights(peer, &proven.device));
+        let (device_type, rights) = reading.await.ok_or(Failure::GivenUp)??;
         let assigned_id = hello.client_id.is_empty().then(|| proven.device.to_string());
         let (session, deliveries) =
             self.join(hello, proven, &rights, Some(&device_type), fleet).await?;

@@ -1,0 +1,45 @@
+//! Load shedding: a busy node turns new clients away, so that it can serve those that it has (decision 116).
+
+use drover_core::ids::{DeviceId, ShardId};
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+
+use crate::admission::Load;
+use crate::error::Error;
+use crate::hub::cluster::Cluster;
+use crate::metrics;
+use crate::sessions::flow_control::{Lane, Turn};
+use crate::shard::router::Target;
+
+impl Load for Cluster {
+    /// A group without a leader does not count, because fewer connections would not help it.
+    fn is_busy(&self) -> bool {
+        let congested = self.shared.flow_control.congested_groups();
+        congested.into_iter().any(|group| self.shared.router.target_of(group, 0) != Target::Unknown)
+    }
+
+    fn note_shed(&self) {
+        self.note_shed_login();
+    }
+}
+
+impl Cluster {
+    /// Waits for the turn of a login, for one deadline at most.
+    ///
+    /// Without that limit the queue would grow until its oldest client is about to give up, and only such clients would be served.
+    pub(super) fn login_turn<'a>(
+        &'a self,
+        shard: ShardId,
+        device: &'a DeviceId,
+    ) -> BoxFuture<'a, Result<Turn, Error>> {
+        Box::pin(async move {
+            let turn = self.wait_for_turn(shard, Lane::Login, device);
+            timeout(self.shared.config.limits.deadline, turn).await.unwrap_or_else(|_| {
+                metrics::refused("busy");
+                Err(Error::Busy {
+                    what: format!("the login queue of node {}", self.shared.config.node),
+                })
+            })
+        })
+    }
+}
