@@ -64,7 +64,7 @@ const SHARE_MAX: usize = 4_096;
 #[derive(Debug, Clone)]
 pub struct ConnectionLimiter {
     shared: Arc<Shared>,
-    shedder: Option<Arc<Shedder>>,
+    load: Option<Arc<dyn Load>>,
 }
 
 #[derive(Debug)]
@@ -97,21 +97,17 @@ impl ConnectionLimiter {
         let proven = Pool::new("connections", limits.proven)
             .with_share(limits.proven.div_ceil(2).min(SHARE_MAX))
             .with_device_share(limits.proven_per_device);
-        Self { shared: Arc::new(Shared { permits, proven, proxies, meters }), shedder: None }
+        Self { shared: Arc::new(Shared { permits, proven, proxies, meters }), load: None }
     }
 
-    /// Makes the port admit only 50 connections a second while the node is busy. Clones share that rate.
+    /// Makes each listener admit only 50 connections a second while the node is busy.
     pub fn shedding(self, load: impl Load + 'static) -> Self {
-        Self { shedder: Some(Arc::new(Shedder::new(Box::new(load)))), ..self }
+        Self { load: Some(Arc::new(load)), ..self }
     }
 
     /// A permit for a client that connects from `address`. `None`: turn it away.
     pub fn admit(&self, address: IpAddr) -> Option<ConnectionPermit> {
-        if self.sheds() { None } else { self.try_admit(address).ok() }
-    }
-
-    fn sheds(&self) -> bool {
-        self.shedder.as_deref().is_some_and(Shedder::sheds)
+        self.try_admit(address).ok()
     }
 
     fn try_admit(&self, address: IpAddr) -> Result<ConnectionPermit, Denied> {
@@ -142,12 +138,14 @@ impl ConnectionLimiter {
         stop: &CancellationToken,
         mut admit: impl FnMut(Accepted),
     ) {
-        let mut backoff = BACKOFF;
+        let (mut backoff, mut shedder) = (BACKOFF, self.load.as_deref().map(Shedder::new));
         while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((socket, address)) => {
                     backoff.reset();
-                    if let Some(arrival) = self.arrival(socket, address).await {
+                    if !shedder.as_mut().is_some_and(Shedder::sheds)
+                        && let Some(arrival) = self.arrival(socket, address).await
+                    {
                         admit(arrival);
                     }
                 }
@@ -201,9 +199,6 @@ impl ConnectionLimiter {
     }
 
     async fn arrival(&self, socket: TcpStream, address: SocketAddr) -> Option<Accepted> {
-        if self.sheds() {
-            return None;
-        }
         // Small answers must not wait for more data.
         if let Err(error) = socket.set_nodelay(true) {
             debug!(%address, %error, "the client closed its connection at once");

@@ -2,13 +2,12 @@
 
 use std::fmt::Debug;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::rates::{Bucket, Rate};
 use crate::metrics;
 
-/// The new connections that a busy node still admits.
+/// The new connections that a listener of a busy node still admits.
 const WHILE_BUSY: Rate = Rate { per_second: 50.0, burst: 50.0 };
 
 /// The load of a node, as its ports see it.
@@ -20,31 +19,28 @@ pub trait Load: Debug + Send + Sync {
     fn note_shed(&self);
 }
 
-#[derive(Debug)]
-pub(super) struct Shedder {
-    load: Box<dyn Load>,
-    bucket: Mutex<Bucket>,
+/// Each listener has its own, so that a crowd at the MQTT port does not keep operators out of the console.
+pub(super) struct Shedder<'a> {
+    load: &'a dyn Load,
+    bucket: Bucket,
 }
 
-impl Shedder {
-    pub(super) fn new(load: Box<dyn Load>) -> Self {
-        Self { load, bucket: Mutex::new(Bucket::full(WHILE_BUSY, Instant::now())) }
+impl<'a> Shedder<'a> {
+    pub(super) fn new(load: &'a dyn Load) -> Self {
+        Self { load, bucket: Bucket::full(WHILE_BUSY, Instant::now()) }
     }
 
     /// Whether a new connection must be closed at once.
-    pub(super) fn sheds(&self) -> bool {
-        if !self.load.is_busy() || self.take_token() {
+    pub(super) fn sheds(&mut self) -> bool {
+        if !self.load.is_busy() {
+            return false;
+        }
+        if self.bucket.has(1, Instant::now()) {
+            self.bucket.spend(1);
             return false;
         }
         metrics::connection_shed();
         self.load.note_shed();
         true
-    }
-
-    fn take_token(&self) -> bool {
-        let mut bucket = self.bucket.lock();
-        let has_token = bucket.has(1, Instant::now());
-        bucket.spend(has_token.into());
-        has_token
     }
 }

@@ -170,25 +170,41 @@ impl Load for Arc<TestLoad> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_ports_of_a_busy_node_admit_fifty_connections_a_second_together() -> io::Result<()> {
+async fn fifty_connections_a_second_pass_as_long_as_the_node_is_busy() {
     let load = Arc::new(TestLoad::default());
-    let limiter = ConnectionLimiter::new("test", LIMITS).shedding(Arc::clone(&load));
-    let other_port = limiter.clone();
-    let admitted = || (0..200).filter_map(|_| limiter.admit(Ipv4Addr::LOCALHOST.into())).count();
+    let mut shedder = Shedder::new(&load);
+    let mut admitted = || (0..200).filter(|_| !shedder.sheds()).count();
     assert_eq!(admitted(), 200);
-
     load.is_busy.store(true, Ordering::Relaxed);
     assert_eq!(admitted(), 50);
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let mut client = TcpStream::connect(listener.local_addr()?).await?;
-    let (socket, address) = listener.accept().await?;
-    assert!(other_port.arrival(socket, address).await.is_none());
-    assert_eq!(client.read(&mut [0]).await?, 0, "it is closed before its first byte");
-    assert_eq!(load.shed.load(Ordering::Relaxed), 151);
     sleep(Duration::from_millis(510)).await;
     assert_eq!(admitted(), 25);
-
     load.is_busy.store(false, Ordering::Relaxed);
-    assert_eq!(admitted(), 200, "shedding ends at once");
+    assert_eq!(admitted(), 200);
+    assert_eq!(load.shed.load(Ordering::Relaxed), 150 + 175);
+}
+
+/// No timer runs, so the paused clock stands still.
+#[tokio::test(start_paused = true)]
+async fn each_listener_of_a_busy_node_closes_its_excess_connections_unread() -> io::Result<()> {
+    let load = Arc::new(TestLoad { is_busy: true.into(), ..TestLoad::default() });
+    let limiter = ConnectionLimiter::new("test", Limits::without_login(200)).shedding(load);
+    for _ in 0..2 {
+        let (listener, stop) = (TcpListener::bind("127.0.0.1:0").await?, CancellationToken::new());
+        let mut admitted = Vec::new();
+        let accepting = limiter.accept_each(&listener, &stop, |arrival| {
+            admitted.push(arrival);
+            assert!(admitted.len() <= 50);
+        });
+        let connecting = async {
+            let _stop = stop.clone().drop_guard();
+            for _ in 0..50 {
+                TcpStream::connect(listener.local_addr()?).await?;
+            }
+            TcpStream::connect(listener.local_addr()?).await?.read(&mut [0]).await
+        };
+        assert_eq!(tokio::join!(accepting, connecting).1?, 0);
+        assert_eq!(admitted.len(), 50);
+    }
     Ok(())
 }
