@@ -40,6 +40,7 @@ mod planned;
 mod positions;
 mod presence;
 mod queries;
+mod read_ahead;
 mod repeats;
 mod reports;
 mod requests;

@@ -12,7 +12,7 @@ use super::figures::System::{
 };
 use super::{
     actors, aged, amqp, analysis, console, control_room, day, expansion, firmware, https, hub,
-    jobs, plants, registrations, rules, sealing, soak, surge,
+    jobs, plants, read_ahead, registrations, rules, sealing, soak, surge,
 };
 
 type Claims = fn(&Figures) -> Vec<Claim>;
@@ -250,12 +250,14 @@ fn storage(figures: &Figures) -> Vec<Claim> {
     use analysis::{FEW_PER_SHARD, FLEET_SIZES, SMALL_HUB_SIZES};
     let size = |metric| plain(figures.get(Row::Storage, Drover1, metric), " bytes");
     let times = |metric| plain(figures.get(Row::Sealing, Drover3, metric), TIMES);
+    let [sealed, unsealed] = read_ahead::CPU.map(|it| figures.get(Row::SealedRoute, Drover1, it));
     vec![
         at_most("sealed message with four readings and a timestamp", 12.0, size(FLEET_SIZES[0])),
         at_most("sealed message, 340 devices", 12.0, size(FEW_PER_SHARD)),
         at_most("sealed message, nine devices every ten minutes", 40.0, size(SMALL_HUB_SIZES[0])),
         at_least(sealing::BURST_RATIO, 0.95, times(sealing::BURST_RATIO)),
         at_least(sealing::LASTING, 0.8, times(sealing::LASTING)),
+        at_most("CPU of a route for sealed messages, to unsealed", 3.0, ratio(sealed, unsealed)),
     ]
 }
 
@@ -264,6 +266,7 @@ fn history(figures: &Figures) -> Vec<Claim> {
     use analysis::{MEANS, SQL_BUCKETS, device_time, recent};
     let ours = |row, metric| figures.get(row, Drover1, metric);
     let postgres = |row, metric| ratio(ours(row, metric), figures.get(row, Postgres, metric));
+    let bodies = plain(ours(Analysis, analysis::BODIES).map(|ms| ms / 1e3), " s");
     let chart = plain(ours(History, analysis::BUCKETS), " ms");
     let [year, week] = device_time::CHARTS.map(|(metric, ..)| ours(Year, metric));
     let [hundred, thousand] = [Week, Analysis].map(|row| postgres(row, SQL_BUCKETS));
@@ -284,6 +287,7 @@ fn history(figures: &Figures) -> Vec<Claim> {
         at_most("SQL: the fleet's last day, sealed, to PostgreSQL", 1.0, sealed),
         at_most("SQL: the last day a minute after its import, to PostgreSQL", 3.0, imported),
         at_most("SQL: the last hour of live data, to PostgreSQL", 3.0, live),
+        at_most("SQL: a scan of ten million bodies", 60.0, bodies),
         at_most("SQL in a scope, to the same statement with WHERE", 1.3, scoped),
         at_most("p99 of an acknowledgement while SQL scans everything, to without", 2.0, scanned),
         at_most("5 % of devices a day late, to none: the query that suffers most", 1.5, late),

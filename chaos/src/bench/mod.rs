@@ -31,6 +31,7 @@ mod pages;
 mod plants;
 mod plots;
 mod queries;
+mod read_ahead;
 mod registrations;
 mod results;
 mod rules;
@@ -137,6 +138,8 @@ pub enum Row {
     Jobs,
     /// Telemetry into six shards while older messages become segments.
     Sealing,
+    /// A new route reads a million messages: from one segment in each shard, and unsealed.
+    SealedRoute,
     /// Bytes per sealed message: of 1,000 devices with three kinds of bodies, and of nine devices over four weeks.
     Storage,
     /// Questions about a week of readings, and what they cost the devices.
@@ -458,6 +461,7 @@ impl Sitting {
         jobs::all(self).await;
         firmware::all(self).await;
         sealing::all(self).await;
+        Box::pin(read_ahead::all(self)).await;
         analysis::all(self).await;
         Box::pin(analysis::device_time::all(self)).await;
         Box::pin(analysis::small::all(self)).await;

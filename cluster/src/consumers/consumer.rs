@@ -21,7 +21,7 @@ use super::{Batch, Routed, filter, metrics};
 use crate::clock::Clock as _;
 use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::leader::ShardLeader;
-use crate::storage::segments::file;
+use crate::storage::segments::{self, ReaderClass, file};
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{self, at_length, consumers};
 use crate::wire::consumer::ConsumerState;
@@ -59,7 +59,7 @@ pub(super) struct Page {
     undecided: Vec<StoredMessage>,
     /// Where to read on.
     pub(super) next: Offset,
-    /// There were as many messages as the sink takes at once.
+    /// There were as many messages as the sink takes at once, or more are sealed already.
     pub(super) is_full: bool,
     /// When the first one was stored, even if the route does not want it.
     oldest: Option<LogTime>,
@@ -155,6 +155,9 @@ impl Consumer {
             let permit = self.outlet.batches.acquire().await;
             let is_few =
                 *end.borrow() <= next.plus(FEW_ITEMS) || self.skip(next, sources).is_some();
+            if !is_few && !consumers::reads_audit(&self.name) {
+                segments::prefetch(store, shard, next, sources, ReaderClass::Routes).await;
+            }
             let read = || self.read(next, usize::MAX);
             let page = if is_few { read() } else { at_length(read) }?;
             if !has_waited && !page.messages.is_empty() && !page.is_full {
@@ -235,6 +238,12 @@ impl Consumer {
         Ok(StreamPage { messages, next, first: from, removed })
     }
 
+    /// Whether a segment has this offset. A page may end before one although it has room for more.
+    fn is_sealed(&self, offset: Offset) -> Result<bool, storage::Error> {
+        let may_be = offset < *self.end().borrow() && !consumers::reads_audit(&self.name);
+        Ok(may_be && offset < segments::sealed_until(self.leader.storage(), self.leader.shard)?)
+    }
+
     /// Reads one batch, and no more than `most` events.
     pub(super) fn read(&self, next: Offset, most: usize) -> Result<Page, storage::Error> {
         let Batch { messages, bytes, .. } = self.outlet.batch;
@@ -250,7 +259,7 @@ impl Consumer {
             messages: Vec::new(),
             undecided: Vec::new(),
             next,
-            is_full: limit.is_reached_by(&items),
+            is_full: limit.is_reached_by(&items) || self.is_sealed(next)?,
             oldest: items.first().map(|first| first.at),
             gap,
         };

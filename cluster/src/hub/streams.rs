@@ -16,14 +16,15 @@ pub use crate::reads::streams::{ReadLimits, StreamState};
 use crate::sessions::live::LiveReader;
 use crate::shard::serve;
 pub use crate::storage::segments::filtered::SealedRead;
-use crate::storage::segments::parts;
+use crate::storage::segments::{ReaderClass, parts};
 pub use crate::storage::stream::HistoryBounds;
-use crate::storage::{Storage, state};
+use crate::storage::{Storage, state, stream};
 
 impl Cluster {
     /// Items from an offset on, in order, without holes. A page may be empty; the stream has ended only if `next` does not move.
     /// This node answers from its own replica as far as that has items; only the leader answers that the stream has ended.
     /// A replica does not answer while it lacks an erasure that [`Self::stream_state`] has reported.
+    /// A read of more than 16 sealed items may wait for other readers of segments, whatever `wait_ms` is.
     pub async fn read_stream(
         &self,
         shard: ShardId,
@@ -40,12 +41,38 @@ impl Cluster {
         self.read_whole_stream(shard, from, limits).await
     }
 
+    /// [`Self::read_stream`] for a scan that ends with these offsets. The page has no later items, but its `next` may be later.
+    pub async fn scan_stream(
+        &self,
+        shard: ShardId,
+        offsets: &Range<Offset>,
+        limits: ReadLimits,
+    ) -> Result<StreamPage, Error> {
+        let whole = self.unscoped();
+        let store = whole.local_store(shard);
+        if let Some(store) = store {
+            limits.prefetch(store, shard, offsets.start, ReaderClass::Scans).await;
+        }
+        let mut page = self.read_stream(shard, offsets.start, limits).await?;
+        page.messages.retain(|message| message.offset < offsets.end);
+        let last = Offset::new(page.next.get().saturating_sub(1));
+        if let Some(store) = store.filter(|_| page.next >= offsets.end)
+            && let Ok(Some(segment)) = stream::segment_at(store, shard, last)
+        {
+            segment.unpin();
+        }
+        Ok(page)
+    }
+
     async fn read_whole_stream(
         &self,
         shard: ShardId,
         from: Offset,
         limits: ReadLimits,
     ) -> Result<StreamPage, Error> {
+        if let Some(store) = self.local_store(shard) {
+            limits.prefetch(store, shard, from, ReaderClass::Others).await;
+        }
         if !self.lacks_erasure(shard)
             && let Some(page) = serve::local_page(&self.shared, shard, from, limits.page())
         {

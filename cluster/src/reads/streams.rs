@@ -8,12 +8,17 @@ use drover_core::outages::Outages;
 use drover_core::restore::{Jumps, Restore};
 use drover_core::shard::Stream;
 use minicbor::{Decode, Encode};
+use tokio::time::{Instant, timeout};
 
 use super::view::{Cost, Read, ReadError, ShardView};
 use crate::clock::Clock as _;
+use crate::storage::segments::{self, ReaderClass};
 use crate::storage::stream::{HistoryBounds, PageLimit};
-use crate::storage::{state, stream};
+use crate::storage::{Storage, state, stream};
 use crate::wire::request::{HISTORY_BYTES_MAX, Response};
+
+/// A read of at most this many items is a lookup: no further page is expected.
+const LOOKUP_MESSAGES_MAX: u32 = 16;
 
 /// Limits of one read of a stream.
 #[derive(Debug, Clone, Copy, Encode, Decode)]
@@ -35,6 +40,19 @@ impl ReadLimits {
         let (messages, bytes) = (self.messages_max as usize, self.bytes_max as usize);
         PageLimit { messages, bytes, sources: self.sources }
     }
+
+    /// [`segments::prefetch`] for a page with these limits. A lookup does not wait.
+    pub(crate) async fn prefetch(
+        self,
+        store: &dyn Storage,
+        shard: ShardId,
+        from: Offset,
+        class: ReaderClass,
+    ) {
+        if self.messages_max > LOOKUP_MESSAGES_MAX {
+            segments::prefetch(store, shard, from, self.sources, class).await;
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Encode, Decode)]
@@ -54,6 +72,10 @@ impl Read for ReadStream {
     }
 
     async fn serve(&self, view: &ShardView<'_>) -> Response<StreamPage> {
+        // The read must end in time, so it continues without room in the cache. An empty page would look like the stream's end.
+        let patience = view.deadline.saturating_duration_since(Instant::now()) / 2;
+        let cached = self.limits.prefetch(view.store, view.shard, self.from, ReaderClass::Others);
+        timeout(patience, cached).await.ok();
         let mut rest = *self;
         // Each attempt begins where the last one ended, so unwanted items are skipped only once. It never begins earlier: the
         // reader may come from a follower that has applied more than this leader.

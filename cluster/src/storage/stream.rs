@@ -152,6 +152,9 @@ fn stamp_at(
 }
 
 /// Items from an offset on, in order. `next` also counts the offsets of skipped items.
+///
+/// A page ends early before a segment that the cache has no room for, unless it begins there. A reader of many pages should first
+/// wait for that room, in `segments::prefetch`.
 pub fn read(
     storage: &dyn Storage,
     shard: ShardId,
@@ -226,6 +229,12 @@ fn read_page(
                 return Err(hole(shard, page.read.next));
             }
             match Segment::of(storage, shard, &chunk) {
+                Some(segment) if segment.has_only_others(limit.sources) => {
+                    page.read.next = page.read.next.max(segment.end());
+                }
+                Some(segment) if page.read.next > next && !segment.try_reserve() => {
+                    return Ok(page.read);
+                }
                 Some(segment) => match page.add_segment(&segment) {
                     Err(Error::Missing(_)) if is_planted(Mutation::MissingFileSkipped) => {
                         page.read.next = segment.end();
@@ -289,10 +298,6 @@ impl Page {
     /// Adds messages of a segment until the page is full.
     fn add_segment(&mut self, segment: &Segment<'_>) -> Result<(), Error> {
         let begin = self.read.next;
-        if segment.has_only_others(self.limit.sources) {
-            self.read.next = begin.max(segment.end());
-            return Ok(());
-        }
         let messages = segment.messages()?;
         let from = messages.partition_point(|message| message.offset < begin);
         let mut present = 0;
@@ -304,16 +309,24 @@ impl Page {
             self.read.next = message.offset.next();
             if self.limit.sources.has(message.source) {
                 self.bytes += message.message.0.len();
-                self.read.messages.push(message.clone());
+                self.read.messages.push(detached(message.clone()));
             }
         }
         if !self.is_full() {
             self.read.next = self.read.next.max(segment.end());
+        }
+        if self.read.next >= segment.end() {
             segment.forget();
         }
         self.read.removed += self.read.next.get().saturating_sub(begin.get()) - present;
         Ok(())
     }
+}
+
+/// A message is a view of its chunk or segment, and would keep all of that in memory.
+pub(crate) fn detached(mut stored: StoredMessage) -> StoredMessage {
+    stored.message.0 = bytes::Bytes::copy_from_slice(&stored.message.0);
+    stored
 }
 
 /// Some chunks in order. The first one contains `offset`.
@@ -589,14 +602,9 @@ pub(super) fn run_messages(
     let key = keys::chunk(shard, Offset::new(run.chunk));
     let value = storage.get(Table::Stream, &key)?.ok_or_else(|| corrupt("its chunk is missing"))?;
     let wanted = first.max(begin)..end;
-    // A message is a view of its chunk. Without a copy, a page of small messages would hold a megabyte for each.
+    // Without a copy, a page of small messages would hold a megabyte for each.
     let is_small = run.bytes < value.len() as u64 / 2;
-    let detach = |mut stored: StoredMessage| {
-        if is_small {
-            stored.message.0 = bytes::Bytes::copy_from_slice(&stored.message.0);
-        }
-        stored
-    };
+    let detach = |stored| if is_small { detached(stored) } else { stored };
     wire::record::messages(shard, decode_chunk(value)?, sources)
         .filter(|message| message.as_ref().map_or(true, |message| wanted.contains(&message.offset)))
         .map(|message| decoded("a message", message).map(detach))

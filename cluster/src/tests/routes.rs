@@ -9,7 +9,7 @@ use super::*;
 use crate::consumers::{Batch, MakeSink, Routed, Sink, SinkError};
 
 /// Makes `sink` the receiver of a new webhook route.
-async fn behind_route<S: Sink + Clone + 'static>(cluster: &Cluster, sink: S) -> S {
+pub(super) async fn behind_route<S: Sink + Clone + 'static>(cluster: &Cluster, sink: S) -> S {
     let route = members([("url", text("https://receiver.example")), ("start", text("beginning"))]);
     cluster.define(Kind::Route, "out", Condition::Any, route).await.expect("a route");
     let given = sink.clone();
@@ -131,7 +131,7 @@ impl Sink for Strict {
     }
 }
 
-async fn session_in_each_shard(cluster: &Cluster) -> Vec<(Session, Deliveries)> {
+pub(super) async fn session_in_each_shard(cluster: &Cluster) -> Vec<(Session, Deliveries)> {
     let devices = (0..100).map(|number| id(&format!("pump-{number}")));
     let by_shard: BTreeMap<_, _> = devices.map(|it| (shard(cluster, &it), it)).collect();
     let mut sessions = Vec::new();

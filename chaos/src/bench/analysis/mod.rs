@@ -33,7 +33,7 @@ pub(super) const SQL_BUCKETS: &str = "all readings of one device by hour in SQL,
 pub(super) const SCOPED_MEANS: &str = "mean by device in a scope, ms";
 pub(super) const SELECTED_MEANS: &str = "mean by device of the same devices with WHERE, ms";
 const BYTES: &str = "bytes of a message, with its index";
-const BODIES: &str = "scan of all bodies, ms";
+pub(super) const BODIES: &str = "scan of all bodies, ms";
 const MESSAGES: &str = "messages stored";
 /// The size of the messages, and that of their rollups.
 pub(super) const FLEET_SIZES: [&str; 2] =
@@ -102,7 +102,7 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
     sitting.add(row, drover, SQL_BUCKETS, p50(&sql_buckets(&history).await?));
     let statement =
         format!("SELECT device, avg(value) FROM readings WHERE name = '{READING}' GROUP BY device");
-    // A scan of all bodies takes minutes, so it runs once.
+    // A scan of all bodies is slow, so it runs once.
     let often = MEANS_ASKED * sitting.options.repeats();
     for (metric, statement, rows, times) in
         [(MEANS, &*statement, devices, often), (BODIES, SCAN, 1, 1)]

@@ -114,7 +114,7 @@ impl ReadTail {
                     (self.members.contains(&stored.device), !stored.source.has_samples());
                 if is_member && !is_event {
                     bytes += stored.message.0.len();
-                    tail.messages.push(detached(stored));
+                    tail.messages.push(stream::detached(stored));
                 } else if is_event && (is_member || self.has_selectors) && may_retag(&stored) {
                     let found = identity(view, &stored.device)?;
                     tail.touched.insert(stored.device, found);
@@ -127,12 +127,6 @@ impl ReadTail {
         }
         Ok(tail)
     }
-}
-
-/// A message is a view of its chunk, and would keep all of that in memory.
-fn detached(mut stored: StoredMessage) -> StoredMessage {
-    stored.message.0 = bytes::Bytes::copy_from_slice(&stored.message.0);
-    stored
 }
 
 fn may_retag(stored: &StoredMessage) -> bool {

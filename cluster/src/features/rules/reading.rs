@@ -28,6 +28,7 @@ use super::state::{ExcerptRoom, Rules};
 use crate::apply::recent::Recent;
 use crate::apply::stream_tail::StreamTail;
 use crate::consumers::twins::{Records, Twins};
+use crate::storage::segments::{self, ReaderClass};
 use crate::storage::stream::{self, PageLimit};
 use crate::storage::{Error, Storage, keys, rules, state};
 use crate::wire::conditions::{Body, with_item};
@@ -318,6 +319,15 @@ impl<'s> Reading<'s> {
             self.pass(chunk.runs.iter().map(places).sum());
         }
         Ok(())
+    }
+
+    /// Waits for the segment of the next step, if more than one step is left until `end`.
+    pub(super) async fn prefetch(&mut self, end: Offset) {
+        if self.left(end) > ITEMS_AT_ONCE as u64 && self.tail.at(self.next).is_none() {
+            let sources = self.engine.sources();
+            segments::prefetch(self.storage, self.shard, self.next, sources, ReaderClass::Rules)
+                .await;
+        }
     }
 
     /// Reads on. Answers whether there may be more to read.

@@ -137,7 +137,9 @@ impl Runner {
                 return Ok(Ended::Overtaken);
             }
             reading.skip()?;
-            let is_busy = reading.left(*end.borrow_and_update()) >= BUSY_ITEMS;
+            let last_end = *end.borrow_and_update();
+            reading.prefetch(last_end).await;
+            let is_busy = reading.left(last_end) >= BUSY_ITEMS;
             let is_due = reading.due().is_some_and(|due| due <= self.leader.shared.clock.now());
             // Handing this thread's other tasks over takes longer than a few items do.
             let has_more = if is_busy || is_due {

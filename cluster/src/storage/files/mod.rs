@@ -47,7 +47,7 @@ pub struct Files {
     /// Wakes the task that fetches and removes files.
     pub(crate) upkeep: Notify,
     pub(crate) tails: Tails,
-    pub(super) read_ahead: ReadAhead,
+    pub(crate) read_ahead: ReadAhead,
     blocks: blocks::Cached,
 }
 

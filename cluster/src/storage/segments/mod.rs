@@ -33,12 +33,12 @@ use drover_proto::record;
 use parquet::file::metadata::ParquetMetaData;
 
 use self::pieces::Pieces;
-pub(super) use self::read_ahead::ReadAhead;
+pub(crate) use self::read_ahead::{ReadAhead, ReaderClass};
 use self::reader::Reader;
 pub use self::readings::ReadingColumns;
 use super::files::Checked;
 use super::files::cache::Cache;
-use super::{Error, Storage, state};
+use super::{Error, Storage, at_length, state, stream};
 use crate::wire::history::FileKind;
 use crate::wire::record::source_from_record;
 
@@ -53,6 +53,40 @@ fn sized(footer: ParquetMetaData) -> (ParquetMetaData, usize) {
 /// The first offset that is not sealed.
 pub fn sealed_until(storage: &dyn Storage, shard: ShardId) -> Result<Offset, Error> {
     Ok(state::stream(storage, shard)?.sealed.until)
+}
+
+/// Decodes the segment that a page from this offset on begins with, and waits in order for room in the cache. Returns at once if the
+/// page needs no segment, or finds it cached. Errors are left to the read that follows.
+pub(crate) async fn prefetch(
+    storage: &dyn Storage,
+    shard: ShardId,
+    from: Offset,
+    sources: Sources,
+    class: ReaderClass,
+) {
+    let cache = &storage.files().read_ahead;
+    let uncached = || {
+        let head = state::stream(storage, shard).ok()?;
+        let at = Some(from.max(head.first)).filter(|at| *at < head.sealed.until)?;
+        let segment = stream::segment_at(storage, shard, at).ok()??;
+        (!segment.has_only_others(sources) && !cache.has(&segment.cache_key())).then_some(segment)
+    };
+    if uncached().is_none() {
+        return;
+    }
+    let place = cache.enqueue(class).await;
+    // A merge or a cut may replace the segment during each wait.
+    loop {
+        let slice_end = {
+            let Some(segment) = uncached() else { return };
+            let Err(end) = cache.reserve(segment.cache_key(), segment.decoded_bytes()) else {
+                drop(place);
+                return drop(at_length(|| segment.messages()));
+            };
+            end
+        };
+        cache.until_unpinned(slice_end).await;
+    }
 }
 
 fn corrupt(shard: ShardId, what: impl std::fmt::Display) -> Error {
@@ -191,18 +225,34 @@ impl<'a> Segment<'a> {
         self.record.prompt.iter().chain(&self.record.late).filter_map(|section| section.measured)
     }
 
-    /// All messages that are left, by offset.
+    /// All messages that are left, by offset. They are cached, and each one keeps the memory of all.
     pub fn messages(&self) -> Result<Arc<Vec<StoredMessage>>, Error> {
-        self.storage.files().read_ahead.get(self.cache_key(), || {
+        self.storage.files().read_ahead.get(&self.cache_key(), self.decoded_bytes(), || {
             let mut messages = self.rows(self.all_rows())?;
             messages.sort_unstable_by_key(|message| message.offset);
             Ok(messages)
         })
     }
 
+    /// Whether the cache has [`Self::messages`], or room for them. If so, the caller must read them at once.
+    pub(super) fn try_reserve(&self) -> bool {
+        self.storage.files().read_ahead.try_reserve(self.cache_key(), self.decoded_bytes())
+    }
+
+    /// Lets other segments evict [`Self::messages`], when a reader stops before the end.
+    pub(crate) fn unpin(&self) {
+        self.storage.files().read_ahead.unpin(&self.cache_key());
+    }
+
     /// Frees the memory of [`Self::messages`], when a reader has come to the end.
-    pub fn forget(&self) {
-        self.storage.files().read_ahead.forget(self.cache_key());
+    pub(super) fn forget(&self) {
+        self.storage.files().read_ahead.forget(&self.cache_key());
+    }
+
+    /// The memory of [`Self::messages`].
+    fn decoded_bytes(&self) -> usize {
+        let bytes: u64 = self.record.sources.iter().map(|source| source.bytes).sum();
+        bytes as usize + self.record.items as usize * size_of::<StoredMessage>()
     }
 
     /// A removal adds an entry to the list or extends one, so each changes the key.

@@ -355,8 +355,7 @@ impl Store {
         let count = offsets.end.get().saturating_sub(offsets.start.get());
         let messages_max = count.min(ITEMS_MAX.into()) as u32;
         let limits = ReadLimits { messages_max, bytes_max: BYTES_MAX, wait_ms: 0, sources };
-        let mut read = retrying(|| self.cluster.read_stream(shard, offsets.start, limits)).await?;
-        read.messages.retain(|message| message.offset < offsets.end);
+        let read = retrying(|| self.cluster.scan_stream(shard, offsets, limits)).await?;
         // A leader that has lost the end of the stream would not advance.
         Ok((read.messages, Some(read.next).filter(|next| *next > offsets.start)))
     }

@@ -225,8 +225,8 @@ impl<'a> Replay<'a> {
             wait_ms: 0,
             sources: self.sources(),
         };
-        let mut page = self.cluster.read_stream(self.shard, start, limits).await?;
-        page.messages.retain(|stored| stored.offset < end && !self.former.has(stored));
+        let mut page = self.cluster.scan_stream(self.shard, &(start..end), limits).await?;
+        page.messages.retain(|stored| !self.former.has(stored));
         for stored in &page.messages {
             self.meet(&stored.device, self.until).await?;
         }
