@@ -10,6 +10,9 @@ use crate::raft::group::Group;
 use crate::storage;
 use crate::wire::request::Failure;
 
+/// How [`Error::Busy`] names the queue of one device, before its id.
+pub(crate) const DEVICE_INBOX: &str = "the inbox of device";
+
 /// Callers distinguish three kinds: refused (deterministic, nothing was changed), try again (nothing was changed, or the outcome
 /// is said to be unknown), and broken.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -77,6 +80,12 @@ impl Error {
     /// Whether the request may have been carried out nevertheless.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Timeout | Self::LeaderLost { .. })
+    }
+
+    /// Whether it counts as lag (P12). A sender's own limits do not, and a node that stops gives its devices a grace period.
+    pub(crate) fn is_hubs_fault(&self) -> bool {
+        let is_own_inbox = matches!(self, Self::Busy { what } if what.starts_with(DEVICE_INBOX));
+        self.is_retryable() && !is_own_inbox && !matches!(self, Self::RateLimited | Self::Stopping)
     }
 
     /// Whether the same request can succeed later, unchanged.

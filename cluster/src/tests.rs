@@ -30,7 +30,6 @@ mod members;
 mod methods;
 mod models;
 mod modules;
-mod named_devices;
 mod network;
 mod overload;
 mod owners;
@@ -52,6 +51,7 @@ mod stored_state;
 mod subscriptions;
 mod targets;
 mod versions;
+mod watermark;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -459,6 +459,7 @@ async fn a_device_that_floods_is_refused_while_its_queue_is_full() {
     let accepted = answers.iter().filter(|answer| answer.is_ok()).count();
     let busy = answers.iter().filter(|answer| matches!(answer, Err(Error::Busy { .. }))).count();
     assert_eq!((accepted, busy), (2, 6), "{answers:?}");
+    assert!(!cluster.shared.flow_control.is_overloaded(), "its own limit is no lag");
     requests.append(vec![message("b")]).await.expect("there is room again");
 }
 

@@ -236,9 +236,6 @@ impl fmt::Display for ShardId {
 pub struct FamilyHash(#[n(0)] u16);
 
 impl FamilyHash {
-    /// No device has this hash. Its holds are the times in which any family was held back.
-    pub(crate) const ANY: Self = Self(u16::MAX);
-
     pub fn of(device: &DeviceId) -> Self {
         // A prime above any count of shards, so that the devices of one shard use all values.
         Self((stable_hash(device.placed_by().bytes()) % 65_521) as u16)

@@ -17,7 +17,6 @@ use crate::controllers::announce;
 use crate::features;
 use crate::features::broker::reads::AwaitParcel;
 use crate::features::event_hubs::reads::HoldLease;
-use crate::hub::pending_logins;
 use crate::metrics;
 use crate::peers::{Incoming, IncomingQueue, Reply};
 use crate::reads::Listed as _;
@@ -29,7 +28,7 @@ use crate::shard::reply::Caller;
 use crate::shard::serve::change_of_peer;
 use crate::shard::shared::Shared;
 use crate::shard::summary::{Lockouts, summary};
-use crate::wire::delivery::HeartbeatAnswer;
+use crate::wire::delivery::{HeartbeatAnswer, Lag};
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Reported, Request, Urgency, decode_request};
 use crate::wire::selection::MemberPoll;
@@ -121,15 +120,13 @@ fn heartbeat_answer(shared: &Shared, from: NodeId) -> HeartbeatAnswer {
     let wanted = shared.liveness.wanted(from);
     let disk = shared.peers.disks().spaces.lock().get(&node).copied();
     let locks_out = shared.state::<Lockouts>().is_total(node);
-    let unheard = shared.flow_control.unheard();
-    let held_users = shared.flow_control.held_users();
+    let lag = shared.flow_control.lag();
     HeartbeatAnswer {
         wanted,
         clock: Some(shared.clock.wall()),
         disk,
         locks_out: locks_out.then_some(true),
-        unheard: (!unheard.is_empty()).then_some(unheard),
-        held_users: (!held_users.is_empty()).then_some(held_users),
+        lag: (lag != Lag::default()).then_some(lag),
     }
 }
 
@@ -176,7 +173,6 @@ async fn serve(shared: &Shared, group: GroupId, request: Request) -> Bytes {
         (_, Request::DeviceProblems(device)) => answered(shared.device_problems.of(&device)),
         (_, Request::LatestProblems) => answered(shared.device_problems.latest()),
         (_, Request::ForgetProblems(device)) => answered(shared.device_problems.forget(&device)),
-        (_, Request::AwaitLogins) => answered(pending_logins::await_own(shared).await),
         (GroupId::Meta, Request::Change(entry)) => {
             record::encode(&shared.change_meta_here(entry).await)
         }

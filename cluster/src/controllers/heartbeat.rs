@@ -73,7 +73,7 @@ async fn say(shared: &Shared, node: NodeId, deadline: Duration) {
         shared.liveness.has_asked(node, answer.wanted);
         shared.peers.disks().spaces.lock().extend(answer.disk.map(|disk| (node, disk)));
         let is_total = answer.locks_out == Some(true);
-        shared.state::<Lockouts>().note(node, is_total, answer.unheard, answer.held_users);
+        shared.state::<Lockouts>().note(node, is_total, answer.lag.unwrap_or_default());
         if let Some(clock) = answer.clock {
             shared.clock.note_reading(node, clock, asked);
         }

@@ -11,7 +11,7 @@ use drover_core::audit::{Category, Repeats};
 use drover_core::change::{Change, DeviceChange, Done, StreamChange};
 use drover_core::definitions::Scope;
 use drover_core::document::Object;
-use drover_core::ids::{DeviceId, FamilyHash, GroupId, ShardCount, ShardId};
+use drover_core::ids::{DeviceId, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
 use drover_core::readings::repeats::Guard;
@@ -379,25 +379,16 @@ impl Cluster {
         urgency: Urgency,
         guards: Vec<Guard>,
     ) -> BoxFuture<'_, Result<Done, Error>> {
-        let family =
-            if let Change::Device(id, _) = &change { Some(FamilyHash::of(id)) } else { None };
+        let is_of_device = matches!(change, Change::Device(..));
         let entry =
             self.audited(change).and_then(|change| self.encode(shard, &change, urgency, guards));
         Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;
-            // The messages of a session pass no actor. So `Busy` is about the hub, and not about one device.
-            let is_of_session = family.is_some() && entry.device.is_none();
-            let note_held = || {
-                self.shared.flow_control.note_overload();
-                self.shared.flow_control.note_unheard(shard, family);
-            };
-            let note_busy = |error: &Error| {
-                if is_of_session && matches!(error, Error::Busy { .. }) {
-                    note_held();
-                }
-            };
-            let _permit = self.enter(entry.encoded.len()).inspect_err(note_busy)?;
+            // The messages of a session pass no actor.
+            let is_of_session = is_of_device && entry.device.is_none();
+            let note_held = || self.shared.flow_control.note_lag(shard);
+            let _permit = self.enter(entry.encoded.len())?;
             let here = || serve::change_here(&self.shared, shard, entry.clone());
             let (request, mut deadline) = (entry.request(), self.deadline());
             // A timeout would close the connection. The router still gives up on a silent or deposed leader.
@@ -405,12 +396,7 @@ impl Cluster {
                 deadline += 2 * self.shared.config.limits.deadline;
             }
             let on_held = is_of_session.then_some::<&(dyn Fn() + Sync)>(&note_held);
-            let done = self
-                .shared
-                .router
-                .ask_leader(address(shard), &request, deadline, on_held, here)
-                .await;
-            done.inspect_err(note_busy)
+            self.shared.router.ask_leader(address(shard), &request, deadline, on_held, here).await
         })
     }
 

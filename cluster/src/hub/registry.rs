@@ -29,22 +29,8 @@ impl Cluster {
         self.with_permit(shard, device, || self.read(shard, GetCredentials(device.clone()))).await
     }
 
-    /// The same for a client that only claims to be the device. A long wait excuses the device's silence (P12), if its identity
-    /// `fits` the client's credential.
-    pub async fn claimed_credentials(
-        &self,
-        device: &DeviceId,
-        fits: &(dyn Fn(&Device) -> bool + Sync),
-    ) -> Result<Option<Device>, Error> {
-        let (shard, claim) = (self.shard_of(device)?, LoginClaim::Name(device.clone()));
-        Ok(self.look_up_login(shard, claim, fits).await?.into_identity())
-    }
-
-    /// The same for a client whose request is no sign of the device's life. Its wait excuses no silence.
-    pub async fn credentials_for_stranger(
-        &self,
-        device: &DeviceId,
-    ) -> Result<Option<Device>, Error> {
+    /// The same for a client that only claims to be the device. A long wait counts as a delayed login (P12).
+    pub async fn claimed_credentials(&self, device: &DeviceId) -> Result<Option<Device>, Error> {
         let (shard, claim) = (self.shard_of(device)?, LoginClaim::Name(device.clone()));
         Ok(self.look_up_claim(shard, claim).await?.into_identity())
     }
@@ -158,7 +144,7 @@ impl Cluster {
     pub async fn device_with_token(&self, token: [u8; 32]) -> Result<Option<Device>, Error> {
         let Some(hinted) = self.claimed_hint(token).await? else { return Ok(None) };
         let fits = |device: &Device| device.authentication.tokens().contains(&token);
-        Ok(self.claimed_credentials(&hinted, &fits).await?.filter(fits))
+        Ok(self.claimed_credentials(&hinted).await?.filter(fits))
     }
 
     // ------------------------------------------------------------ twins

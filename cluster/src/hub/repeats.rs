@@ -63,7 +63,7 @@ impl Attempts {
         if self.refused < 2 || self.turn.is_some() && self.refused < ATTEMPTS_MAX {
             return Ok(());
         }
-        cluster.note_unheard(sender);
+        cluster.note_lag(sender);
         Err(Error::Busy { what: format!("the queue for samples of {sender} with the same times") })
     }
 }

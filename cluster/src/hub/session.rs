@@ -3,7 +3,6 @@
 //! If a connection ends without closing its session, the drop removes the session from this node and commits its end in the
 //! background. If that fails, the shard's leader learns of the end from this node's next announcement (`sessions`).
 
-use std::collections::BTreeSet;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,12 +12,11 @@ use std::time::Duration;
 use drover_core::access::ProvenDevice;
 use drover_core::broker::Terms;
 use drover_core::change::{Change, DeviceChange, Done, Message, Refusal, Sender};
-use drover_core::definitions::Definition;
 use drover_core::delivery::Delivery;
 use drover_core::device::{Channel, Subscriptions};
 use drover_core::document::{Object, json_size};
 use drover_core::ids::{
-    CallId, CommandSequence, DeviceId, FamilyHash, NodeId, Offset, SessionEpoch, ShardId, Version,
+    CallId, CommandSequence, DeviceId, NodeId, Offset, SessionEpoch, ShardId, Version,
 };
 use drover_core::json;
 use drover_core::mailbox::Settlement;
@@ -29,8 +27,8 @@ use drover_core::operations::{
 };
 use drover_core::readings::repeats::{Guard, HighWaterMark};
 use drover_core::twin::{Twin, check_reported};
-use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -41,10 +39,9 @@ use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
 use crate::hub::repeats::Attempts;
 use crate::sessions::commit_delay::Recency;
-use crate::sessions::flow_control::{Lane, Turn, UNHEARD_WAIT};
+use crate::sessions::flow_control::{Lane, Turn};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::sessions::table::Closed;
-use crate::shard::summary::Lockouts;
 use crate::storage::state;
 use crate::wire::publication::isolate;
 use crate::wire::request::Urgency;
@@ -605,57 +602,9 @@ impl Cluster {
     ) -> Result<T, Error> {
         let turn = turn.await?;
         let begun = Instant::now();
-        let answer = request().await;
-        let took = begun.elapsed();
-        turn.finish(answer.as_ref().err(), took);
-        let is_held = took >= UNHEARD_WAIT || matches!(answer, Err(Error::Busy { .. }));
-        if is_held && self.shared.flow_control.is_overloaded() {
-            self.note_unheard(device);
-        }
+        let answer = self.noting_lag(device, pin!(request())).await;
+        turn.finish(answer.as_ref().err(), begun.elapsed());
         answer
-    }
-
-    /// Reports that this node holds back a device. That postpones the timers on absence of its [family](FamilyHash) (P12).
-    pub fn note_held_back(&self, device: &DeviceId) {
-        self.shared.flow_control.note_overload();
-        self.note_unheard(device);
-    }
-
-    pub(crate) fn every_shard(&self) -> Vec<ShardId> {
-        self.shard_count().map(|count| count.shards().collect()).unwrap_or_default()
-    }
-
-    pub(crate) fn note_unheard(&self, device: &DeviceId) {
-        if let Ok(shard) = self.shard_of(device) {
-            self.shared.flow_control.note_unheard(shard, Some(FamilyHash::of(device)));
-        }
-    }
-
-    /// Reports that this node holds back an authenticated back end. Returns its user, if the topics of that user name devices.
-    ///
-    /// It is apart from [`Self::note_unheard`], which a stranger's login can cause.
-    pub(crate) fn note_held_user(&self, session: &DeviceId) -> Option<String> {
-        let (user, _) = session.client_names()?;
-        self.trust().mqtt_users.get(&user)?.devices_in_topics()?;
-        self.shared.flow_control.note_held_user(user.clone());
-        Some(user)
-    }
-
-    /// Reports that a login of this MQTT user waits for the check of its password. That excuses the silence of the devices that the
-    /// user's topics name. The client may be a stranger, so it does so only for a part of each hour (P12, decision 111).
-    pub fn note_unproved_user(&self, user: &Definition) {
-        if user.devices_in_topics().is_some()
-            && let Some(meta) = self.meta()
-        {
-            self.shared.flow_control.note_unproved_user(&user.name, meta.members.len() as u32);
-        }
-    }
-
-    /// The MQTT users whose topics name devices, and that any node holds back.
-    pub fn held_users(&self) -> BTreeSet<String> {
-        let mut users = self.shared.state::<Lockouts>().held_users();
-        users.extend(self.shared.flow_control.held_users());
-        users
     }
 
     /// Fails if the group has answered no request for the length of a deadline.
@@ -669,21 +618,9 @@ impl Cluster {
         let (window, patience) =
             (shared.flow_control.window(group, lane), shared.config.limits.deadline);
         Box::pin(async move {
-            let arrived = Instant::now();
-            let mut entering =
-                pin!(window.enter(patience, move || shared.router.is_cut_off(shard)));
-            // The shard must learn of the wait before it ends, because a timer may expire meanwhile.
-            loop {
-                let entered = timeout(UNHEARD_WAIT, &mut entering).await;
-                if arrived.elapsed() >= UNHEARD_WAIT {
-                    shared.flow_control.note_overload();
-                    self.note_unheard(device);
-                    self.note_held_user(device);
-                }
-                if let Ok(turn) = entered {
-                    return turn.ok_or(Error::NoLeader { group });
-                }
-            }
+            let entering = window.enter(patience, move || shared.router.is_cut_off(shard));
+            let entering = entering.map(|turn| turn.ok_or(Error::NoLeader { group }));
+            self.noting_lag(device, pin!(entering)).await
         })
     }
 }

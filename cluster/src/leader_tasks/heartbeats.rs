@@ -1,5 +1,6 @@
 //! Commits heartbeats while timers on absence exist, so that a pause in the log means an outage (decision 81).
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use drover_core::broker::Wakeup;
@@ -7,10 +8,9 @@ use drover_core::definitions::{Definition, Kind, Notification, Rule};
 use drover_core::ids::FamilyHash;
 use drover_core::shard_operations::Heartbeat;
 use futures::future::BoxFuture;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use super::named_devices::NamedDevices;
 use super::overdue_assets::Overdue;
 use super::supervisor::{LeaderTask, Plan};
 use crate::clock::Clock as _;
@@ -27,6 +27,9 @@ const WAIT_MS_MAX: u64 = 1_100;
 const PAUSE_MS_MAX: u64 = 2_500;
 /// A new leader must begin before its pause counts as an outage.
 const PLAN_INTERVAL: Duration = Duration::from_millis(500);
+/// Delayed logins make this many heartbeats an outage in any [`CAP_PERIOD`]: 15 minutes. Strangers can cause them (decision 99).
+const CAP_HEARTBEATS: usize = (15 * 60_000 / INTERVAL_MS) as usize;
+const CAP_PERIOD: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Default)]
 pub(super) struct SendHeartbeats {
@@ -68,16 +71,10 @@ impl LeaderTask for SendHeartbeats {
     fn run(&self, cluster: Cluster, leader: ShardLeader, need: Need) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut failures = leader.shared.liveness.failures();
-            let (mut overdue, mut named) = (Overdue::default(), NamedDevices::default());
+            let (mut overdue, mut cap) = (Overdue::default(), LoginCap::default());
             loop {
-                let held = if need == Need::All {
-                    named.held_families(&cluster, leader.shard).await
-                } else {
-                    Ok(Vec::new())
-                };
                 let seen = leader.shared.liveness.failures();
-                let next = held.and_then(|held| due(&cluster, &leader, need, &mut overdue, held));
-                match next {
+                match due(&cluster, &leader, need, &mut overdue, &mut cap) {
                     Ok(Due::Never) if need == Need::None => return,
                     Ok(Due::Never) => failures = seen,
                     Ok(Due::Within(wait_ms)) if seen == failures => {
@@ -110,6 +107,28 @@ fn has_timers(definition: &Definition) -> bool {
         || definition.notification().is_some_and(Notification::has_timers)
 }
 
+/// The times of the heartbeats that were an outage only because of logins, oldest first.
+#[derive(Debug, Default)]
+struct LoginCap(VecDeque<Instant>);
+
+impl LoginCap {
+    /// Counts one more heartbeat, unless the cap is reached.
+    fn spend(&mut self) -> bool {
+        self.0.retain(|at| at.elapsed() < CAP_PERIOD);
+        let has_room = self.0.len() < CAP_HEARTBEATS;
+        self.0.extend(has_room.then(Instant::now));
+        has_room
+    }
+}
+
+/// Whether any node keeps devices of the shard waiting or out.
+fn is_locked_out(leader: &ShardLeader, cap: &mut LoginCap) -> bool {
+    let (own, reported) = (leader.shared.flow_control.lag(), leader.shared.state::<Lockouts>());
+    own.shards.contains(&leader.shard)
+        || reported.locks_out(leader.shard)
+        || (own.delays_logins || reported.delays_logins()) && cap.spend()
+}
+
 /// When a shard needs its next heartbeat.
 enum Due {
     /// In milliseconds.
@@ -125,21 +144,17 @@ fn due(
     leader: &ShardLeader,
     need: Need,
     overdue: &mut Overdue,
-    named: Vec<FamilyHash>,
+    cap: &mut LoginCap,
 ) -> Result<Due, storage::Error> {
     let stream = state::stream(leader.storage(), leader.shard)?;
     let timers = || Ledger::new(&leader.shared.storage, leader.shard).timers(1);
     let is_needed = need == Need::All || stream.broker.is_some() && !timers()?.is_empty();
     let now = leader.shared.clock.now();
-    let mut unheard = leader.shared.state::<Lockouts>().unheard(leader.shard);
-    unheard.extend(leader.shared.flow_control.unheard_in(leader.shard));
-    if stream.assets.is_some_and(|it| it.identities > 0) {
-        unheard.extend(overdue.families(cluster, leader.shard, now)?.into_iter().map(Some));
-    }
-    unheard.extend(named.into_iter().map(Some));
+    let has_assets = stream.assets.is_some_and(|it| it.identities > 0);
+    let held = if has_assets { overdue.families(cluster, leader.shard, now)? } else { Vec::new() };
     Ok(match (is_needed, stream.outages().heard) {
-        (true, _) if unheard.contains(&None) => Due::LockedOut,
-        (true, _) if !unheard.is_empty() => Due::Holding(unheard.into_iter().flatten().collect()),
+        (true, _) if is_locked_out(leader, cap) => Due::LockedOut,
+        (true, _) if !held.is_empty() => Due::Holding(held),
         (true, Some(heard)) if stream.outages().locked_out.is_none() => {
             Due::Within(heard.plus_ms(PAUSE_MS_MAX).since_ms(now).min(WAIT_MS_MAX) as u16)
         }
@@ -154,4 +169,18 @@ async fn send(leader: &ShardLeader, heartbeat: Heartbeat, wait_ms: u16) -> bool 
     let sent = leader.commit_lazily(heartbeat, wait_ms).await;
     sent.inspect_err(|error| debug!(shard = %leader.shard, %error, "a heartbeat has failed"))
         .is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_endless_flood_of_logins_is_an_outage_for_a_quarter_of_each_hour() {
+        let mut cap = LoginCap::default();
+        for second in (0..7_200_u32).step_by(2) {
+            assert_eq!(cap.spend(), second % 3_600 < 900, "{second}");
+            sleep(Duration::from_millis(INTERVAL_MS)).await;
+        }
+    }
 }

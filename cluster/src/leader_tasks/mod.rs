@@ -7,7 +7,6 @@ mod device_shares;
 pub(crate) mod growth_cap;
 mod heartbeats;
 pub(crate) mod history_job;
-mod named_devices;
 pub(crate) mod overdue_assets;
 pub(crate) mod retention;
 mod roll_up;

@@ -40,11 +40,7 @@ impl Claimed {
 }
 
 impl LoginClaim {
-    pub(crate) fn look_up(
-        &self,
-        store: &Arc<dyn Storage>,
-        shard: ShardId,
-    ) -> Result<Claimed, storage::Error> {
+    fn look_up(&self, store: &Arc<dyn Storage>, shard: ShardId) -> Result<Claimed, storage::Error> {
         let found = match self {
             Self::Name(id) => {
                 state::device(&**store, shard, id)?.map(|it| Claimed::Identity(Box::new(it)))

@@ -6,19 +6,19 @@
 //!
 //! The right number depends on the machine and its load. It follows the response time, as TCP's window follows the network.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drover_core::ids::{FamilyHash, GroupId, ShardId};
+use drover_core::ids::{GroupId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
-use crate::wire::delivery::Unheard;
+use crate::wire::delivery::Lag;
 
 /// Initial size of a window, and its bounds: enough for some batches, and few enough that even a slow machine answers them all
 /// well within a deadline. Other work can make all answers slow, and a tiny window would then starve this node's devices.
@@ -42,52 +42,28 @@ const CONTACT_GRACE: Duration = Duration::from_secs(5);
 const CONTACT_INTERVAL: Duration = Duration::from_millis(100);
 /// After a longer wait, the silence of a device may be the hub's fault (P12).
 pub(crate) const UNHEARD_WAIT: Duration = Duration::from_secs(2);
-/// An overload lasts this long after its last sign. That covers a back-off, and the heartbeats that report it.
-const OVERLOAD_HOLD: Duration = Duration::from_secs(10);
-/// Unproved logins hold back a user for at most this long in a [`COUNTING_PERIOD`]. That covers a crowd that reconnects.
-const UNPROVED_HOLD_MAX: Duration = Duration::from_mins(5);
-/// The same for all nodes together. Otherwise a stranger could use one node after the other, and suspend alarms for good.
-const UNPROVED_HOLD_OF_CLUSTER_MAX: Duration = Duration::from_mins(30);
-/// Unchecked logins can invent any number of names. Beyond this many in a shard, the whole shard has an outage.
-const UNCHECKED_MAX: usize = 32;
-/// Overloads add up for this long, or until the node is calm after that.
-const COUNTING_PERIOD: Duration = Duration::from_hours(1);
-/// A node reports overloads that add up to this time, until it has been calm for as long.
+/// A node lags for this long after the last sign. That covers a back-off, and the heartbeats that report it.
+const LAG: Duration = Duration::from_secs(10);
+/// A node reports an overload once its lag adds up to this time, until it has been calm for as long.
 const LASTING: Duration = Duration::from_mins(1);
 
-/// The overloads of one counting period: those of the node, or those that unproved logins of one user have met.
-#[derive(Debug, Clone, Copy)]
-struct Overloads {
-    first_sign: Instant,
-    last_sign: Instant,
-    length: Duration,
-}
-
-impl Overloads {
-    fn new(now: Instant) -> Self {
-        Self { first_sign: now, last_sign: now, length: OVERLOAD_HOLD }
-    }
-
-    fn add_sign(&mut self, now: Instant) {
-        self.length += now.duration_since(self.last_sign).min(OVERLOAD_HOLD);
-        self.last_sign = now;
-    }
-}
-
-/// When this node last held back each entry of [`Unheard`] in one shard. The size of the hash limits their number.
+/// When this node last kept clients waiting (decision 99).
 #[derive(Debug, Default)]
-struct Waiting {
-    known: BTreeMap<Option<FamilyHash>, Instant>,
-    unchecked: BTreeMap<Option<FamilyHash>, Instant>,
+struct Signs {
+    by_shard: BTreeMap<ShardId, Instant>,
+    of_logins: Option<Instant>,
+    /// The last sign of either kind, and the sum of the lag since the node was last calm.
+    overload: Option<(Instant, Duration)>,
 }
 
-impl Waiting {
-    /// Forgets the old entries, and returns the others.
-    fn recent(&mut self) -> BTreeSet<Option<FamilyHash>> {
+impl Signs {
+    /// Counts a sign towards the overload, and returns its time.
+    fn add(&mut self) -> Instant {
         let now = Instant::now();
-        self.known.retain(|_, at| now < *at + OVERLOAD_HOLD);
-        self.unchecked.retain(|_, at| now < *at + OVERLOAD_HOLD);
-        self.known.keys().chain(self.unchecked.keys()).copied().collect()
+        let present = self.overload.filter(|(last, _)| now < *last + LASTING);
+        let sum = present.map_or(LAG, |(last, sum)| sum + now.duration_since(last).min(LAG));
+        self.overload = Some((now, sum));
+        now
     }
 }
 
@@ -112,86 +88,39 @@ pub(crate) enum Lane {
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
     by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 6]>>,
-    overloads: Mutex<Option<Overloads>>,
-    waiting: Mutex<BTreeMap<ShardId, Waiting>>,
-    /// When this node last held back each MQTT user whose topics name devices.
-    users: Mutex<BTreeMap<String, Instant>>,
-    /// How long unproved logins of each such user have waited.
-    unproved: Mutex<BTreeMap<String, Overloads>>,
+    signs: Mutex<Signs>,
 }
 
 impl FlowControl {
-    /// Notes that this node holds back a device of the shard, or has turned one away. `None`: it may be any.
-    pub(crate) fn note_unheard(&self, shard: ShardId, family: Option<FamilyHash>) {
-        self.waiting.lock().entry(shard).or_default().known.insert(family, Instant::now());
+    /// Notes that an authenticated request of this shard is slow, or has failed through the hub's fault.
+    pub(crate) fn note_lag(&self, shard: ShardId) {
+        let mut signs = self.signs.lock();
+        let now = signs.add();
+        signs.by_shard.insert(shard, now);
     }
 
-    /// The same for a login whose device may not exist.
-    pub(crate) fn note_unchecked(&self, shard: ShardId, family: FamilyHash) {
-        let (mut waiting, now) = (self.waiting.lock(), Instant::now());
-        let named = &mut waiting.entry(shard).or_default().unchecked;
-        named.retain(|_, at| now < *at + OVERLOAD_HOLD);
-        let has_room = named.len() < UNCHECKED_MAX || named.contains_key(&Some(family));
-        named.insert(has_room.then_some(family), now);
+    pub(crate) fn note_delayed_login(&self) {
+        let mut signs = self.signs.lock();
+        signs.of_logins = Some(signs.add());
     }
 
-    pub(crate) fn unheard(&self) -> Unheard {
-        let mut waiting = self.waiting.lock();
-        let all = waiting.iter_mut().map(|(shard, it)| (*shard, it.recent()));
-        all.filter(|(_, named)| !named.is_empty()).collect()
-    }
-
-    pub(crate) fn unheard_in(&self, shard: ShardId) -> BTreeSet<Option<FamilyHash>> {
-        self.waiting.lock().get_mut(&shard).map(Waiting::recent).unwrap_or_default()
-    }
-
-    pub(crate) fn note_held_user(&self, user: String) {
-        self.users.lock().insert(user, Instant::now());
-    }
-
-    /// The same for a login that may be a stranger's, within this node's share of the limit (decision 111). The user must exist.
-    pub(crate) fn note_unproved_user(&self, user: &str, nodes: u32) {
-        let (mut unproved, now) = (self.unproved.lock(), Instant::now());
-        let is_current = |it: &Overloads| now < it.first_sign + COUNTING_PERIOD;
-        if !unproved.get(user).is_some_and(is_current) {
-            unproved.retain(|_, it| is_current(it));
-        }
-        let waits = unproved.entry(user.to_owned()).or_insert(Overloads::new(now));
-        waits.add_sign(now);
-        if waits.length <= UNPROVED_HOLD_MAX.min(UNPROVED_HOLD_OF_CLUSTER_MAX / nodes.max(1)) {
-            self.note_held_user(user.to_owned());
+    pub(crate) fn lag(&self) -> Lag {
+        let signs = self.signs.lock();
+        let recent = signs.by_shard.iter().filter(|(_, at)| at.elapsed() < LAG);
+        Lag {
+            shards: recent.map(|(shard, _)| *shard).collect(),
+            delays_logins: signs.of_logins.is_some_and(|at| at.elapsed() < LAG),
         }
     }
 
-    pub(crate) fn held_users(&self) -> BTreeSet<String> {
-        let mut users = self.users.lock();
-        users.retain(|_, at| at.elapsed() < OVERLOAD_HOLD);
-        users.keys().cloned().collect()
-    }
-
-    pub(crate) fn note_overload(&self) {
-        let (mut overloads, now) = (self.overloads.lock(), Instant::now());
-        overloads.take_if(|it| {
-            it.first_sign.elapsed() >= COUNTING_PERIOD && it.last_sign.elapsed() >= LASTING
-        });
-        overloads.get_or_insert(Overloads::new(now)).add_sign(now);
-    }
-
-    /// Whether this node holds back the requests of any clients.
+    /// Whether this node lags in any shard, or delays logins.
     pub(crate) fn is_overloaded(&self) -> bool {
-        self.overloads.lock().is_some_and(|it| it.last_sign.elapsed() < OVERLOAD_HOLD)
-    }
-
-    /// Whether this node has neither an overload nor a hold to report. A slow or refused lookup of a login causes only a hold.
-    pub(crate) fn is_calm(&self) -> bool {
-        let has_hold = |it: &Waiting| it.known.values().any(|at| at.elapsed() < OVERLOAD_HOLD);
-        !self.is_overloaded() && !self.waiting.lock().values().any(has_hold)
+        self.signs.lock().overload.is_some_and(|(last, _)| last.elapsed() < LAG)
     }
 
     pub(crate) fn has_lasting_overload(&self) -> bool {
-        self.overloads
-            .lock()
-            .is_some_and(|it| it.length >= LASTING && it.last_sign.elapsed() < LASTING)
+        let overload = self.signs.lock().overload;
+        overload.is_some_and(|(last, sum)| sum >= LASTING && last.elapsed() < LASTING)
     }
 
     /// The groups at which requests wait too long for their turn.
@@ -331,7 +260,6 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use futures::future::{FutureExt, join_all};
-    use tokio::time::advance;
 
     use super::*;
 
@@ -364,59 +292,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn many_unchecked_logins_stand_for_their_shard() {
+    async fn lag_lasts_ten_seconds_and_is_reported_once_it_adds_up_to_a_minute() {
         let flow = FlowControl::default();
-        for (count, is_whole) in [(UNCHECKED_MAX, false), (1_000, true), (1, false)] {
-            for number in 0..count {
-                let family =
-                    FamilyHash::of(&format!("pump-{count}-{number}").parse().expect("an id"));
-                flow.note_unchecked(ShardId::FIRST, family);
-            }
-            let named = flow.unheard().remove(&ShardId::FIRST).expect("devices wait");
-            assert_eq!(named.contains(&None), is_whole);
-            assert!(named.len() <= UNCHECKED_MAX + 1);
-            sleep(OVERLOAD_HOLD).await;
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_stranger_holds_back_a_user_for_a_part_of_each_hour_at_any_pace_and_cluster_size() {
-        for (nodes, pause_s, expected_s) in [(1, 1, 300), (3, 10, 300), (6, 60, 300), (12, 1, 150)]
+        for (pause_s, expected_s, is_reported) in
+            [(1, 600, true), (30, 200, true), (100, 60, false)]
         {
-            let flow = FlowControl::default();
-            for _hour in 0..2 {
-                let mut held_s = 0;
-                for second in 0..COUNTING_PERIOD.as_secs() {
-                    if second.is_multiple_of(pause_s) {
-                        flow.note_unproved_user("bridge", nodes);
-                    }
-                    if second == 1_800 {
-                        flow.note_unproved_user("another", nodes);
-                        assert!(flow.held_users().contains("another"));
-                    }
-                    held_s += u64::from(flow.held_users().contains("bridge"));
-                    advance(Duration::from_secs(1)).await;
-                }
-                assert_eq!(held_s, expected_s, "{nodes} nodes, every {pause_s} s");
-            }
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_endless_overload_stays_an_outage_and_is_reported() {
-        let flow = FlowControl::default();
-        for (pause_s, expected_s) in [(1, 7_200), (30, 2_400)] {
-            let mut outage_s = 0;
-            for second in 0..7_200_u64 {
+            let mut lag_s = 0;
+            for second in 0..600_u64 {
                 if second.is_multiple_of(pause_s) {
-                    flow.note_overload();
-                    flow.note_unheard(ShardId::FIRST, None);
+                    flow.note_lag(ShardId::FIRST);
                 }
-                outage_s += u64::from(flow.unheard().contains_key(&ShardId::FIRST));
+                lag_s += u64::from(flow.lag().shards.contains(&ShardId::FIRST));
+                assert_eq!(
+                    flow.has_lasting_overload(),
+                    is_reported && second >= 50.max(5 * pause_s)
+                );
                 sleep(Duration::from_secs(1)).await;
             }
-            assert_eq!(outage_s, expected_s);
-            assert!(flow.has_lasting_overload());
+            assert_eq!(lag_s, expected_s);
             sleep(LASTING).await;
             assert!(!flow.has_lasting_overload());
         }

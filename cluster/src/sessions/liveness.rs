@@ -57,11 +57,6 @@ impl Liveness {
         self.failures.load(Ordering::Relaxed)
     }
 
-    /// Whether another node has not failed.
-    pub(crate) fn is_there(&self, node: NodeId) -> bool {
-        self.table.lock().get(&node).is_none_or(Neighbour::is_there)
-    }
-
     /// Notes a contact with the node.
     pub(crate) fn note_contact(&self, node: NodeId) {
         self.with(node, |known| known.silent = 0);

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::admission::requests::{Permit, RequestLimiter};
 use crate::config::Limits;
+use crate::error::DEVICE_INBOX;
 use crate::shard::context::DeviceContext;
 use crate::shard::device::DeviceActor;
 use crate::shard::inbox::{DeviceMsg, ShardMsg};
@@ -118,7 +119,7 @@ impl DeviceActors {
         bytes: usize,
     ) -> Result<(&ActorRef<DeviceMsg>, Permit), Failure> {
         let running = self.activate(device);
-        let permit = running.limiter.admit(bytes, || format!("the inbox of device {device}"))?;
+        let permit = running.limiter.admit(bytes, || format!("{DEVICE_INBOX} {device}"))?;
         Ok((&running.actor, permit))
     }
 

@@ -1,10 +1,10 @@
 //! This node's part of the cluster's status: its groups, sessions, disk and problems.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drover_core::gaps::ReaderKind;
-use drover_core::ids::{FamilyHash, GroupId, NodeId, ShardId};
+use drover_core::ids::{GroupId, NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::raft::group::Group;
 use crate::shard::shared::Shared;
 use crate::storage::{Usage, state};
 use crate::wire::consumer::Loss;
-use crate::wire::delivery::Unheard;
+use crate::wire::delivery::Lag;
 use crate::wire::request::{BackupReport, GroupSummary, NodeSummary, ShardSummary, Validity};
 
 /// The certificates that this node serves, as the program has last reported them.
@@ -32,45 +32,32 @@ struct Lockout {
     at: Instant,
     /// Devices refuse the node's expired certificate. They may belong to any shard.
     is_total: bool,
-    shards: Option<Unheard>,
-    users: Option<BTreeSet<String>>,
+    lag: Lag,
 }
 
 impl Lockouts {
     /// Many reports, so that a busy node stays listed and a dead one does not.
     const AGE_MAX: Duration = Duration::from_mins(1);
 
-    pub(crate) fn note(
-        &self,
-        node: NodeId,
-        is_total: bool,
-        shards: Option<Unheard>,
-        users: Option<BTreeSet<String>>,
-    ) {
-        self.0.lock().insert(node, Lockout { at: Instant::now(), is_total, shards, users });
+    pub(crate) fn note(&self, node: NodeId, is_total: bool, lag: Lag) {
+        self.0.lock().insert(node, Lockout { at: Instant::now(), is_total, lag });
     }
 
     pub(crate) fn is_total(&self, node: NodeId) -> bool {
         self.0.lock().get(&node).is_some_and(|it| it.is_total)
     }
 
-    /// The shard's entry of [`Unheard`], over all reports.
-    pub(crate) fn unheard(&self, shard: ShardId) -> BTreeSet<Option<FamilyHash>> {
-        let (nodes, mut all) = (self.0.lock(), BTreeSet::new());
-        for report in nodes.values().filter(|it| it.at.elapsed() < Self::AGE_MAX) {
-            if report.is_total {
-                all.insert(None);
-            }
-            all.extend(report.shards.iter().filter_map(|it| it.get(&shard)).flatten().copied());
-        }
-        all
+    /// Whether a node has reported that it lags in this shard, or that devices refuse its certificate.
+    pub(crate) fn locks_out(&self, shard: ShardId) -> bool {
+        self.any(|it| it.is_total || it.lag.shards.contains(&shard))
     }
 
-    /// The MQTT users that other nodes hold back.
-    pub(crate) fn held_users(&self) -> BTreeSet<String> {
-        let nodes = self.0.lock();
-        let recent = nodes.values().filter(|it| it.at.elapsed() < Self::AGE_MAX);
-        recent.filter_map(|it| it.users.as_ref()).flatten().cloned().collect()
+    pub(crate) fn delays_logins(&self) -> bool {
+        self.any(|it| it.lag.delays_logins)
+    }
+
+    fn any(&self, holds: impl Fn(&Lockout) -> bool) -> bool {
+        self.0.lock().values().any(|it| it.at.elapsed() < Self::AGE_MAX && holds(it))
     }
 }
 

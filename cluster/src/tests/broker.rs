@@ -4,7 +4,7 @@ use drover_core::broker::topic::key_of;
 use drover_core::broker::{NamedPart, OwnTopics, Post, Retain, Terms, Ticket, isolation};
 use drover_core::change::Sender;
 use drover_core::definitions::{DeviceType, Kind, Scope};
-use drover_core::ids::{Etag, FamilyHash, LogTime, SessionEpoch};
+use drover_core::ids::{Etag, LogTime, SessionEpoch};
 use drover_core::json::FOOTPRINT_MAX;
 use drover_core::operations::{Delete, ForgetDeletions, HubRequest, Once};
 
@@ -120,7 +120,7 @@ async fn the_home_of_a_topic_drops_the_later_of_two_claims() {
 
 /// A retained message waits for the check of its quota, and any other for its arrival.
 #[tokio::test(start_paused = true)]
-async fn a_device_that_waits_for_the_home_of_a_topic_gets_a_hold() {
+async fn a_device_that_waits_for_the_home_of_a_topic_is_lag() {
     let (_pipes, switches) = switches_in_memory(1);
     let (nodes, members) = start_apart(switches, |_| {}).await;
     initialize_in(&nodes, members, SHARDS).await;
@@ -131,12 +131,12 @@ async fn a_device_that_waits_for_the_home_of_a_topic_gets_a_hold() {
     let home = groups.group_of(shard(cluster, &key));
     groups.get(home).expect("a replica").condemn("it is damaged".to_owned());
     until("the home is down", async || groups.problems().contains_key(&home)).await;
-    let holds = || cluster.shared.flow_control.unheard_in(shard(cluster, &pump));
+    let lags = || cluster.shared.flow_control.lag().shards.contains(&shard(cluster, &pump));
     for sent in [post(Some(&key), "1"), retaining(Some(&key), "key/t", "2")] {
-        until("there is no hold", async || holds().is_empty()).await;
+        until("there is no lag", async || !lags()).await;
         let waited = timeout(Duration::from_secs(3), publish(&session, vec![sent])).await;
         assert!(!matches!(waited, Ok(Ok(()))), "the home is down");
-        assert!(holds().contains(&Some(FamilyHash::of(&pump))), "{waited:?}");
+        assert!(lags(), "{waited:?}");
     }
 }
 
@@ -304,50 +304,45 @@ async fn the_will_of_a_dead_node_comes_after_its_delay_and_then_the_session_expi
     assert_eq!(publications(other, &key).await, [message("gone")]);
 }
 
-/// Loses a connection whose will and expiry are due after three seconds.
-async fn lose_with_short_timers(cluster: &Cluster, client: &DeviceId, key: &DeviceId) {
+/// Loses a connection whose will and expiry are due after this time.
+async fn lose_with_timers(cluster: &Cluster, client: &DeviceId, key: &DeviceId, seconds: u32) {
     let will = vec![post(Some(key), "gone")];
-    let terms = Terms { will, will_delay_s: 3, expiry_s: 3, ..Terms::default() };
+    let terms = Terms { will, will_delay_s: seconds, expiry_s: seconds, ..Terms::default() };
     let (session, _queue) = join(cluster, client, terms).await;
     session.end(true, None).await.expect("it has ended");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_login_that_waits_at_any_node_cancels_a_will_with_a_short_delay() {
+async fn a_login_that_any_node_has_shed_cancels_a_will() {
     let nodes = hub(3).await;
     let (cluster, client) = (&nodes[0].cluster, DeviceId::client("dash", "one"));
     let key = key_apart(cluster, &client);
     for node in &nodes {
-        lose_with_short_timers(cluster, &client, &key).await;
-        let _login = node.cluster.begin_login();
+        lose_with_timers(cluster, &client, &key, 5).await;
+        node.cluster.note_shed_login();
         sleep(Duration::from_secs(8)).await;
         let (session, _queue) = join(&node.cluster, &client, Terms::default()).await;
         assert!(session.session_present());
+        session.end(false, Some(0)).await.expect("it has ended");
+        until("the node is calm", async || !node.cluster.shared.flow_control.is_overloaded()).await;
     }
     assert_eq!(publications(cluster, &key).await, []);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_timer_is_punctual_on_a_calm_hub_and_otherwise_ten_seconds_late() {
+async fn a_short_timer_is_punctual_and_a_longer_one_is_ten_seconds_late() {
     let nodes = hub(3).await;
-    let [cluster, other] = [&nodes[0].cluster, &nodes[1].cluster];
-    let client = DeviceId::client("dash", "one");
+    let (cluster, client) = (&nodes[0].cluster, DeviceId::client("dash", "one"));
     let key = key_apart(cluster, &client);
     let count = async || cluster.clients(None, None, 10).await.expect("a page").0.len();
-    for (has_stranger, is_overloaded, due_ms) in
-        [(true, false, 13_000), (false, false, 3_000), (false, true, 13_000)]
-    {
-        let _login = has_stranger.then(|| other.begin_login());
-        lose_with_short_timers(cluster, &client, &key).await;
+    for (seconds, due_ms) in [(3, 3_000), (11, 21_000)] {
+        lose_with_timers(cluster, &client, &key, seconds).await;
         let lost = cluster.now();
-        if is_overloaded {
-            other.shared.flow_control.note_overload();
-        }
         until("it expires", async || count().await == 0).await;
         let took_ms = cluster.now().since_ms(lost);
         assert!(took_ms.abs_diff(due_ms) < 1_000, "{took_ms} ms instead of {due_ms}");
     }
-    until("the wills come", async || publications(cluster, &key).await.len() == 3).await;
+    until("the wills come", async || publications(cluster, &key).await.len() == 2).await;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use drover_core::definitions::{Kind, Rule, Scope, Share};
 use drover_core::documents::{members, text};
-use drover_core::ids::{FamilyHash, LogTime};
+use drover_core::ids::LogTime;
 use drover_core::json::{parse_object, render_value};
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::{Delete, UpdateTwin};
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::readings::{Grid, repeats};
 use drover_core::shard::retention::Retention;
-use drover_core::shard_operations::{Heartbeat, Replace, Retain, Thin};
+use drover_core::shard_operations::{Replace, Retain, Thin};
 use tokio::time::Instant;
 
 use super::clock::{Clocks, NOTICED};
@@ -359,7 +359,7 @@ pub(super) fn unmerged(config: &mut Config) {
 async fn a_backtest_knows_which_held_samples_have_their_own_time_also_after_sealing() {
     let nodes = sealing_with(1, |config| config.sealing.after_ms = 40_000).await;
     let (cluster, devices) = (&nodes[0].cluster, [id("timed"), id("untimed")]);
-    // A shard keeps its holds only while a rule has timers.
+    // A shard records outages only while a rule has timers.
     let silent = members([("when", text("missing(t, '1h')"))]);
     cluster.define(Kind::Rule, "silent", Condition::Any, silent).await.expect("a rule");
     let (warm, cold) = (r#"{"t":9}"#, r#"{"t":1}"#);
@@ -369,11 +369,8 @@ async fn a_backtest_knows_which_held_samples_have_their_own_time_also_after_seal
     }
     let measured = cluster.now().plus_ms(15_000);
     for _ in 0..11 {
+        cluster.note_shed_login();
         sleep(Duration::from_secs(2)).await;
-        for device in &devices {
-            let hold = Heartbeat::Holding(vec![FamilyHash::of(device)]);
-            cluster.ask_shard(shard(cluster, device), hold).await.expect("recorded");
-        }
     }
     let waiting = [format!(r#"{{"ts":{},"t":9}}"#, measured.get()), warm.to_owned()];
     for (device, body) in devices.iter().zip(waiting) {

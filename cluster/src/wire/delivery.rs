@@ -1,10 +1,8 @@
 //! Announcements of sessions, and heartbeats.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use drover_core::ids::{
-    DeliveryNumber, DeviceId, FamilyHash, LogTime, SessionEpoch, ShardId, Version,
-};
+use drover_core::ids::{DeliveryNumber, DeviceId, LogTime, SessionEpoch, ShardId, Version};
 use minicbor::{Decode, Encode};
 
 /// A moment at the leader of a shard. Everything that the leader learned earlier in this term has a smaller count.
@@ -65,8 +63,16 @@ pub struct AnnouncedSession {
     pub commands: DeliveryNumber,
 }
 
-/// The devices that a node holds back. `None` stands for the whole shard: the node cannot tell whose logins wait.
-pub type Unheard = BTreeMap<ShardId, BTreeSet<Option<FamilyHash>>>;
+/// The clients that a node has kept waiting in the last ten seconds (decision 99).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Lag {
+    /// The shards of authenticated requests that were slow, or have failed through the hub's fault.
+    #[n(0)]
+    pub shards: BTreeSet<ShardId>,
+    /// It has delayed or shed logins, which may belong to any shard or to strangers.
+    #[n(1)]
+    pub delays_logins: bool,
+}
 
 /// The answer to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -83,11 +89,8 @@ pub struct HeartbeatAnswer {
     #[n(3)]
     pub locks_out: Option<bool>,
     /// Absent if it is empty.
-    #[n(4)]
-    pub unheard: Option<Unheard>,
-    /// The MQTT users that it holds back, if their topics name devices. Absent if it is empty.
-    #[n(5)]
-    pub held_users: Option<BTreeSet<String>>,
+    #[n(6)]
+    pub lag: Option<Lag>,
 }
 
 /// The free space of a node's disk.

@@ -65,9 +65,6 @@ pub enum Request {
         #[n(2)]
         guards: Vec<Guard>,
     },
-    /// Whether the broker's logins that are in progress at the node end soon. Goes to any node.
-    #[n(10)]
-    AwaitLogins,
     /// Drops the problems of an erased device. Goes to any node.
     #[n(11)]
     ForgetProblems(#[n(0)] DeviceId),
@@ -163,7 +160,7 @@ pub struct NodeSummary {
     /// The sums over the shards that it leads.
     #[n(19)]
     pub losses: BTreeMap<ReaderKind, Loss>,
-    /// It has held back requests for a minute in total, and still does.
+    /// It has lagged or delayed logins for a minute in total, and still does.
     #[n(20)]
     pub is_overloaded: bool,
 }

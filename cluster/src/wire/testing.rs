@@ -439,7 +439,6 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
         |(epoch, connected_since, changed, active, node, subscriptions)| Presence {
             has_will: connected_since.is_some(),
             interrupted: connected_since,
-            publishers: epoch.is_multiple_of(5).then(|| vec!["~user".to_owned()]),
             topics: broker::topics(epoch),
             session: broker::session(epoch),
             gateway: epoch.is_multiple_of(3).then(|| SessionEpoch::new(epoch / 3)),

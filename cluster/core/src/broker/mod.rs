@@ -23,7 +23,7 @@ pub use receipts::{Receipts, Ticket};
 pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};
 pub use relay::{NamedPart, Outbox, Parcel, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};
-pub(crate) use session::Absence;
+pub(crate) use session::deadline as session_deadline;
 pub use session::{Entry, Login, SessionState, Terms};
 pub use text::Text;
 

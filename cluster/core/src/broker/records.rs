@@ -66,6 +66,4 @@ pub enum Timer {
 pub enum Wakeup {
     Relay,
     Timers,
-    /// The users that publish for a device may have changed (decision 111).
-    Publishers,
 }

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use super::own_topics::OwnTopics;
 use super::post::Post;
 use crate::ids::{Etag, LogTime, ShardCount};
-use crate::outages::{DeviceOutages, REPORT_MS_MAX};
+use crate::outages::{DeviceOutages, WATERMARK_MS};
 
 /// What a connection of the broker asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -76,20 +76,14 @@ pub struct SessionState {
 }
 
 impl SessionState {
-    /// When it expires on a calm hub, if its connection has ended at this time.
+    /// When it expires, if its connection has ended at this time.
     pub fn expires(self, ended: LogTime, outages: DeviceOutages<'_>) -> LogTime {
-        earliest(ended, self.expiry_s, outages)
-    }
-
-    /// Whether its timer would end sooner if the leader knew that no login is waiting.
-    pub fn awaits_logins(self, ended: LogTime, now: LogTime) -> bool {
-        let deadline = latest(ended, self.timer_s(), DeviceOutages::none());
-        self.due(ended) < deadline && now < deadline
+        deadline(ended, self.expiry_s, outages)
     }
 
     /// When its timer first runs, unless an outage has moved it.
     pub(crate) fn due(self, ended: LogTime) -> LogTime {
-        earliest(ended, self.timer_s(), DeviceOutages::none())
+        deadline(ended, self.timer_s(), DeviceOutages::none())
     }
 
     /// Its will is published after the delay, or at the end of the session (MQTT 5.0, section 3.1.2.5). Without a will, this is its expiry.
@@ -98,50 +92,12 @@ impl SessionState {
     }
 }
 
-/// The time for which a session has had no connection.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Absence<'a> {
-    pub(crate) since: LogTime,
-    pub(crate) now: LogTime,
-    pub(crate) outages: DeviceOutages<'a>,
-    /// No login that had arrived by this time is still waiting.
-    pub(crate) logins_done: Option<LogTime>,
-}
-
-impl Absence<'_> {
-    pub(crate) fn has_lasted(self, seconds: u32) -> bool {
-        let Self { since, now, outages, logins_done } = self;
-        latest(since, seconds, outages) <= now
-            || logins_done.is_some_and(|done| earliest(since, seconds, outages) <= done.min(now))
-    }
-
-    /// When a timer that has not expired runs again. If it was due and a login may be waiting, it takes the whole allowance.
-    pub(crate) fn next_run(self, seconds: u32) -> LogTime {
-        let due = earliest(self.since, seconds, self.outages);
-        if self.now < due || self.logins_done.is_some() {
-            due
-        } else {
-            latest(self.since, seconds, self.outages)
-        }
-    }
-}
-
-/// When a session's timer expires at the latest. The client's new login may be waiting in an overload that is not reported yet, so the
-/// timer allows for that report (P12).
-fn latest(ended: LogTime, seconds: u32, outages: DeviceOutages<'_>) -> LogTime {
-    if seconds == 0 {
-        outages.deadline(ended, 0)
-    } else {
-        outages.silence_deadline(ended, u64::from(seconds) * 1_000)
-    }
-}
-
-/// When it expires if no login is waiting. A timer that is shorter than the allowance is then punctual: its client has asked for a
-/// prompt will.
-fn earliest(ended: LogTime, seconds: u32, outages: DeviceOutages<'_>) -> LogTime {
+/// When a timer expires for a session whose connection has ended. It follows the watermark, because the client's next login may be
+/// waiting (P12). A short one does not: its client has asked for a prompt will.
+pub(crate) fn deadline(ended: LogTime, seconds: u32, outages: DeviceOutages<'_>) -> LogTime {
     let length_ms = u64::from(seconds) * 1_000;
-    if length_ms > REPORT_MS_MAX {
-        latest(ended, seconds, outages)
+    if length_ms > WATERMARK_MS {
+        outages.silence_deadline(ended, length_ms)
     } else {
         outages.deadline(ended, length_ms)
     }
@@ -172,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timer_of_up_to_10_seconds_is_punctual_unless_a_login_may_be_waiting() {
+    fn a_timer_of_up_to_10_seconds_is_punctual_and_a_longer_one_follows_the_watermark() {
         let (ended, outages) = (LogTime::new(1_000), DeviceOutages::none());
         let of = |expiry_s| SessionState {
             shards: ShardCount::new(1).unwrap(),
@@ -187,15 +143,6 @@ mod tests {
             [0, 10, 11].map(|it| of(it).expires(ended, outages).get()),
             [1_000, 11_000, 22_000]
         );
-        let awaits = |(expiry_s, ms)| of(expiry_s).awaits_logins(ended, LogTime::new(ms));
-        assert_eq!(
-            [(5, 15_999), (5, 16_000), (11, 0), (0, 0)].map(awaits),
-            [true, false, false, false]
-        );
-        let absence =
-            |ms| Absence { since: ended, now: LogTime::new(ms), outages, logins_done: None };
-        assert_eq!([5_999, 6_000].map(|ms| absence(ms).next_run(5).get()), [6_000, 16_000]);
-        assert_eq!([15_999, 16_000].map(|ms| absence(ms).has_lasted(5)), [false, true]);
     }
 
     #[test]

@@ -6,9 +6,7 @@ use super::*;
 use crate::change::{DeviceChange, Done, Message, Outcome, Refusal, Sender, StreamChange};
 use crate::device::{Authentication, Condition, DeviceSpec, Status};
 use crate::document::Object;
-use crate::ids::{
-    DeviceId, Etag, FamilyHash, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId,
-};
+use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId};
 use crate::message::Item;
 use crate::operations::{
     ActionRequest, CleanPast, Connect, Connected, Create, Delete, Disconnect, EndConnection,
@@ -92,9 +90,8 @@ impl Shard {
         session_present
     }
 
-    /// Runs the timer while no login is waiting.
     fn run_timer(&mut self, second: u64) -> Outcome {
-        self.apply(second, RunSessionTimer { logins_done: Some(LogTime::new(second * 1_000)) })
+        self.apply(second, RunSessionTimer)
     }
 
     fn lose(&mut self, second: u64) {
@@ -166,37 +163,17 @@ fn an_outage_postpones_the_will_and_the_expiry_of_a_session() {
 
 #[test]
 fn a_login_that_waits_at_the_start_of_an_overload_cancels_a_will() {
-    // Both delays end in second 31. The login arrives just before, and its hold is reported later.
-    for (will_delay_s, lost, held, joined) in [(30, 1, 40, 42), (5, 26, 30, 31)] {
+    // Both delays end in second 31. The login arrives just before, and the lag is reported later.
+    for (will_delay_s, lost, reported, joined) in [(30, 1, 40, 42), (5, 26, 30, 31)] {
         let mut shard = Shard::of(topic::key_of("pump"));
         let will = vec![post("gone")];
         shard.join(0, false, Terms { will, will_delay_s, expiry_s: 60, ..Terms::default() });
         shard.lose(lost);
-        shard.run_timer(held).expect("it exists");
-        let outages = shard.stream.outages.get_or_insert_default();
-        outages.hold(FamilyHash::of(&shard.id), LogTime::new(held * 1_000));
+        shard.run_timer(reported).expect("it exists");
+        shard.stream.outages.get_or_insert_default().locked_out =
+            Some(LogTime::new(reported * 1_000));
         assert!(shard.join(joined, false, Terms::default()));
         assert_eq!(shard.appended, [], "a delay of {will_delay_s} s");
-    }
-}
-
-#[test]
-fn a_short_timer_takes_the_allowance_while_a_login_may_be_waiting() {
-    // The will is due in second 6, and the session expires in second 8.
-    for (done_s, next_s) in [(None, 16), (Some(5), 6)] {
-        for returns in [true, false] {
-            let mut shard = Shard::of(topic::key_of("pump"));
-            let will = vec![post("gone")];
-            shard.join(0, false, Terms { will, will_delay_s: 5, expiry_s: 7, ..Terms::default() });
-            shard.lose(1);
-            let logins_done = done_s.map(|second: u64| LogTime::new(second * 1_000));
-            shard.apply(9, RunSessionTimer { logins_done }).expect("it exists");
-            let device = shard.records[&shard.id].device.as_ref().expect("it exists");
-            assert_eq!(device.presence.session_due(), Some(LogTime::new(next_s * 1_000)));
-            assert!(!returns || shard.join(15, false, Terms::default()));
-            shard.apply(16, RunSessionTimer { logins_done: None }).expect("it exists");
-            assert_eq!(shard.appended, Vec::from_iter((!returns).then(|| ("gone".to_owned(), 16))));
-        }
     }
 }
 
@@ -349,7 +326,6 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
         let twin = shard.records[&device].twin.as_ref().expect("a twin");
         assert_eq!(twin.reported.properties == object("{a:1}"), is_stored);
         let presence = &shard.records[&device].device.as_ref().expect("a device").presence;
-        assert_eq!(presence.publishers, is_stored.then(|| vec!["~user".to_owned()]));
         assert_eq!(presence.topics.as_ref(), is_stored.then_some(&topics));
     }
 }

@@ -73,7 +73,6 @@ fn any_records() -> impl Strategy<Value = Records> {
                 interrupted: None,
                 session: None,
                 gateway: None,
-                publishers: None,
                 topics: None,
             };
             let mut twin = Twin::new(Etag::new(twin_etag), &tags, &own, LogTime::new(1))

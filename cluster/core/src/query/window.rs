@@ -15,7 +15,7 @@ use super::latest::Latest;
 use super::{Datum, Expression};
 use crate::duration;
 use crate::ids::LogTime;
-use crate::outages::{DeviceOutages, REPORT_MS_MAX};
+use crate::outages::{DeviceOutages, WATERMARK_MS};
 
 /// Parts of a window. With more, a rule would need more than 200 bytes for each device.
 pub const PARTS: usize = 8;
@@ -74,15 +74,15 @@ impl Moment<'_> {
         since.plus_ms(deadline.since_ms(in_log))
     }
 
-    /// How far the latest sample shows that a value has lasted. One without a time of its own may be as old as its hold.
+    /// How far the latest sample shows that a value has lasted. One without a time of its own may be as old as its outage or hold.
     fn shown_until(self) -> LogTime {
         let held_since = self.outages.held_since(self.latest).filter(|_| self.lag_s == 0);
         held_since.unwrap_or(self.latest)
     }
 
-    /// The time of the device up to which a count is complete. A later sample may wait at a node that has not reported it yet.
+    /// The time of the device up to which a count is complete: the watermark, or the latest sample.
     fn complete_until(self) -> LogTime {
-        self.time.minus_ms(REPORT_MS_MAX).max(self.latest)
+        self.time.minus_ms(WATERMARK_MS).max(self.latest)
     }
 }
 
@@ -302,7 +302,7 @@ impl<N> Window<N> {
             }
             State::Numbers(numbers) => {
                 let counts = self.function == Function::Count;
-                // Samples that have waited together would look like a burst. After so long a hold, the whole window is in doubt.
+                // Samples that have waited together would look like a burst. After so long an outage, the whole window is in doubt.
                 if counts && moment.latest.since_ms(moment.shown_until()) > self.part_ms() {
                     return;
                 }
@@ -392,7 +392,7 @@ impl<N> Window<N> {
 
     /// How far back its samples matter.
     pub(super) fn reach_ms(&self) -> u64 {
-        self.length_ms + if self.function.takes_numbers() { 0 } else { REPORT_MS_MAX }
+        self.length_ms + if self.function.takes_numbers() { 0 } else { WATERMARK_MS }
     }
 
     /// Why the value is true, for functions whose reasons are not in the condition.
@@ -440,7 +440,7 @@ impl<N> Window<N> {
             State::Numbers(numbers) if self.function == Function::Count => {
                 let oldest = numbers.present(self.part_ms(), moment.complete_until()).next();
                 let leaves = oldest.map(|it| LogTime::new((it + PARTS as u64) * self.part_ms()));
-                leaves.map(|it| it.plus_ms(REPORT_MS_MAX))
+                leaves.map(|it| it.plus_ms(WATERMARK_MS))
             }
             State::Numbers(_) => None,
         };
@@ -535,6 +535,10 @@ mod tests {
         Window { function, argument: Expression::Undefined, text: String::new(), length_ms }
     }
 
+    fn family() -> FamilyHash {
+        FamilyHash::of(&"pump".parse().unwrap())
+    }
+
     fn at(ms: u64) -> Moment<'static> {
         LogTime::new(ms).into()
     }
@@ -618,7 +622,7 @@ mod tests {
         let mut outages = Outages::default();
         outages.add(LogTime::new(1_050_000)..LogTime::new(1_060_000));
         let due = |lag_s| {
-            let moment = Moment { lag_s, outages: outages.of(FamilyHash::ANY), ..at(100_000) };
+            let moment = Moment { lag_s, outages: outages.of(family()), ..at(100_000) };
             window(Function::For, 60_000)
                 .due(&State::Held(Some(moment.time)), moment)
                 .map(LogTime::get)
@@ -629,12 +633,12 @@ mod tests {
     #[test]
     fn only_a_count_has_timers_and_doubts() {
         let mut outages = Outages::default();
-        outages.hold(FamilyHash::ANY, LogTime::new(100_000));
+        outages.hold(family(), LogTime::new(100_000));
         for (function, is_count) in [(Function::Count, true), (Function::Average, false)] {
             let window = window(function, 8_000);
             let after_hold = |ms| {
                 let mut state = window.begin(LogTime::new(0));
-                let moment = Moment { outages: outages.of(FamilyHash::ANY), ..at(ms) };
+                let moment = Moment { outages: outages.of(family()), ..at(ms) };
                 window.update(&mut state, moment, &Datum::Number(1.0));
                 state
             };

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use crate::broker::{BrokerWrite, Wakeup};
-use crate::device::{Authentication, Device};
-use crate::ids::{DeviceId, Etag, LogTime};
+use crate::device::Device;
+use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::Needs;
 use crate::operations::{Activity, DeviceChange, Mail, needs_gateway, spare_asset};
 use crate::query::index::Retagged;
@@ -51,7 +51,6 @@ pub fn apply_device(
     let tags_before = records.twin.as_ref().map(|twin| Arc::clone(&twin.tags));
     let mut subject = Subject::new(device, records, stream, at);
     let due_before = session_due(&subject);
-    let shared_before = shared_etag(&subject);
     let done = match admit(&subject, change).and_then(|()| change.apply(&mut subject)) {
         Ok(done) => done,
         Err(refusal) => return Applied::new(Err(refusal)),
@@ -66,9 +65,6 @@ pub fn apply_device(
     if is_activity(change.facts().activity, &subject.applied.effects) && subject.device().is_ok() {
         subject.device_mut().presence.active = Some(at);
     }
-    if shared_etag(&subject) != shared_before {
-        subject.tell([Effect::Wakeup(Wakeup::Publishers)]);
-    }
     if subject.stream.broker.is_some() {
         if let Some(tags) = &tags_before {
             subject.revoke_former_rights(tags);
@@ -82,12 +78,6 @@ pub fn apply_device(
         retagged: Retagged::between(tags_before.as_ref(), tags),
         ..applied
     }
-}
-
-/// The etag of the identity, if it belongs to an MQTT user.
-fn shared_etag(subject: &Subject<'_>) -> Option<Etag> {
-    let device = subject.device().ok()?;
-    matches!(device.authentication, Authentication::Shared { .. }).then_some(device.etag)
 }
 
 /// Keeps other changes from hidden identities, and fences a child by the connection of its gateway.
@@ -254,16 +244,9 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_the_identity_of_a_user_wakes_the_publishers_and_new_tags_are_indexed() {
-        let wakes =
-            |applied: Applied| applied.effects.contains(&Effect::Wakeup(Wakeup::Publishers));
-        let mut shard = Shard::default();
-        let plain = shard.create("pump", DeviceSpec { tags: object("{site:north}"), ..spec() });
-        assert!(plain.retagged.is_some() && !wakes(plain));
-        let authentication = Authentication::Shared { user: "ann".to_owned() };
-        assert!(wakes(shard.create("fan", DeviceSpec { authentication, ..spec() })));
-        assert!(!wakes(shard.apply("fan", connect())));
-        assert!(wakes(shard.apply("fan", Delete::because(DeleteCause::Moved))));
+    fn new_tags_are_indexed() {
+        let spec = DeviceSpec { tags: object("{site:north}"), ..spec() };
+        assert!(Shard::default().create("pump", spec).retagged.is_some());
     }
 
     #[test]

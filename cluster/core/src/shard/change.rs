@@ -89,6 +89,6 @@ mod tests {
         let of_device = |change| Change::Device(DeviceId::smallest(), change);
         let telemetry = Telemetry { sender: Sender::Request(Etag::new(1)), messages: Vec::new() };
         assert!(!of_device(telemetry.into()).frees_room());
-        assert!(of_device(RunSessionTimer { logins_done: None }.into()).frees_room());
+        assert!(of_device(RunSessionTimer.into()).frees_room());
     }
 }

@@ -3,7 +3,10 @@
 //! While such timers exist, the leader commits a heartbeat every two seconds. So a longer pause in the log is an outage,
 //! whatever its cause. An outage never begins before the log's previous time, so it cannot undo a timer that has expired.
 //!
-//! A hold is an outage of one [family](FamilyHash), whose requests a node keeps waiting (decision 99).
+//! Timers on absence follow the shard's watermark (decision 99). It is [`WATERMARK_MS`] behind the log's time, and stands still
+//! during an outage.
+//!
+//! A hold is an outage of one asset, whose results are late through the hub's fault (decision 105).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,9 +32,9 @@ const OUTAGE_AGE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Each heartbeat with holds writes all of them. So beyond this many families, each has a shorter list.
 const FAMILIES_FEW: usize = 64;
 const HOLDS_OF_MANY_MAX: usize = 8;
-/// How long a request can wait at a node before its hold is in the log: two seconds for its turn, two in flight, one for the node's
-/// heartbeat and two for the shard's. The rest is for queues.
-pub(crate) const REPORT_MS_MAX: u64 = 10_000;
+/// How far the watermark is behind the log's time. A request can wait this long at a node before the log has an outage for it: two
+/// seconds for its turn, two in flight, one for the node's heartbeat and two for the shard's. The rest is for queues.
+pub(crate) const WATERMARK_MS: u64 = 10_000;
 /// Holds are kept for this long after their longest grace period, for rules that lag or replay.
 const HOLD_AGE_MS_MAX: u64 = 3_600_000;
 
@@ -74,7 +77,7 @@ pub struct Outages {
     /// Oldest first. An empty one is the failure of a node, whose devices have to reconnect.
     #[n(1)]
     pub periods: Vec<Outage>,
-    /// Since when devices cannot connect or are held back, although the log continues.
+    /// Since when devices cannot connect or a node lags, although the log continues.
     #[n(2)]
     pub locked_out: Option<LogTime>,
     /// The periods whose messages were given up with a lost file, by their starts.
@@ -86,7 +89,7 @@ pub struct Outages {
 
 /// The holds of each family, oldest first. The last one may end in the future.
 ///
-/// An overload can name every device of a shard. Copies share their memory, so that apply compares them in constant time.
+/// Every asset of a shard can have one. Copies share their memory, so that apply compares them in constant time.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Holds(Arc<BTreeMap<FamilyHash, Vec<Outage>>>);
 
@@ -132,16 +135,12 @@ impl DeviceOutages<'_> {
         Self { shard: Outages::none(), holds: &[] }
     }
 
-    /// Like [`Outages::deadline`]. While any family is held back, this one may have just begun to wait, so it allows for the report.
+    /// Like [`Outages::deadline`], with the holds.
     pub fn deadline(self, since: LogTime, length_ms: u64) -> LogTime {
-        let due = self.shard.deadline(since, length_ms);
-        let Some(families) = &self.shard.holds else { return due };
-        let is_held = |hold: &Outage| hold.start < due && due <= hold.end;
-        let awaits_report = length_ms > 0 && families.of(FamilyHash::ANY).iter().any(is_held);
-        self.postpone(since, length_ms, due, if awaits_report { REPORT_MS_MAX } else { 0 }, None)
+        self.deadline_as_of(since, length_ms, None)
     }
 
-    /// When a device counts as silent. Nothing announces an overload, so this always allows for the report of a hold.
+    /// When a device counts as silent: the watermark has passed the end of its timer.
     pub fn silence_deadline(self, since: LogTime, length_ms: u64) -> LogTime {
         self.silence_deadline_as_of(since, length_ms, None)
     }
@@ -153,25 +152,16 @@ impl DeviceOutages<'_> {
         length_ms: u64,
         known_at: Option<LogTime>,
     ) -> LogTime {
-        let length_ms = length_ms + REPORT_MS_MAX;
-        let due = self.shard.deadline_as_of(since, length_ms, known_at);
-        self.postpone(since, length_ms, due, 0, known_at)
+        self.deadline_as_of(since, length_ms + WATERMARK_MS, known_at)
     }
 
     /// A hold postpones only a timer that would expire in it or in its grace period. So forgetting an old hold moves no running timer.
-    fn postpone(
-        self,
-        since: LogTime,
-        length_ms: u64,
-        due: LogTime,
-        report_ms: u64,
-        known_at: Option<LogTime>,
-    ) -> LogTime {
-        if report_ms == 0 && self.holds.is_empty() {
+    fn deadline_as_of(self, since: LogTime, length_ms: u64, known_at: Option<LogTime>) -> LogTime {
+        let (mut due, mut graces) = (self.shard.deadline_as_of(since, length_ms, known_at), 0);
+        if self.holds.is_empty() {
             return due;
         }
         let later = self.shard.after(due);
-        let (mut due, mut graces) = (due.plus_ms(report_ms), 0);
         loop {
             let holds = self.holds.iter().filter_map(|it| it.as_of(known_at, PAUSE_MS_MAX));
             let end = holds
@@ -184,9 +174,13 @@ impl DeviceOutages<'_> {
         }
     }
 
-    /// The start of the hold in which the device was at a time.
+    /// The start of the outage or the hold in which a message was stored. It may have waited since then.
+    ///
+    /// An outage in progress ends at the log's time, so its end counts too. A merged one does not count: it is mostly ordinary time.
     pub(crate) fn held_since(self, at: LogTime) -> Option<LogTime> {
-        self.holds.iter().find(|hold| hold.start < at && at < hold.end).map(|hold| hold.start)
+        let outage = self.shard.after(at.minus_ms(1)).first().filter(|it| it.heard_ms == 0);
+        let hold = self.holds.iter().find(|hold| at < hold.end);
+        outage.into_iter().chain(hold).map(|it| it.start).filter(|start| *start < at).min()
     }
 
     /// Until when a count over a window of this length may be too low. `None`: at this time, it is reliable.
@@ -213,9 +207,7 @@ impl Outages {
     pub(crate) fn hold(&mut self, family: FamilyHash, at: LogTime) {
         let all = Arc::make_mut(&mut self.holds.get_or_insert_default().0);
         let count_max = if all.len() > FAMILIES_FEW { HOLDS_OF_MANY_MAX } else { OUTAGES_MAX };
-        for (key, count_max) in [(family, count_max), (FamilyHash::ANY, OUTAGES_MAX)] {
-            append(all.entry(key).or_default(), at..at.plus_ms(PAUSE_MS_MAX), count_max);
-        }
+        append(all.entry(family).or_default(), at..at.plus_ms(PAUSE_MS_MAX), count_max);
     }
 
     pub(crate) fn forget_old_holds(&mut self, now: LogTime) {
@@ -253,11 +245,7 @@ impl Outages {
 
     /// The same for an escalation. A lockout may last until a person acts, so it must not keep alarms from people.
     pub fn escalation_deadline(&self, since: LogTime, length_ms: u64) -> LogTime {
-        if self.locked_out.is_some() {
-            since.plus_ms(length_ms)
-        } else {
-            self.deadline(since, length_ms)
-        }
+        self.deadline_as_of(since, length_ms, self.locked_out)
     }
 
     /// Exchanges the parts that seldom change, which are stored apart.
@@ -433,13 +421,16 @@ mod tests {
     }
 
     #[test]
-    fn during_a_hold_the_timers_of_others_wait_for_a_report() {
-        let [greedy, quiet] = ["greedy", "quiet"].map(|id| FamilyHash::of(&id.parse().unwrap()));
+    fn a_message_may_have_waited_since_the_start_of_its_outage_unless_that_is_merged() {
         let mut outages = Outages::default();
-        outages.hold(greedy, time(158));
-        assert_eq!(outages.of(quiet).deadline(time(100), 60_000), time(170));
-        outages.hold(quiet, time(164));
-        assert_eq!(outages.of(quiet).deadline(time(100), 60_000), time(229));
+        outages.add(time(100)..time(100));
+        outages.add(time(150)..time(160));
+        let since = |all: &Outages, at| all.of(family("pump")).held_since(time(at));
+        let found = [100, 150, 151, 160, 161].map(|at| since(&outages, at));
+        assert_eq!(found, [None, None, Some(time(150)), Some(time(150)), None]);
+        outages.add(time(170)..time(180));
+        shorten(&mut outages.periods, 2);
+        assert_eq!([120, 175].map(|at| since(&outages, at)), [None, Some(time(170))]);
     }
 
     #[test]
@@ -466,6 +457,9 @@ mod tests {
         }
         assert_eq!(outages.deadline(time(0), 60_000), time(260));
         assert_eq!(outages.escalation_deadline(time(20), 60_000), time(80));
+        outages.locked_out = Some(time(100));
+        let due = outages.escalation_deadline(time(0), 60_000);
+        assert_eq!(due, time(160), "the outage before the lockout still counts");
     }
 
     #[test]
@@ -515,14 +509,14 @@ mod tests {
         };
         let once = held(&[150]);
         let of = |id| [49, 50, 51, 55, 56].map(|length_s| due(&once, id, 100, length_s));
-        assert_eq!(of("quiet"), [149, 150, 161, 165, 156]);
+        assert_eq!(of("quiet"), [149, 150, 151, 155, 156]);
         assert_eq!(of("pump"), [149, 150, 206, 210, 211]);
-        assert_eq!(due(&once, "quiet", 152, 0), 152, "a timer without a length does not wait");
+        assert_eq!(due(&once, "pump", 152, 0), 152, "a timer without a length does not wait");
         assert_eq!(due(&held(&[150, 210, 270, 330, 390]), "pump", 100, 60), 335);
     }
 
     #[test]
-    fn silence_allows_for_a_report_and_for_what_was_known_of_a_hold() {
+    fn silence_follows_the_watermark_and_allows_for_what_was_known_of_a_hold() {
         let outages = held(&[150, 155]);
         assert_eq!(outages.of(family("quiet")).silence_deadline(time(100), 50_000), time(160));
         let pump = outages.of(family("pump"));
@@ -549,8 +543,8 @@ mod tests {
     }
 
     #[test]
-    fn the_lists_of_holds_get_shorter_with_the_64th_family() {
-        for (families, kept) in [(1, 32), (63, 32), (64, 8)] {
+    fn the_lists_of_holds_get_shorter_with_the_65th_family() {
+        for (families, kept) in [(1, 32), (64, 32), (65, 8)] {
             let mut outages = held(&[0]);
             for number in 1..families {
                 outages.hold(family(&format!("fan-{number}")), time(0));

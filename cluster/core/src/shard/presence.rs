@@ -47,9 +47,6 @@ pub struct Presence {
     /// When the hub lost the live connection through no fault of the device.
     #[n(9)]
     pub interrupted: Option<LogTime>,
-    /// The accounts of the back ends whose topics have given it telemetry, oldest first. Their holds excuse its silence (P12).
-    #[n(10)]
-    pub publishers: Option<Vec<String>>,
     /// The topics of the types with which it has logged in to the broker, or which have named it. They outlast those types.
     #[n(11)]
     pub topics: Option<OwnTopics>,

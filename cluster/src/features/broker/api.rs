@@ -21,9 +21,8 @@ use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::holds::InRelay;
 use super::reads::{
     AwaitParcel, CheckQuota, CountRetained, FindRetainers, GetHint, ListChildren, ListClients,
     ReadEntries, ReadRetained, RetainedPage,
@@ -33,7 +32,6 @@ use crate::hub::cluster::{Cluster, PageStart};
 use crate::hub::repeats::Attempts;
 use crate::hub::session::Session;
 use crate::reads::claims::{Claimed, LoginClaim};
-use crate::sessions::flow_control::UNHEARD_WAIT;
 use crate::sessions::rate_limit::{RateLimit, check_rate};
 use crate::shard::serve::serving;
 use crate::wire::publication::isolate;
@@ -322,7 +320,6 @@ impl Cluster {
         let children =
             if children.is_empty() { None } else { Some(self.child_parts(shard, children).await?) };
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
-        let devices: Vec<_> = named.iter().flatten().map(|part| part.device.clone()).collect();
         let failed_saves = None;
         let mut publish =
             Publish { sender, shards, posts, reported, entries, children, named, failed_saves };
@@ -340,20 +337,17 @@ impl Cluster {
         };
         let published = match answer {
             Err(Error::Refused(Refusal::OutboxFull { home })) => {
-                self.note_unheard(device);
+                self.note_lag(device);
                 return Err(Error::Busy { what: format!("the outbox for shard {home}") });
             }
             published => published?,
         };
         if !published.parcels.is_empty() {
-            let mut in_relay =
-                InRelay { cluster: self, from: shard, parcels: &published.parcels, devices };
             let parcels = published.parcels.clone();
             let waits = parcels.into_iter().map(|(home, last)| self.arrival(shard, home, last));
             let waits: Vec<_> = waits.collect();
-            let waits = self.wait_for_homes(device, Box::pin(try_join_all(waits)));
+            let waits = self.noting_lag(device, try_join_all(waits).boxed());
             timeout_at(self.deadline(), waits).await.map_err(|_| Error::Timeout)??;
-            in_relay.devices.clear();
         }
         Ok(published)
     }
@@ -428,7 +422,7 @@ impl Cluster {
         });
         let checks: Vec<_> = checks.collect();
         if !checks.is_empty() {
-            self.wait_for_homes(device, Box::pin(try_join_all(checks))).await?;
+            self.noting_lag(device, try_join_all(checks).boxed()).await?;
         }
         // The message of a back end may be a command, so it never waits.
         let done = if device.is_client() || publish.posts.is_empty() {
@@ -439,24 +433,6 @@ impl Cluster {
             self.commit_messages(shard, device, session, None, publish.into(), guards).await
         };
         Published::from_done(done?).ok_or_else(|| unexpected(shard))
-    }
-
-    /// A slow or unavailable home holds back the sender, whose own shard keeps running its timers (P12).
-    async fn wait_for_homes(
-        &self,
-        sender: &DeviceId,
-        mut answers: BoxFuture<'_, Result<Vec<()>, Error>>,
-    ) -> Result<(), Error> {
-        loop {
-            if let Ok(answer) = timeout(UNHEARD_WAIT, &mut answers).await {
-                if answer.as_ref().is_err_and(Error::is_retryable) {
-                    self.note_unheard(sender);
-                }
-                return answer.map(drop);
-            }
-            // The shard must learn of the wait before it ends, because a timer may expire meanwhile.
-            self.note_unheard(sender);
-        }
     }
 
     /// Waits until a home has committed a parcel. The parcel will arrive in any case, so no error may say that nothing changed.
@@ -592,11 +568,10 @@ impl Cluster {
         self.read(self.shard_of_hint(hash)?, GetHint { hash }).await
     }
 
-    /// The same for a login. A long wait excuses that device's silence (P12), or that of all devices if no replica names it.
+    /// The same for a client that is not authenticated yet.
     pub(crate) async fn claimed_hint(&self, hash: [u8; 32]) -> Result<Option<DeviceId>, Error> {
         let (shard, claim) = (self.shard_of_hint(hash)?, LoginClaim::Token(hash.into()));
-        let fits = |_: &Device| true;
-        let claimed = self.look_up_login(shard, claim, &fits).await?;
+        let claimed = self.look_up_claim(shard, claim).await?;
         Ok(if let Claimed::Hinted(device) = claimed { Some(device) } else { None })
     }
 

@@ -2,7 +2,6 @@
 
 mod api;
 mod erasure;
-mod holds;
 mod logins;
 mod open_requests;
 pub(crate) mod reads;
@@ -14,11 +13,9 @@ pub use open_requests::{Attempt, OpenRequests};
 pub use reads::{RetainedMessage, RetainedPage};
 pub use subscriptions::StreamFollower;
 
-use crate::critical_tasks::Task::Endless;
 use crate::hub::cluster::Cluster;
 
 pub(super) fn start(cluster: &Cluster) {
     cluster.supervise(tasks::RunBroker);
     cluster.supervise(logins::RevokeLogins::default());
-    cluster.spawn(Endless("broker holds"), holds::continue_holds(cluster.detached()));
 }

@@ -60,8 +60,6 @@ impl LeaderTask for RunBroker {
         match key {
             Wakeup::Relay => relay_all(cluster, leader, woken).boxed(),
             Wakeup::Timers => run_timers(cluster, leader, woken).boxed(),
-            // The task of the heartbeats watches it.
-            Wakeup::Publishers => async {}.boxed(),
         }
     }
 }
@@ -184,7 +182,7 @@ async fn run_timers(cluster: Cluster, leader: ShardLeader, mut woken: watch::Rec
     }
 }
 
-/// The will of a revoked login is dropped before its timer runs. A short timer first waits for the logins that may cancel it (P12).
+/// The will of a revoked login is dropped before its timer runs.
 async fn run_due(cluster: &Cluster, leader: &ShardLeader, timers: Vec<Timer>) -> Result<(), Error> {
     let sessions = leader.read(|store, shard| {
         let found = timers.iter().filter_map(|timer| match timer {
@@ -193,14 +191,8 @@ async fn run_due(cluster: &Cluster, leader: &ShardLeader, timers: Vec<Timer>) ->
         });
         found.collect::<Result<Vec<_>, _>>()
     })?;
-    let now = leader.shared.clock.now();
-    let awaits_logins = sessions.iter().any(|it| {
-        let absent = it.presence.session.zip(it.presence.ended());
-        absent.is_some_and(|(session, ended)| session.awaits_logins(ended, now))
-    });
-    let logins_done = if awaits_logins { cluster.await_logins().await } else { None };
     logins::revoke(cluster, leader, sessions).await?;
-    leader.commit(RunTimers { timers, logins_done }).await
+    leader.commit(RunTimers { timers }).await
 }
 
 fn readable<T>(leader: &ShardLeader, found: Result<T, storage::Error>) -> Option<T> {

@@ -11,6 +11,7 @@ use time::OffsetDateTime;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::ClusterStatus;
 use crate::shard::summary::{Lockouts, ServedCertificates};
+use crate::wire::delivery::Lag;
 use crate::wire::request::Validity;
 
 const CERTIFICATE_EXPIRING: Check = Check {
@@ -47,7 +48,11 @@ impl Cluster {
 
     /// Says whether devices refuse an expired certificate of this node. While they do, all shards have an outage.
     pub fn report_lockout(&self, is_locked_out: bool) {
-        self.shared.state::<Lockouts>().note(self.shared.config.node, is_locked_out, None, None);
+        self.shared.state::<Lockouts>().note(
+            self.shared.config.node,
+            is_locked_out,
+            Lag::default(),
+        );
     }
 }
 

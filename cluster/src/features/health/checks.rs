@@ -20,7 +20,7 @@ const NODE_BEHIND: Check = Check {
 const NODE_OVERLOADED: Check = Check {
     name: "node-overloaded",
     severity: Severity::High,
-    advice: "Limit the busiest senders, or add capacity. Alarms on silence are postponed for devices that have to wait, or for their shard if they are many.",
+    advice: "Limit the busiest senders, or add capacity. Rules find no silent device in a shard whose requests have to wait.",
 };
 const REPLICA_STOPPED: Check = Check {
     name: "replica-stopped",
@@ -99,8 +99,7 @@ fn reported(node: &NodeSummary) -> Vec<(Check, Option<String>)> {
     vec![
         (
             NODE_OVERLOADED,
-            node.is_overloaded
-                .then(|| "is overloaded, so alarms on silence may be postponed".to_owned()),
+            node.is_overloaded.then(|| "is overloaded, so alarms on silence are late".to_owned()),
         ),
         (DATA_DAMAGED, of_table.or(of_file)),
         (REPLICA_STOPPED, stopped.map(|it| format!("has stopped its replica of {it}"))),

@@ -99,7 +99,7 @@ async fn discard_retained(leader: &ShardLeader) -> Result<(), Error> {
         after = Some(last.clone());
         page.retain(|(_, it)| is_discarded(&stream, it));
         let timers = page.into_iter().map(|(topic, _)| Timer::Retained(topic)).collect();
-        leader.commit(RunTimers { timers, logins_done: None }).await?;
+        leader.commit(RunTimers { timers }).await?;
     }
 }
 

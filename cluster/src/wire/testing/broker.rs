@@ -164,7 +164,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
         any::<(u64, bool, Option<u32>)>().prop_map(|(epoch, publish_will, expiry_s)| {
             Leave { epoch: SessionEpoch::new(epoch), publish_will, expiry_s }.into()
         }),
-        time().prop_map(|logins_done| DeviceChange::from(RunSessionTimer { logins_done })),
+        Just(DeviceChange::from(RunSessionTimer)),
         any::<u64>().prop_map(|epoch| DeviceChange::from(Interrupt {
             epoch: SessionEpoch::new(epoch),
             survived: Some(LogTime::new(epoch))
@@ -209,7 +209,7 @@ pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
                 ..EraseItems::new(CutCount::new(seed), &key, Source::Telemetry)
             }))
         }),
-        (timers, time()).prop_map(|(timers, logins_done)| RunTimers { timers, logins_done }.into()),
+        timers.prop_map(|timers| RunTimers { timers }.into()),
         (any::<[u8; 32]>(), option::of(device_id())).prop_map(|(hash, device)| PutHint {
             hash,
             device

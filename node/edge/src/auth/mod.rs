@@ -27,7 +27,6 @@ use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::{Cluster, Error, admission};
 use drover_core::change::{Message, Refusal};
 use drover_core::delivery::Delivery;
-use drover_core::device::Device;
 use drover_core::ids::DeviceId;
 use drover_types::{Catalogs, Decoders};
 use metrics::{Counter, counter};
@@ -275,16 +274,12 @@ impl Authenticator {
     ) -> Result<T, Failure> {
         let Self { cluster, host_names, .. } = self;
         let certificates = peer.certificates.as_deref().unwrap_or_default();
-        let check = |identity: Option<&Device>| {
-            let trust = cluster.trust();
-            let registry = Registry { identity, trust: &trust, host_names };
-            verify(device, registry, Presented { token, certificates }, cluster.now_s())
-        };
-        let fits = |identity: &Device| check(Some(identity)).is_ok();
-        let identity =
-            cluster.claimed_credentials(device, &fits).await.map_err(Failure::Unchecked)?;
+        let identity = cluster.claimed_credentials(device).await.map_err(Failure::Unchecked)?;
+        let trust = cluster.trust();
+        let registry = Registry { identity: identity.as_ref(), trust: &trust, host_names };
+        let checked = verify(device, registry, Presented { token, certificates }, cluster.now_s());
         let failure = if identity.is_some() { Failure::Denied } else { Failure::Stranger };
-        let proof = check(identity.as_ref()).map_err(failure)?;
+        let proof = checked.map_err(failure)?;
         // From here on, an unauthenticated connection cannot evict this one.
         peer.permit.prove(&admission::Holder::device(device)).map_err(Failure::NoPermit)?;
         Ok(proof)

@@ -8,7 +8,6 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use drover_cluster::admission::Holder;
-use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_edge::logins::{self, Login};
 use drover_edge::peer::Peer;
@@ -84,15 +83,13 @@ async fn admit(server: &Server, uri: &Uri, headers: &HeaderMap) -> Result<Blob, 
     let query = uri.query().unwrap_or_default();
     let secret = item(query, "sig").ok_or(files::Error::Ended)?;
     let escaped = uri.path().splitn(3, '/').nth(2).unwrap_or_default();
-    let is_open = |upload| move |it: &Device| it.uploads.has(upload, server.cluster.now());
     for path in spellings(escaped) {
         if let Some((device, name)) = path.split_once('/')
             && let Ok(device) = device.parse::<DeviceId>()
             && let Some(ticket) = Ticket::of(&secret, name.to_owned())
             && let upload = ticket.upload()
-            && let fits = is_open(upload)
-            && let Some(found) = server.cluster.claimed_credentials(&device, &fits).await?
-            && fits(&found)
+            && let Some(found) = server.cluster.claimed_credentials(&device).await?
+            && found.uploads.has(upload, server.cluster.now())
             && ticket.is_granted(&server.cluster.trust())
         {
             return Ok(Blob {

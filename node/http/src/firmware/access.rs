@@ -92,8 +92,7 @@ impl Server {
     /// `None` also if the device is unknown or disabled.
     async fn open_offer(&self, device: &DeviceId) -> Result<Option<Offer>, Refusal> {
         counter!(DOWNLOAD_CHECKS).increment(1);
-        // Any client can ask, and a download is no sign of life. So a wait here is no outage.
-        let identity = self.cluster.credentials_for_stranger(device).await?;
+        let identity = self.cluster.claimed_credentials(device).await?;
         if identity.is_none_or(|identity| identity.status != Status::Enabled) {
             return Ok(None);
         }

@@ -39,7 +39,7 @@ where
 }
 
 /// Refuses a message as busy if it waits too long for its codec. It is then neither stored nor acknowledged.
-/// Also reports a sender that is held back, so that rules do not take it or its siblings for silent (P12).
+/// Also reports long waits as lag, so that rules do not take the sender for silent (P12).
 pub(super) async fn in_time<F: Future>(
     cluster: &Cluster,
     decoders: &Decoders,
@@ -52,7 +52,7 @@ pub(super) async fn in_time<F: Future>(
         let result = timeout(REPORT_INTERVAL, decoding.as_mut()).await;
         let wait = began.elapsed();
         if decoders.runner.count_wait(sender, wait) {
-            cluster.note_held_back(sender);
+            cluster.note_lag(sender);
         }
         if let Ok(output) = result {
             return Ok(output);

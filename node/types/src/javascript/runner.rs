@@ -27,7 +27,7 @@ const QUICK: Duration = Duration::from_millis(10);
 const COST_MAX: Duration = Duration::from_millis(2 * CPU_MS_MAX);
 /// The pause after a decoder has failed to start.
 const START_RETRY: Duration = Duration::from_secs(5);
-/// A sender is held back after two seconds of waiting, or if it keeps waiting for over half of its time.
+/// A sender's waits count as lag after two seconds of waiting, or if it keeps waiting for over half of its time.
 const WAIT_MS: Rate = Rate { per_second: 500.0, burst: 1_000.0 };
 
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Default for Runner {
 }
 
 impl Runner {
-    /// Counts a wait, and returns whether its sender is held back. A gateway's messages queue behind each other, so short waits add up.
+    /// Counts a wait, and returns whether it counts as lag. A gateway's messages queue behind each other, so short waits add up.
     pub(crate) fn count_wait(&self, device: &DeviceId, wait: Duration) -> bool {
         if wait <= QUICK {
             return false;

@@ -232,7 +232,7 @@ impl Operation for Disconnect {
         let at = subject.at;
         let former = subject.device_mut().presence.end(at);
         subject.append(self.will.as_slice());
-        subject.run_session_timer(None);
+        subject.run_session_timer();
         if let Some(epoch) = former {
             subject.notify(Event::Disconnected { epoch });
         }

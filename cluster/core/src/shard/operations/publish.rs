@@ -21,9 +21,6 @@ use crate::shard::packed_patch::PackedPatch;
 use crate::shard::payload::Message;
 use crate::subject::Subject;
 
-/// The back ends that a device remembers. Every change of the device reads the list.
-const PUBLISHERS_MAX: usize = 8;
-
 /// Commits posts, patches and entries together. A patch that the twin refuses, or that changes nothing, is skipped.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 #[cbor(context_bound = "Input")]
@@ -204,34 +201,19 @@ fn report_if_new(subject: &mut Subject<'_>, patch: &Object) {
 }
 
 /// A device that was disabled, replaced or given a credential of its own meanwhile gets nothing (P5).
-fn store_named(subject: &mut Subject<'_>, part: &NamedPart, account: &Account) {
+fn store_named(subject: &mut Subject<'_>, part: &NamedPart) {
     let is_accepted = subject.device().is_ok_and(|device| {
         device.generation == part.generation
             && device.status == Status::Enabled
             && matches!(device.authentication, Authentication::Shared { .. })
     });
     if is_accepted {
-        note_publisher(subject, account);
         subject.remember_topics(part.topics.as_ref());
         subject.append(&part.messages);
         for patch in &part.reported {
             report_if_new(subject, &patch.unpack());
         }
     }
-}
-
-/// Only a new publisher costs a write of the device's record.
-fn note_publisher(subject: &mut Subject<'_>, account: &Account) {
-    let known = subject.device().ok().and_then(|it| it.presence.publishers.as_ref());
-    if known.is_some_and(|names| names.contains(&account.name)) {
-        return;
-    }
-    let names = subject.device_mut().presence.publishers.get_or_insert_default();
-    if names.len() >= PUBLISHERS_MAX {
-        names.remove(0);
-    }
-    names.push(account.name.clone());
-    subject.tell([Effect::Wakeup(Wakeup::Publishers)]);
 }
 
 /// Appends publications at their home. It follows from other changes, and its key need not be a device.
@@ -249,7 +231,7 @@ impl Operation for Parcel {
             return Ok(());
         }
         if let Some(part) = &self.named {
-            store_named(subject, part, &self.account);
+            store_named(subject, part);
             return Ok(());
         }
         let admitted = self.posts.iter().filter(|post| subject.admits(post, &self.account.name));

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use super::{
     Connect, Connected, Create, DeviceChange, Disconnect, EndConnection, Facts, Mail, Operation,
 };
-use crate::broker::{Absence, BrokerWrite, Login, SessionState, Terms, isolation};
+use crate::broker::{BrokerWrite, Login, SessionState, Terms, isolation, session_deadline};
 use crate::definitions::DeviceType;
 use crate::device::{Authentication, Device, DeviceSpec, Sender, Status};
 use crate::document::Object;
@@ -57,10 +57,9 @@ impl Operation for Box<Join> {
         }
         let had_will = subject.session().is_some_and(|former| former.will_delay_s.is_some());
         connect.end_interrupted(subject);
-        // This login may have waited, so the timers have their whole allowance.
-        let session_present = !connect.clean_session && !is_foreign && !subject.has_expired(None);
+        let session_present = !connect.clean_session && !is_foreign && !subject.has_expired();
         if session_present {
-            subject.publish_will_if_due(None);
+            subject.publish_will_if_due();
         } else {
             subject.end_broker_session();
         }
@@ -132,7 +131,7 @@ impl Operation for RevokeLogin {
         if let Some(session) = presence.session.as_mut().filter(|_| self.is_deleted) {
             session.expiry_s = 0;
         }
-        subject.run_session_timer(None);
+        subject.run_session_timer();
         Ok(())
     }
 }
@@ -240,11 +239,7 @@ impl Operation for Leave {
 
 /// Publishes the will and ends the session, as far as the log's time says that they are due.
 #[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
-pub struct RunSessionTimer {
-    /// No login that had arrived by this time is still waiting.
-    #[n(0)]
-    pub logins_done: Option<LogTime>,
-}
+pub struct RunSessionTimer;
 
 impl Operation for RunSessionTimer {
     type Answer = ();
@@ -255,7 +250,7 @@ impl Operation for RunSessionTimer {
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         if subject.device()?.presence.live().is_none() {
-            subject.run_session_timer(self.logins_done);
+            subject.run_session_timer();
         }
         Ok(())
     }
@@ -299,10 +294,10 @@ impl Subject<'_> {
     }
 
     /// Does what is due for a session without a connection.
-    pub(super) fn run_session_timer(&mut self, logins_done: Option<LogTime>) {
-        if !self.has_expired(logins_done) {
-            self.publish_will_if_due(logins_done);
-            return self.postpone_session_timer(logins_done);
+    pub(super) fn run_session_timer(&mut self) {
+        if !self.has_expired() {
+            self.publish_will_if_due();
+            return self.postpone_session_timer();
         }
         self.end_broker_session();
         if self.id.is_client() {
@@ -312,9 +307,9 @@ impl Subject<'_> {
         }
     }
 
-    fn postpone_session_timer(&mut self, logins_done: Option<LogTime>) {
+    fn postpone_session_timer(&mut self) {
         let Some(session) = self.session() else { return };
-        let postponed = Some(self.absence(logins_done).next_run(session.timer_s()));
+        let postponed = Some(self.session_deadline(session.timer_s()));
         if self.device().is_ok_and(|device| device.presence.session_due() < postponed) {
             self.device_mut().presence.session = Some(SessionState { postponed, ..session });
         }
@@ -333,20 +328,20 @@ impl Subject<'_> {
         self.device().ok()?.presence.session
     }
 
-    /// A live connection is about to end.
-    fn absence(&self, logins_done: Option<LogTime>) -> Absence<'_> {
+    /// When a timer of the session expires. A live connection is about to end.
+    fn session_deadline(&self, seconds: u32) -> LogTime {
         let ended = self.device().ok().and_then(|device| device.presence.ended());
         let outages = self.stream.outages().of(FamilyHash::of(self.id));
-        Absence { since: ended.unwrap_or(self.at), now: self.at, outages, logins_done }
+        session_deadline(ended.unwrap_or(self.at), seconds, outages)
     }
 
-    fn has_expired(&self, logins_done: Option<LogTime>) -> bool {
-        self.session().is_none_or(|session| self.absence(logins_done).has_lasted(session.expiry_s))
+    fn has_expired(&self) -> bool {
+        self.session().is_none_or(|session| self.session_deadline(session.expiry_s) <= self.at)
     }
 
-    fn publish_will_if_due(&mut self, logins_done: Option<LogTime>) {
+    fn publish_will_if_due(&mut self) {
         let with_will = self.session().filter(|session| session.will_delay_s.is_some());
-        if with_will.is_some_and(|it| self.absence(logins_done).has_lasted(it.timer_s())) {
+        if with_will.is_some_and(|it| self.session_deadline(it.timer_s()) <= self.at) {
             self.publish_posts_of_will();
             self.write_broker(BrokerWrite::Will(Vec::new()));
         }

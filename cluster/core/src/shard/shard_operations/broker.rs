@@ -82,9 +82,6 @@ impl ShardOperation for TrimOutboxes {
 pub struct RunTimers {
     #[n(0)]
     pub timers: Vec<Timer>,
-    /// No login that had arrived by this time is still waiting. `None`: the leader does not know.
-    #[n(1)]
-    pub logins_done: Option<LogTime>,
 }
 
 impl ShardOperation for RunTimers {
@@ -102,7 +99,7 @@ impl ShardOperation for RunTimers {
         for timer in &self.timers {
             match timer {
                 Timer::Session(id) => {
-                    transaction.follow(id, RunSessionTimer { logins_done: self.logins_done });
+                    transaction.follow(id, RunSessionTimer);
                 }
                 Timer::Receipts(id) => {
                     transaction.writes.push(ShardWrite::ExpireReceipts(id, transaction.at));

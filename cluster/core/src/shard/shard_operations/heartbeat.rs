@@ -18,10 +18,10 @@ pub enum Heartbeat {
     /// No timer needs further ones.
     #[n(2)]
     Last,
-    /// Devices refuse the hub's certificate, or a node cannot name the logins that it holds back. The outage lasts until the next heartbeat of another kind.
+    /// Devices refuse the hub's certificate, or a node lags or delays logins. The outage lasts until the next heartbeat of another kind.
     #[n(3)]
     LockedOut,
-    /// Nodes hold back only these devices.
+    /// The results of these assets are overdue.
     #[n(4)]
     Holding(#[n(0)] Vec<FamilyHash>),
 }

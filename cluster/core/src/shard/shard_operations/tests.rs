@@ -85,7 +85,7 @@ fn removals_pass_a_full_disk_and_those_of_messages_wait_for_the_stored_chunks() 
         Gap::before(before, before, ReaderKind::Rules.named("")).into(),
         ForgetJobs { before: NOW }.into(),
         TrimOutboxes { through: [].into() }.into(),
-        RunTimers { timers: Vec::new(), logins_done: None }.into(),
+        RunTimers { timers: Vec::new() }.into(),
         AppendAudit { records: Vec::new() }.into(),
         TrimAudit::default().into(),
         advance(Stage::Held).into(),
@@ -272,11 +272,11 @@ fn a_restore_shares_the_ids_of_actions_among_the_shards_and_never_returns_to_an_
 
 #[test]
 fn timers_hints_shares_and_audit_records_are_passed_to_the_shell() {
-    let (stream, device, logins_done) = (&mut stream(), id("a"), Some(NOW));
+    let (stream, device) = (&mut stream(), id("a"));
     let timers =
         vec![Timer::Session(id("a")), Timer::Receipts(id("a")), Timer::Retained("t".to_owned())];
-    let run = RunTimers { timers, logins_done };
-    assert_eq!(follows(stream, &run), [(id("a"), RunSessionTimer { logins_done }.into())]);
+    let run = RunTimers { timers };
+    assert_eq!(follows(stream, &run), [(id("a"), RunSessionTimer.into())]);
     assert_eq!(
         writes(stream, &run),
         [ShardWrite::ExpireReceipts(&device, NOW), ShardWrite::ExpireRetained("t", NOW)]

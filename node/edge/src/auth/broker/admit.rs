@@ -73,7 +73,6 @@ impl Authenticator {
         let Hello { user, password, client_id, .. } = hello;
         let will_topic = hello.will.as_ref().map(|will| will.topic.as_str());
         let login = Login { user: user.unwrap_or_default(), password, client_id, will_topic };
-        let pending = self.cluster.begin_login();
         let mut attempts = 1;
         loop {
             match self.try_to_admit(peer, login, &hello).await {
@@ -90,8 +89,6 @@ impl Authenticator {
                     attempts += 1;
                 }
                 Err((name, failure)) => {
-                    // No will has to wait for a delayed refusal.
-                    drop(pending);
                     return Err(self.refuse_login(peer, login, name, failure).await);
                 }
             }
@@ -106,7 +103,7 @@ impl Authenticator {
         password: &[u8],
     ) -> Result<(ProvenDevice, Arc<Type>, Rights), OpenError> {
         let login = Login { user, password, ..Login::default() };
-        let (name, admitted) = match self.claimed_device(peer, login).await {
+        let (name, admitted) = match self.claimed_device(login).await {
             Ok(claimant) => (claimant.known_name(), self.requester(peer, login, &claimant).await),
             Err(error) => (None, Err(Failure::Unchecked(error))),
         };
@@ -245,7 +242,7 @@ impl Authenticator {
 
     /// Room for a persistent session. `None`: it is stored already.
     async fn place_for_session(&self, user: &str, id: &DeviceId) -> Result<Option<Place>, Error> {
-        let known = self.cluster.excusing(id, self.cluster.credentials(id).boxed()).await?;
+        let known = self.cluster.credentials(id).await?;
         let known = known.and_then(|it| it.presence.session);
         if known.is_some_and(|session| session.expiry_s > 0) {
             return Ok(None);
@@ -303,7 +300,6 @@ impl Authenticator {
             deliveries: sender,
         };
         let opening = self.cluster.open_session(request).boxed();
-        let opening = self.cluster.excusing(rights.sender(), opening);
         let session = hello.given_up.run_until_cancelled(opening).await.ok_or(Failure::GivenUp)?;
         Ok((session.map_err(Failure::Refused)?, deliveries))
     }

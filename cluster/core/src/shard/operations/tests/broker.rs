@@ -2,10 +2,9 @@
 
 use super::*;
 use crate::broker::{
-    BrokerRecords, BrokerWrite, Claim, NamedPart, OwnTopics, Receipts, Retain, Retained, Terms,
-    Ticket,
+    BrokerRecords, BrokerWrite, Claim, OwnTopics, Receipts, Retain, Retained, Terms, Ticket,
 };
-use crate::device::{Authentication, Channel, Qos};
+use crate::device::{Channel, Qos};
 use crate::ids::{CommandSequence, NodeId, ShardId};
 use crate::mailbox::{Ending, Remark};
 
@@ -82,27 +81,6 @@ fn a_checkpoint_is_refused_after_a_later_one() {
         assert_eq!(refusal, (!is_accepted).then_some(Refusal::RequestRepeated));
         assert_eq!(shard.device("a").presence.session.and_then(|it| it.failed_saves), known);
     }
-}
-
-#[test]
-fn a_device_remembers_its_last_eight_publishers() {
-    let mut shard = Shard::with(&["a"]);
-    shard.device("a").authentication = Authentication::Shared { user: "ann".to_owned() };
-    for name in "1 2 3 4 5 6 7 8 9 9".split(' ') {
-        let (device, messages, reported) = (id("a"), Vec::new(), Vec::new());
-        let part = NamedPart {
-            device,
-            generation: GENERATION,
-            messages,
-            reported,
-            topics: None,
-            guard: None,
-        };
-        let account = Account { name: name.to_owned(), is_large: true };
-        shard.accept("a", Parcel { account, named: Some(Box::new(part)), ..parcel("a") });
-    }
-    let publishers = shard.device("a").presence.publishers.as_ref();
-    assert_eq!(publishers.map(|all| all.concat()).as_deref(), Some("23456789"));
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn changes_of_a_connection_are_fenced_and_its_end_passes_a_full_disk_unless_it_b
     check(Interrupt { epoch, survived: None }, "frees");
     check(EndConnection, "waiting-mail frees");
     check(RevokeLogin { login, is_deleted: false }, "waiting-mail frees");
-    check(RunSessionTimer { logins_done: None }, "will frees");
+    check(RunSessionTimer, "will frees");
 }
 
 #[test]
