@@ -63,7 +63,7 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
     let crowd = Crowd::start(&fleet, count, NORMAL).await?;
     let mut bystanders = Paced::default();
     bystanders.add(&few, 0..BYSTANDERS, SECOND);
-    // The rule must find a reading of each device. With the time for the report of a hold, its timer runs for 30 seconds.
+    // The rule must find a reading of each device. With the watermark, its timer runs for 30 seconds.
     sleep(NORMAL + SECOND).await;
     let rule = json!({ "when": "missing(temperature, '20s')", "alarm": "medium" });
     nodes.admin().define("rule", RULE, &rule.to_string()).await?;

@@ -16,7 +16,7 @@ use crate::backup::restore;
 use crate::disk::fill_up;
 use crate::rules::alarms;
 
-/// True after 15 seconds, with the time for the report of a hold.
+/// True after 15 seconds, because the watermark is ten seconds behind.
 const WHEN: &str = "missing(n, '5s')";
 /// The fatal alert of a client (RFC 8446, section 6).
 const CERTIFICATE_EXPIRED: [u8; 7] = [21, 3, 3, 0, 2, 2, 45];

@@ -1,6 +1,6 @@
 //! Tests of rules across an outage of the hub (P12).
 //!
-//! With the ten seconds for the report of a hold, the timer of `missing(t, '50s')` runs for a minute.
+//! With the ten seconds of the watermark, the timer of `missing(t, '50s')` runs for a minute.
 
 use proptest::prelude::*;
 
@@ -151,9 +151,9 @@ fn a_hold_excuses_only_the_family_of_its_device() {
 fn a_message_that_waits_at_the_start_of_an_overload_raises_no_alarm() {
     let mut shard = Shard::new(r#"{"when":"missing(t, '50s')"}"#, "{}");
     shard.send(10, r#"{"t":1}"#);
-    // The next message reaches a node at the second 59. The first hold of the shard takes eight seconds.
+    // The next message reaches a node at the second 59. The report of the lag takes eight seconds.
     shard.pass(67);
-    shard.hold("truck", 67);
+    shard.add_outage(67, 90);
     shard.send(90, r#"{"t":1}"#);
     assert_eq!(shard.story(), "");
     shard.pass(600);
@@ -161,14 +161,14 @@ fn a_message_that_waits_at_the_start_of_an_overload_raises_no_alarm() {
 }
 
 #[test]
-fn no_window_concludes_from_silence_before_a_hold_can_be_in_the_log() {
+fn no_window_concludes_from_silence_before_lag_can_be_in_the_log() {
     for when in ["t > 8 for '80s'", "NOT changed(t, '80s')", "count(t, '80s') < 1"] {
         let [mut waiting, mut silent] =
             [(); 2].map(|()| Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}"));
         waiting.send(10, r#"{"t":9}"#);
-        // The next message reaches a node at the second 89. The first hold of the shard takes eight seconds.
+        // The next message reaches a node at the second 89. The report of the lag takes eight seconds.
         waiting.pass(97);
-        waiting.hold("truck", 97);
+        waiting.add_outage(97, 120);
         waiting.send(120, r#"{"t":1}"#);
         assert_eq!(waiting.story(), "", "{when}");
         silent.send(10, r#"{"t":9}"#);
@@ -201,6 +201,27 @@ fn a_sample_that_has_waited_proves_no_duration_without_a_time_of_its_own() {
             shard.send(81, r#"{"t":9}"#);
             shard.send(90, next);
             assert_eq!(shard.story(), story, "{when}");
+        }
+    }
+}
+
+#[test]
+fn a_sample_that_is_stored_while_a_node_lags_proves_a_duration_only_with_its_own_time() {
+    for when in ["t > 8 for '60s'", "NOT changed(t, '60s')"] {
+        for (waiting, raised) in [(sample(75, 9), Some(75)), (r#"{"t":9}"#.to_owned(), None)] {
+            let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
+            shard.send(10, r#"{"t":9}"#);
+            // Each entry of the log extends the outage to its own time.
+            for at in 20..=81 {
+                shard.add_outage(at - 1, at);
+                shard.pass(at);
+            }
+            shard.send(81, &waiting);
+            shard.add_outage(81, 90);
+            shard.send(90, r#"{"t":1}"#);
+            assert_eq!(shard.alarm().is_some(), raised.is_some(), "{when}");
+            let tested = shard.backtest(0, 100).alarms.pop();
+            assert_eq!(tested.map(|alarm| seconds(alarm.raised)), raised, "{when}");
         }
     }
 }
