@@ -67,7 +67,7 @@ impl Config {
         Self {
             node,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            timing: Timing { heartbeat_ms: 200, election_min_ms: 500, election_max_ms: 750 },
+            timing: Timing::default(),
             // A follower that lags by more entries, some minutes of a busy shard, gets a snapshot.
             log_retention: LogRetention::default(),
             limits: Limits::default(),

@@ -2,9 +2,6 @@
 //!
 //! A node with too little CPU, or on a machine that is suspended again and again, still answers and keeps its leases, but all
 //! groups that it leads are slow. So the planner of leaders moves them to other nodes.
-//!
-//! Such a node also suspects itself before it suspects others (Dadgar et al., "Lifeguard: Local Health Awareness for More Accurate
-//! Failure Detection", 2018).
 
 use std::time::Duration;
 
@@ -15,12 +12,6 @@ use crate::moving_average::MovingAverage;
 /// A single long stop counts no more than this: the node has lost its leaderships to elections, and may be well afterwards.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
-/// With this mean delay, silent nodes get [`SLACK`].
-const STARVED: Duration = Duration::from_millis(20);
-
-/// It covers the time for which a leader without a lease sends no heartbeats, and a slow round trip.
-const SLACK: Duration = Duration::from_secs(3);
-
 /// The mean delay over the last seconds.
 #[derive(Debug, Default)]
 pub(crate) struct TimerDelay {
@@ -30,11 +21,6 @@ pub(crate) struct TimerDelay {
 impl TimerDelay {
     pub(crate) fn get(&self) -> Duration {
         self.recent.lock().get()
-    }
-
-    /// How much longer than usual another node may be silent. Answers are slow in an overload, and a new leader would add to it.
-    pub(crate) fn slack(&self) -> Duration {
-        if self.get() < STARVED { Duration::ZERO } else { SLACK }
     }
 
     pub(crate) fn add(&self, late: Duration) {
@@ -55,6 +41,5 @@ mod tests {
         }
         assert_eq!(starved.get(), Duration::from_millis(90));
         assert_eq!(stopped.get(), Duration::from_millis(5));
-        assert_eq!((starved.slack(), stopped.slack()), (SLACK, Duration::ZERO));
     }
 }

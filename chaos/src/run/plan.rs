@@ -18,10 +18,10 @@ use crate::kill::plan::Plan as Workload;
 
 const CALM_MS: std::ops::Range<u64> = 500..2_500;
 const PERIOD_MS: std::ops::Range<u64> = 4_000..9_000;
-/// For single faults: long enough to show the time before each, and short enough for thirty of each of three kinds in a quarter
-/// of an hour.
+/// For single faults: long enough to show the time before each and to replace a silent leader, and short enough for thirty of
+/// each of three kinds in twenty minutes.
 const SINGLE_CALM_MS: std::ops::Range<u64> = 2_500..3_500;
-const SINGLE_PERIOD_MS: std::ops::Range<u64> = 3_500..4_500;
+const SINGLE_PERIOD_MS: std::ops::Range<u64> = 5_500..6_500;
 /// How far a clock jumps, forwards or back.
 pub(super) const CLOCK_JUMP_S: std::ops::Range<u64> = 5..3_600;
 
@@ -290,9 +290,9 @@ mod tests {
     }
 
     #[test]
-    fn a_quarter_of_an_hour_of_single_faults_has_thirty_of_each_of_three_at_leaders() {
+    fn twenty_minutes_of_single_faults_have_thirty_of_each_of_three_at_leaders() {
         let nemeses = vec![Nemesis::Kill, Nemesis::Pause, Nemesis::Partition];
-        let plan = Plan::new(5, Duration::from_mins(15), nemeses);
+        let plan = Plan::new(5, Duration::from_mins(20), nemeses);
         let plan = Plan { is_single: true, ..plan };
         // Recovery takes a second or two.
         let healing = Duration::from_secs(2);

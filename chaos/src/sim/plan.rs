@@ -29,12 +29,16 @@ const WRONG_CLOCK: f64 = 0.6;
 const ROLLOUTS: f64 = 0.6;
 const SLOW_NETWORK: Duration = Duration::from_millis(40);
 
-/// The product's default timers, faster ones and slower ones.
-const TIMINGS: [Timing; 3] = [
-    Timing { heartbeat_ms: 200, election_min_ms: 500, election_max_ms: 750 },
-    Timing { heartbeat_ms: 100, election_min_ms: 250, election_max_ms: 400 },
-    Timing { heartbeat_ms: 400, election_min_ms: 1_000, election_max_ms: 1_500 },
-];
+/// The product's default timers, faster ones and slower ones. The others have less grace, so that short partitions depose leaders.
+fn timings() -> [Timing; 3] {
+    let timing = |heartbeat_ms, election_min_ms, election_max_ms, election_grace_ms| Timing {
+        heartbeat_ms,
+        election_min_ms,
+        election_max_ms,
+        election_grace_ms,
+    };
+    [Timing::default(), timing(100, 250, 400, 0), timing(400, 1_000, 1_500, 500)]
+}
 
 /// Longer than any run.
 const LOCK_MS_NEVER: u64 = 300_000;
@@ -142,7 +146,7 @@ impl Plan {
             nodes,
             machines: nodes + if orders.is_empty() { 0 } else { SPARES },
             orders,
-            timing: TIMINGS[cadence.random_range(0..TIMINGS.len())],
+            timing: timings()[cadence.random_range(0..timings().len())],
             period_ms_max: [3_000, 6_000, 10_000][cadence.random_range(0..3)],
             quiet: [0.0, 0.25, 0.5][cadence.random_range(0..3)],
             devices: draw.random_range(4..=8),

@@ -40,8 +40,6 @@ use crate::wire::record;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Pause before the second announcement to a new leader, and before any other quick repeat.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// After failures that pause doubles, up to this for each session. A leader that answers late has still read all their records.
-const PAUSE_PER_SESSION: Duration = Duration::from_millis(15);
 /// The leader lets other tasks run after this many records, so that they do not wait for whole parts.
 const JUDGED_AT_ONCE: usize = 64;
 /// How many shards are announced at the same time.
@@ -65,8 +63,6 @@ struct Plan {
     /// A lost delivery or end causes no announcement before this.
     earliest: Instant,
     due: Instant,
-    /// How many announcements in a row the target has not answered.
-    failed: u32,
     /// How many announcements in a row the target has answered since the last reason for one.
     answered: u32,
     /// The target's count of requests for announcements when this one was made.
@@ -80,7 +76,6 @@ struct Due {
     shard: ShardId,
     target: Target,
     term: Option<u64>,
-    failed: u32,
     answered: u32,
     asked: u64,
     after: Option<Moment>,
@@ -95,21 +90,16 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let due = meta.shard_count.shards().filter_map(|shard| due(&shared, shard, &plans));
         let announced = stream::iter(due.collect::<Vec<_>>()).map(async |due| {
             let parts = shared.sessions.of_shard(due.shard, DEVICES_MAX);
-            let sessions = session_count(&parts);
             let moment = announce(&shared, &due, parts, &in_flight).await;
-            (due, moment, sessions)
+            (due, moment)
         });
         // A leader that does not answer delays the announcements to few others.
         let announced: Vec<_> = announced.buffer_unordered(TOGETHER_MAX).collect().await;
         let interval = shared.config.limits.announce_interval;
-        for (due, moment, sessions) in announced {
-            plans.insert(due.shard, due.plan_next(moment, sessions, interval));
+        for (due, moment) in announced {
+            plans.insert(due.shard, due.plan_next(moment, interval));
         }
     }
-}
-
-fn session_count(parts: &[AnnouncementPart]) -> u32 {
-    parts.iter().map(|part| part.sessions.len() as u32).sum()
 }
 
 /// Whether the sessions of a shard must be announced now.
@@ -126,38 +116,25 @@ fn due(shared: &Shared, shard: ShardId, plans: &BTreeMap<ShardId, Plan>) -> Opti
     let term = shared.router.replicas().get(&shard).map(|it| it.leadership.borrow().term);
     let Some(plan) = plans.get(&shard).filter(|plan| (plan.target, plan.term) == (target, term))
     else {
-        return Some(Due { shard, target, term, failed: 0, answered: 0, asked, after: None });
+        return Some(Due { shard, target, term, answered: 0, asked, after: None });
     };
-    let Plan { moment: after, failed, answered, .. } = *plan;
+    let Plan { moment: after, answered, .. } = *plan;
     let is_overdue = plan.earliest <= now && shared.sessions.take_overdue(shard);
     if is_overdue || plan.asked != asked {
-        return Some(Due { shard, target, term, failed, answered: 0, asked, after });
+        return Some(Due { shard, target, term, answered: 0, asked, after });
     }
-    (plan.due <= now).then_some(Due { shard, target, term, failed, answered, asked, after })
+    (plan.due <= now).then_some(Due { shard, target, term, answered, asked, after })
 }
 
 impl Due {
     /// Plans the next announcement. `moment`: the leader's answer to this one, if it came.
-    fn plan_next(self, moment: Option<Moment>, sessions: u32, interval: Duration) -> Plan {
+    fn plan_next(self, moment: Option<Moment>, interval: Duration) -> Plan {
         let Self { shard, target, term, asked, .. } = self;
         let answered = moment.map_or(0, |_| self.answered.saturating_add(1));
         let early = interval / 4 * (shard.number() % SPREAD) / SPREAD;
-        let failed = if moment.is_some() { 0 } else { self.failed.saturating_add(1) };
-        let doubled = AGAIN_AFTER * 2_u32.saturating_pow(failed.saturating_sub(1));
-        let pause_max = (PAUSE_PER_SESSION * sessions).min(interval / 4);
-        let pause = doubled.min(pause_max.max(AGAIN_AFTER));
-        let wait = if answered < 2 { pause } else { interval.saturating_sub(early) };
+        let wait = if answered < 2 { AGAIN_AFTER } else { interval.saturating_sub(early) };
         let now = Instant::now();
-        Plan {
-            target,
-            term,
-            earliest: now + pause,
-            due: now + wait,
-            failed,
-            answered,
-            asked,
-            moment,
-        }
+        Plan { target, term, earliest: now + AGAIN_AFTER, due: now + wait, answered, asked, moment }
     }
 }
 
@@ -286,30 +263,4 @@ fn missed(device: &Device, twin: &Twin, seen: Option<Version>) -> Option<Version
             .is_some_and(|since| twin.desired.metadata.updated >= since),
     };
     behind.then_some(twin.desired.version)
-}
-
-#[cfg(test)]
-mod tests {
-    use drover_core::ids::ShardCount;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn large_announcements_back_off_until_the_leader_answers() {
-        let shard = ShardId::new(0, ShardCount::DEFAULT).expect("a shard");
-        let moments = [None, None, None, None, None, Some(Moment { term: 1, count: 1 })];
-        for (sessions, expected) in [(10, [500; 6]), (500, [500, 1_000, 2_000, 4_000, 7_500, 500])]
-        {
-            let (target, mut failed) = (Target::Here, 0);
-            let pauses_ms = moments.map(|moment| {
-                let due =
-                    Due { shard, target, term: None, failed, answered: 0, asked: 0, after: None };
-                let plan = due.plan_next(moment, sessions, Duration::from_mins(1));
-                failed = plan.failed;
-                assert_eq!(plan.earliest, plan.due);
-                plan.due.duration_since(Instant::now()).as_millis()
-            });
-            assert_eq!(pauses_ms, expected);
-        }
-    }
 }

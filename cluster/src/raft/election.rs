@@ -1,10 +1,10 @@
-//! Early elections: replicas stand for election before the time-out if the leader's connection breaks or the leader is silent.
+//! When replicas stand for election: soon if the leader's connection breaks, and only after a grace if the leader is silent.
 //!
 //! Both are hints and no proofs, so Raft's safety does not depend on them. A replica waits until the leader's lease must have run
 //! out, and then asks for pre-votes, which are refused by every replica that still has contact with the leader. Without the hint
 //! it would wait for a random election time-out on top of the lease.
 //!
-//! A starved node does the opposite. It lets a leader be silent for longer than the time-out, unless the connection breaks.
+//! A silent leader is usually busy or briefly paused, and its successor would have to read all its devices (decision 113).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,6 @@ pub(crate) async fn watch(groups: Groups) {
     let mut losses = groups.peers().losses();
     let mut hints = BTreeMap::new();
     let mut looks = interval_aligned(LOOK_INTERVAL);
-    let mut slack = Duration::ZERO;
     loop {
         tokio::select! {
             lost = losses.recv() => match lost {
@@ -44,11 +43,8 @@ pub(crate) async fn watch(groups: Groups) {
                 Err(RecvError::Closed) => return,
             },
             _ = looks.tick() => {
-                let before = std::mem::replace(&mut slack, groups.timer_delay().slack());
-                if !(before + slack).is_zero() {
-                    postpone_elections(&groups, slack);
-                }
-                for (node, silence) in fallen_silent(&groups, &mut hints, slack) {
+                postpone_elections(&groups);
+                for (node, silence) in fallen_silent(&groups, &mut hints) {
                     stand_for_groups_of(&groups, node, silence);
                 }
             }
@@ -57,25 +53,24 @@ pub(crate) async fn watch(groups: Groups) {
 }
 
 /// Turns the election time-out off in each group whose leader still has time, and on in all others.
-fn postpone_elections(groups: &Groups, slack: Duration) {
+fn postpone_elections(groups: &Groups) {
     for group in groups.watch().borrow().values() {
-        let lease = Duration::from_millis(groups.timing(group.id()).election_max_ms);
-        let waits = !slack.is_zero()
-            && group.leadership().borrow().leader.is_some()
-            && group.leader_silence().is_some_and(|silence| silence < lease + slack);
+        let lease = Duration::from_millis(group.raft().config().election_timeout_max);
+        let leader = group.leadership().borrow().leader;
+        let waits = group.leader_silence().is_some_and(|it| it < lease + groups.election_grace())
+            && leader.is_some_and(|leader| groups.peers().is_connected(leader));
         group.raft().runtime_config().elect(!waits);
     }
 }
 
-/// Nodes that have been silent for a lease and the slack, and for how long. Each is reported once per silence, and not if its connection broke
-/// meanwhile: a second candidacy would disturb the first.
+/// Nodes that have been silent for a lease and the grace, and for how long. Each is reported once per silence, and not if its
+/// connection broke meanwhile: a second candidacy would disturb the first.
 fn fallen_silent(
     groups: &Groups,
     hints: &mut BTreeMap<NodeId, Instant>,
-    slack: Duration,
 ) -> Vec<(NodeId, Duration)> {
     let lease = Duration::from_millis(groups.timing(GroupId::Meta).election_max_ms);
-    let mut silent = groups.peers().silent(lease + slack);
+    let mut silent = groups.peers().silent(lease + groups.election_grace());
     silent.retain(|(node, silence)| hints.get(node).is_none_or(|hint| hint.elapsed() > *silence));
     for (node, _) in &silent {
         hints.insert(*node, Instant::now());

@@ -4,10 +4,8 @@
 //! leads, and a follower still names a leader that is gone. Requests that wait for such a node should soon be sent elsewhere.
 //!
 //! So a node that has not answered for a lease gets a heartbeat, and is out of reach if it does not answer that within another
-//! lease. Only answers on this node's own connection count: a peer whose messages arrive, but which does not get ours, is of no
-//! use.
-//!
-//! A starved node adds its [slack](crate::timer_delay::TimerDelay::slack) to each of these times.
+//! lease and the election grace. Only answers on this node's own connection count: a peer whose messages arrive, but which does
+//! not get ours, is of no use.
 //!
 //! The result does not affect Raft: entries that were proposed may still be committed, and elections do not depend on it.
 
@@ -47,11 +45,10 @@ pub(crate) async fn watch(groups: Groups, published: watch::Sender<Arc<Unreachab
         let lease = lease(&groups, GroupId::Meta);
         let silences = awake.look(groups.peers().unanswered());
         probe(groups.peers(), &silences, lease, &mut probes);
-        let slack = groups.timer_delay().slack();
-        detector.look(&silences, lease * SILENT_LEASES + slack);
+        detector.look(&silences, lease * SILENT_LEASES + groups.election_grace());
         let running = Arc::clone(&groups.watch().borrow());
         let cut_off =
-            running.values().filter(|group| is_cut_off(&groups, group, &detector, &awake, slack));
+            running.values().filter(|group| is_cut_off(&groups, group, &detector, &awake));
         let now =
             Unreachable { groups: cut_off.map(Group::id).collect(), nodes: detector.suspects() };
         published.send_if_modified(|before| {
@@ -91,24 +88,18 @@ fn probe(
     }
 }
 
-fn is_cut_off(
-    groups: &Groups,
-    group: &Group,
-    detector: &FailureDetector,
-    awake: &Awake,
-    slack: Duration,
-) -> bool {
+fn is_cut_off(groups: &Groups, group: &Group, detector: &FailureDetector, awake: &Awake) -> bool {
     // This mutant lets a leader serve without a check of its leadership, so this check must not help it.
     if is_planted(Mutation::ReadWithoutBarrier) {
         return false;
     }
-    let (me, lease) = (groups.node(), lease(groups, group.id()));
+    let (me, lease, grace) = (groups.node(), lease(groups, group.id()), groups.election_grace());
     let leader = group.leadership().borrow().leader;
     if leader == Some(me) {
         let silence = group.quorum_silence().map(|silence| silence.min(awake.since.elapsed()));
-        return silence.is_some_and(|silence| silence > lease + PATIENCE + slack);
+        return silence.is_some_and(|silence| silence > lease + PATIENCE + grace);
     }
-    detector.is_in_vain(me, leader, &group.voters(), lease * ELECTION_LEASES + slack)
+    detector.is_in_vain(me, leader, &group.voters(), lease * ELECTION_LEASES + grace)
 }
 
 /// After a stall of this node, all last answers are long ago, and that is not the fault of the others. So silence counts only

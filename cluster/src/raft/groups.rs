@@ -55,12 +55,21 @@ pub struct Timing {
     pub election_min_ms: u64,
     /// Also the leader's lease: until it has run out, no replica votes for another.
     pub election_max_ms: u64,
+    /// How much longer than the lease a node may be silent while its connection is open. It is probably busy, and an election
+    /// would add to the load.
+    pub election_grace_ms: u64,
 }
 
 impl Default for Timing {
-    /// For two loaded cores: three heartbeats may be late, and a dead leader is replaced within a second.
+    /// For two loaded cores: three heartbeats may be late, and a dead leader is replaced within a second. The grace outlasts
+    /// the pause in the heartbeats of a leader whose lease has run out.
     fn default() -> Self {
-        Self { heartbeat_ms: 200, election_min_ms: 500, election_max_ms: 750 }
+        Self {
+            heartbeat_ms: 200,
+            election_min_ms: 500,
+            election_max_ms: 750,
+            election_grace_ms: 3_000,
+        }
     }
 }
 
@@ -76,6 +85,7 @@ impl Timing {
             heartbeat_ms: stretched(self.heartbeat_ms),
             election_min_ms: stretched(self.election_min_ms),
             election_max_ms: stretched(self.election_max_ms),
+            ..self
         }
     }
 }
@@ -342,6 +352,10 @@ impl Groups {
         }
     }
 
+    pub(super) fn election_grace(&self) -> Duration {
+        Duration::from_millis(self.inner.config.timing.election_grace_ms)
+    }
+
     pub(crate) fn seed(&self) -> Option<u64> {
         self.inner.config.seed
     }
@@ -571,7 +585,7 @@ fn meta_voters<'a>(this: NodeId, members: impl Iterator<Item = &'a NodeId>) -> V
 }
 
 fn raft_config(group: GroupId, timing: Timing, kept: LogRetention) -> Result<Config, Error> {
-    let Timing { heartbeat_ms, election_min_ms, election_max_ms } = timing;
+    let Timing { heartbeat_ms, election_min_ms, election_max_ms, .. } = timing;
     let least = 2 * MISDATING_MAX;
     if Duration::from_millis(election_min_ms) < least {
         let problem = format!("reads could be stale: set raft.election_min to at least {least:?}");
@@ -625,7 +639,12 @@ mod tests {
     #[test]
     fn elections_must_outlast_a_misdated_answer() {
         for (election_min_ms, is_valid) in [(199, false), (200, true)] {
-            let timing = Timing { heartbeat_ms: 50, election_min_ms, election_max_ms: 400 };
+            let timing = Timing {
+                heartbeat_ms: 50,
+                election_min_ms,
+                election_max_ms: 400,
+                ..Timing::default()
+            };
             assert_eq!(
                 raft_config(GroupId::Meta, timing, LogRetention::default()).is_ok(),
                 is_valid

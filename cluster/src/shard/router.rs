@@ -295,8 +295,7 @@ impl Router {
         let (mut backoff, mut restarts) = (BACKOFF, 0);
         for attempt in 0.. {
             let local = self.local(to);
-            let is_patient = || is_quiet(request, on_held) && !self.slack().is_zero();
-            if self.is_unreachable(to, local.as_ref()) && !is_patient() {
+            if self.is_unreachable(to, local.as_ref()) {
                 break;
             }
             let target = self.choose(to, local.as_ref(), attempt);
@@ -424,15 +423,15 @@ impl Router {
         let group = local.map_or_else(|| self.group_of(to), Group::id);
         let peer = if let Target::Node(node) = asked { Some(node) } else { None };
         loop {
-            let grace = tokio::select! {
+            tokio::select! {
                 biased;
-                () = self.groups.until_cut_off(group) => self.slack(),
-                () = self.lost(local, peer, is_quiet) => LAST_WORD_MAX,
-            };
-            if !is_quiet || grace.is_zero() {
+                () = self.groups.until_cut_off(group) => return,
+                () = self.lost(local, peer, is_quiet) => {}
+            }
+            if !is_quiet {
                 return;
             }
-            tokio::time::sleep(grace).await;
+            tokio::time::sleep(LAST_WORD_MAX).await;
             if self.groups.is_cut_off(group) || peer.is_some_and(|it| self.groups.is_silent(it)) {
                 return;
             }
@@ -460,10 +459,6 @@ impl Router {
             () = self.groups.until_silent(node) => {}
             () = deposed => {}
         }
-    }
-
-    fn slack(&self) -> Duration {
-        self.groups.timer_delay().slack()
     }
 
     fn learn(&self, to: GroupId, leader: Option<NodeId>) {

@@ -14,10 +14,12 @@ use super::create;
 use super::id;
 use super::led_elsewhere;
 use super::message;
+use super::network::Switch;
 use super::open;
 use super::shard;
 use super::start_in_memory;
 use super::start_in_memory_with;
+use super::throughout;
 use super::until;
 use crate::error::Error;
 use crate::hub::streams::ReadLimits;
@@ -25,11 +27,11 @@ use crate::shard::router::Target;
 use crate::storage::simulated::Behaviour;
 use crate::wire::request::Urgency;
 
-/// A dead connection is noticed after five seconds, and a request may take ten. No caller may have to wait that long.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// A request may take ten seconds. No caller may have to wait that long.
+const PATIENCE: Duration = Duration::from_secs(7);
 
-/// How long a cut-off may stay unnoticed: two leases, and the checks that notice it.
-const SILENCE_MAX: Duration = Duration::from_millis(1_800);
+/// How long a cut-off may stay unnoticed: two leases, the election grace, and the checks that notice it.
+const SILENCE_MAX: Duration = Duration::from_millis(4_800);
 /// How long it may take to get a new leader: a lease, an election timeout, and a second round.
 const ELECTION_MAX: Duration = Duration::from_secs(3);
 
@@ -63,15 +65,58 @@ async fn what_a_silent_leader_was_asked_is_unknown_as_soon_as_another_one_leads(
     assert_eq!(found.id, device);
 }
 
-/// Silences the leader of a device's shard until the first node knows its successor.
-async fn stall(nodes: &[Node], device: &DeviceId, leader: NodeId) {
-    let (home, switch) = (&nodes[0].cluster, &node(nodes, leader).switch);
+/// How long the first node takes to learn of a successor, after a fault of a leader.
+async fn failover(fault: impl Fn(&Switch)) -> Duration {
+    let nodes = start_in_memory(3).await;
+    let home = &nodes[0].cluster;
+    let (device, leader) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let begin = Instant::now();
+    fault(&node(&nodes, leader).switch);
+    until_succeeded(&nodes[0], &device, leader).await;
+    begin.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_connection_replaces_a_leader_in_a_second_and_silence_in_about_four() {
+    let broken = Box::pin(failover(|switch| switch.set_closed(true))).await;
+    assert!(broken < Duration::from_millis(1_200), "{broken:?}");
+    let silent = Box::pin(failover(|switch| switch.set_silent(true))).await;
+    assert!((3_500..4_200).contains(&silent.as_millis()), "{silent:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_silent_for_two_seconds_keeps_its_term_and_its_requests() {
+    let nodes = start_in_memory(3).await;
+    let home = &nodes[0].cluster;
+    let (device, leader) = led_elsewhere(home, &[home.shared.config.node]).await;
+    let (session, _queue) = open(home, &device).await;
+    session.append(vec![message("before")]).await.expect("stored");
+    let group = home.shared.groups.shard(shard(home, &device)).expect("a replica");
+    let (switch, before) = (&node(&nodes, leader).switch, *group.leadership().borrow());
+
     switch.set_silent(true);
+    let during = Box::pin(session.append(vec![message("during")]));
+    let (stored, ()) = tokio::join!(during, async {
+        sleep(Duration::from_secs(2)).await;
+        switch.set_silent(false);
+    });
+    stored.expect("the same leader answers");
+    throughout(PATIENCE, "no election", || *group.leadership().borrow() == before).await;
+}
+
+async fn until_succeeded(home: &Node, device: &DeviceId, leader: NodeId) {
     until("another node leads", async || {
-        let target = home.shared.router.target(shard(home, device));
+        let target = home.cluster.shared.router.target(shard(&home.cluster, device));
         target != Target::Unknown && target != Target::Node(leader)
     })
     .await;
+}
+
+/// Silences the leader of a device's shard until the first node knows its successor.
+async fn stall(nodes: &[Node], device: &DeviceId, leader: NodeId) {
+    let switch = &node(nodes, leader).switch;
+    switch.set_silent(true);
+    until_succeeded(&nodes[0], device, leader).await;
     switch.set_silent(false);
 }
 
@@ -157,7 +202,7 @@ async fn the_message_of_a_quiet_device_is_given_up_only_if_its_leader_stays_sile
         let during = home.change_with(shard(home, &device), change, Urgency::Released);
         let (stored, ()) = tokio::join!(during, async {
             home.shared.groups.until_silent(leader).await;
-            sleep(Duration::from_millis(500)).await;
+            sleep(Duration::from_millis(100)).await;
             switch.set_silent(!returns);
         });
         if returns {
@@ -176,13 +221,7 @@ async fn a_leader_does_not_take_its_own_stall_for_the_loss_of_its_quorum() {
     let cluster = &nodes[0].cluster;
     let own = shard(cluster, &led_here(&nodes[0]).await);
     let groups = &cluster.shared.groups;
-    // Otherwise one stall makes a new node count as starved, and its slack would hide the fault.
-    for node in &nodes {
-        for _ in 0..100 {
-            node.cluster.shared.groups.timer_delay().add(Duration::ZERO);
-        }
-    }
-    advance(Duration::from_millis(1_200)).await;
+    advance(Duration::from_millis(4_200)).await;
     let cut_off = groups.until_cut_off(groups.group_of(own));
     assert!(timeout(Duration::from_millis(500), cut_off).await.is_err());
 }

@@ -446,6 +446,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             heartbeat_ms: config.raft.heartbeat.as_millis(),
             election_min_ms: config.raft.election_min.as_millis(),
             election_max_ms: config.raft.election_max.as_millis(),
+            election_grace_ms: config.raft.election_grace.as_millis(),
         },
         log_retention: LogRetention {
             entries: config.raft.log_entries_kept,

@@ -37,26 +37,6 @@ fn what_is_proposed_at_the_leader_is_applied_at_every_replica() {
 }
 
 #[test]
-fn starved_nodes_wait_longer_for_a_silent_leader_and_still_replace_it() {
-    let cluster = Cluster::start(1, None);
-    let leader = cluster.leader_of(GroupId::Meta);
-    all_have_applied(&cluster, GroupId::Meta, leader.group(GroupId::Meta).progress().applied_index);
-    for node in cluster.nodes.values() {
-        node.groups.timer_delay().add(Duration::from_millis(100));
-    }
-    // It blocks the only thread of the leader, whose connections stay open.
-    let (_resume, resumed) = std::sync::mpsc::channel::<()>();
-    let stalled = tokio::time::Instant::now();
-    leader.run(async { drop(tokio::spawn(async move { resumed.recv() })) });
-    until("another node leads", || {
-        let mut others = cluster.nodes.values().filter(|node| node.id != leader.id);
-        let is_replaced = others.any(|it| it.group(GroupId::Meta).leadership().borrow().serving);
-        is_replaced.then_some(()).ok_or_else(|| cluster.describe(GroupId::Meta))
-    });
-    assert!(stalled.elapsed() > Duration::from_millis(2_500), "{:?}", stalled.elapsed());
-}
-
-#[test]
 fn nodes_that_prove_who_they_are_form_a_cluster() {
     let cluster = Cluster::start(1, Some(Authority::new()));
     propose(&cluster, shard(0), 3);

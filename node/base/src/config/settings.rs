@@ -410,8 +410,11 @@ settings! {
         /// starts needless elections.
         election_min: Span = Span::milliseconds(500),
         /// Maximum time that a follower waits for a heartbeat. This is also the lease of a leader. With the defaults, a
-        /// failover takes about a second.
+        /// killed leader is replaced in about a second.
         election_max: Span = Span::milliseconds(750),
+        /// How much longer a node waits for another one that is silent, but still connected. So a paused or unreachable leader is
+        /// replaced after about four seconds. With less, an overload causes elections, which add to it.
+        election_grace: Span = Span::seconds(3),
         /// Applied log entries that every replica keeps. The leader also keeps what a running follower lacks, as far as its disk allows.
         log_entries_kept: u64 = 10_000,
         /// The size up to which a leader keeps the log of a group for a node that is down. After a longer outage, the node gets a snapshot.
