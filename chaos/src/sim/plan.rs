@@ -36,6 +36,7 @@ fn timings() -> [Timing; 3] {
         election_min_ms,
         election_max_ms,
         election_grace_ms,
+        ..Timing::default()
     };
     [Timing::default(), timing(100, 250, 400, 0), timing(400, 1_000, 1_500, 500)]
 }

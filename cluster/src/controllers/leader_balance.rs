@@ -3,6 +3,9 @@
 //! The leader of the meta group regularly asks all members for the write load of their shards, the duration of their syncs and
 //! the delay of their timers. From that it orders the replicas of each shard anew (`core::leaders` plans it). The leader of a
 //! shard then hands over to the first one (`raft::balance`). No replica moves because of this. A group that stays busy is split.
+//!
+//! Load moves a leader only when its term has lasted for some minutes. Stalls and full disks do not wait, and after a split, a move
+//! or a drain the leaders are spread at once, by their number (decision 118).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,10 +13,10 @@ use std::time::Duration;
 use drover_core::ids::{GroupId, NodeId, ShardId};
 use drover_core::leaders::Loads;
 use drover_core::membership::MembershipChange;
-use drover_core::meta::MetaChange;
+use drover_core::meta::{Meta, MetaChange};
 use drover_core::placement::Placement;
 use drover_core::{moves, splits};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{debug, info, warn};
 
 use crate::controllers::replica_moves::leave_meta;
@@ -21,7 +24,6 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::hub::status::{ClusterStatus, ShardStatus};
 use crate::raft::group::Group;
-use crate::wire::request::NodeSummary;
 
 /// A disk stalls if a sync takes at least this long …
 const SYNC_MS_MIN: u64 = 100;
@@ -29,34 +31,74 @@ const SYNC_MS_MIN: u64 = 100;
 const DELAY_MS_MIN: u64 = 40;
 /// … and if that is also so many times the median of all nodes: where all are slow, no other would do better.
 const STALL_TIMES: u64 = 8;
-/// Timers of a node with a free core are late by a millisecond or two. From this delay on, it has no CPU for a hand-over.
-const CORES_FULL_DELAY_MS: u64 = 5;
 /// How long a node that has stalled leads nothing: leaders that come and go would be worse than a slow one.
 const STALL_REMEMBERED: Duration = Duration::from_mins(1);
 /// How long late timers of one node excuse those of the others. It covers a hand-over and the scans of the new leader.
 const LATE_REMEMBERED: Duration = Duration::from_mins(5);
 /// A group is split if it is busy in so many looks in a row. Groups never merge, so a burst must not split one.
 const BUSY_LOOKS: u32 = 6;
-/// Load moves no leader until the cluster was calm and uneven in one look for every so many devices, up to a limit.
-const DEVICES_PER_CALM_LOOK: u64 = 10_000;
-const CALM_LOOKS_MAX: u64 = 6;
 
-/// Counts the looks since the last election, overload or even load.
-///
-/// A new leader reads all its devices, and measures its load from zero. A plan from those figures would move it again.
-#[derive(Debug, Default)]
-struct Calm {
-    terms: Vec<u64>,
-    looks: u64,
+/// The nodes with a replica of each group, and the nodes that depart.
+type Layout = (Vec<BTreeSet<NodeId>>, Vec<NodeId>);
+
+fn layout(meta: &Meta) -> Layout {
+    let replicas = meta.placement.values().map(|placed| placed.iter().copied().collect());
+    (replicas.collect(), meta.membership.departures.keys().copied().collect())
 }
 
-impl Calm {
-    /// Whether load may move leaders now. `counts`: the cluster is uneven, and the nodes concerned are not strained.
-    fn look(&mut self, terms: Vec<u64>, counts: bool, devices: u64) -> bool {
-        self.looks = if !counts || terms != self.terms { 0 } else { self.looks + 1 };
-        self.terms = terms;
-        self.looks >= (devices / DEVICES_PER_CALM_LOOK).min(CALM_LOOKS_MAX)
+/// What the planner remembers between two looks.
+#[derive(Debug, Default)]
+struct Planner {
+    stalls: Stalls,
+    /// In how many looks in a row each group was busy.
+    busy: BTreeMap<ShardId, u32>,
+    /// The term of each group, and when it was first seen.
+    terms: BTreeMap<ShardId, (u64, Instant)>,
+    /// The layout has changed, and the leaders are not spread over it yet.
+    has_new_layout: bool,
+}
+
+impl Planner {
+    /// Notes the terms. Returns the groups whose term has lasted for `least`.
+    fn settled(&mut self, status: &ClusterStatus, least: Duration) -> BTreeSet<ShardId> {
+        for (shard, term) in status.groups().filter_map(|row| Some((row.shard?, row.term))) {
+            if self.terms.get(&shard).is_none_or(|(known, _)| *known != term) {
+                self.terms.insert(shard, (term, Instant::now()));
+            }
+        }
+        let settled = self.terms.iter().filter(|(_, (_, since))| since.elapsed() >= least);
+        settled.map(|(shard, _)| *shard).collect()
     }
+
+    /// The groups whose replicas get a new order.
+    fn place(&mut self, meta: &Meta, loads: &Loads, settled: &BTreeSet<ShardId>) -> Placement {
+        if self.has_new_layout {
+            // New leaders measure their load from zero, so a plan from those figures would move them again.
+            let idle = Loads { slow: loads.slow.clone(), ..Loads::default() };
+            let placement = moves::preferences(meta, Some(&idle));
+            self.has_new_layout = !placement.is_empty();
+            return placement;
+        }
+        let mut placement = moves::preferences(meta, Some(&without_noise(loads)));
+        // The hand-overs of a plan depend on each other.
+        if !placement.keys().all(|shard| settled.contains(shard)) {
+            let is_slow = |node: &NodeId| loads.slow.contains(node);
+            placement.retain(|shard, _| meta.placed(*shard).first().is_some_and(is_slow));
+        }
+        placement
+    }
+}
+
+/// A new order for a group that a slow node leads after an election. Its leader would otherwise wait before it hands over.
+fn without_leader(meta: &Meta, row: &ShardStatus, loads: &Loads) -> Option<(ShardId, Vec<NodeId>)> {
+    let is_slow = |node: &NodeId| loads.slow.contains(node);
+    let shard = row.shard.filter(|_| row.leader.as_ref().is_some_and(is_slow))?;
+    let (slow, mut order): (Vec<_>, Vec<_>) = meta.placed(shard).iter().copied().partition(is_slow);
+    if order.len() > 1 && order.iter().chain(&slow).eq(meta.placed(shard)) {
+        order.swap(0, 1);
+    }
+    order.extend(slow);
+    (order != meta.placed(shard)).then_some((shard, order))
 }
 
 /// When each node was last seen to stall, and to have late timers.
@@ -89,46 +131,40 @@ impl Stalls {
 
 /// Runs until the node stops.
 pub(crate) async fn run(cluster: Cluster) {
-    let (mut stalls, mut busy) = (Stalls::default(), BTreeMap::new());
-    let mut calm = Calm::default();
+    let (mut planner, mut meta, mut known) = (Planner::default(), cluster.watch_meta(), None);
     loop {
-        sleep(cluster.shared.config.limits.balance_interval).await;
+        let next = Instant::now() + cluster.shared.config.limits.balance_interval;
+        // A drain may begin and end between two looks.
+        let changed = meta.wait_for(|meta| meta.as_deref().map(layout) != known);
+        planner.has_new_layout |= timeout_at(next, changed).await.is_ok();
+        sleep_until(next).await;
+        known = meta.borrow().as_deref().map(layout);
         let Some(group) = cluster.shared.groups.led(GroupId::Meta) else {
-            busy.clear();
+            planner.busy.clear();
+            planner.has_new_layout = false;
             continue;
         };
-        if let Err(error) = look(&cluster, &group, &mut stalls, &mut busy, &mut calm).await {
+        if let Err(error) = look(&cluster, &group, &mut planner).await {
             debug!(%error, "cannot balance the leaders now");
         }
     }
 }
 
-async fn look(
-    cluster: &Cluster,
-    group: &Group,
-    stalls: &mut Stalls,
-    busy: &mut BTreeMap<ShardId, u32>,
-    calm: &mut Calm,
-) -> Result<(), Error> {
+async fn look(cluster: &Cluster, group: &Group, planner: &mut Planner) -> Result<(), Error> {
     let status = cluster.status().await?;
     let reachable = || status.nodes.iter().filter(|node| node.reachable);
     let syncs = reachable().map(|node| (node.summary.sync_ms, node.node)).collect();
     let delays = reachable().map(|node| (node.summary.delay_ms, node.node)).collect();
-    let loads = loads(&status, &stalls.look(syncs, delays) | &full_disks(cluster, &status));
+    let loads = loads(&status, &planner.stalls.look(syncs, delays) | &full_disks(cluster, &status));
     let Some(meta) = cluster.meta() else { return Ok(()) };
-    let mut placement = moves::preferences(&meta, Some(&without_noise(&loads)));
-    let strained: BTreeSet<_> =
-        reachable().filter(|it| is_strained(&it.summary)).map(|it| it.node).collect();
-    let terms = status.groups().map(|row| row.term).collect();
-    let devices = status.shards.iter().map(|row| row.device_count).sum();
-    let counts = !placement.is_empty() && !burdens(&placement, &strained);
-    if !calm.look(terms, counts, devices) {
-        let is_slow = |node: &NodeId| loads.slow.contains(node);
-        placement.retain(|shard, _| meta.placed(*shard).first().is_some_and(is_slow));
+    let settled = planner.settled(&status, cluster.shared.groups.balance_after());
+    let mut placement = planner.place(&meta, &loads, &settled);
+    for (shard, order) in status.groups().filter_map(|row| without_leader(&meta, row, &loads)) {
+        placement.entry(shard).or_insert(order);
     }
     let limit = cluster.shared.config.limits.split_bytes_per_second;
-    if let Some(at) = splits::next(&meta, &lasting(busy, &loads, limit)) {
-        busy.remove(&meta.group_of(at));
+    if let Some(at) = splits::next(&meta, &lasting(&mut planner.busy, &loads, limit)) {
+        planner.busy.remove(&meta.group_of(at));
         cluster.change_meta(MetaChange::Membership(MembershipChange::PlanSplit { at })).await?;
     } else if !placement.is_empty() {
         info!(shards = placement.len(), "moving leaders to balance the load");
@@ -136,15 +172,6 @@ async fn look(
         cluster.change_meta(MetaChange::Place { expected_version, placement }).await?;
     }
     leave_meta(group, |node| loads.slow.contains(&node)).await
-}
-
-fn is_strained(summary: &NodeSummary) -> bool {
-    summary.is_overloaded || summary.delay_ms >= CORES_FULL_DELAY_MS
-}
-
-/// Whether one of the nodes has a replica of a group whose leader would change. The new leader needs its followers' answers, too.
-fn burdens(planned: &Placement, nodes: &BTreeSet<NodeId>) -> bool {
-    planned.values().flatten().any(|node| nodes.contains(node))
 }
 
 /// Counts in how many looks in a row each group has written more than `limit`. Answers those that have done so for long enough.
@@ -212,28 +239,6 @@ mod tests {
         };
         assert_eq!(moved([130, 110, 100, 80]), 0);
         assert_ne!(moved([300, 110, 100, 80]), 0);
-    }
-
-    #[test]
-    fn load_moves_the_leaders_of_a_large_fleet_only_after_a_calm_minute() {
-        let mut calm = Calm::default();
-        assert!(calm.look(vec![1], false, 100), "a small fleet");
-        for counts in [true, false] {
-            assert!(!calm.look(vec![2], counts, 1_000_000));
-            assert_eq!((1..10).find(|_| calm.look(vec![2], true, 1_000_000)), Some(6));
-        }
-    }
-
-    #[test]
-    fn one_strained_replica_holds_back_a_hand_over() {
-        let strained = |delay_ms, is_overloaded| {
-            is_strained(&NodeSummary { delay_ms, is_overloaded, ..NodeSummary::default() })
-        };
-        assert!(!strained(2, false) && strained(8, false) && strained(2, true));
-        let node = |number| NodeId::new(number, 0);
-        let planned = Placement::from([(ShardId::FIRST, vec![node(1), node(2), node(3)])]);
-        let held = [1, 2, 3, 4].map(|number| burdens(&planned, &[node(number)].into()));
-        assert_eq!(held, [true, true, true, false]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,8 +1,8 @@
 //! Hands leadership over to the replica that the placement prefers.
 //!
-//! The first replica of a placement should lead, so that load is spread as planned. After a failure another one leads. When the
-//! first one is back and has caught up, it gets the leadership again, a few groups at a time, because each hand-over pauses
-//! writes for an election.
+//! The first replica of a placement should lead, so that load is spread as planned. A new placement takes effect at once, a few
+//! groups at a time, because each hand-over pauses writes for an election. A node that has lost a group to an election gets it back
+//! only when its successor's term has lasted for some minutes (decision 118).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,19 +10,24 @@ use std::time::Duration;
 use drover_core::ids::{GroupId, NodeId};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::Leadership;
 use super::group::Group;
 use super::groups::Groups;
-use crate::storage::state;
 
 /// How often a node checks the groups that it leads.
 const PERIOD: Duration = Duration::from_secs(2);
 /// Limit of hand-overs in one period.
 const TRANSFERS_MAX: usize = 8;
-/// Each new leader reads all devices of its group. So a term lasts one more period for every so many, up to a minute.
-const DEVICES_PER_PERIOD: u64 = 4_000;
-const PERIODS_MAX: u64 = 30;
+
+/// What this node has seen of a group.
+struct Seen {
+    term: u64,
+    since: Instant,
+    /// The last placement whose first replica has led.
+    fulfilled: Vec<NodeId>,
+}
 
 /// Runs until the node stops.
 pub(crate) async fn run(groups: Groups) {
@@ -30,20 +35,33 @@ pub(crate) async fn run(groups: Groups) {
         Some(seed) => SmallRng::seed_from_u64(seed),
         None => SmallRng::from_os_rng(),
     };
-    let mut ages = BTreeMap::<(GroupId, u64), u64>::new();
+    let mut seen = BTreeMap::<GroupId, Seen>::new();
     loop {
         // Random intervals, so that nodes do not hand over all at once.
         sleep(PERIOD.mul_f64(random.random_range(0.75..1.25))).await;
-        let running = groups.watch().borrow().clone();
-        // A group that was just handed over stays for a period, because its former leader may be about to stop.
-        let term = |group: &Group| (group.id(), group.leadership().borrow().term);
-        let terms = running.values().map(term);
-        ages = terms.map(|term| (term, ages.get(&term).map_or(0, |age| age + 1))).collect();
-        let misplaced = running.values().filter_map(|group| {
-            let (to, age) = (preferred(&groups, group)?, *ages.get(&term(group))?);
-            (age > extra_periods(&groups, group)).then(|| (group.clone(), to))
-        });
-        for (group, to) in misplaced.take(TRANSFERS_MAX).collect::<Vec<_>>() {
+        let Some(meta) = groups.meta().borrow().clone() else { continue };
+        let (running, mut due) = (groups.watch().borrow().clone(), Vec::new());
+        seen.retain(|id, _| running.contains_key(id));
+        for (id, group) in &*running {
+            let GroupId::Shard(shard) = id else { continue };
+            let Some(placed) = meta.placement.get(shard) else { continue };
+            let Leadership { leader, term, .. } = *group.leadership().borrow();
+            let since = Instant::now();
+            let seen = seen.entry(*id).or_insert(Seen { term: 0, since, fulfilled: Vec::new() });
+            if leader == placed.first().copied() {
+                seen.fulfilled.clone_from(placed);
+            }
+            // A group that was just handed over stays for a period, because its former leader may be about to stop.
+            if seen.term != term {
+                (seen.term, seen.since) = (term, since);
+            } else if seen.fulfilled != *placed
+                || meta.membership.departures.contains_key(&groups.node())
+                || seen.since.elapsed() >= groups.balance_after()
+            {
+                due.extend(preferred(&groups, group).map(|to| (group.clone(), to)));
+            }
+        }
+        for (group, to) in due.into_iter().take(TRANSFERS_MAX) {
             match group.transfer_leader(to).await {
                 Ok(()) => tracing::info!(group = %group.id(), %to, "handed the leadership over"),
                 Err(error) => {
@@ -53,12 +71,6 @@ pub(crate) async fn run(groups: Groups) {
             }
         }
     }
-}
-
-fn extra_periods(groups: &Groups, group: &Group) -> u64 {
-    let streams = group.shards().into_iter().map(|it| state::stream(groups.store(), it.shard()));
-    let devices: u64 = streams.flatten().map(|stream| stream.device_count).sum();
-    PERIODS_MAX.min(devices / DEVICES_PER_PERIOD)
 }
 
 /// The node that should lead instead of this one, if its replica can.

@@ -58,6 +58,8 @@ pub struct Timing {
     /// How much longer than the lease a node may be silent while its connection is open. It is probably busy, and an election
     /// would add to the load.
     pub election_grace_ms: u64,
+    /// How long a term lasts before its leader hands the group over for balance. A new leader reads all its devices.
+    pub balance_after_ms: u64,
 }
 
 impl Default for Timing {
@@ -69,6 +71,7 @@ impl Default for Timing {
             election_min_ms: 500,
             election_max_ms: 750,
             election_grace_ms: 3_000,
+            balance_after_ms: 300_000,
         }
     }
 }
@@ -354,6 +357,10 @@ impl Groups {
 
     pub(super) fn election_grace(&self) -> Duration {
         Duration::from_millis(self.inner.config.timing.election_grace_ms)
+    }
+
+    pub(crate) fn balance_after(&self) -> Duration {
+        Duration::from_millis(self.inner.config.timing.balance_after_ms)
     }
 
     pub(crate) fn seed(&self) -> Option<u64> {

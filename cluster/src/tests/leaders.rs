@@ -12,6 +12,16 @@ fn quick(config: &mut Config) {
     config.limits.balance_interval = Duration::from_millis(500);
 }
 
+/// Longer than the planner and a leader need for a hand-over that is due.
+const PROMPT: Duration = Duration::from_secs(25);
+
+/// Shorter than the default, because paused time is not free.
+const BALANCE_AFTER: Duration = Duration::from_mins(1);
+
+fn impatient(config: &mut Config) {
+    config.timing.balance_after_ms = BALANCE_AFTER.as_secs() * 1_000;
+}
+
 /// The leader of each shard.
 async fn leaders(cluster: &Cluster) -> BTreeMap<ShardId, NodeId> {
     let Ok(status) = cluster.status().await else { return BTreeMap::new() };
@@ -35,7 +45,11 @@ async fn flood(cluster: Cluster, device: DeviceId, stop: Arc<AtomicBool>) {
 
 #[tokio::test]
 async fn two_busy_shards_of_one_leader_part() {
-    let nodes = start(3, quick).await;
+    let nodes = start(3, |config| {
+        quick(config);
+        config.timing.balance_after_ms = 2_000;
+    })
+    .await;
     let cluster = &nodes[0].cluster;
     let placement = cluster.meta().expect("a cluster").placement.clone();
     let of = |leader: NodeId| -> Vec<ShardId> {
@@ -82,7 +96,11 @@ async fn a_node_whose_disk_stalls_leads_nothing_and_nothing_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn other_nodes_lead_and_write_in_place_of_one_whose_disk_is_full() {
-    let nodes = start_in_memory_with(3, quick).await;
+    let nodes = start_in_memory_with(3, |config| {
+        quick(config);
+        impatient(config);
+    })
+    .await;
     let (cluster, full) = (&nodes[1].cluster, NodeId::new(1, 0));
     let leads = async || leaders(cluster).await.values().any(|leader| *leader == full);
     until("it leads a shard", &leads).await;
@@ -98,6 +116,72 @@ async fn other_nodes_lead_and_write_in_place_of_one_whose_disk_is_full() {
     let status = cluster.status().await.expect("a status");
     assert_eq!(status.nodes[0].summary.problems, ["its disk is full: make room"]);
     nodes[0].disk.set_free_bytes(u64::MAX);
+    sleep(BALANCE_AFTER.saturating_sub(PROMPT)).await;
+    assert!(!leads().await, "its successors have only just begun");
+    sleep(PROMPT).await;
+    until("it leads again", &leads).await;
+}
+
+/// Three nodes with one group, in the order of its placement. The first one has lost the group to an election, and is back.
+async fn after_a_failover(configure: impl Fn(&mut Config)) -> Vec<Node> {
+    let (_pipes, mut nodes) = start_whole(3, configure).await;
+    let placed = nodes[0].cluster.meta().expect("a cluster").placed(ShardId::FIRST).to_vec();
+    nodes.sort_by_key(|node| placed.iter().position(|it| *it == node.cluster.shared.config.node));
+    sleep(PROMPT).await;
+    assert_eq!(leader(&nodes), Some(0));
+    nodes[0].switch.set_closed(true);
+    until("another node leads", async || leader(&nodes[1..]).is_some()).await;
+    nodes[0].switch.set_closed(false);
+    until("the first node follows", async || leader(&nodes).is_some_and(|it| it > 0)).await;
+    nodes
+}
+
+/// The position of the node that leads the first shard.
+fn leader(nodes: &[Node]) -> Option<usize> {
+    nodes.iter().position(|it| it.cluster.shared.router.target(ShardId::FIRST) == Target::Here)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_gets_its_group_back_only_when_its_successor_has_had_its_time() {
+    let nodes = after_a_failover(impatient).await;
+    let successor = leader(&nodes);
+    sleep(BALANCE_AFTER.saturating_sub(PROMPT)).await;
+    assert_eq!(leader(&nodes), successor);
+    sleep(PROMPT).await;
+    until("the first node leads again", async || leader(&nodes) == Some(0)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_that_is_drained_or_full_hands_over_at_once() {
+    for (position, is_drained) in [(1, true), (2, true), (1, false), (2, false)] {
+        let nodes = after_a_failover(|_| {}).await;
+        let (node, former) = (&nodes[position], &nodes[leader(&nodes).expect("it was awaited")]);
+        let id = node.cluster.shared.config.node;
+        if former.cluster.shared.config.node != id {
+            let group = former.cluster.shared.groups.led(GroupId::Shard(ShardId::FIRST));
+            group.expect("it leads").transfer_leader(id).await.expect("it is up to date");
+        }
+        sleep(PROMPT).await;
+        assert_eq!(leader(&nodes), Some(position));
+        if is_drained {
+            node.cluster.drain_for_restart(id).await.expect("two are left");
+        } else {
+            node.disk.set_free_bytes(0);
+        }
+        until("another node leads", async || leader(&nodes).is_some_and(|it| it != position)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_leads_again_soon_after_its_drain() {
+    let nodes = start_in_memory(3).await;
+    let (cluster, drained) = (&nodes[1].cluster, NodeId::new(3, 0));
+    let leads = async || leaders(cluster).await.values().any(|leader| *leader == drained);
+    sleep(PROMPT).await;
+    assert!(leads().await);
+    cluster.drain_for_restart(drained).await.expect("two are left");
+    until("it leads nothing", async || !leads().await).await;
+    cluster.undrain(drained).await.expect("it is drained");
     until("it leads again", &leads).await;
 }
 

@@ -447,6 +447,7 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
             election_min_ms: config.raft.election_min.as_millis(),
             election_max_ms: config.raft.election_max.as_millis(),
             election_grace_ms: config.raft.election_grace.as_millis(),
+            ..Timing::default()
         },
         log_retention: LogRetention {
             entries: config.raft.log_entries_kept,
