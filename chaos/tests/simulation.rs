@@ -109,6 +109,7 @@ async fn find(mutation: Mutation) {
 fn a_default_cluster_spreads_its_load_as_it_grows_from_one_node_to_nine() {
     let grown = growth::run(0, 9, ShardCount::DEFAULT).expect("chaos grow --nodes 9");
     println!("{grown}");
+    assert!(grown.led_max <= 5 && grown.held_max <= 16, "more than 1.5 times the mean");
 }
 
 #[needs("time")]

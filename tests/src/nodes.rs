@@ -36,15 +36,15 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// 32 shards, in one group on up to three nodes.
+    /// 32 shards, in as many groups as the nodes need.
     pub const DEFAULT: Self = Self { shards: 0, groups: 0 };
 
     /// The layout of a test that names none.
     fn usual(nodes: usize, settings: &[(&str, &str)]) -> Self {
         match nodes {
             1 if settings.is_empty() => Self::DEFAULT,
-            // Each node leads a group of two shards, so requests are forwarded, and the loss of any node causes an election.
-            3 => Self { shards: 6, groups: 3 },
+            // Each node leads a group of two shards.
+            3 => Self { shards: 6, groups: 0 },
             // Limits of a shard are reached sooner.
             _ => Self { shards: 4, groups: 0 },
         }

@@ -47,8 +47,8 @@ impl Plan {
             duration,
             nodes: 3,
             shards: 8,
-            // Each node leads some shards.
-            groups: 4,
+            // As by default, each node leads one.
+            groups: 3,
             devices,
             recipients: 12,
             has_rollouts: true,

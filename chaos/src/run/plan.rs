@@ -82,9 +82,6 @@ impl Plan {
         workload.acknowledged_min /= 10;
         workload.has_broker = true;
         workload.has_actions = true;
-        if nemeses.contains(&Nemesis::Split) {
-            workload.groups = 1;
-        }
         if nemeses.contains(&Nemesis::Clock) {
             // A node trusts its own clock while it differs from the others by at most this much.
             workload.skew_ms += 2 * APART_MS_MAX;

@@ -185,7 +185,7 @@ impl Site {
         }
     }
 
-    /// Fails unless the cluster is at rest and no node has more than 1.5 times the mean, or else the mean rounded up.
+    /// Fails unless the cluster is at rest and no node has more than 1.75 times the mean, or else the mean rounded up.
     async fn measure(&self, cluster: &Cluster, elapsed: Duration) -> anyhow::Result<Grown> {
         let meta = cluster.meta().context("no cluster")?;
         ensure!(meta.membership.moves.is_empty() && !meta.is_splitting(), "it still changes");
@@ -200,10 +200,10 @@ impl Site {
         };
         let held_max = meta.members.keys().map(|node| meta.shards_at(*node)).max().unwrap_or(0);
         let led_max = meta.members.keys().map(led).max().unwrap_or(0);
-        let limit = |all: usize| (3 * all / (2 * nodes)).max(all.div_ceil(nodes));
+        let limit = |all: usize| (7 * all / (4 * nodes)).max(all.div_ceil(nodes));
         ensure!(held_max <= limit(shards * replicas), "a node holds {held_max} shards");
-        // While every node holds everything, one group is the fastest.
-        ensure!(nodes == replicas || led_max <= limit(shards), "a node leads {led_max} shards");
+        // Two nodes have one group.
+        ensure!(nodes == 2 || led_max <= limit(shards), "a node leads {led_max} shards");
         let (groups, settled_s) = (meta.placement.len(), elapsed.as_secs());
         Ok(Grown { groups, held_max, led_max, settled_s, acknowledged: 0 })
     }

@@ -138,7 +138,8 @@ impl Plan {
         Self {
             seed,
             shards,
-            groups: [None, None, None, Some(1), Some(2), Some(shards)][groups.random_range(0..6)],
+            groups: [None, None, Some(1), Some(1), Some(2), Some(shards)]
+                [groups.random_range(0..6)],
             splits_ms: (0..SPLITS).map(|_| groups.random_range(0..FAULTS_MS * 3 / 4)).collect(),
             socket_devices,
             rotting,

@@ -175,7 +175,7 @@ pub struct Restoration {
 pub struct Initialization {
     pub members: Vec<(NodeId, Member)>,
     pub shard_count: u32,
-    /// The number of Raft groups to begin with. `None`: as many as the members need.
+    /// The number of Raft groups to begin with. `None`: one for each member, but one for two members.
     pub groups: Option<u32>,
     pub replication_factor: u8,
     /// Primary key of the policy that may do everything; drawn if it is absent.

@@ -234,3 +234,70 @@ async fn a_split_ends_though_all_nodes_lose_power_in_the_middle() {
     acknowledged(cluster, &devices[3], "after").await;
     until_equal(&restarted.iter().collect::<Vec<_>>()).await;
 }
+
+/// Waits until each node leads one group, and returns the widths of the groups.
+async fn until_each_leads_one(nodes: &[Node]) -> Vec<u32> {
+    let led = |node: &Node| {
+        let groups = node.cluster.shared.groups.watch().borrow().clone();
+        let groups = groups.values().filter(|group| group.id() != GroupId::Meta);
+        groups.filter(|group| group.leadership().borrow().serving).count()
+    };
+    let meta = || nodes[0].cluster.meta().expect("a cluster");
+    until("each node has its replicas", async || {
+        let (meta, ids) = (meta(), nodes.iter().map(|node| node.cluster.shared.config.node));
+        let held = |node| meta.placement.values().filter(|placed| placed.contains(&node)).count();
+        meta.membership.moves.is_empty() && ids.map(held).all(|count| count == 3)
+    })
+    .await;
+    until("each node leads one group", async || nodes.iter().all(|node| led(node) == 1)).await;
+    meta().spans().map(Span::width).collect()
+}
+
+/// Nodes with the default shards and groups.
+async fn by_default(count: u32) -> (Pipes, Vec<Node>) {
+    let (pipes, switches) = switches_in_memory(count);
+    let (nodes, members) = start_apart(switches, |_| {}).await;
+    let shard_count = ShardCount::DEFAULT.get();
+    let request = Initialization { shard_count, groups: None, ..initialization(members, 1) };
+    nodes[0].cluster.initialize(request).await.expect("a new cluster");
+    until("every node is ready", async || nodes.iter().all(|node| node.cluster.ready().is_ok()))
+        .await;
+    (pipes, nodes)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_three_founders_leads_a_group() {
+    let (_pipes, nodes) = by_default(3).await;
+    assert_eq!(until_each_leads_one(&nodes).await, [10, 11, 11]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_node_soon_leads_a_group_while_a_cluster_grows_from_one_to_three_to_six() {
+    let (pipes, mut nodes) = by_default(1).await;
+    let (founder, pump) = (nodes[0].cluster.clone(), id("pump-7"));
+    assert_eq!(founder.meta().expect("a cluster").placement.len(), 1);
+    create(&founder, &pump).await;
+    let (session, _queue) = open(&founder, &pump).await;
+    let is_over = AtomicBool::new(false);
+    let publishing = async {
+        while !is_over.load(Ordering::Relaxed) {
+            session.append(vec![message("a")]).await.expect("growth is no fault");
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let growing = async {
+        for (numbers, widths) in [(2..4, vec![10, 11, 11]), (4..7, vec![5, 5, 5, 5, 6, 6])] {
+            for number in numbers {
+                let address = format!("node-{number}");
+                let switch = Switch::before(pipes.listen(&address));
+                join_behind(&mut nodes, number, address, switch).await;
+            }
+            let mut found = until_each_leads_one(&nodes).await;
+            // Where a group is halved depends on how quickly the nodes join.
+            found.sort_unstable();
+            assert_eq!(found, widths);
+        }
+        is_over.store(true, Ordering::Relaxed);
+    };
+    join(Box::pin(publishing), Box::pin(growing)).await;
+}

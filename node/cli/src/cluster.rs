@@ -98,7 +98,7 @@ pub struct Init {
     /// How many shards the devices are spread over, 1 to 4096. This cannot be changed later.
     #[arg(long, value_name = "COUNT", default_value_t = ShardCount::DEFAULT.get())]
     shards: u32,
-    /// How many Raft groups hold the shards at first [default: 1, or more if there are more members than replicas]. Groups
+    /// How many Raft groups hold the shards at first [default: one for each member, but 1 for two members]. Groups
     /// split as the cluster grows.
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
     groups: u32,

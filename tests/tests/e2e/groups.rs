@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::backup::restore;
 
-/// Enough that each quarter of the shards has a device.
+/// Enough that most groups have a device.
 const DEVICES: usize = 12;
 /// Other tests may stall a node, and an election would close connections.
 const CALM: [(&str, &str); 2] = [("raft.election_min", "3s"), ("raft.election_max", "4s")];
@@ -87,7 +87,7 @@ fn groups(status: &ClusterStatus) -> Vec<Range<u32>> {
 #[tokio::test]
 async fn splits_under_load_cost_no_message_offset_or_connection_and_a_restore_keeps_the_groups()
 -> Result<()> {
-    let nodes = Nodes::start_in(3, Layout::DEFAULT, &CALM).await?;
+    let nodes = Nodes::start_in(3, Layout { groups: 1, ..Layout::DEFAULT }, &CALM).await?;
     let admin = nodes.admin(0)?;
     let shown = nodes.drover(0, &["cluster", "status", "--groups"]).await?;
     assert!(shown.contains("32 shards in 1 group") && shown.contains("0 to 31"), "{shown}");
@@ -125,20 +125,22 @@ async fn a_fourth_node_makes_groups_split_and_move_by_themselves() -> Result<()>
     let mut nodes = Nodes::start_in(3, Layout::DEFAULT, &CALM).await?;
     let fleet = Fleet::start(&nodes, 3).await?;
     let admin = nodes.admin(0)?;
+    assert_eq!(groups(&admin.status().await?), [0..10, 10..21, 21..32]);
     let token = nodes.drover(0, &["cluster", "join-token"]).await?;
     nodes.join(token.trim())?;
     let seen = async || admin.status().await.map(|status| groups(&status)).unwrap_or_default();
-    let quarters = [0..8, 8..16, 16..24, 24..32];
-    fleet.during(until("four groups", seen, |seen| *seen == quarters)).await;
+    let four = [0..10, 10..21, 21..27, 27..32];
+    fleet.during(until("four groups", seen, |seen| *seen == four)).await;
     let is_even = async || {
         let status = admin.status().await?;
-        let shards = || status.shards.iter().filter(|row| row.shard.is_some());
+        let shards =
+            || status.shards.iter().filter(|row| row.shard.is_some() && row.shard == row.group);
         let share = |node| {
             let held = shards().filter(|row| row.replicas.iter().any(|it| it.node == node));
             held.count()
         };
         let shares = [1, 2, 3, 4].map(share);
-        ensure!(status.moves.is_empty() && shares == [24; 4], "{shares:?}, {:?}", status.moves);
+        ensure!(status.moves.is_empty() && shares == [3; 4], "{shares:?}, {:?}", status.moves);
         ensure!(shards().any(|row| row.leader == Some(4)), "the new node leads nothing");
         anyhow::Ok(())
     };

@@ -87,18 +87,14 @@ pub fn even(count: ShardCount, groups: u32) -> Vec<ShardId> {
     (0..groups).filter_map(|group| ShardId::new(group * count.get() / groups, count)).collect()
 }
 
-/// How many groups these nodes need. If every node holds everything, one group is the fastest. Otherwise there must be enough, so
-/// that no node leads more than 1.5 times the mean.
+/// How many groups these nodes need: one for each to lead. Two nodes that hold everything keep one, because a third node usually
+/// follows, and halves cannot be split into thirds.
 pub fn needed(nodes: usize, replicas: usize) -> u32 {
-    let is_enough = |groups: usize| 2 * groups.div_ceil(nodes) * nodes <= 3 * groups;
-    let mut groups = 1;
-    while nodes > replicas && groups < GROUPS_MAX && (groups < nodes || !is_enough(groups)) {
-        groups *= 2;
-    }
-    groups as u32
+    if nodes == 2 && replicas > 1 { 1 } else { nodes.clamp(1, GROUPS_MAX) as u32 }
 }
 
-/// Where to split next, if anywhere. `busy`: groups that have been writing more than one group should.
+/// Where to split next, if anywhere: into even groups if the present ones allow that, and otherwise in the middle of the widest.
+/// `busy`: groups that have been writing more than one group should.
 pub fn next(meta: &Meta, busy: &BTreeSet<ShardId>) -> Option<ShardId> {
     let membership = &meta.membership;
     // Replicas that must leave a node move first: the node may be dead.
@@ -109,9 +105,16 @@ pub fn next(meta: &Meta, busy: &BTreeSet<ShardId>) -> Option<ShardId> {
     if !is_calm || meta.is_splitting() || !meta.has_room_for_group() {
         return None;
     }
-    let nodes = meta.members.keys().filter(|node| meta.keeps_replicas(**node)).count();
-    let groups = meta.placement.len();
-    let is_needed = groups < needed(nodes, meta.replication_factor.into()) as usize;
+    let keeping = || meta.members.keys().filter(|node| meta.keeps_replicas(**node));
+    let (nodes, groups) = (keeping().count(), meta.placement.len());
+    let replicas = usize::from(meta.replication_factor);
+    let wanted = even(meta.shard_count, needed(nodes, replicas));
+    // A small cluster that was created with fewer groups keeps them until a node joins.
+    let may_grow = nodes > replicas || keeping().any(|node| !meta.holds_replicas(*node));
+    let is_needed = may_grow && groups < wanted.len();
+    if is_needed && meta.placement.keys().all(|first| wanted.contains(first)) {
+        return wanted.into_iter().find(|first| !meta.placement.contains_key(first));
+    }
     let has_room = groups < nodes * BUSY_GROUPS_PER_NODE;
     let due = meta.placement.keys().filter(|first| is_needed || has_room && busy.contains(first));
     due.map(|first| meta.span(*first)).max_by_key(|span| span.width())?.middle()
@@ -153,7 +156,22 @@ mod tests {
         assert_eq!(settle(&mut whole(4), &none), [4; 4]);
         assert_eq!(settle(&mut whole(50), &none), [1; 16]);
         assert_eq!(settle(&mut whole(3), &first), [1, 1, 2, 4, 8]);
-        assert_eq!([5, 6, 7, 9, 50, 999].map(|nodes| needed(nodes, 3)), [8, 8, 16, 16, 128, 128]);
+        assert_eq!([1, 2, 3, 5, 9, 999].map(|nodes| needed(nodes, 3)), [1, 1, 3, 5, 9, 128]);
+    }
+
+    #[test]
+    fn a_cluster_that_grows_from_one_node_gets_a_group_for_each() {
+        let (none, founder) = (BTreeSet::new(), vec![NodeId::new(1, 0)]);
+        let mut meta = Meta { shard_count: ShardCount::DEFAULT, ..whole(3) };
+        meta.placement.insert(ShardId::FIRST, founder);
+        let mut grow = |nodes| {
+            meta.members = cluster(nodes).members;
+            settle(&mut meta, &none)
+        };
+        assert_eq!([grow(1), grow(2)], [[32], [32]]);
+        assert_eq!(grow(3), [10, 11, 11]);
+        assert_eq!(grow(6), [5, 5, 6, 5, 5, 6]);
+        assert_eq!(grow(9), [5, 5, 3, 3, 5, 3, 2, 3, 3]);
     }
 
     #[test]

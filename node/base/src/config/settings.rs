@@ -66,7 +66,7 @@ settings! {
         seeds: Vec<String> = Vec::new(),
         /// Number of shards of a cluster that forms by itself. It cannot be changed later.
         shards: u32 = 32,
-        /// Number of Raft groups that hold those shards at first. Groups split by themselves as nodes join and load grows.
+        /// Number of Raft groups that hold those shards at first. From the third node on, groups split until each node leads one.
         groups: u32 = 1,
         /// File outside the data folder to which a self-forming node copies the cluster's CA certificate, readable by
         /// all users. While it exists, the node founds no new cluster.

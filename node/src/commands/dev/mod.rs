@@ -64,7 +64,7 @@ pub(super) struct Arguments {
     /// How many shards a new hub gets.
     #[arg(long, value_name = "COUNT", default_value_t = drover_core::ids::ShardCount::DEFAULT.get())]
     shards: u32,
-    /// How many Raft groups hold them at first [default: 1, or more if there are more nodes than replicas].
+    /// How many Raft groups hold them at first [default: one for each node, but 1 for two nodes].
     #[arg(long, value_name = "COUNT", default_value_t = 0, hide_default_value = true)]
     groups: u32,
     /// The log filter, such as info (log.filter) [default: warnings and errors].
