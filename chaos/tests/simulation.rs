@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use drover_chaos::sim::failover::{self, Disturbance};
 use drover_chaos::sim::growth;
 use drover_chaos::sim::restarts::{self, MONTH_MS};
 use drover_chaos::sim::seeds::{Runner, check_not_vacuous, known, total};
@@ -122,5 +123,18 @@ fn restarts_with_wrong_clocks_delete_no_young_message() {
     ];
     for (seed, lives) in (0..).zip(known.into_iter().chain((0..3).map(restarts::lives))) {
         restarts::run(seed, &lives).unwrap_or_else(|error| panic!("{lives:?}: {error}"));
+    }
+}
+
+#[needs("time")]
+#[test]
+fn a_restarted_paused_or_slow_node_causes_no_false_will_or_alarm() {
+    let seeds = std::env::var("SEEDS").map_or(2, |seeds| seeds.parse().expect("a number"));
+    for disturbance in [Disturbance::Restart, Disturbance::Pause, Disturbance::SlowDisks] {
+        for seed in 0..seeds {
+            let closed = failover::run(seed, disturbance)
+                .unwrap_or_else(|error| panic!("{disturbance:?}, seed {seed}: {error:#}"));
+            println!("{disturbance:?}, seed {seed}: {closed} connections closed at other nodes");
+        }
     }
 }

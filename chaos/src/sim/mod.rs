@@ -3,7 +3,7 @@
 //! [`plan`] draws a run from a seed. `node` is a machine that runs the unchanged product above its storage, and `workload` has
 //! its clients. `sockets` has devices that use MQTT, and `broker` the clients of the broker. `operator` changes the members, and
 //! `faults` injects faults. `observe` checks the disks during the run, and [`verdict`] compares what clients saw with what the
-//! disks contain at the end. [`restarts`] and [`growth`] are simulations of their own: of one node, and of many.
+//! disks contain at the end. [`restarts`], [`failover`] and [`growth`] are simulations of their own: of one node, of three, and of many.
 //!
 //! A seed always gives the same run, event by event. Static variables of some libraries would carry over from one run to the
 //! next, so [`seeds`] starts a process for each seed.
@@ -14,6 +14,7 @@ mod batches;
 mod broker;
 mod clock;
 mod counts;
+pub mod failover;
 mod faults;
 pub mod growth;
 mod history;

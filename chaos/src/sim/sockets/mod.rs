@@ -42,7 +42,7 @@ const LOGIN_MAX: Duration = Duration::from_secs(6);
 /// The hub detects a broken connection after one and a half times this.
 const KEEP_ALIVE_S: u16 = 5;
 /// In the year 2096, later than any clock of a run.
-const TOKEN_EXPIRES_S: u64 = 4_000_000_000;
+pub(super) const TOKEN_EXPIRES_S: u64 = 4_000_000_000;
 
 /// All devices. Cheap to clone.
 #[derive(Clone)]
