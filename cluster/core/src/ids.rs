@@ -266,6 +266,11 @@ impl fmt::Display for StoreId {
     }
 }
 
+/// Identifies one start of a node's process, as a broker epoch does in Kafka. It is random.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct BootId(#[n(0)] pub u32);
+
 /// A Raft group: the meta group, which keeps what the whole cluster must agree on, or a group of shards. That is named after
 /// the first of its shards; [`Span`] has all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -288,6 +288,7 @@ impl<'a> Command<'a> {
                 model_id: None,
                 will: None,
                 lost_at: None,
+                boots: None,
                 known_epoch: None,
             }),
             "subscribe" => DeviceChange::Subscribe(Subscribe {

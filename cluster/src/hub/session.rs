@@ -53,8 +53,8 @@ const CLOSING_TOGETHER: usize = 256;
 /// Retries of a close that drops a will. If the close fails, the leader takes the session for lost and publishes the will.
 const CLOSE_RETRIES: usize = 5;
 const CLOSE_PAUSE: Duration = Duration::from_millis(500);
-/// A node without a quorum must still let its devices go.
-const INTERRUPT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Outlasts an election. A node without a quorum must still let its devices go.
+const INTERRUPT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The longest id of a model (Digital Twins Definition Language). A longer one is not stored.
 const MODEL_ID_BYTES_MAX: usize = 128;
 
@@ -117,8 +117,18 @@ impl Session {
         let node = Some(cluster.shared.config.node);
         let lost_at = Some(nodes_without(cluster, &device)?);
         let known_epoch = Some(cluster.known_epoch(cluster.shard_of(&device)?, &device));
-        let connect =
-            Connect { credentials, clean_session, node, model_id, will, lost_at, known_epoch };
+        let boot = |node| Some((node, cluster.shared.peers.recent_boot(node)?));
+        let boots = Some(cluster.shared.members().into_iter().filter_map(boot).collect());
+        let connect = Connect {
+            credentials,
+            clean_session,
+            node,
+            model_id,
+            will,
+            lost_at,
+            known_epoch,
+            boots,
+        };
         let is_gateway = terms.as_ref().is_some_and(|terms| terms.is_gateway);
         let is_isolated = terms.as_ref().is_some_and(|terms| terms.is_isolated);
         let change = match terms {
@@ -376,10 +386,17 @@ impl Session {
         let closed = self.cluster.shared.sessions.close(self.shard, &self.device, self.epoch);
         if self.is_interrupted.load(Ordering::Relaxed) {
             // `closed` stays unsettled, so the leader learns from an announcement that the connection is gone.
-            let noted = Box::pin(timeout(
-                INTERRUPT_WAIT_MAX,
-                self.ask(Interrupt { epoch: self.epoch, survived: None }),
-            ));
+            let noted = Box::pin(timeout(INTERRUPT_WAIT_MAX, async {
+                loop {
+                    match self.ask(Interrupt { epoch: self.epoch, survived: None }).await {
+                        // An interruption is idempotent.
+                        Err(Error::LeaderLost { .. } | Error::Busy { .. }) => {
+                            sleep(CLOSE_PAUSE).await;
+                        }
+                        noted => return noted,
+                    }
+                }
+            }));
             return noted.await.unwrap_or(Err(Error::Timeout));
         }
         // From here on the change is in flight. If the caller gives up, the drop ends the session once more.

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use drover_core::ids::{GroupId, NodeId, StoreId};
+use drover_core::ids::{BootId, GroupId, NodeId, StoreId};
 use drover_proto::cluster::envelope::Body;
 use drover_proto::cluster::peer_client::PeerClient;
 use drover_proto::cluster::{Envelope, Frame, Hello};
@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
@@ -62,6 +63,8 @@ struct Live {
     calls: Arc<Calls>,
     client: PeerClient<Channel>,
     peer: Introduction,
+    boot: BootId,
+    since: Instant,
 }
 
 /// What a peer says about itself when it connects.
@@ -92,6 +95,12 @@ impl Link {
 
     pub(crate) fn is_up(&self) -> bool {
         matches!(*self.lock(), State::Up(_))
+    }
+
+    /// The peer's boot, if the present connection is younger than `age`.
+    pub(crate) fn boot_within(&self, age: Duration) -> Option<BootId> {
+        let state = self.lock();
+        self.live(&state, None).ok().filter(|live| live.since.elapsed() < age).map(|live| live.boot)
     }
 
     /// The peer's introduction on the present connection.
@@ -233,9 +242,11 @@ async fn open(
             .await
             .map_err(|error| with_causes(&error))?
             .and_then(|frame| frame.hello);
-        let peer = first.map(Introduction::of).ok_or("the peer has not said which node it is")?;
+        let hello = first.ok_or("the peer has not said which node it is")?;
+        let (boot, since) = (BootId(hello.boot), Instant::now());
+        let peer = Introduction::of(hello);
         let calls = Arc::new(Calls::default());
-        *link.lock() = State::Up(Box::new(Live { outbox, calls, client, peer }));
+        *link.lock() = State::Up(Box::new(Live { outbox, calls, client, peer, boot, since }));
         shared.note_answer(link.node);
         shared.introduce(link);
         Ok(answers)

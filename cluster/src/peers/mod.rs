@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::ids::{GroupId, NodeId, StoreId};
+use drover_core::ids::{BootId, GroupId, NodeId, StoreId};
 use drover_core::level::{self, FeatureLevel};
 use drover_core::message::Sources;
 use drover_proto::cluster::envelope::Body;
@@ -59,6 +59,9 @@ use snapshot_rate_limit::SnapshotRateLimit;
 const INCOMING_MAX: usize = 8192;
 /// How many lost connections are queued. If one is missed, normal election time-outs apply.
 const LOSSES_MAX: usize = 64;
+
+/// How long a new connection to a peer suggests that it has restarted.
+const RECENT_BOOT: Duration = Duration::from_mins(5);
 
 /// How long a peer may take to confirm which events are wanted. A peer that does not answer sends none either.
 const NOTE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -149,8 +152,10 @@ impl Peers {
     /// Accepts connections of peers, and keeps a connection to each member. Must be called inside the runtime.
     pub fn start(config: PeersConfig) -> (Self, IncomingQueue) {
         let (incoming, queue) = mpsc::channel(INCOMING_MAX);
+        let mut random = config.seed.map_or_else(SmallRng::from_os_rng, SmallRng::seed_from_u64);
         let shared = Arc::new(PeerContext {
             node: config.node,
+            boot: BootId(random.random()),
             store: config.store,
             network: config.network,
             cluster_id: Mutex::new(config.cluster_id),
@@ -168,10 +173,7 @@ impl Peers {
             snapshot_rate_limit: Arc::new(SnapshotRateLimit::new(config.snapshot_rate)),
             last_contact: LastContact::default(),
             last_answer: LastContact::default(),
-            random: Mutex::new(match config.seed {
-                Some(seed) => SmallRng::seed_from_u64(seed),
-                None => SmallRng::from_os_rng(),
-            }),
+            random: Mutex::new(random),
             stopping: CancellationToken::new(),
             tasks: config.tasks,
         });
@@ -343,6 +345,14 @@ impl Peers {
         self.shared.link(node).is_ok_and(|link| link.is_up())
     }
 
+    /// The boot of this node, or of a peer that may have restarted lately. Later, leaders know which connections it has lost.
+    pub(crate) fn recent_boot(&self, node: NodeId) -> Option<BootId> {
+        if node == self.shared.node {
+            return Some(self.shared.boot);
+        }
+        self.shared.link(node).ok()?.boot_within(RECENT_BOOT)
+    }
+
     /// How long ago the last contact with a node was; `None` if there was none since this process started. A leader sends
     /// heartbeats of its groups, any member those of the layers above.
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
@@ -481,6 +491,7 @@ pub(crate) fn unexpected(node: NodeId, body: Body) -> CallError {
 /// What all connections of the node share.
 pub(crate) struct PeerContext {
     pub(crate) node: NodeId,
+    boot: BootId,
     pub(crate) store: StoreId,
     pub(crate) network: Arc<dyn PeerNetwork>,
     pub(crate) incoming: mpsc::Sender<Incoming>,
@@ -579,6 +590,7 @@ impl PeerContext {
             feature_level: level::supported().get().into(),
             active_level: self.active_level().get().into(),
             store: self.store.get(),
+            boot: self.boot.0,
             expected_store: self.store_of(to).map(StoreId::get),
         }
     }

@@ -36,6 +36,7 @@ async fn unheld(cluster: &Cluster, device: &DeviceId) {
         model_id: None,
         will: None,
         lost_at: None,
+        boots: None,
         known_epoch: None,
     };
     cluster.ask(device, unheld).await.expect("connected by nobody");
@@ -62,6 +63,7 @@ async fn a_late_login_replaces_the_live_connection_only_if_its_client_still_wait
         model_id: None,
         will: None,
         lost_at: None,
+        boots: None,
         known_epoch: Some(slow.known_epoch(shard(slow, &device), &device)),
     };
     let (session, mut queue) = open(other, &device).await;
@@ -235,6 +237,42 @@ async fn what_a_node_held_before_it_was_started_anew_has_ended() {
     let (new, _new_queue) = open(&cluster, &other).await;
     until_ended(&cluster, &device).await;
     new.append(vec![message("a")]).await.expect("the connections of this life go on");
+}
+
+/// A device is back at another node before its restarted node has announced anything. A takeover still publishes the will.
+#[tokio::test(start_paused = true)]
+async fn a_quick_restart_publishes_no_will_of_a_device_that_reconnects_elsewhere() {
+    let grace = |config: &mut Config| config.limits.reconnect_grace = Duration::from_secs(30);
+    let (pipes, mut nodes) = start_whole(3, grace).await;
+    let device = id("pump-7");
+    create(&nodes[0].cluster, &device).await;
+    let follows = |node: &Node| {
+        let router = &node.cluster.shared.router;
+        router.target(shard(&node.cluster, &device)) != Target::Here
+    };
+    let Node { cluster: former, disk, switch } =
+        nodes.remove(nodes.iter().position(follows).expect("a follower"));
+    let (other, will) = (&nodes[0].cluster, || Some(message("gone")));
+    let wills = async || {
+        let page = other.read_stream(shard(other, &device), Offset::new(0), PAGE).await;
+        page.expect("a page").messages.len()
+    };
+    let _taken_over = open_with(other, &device, will()).await.expect("a session");
+    let _lost = open_with(&former, &device, will()).await.expect("a session");
+    assert_eq!(wills().await, 1);
+
+    switch.set_closed(true);
+    former.stop(5_000).await;
+    let config = Config { seed: Some(99), ..former.shared.config.clone() };
+    let (node, members) = (config.node, addresses(&switches_in_memory(3).1));
+    until("the loss is seen", async || !other.shared.peers.is_connected(node)).await;
+    let _restarted =
+        run(config, disk, Switch::before(pipes.listen(&members[&node])), members).await;
+    until("the node is back", async || other.shared.peers.is_connected(node)).await;
+    let presence = other.device(&device).await.expect("a device").presence;
+    assert_eq!((presence.node, presence.interrupted), (Some(node), None));
+    let _again = open_with(other, &device, will()).await.expect("a session");
+    assert_eq!(wills().await, 1);
 }
 
 /// The last activity comes from committed data. So a new leader knows it, too, and telemetry needs no extra write for it.

@@ -24,8 +24,8 @@ use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::ids::{
-    CommandSequence, CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId, NodeId,
-    Offset, SessionEpoch, ShardCount, Version,
+    BootId, CommandSequence, CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId,
+    NodeId, Offset, SessionEpoch, ShardCount, Version,
 };
 use drover_core::message::{Source, Sources};
 use drover_core::operations::{
@@ -230,6 +230,7 @@ fn session_change() -> impl Strategy<Value = DeviceChange> {
                     model_id: model.map(Into::into),
                     will,
                     lost_at: node.map(|node| vec![node]),
+                    boots: node.map(|node| vec![(node, BootId(etag as u32))]),
                     known_epoch: node.map(|_| SessionEpoch::new(etag)),
                 })
             }
@@ -439,6 +440,7 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
         |(epoch, connected_since, changed, active, node, subscriptions)| Presence {
             has_will: connected_since.is_some(),
             interrupted: connected_since,
+            boot: node.map(|_| BootId(epoch as u32)),
             topics: broker::topics(epoch),
             session: broker::session(epoch),
             gateway: epoch.is_multiple_of(3).then(|| SessionEpoch::new(epoch / 3)),

@@ -59,6 +59,11 @@ impl CloseReason {
         Self::Unavailable,
     ];
 
+    /// Whether the hub's own trouble ends the connection. The device then has a grace period to reconnect (P12).
+    pub fn is_interruption(self) -> bool {
+        matches!(self, Self::Stopping | Self::Gap | Self::UnknownOutcome | Self::Unavailable)
+    }
+
     /// The label of the reason in metrics and logs.
     pub fn label(self) -> &'static str {
         match self {

@@ -418,7 +418,7 @@ impl<S: Stream> Connection<S> {
         self.in_flight = None;
         let unsent = self.deliveries.take().map(calls_left).unwrap_or_default();
         self.encode(self.shared.now());
-        let is_interrupted = reason == CloseReason::Stopping;
+        let is_interrupted = reason.is_interruption();
         let Some(session) = self.cluster_session.take().and_then(Arc::into_inner) else {
             self.socket.close().await;
             return;

@@ -44,6 +44,7 @@ fn connect(clean_session: bool) -> Connect {
         model_id: None,
         will: None,
         lost_at: None,
+        boots: None,
         known_epoch: None,
     }
 }

@@ -69,6 +69,7 @@ impl Story {
             model_id: None,
             will: None,
             lost_at: None,
+            boots: None,
             known_epoch: None,
         });
     }

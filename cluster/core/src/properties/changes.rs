@@ -105,6 +105,7 @@ fn session_change() -> impl Strategy<Value = DeviceChange> {
             model_id: None,
             will: None,
             lost_at: None,
+            boots: None,
             known_epoch: None,
         })
     });
@@ -220,6 +221,7 @@ pub(super) fn mail_log() -> impl Strategy<Value = Vec<(LogTime, DeviceChange)>> 
             model_id: None,
             will: None,
             lost_at: None,
+            boots: None,
             known_epoch: None,
         })
     });

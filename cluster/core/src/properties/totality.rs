@@ -71,6 +71,7 @@ fn any_records() -> impl Strategy<Value = Records> {
                 subscriptions: subs,
                 has_will: false,
                 interrupted: None,
+                boot: None,
                 session: None,
                 gateway: None,
                 topics: None,

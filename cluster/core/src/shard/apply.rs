@@ -167,6 +167,7 @@ mod tests {
             model_id: None,
             will: None,
             lost_at: None,
+            boots: None,
             known_epoch: None
         })));
         let subscriptions = [(Channel::DesiredPatches, Qos::AtMostOnce)].into();
@@ -215,6 +216,7 @@ mod tests {
             model_id: None,
             will: None,
             lost_at: None,
+            boots: None,
             known_epoch: None,
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use crate::broker::{OwnTopics, SessionState};
-use crate::ids::{LogTime, NodeId, SessionEpoch};
+use crate::ids::{BootId, LogTime, NodeId, SessionEpoch};
 use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
 
@@ -50,6 +50,9 @@ pub struct Presence {
     /// The topics of the types with which it has logged in to the broker, or which have named it. They outlast those types.
     #[n(11)]
     pub topics: Option<OwnTopics>,
+    /// The boot of `node` that has the newest connection.
+    #[n(12)]
+    pub boot: Option<BootId>,
 }
 
 /// The device's subscriptions, with the granted quality of service.

@@ -149,6 +149,7 @@ async fn an_accepted_connection_is_checked_again_after_each_change_of_its_device
         model_id: None,
         will: None,
         lost_at: None,
+        boots: None,
         known_epoch: None,
     });
     let leave = Disconnect { epoch: SessionEpoch::new(2), will: None, is_lost: false };

@@ -110,6 +110,7 @@ fn join() -> impl Strategy<Value = Box<Join>> {
                 model_id: None,
                 will: None,
                 lost_at: None,
+                boots: None,
                 known_epoch: None,
             },
             terms: Terms {

@@ -182,6 +182,10 @@ impl Device {
         for link in self.attached() {
             link.fail(error);
         }
+        // The hub detaches links only for its own trouble.
+        if error.condition == Condition::DetachForced {
+            self.session.interrupt();
+        }
         if *error == ended(EndReason::Stopping) {
             self.client.interrupt();
         } else if self.client.credentials(|known| known.is_of_one_device()) {

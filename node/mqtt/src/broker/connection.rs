@@ -356,7 +356,7 @@ impl Connection {
             self.send(&Reply::Disconnect(reason).into(), now);
         }
         let (mut socket, Client { subscriber, role, in_cluster, .. }) = (self.socket, self.client);
-        if end.reason == CloseReason::Stopping && end.publishes_will {
+        if end.reason.is_interruption() && end.publishes_will {
             in_cluster.interrupt();
         }
         let ending = async {
@@ -368,7 +368,7 @@ impl Connection {
             }
             requests::end(&in_cluster, end.publishes_will, end.expiry_s).await;
         };
-        if matches!(end.reason, CloseReason::Disconnected | CloseReason::Stopping) {
+        if end.reason == CloseReason::Disconnected || end.reason.is_interruption() {
             // A client that waits for the end of its socket can then connect again without taking its own session over.
             ending.await;
             socket.close().await;

@@ -206,6 +206,7 @@ mod tests {
             model_id: None,
             will: Some(Message("last seen at the depot".into())),
             lost_at: None,
+            boots: None,
             known_epoch: None,
         };
         let changes: [DeviceChange; 4] = [

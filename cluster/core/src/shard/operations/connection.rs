@@ -5,7 +5,7 @@ use minicbor::{Decode, Encode};
 use super::{Activity, Facts, Mail, Operation};
 use crate::device::{Channel, Presence, Subscriptions};
 use crate::event::Event;
-use crate::ids::{Etag, LogTime, NodeId, SessionEpoch};
+use crate::ids::{BootId, Etag, LogTime, NodeId, SessionEpoch};
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
 use crate::shard::payload::Message;
@@ -35,6 +35,9 @@ pub struct Connect {
     /// `None`: it replaces any connection.
     #[n(6)]
     pub known_epoch: Option<SessionEpoch>,
+    /// The present boot of `node`, and of nodes that may have restarted. A connection of another boot is lost.
+    #[n(7)]
+    pub boots: Option<Vec<(NodeId, BootId)>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
@@ -147,6 +150,11 @@ impl Connect {
     fn is_lost(&self, presence: &Presence) -> bool {
         presence.interrupted.is_some()
             || self.lost_at.iter().flatten().any(|node| presence.node == Some(*node))
+            || self.boot_of(presence.node).zip(presence.boot).is_some_and(|(now, then)| now != then)
+    }
+
+    fn boot_of(&self, node: Option<NodeId>) -> Option<BootId> {
+        self.boots.iter().flatten().find(|(of, _)| Some(*of) == node).map(|(_, boot)| *boot)
     }
 
     /// Ends the live connection without its will and its event, if the hub has lost it.
@@ -165,6 +173,7 @@ impl Connect {
         let floor = subject.stream.restore().map_or(0, |it| it.device_floor().0);
         let presence = &mut subject.device_mut().presence;
         let former = presence.connect(self.clean_session, node, at);
+        presence.boot = self.boot_of(node);
         // Receivers order connection events by their epochs, and may have seen later ones before a restore.
         presence.epoch = presence.epoch.max(SessionEpoch::new(floor));
         let (epoch, subscriptions) = (presence.epoch, presence.subscriptions.clone());
@@ -268,6 +277,7 @@ mod tests {
             model_id: None,
             will: None,
             lost_at: None,
+            boots: None,
             known_epoch: Some(given),
         };
         assert_eq!(late.check_not_overtaken(&live), Err(Refusal::StaleSession { given, current }));

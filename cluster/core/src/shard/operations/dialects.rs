@@ -158,6 +158,7 @@ mod tests {
             model_id: None,
             will: None,
             lost_at: None,
+            boots: None,
             known_epoch: None,
         })
     }

@@ -180,6 +180,7 @@ impl JoinChild {
             model_id: None,
             will: None,
             lost_at,
+            boots: None,
             known_epoch: None,
         }
     }

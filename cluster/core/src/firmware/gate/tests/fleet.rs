@@ -352,6 +352,7 @@ impl Fleet {
                 model_id: None,
                 will: None,
                 lost_at: None,
+                boots: None,
                 known_epoch: None,
             };
             self.apply(index, connect);

@@ -113,6 +113,7 @@ fn connect() -> Connect {
         model_id: None,
         will: None,
         lost_at: None,
+        boots: None,
         known_epoch: None,
     }
 }
