@@ -95,6 +95,8 @@ crate::declare_metrics! {
     const REFUSED: Counter = "drover_actors_refused_total" by "reason" in REFUSALS;
     /// Requests that were sent on to the leader of their group.
     const FORWARDED: Counter = "drover_actors_forwarded_total";
+    /// Searches for repeats that reached a limit or lacked a file. A resent sample may then count twice.
+    const SEARCHES_GIVEN_UP: Counter = "drover_actors_repeat_searches_given_up_total";
     /// Messages that this node read back from its store for live readers, here or at peers. None while nobody tails telemetry.
     const LIVE_READ: Counter = "drover_actors_live_read_messages_total";
     /// Live events that were dropped because a reader was slow.
@@ -321,6 +323,10 @@ pub(crate) fn evicted_deletions(count: usize) {
 
 pub(crate) fn forwarded() {
     counter!(FORWARDED).increment(1);
+}
+
+pub(crate) fn search_given_up() {
+    counter!(SEARCHES_GIVEN_UP).increment(1);
 }
 
 pub(crate) fn live_read(messages: usize) {

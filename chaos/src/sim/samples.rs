@@ -17,6 +17,7 @@ use drover_core::readings::{Bucket, Buckets, Grid};
 
 use super::batches::{NAME, samples};
 use super::clock::EPOCH_MS;
+use super::node::SEAL_AFTER_MS;
 use super::sockets::speaks_mqtt;
 use super::verdict::{Evidence, copy_of};
 use crate::promises::Violation;
@@ -37,9 +38,12 @@ pub(super) fn check(
             let (is_first, counted) = (sequences.insert(copy.sequence), message::samples(stored));
             for (time, value) in samples(copy.sequence) {
                 // A further copy must not count, unless it follows another value of its time. Then it may be a value that has returned.
-                let may_count = last.get(&time) != Some(&value);
+                // A sealed first copy may be in a file that the leader lacks, or beyond the segments that a search opens.
+                let may_count = last.get(&time).is_none_or(|(former, at): &(i64, LogTime)| {
+                    *former != value || stored.at.get().abs_diff(at.get()) >= SEAL_AFTER_MS
+                });
                 if is_first || may_count && counted.iter().any(|it| it.time == time) {
-                    last.insert(time, value);
+                    last.insert(time, (value, stored.at));
                     sent.push((time, value));
                 }
             }

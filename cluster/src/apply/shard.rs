@@ -50,7 +50,7 @@ pub(crate) struct ShardState {
     writes: Vec<Write>,
     reuse: Reuse,
     index: RunIndex,
-    /// The collected writes change the manifest, the extents or a record of losses.
+    /// The collected writes change the manifest or the extents.
     has_replaced: bool,
     stream_end: watch::Sender<Offset>,
     source_ends: SourceEnds,
@@ -237,10 +237,6 @@ impl ShardState {
             ShardWrite::Extents(set) => {
                 self.has_replaced = true;
                 writes.extend(extents::writes(shard, set));
-            }
-            ShardWrite::Incomplete(mark) => {
-                self.has_replaced = true;
-                writes.push(losses::mark(&*self.storage, shard, mark)?);
             }
             ShardWrite::EraseRollups(thinning) => self.finish_erasure(thinning)?,
             ShardWrite::Thin(thinning) => self.thin(thinning, Cause::Retention)?,

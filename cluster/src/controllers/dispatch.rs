@@ -142,8 +142,8 @@ fn take(
         (GroupId::Shard(shard), Request::Change(change)) => {
             change_of_peer(shared, shard, change, Urgency::Immediate, Vec::new(), from, reply);
         }
-        (GroupId::Shard(shard), Request::ChangeWith { urgency, change, guards }) => {
-            change_of_peer(shared, shard, change, urgency, guards, from, reply);
+        (GroupId::Shard(shard), Request::ChangeWith { urgency, change, bounds }) => {
+            change_of_peer(shared, shard, change, urgency, bounds, from, reply);
         }
         (GroupId::Shard(shard), Request::Invoke(invoke)) => {
             methods::submit(shared, shard, *invoke, Caller::Peer(reply));

@@ -98,7 +98,6 @@ reads! {
     23 => event_hubs::reads::ReleaseLease,
     24 => readings::MeasuredOffsets,
     25 => readings::ReadMeasured,
-    195 => crate::reads::repeats::FindSent [device],
     26 => positions::ListPositions,
     30 => summaries::ReadSummary,
     109 => summaries::SummaryWithin,

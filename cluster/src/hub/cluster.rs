@@ -14,7 +14,7 @@ use drover_core::document::Object;
 use drover_core::ids::{DeviceId, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
-use drover_core::readings::repeats::Guard;
+use drover_core::readings::repeats::Bounds;
 use drover_core::shard_operations::ShardOperation;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
@@ -39,6 +39,7 @@ use crate::shard::router::{Entry, address};
 use crate::shard::serve;
 use crate::shard::shared::Shared;
 use crate::shard::supervisor::NodeMsg;
+use crate::wire::message::before_results;
 use crate::wire::record;
 use crate::wire::request::{MetaAnswer, Request, Urgency};
 
@@ -348,28 +349,28 @@ impl Cluster {
         change: Change,
         urgency: Urgency,
     ) -> BoxFuture<'_, Result<Done, Error>> {
-        self.change_guarded(shard, change, urgency, Vec::new())
+        self.change_guarded(shard, change, urgency, None)
     }
 
-    /// The leader refuses the change with [`Refusal::HistoryChanged`](drover_core::change::Refusal) unless all guards hold.
+    /// The leader refuses the change with [`Refusal::HistoryChanged`](drover_core::change::Refusal) unless the guard of an import holds.
     pub(crate) fn change_guarded(
         &self,
         shard: ShardId,
         change: Change,
         urgency: Urgency,
-        guards: Vec<Guard>,
+        guard: Option<Bounds>,
     ) -> BoxFuture<'_, Result<Done, Error>> {
         if let Some(scope) = &self.scope {
-            return Box::pin(self.change_within(scope, shard, change, guards));
+            return Box::pin(self.change_within(scope, shard, change));
         }
         self.note_mistyped(&change);
         if self.needs_model(&change) {
             return Box::pin(async move {
                 self.check_model(shard, &change).await?;
-                self.send_change(shard, change, urgency, guards).await
+                self.send_change(shard, change, urgency, guard).await
             });
         }
-        self.send_change(shard, change, urgency, guards)
+        self.send_change(shard, change, urgency, guard)
     }
 
     fn send_change(
@@ -377,11 +378,11 @@ impl Cluster {
         shard: ShardId,
         change: Change,
         urgency: Urgency,
-        guards: Vec<Guard>,
+        guard: Option<Bounds>,
     ) -> BoxFuture<'_, Result<Done, Error>> {
         let is_of_device = matches!(change, Change::Device(..));
         let entry =
-            self.audited(change).and_then(|change| self.encode(shard, &change, urgency, guards));
+            self.audited(change).and_then(|change| self.encode(shard, change, urgency, guard));
         Box::pin(async move {
             let entry = entry?;
             let _share = self.share_of(&self.back_ends().requests).await?;
@@ -403,17 +404,20 @@ impl Cluster {
     fn encode(
         &self,
         shard: ShardId,
-        change: &Change,
+        mut change: Change,
         urgency: Urgency,
-        guards: Vec<Guard>,
+        guard: Option<Bounds>,
     ) -> Result<Entry, Error> {
         let level = self.shared.check_level(change.level());
         level.map_err(|failure| error_of(address(shard), failure))?;
-        let encoded = record::encode(change);
-        // The marks of repeats must not make a batch too large, or its device would send it for ever.
-        let marks = usize::from(!guards.is_empty());
-        self.check_size(encoded.len(), entries_allowed(change).max(1 + marks))?;
-        Ok(Entry { guards, ..Entry::new(encoded, change, urgency) })
+        let encoded = record::encode(&change);
+        self.check_size(encoded.len(), entries_allowed(&change))?;
+        let mut bounds = Vec::from_iter(guard);
+        for (device, messages) in change.telemetry(shard) {
+            let sent = messages.iter().map(|message| before_results(&message.0));
+            bounds.extend(Bounds::of(device, sent, self.now()));
+        }
+        Ok(Entry { bounds, ..Entry::new(encoded, &change, urgency) })
     }
 
     /// Refuses a change that does not fit into a log entry. Copying a larger entry would delay heartbeats.

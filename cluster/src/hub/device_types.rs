@@ -29,6 +29,19 @@ const NO_ROOM: &str =
     "some samples have no results of formulas, because those had no room: send smaller batches";
 
 impl Cluster {
+    /// Adds the layout of the device's type to its telemetry. It may ask the shard's leader, so check the rate limit first.
+    pub(crate) async fn annotate(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        mut messages: Vec<&mut Message>,
+    ) -> Result<(), Error> {
+        if self.shared.groups.has_layouts() && !device.is_client() && !messages.is_empty() {
+            Box::pin(self.add_layout(shard, device, &mut messages)).await?;
+        }
+        Ok(())
+    }
+
     /// The name in the device's tag `deviceType`, and whether it is isolated, as the shard's leader has applied them.
     pub async fn topic_tags(&self, device: &DeviceId) -> Result<(Option<String>, bool), Error> {
         let shard = self.shard_of(device)?;
@@ -64,7 +77,7 @@ impl Cluster {
     }
 
     /// Adds the layout of the device's type and the results of its formulas to its messages, if it has any.
-    pub(super) async fn add_layout(
+    async fn add_layout(
         &self,
         shard: ShardId,
         device: &DeviceId,
@@ -104,7 +117,7 @@ impl Cluster {
     pub fn try_formulas(&self, kind: &DeviceType, mut content: Content) -> Vec<Value> {
         let Some(formulas) = kind.formulas.as_deref() else { return Vec::new() };
         // A stored message has the properties of its former type.
-        let added = [Layout::PROPERTY, computed::PROPERTY, repeats::PROPERTY, repeats::IMPORTED];
+        let added = [Layout::PROPERTY, computed::PROPERTY, repeats::PROPERTY];
         content.system.retain(|(name, _)| !added.contains(&name.as_str()));
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
         add_type(&mut content, self.layout(kind).as_deref(), Some(formulas), now, &mut room_bytes);

@@ -5,7 +5,7 @@ use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::EXPANSION_MAX;
 use drover_core::operations::Import;
 use drover_core::readings::import::{BYTES_MAX, SAMPLES_MAX, Samples};
-use drover_core::readings::repeats::Guard;
+use drover_core::readings::repeats::Bounds;
 
 use crate::error::Error;
 use crate::hub::audit::current_holder;
@@ -73,8 +73,8 @@ impl Cluster {
         let message = |body: String| Content { body: body.into(), ..Content::default() }.encode();
         let messages: Vec<_> = samples.bodies().into_iter().map(message).collect();
         let Some(times) = samples.period() else { return Ok(()) };
-        let guard = Guard { device: device.clone(), times, searched: Some(end), ticket: None };
+        let guard = Bounds { device: device.clone(), times, may_tie: false, guard: Some(end) };
         let change = Change::Device(device.clone(), Import { seen, messages }.into());
-        self.change_guarded(shard, change, Urgency::Immediate, vec![guard]).await.map(drop)
+        self.change_guarded(shard, change, Urgency::Immediate, Some(guard)).await.map(drop)
     }
 }

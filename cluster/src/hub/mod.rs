@@ -31,7 +31,6 @@ pub mod queries;
 pub mod readings;
 pub mod registrations;
 pub mod registry;
-pub(crate) mod repeats;
 pub mod requests;
 mod scopes;
 pub mod session;

@@ -25,11 +25,9 @@ use drover_core::operations::{
     Answer as _, Appended, Connect, Connected, Disconnect, Interrupt, Join, JoinChild, Leave,
     Operation, PatchReported, SettleCommand, Subscribe, Telemetry, Unsubscribe,
 };
-use drover_core::readings::repeats::{Guard, HighWaterMark};
 use drover_core::twin::{Twin, check_reported};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt};
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -37,7 +35,6 @@ use tracing::debug;
 use crate::admission::Holder;
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::Cluster;
-use crate::hub::repeats::Attempts;
 use crate::sessions::commit_delay::Recency;
 use crate::sessions::flow_control::{Lane, Turn};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
@@ -92,7 +89,6 @@ pub struct Session {
     subscriptions: Subscriptions,
     /// `None`: no rate limit is configured.
     pub(crate) rate_limit: Option<Arc<RateLimit>>,
-    pub(crate) mark: Mutex<HighWaterMark>,
     pub(crate) recency: Recency,
     /// Checkpoints that have failed, and may still be committed.
     pub(crate) failed_saves: AtomicU32,
@@ -195,7 +191,6 @@ impl Session {
             is_isolated: false,
             subscriptions,
             rate_limit,
-            mark: Mutex::default(),
             recency: Recency::default(),
             failed_saves: AtomicU32::new(0),
             is_closed: AtomicBool::new(false),
@@ -541,27 +536,13 @@ impl Cluster {
         device: &DeviceId,
         sender: Sender,
         session: Option<&Session>,
-        mut turn: Option<Turn>,
+        turn: Option<Turn>,
         mut messages: Vec<Message>,
     ) -> Result<Offset, Error> {
         self.annotate(shard, device, messages.iter_mut().collect()).await?;
-        let mut attempts = Attempts::default();
-        loop {
-            let guard = self
-                .mark_repeats(device, session, &attempts, messages.iter_mut().collect())
-                .await?;
-            let kept = guard.is_some().then(|| messages.clone());
-            let (change, guards) = (Telemetry { sender, messages }.into(), Vec::from_iter(guard));
-            let done =
-                self.commit_messages(shard, device, session, turn.take(), change, guards).await;
-            match (done, kept) {
-                (Err(Error::Refused(Refusal::HistoryChanged)), Some(kept)) => messages = kept,
-                (done, _) => {
-                    return Ok(Appended::from_done(done?).ok_or_else(|| unexpected(shard))?.first);
-                }
-            }
-            attempts.next(self, device).await?;
-        }
+        let change = Telemetry { sender, messages }.into();
+        let done = self.commit_messages(shard, device, session, turn, change).await?;
+        Ok(Appended::from_done(done).ok_or_else(|| unexpected(shard))?.first)
     }
 
     /// Commits a change with messages of a device. Without a `turn` it waits for one, after the commit delay if that applies.
@@ -572,7 +553,6 @@ impl Cluster {
         session: Option<&Session>,
         turn: Option<Turn>,
         change: DeviceChange,
-        guards: Vec<Guard>,
     ) -> Result<Done, Error> {
         let of_requests;
         let recency: &Recency = if let Some(session) = session {
@@ -590,8 +570,7 @@ impl Cluster {
             recency.flush().await;
             (self.wait_for_turn(shard, Lane::Batch, device), Urgency::Immediate)
         };
-        let send =
-            || self.change_guarded(shard, Change::Device(device.clone(), change), urgency, guards);
+        let send = || self.change_with(shard, Change::Device(device.clone(), change), urgency);
         let done = self.in_turn(device, turn, send).await;
         // Quiet time counts from the answer, so that a slow commit does not make a busy sender look quiet.
         recency.touch();

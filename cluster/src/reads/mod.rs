@@ -14,7 +14,6 @@ pub(crate) mod mailboxes;
 pub(crate) mod positions;
 pub(crate) mod readings;
 pub(crate) mod registrations;
-pub(crate) mod repeats;
 pub(crate) mod scopes;
 pub(crate) mod streams;
 pub(crate) mod summaries;

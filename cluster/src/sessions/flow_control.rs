@@ -79,15 +79,13 @@ pub(crate) enum Lane {
     Batch,
     /// Ends of connections for which no client waits. After an outage, the logins would queue behind those of a whole fleet.
     End,
-    /// Searches for repeats. One may wait until the leader has fetched a file of history, and logins must not wait with it.
-    Search,
 }
 
 /// The windows of a node, for each group and lane. A connection has one request in flight, so a busy device or shard cannot take
 /// the turns of others.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 6]>>,
+    by_group: Mutex<BTreeMap<GroupId, [Arc<Window>; 5]>>,
     signs: Mutex<Signs>,
 }
 
@@ -350,8 +348,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_one_kind_leaves_room_for_the_others() {
         let control = FlowControl::default();
-        let lanes =
-            [Lane::Batch, Lane::End, Lane::Control, Lane::Login, Lane::Message, Lane::Search];
+        let lanes = [Lane::Batch, Lane::End, Lane::Control, Lane::Login, Lane::Message];
         let turns = lanes.map(|lane| fill(&control.window(GroupId::Meta, lane)));
         assert!(turns.iter().all(|turns| turns.len() == START));
     }

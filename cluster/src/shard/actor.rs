@@ -35,8 +35,8 @@ use crate::shard::context::DeviceContext;
 use crate::shard::device_actors::DeviceActors;
 use crate::shard::disconnects::Disconnects;
 use crate::shard::inbox::{Connected, DeviceMsg, Invocation, Judged, Proposal, ShardMsg};
+use crate::shard::intake::Intake;
 use crate::shard::mailbox_timer::MailboxTimer;
-use crate::shard::queue::Queue;
 use crate::shard::shared::Shared;
 use crate::shard::wakeups::Wakeups;
 use crate::storage::state;
@@ -47,7 +47,7 @@ const RESEND_AFTER: Duration = Duration::from_millis(500);
 /// Arguments for starting a shard actor.
 pub(crate) struct ShardArguments {
     pub(crate) group: ShardGroup,
-    pub(crate) queue: Arc<Queue>,
+    pub(crate) intake: Arc<Intake>,
     pub(crate) shared: Arc<Shared>,
 }
 
@@ -146,7 +146,7 @@ impl Actor for ShardActor {
 
 impl ShardState {
     fn start(myself: ActorRef<ShardMsg>, arguments: ShardArguments) -> Self {
-        let ShardArguments { group, queue, shared } = arguments;
+        let ShardArguments { group, intake, shared } = arguments;
         let (node, limits) = (shared.config.node, shared.config.limits.clone());
         let (shard, turn) = (group.shard(), Arc::clone(&shared.search_turn));
         let disconnects = Disconnects::new(group.span(), limits.reconnect_grace, turn);
@@ -158,7 +158,7 @@ impl ShardState {
         let context = Arc::new(DeviceContext {
             shard,
             group,
-            proposer: queue,
+            proposer: intake,
             outbox: Outbox { node, sessions: shared.sessions.clone(), peers: shared.peers.clone() },
             storage: Arc::clone(&shared.storage),
             clock: Arc::<ClusterClock>::clone(&shared.clock),

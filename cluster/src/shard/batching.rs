@@ -116,7 +116,8 @@ mod tests {
             connects: None,
             frees: false,
             due,
-            guards: Vec::new(),
+            bounds: Vec::new(),
+            latches: None,
             reply,
         }
     }

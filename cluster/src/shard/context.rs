@@ -15,7 +15,7 @@ use crate::clock::Clock;
 use crate::raft::shard_group::ShardGroup;
 use crate::sessions::outbox::Outbox;
 use crate::shard::inbox::{Proposal, ShardMsg};
-use crate::shard::queue::Queue;
+use crate::shard::intake::Intake;
 use crate::shard::reply::{Caller, Waiting};
 use crate::storage::Storage;
 use crate::wire::record;
@@ -26,7 +26,7 @@ use crate::wire::request::Response;
 pub(crate) struct DeviceContext {
     pub(crate) shard: ShardId,
     pub(crate) group: ShardGroup,
-    pub(crate) proposer: Arc<Queue>,
+    pub(crate) proposer: Arc<Intake>,
     pub(crate) outbox: Outbox,
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -62,7 +62,8 @@ impl DeviceContext {
             connects: None,
             frees: true,
             due: None,
-            guards: Vec::new(),
+            bounds: Vec::new(),
+            latches: None,
             reply,
         };
         self.proposer.push(proposal);

@@ -11,13 +11,14 @@ use drover_core::ids::{
 use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
 use drover_core::method::MethodResponse;
-use drover_core::readings::repeats::Guard;
+use drover_core::readings::repeats::Bounds;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::raft::Leadership;
 use crate::sessions::addresses::Announced;
 use crate::sessions::liveness::Present;
+use crate::shard::intake::Latches;
 use crate::shard::reply::Waiting;
 use crate::wire::request::Reported;
 
@@ -94,7 +95,10 @@ pub(crate) struct Proposal {
     pub(crate) frees: bool,
     /// Until when it may wait for others. `None`, which sorts first: it must not wait.
     pub(crate) due: Option<Instant>,
-    pub(crate) guards: Vec<Guard>,
+    /// Of its timed samples, sorted by device.
+    pub(crate) bounds: Vec<Bounds>,
+    /// From its intake, if it has such samples.
+    pub(crate) latches: Option<Latches>,
     pub(crate) reply: Waiting,
 }
 

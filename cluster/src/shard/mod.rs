@@ -6,7 +6,7 @@
 //! NodeActor (supervisor)        one a node; starts and restarts the shards' actors
 //! ├─ ShardActor (actor)         one a local replica; active while this node leads it
 //! │  └─ DeviceActor (device)    one a connected device; others have one only while it is used
-//! └─ Proposer (a task)          one a group: a queue for all its shards ──▶ Raft ──▶ outcomes, effects
+//! └─ Proposer (a task)          one a group: intake ──▶ a queue for all its shards ──▶ Raft ──▶ outcomes, effects
 //! ```
 //!
 //! Requests go down through the actors to the proposer. Only the messages of a session, and changes of a shard as a whole, go to
@@ -27,6 +27,7 @@ pub(crate) mod device_actors;
 pub(crate) mod disconnects;
 mod guards;
 pub(crate) mod inbox;
+mod intake;
 pub(crate) mod leader;
 pub(crate) mod mailbox_timer;
 mod meta_proposer;

@@ -30,7 +30,7 @@ use crate::raft::group::Group;
 use crate::raft::{Error, Response};
 use crate::sessions::live::LiveHub;
 use crate::shard::batching::{DELAYED_MAX, Pause, count_urgent, delayed_until, gather};
-use crate::shard::guards::Tickets;
+use crate::shard::guards;
 use crate::shard::inbox::{Connected, Growth, Proposal, ShardMsg};
 use crate::shard::mutant::{acknowledge_early, connect_early};
 use crate::shard::queue::{Queue, redirect};
@@ -73,8 +73,7 @@ impl Proposer {
     pub(super) async fn run(self) {
         let (mut leadership, mut is_time_known) =
             (self.group.leadership(), self.shared.clock.is_settled());
-        let (mut waiting, mut last, mut tickets) =
-            (Vec::new(), LogTime::new(0), Tickets::default());
+        let (mut waiting, mut last) = (Vec::new(), LogTime::new(0));
         while !self.queue.is_closed() {
             if waiting.is_empty() {
                 self.queue.until(1, None).await;
@@ -93,7 +92,7 @@ impl Proposer {
                 }
             } else if *is_time_known.borrow() {
                 last = last.followed_by(self.shared.clock.now());
-                self.commit(&mut waiting, &mut tickets, last, now.term).await;
+                self.commit(&mut waiting, last, now.term).await;
             } else {
                 tokio::select! {
                     biased;
@@ -106,15 +105,9 @@ impl Proposer {
     }
 
     /// Proposes the next entry, answers its callers, and pauses if that makes the next one cheaper.
-    async fn commit(
-        &self,
-        waiting: &mut Vec<Proposal>,
-        tickets: &mut Tickets,
-        at: LogTime,
-        term: u64,
-    ) {
+    async fn commit(&self, waiting: &mut Vec<Proposal>, at: LogTime, term: u64) {
         let proposals = self.refuse_if_full(gather(waiting, &self.shared.config.limits));
-        let mut proposals = tickets.admit(&*self.shared.storage, &self.group, term, proposals);
+        let mut proposals = guards::admit(&*self.shared.storage, &self.group, term, proposals);
         let (changes, proposed) = (proposals.len(), Instant::now());
         if changes == 0 {
             return;
@@ -123,6 +116,7 @@ impl Proposer {
         metrics::entry_proposed(changes, entry.len());
         self.plant_mistakes(&mut proposals);
         let urgent = count_urgent(&proposals);
+        let latches: Vec<_> = proposals.iter_mut().filter_map(|it| it.latches.take()).collect();
         let callers = callers_of(proposals);
         let mut leadership = self.group.leadership();
         let mut in_flight = Box::pin(self.group.clone().propose_in_term(entry));
@@ -131,6 +125,8 @@ impl Proposer {
             result = &mut in_flight => Some(result),
             _ = leadership.wait_for(|now| !now.serving || now.term != term) => None,
         };
+        // The entry is applied, or this node no longer serves.
+        drop(latches);
         let Some(result) = result else {
             tokio::spawn(finish_late(in_flight, callers, self.shared.live.clone()));
             return;

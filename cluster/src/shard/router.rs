@@ -21,7 +21,7 @@ use bytes::Bytes;
 use drover_core::alarm::hub;
 use drover_core::change::{Change, DeviceChange, StreamChange};
 use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
-use drover_core::readings::repeats::Guard;
+use drover_core::readings::repeats::Bounds;
 use drover_core::shard_operations::Heartbeat;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -41,7 +41,7 @@ use crate::raft::groups::Groups;
 use crate::raft::shard_group::ShardGroup;
 use crate::sessions::flow_control::UNHEARD_WAIT;
 use crate::shard::inbox::{Growth, ShardMsg};
-use crate::shard::queue::Queue;
+use crate::shard::intake::Intake;
 use crate::wire::record::{self, Record};
 use crate::wire::request::{Failure, Request, Response, Urgency, decode_response};
 
@@ -87,8 +87,8 @@ enum Woken {
 pub(crate) struct Replica {
     pub(crate) group: ShardGroup,
     pub(crate) actor: ActorRef<ShardMsg>,
-    /// The queue of its group's proposer.
-    pub(super) queue: Arc<Queue>,
+    /// The way to its group's proposer.
+    pub(super) intake: Arc<Intake>,
     /// Its part of the group's limit of requests.
     pub(crate) limiter: Arc<RequestLimiter>,
     /// Waiting calls of methods.
@@ -501,7 +501,7 @@ pub(crate) struct Entry {
     pub(crate) urgency: Urgency,
     /// How long it may wait for another change, whatever its urgency. It is not forwarded.
     pub(crate) wait_ms: u16,
-    pub(crate) guards: Vec<Guard>,
+    pub(crate) bounds: Vec<Bounds>,
 }
 
 impl Entry {
@@ -520,16 +520,16 @@ impl Entry {
             }
         };
         let urgency = if is_bookkeeping(change) { Urgency::NextTick } else { urgency };
-        Self { encoded, device, connects, frees, urgency, wait_ms: 0, guards: Vec::new() }
+        Self { encoded, device, connects, frees, urgency, wait_ms: 0, bounds: Vec::new() }
     }
 
     /// The request for a leader at another node.
     pub(crate) fn request(&self) -> Request {
         let (change, urgency) = (self.encoded.clone(), self.urgency);
-        if urgency == Urgency::Immediate && self.guards.is_empty() {
+        if urgency == Urgency::Immediate && self.bounds.is_empty() {
             Request::Change(change)
         } else {
-            Request::ChangeWith { urgency, change, guards: self.guards.clone() }
+            Request::ChangeWith { urgency, change, bounds: self.bounds.clone() }
         }
     }
 }

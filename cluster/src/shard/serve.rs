@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_core::change::{Change, StreamChange};
 use drover_core::ids::{NodeId, Offset, ShardId};
 use drover_core::message::StreamPage;
-use drover_core::readings::repeats::Guard;
+use drover_core::readings::repeats::Bounds;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: C
     let Some(replica) = replicas.get(&shard).filter(|it| it.leadership.borrow().serving) else {
         return caller.answer(Err(not_leader(shared, shard)));
     };
-    let Entry { encoded: change, device, connects, frees, urgency, wait_ms, guards } = entry;
+    let Entry { encoded: change, device, connects, frees, urgency, wait_ms, bounds } = entry;
     let reply = match replica.limiter.admit(change.len(), || format!("shard {shard}")) {
         Ok(permit) => Waiting::new(caller, device.clone(), permit),
         Err(failure) => return caller.answer(Err(failure)),
@@ -34,11 +34,11 @@ fn submit(shared: &Shared, shard: ShardId, entry: Entry, from: NodeId, caller: C
     let connects = device.clone().filter(|_| connects).map(|device| (device, from));
     let lazy = (wait_ms > 0).then(|| Instant::now() + Duration::from_millis(wait_ms.into()));
     let due = shared.commit_delay.due(urgency).max(lazy);
-    let proposal = Proposal { shard, change, connects, frees, due, guards, reply };
+    let proposal = Proposal { shard, change, connects, frees, due, bounds, latches: None, reply };
     match device {
         // If the actor is gone, the message is dropped, and its reply tells the caller to try again.
         Some(device) => drop(replica.actor.send_message(ShardMsg::Change(device, proposal))),
-        None => replica.queue.push(proposal),
+        None => replica.intake.push(proposal),
     }
 }
 
@@ -72,14 +72,14 @@ pub(crate) fn change_of_peer(
     shard: ShardId,
     encoded: Bytes,
     urgency: Urgency,
-    guards: Vec<Guard>,
+    bounds: Vec<Bounds>,
     from: NodeId,
     reply: Reply,
 ) {
     let caller = Caller::Peer(reply);
     match decode_request(encoded.clone()) {
         Ok(change) => {
-            let entry = Entry { guards, ..Entry::new(encoded, &change, urgency) };
+            let entry = Entry { bounds, ..Entry::new(encoded, &change, urgency) };
             submit(shared, shard, entry, from, caller);
         }
         Err(failure) => caller.answer(Err(failure)),

@@ -23,6 +23,7 @@ use crate::raft::group::Group;
 use crate::raft::shard_group::ShardGroup;
 use crate::shard::actor::{ShardActor, ShardArguments};
 use crate::shard::inbox::Growth;
+use crate::shard::intake::Intake;
 use crate::shard::proposer::{Owner, Owners, Proposer};
 use crate::shard::queue::Queue;
 use crate::shard::router::Replica;
@@ -56,6 +57,7 @@ pub(crate) struct NodeState {
 struct Hosted {
     group: Group,
     queue: Arc<Queue>,
+    intake: Arc<Intake>,
     owners: Owners,
     requests: Arc<RequestLimiter>,
     calls: Arc<RequestLimiter>,
@@ -121,7 +123,8 @@ impl Hosted {
         let limits = &shared.config.limits;
         let requests = RequestLimiter::new(limits.group_requests_max, limits.node_bytes_max);
         let calls = RequestLimiter::new(limits.group_calls_max, limits.node_bytes_max);
-        Self { group: group.clone(), queue, owners, requests, calls }
+        let intake = Arc::new(Intake::new(shared, group, Arc::clone(&queue)));
+        Self { group: group.clone(), queue, intake, owners, requests, calls }
     }
 }
 
@@ -167,8 +170,9 @@ impl NodeState {
         let Some(hosted) = self.hosted.get(&group.id()) else { return };
         let (shard, shared) = (group.shard(), Arc::clone(&self.shared));
         let name = actor_name(shared.config.node, &format!("shard-{shard}"));
-        let queue = Arc::clone(&hosted.queue);
-        let arguments = ShardArguments { group: group.clone(), queue: Arc::clone(&queue), shared };
+        let intake = Arc::clone(&hosted.intake);
+        let arguments =
+            ShardArguments { group: group.clone(), intake: Arc::clone(&intake), shared };
         let cell = myself.get_cell();
         match ActorRuntime::spawn_linked_instant(Some(name), ShardActor, arguments, cell) {
             Ok((actor, _)) => {
@@ -176,7 +180,7 @@ impl NodeState {
                 hosted.owners.lock().insert(shard, Owner { actor: actor.clone(), growth: sender });
                 let (limiter, calls) = (hosted.requests.part(), hosted.calls.part());
                 let leadership = group.leadership();
-                let replica = Replica { group, actor, queue, limiter, calls, leadership, growth };
+                let replica = Replica { group, actor, intake, limiter, calls, leadership, growth };
                 self.running.insert(shard, replica);
             }
             // Only a name that is in use fails, and no name is used twice.

@@ -1,29 +1,34 @@
 //! Finds the readings of an import that a device already has, from telemetry or from earlier imports.
 //!
 //! Only messages with a sample at one of the import's times are parsed, so a first import costs almost nothing here.
-//! Where messages cannot be read any more, rollups show which readings are certainly new. Telemetry asks them too.
+//! Where messages cannot be read any more, rollups show which readings are certainly new.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
-use drover_core::document::Value;
-use drover_core::ids::{LogTime, Offset};
-use drover_core::message::{Source, StoredMessage};
+use drover_core::ids::{LogTime, Offset, ShardId};
+use drover_core::message::{Sources, StoredMessage};
 use drover_core::readings::import::{Times, fingerprint, name_hash};
-use drover_core::readings::repeats::Sought;
-use drover_core::readings::repeats::marks::Imported;
+use drover_core::readings::repeats::Bounds;
 use drover_core::readings::rollup::DAY_MS;
+use drover_core::readings::samples::TimeSource;
 use drover_core::readings::visit;
 use minicbor::{Decode, Encode};
 
+use super::keys::Shelf;
 use super::measured::Opened;
-use super::readings::{SOURCES, Subject};
+use super::readings::{EVER, SOURCES, Subject};
+use super::runs::{self, Listing};
 use super::segments::Segment;
-use super::stream::between_cuts;
-use super::{Error, rollups};
+use super::stream::{between_cuts, run_messages};
+use super::{Error, Storage, rollups, state};
+use crate::wire::message::Content;
 
 /// Rows that are closer than this are read together: they are probably in the same pages.
 const GAP_MIN: usize = 256;
+/// Limits of the runs that the proposer parses for one guard. It takes further ones for overlapping.
+const GUARD_RUNS_MAX: usize = 64;
+const GUARD_BYTES_MAX: u64 = 64 * 1024;
 
 /// What rollups show of some readings. An hour has the times of its first and last reading, so one outside of them is new.
 #[derive(Debug, Default, Encode, Decode)]
@@ -34,9 +39,6 @@ pub(crate) struct Rolled {
     /// The other readings between the first and the last. Nothing shows whether the hour counts them.
     #[n(1)]
     pub(crate) doubtful: Times,
-    /// Whether rollups may lack a name or a day of the readings.
-    #[n(2)]
-    pub(super) is_partial: bool,
 }
 
 /// From the first through the last of these readings.
@@ -45,7 +47,7 @@ fn period_of(readings: &Times) -> Option<Range<LogTime>> {
     Some(times.clone().min()?..times.max()?.plus_ms(1))
 }
 
-pub(super) fn at_times(readings: &Times, is_wanted: impl Fn(LogTime) -> bool) -> Times {
+fn at_times(readings: &Times, is_wanted: impl Fn(LogTime) -> bool) -> Times {
     let of_name = |(name, all): (&u64, &Vec<(LogTime, u64)>)| {
         let wanted: Vec<_> = all.iter().copied().filter(|(time, _)| is_wanted(*time)).collect();
         (!wanted.is_empty()).then_some((*name, wanted))
@@ -58,15 +60,7 @@ impl Subject<'_> {
     pub(crate) fn compare_with_deleted(&self, wanted: &Times) -> Result<Rolled, Error> {
         let losses = self.losses()?;
         let is_deleted = |time: LogTime| losses.in_messages(&(time..time.plus_ms(1))).is_some();
-        self.compare_with_rollups(&at_times(wanted, is_deleted), losses.end())
-    }
-
-    /// Compares readings with the rollups of the messages before an offset.
-    pub(super) fn compare_with_rollups(
-        &self,
-        wanted: &Times,
-        before: Offset,
-    ) -> Result<Rolled, Error> {
+        let (wanted, before) = (&at_times(wanted, is_deleted), losses.end());
         let Some(period) = period_of(wanted) else { return Ok(Rolled::default()) };
         between_cuts(self.storage, self.shard, |_| {
             let mut rolled = Rolled::default();
@@ -78,28 +72,13 @@ impl Subject<'_> {
                     rolled.add(wanted, &stored);
                 }
             })?;
-            rolled.is_partial |= period.start < horizon || !self.given_up(&period)?.is_empty();
             Ok(rolled)
         })
     }
 }
 
 impl Rolled {
-    /// For whole samples: the times at which the rollups have all wanted readings, and the others at which they may have some.
-    pub(super) fn times(&self, wanted: &Times) -> (BTreeSet<LogTime>, BTreeSet<LogTime>) {
-        let times = |all: &Times| all.values().flatten().map(|(time, _)| *time).collect();
-        let (last, mut doubtful): (BTreeSet<_>, BTreeSet<_>) =
-            (times(&self.last), times(&self.doubtful));
-        for (name, readings) in wanted {
-            let stored: BTreeSet<_> = self.last.get(name).into_iter().flatten().collect();
-            let others = readings.iter().filter(|it| last.contains(&it.0) && !stored.contains(it));
-            doubtful.extend(others.map(|(time, _)| *time));
-        }
-        (&last - &doubtful, doubtful)
-    }
-
     fn add(&mut self, wanted: &Times, rollups::Stored { midnight, day, .. }: &rollups::Stored) {
-        self.is_partial |= day.has_others;
         for name in day.names() {
             let Some((hash, readings)) = wanted.get_key_value(&name_hash(name)) else { continue };
             let hours = day.hours(name).unwrap_or_default();
@@ -126,57 +105,32 @@ impl Rolled {
 
 /// The stored values at the names and times of `wanted`. Of several at one time, the wanted one is returned.
 pub(crate) fn find(subject: Subject<'_>, wanted: &Times) -> Result<Times, Error> {
-    type Found = BTreeMap<u64, BTreeMap<LogTime, u64>>;
-    let times = wanted.values().flatten().map(|(time, _)| *time).collect();
-    let found = collect(subject, &SOURCES, times, |found: &mut Found, time, name, value| {
-        let name = name_hash(name);
-        if let Some(times) = wanted.get(&name)
-            && let Ok(place) = times.binary_search_by_key(&time, |it| it.0)
-        {
-            let value = fingerprint(value);
-            let kept = found.entry(name).or_default().entry(time).or_insert(value);
-            if value == times[place].1 {
-                *kept = value;
-            }
-        }
-    })?;
-    Ok(found.into_iter().map(|(name, times)| (name, Vec::from_iter(times))).collect())
-}
-
-/// The imported values at some times, each with hashes of names.
-pub(super) fn find_imported(subject: Subject<'_>, wanted: &Sought) -> Result<Imported, Error> {
-    let times = wanted.keys().copied().collect();
-    collect(subject, &[Source::Imports], times, |found: &mut Imported, time, name, value| {
-        let name = name_hash(name);
-        if wanted.get(&time).is_some_and(|names| names.contains(&name)) {
-            found.insert((time, name), fingerprint(value));
-        }
-    })
-}
-
-/// Calls `add` with at least the readings at these times.
-fn collect<T: Default>(
-    subject: Subject<'_>,
-    sources: &[Source],
-    mut times: Vec<LogTime>,
-    add: impl Fn(&mut T, LogTime, &str, &Value),
-) -> Result<T, Error> {
+    let mut times: Vec<_> = wanted.values().flatten().map(|(time, _)| *time).collect();
     times.sort();
     times.dedup();
-    let Some((first, last)) = times.first().zip(times.last()) else { return Ok(T::default()) };
+    let Some((first, last)) = times.first().zip(times.last()) else { return Ok(Times::default()) };
     between_cuts(subject.storage, subject.shard, |view| {
-        let mut found = T::default();
+        let mut found = BTreeMap::<u64, BTreeMap<LogTime, u64>>::new();
         let mut search = |messages: Vec<StoredMessage>| {
             subject.for_samples(&messages, |_, sample| {
                 visit(&sample.values, &mut |name, value| {
-                    add(&mut found, sample.time, name, value);
+                    let name = name_hash(name);
+                    if let Some(all) = wanted.get(&name)
+                        && let Ok(place) = all.binary_search_by_key(&sample.time, |it| it.0)
+                    {
+                        let (value, of_name) = (fingerprint(value), found.entry(name).or_default());
+                        let kept = of_name.entry(sample.time).or_insert(value);
+                        if value == all[place].1 {
+                            *kept = value;
+                        }
+                    }
                     ControlFlow::Continue(())
                 });
             });
         };
-        for source in sources {
+        for source in SOURCES {
             let period = *first..last.plus_ms(1);
-            let mut runs = subject.runs(view, *source, period, Offset::default())?;
+            let mut runs = subject.runs(view, source, period, Offset::default())?;
             while let Some((run, opened)) = runs.next_opened()? {
                 let bounds = run.measured();
                 let next = times.get(times.partition_point(|time| time.get() < bounds.earliest_ms));
@@ -191,8 +145,45 @@ fn collect<T: Default>(
                 }
             }
         }
-        Ok(found)
+        Ok(found.into_iter().map(|(name, times)| (name, Vec::from_iter(times))).collect())
     })
+}
+
+/// Whether a device may have got samples within the bounds of an import, from an offset on.
+pub(crate) fn is_overtaken(
+    storage: &dyn Storage,
+    shard: ShardId,
+    Bounds { device, times, .. }: &Bounds,
+    from: Offset,
+) -> Result<bool, Error> {
+    let stream = state::stream(storage, shard)?;
+    let first = stream.first.max(stream.sealed.until);
+    if !(first..=stream.next).contains(&from) || stream.jumps().skipped(from..stream.next) > 0 {
+        return Ok(true);
+    }
+    // Any further time in a body widens the bounds of its run, such as that of the last boot. Such a device would starve an import.
+    let overlaps = |stored: &StoredMessage| {
+        let content = Content::decode(stored.message.clone()).unwrap_or_default();
+        let samples = content.samples_as_sent(stored.at, stored.source);
+        samples.iter().any(|it| it.source != TimeSource::Received && times.contains(&it.time))
+    };
+    let (mut count, mut bytes) = (0, 0);
+    for shelf in Shelf::ALL.into_iter().filter(|_| from < stream.next) {
+        let mut listing = Listing::new(storage, shard, &stream, device, shelf, EVER).since(from)?;
+        for run in listing.next_page(usize::MAX)? {
+            let own = runs::own(&run);
+            if own.is_none_or(|own| own.end() < times.start() || times.end() < own.start()) {
+                continue;
+            }
+            (count, bytes) = (count + 1, bytes + run.bytes);
+            let messages = || run_messages(storage, shard, device, run, first, Sources::SAMPLES);
+            if count > GUARD_RUNS_MAX || bytes > GUARD_BYTES_MAX || messages()?.iter().any(overlaps)
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// The rows of the messages that have a sample at one of these times.

@@ -12,8 +12,6 @@ use drover_core::ids::{CutCount, DeviceId, GenerationId, LogTime, Offset, ShardI
 use drover_core::message::Sources;
 use drover_core::outages::cover;
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
-use drover_core::readings::rollup::HOUR_MS;
-use drover_core::shard_operations::MarkIncomplete;
 use drover_core::stream::Stream;
 use drover_proto::record;
 use minicbor::{Decode, Encode};
@@ -60,7 +58,7 @@ struct DeletedSamples {
     end: Offset,
     #[n(2)]
     periods: Periods,
-    /// The periods that the rollups lack too, or in which they may count a sample twice, by generation of the device.
+    /// The periods that the rollups lack too, by generation of the device.
     #[n(3)]
     unrolled: BTreeMap<u64, Periods>,
 }
@@ -145,23 +143,8 @@ pub(crate) fn erase(shard: ShardId, device: &DeviceId) -> Write {
     Write::Delete { table: Table::StreamNote, key: key(shard, Some(device.as_str())) }
 }
 
-pub(crate) fn mark(
-    storage: &dyn Storage,
-    shard: ShardId,
-    MarkIncomplete { device, generation, hours, .. }: &MarkIncomplete,
-) -> Result<Write, Error> {
-    let key = key(shard, Some(device.as_str()));
-    let mut deleted = read(storage, &key)?.unwrap_or_default();
-    for periods in [&mut deleted.periods, deleted.unrolled.entry(generation.get()).or_default()] {
-        for hour in hours {
-            cover(&mut periods.0, *hour..hour.plus_ms(HOUR_MS), PERIODS_MAX);
-        }
-    }
-    Ok(Write::Put { table: Table::StreamNote, key, value: encode(&deleted) })
-}
-
 /// The bounds of the samples in a segment.
-pub(super) fn sealed_bounds(chunk: &record::Chunk) -> impl Iterator<Item = record::Measured> {
+fn sealed_bounds(chunk: &record::Chunk) -> impl Iterator<Item = record::Measured> {
     let sections = chunk.segment.iter().flat_map(|it| it.prompt.iter().chain(&it.late));
     sections.filter_map(|section| section.measured)
 }

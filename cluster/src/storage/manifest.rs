@@ -165,22 +165,20 @@ pub fn widened_extents(
     let chunk =
         replace.segment.as_ref().map(|it| stream::decode_chunk(it.record.clone())).transpose()?;
     let mut found = BTreeMap::<(String, Source), Extent>::new();
-    let mut add = |device: String, source: Source, offsets: Range<u64>, at_ms: u64| {
+    let mut add = |device: String, source: Source, offsets: Range<u64>, at_ms: u64, newest| {
         let (end, last_at) = (Offset::new(offsets.end), LogTime::new(at_ms));
         let offsets = Offset::new(offsets.start)..end;
-        let extent = found.entry((device, source)).or_insert(Extent { offsets, last_at });
+        let extent = found.entry((device, source)).or_insert(Extent { offsets, last_at, newest });
         extent.offsets.end = end;
         extent.last_at = extent.last_at.max(last_at);
+        extent.newest = extent.newest.max(newest);
     };
     if let Some(segment) = chunk.and_then(|it| Segment::of(storage, shard, &it)) {
         for run in segment.runs()? {
             let source = source_from_record(run.source());
-            add(
-                run.device,
-                source,
-                run.first_offset..run.first_offset + run.offsets,
-                run.last_at_ms,
-            );
+            let offsets = run.first_offset..run.first_offset + run.offsets;
+            let newest = run.measured.map(|bounds| LogTime::new(bounds.latest_ms));
+            add(run.device, source, offsets, run.last_at_ms, newest);
         }
     } else if let Some(part) = &replace.rollups {
         for chunk in chunks(storage, shard, &part.offsets)? {
@@ -188,7 +186,7 @@ pub fn widened_extents(
                 let source = source_from_record(run.source());
                 if source.has_samples() {
                     let offsets = first.get()..first.get() + places(run);
-                    add(run.device.clone(), source, offsets, chunk.at_ms);
+                    add(run.device.clone(), source, offsets, chunk.at_ms, None);
                 }
             }
         }
@@ -197,11 +195,15 @@ pub fn widened_extents(
     for ((device, source), mut extent) in found {
         let device = decoded("a run", device_id(&device))?;
         if let Some(known) = extents::get(storage, shard, &device, source)? {
+            extent.offsets.start = known.offsets.start;
+            extent.newest = extent.newest.max(known.newest);
             // Rollups that run ahead of sealing have widened it already.
             if known.offsets.end > extent.offsets.end {
-                continue;
+                if known.newest == extent.newest {
+                    continue;
+                }
+                extent = Extent { newest: extent.newest, ..known };
             }
-            extent.offsets.start = known.offsets.start;
         }
         all.push((device, source, Some(extent)));
     }

@@ -187,7 +187,6 @@ async fn the_telemetry_that_a_topic_gives_is_committed_with_its_publication_and_
             messages: vec![message(text)],
             reported: Vec::new(),
             topics: None,
-            guard: None,
         };
         let posts = vec![post(Some(&device), "1"), post(Some(&device), "2")];
         let mark = vec![("q/7".into(), Some(Bytes::new()))];
@@ -425,7 +424,6 @@ async fn create_owner(
             messages: vec![message("reading")],
             reported: Vec::new(),
             topics: Some(OwnTopics::of_templates([template], &device.naming_level())),
-            guard: None,
         };
         back_end.publish_with_named(Vec::new(), Vec::new(), vec![part]).await.expect("named");
     }

@@ -11,6 +11,7 @@ use drover_core::documents::{iso_time, members, text};
 use drover_core::ids::{LogTime, ShardCount};
 use drover_core::json::parse_object;
 use futures::future::{BoxFuture, join, join_all, ready};
+use metrics::{Counter, Gauge, Histogram, KeyName, Metadata, Recorder, SharedString, Unit};
 use tokio::time::{Instant, sleep_until};
 
 use super::broker::join as join_broker;
@@ -281,6 +282,74 @@ async fn a_contact_and_a_persistent_session_add_few_writes_to_one_message_a_seco
     });
     let (cost, ()) = join(Box::pin(measure_with_rules_and_webhook(&nodes, 1)), saving).await;
     cost.assert_within(&Cost { entries: 30, fsyncs: 30, fences: 30, bytes: 46_000, requests: 21 });
+}
+
+/// Counts the requests that all nodes send to a leader.
+#[derive(Default)]
+struct Forwards(Arc<AtomicU64>);
+
+impl Recorder for Forwards {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &metrics::Key, _: &Metadata<'_>) -> Counter {
+        let is_counted = key.name() == "drover_actors_forwarded_total";
+        if is_counted { Counter::from_arc(Arc::clone(&self.0)) } else { Counter::noop() }
+    }
+
+    fn register_gauge(&self, _: &metrics::Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::noop()
+    }
+
+    fn register_histogram(&self, _: &metrics::Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
+
+/// Each device sends one message in a round. So after the failover, all messages meet an empty cache of newest times.
+#[tokio::test(start_paused = true)]
+async fn a_message_costs_no_more_entries_and_forwards_after_a_failover() {
+    const DEVICES: u32 = 1_200;
+    let forwards = Forwards::default();
+    let _recorder = metrics::set_default_local_recorder(&forwards);
+    let (nodes, first) = (Box::pin(hub(3)).await, id("sensor-0"));
+    let (leader, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|it| it.cluster.leads(&first));
+    let connecting = (0..DEVICES).zip(others.iter().cycle()).map(|(number, node)| async move {
+        let device = id(&format!("sensor-{number}"));
+        sleep(Duration::from_millis(100) * (number / 25)).await;
+        create(&node.cluster, &device).await;
+        open(&node.cluster, &device).await
+    });
+    let sensors = join_all(connecting).await;
+    let group = others[0].cluster.shared.groups.shard(ShardId::FIRST).expect("a replica");
+    let so_far = || [group.progress().committed_index, forwards.0.load(Ordering::Relaxed)];
+    // Returns the entries, and the forwards for 100 messages from other nodes than the leader.
+    let round = async || {
+        sleep(SECOND * 5).await;
+        let before = so_far();
+        let sending = (0..DEVICES).zip(&sensors).map(|(number, (session, _))| async move {
+            sleep(SECOND * 6 * number / DEVICES).await;
+            let body = format!(r#"{{"ts":{},"t":1}}"#, session.cluster.now()).into();
+            let message = Content { body, ..Content::default() }.encode();
+            Box::pin(session.append(vec![message])).await.expect("stored");
+        });
+        join_all(sending).await;
+        let remote = sensors.iter().filter(|(it, _)| !it.cluster.leads(&first)).count() as u64;
+        let after = so_far();
+        [after[0] - before[0], (after[1] - before[1]) * 100 / remote]
+    };
+    round().await;
+    let before = round().await;
+    leader[0].switch.set_closed(true);
+    until("another node leads", async || others.iter().any(|it| it.cluster.leads(&first))).await;
+    let after = round().await;
+    eprintln!("{before:?} before, {after:?} after");
+    assert!(before[0] < u64::from(DEVICES / 2) && before[1] >= 100, "{before:?}");
+    let is_within = before.iter().zip(after).all(|(before, after)| after * 10 <= before * 12);
+    assert!(is_within, "{after:?} is more than 1.2 times {before:?}");
 }
 
 /// The load ends within the first segment, so the counts are those of sealing alone.

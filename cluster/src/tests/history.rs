@@ -8,8 +8,8 @@ use drover_core::ids::LogTime;
 use drover_core::json::{parse_object, render_value};
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::{Delete, UpdateTwin};
+use drover_core::readings::Grid;
 use drover_core::readings::horizons::{Horizons, sender};
-use drover_core::readings::{Grid, repeats};
 use drover_core::shard::retention::Retention;
 use drover_core::shard_operations::{Replace, Retain, Thin};
 use tokio::time::Instant;
@@ -18,7 +18,6 @@ use super::clock::{Clocks, NOTICED};
 use super::*;
 use crate::clock::Clock;
 use crate::hub::deletions::IfTaken;
-use crate::hub::repeats::Attempts;
 use crate::hub::streams::ReadLimits;
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::reads::{Read, ReadError, ShardView, serve_encoded};
@@ -483,7 +482,7 @@ async fn a_heavy_device_displaces_no_other_while_a_file_is_lost() {
     assert_eq!(stream().first, Offset::default(), "the other device has lost its message");
 }
 
-pub(super) fn timed(time: LogTime) -> Message {
+fn timed(time: LogTime) -> Message {
     Content { body: format!(r#"{{"ts":{},"t":1}}"#, time.get()).into(), ..Content::default() }
         .encode()
 }
@@ -507,20 +506,7 @@ async fn counted(cluster: &Cluster, session: &Session, times: &[LogTime]) -> Vec
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_fetches_a_missing_file_to_recognise_a_repeated_sample() {
-    let nodes = sealing_with(3, unmerged).await;
-    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
-    create(cluster, &pump).await;
-    let (session, _queue) = open(cluster, &pump).await;
-    let (shard, time) = (shard(cluster, &pump), START.minus_ms(1_000));
-    let file = seal_sample(&nodes, &session, time).await;
-    let leader = leader_and_follower(&nodes, shard).0;
-    leader.cluster.shared.storage.files().remove(shard, &[file]).expect("removed");
-    assert_eq!(counted(cluster, &session, &[time, START]).await, [START]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_lost_file_stops_no_new_sample_and_hides_no_repeat_of_other_messages() {
+async fn a_lost_file_stops_no_sample_and_hides_no_repeat_of_other_messages() {
     let nodes = sealing_with(1, unmerged).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     create(cluster, &pump).await;
@@ -531,6 +517,7 @@ async fn a_lost_file_stops_no_new_sample_and_hides_no_repeat_of_other_messages()
     cluster.shared.storage.files().remove(shard(cluster, &pump), &[lost]).expect("removed");
     assert_eq!(counted(cluster, &session, &[after, last]).await, [after, last]);
     assert_eq!(counted(cluster, &session, &[before, after, fresh]).await, [fresh]);
+    assert_eq!(counted(cluster, &session, &[before, inside]).await, [inside], "none is refused");
 }
 
 /// A pump with samples at three times of one hour, all in one segment.
@@ -558,82 +545,6 @@ pub(super) async fn delete_messages(cluster: &Cluster, shard: ShardId) {
     let stream = state::stream(&*cluster.shared.storage, shard).expect("readable");
     let retain = Retain { cuts: stream.cuts, before: stream.next, bytes: stream.bytes };
     cluster.ask_shard(shard, retain).await.expect("cut");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sample_that_a_lost_file_may_have_waits_until_the_file_is_back() {
-    let nodes = sealing_with(1, unmerged).await;
-    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
-    let ([first, middle, last], file) = three_sealed_samples(&nodes).await;
-    let (name, storage) = (file.name, &*cluster.shared.storage);
-    let listed = manifest::without(storage, &name).expect("readable").expect("listed").0;
-    let backup = cluster.read_history_file(&listed).await.expect("a copy");
-    storage.files().remove(name.shard, &[file]).expect("removed");
-    let (session, _queue) = open(cluster, &pump).await;
-    let (older, newer) = (first.minus_ms(1), last.plus_ms(1));
-    assert_eq!(counted(cluster, &session, &[older]).await, [older]);
-    assert_eq!(counted(cluster, &session, &[last]).await, []);
-    assert_eq!(counted(cluster, &session, &[newer]).await, [newer]);
-    let other = format!(r#"{{"ts":{},"t":2,"other":1}}"#, last.get());
-    let other = Content { body: other.into(), ..Content::default() }.encode();
-    for message in [timed(first), timed(middle), timed(middle.plus_ms(1)), other] {
-        let refusal = session.append(vec![message]).await;
-        assert!(matches!(refusal, Err(Error::FileUnavailable { .. })), "{refusal:?}");
-    }
-    // The relay must go on. It keeps the marks from before the loss.
-    let repeat = |time| {
-        let mut content = Content::decode(timed(time)).expect("a message");
-        content.system.push((repeats::PROPERTY.to_owned(), Some("1".to_owned())));
-        content.encode()
-    };
-    let published = [repeat(first), timed(middle.plus_ms(1)), repeat(middle.plus_ms(1))];
-    let relay = Attempts::of_relay();
-    let mut relayed = published.clone();
-    cluster.mark_repeats(&pump, None, &relay, relayed.iter_mut().collect()).await.expect("marked");
-    assert_eq!(relayed, published);
-    cluster.restore_history_file(name, backup).await.expect("restored");
-    let between = middle.plus_ms(1);
-    assert_eq!(counted(cluster, &session, &[first, middle, between]).await, [between]);
-    assert_eq!(hourly_count(cluster, &pump).await, Some(6));
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_hour_counts_a_sample_twice_whose_first_copy_is_gone() {
-    for (is_lost, place) in [false, true].into_iter().flat_map(|it| [(it, 0), (it, 1), (it, 2)]) {
-        let nodes = sealing_with(1, unmerged).await;
-        let (cluster, pump) = (&nodes[0].cluster, id("pump"));
-        let (times, file) = three_sealed_samples(&nodes).await;
-        let name = file.name;
-        if is_lost {
-            cluster.shared.storage.files().remove(name.shard, &[file]).expect("removed");
-            cluster.accept_gap(&name.to_string()).await.expect("given up");
-        } else {
-            delete_messages(cluster, name.shard).await;
-        }
-        let (session, _queue) = open(cluster, &pump).await;
-        let older = times[0].minus_ms(1);
-        assert_eq!(counted(cluster, &session, &[older]).await, [older]);
-        until_sealed(&nodes, name.shard).await;
-        assert_eq!(hourly_count(cluster, &pump).await, Some(4));
-        let is_last = place == 2;
-        assert_eq!(counted(cluster, &session, &[times[place]]).await.is_empty(), is_last);
-        assert_eq!(hourly_count(cluster, &pump).await, is_last.then_some(4), "{is_lost} {place}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_rollups_of_deleted_messages_are_searched_for_any_number_of_names() {
-    let nodes = sealing_with(1, unmerged).await;
-    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
-    let ([first, _, last], file) = three_sealed_samples(&nodes).await;
-    delete_messages(cluster, file.name.shard).await;
-    let (session, _queue) = open(cluster, &pump).await;
-    let wide = format!(r#"{{"ts":{},"a":{:?}}}"#, first.get(), vec![1; 33_000]).replace(' ', "");
-    let wide = Content { body: wide.into(), ..Content::default() }.encode();
-    let offset = session.append(vec![wide, timed(last)]).await.expect("stored");
-    let page = cluster.read_stream(file.name.shard, offset, PAGE).await.expect("a page");
-    let counts: Vec<_> = page.messages.iter().map(|it| samples(it).len()).collect();
-    assert_eq!(counts, [1, 0]);
 }
 
 #[tokio::test(start_paused = true)]

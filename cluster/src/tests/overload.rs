@@ -6,7 +6,7 @@ use drover_core::documents::{members, text};
 use futures::future::{join_all, join3};
 use tokio::time::Instant;
 
-use super::history::{paused_clock, timed};
+use super::history::paused_clock;
 use super::partition::held_elsewhere;
 use super::*;
 use crate::sessions::flow_control::{Lane, Turn};
@@ -42,24 +42,6 @@ async fn a_login_does_not_wait_behind_the_ends_of_connections() {
     drop(turns);
     closing.await.ok();
     session.append(vec![message("a")]).await.expect("the late end spares the new session");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_login_does_not_wait_behind_searches_for_repeats() {
-    let clock = paused_clock();
-    let (_pipes, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
-    let (cluster, pump, valve) = (&nodes[0].cluster, id("pump-7"), id("valve"));
-    create(cluster, &pump).await;
-    create(cluster, &valve).await;
-    let (session, _queue) = open(cluster, &pump).await;
-    let turns = take_all_turns(cluster, &pump, Lane::Search).await;
-    let mut sending = Box::pin(session.append(vec![timed(cluster.now())]));
-    let waited = timeout(Duration::from_secs(1), &mut sending).await;
-    assert!(waited.is_err(), "the search has taken a turn of another lane");
-
-    let _connected = open(cluster, &valve).await;
-    drop(turns);
-    sending.await.expect("stored");
 }
 
 /// The hash of a token whose hint belongs to this shard.

@@ -1,17 +1,18 @@
-//! A sample with its own time counts once, however late, in whatever order and by whatever way it is sent again.
+//! A sample with its own time counts once, in whatever order and by whatever way it is sent again.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use drover_core::broker::{NamedPart, Post, Terms};
-use drover_core::change::{Change, Sender};
+use drover_core::change::Change;
 use drover_core::ids::{GenerationId, LogTime};
 use drover_core::json::render_value;
-use drover_core::operations::Telemetry;
+use drover_core::message::Source;
+use drover_core::operations::{Import, ImportVersion};
 use drover_core::query::Segment;
 use drover_core::readings::clock::Zone;
 use drover_core::readings::layout::Layout;
-use drover_core::readings::repeats::Guard;
+use drover_core::readings::repeats::Bounds;
 use drover_core::readings::tag_list::TagList;
 use drover_core::readings::visit;
 use futures::future::{join_all, try_join_all};
@@ -25,6 +26,7 @@ use super::clock::{Clocks, NOTICED};
 use super::history::{paused_clock, sealing_soon, sealing_with, unmerged, until_sealed};
 use super::*;
 use crate::features::broker::Writes;
+use crate::storage::{Table, keys};
 use crate::wire::message::{Content, samples};
 use crate::wire::request::Urgency;
 
@@ -118,7 +120,8 @@ enum Way {
     Import,
 }
 
-const WAYS: [Way; 9] = [
+/// Those of telemetry, which is not compared with imports.
+const WAYS: [Way; 8] = [
     Way::Append,
     Way::Publish,
     Way::Request,
@@ -127,7 +130,6 @@ const WAYS: [Way; 9] = [
     Way::Bridge(1),
     Way::Bridge(2),
     Way::Bridge(3),
-    Way::Import,
 ];
 
 impl Tap {
@@ -169,8 +171,8 @@ impl Tap {
                 cluster.publish(&self.proven, writes, &[]).await.map(drop)
             }
             Way::Bridge(number) => {
-                let (reported, topics, guard) = Default::default();
-                let part = NamedPart { device, generation, messages, reported, topics, guard };
+                let (reported, topics) = Default::default();
+                let part = NamedPart { device, generation, messages, reported, topics };
                 self.bridges[number].0.publish_with_named(vec![], vec![], vec![part]).await
             }
             Way::Import => {
@@ -198,7 +200,7 @@ async fn a_sample_counts_once_if_any_two_ways_bring_it_in_turn_or_at_once() {
     for (place, (one, other)) in WAYS.iter().flat_map(|one| WAYS.map(|it| (*one, it))).enumerate() {
         let [here, there] = [place, place / 3].map(|number| &nodes[number % 3].cluster);
         for is_at_once in [false, true] {
-            // The connection has a ticket afterwards, so it does not search for its next sample.
+            // The leader has cached the newest time afterwards, so the first copy is not compared.
             for _ in 0..2 {
                 tap.send(here, Way::Append, &next(), 0).await;
             }
@@ -211,6 +213,11 @@ async fn a_sample_counts_once_if_any_two_ways_bring_it_in_turn_or_at_once() {
                 both.1.await;
             }
         }
+    }
+    for way in WAYS.into_iter().chain([Way::Import]) {
+        let sample = next();
+        tap.send(&nodes[0].cluster, way, &sample, 1).await;
+        tap.send(&nodes[1].cluster, Way::Import, &sample, 2).await;
     }
     assert_once(&nodes[0].cluster, &id("tap"), &sent, "all pairs").await;
 }
@@ -257,7 +264,7 @@ async fn random_resends_count_once() {
     }
 }
 
-/// The requests leave shortcuts, and the index has more than one block.
+/// The index has more than one block.
 #[tokio::test(start_paused = true)]
 async fn a_long_buffer_counts_once_when_it_is_sent_again_message_by_message() {
     let clock = paused_clock();
@@ -282,100 +289,120 @@ async fn a_long_buffer_counts_once_when_it_is_sent_again_message_by_message() {
     assert_once(cluster, &device, &all.into_iter().collect(), "three passes").await;
 }
 
+/// Makes a node the leader of the tap's shard.
+async fn hand_over(nodes: &[Node], to: NodeId) {
+    let leader = || nodes.iter().map(|node| &node.cluster).find(|it| it.leads(&id("tap")));
+    let former = leader().expect("a leader");
+    let replica = former.shared.groups.shard(shard(former, &id("tap")));
+    replica.expect("a replica").transfer_leader(to).await.expect("handed over");
+    until("it leads", async || leader().is_some_and(|it| it.shared.config.node == to)).await;
+}
+
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_does_not_trust_what_a_connection_remembers() {
+async fn a_leader_does_not_trust_its_cache_of_an_earlier_term() {
     let clock = paused_clock();
     let (_pipes, nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
     let (cluster, device) = (&nodes[0].cluster, id("tap"));
     let (tap, mut sent) = (Tap::new(cluster).await, BTreeSet::new());
-    let group = cluster.shared.groups.group_of(shard(cluster, &device));
-    let leader = || nodes.iter().find(|node| node.cluster.leads(&device));
-    let hand_over = async |to: NodeId| {
-        let replica = leader().and_then(|it| it.cluster.shared.groups.get(group));
-        replica.expect("a leader").transfer_leader(to).await.expect("handed over");
-        until("it leads", async || leader().is_some_and(|it| it.cluster.shared.config.node == to))
-            .await;
-    };
-    let former = leader().expect("a leader").cluster.shared.config.node;
+    let leader = nodes.iter().find(|node| node.cluster.leads(&device));
+    let former = leader.expect("a leader").cluster.shared.config.node;
     let mut ids = nodes.iter().map(|node| node.cluster.shared.config.node);
     let [first, second] = [2, 1].map(|ms| (cluster.now().minus_ms(ms), "litres", 1));
     sent.extend([first, second]);
     tap.send(cluster, Way::Append, &[first], 0).await;
-    hand_over(ids.find(|node| *node != former).expect("three nodes")).await;
+    hand_over(&nodes, ids.find(|node| *node != former).expect("three nodes")).await;
     tap.send(cluster, Way::Request, &[second], 0).await;
-    hand_over(former).await;
+    hand_over(&nodes, former).await;
     tap.send(cluster, Way::Append, &[second], 0).await;
     assert_once(cluster, &device, &sent, "the first leader is back").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_in_whole_seconds_doubles_no_sample_that_a_new_connection_resends() {
-    let nodes = sealing_soon(1, None).await;
-    let (cluster, device) = (&nodes[0].cluster, id("tap"));
-    let (mut tap, first) = (Tap::new(cluster).await, cluster.now());
-    let all: Vec<_> = (0..12).map(|it| (first.plus_ms(it / 4 * 1_000), "litres", it)).collect();
-    for (way, part) in
-        [(Way::Append, 0..6), (Way::Append, 1..9), (Way::Publish, 0..12), (Way::Append, 5..12)]
-    {
-        for (seed, some) in (0..).zip(all[part].chunks(if way == Way::Publish { 5 } else { 1 })) {
-            tap.send(cluster, way, some, seed).await;
-        }
-        if way == Way::Publish {
-            until_sealed(&nodes, shard(cluster, &device)).await;
-        }
-        tap.connection = open(cluster, &device).await;
-    }
-    assert_once(cluster, &device, &all.into_iter().collect(), "four connections").await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_local_time_that_occurs_twice_counts_once_for_each_pass_in_any_batch() {
+async fn local_times_count_once_and_need_one_search_while_they_are_in_order() {
     let clock = paused_clock();
     let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
     let (cluster, tap) = (&node.cluster, Tap::new(&node.cluster).await);
-    let change = LogTime::new((cluster.now().get() / 3_600_000 - 2) * 3_600_000);
-    let summer = UtcOffset::from_hms(1, 0, 0).expect("an offset");
-    let zone = Zone { offsets: vec![(LogTime::new(0), summer), (change, UtcOffset::UTC)] };
+    let zone = Zone { offsets: vec![(LogTime::new(0), UtcOffset::UTC)] };
     let layout = Some(Layout { zone, ..Layout::default() }.encode());
-    let time = |step: u64| change.minus_ms(3_600_000).plus_ms(step * 600_000);
-    let all: Vec<_> = (0..12).map(|step| (time(step), "litres", step)).collect();
-    let row = |(_, name, step): &Reading| {
-        let seconds = (time(6 + step % 6).get() / 1_000).cast_signed();
-        let local = OffsetDateTime::from_unix_timestamp(seconds).expect("a time");
-        let (date, hour, minute) = (local.date(), local.hour(), local.minute());
-        format!(r#"{{"ts":"{date} {hour:02}:{minute:02}:00","{name}":{step}}}"#)
-    };
-    // Alone in an array, the row of the second pass gets the first.
-    tap.send(cluster, Way::Import, &[all[0], all[6]], 0).await;
-    for some in [&all[6..7]]
-        .into_iter()
-        .chain([12, 6, 5, 1].map(|length| all.chunks(length)).into_iter().flatten())
-    {
-        let rows: Vec<_> = some.iter().map(row).collect();
-        let system = vec![(Layout::PROPERTY.to_owned(), layout.clone())];
-        let body = format!("[{}]", rows.join(",")).into();
-        let message = Content { body, system, ..Content::default() }.encode();
-        tap.connection.0.append(vec![message]).await.expect("stored");
+    let first = LogTime::new(cluster.now().get() / 1_000 * 1_000 - 60_000);
+    let all: Vec<_> = (0..5).map(|step| (first.plus_ms(step * 1_000), "litres", 1)).collect();
+    for expected in [1, 5] {
+        for (time, name, value) in &all {
+            let seconds = (time.get() / 1_000).cast_signed();
+            let local = OffsetDateTime::from_unix_timestamp(seconds).expect("a time");
+            let (date, (hour, minute, second)) = (local.date(), local.time().as_hms());
+            let time = format!("{date} {hour:02}:{minute:02}:{second:02}");
+            let body = format!(r#"{{"ts":"{time}","{name}":{value}}}"#).into();
+            let system = vec![(Layout::PROPERTY.to_owned(), layout.clone())];
+            let message = Content { body, system, ..Content::default() }.encode();
+            tap.connection.0.append(vec![message]).await.expect("stored");
+        }
+        assert_eq!(take_searches(&node), expected);
     }
-    assert_once(cluster, &id("tap"), &all.into_iter().collect(), "four lengths").await;
+    assert_once(cluster, &id("tap"), &all.into_iter().collect(), "two passes").await;
+}
+
+/// How often the node has searched the messages of the tap since the last call. Each search reads its extent.
+fn take_searches(node: &Node) -> usize {
+    let key = keys::extent(shard(&node.cluster, &id("tap")), &id("tap"), Source::Telemetry);
+    node.disk.take_gets(Table::Extent, key)
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_new_reading_of_a_sample_counts_if_its_other_34_000_were_imported() {
+async fn samples_in_order_need_no_search_by_any_way_or_connection_and_ties_only_at_first() {
     let clock = paused_clock();
     let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
-    let (cluster, device, time) = (&node.cluster, id("tap"), node.cluster.now());
-    let (tap, cells) = (Tap::new(cluster).await, format!("{:?}", vec![1; 17_000]));
-    for name in ["a", "b"] {
-        let row = (time, format!(r#"{{"{name}":{cells}}}"#));
-        cluster.import_readings(&device, vec![row]).await.expect("imported");
+    let (cluster, first) = (&node.cluster, node.cluster.now());
+    let mut tap = Tap::new(cluster).await;
+    tap.send(cluster, Way::Append, &[(first, "a", 1)], 0).await;
+    assert_ne!(take_searches(&node), 0, "the cache was empty");
+    for (ms, way) in (1..).zip(WAYS) {
+        tap.connection = open(cluster, &id("tap")).await;
+        take_searches(&node);
+        tap.send(cluster, way, &[(first.plus_ms(ms), "a", 1)], 0).await;
+        assert_eq!(take_searches(&node), 0, "{way:?}");
     }
-    assert_eq!(counted(cluster, &device).await.len(), 34_000, "the imports are stored");
-    let sample = body(format!(r#"{{"ts":{time},"a":{cells},"b":{cells},"new":1}}"#));
-    for _ in 0..2 {
-        tap.connection.0.append(vec![sample.clone()]).await.expect("stored");
-        assert_eq!(counted(cluster, &device).await.len(), 34_001);
+    for (second, expected) in [(1, 2), (2, 0), (3, 0)] {
+        for name in ["a", "b", "c"] {
+            tap.send(cluster, Way::Append, &[(first.plus_ms(second * 1_000), name, 1)], 0).await;
+        }
+        assert_eq!(take_searches(&node), expected, "second {second}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_samples_of_a_refused_change_count_when_they_come_again() {
+    let clock = paused_clock();
+    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, time) = (&node.cluster, node.cluster.now());
+    let replaced = Tap::new(cluster).await.connection.0;
+    let (live, _queue) = open(cluster, &id("tap")).await;
+    let all = [0, 0, 1, 1].into_iter().zip(["a", "b", "a", "b"]);
+    let all: BTreeSet<_> = all.map(|(ms, name)| (time.plus_ms(ms), name, 1)).collect();
+    for reading in &all {
+        replaced.append(vec![plain(*reading)]).await.expect_err("its epoch has ended");
+        live.append(vec![plain(*reading), plain(*reading)]).await.expect("stored");
+    }
+    assert_once(cluster, &id("tap"), &all, "after refusals").await;
+}
+
+/// Rollups and sealing change the extent, from which a new leader learns the newest sealed time.
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_an_empty_cache_finds_sealed_samples_of_a_clock_that_is_ahead() {
+    let nodes = sealing_with(3, unmerged).await;
+    let (cluster, device) = (&nodes[0].cluster, id("tap"));
+    let (tap, home, now) = (Tap::new(cluster).await, shard(cluster, &device), cluster.now());
+    let all = [240_000, 120_000, 60_000].map(|ms| (now.plus_ms(ms), "litres", 1));
+    for reading in &all[..2] {
+        tap.send(cluster, Way::Append, &[*reading], 0).await;
+        until_sealed(&nodes, home).await;
+    }
+    let follower = nodes.iter().find(|node| !node.cluster.leads(&device)).expect("three nodes");
+    hand_over(&nodes, follower.cluster.shared.config.node).await;
+    for reading in all.iter().rev() {
+        tap.send(cluster, Way::Append, &[*reading], 0).await;
+    }
+    assert_once(cluster, &device, &all.into(), "a new leader").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -390,24 +417,21 @@ async fn many_requests_with_one_time_are_all_stored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_with_a_second_time_overtakes_no_change_of_the_period_between() {
+async fn a_message_with_a_second_time_overtakes_no_import_of_the_period_between() {
     let clock = paused_clock();
     let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
     let (cluster, device, now) = (&node.cluster, id("tap"), node.cluster.now());
     let (tap, shard) = (Tap::new(cluster).await, shard(cluster, &device));
-    let searched = Some(cluster.stream_state(shard).await.expect("a leader").next);
+    let guard = Some(cluster.stream_state(shard).await.expect("a leader").next);
     let live = body(format!(r#"{{"ts":{now},"boot":{}}}"#, now.minus_ms(9_000)));
     tap.connection.0.append(vec![live]).await.expect("stored");
-    let between = now.minus_ms(5_000);
-    // The first search has missed a newer sample, so its ticket is void.
-    for (time, searched, holds) in
-        [(between, searched, true), (now, searched, false), (now, None, false)]
-    {
-        let guard = Guard { device: device.clone(), times: time..=time, searched, ticket: Some(7) };
-        let (sender, messages) = (Sender::Request(tap.proven.credentials), Vec::new());
-        let change = Change::Device(device.clone(), Telemetry { sender, messages }.into());
-        let done = cluster.change_guarded(shard, change, Urgency::Immediate, vec![guard]).await;
-        assert_eq!(done.err(), (!holds).then(|| Refusal::HistoryChanged.into()), "{searched:?}");
+    let seen = ImportVersion { generation: tap.generation, imported: None };
+    for (time, holds) in [(now, false), (now.minus_ms(5_000), true)] {
+        let bounds = Bounds { device: device.clone(), times: time..=time, may_tie: false, guard };
+        let messages = vec![plain((time, "litres", 1))];
+        let change = Change::Device(device.clone(), Import { seen, messages }.into());
+        let done = cluster.change_guarded(shard, change, Urgency::Immediate, Some(bounds)).await;
+        assert_eq!(done.err(), (!holds).then(|| Refusal::HistoryChanged.into()), "{time}");
     }
 }
 
@@ -434,46 +458,6 @@ async fn a_sample_is_found_behind_the_segments_of_a_clock_that_was_wrong() {
     assert_once(cluster, &device, &sent.into_iter().collect(), "the time was set back").await;
 }
 
-/// The shard has newer samples of another device in the same segment.
-#[tokio::test(start_paused = true)]
-async fn a_backlog_needs_one_search_after_a_new_connection_and_a_repeat() {
-    let nodes = sealing_soon(1, None).await;
-    let (cluster, device) = (&nodes[0].cluster, id("tap"));
-    let (mut tap, home) = (Tap::new(cluster).await, shard(cluster, &device));
-    let mut others = (0..).map(|number| id(&format!("other-{number}")));
-    let other = others.find(|it| shard(cluster, it) == home).expect("endless");
-    create(cluster, &other).await;
-    let first = cluster.now().minus_ms(3_600_000);
-    let reading = |number| [(first.plus_ms(number), "litres", 1)];
-    let (live, _queue) = open(cluster, &other).await;
-    live.append(vec![plain((cluster.now(), "litres", 1))]).await.expect("stored");
-    tap.send(cluster, Way::Append, &reading(0), 0).await;
-    until_sealed(&nodes, home).await;
-    tap.connection = open(cluster, &device).await;
-    let mut tickets = BTreeSet::new();
-    for number in 0..3 {
-        tap.send(cluster, Way::Append, &reading(number), 0).await;
-        tickets.insert(tap.connection.0.mark.lock().ticket);
-    }
-    assert_eq!(tickets.len(), 1, "each search draws a ticket");
-}
-
-#[tokio::test(start_paused = true)]
-async fn samples_in_order_and_ties_need_no_search() {
-    let clock = paused_clock();
-    let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
-    let (cluster, first) = (&node.cluster, node.cluster.now());
-    let tap = Tap::new(cluster).await;
-    let mut tickets = BTreeSet::new();
-    for second in 0..5 {
-        for name in ["a", "b", "c"] {
-            tap.send(cluster, Way::Append, &[(first.plus_ms(second * 1_000), name, 1)], 0).await;
-        }
-        tickets.insert(tap.connection.0.mark.lock().ticket.expect("it has searched"));
-    }
-    assert_eq!(tickets.len(), 1, "each search draws a ticket");
-}
-
 #[tokio::test(start_paused = true)]
 async fn the_search_ends_for_a_clock_that_stands_still() {
     let clock = paused_clock();
@@ -482,7 +466,7 @@ async fn the_search_ends_for_a_clock_that_stands_still() {
     let (tap, padding) = (Tap::new(cluster).await, " ".repeat(250_000));
     let long = |value| body(format!(r#"{{"ts":{},"b":{value}{padding}}}"#, time.get()));
     let mut counts = Vec::new();
-    for fillers in [0, 3, 68] {
+    for fillers in [0, 3, 17] {
         for value in 0..fillers {
             tap.connection.0.append(vec![long(value)]).await.expect("stored");
         }

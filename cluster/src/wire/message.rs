@@ -69,8 +69,8 @@ impl Content {
         let mut all = self.samples_as_sent(received, source);
         let results = self.system_property(computed::PROPERTY);
         let formulas = results.map(|it| computed::add(it, &mut all)).unwrap_or_default();
-        let marks = |name| self.system_property(name).unwrap_or_default();
-        repeats::marks::apply(all, marks(repeats::PROPERTY), marks(repeats::IMPORTED), &formulas)
+        let marks = self.system_property(repeats::PROPERTY).unwrap_or_default();
+        repeats::marks::apply(all, marks, &formulas)
     }
 
     /// Without the marks of repeats, and without the results of formulas.

@@ -41,8 +41,6 @@ pub struct Publication {
     pub payload: Bytes,
     pub qos: u8,
     pub retain: bool,
-    /// It has the flag DUP, and the hub may have it already. This is not stored.
-    pub is_resent: bool,
     pub expires: Option<LogTime>,
     /// A device, or the hidden identity of a back end's session.
     pub sender: DeviceId,
@@ -79,7 +77,6 @@ impl Publication {
             payload: payload.into(),
             qos: 0,
             retain: false,
-            is_resent: false,
             expires: None,
             sender,
             content_type: None,
@@ -157,7 +154,6 @@ impl Publication {
             payload: raw(content),
             qos: text(QOS).and_then(|qos| qos.parse().ok()).unwrap_or(0),
             retain: text(RETAIN).is_some(),
-            is_resent: false,
             expires: text(EXPIRES).and_then(|ms| ms.parse().ok()).map(LogTime::new),
             sender: sender.unwrap_or_else(|| device.clone()),
             content_type: text(CONTENT_TYPE).map(str::to_owned),

@@ -8,7 +8,7 @@ use drover_core::change::Done;
 use drover_core::gaps::ReaderKind;
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
-use drover_core::readings::repeats::Guard;
+use drover_core::readings::repeats::Bounds;
 use minicbor::{Decode, Encode};
 
 use super::consumer::Loss;
@@ -55,7 +55,7 @@ pub enum Request {
     /// The oldest records in the outbox of the audit log, from the leader of the meta group.
     #[n(8)]
     AuditOutbox,
-    /// An encoded `Change` that may wait for others at the leader, or that the leader must check.
+    /// An encoded `Change` that may wait for others at the leader, or that has timed samples.
     #[n(9)]
     ChangeWith {
         #[n(0)]
@@ -63,7 +63,7 @@ pub enum Request {
         #[cbor(n(1), with = "drover_core::encoding::bytes")]
         change: Bytes,
         #[n(2)]
-        guards: Vec<Guard>,
+        bounds: Vec<Bounds>,
     },
     /// Drops the problems of an erased device. Goes to any node.
     #[n(11)]

@@ -40,8 +40,8 @@ use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
     AddDeadLetter, AdvanceRestore, CommitCursor, ConfigureTwins, DeleteCursor, Erase, Extent,
-    ForgetJobs, Heartbeat, Log, MarkIncomplete, MoveActions, RemoveDeadLetters, Replace,
-    Replacement, Retain, RetainFeedback, SavePosition, SeekCursor, SetExtents, Thin,
+    ForgetJobs, Heartbeat, Log, MoveActions, RemoveDeadLetters, Replace, Replacement, Retain,
+    RetainFeedback, SavePosition, SeekCursor, SetExtents, Thin,
 };
 use drover_core::stream::{RulesProgress, Stream};
 use drover_core::time_regressions::{TimeRegression, TimeRegressions};
@@ -605,8 +605,11 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
                 .prop_map(|(offsets, record)| Replacement { offsets, record: record.into() }),
         )
     };
-    let extent = (offsets(), any::<u64>())
-        .prop_map(|(offsets, ms)| Extent { offsets, last_at: LogTime::new(ms) });
+    let extent = (offsets(), any::<u64>()).prop_map(|(offsets, ms)| Extent {
+        offsets,
+        last_at: LogTime::new(ms),
+        newest: Some(LogTime::new(ms)),
+    });
     prop_oneof![
         (any::<[u64; 2]>(), part(), part()).prop_map(
             |([version, lost_bytes], segment, rollups)| {
@@ -627,11 +630,6 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
         (any::<u64>(), prop::option::of(extent)).prop_map(|(version, extent)| {
             let (device, source) = ("pump".parse().expect("legal"), Source::Alarms);
             SetExtents { version, extents: vec![(device, source, extent)] }.into()
-        }),
-        any::<[u64; 3]>().prop_map(|[version, generation, hour]| {
-            let (device, hours) = ("pump".parse().expect("legal"), vec![LogTime::new(hour)]);
-            MarkIncomplete { version, device, generation: GenerationId::new(generation), hours }
-                .into()
         }),
     ]
 }

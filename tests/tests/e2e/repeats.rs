@@ -4,7 +4,7 @@ use anyhow::Result;
 use drover_base::clock::unix_ms;
 use drover_chaos::http::metric;
 use drover_tests::clients::Device;
-use drover_tests::clients::broker::{self, Client, Publish};
+use drover_tests::clients::broker::{self, Client};
 use drover_tests::nodes::Nodes;
 use drover_tests::{needs, until};
 use serde_json::json;
@@ -76,33 +76,5 @@ async fn a_sample_on_a_topic_with_a_name_keeps_its_time_and_counts_once() -> Res
     let earlier = "SELECT name, sum(value) FROM readings \
         WHERE time < now() - interval '30 minutes' GROUP BY name";
     assert_eq!(ask(&nodes, earlier).await?, "flow.litres,5");
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_bridge_that_resends_the_samples_of_one_second_doubles_none() -> Result<()> {
-    let nodes = Nodes::start(1).await?;
-    let user = json!({"publish": ["#"], "devicesInTopics": {"types": ["generic"]}});
-    let login = broker::create_user(&nodes, "bridge", user).await?.id("hall").persistent();
-    let second = unix_ms() / 1_000;
-    for (sent, expected) in [
-        (&[(1, false), (10, false)][..], "11"),
-        (&[(1, true), (10, true)], "11"),
-        (&[(1, true), (10, true), (100, true), (10, true)], "121"),
-        // Without the flag, the value has returned.
-        (&[(1, false)], "122"),
-    ] {
-        let mut bridge = Client::connect(nodes.mqtt(0), &login).await?;
-        for &(litres, dup) in sent {
-            let sample = json!({ "ts": second, "litres": litres }).to_string();
-            bridge.send(Publish { dup, ..Publish::new("tap/flow", sample) }).await?;
-        }
-        assert_eq!(ask(&nodes, "SELECT sum(value) FROM readings").await?, expected, "{sent:?}");
-    }
-    // At QoS 2, a packet id that the session does not know is of a new message.
-    let sample = json!({ "ts": second, "litres": 10 }).to_string();
-    let resent = Publish { dup: true, ..Publish::new("tap/flow", sample).qos(2) };
-    Client::connect(nodes.mqtt(0), &login).await?.send(resent).await?;
-    assert_eq!(ask(&nodes, "SELECT sum(value) FROM readings").await?, "132");
     Ok(())
 }

@@ -11,7 +11,6 @@ use super::own_topics::OwnTopics;
 use super::post::Post;
 use super::retained::Account;
 use crate::ids::{DeviceId, GenerationId, LogTime, ShardId};
-use crate::readings::repeats::Guard;
 use crate::refusal::Refusal;
 use crate::shard::action::RemoteAction;
 use crate::shard::packed_patch::PackedPatch;
@@ -74,9 +73,6 @@ pub struct NamedPart {
     /// The topics of the type that has named it. `None`: the device remembers them already.
     #[n(4)]
     pub topics: Option<OwnTopics>,
-    /// For the relay, which marks the repeats again if the home refuses this guard.
-    #[n(5)]
-    pub guard: Option<Guard>,
 }
 
 impl NamedPart {

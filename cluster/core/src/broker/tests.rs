@@ -310,7 +310,6 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
             messages: vec![post("reading").message],
             reported: vec![PackedPatch::new(&object("{a:1}"))],
             topics: Some(topics.clone()),
-            guard: None,
         };
         let publish = Publish {
             sender: Sender::Session(shard.epoch),
@@ -449,7 +448,6 @@ fn an_outbox_counts_all_parts_of_its_parcels_and_is_full_at_64_mib() {
         messages: vec![post("off").message],
         reported: vec![PackedPatch::new(&object("{a:1}"))],
         topics: Some(OwnTopics::of_templates(["{device}/#"], "pump")),
-        guard: None,
     };
     let expected = (2 + 64) + (3 + 64) + 6 + named.reported[0].bytes() + 512;
     let action = RemoteAction {

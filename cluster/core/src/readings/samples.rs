@@ -61,7 +61,7 @@ impl Sample {
     }
 }
 
-/// What the device's time says beyond [`Sample::time`]. It serves to recognise repeats.
+/// What the device's time says beyond [`Sample::time`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TimeDetail {
     /// Beyond the millisecond, from 0 to 999.

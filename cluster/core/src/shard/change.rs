@@ -2,9 +2,12 @@
 //!
 //! A change keeps its meaning for ever, since logs are replayed: add a variant, never redefine one.
 
+use std::collections::BTreeMap;
+
 use minicbor::{Decode, Encode};
 
 use crate::audit::Record;
+use crate::broker::NamedPart;
 pub use crate::device::{Condition, DeviceSpec, Sender};
 use crate::ids::{DeviceId, LogTime, ShardId};
 use crate::level::FeatureLevel;
@@ -67,6 +70,38 @@ impl Change {
             }
             Self::Stream(change) | Self::AuditedStream(change, _) => change.facts().frees_room,
         }
+    }
+
+    /// The telemetry that it appends to this shard, in the order of each device's messages. A will is none.
+    pub fn telemetry(&mut self, shard: ShardId) -> BTreeMap<&DeviceId, Vec<&mut Message>> {
+        let mut all = BTreeMap::<&DeviceId, Vec<&mut Message>>::new();
+        let mut named = Vec::<&mut NamedPart>::new();
+        match self {
+            Self::Device(device, change) | Self::AuditedDevice(device, change, _) => {
+                if let DeviceChange::Telemetry(telemetry) = change {
+                    all.insert(&*device, telemetry.messages.iter_mut().collect());
+                } else if let DeviceChange::Publish(publish) = change {
+                    let own = publish.posts.iter_mut().filter(|post| post.key.is_none());
+                    all.insert(&*device, own.map(|post| &mut post.message).collect());
+                    for part in publish.children.iter_mut().flatten() {
+                        all.entry(&part.child).or_default().extend(&mut part.messages);
+                    }
+                    // The other parts take the relay.
+                    let (shards, parts) = (publish.shards, publish.named.iter_mut().flatten());
+                    named.extend(parts.filter(|part| ShardId::of(&part.device, shards) == shard));
+                }
+            }
+            Self::Stream(change) | Self::AuditedStream(change, _) => {
+                if let StreamChange::Relay(relay) = change {
+                    let parcels = relay.parcels.iter_mut();
+                    named.extend(parcels.filter_map(|(_, parcel)| parcel.named.as_deref_mut()));
+                }
+            }
+        }
+        for part in named {
+            all.entry(&part.device).or_default().extend(&mut part.messages);
+        }
+        all
     }
 
     /// The feature level that must be active before this may be proposed.

@@ -15,12 +15,11 @@ use drover_core::document::{Object, json_size};
 use drover_core::ids::{DeviceId, GenerationId, LogTime, NodeId, Offset, ShardId};
 use drover_core::operations::{Answer as _, ChildPart, Create, CreateChild, Publish, Published};
 use drover_core::outages::DeviceOutages;
-use drover_core::readings::repeats::Guard;
 use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::{BoxFuture, try_join_all};
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
@@ -29,7 +28,6 @@ use super::reads::{
 };
 use crate::error::{Error, unexpected};
 use crate::hub::cluster::{Cluster, PageStart};
-use crate::hub::repeats::Attempts;
 use crate::hub::session::Session;
 use crate::reads::claims::{Claimed, LoginClaim};
 use crate::sessions::rate_limit::{RateLimit, check_rate};
@@ -316,25 +314,13 @@ impl Cluster {
         let shards = self.shard_count()?;
         let shard = ShardId::of(device, shards);
         let Writes { posts, reported } = self.prepare_writes(shard, publisher, writes).await?;
-        let of_children: Vec<_> = children.iter().map(|(child, _)| child.session).collect();
         let children =
             if children.is_empty() { None } else { Some(self.child_parts(shard, children).await?) };
         let entries = entries.into_iter().map(|(name, value)| Entry::new(name, value)).collect();
         let failed_saves = None;
-        let mut publish =
+        let publish =
             Publish { sender, shards, posts, reported, entries, children, named, failed_saves };
-        let mut attempts = Attempts::default();
-        let answer = loop {
-            let guards =
-                self.mark_parts(device, session, &of_children, &attempts, &mut publish).await?;
-            let kept = (!guards.is_empty()).then(|| publish.clone());
-            let answer = self.commit_posts(device, is_gateway, session, publish, guards).await;
-            match (answer, kept) {
-                (Err(Error::Refused(Refusal::HistoryChanged)), Some(kept)) => publish = kept,
-                (answer, _) => break answer,
-            }
-            attempts.next(self, device).await?;
-        };
+        let answer = self.commit_posts(device, is_gateway, session, publish).await;
         let published = match answer {
             Err(Error::Refused(Refusal::OutboxFull { home })) => {
                 self.note_lag(device);
@@ -352,68 +338,12 @@ impl Cluster {
         Ok(published)
     }
 
-    /// Marks the repeats of each device. Returns the guards for the sender's shard, and leaves the others to the relay.
-    async fn mark_parts(
-        &self,
-        device: &DeviceId,
-        session: Option<&Session>,
-        of_children: &[Option<&Session>],
-        attempts: &Attempts,
-        Publish { shards, posts, children, named, .. }: &mut Publish,
-    ) -> Result<Vec<Guard>, Error> {
-        let shard = ShardId::of(device, *shards);
-        let own = posts.iter_mut().filter(|it| it.key.is_none()).map(|it| &mut it.message);
-        let own: Vec<_> = own.collect();
-        let mut guards = vec![self.mark_repeats(device, session, attempts, own).await?];
-        if let Some(children) = children {
-            let mut marking = Vec::new();
-            for (part, session) in children.iter_mut().zip(of_children) {
-                let messages = part.messages.iter_mut().collect();
-                marking.push(self.mark_repeats(&part.child, *session, attempts, messages).boxed());
-            }
-            let marked = stream::iter(marking).buffered(CHILDREN_AT_ONCE).try_collect::<Vec<_>>();
-            guards.extend(marked.boxed().await?);
-        }
-        if let Some(named) = named {
-            self.mark_named(named.iter_mut().collect(), attempts).await?;
-            let here = named.iter_mut().filter(|part| ShardId::of(&part.device, *shards) == shard);
-            guards.extend(here.map(|part| part.guard.take()));
-        }
-        Ok(guards.into_iter().flatten().collect())
-    }
-
-    /// Marks the repeats in these parts. The first part of each device gets the guard for all of them.
-    pub(super) fn mark_named<'a>(
-        &'a self,
-        parts: Vec<&'a mut NamedPart>,
-        attempts: &'a Attempts,
-    ) -> BoxFuture<'a, Result<Vec<()>, Error>> {
-        let mut by_device = BTreeMap::<_, (_, Vec<_>)>::new();
-        for NamedPart { device, generation, messages, guard, .. } in parts {
-            *guard = None;
-            by_device
-                .entry((&*device, *generation))
-                .or_insert((guard, Vec::new()))
-                .1
-                .extend(messages);
-        }
-        let mut marking = Vec::new();
-        for ((device, _), (guard, messages)) in by_device {
-            marking.push(async move {
-                *guard = self.mark_repeats(device, None, attempts, messages).await?;
-                Ok(())
-            });
-        }
-        Box::pin(try_join_all(marking))
-    }
-
     async fn commit_posts(
         &self,
         device: &DeviceId,
         is_gateway: bool,
         session: Option<&Session>,
         publish: Publish,
-        guards: Vec<Guard>,
     ) -> Result<Published, Error> {
         let shard = ShardId::of(device, publish.shards);
         let elsewhere = publish.claims(device).into_iter().filter(|(home, _)| *home != shard);
@@ -427,10 +357,10 @@ impl Cluster {
         // The message of a back end may be a command, so it never waits.
         let done = if device.is_client() || publish.posts.is_empty() {
             let change = Change::Device(device.clone(), publish.into());
-            let send = || self.change_guarded(shard, change, Urgency::Immediate, guards);
+            let send = || self.change(shard, change);
             self.with_permit(shard, device, send).await
         } else {
-            self.commit_messages(shard, device, session, None, publish.into(), guards).await
+            self.commit_messages(shard, device, session, None, publish.into()).await
         };
         Published::from_done(done?).ok_or_else(|| unexpected(shard))
     }

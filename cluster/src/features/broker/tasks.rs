@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use drover_core::broker::{NamedPart, Parcel, RelayNumber, Timer, Wakeup};
-use drover_core::change::{Change, Refusal};
+use drover_core::broker::{RelayNumber, Timer, Wakeup};
 use drover_core::ids::ShardId;
 use drover_core::shard_operations::{Relay, RunTimers, TrimOutboxes};
 use futures::future::BoxFuture;
@@ -21,12 +20,10 @@ use super::logins;
 use crate::clock::Clock as _;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::hub::repeats::Attempts;
 use crate::leader_tasks::supervisor::{LeaderTask, Plan};
 use crate::shard::leader::ShardLeader;
 use crate::storage::broker::Ledger;
 use crate::storage::{self, ScanLimit, state};
-use crate::wire::request::Urgency;
 
 /// The parcels of one relay: half of an entry, so that the home's own devices have room, too.
 const RELAYED_AT_ONCE: ScanLimit = ScanLimit { records: 1_024, bytes: 512 * 1024 };
@@ -116,7 +113,7 @@ async fn relay(
     let mut parcels = readable(leader, found).unwrap_or_default();
     if let Some(last) = parcels.last().map(|(number, _)| *number) {
         let sent = match cluster.check_parcels(home, &mut parcels).await {
-            Ok(()) => deliver(cluster, home, Relay { from, parcels }).await,
+            Ok(()) => cluster.ask_shard(home, Relay { from, parcels }).await,
             Err(error) => Err(error),
         };
         match sent {
@@ -126,34 +123,6 @@ async fn relay(
     }
     sleep(PAUSE).await;
     Finished::Relay(home, after)
-}
-
-/// Commits parcels at their home. Their repeats are marked again if a device has got samples since they were published.
-async fn deliver(cluster: &Cluster, home: ShardId, mut relay: Relay) -> Result<(), Error> {
-    let timed = named(&mut relay.parcels).into_iter().filter(|part| part.guard.is_some());
-    let devices: Vec<_> = timed.map(|part| part.device.clone()).collect();
-    if devices.is_empty() {
-        return send(cluster, home, relay).await;
-    }
-    // Two parts of one device were searched without knowing each other.
-    if BTreeSet::from_iter(&devices).len() == devices.len() {
-        match send(cluster, home, relay.clone()).await {
-            Err(Error::Refused(Refusal::HistoryChanged)) => {}
-            sent => return sent,
-        }
-    }
-    cluster.mark_named(named(&mut relay.parcels), &Attempts::of_relay()).await?;
-    send(cluster, home, relay).await
-}
-
-fn named(parcels: &mut [(RelayNumber, Parcel)]) -> Vec<&mut NamedPart> {
-    parcels.iter_mut().filter_map(|(_, parcel)| parcel.named.as_deref_mut()).collect()
-}
-
-async fn send(cluster: &Cluster, home: ShardId, mut relay: Relay) -> Result<(), Error> {
-    let guards = named(&mut relay.parcels).into_iter().filter_map(|it| it.guard.take()).collect();
-    let change = Change::Stream(relay.into());
-    cluster.change_guarded(home, change, Urgency::Immediate, guards).await.map(drop)
 }
 
 async fn trim(leader: &ShardLeader, through: BTreeMap<ShardId, RelayNumber>) -> Finished {

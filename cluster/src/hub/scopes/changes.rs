@@ -11,11 +11,9 @@ use drover_core::device::Authentication;
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::operations::UpdateTwin;
-use drover_core::readings::repeats::Guard;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
-use crate::wire::request::Urgency;
 
 /// How often a write of tags is checked and tried while others write the same twin.
 const ATTEMPTS_MAX: usize = 8;
@@ -27,7 +25,6 @@ impl Cluster {
         scope: &Scope,
         shard: ShardId,
         mut change: Change,
-        guards: Vec<Guard>,
     ) -> Result<Done, Error> {
         if let Change::Device(id, DeviceChange::Create(create)) = &mut change
             && self.isolates(id)
@@ -56,7 +53,7 @@ impl Cluster {
         } else {
             return Err(scope.refusal().into());
         }
-        self.unscoped().change_guarded(shard, change, Urgency::Immediate, guards).await
+        self.unscoped().change(shard, change).await
     }
 
     /// The write is conditional on the twin that was checked. Otherwise it could undo a concurrent move of the device, and take it

@@ -80,7 +80,6 @@ fn named_part() -> BoxedStrategy<NamedPart> {
             messages,
             reported,
             topics: topics(generation.get()),
-            guard: None,
         })
         .boxed()
 }

@@ -137,9 +137,6 @@ impl BackEnd {
                 named = Box::pin(authenticator.read_named(&catalog, readings, place, publication))
                     .await?;
             }
-            if let Some(named) = named.as_mut().filter(|_| publication.is_resent) {
-                self.session.note_resent(&mut named.messages);
-            }
             bytes += named.as_ref().map_or(0, NamedPart::bytes);
             part.push(Prepared { posts, named });
         }

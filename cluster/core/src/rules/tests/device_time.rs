@@ -197,12 +197,12 @@ fn only_missing_sees_a_repeat_until_the_clock_is_distrusted() {
 }
 
 #[test]
-fn a_sample_that_was_imported_in_part_is_evaluated_whole_and_once() {
+fn a_sample_that_is_repeated_in_part_is_evaluated_whole_and_once() {
     for (when, expected) in [("t - u > 5", ""), ("count(u, '1h') > 2", ""), ("u > 5", "+20 !20")] {
         let mut shard = Shard::new(&format!(r#"{{"when":"{when}"}}"#), "{}");
         let both = |at, value| sample(at, value).replace('}', &format!(r#","u":{value}}}"#));
         shard.send(10, &both(10, 1));
-        shard.send_imported(20, &both(20, 9), "1");
+        shard.send_tags(20, &both(20, 9), "10");
         assert_eq!(shard.story(), expected, "{when}");
     }
 }

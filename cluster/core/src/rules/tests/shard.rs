@@ -114,14 +114,18 @@ impl Shard {
 
     /// The device sends a body, which is received at this second.
     pub(super) fn send(&mut self, at: i64, body: &str) {
-        self.send_imported(at, body, "");
+        self.send_tags(at, body, "");
     }
 
-    /// With the digits for the readings that an import has.
-    pub(super) fn send_imported(&mut self, at: i64, body: &str, imported: &str) {
+    /// Each reading is a tag, with a digit that says whether it is a repeat.
+    pub(super) fn send_tags(&mut self, at: i64, body: &str, repeats: &str) {
         self.pass(at);
         let envelope = Envelope { received: time(at), ..Envelope::default() };
-        let mut samples = marks::apply(samples::of(body.as_bytes(), &envelope), "", imported, &[]);
+        let mut samples = samples::of(body.as_bytes(), &envelope);
+        for sample in &mut samples {
+            sample.tags = Some(Box::default());
+        }
+        let mut samples = marks::apply(samples, repeats, &[]);
         samples.sort_by_key(|sample| sample.time);
         self.messages.push((time(at), samples));
         let decisions = self.read(self.messages.len() - 1);

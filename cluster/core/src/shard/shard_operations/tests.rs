@@ -205,16 +205,6 @@ fn the_erasure_of_items_appends_what_they_have_of_others() {
 }
 
 #[test]
-fn hours_are_marked_only_in_the_history_that_was_searched() {
-    let (mut stream, generation) = (stream(), GenerationId::new(1));
-    let mark = |version| MarkIncomplete { version, device: id("a"), generation, hours: vec![NOW] };
-    let current = mark(0);
-    assert_eq!(writes(&mut stream, &current), [ShardWrite::Incomplete(&current)]);
-    assert_eq!(apply(&mut stream, &mark(1)).err(), Some(Refusal::HistoryChanged));
-    assert!(current.facts().reads_chunks && !current.facts().frees_room);
-}
-
-#[test]
 fn files_replace_only_the_history_that_their_writer_has_read() {
     let mut stream = stream();
     let part = |end| Some(Replacement { offsets: offsets(3..end), record: "file".into() });

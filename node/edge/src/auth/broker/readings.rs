@@ -118,7 +118,6 @@ impl Authenticator {
             messages,
             reported,
             topics,
-            guard: None,
         }))
     }
 

@@ -316,15 +316,13 @@ pub(super) fn publication(
     sender: DeviceId,
     unix_ms: u64,
 ) -> Result<Publication, Reason> {
-    let Publish { topic, payload, qos, retain, dup, properties } = publish;
+    let Publish { topic, payload, qos, retain, properties, .. } = publish;
     check_topic(&topic).map_err(|invalid| Reason::with_text(0x90, &invalid))?;
     Ok(Publication {
         topic,
         payload,
         qos,
         retain,
-        // At QoS 2 the session has already dropped the copies.
-        is_resent: dup && qos == 1,
         expires: properties.message_expiry_s.map(|it| LogTime::new(unix_ms + u64::from(it) * 1000)),
         sender,
         content_type: properties.content_type,

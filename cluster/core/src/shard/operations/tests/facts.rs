@@ -109,14 +109,7 @@ fn messages_load_the_twin_only_for_a_patch() {
     let reported = vec![PackedPatch::new(&patch)];
     let named = |reported| {
         let (device, messages) = (id("a"), Vec::new());
-        let part = NamedPart {
-            device,
-            generation: GENERATION,
-            messages,
-            reported,
-            topics: None,
-            guard: None,
-        };
+        let part = NamedPart { device, generation: GENERATION, messages, reported, topics: None };
         Parcel { named: Some(Box::new(part)), ..parcel("a") }
     };
     check(Telemetry { sender, messages: Vec::new() }, "epoch");
