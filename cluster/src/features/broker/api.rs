@@ -19,7 +19,7 @@ use drover_core::shard::packed_patch::PackedPatch;
 use drover_core::shard_operations::PutHint;
 use drover_core::twin::check_reported;
 use futures::future::{BoxFuture, try_join_all};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
