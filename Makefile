@@ -143,8 +143,8 @@ bench: clients ## measure the release build for over three hours, write its tabl
 	$(RELEASE)/chaos bench $(ARGS)
 
 # This builds nothing. `make bench` has changed the manual, so a build would give another program, with results of its own.
-bench-long: ## after `make bench`, add the rows of an hour each: the soak, and 100 million messages
-	$(RELEASE)/chaos bench --only soak,history $(ARGS)
+bench-long: ## after `make bench`, add the rows of an hour each: recovery, the soak, and 100 million messages
+	$(RELEASE)/chaos bench --only recovery,soak,history $(ARGS)
 
 check: build ## formatting, lints, layers, stable interfaces, licences; edits nothing
 	cargo fmt --all --check

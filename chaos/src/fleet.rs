@@ -104,7 +104,18 @@ impl Fleet {
 
     /// Connects device `number` to `address`.
     pub async fn connect_to(&self, number: usize, address: SocketAddr) -> anyhow::Result<Link> {
-        let id = self.id(number);
+        self.connect_with(number, address, KEEP_ALIVE_S, None).await
+    }
+
+    /// The same with a keep-alive in seconds, and with a will on its topic for telemetry.
+    pub async fn connect_with(
+        &self,
+        number: usize,
+        address: SocketAddr,
+        keep_alive_s: u16,
+        will: Option<&[u8]>,
+    ) -> anyhow::Result<Link> {
+        let (id, topic) = (self.id(number), self.topic(number));
         let username = self.username.as_ref().map(|template| self.fill(template, number));
         let password = self.password(number)?;
         let connect = Connect {
@@ -112,7 +123,8 @@ impl Fleet {
             username: username.as_deref(),
             password: password.as_deref(),
             clean_session: self.clean_session,
-            keep_alive_s: KEEP_ALIVE_S,
+            keep_alive_s,
+            will: will.map(|payload| (topic.as_str(), payload)),
         };
         Link::open(address, Self::source(number, address), self.tls.as_ref(), &connect).await
     }

@@ -12,17 +12,19 @@ use super::figures::System::{
 };
 use super::{
     actors, aged, amqp, analysis, console, control_room, day, expansion, firmware, https, hub,
-    jobs, plants, read_ahead, registrations, rules, sealing, soak, surge,
+    jobs, plants, read_ahead, recovery, registrations, rules, scaling, sealing, soak, surge,
 };
 
 type Claims = fn(&Figures) -> Vec<Claim>;
 
-pub(super) const SUBJECTS: [(&str, Claims); 17] = [
+pub(super) const SUBJECTS: [(&str, Claims); 19] = [
     ("An ordinary day", ordinary_day),
     ("Beside NATS and etcd", comparison),
     ("Devices and nodes", costs),
     ("Overload", overload),
+    ("Recovery", recovered),
     ("The soak", soaked),
+    ("More nodes", scaled),
     ("Nodes that join and leave", members),
     ("An aged hub", aged_hub),
     ("Storage", storage),
@@ -202,6 +204,42 @@ fn overload(figures: &Figures) -> Vec<Claim> {
     ]
 }
 
+/// Each claim is about the worst run of all its cases.
+fn recovered(figures: &Figures) -> Vec<Claim> {
+    use recovery::Case::{Killed50, Killed70, Paused50, Paused70, Reconnect50, Starved50};
+    use recovery::{ALARMS, CLOSED, Case, GIVEN_UP, SECONDS, WILLS};
+    let worst = |cases: &[Case], figure, unit| {
+        let most = |case: &Case| figures.most(Row::Recovery, Drover3, &case.metric(figure));
+        plain(cases.iter().map(most).try_fold(0.0, |worst, most| Some(most?.max(worst))), unit)
+    };
+    let leader = |figure, unit| worst(&[Killed50, Killed70, Paused50, Paused70], figure, unit);
+    vec![
+        at_most("leader killed or paused: normal again", 30.0, leader(SECONDS, " s")),
+        at_most("leader killed or paused: given up at healthy nodes", 0.0, leader(GIVEN_UP, "")),
+        at_most("leader killed or paused: closed by healthy nodes", 0.0, leader(CLOSED, "")),
+        at_most("leader killed or paused: false wills", 0.0, leader(WILLS, "")),
+        at_most("leader killed or paused: false alarms", 0.0, leader(ALARMS, "")),
+        at_most(
+            "a tenth of the CPU for 20 s: normal again",
+            60.0,
+            worst(&[Starved50], SECONDS, " s"),
+        ),
+        at_most("all reconnect by TLS: normal again", 60.0, worst(&[Reconnect50], SECONDS, " s")),
+    ]
+}
+
+fn scaled(figures: &Figures) -> Vec<Claim> {
+    let [three, six, nine] =
+        scaling::SIZES.map(|(_, [_, rules])| figures.get(Row::Scaling, Drover3, rules));
+    let [before, after] =
+        [scaling::BEFORE, scaling::AFTER].map(|it| figures.get(Row::ScaleOut, Drover3, it));
+    vec![
+        at_least("ten rules: six nodes to three", 1.6, ratio(six, three)),
+        at_least("ten rules: nine nodes to three", 2.2, ratio(nine, three)),
+        at_least("ten rules: grown to six nodes under load, to three", 1.6, ratio(after, before)),
+    ]
+}
+
 fn soaked(figures: &Figures) -> Vec<Claim> {
     let get = |metric, unit| plain(figures.get(Row::Soak, Drover3, metric), unit);
     let [memory, disk, p99] = soak::GROWN.map(|metric| get(metric, TIMES));
@@ -211,6 +249,7 @@ fn soaked(figures: &Figures) -> Vec<Claim> {
         at_most("soak: p99 in the last quarter, to the third", 1.5, p99),
         at_most("soak: backlog of the rules or the route", 10.0, get(soak::BEHIND, " s")),
         at_most("soak: connections lost", 0.0, get(soak::LOST, "")),
+        at_most("soak: normal after a killed node", 60.0, get(soak::RECOVERY, " s")),
     ]
 }
 

@@ -49,11 +49,11 @@ struct Load {
 }
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    use System::{Drover1, Drover3, Etcd, Nats, NoDelay};
+    use System::{Drover1, Drover3, Etcd, Nats, NoDelay, OneGroup};
     // The systems of a claim are neighbours, so that their turns are close in time.
     for (row, load, systems) in [
         (Row::Fleet, FLEET, &[Nats, Drover3][..]),
-        (Row::Lasting, Load { is_lasting: true, ..FLEET }, &[Nats, Drover3][..]),
+        (Row::Lasting, Load { is_lasting: true, ..FLEET }, &[Nats, Drover3, OneGroup, Drover1][..]),
         (Row::Turns, TURNS, &[Nats, Drover3][..]),
         (Row::Telemetry, BURSTS, &[Nats, Drover3, Etcd, Drover1][..]),
         (Row::Single, Load { connections: 1, ..TURNS }, &[Drover3, Etcd][..]),
@@ -76,7 +76,7 @@ pub(super) async fn all(sitting: &mut Sitting) {
 }
 
 pub(super) fn is_ours(system: System) -> bool {
-    matches!(system, System::Drover1 | System::Drover3 | System::NoDelay)
+    matches!(system, System::Drover1 | System::Drover3 | System::NoDelay | System::OneGroup)
 }
 
 /// Adds sums, because a median would hide one bad run.
@@ -177,7 +177,7 @@ impl Target {
             }
             let setup = if system == System::NoDelay { setup.without_delay() } else { setup };
             let count = if system == System::Drover1 { 1 } else { 3 };
-            let nodes = Nodes::start_at(vec![setup; count], SHARDS).await?;
+            let nodes = Nodes::start_in(vec![setup; count], SHARDS, system.groups()).await?;
             let fleet = nodes.fleet(DEVICES);
             nodes.admin().create_devices(&fleet, 0..devices).await?;
             until_spread(&nodes).await?;

@@ -12,6 +12,8 @@ pub enum System {
     /// Three nodes.
     Drover3,
     Drover1,
+    /// Three nodes with one Raft group.
+    OneGroup,
     /// The nodes of the row with `storage.commit_delay` at 0.
     NoDelay,
     /// Three nodes without users, scopes and notifications.
@@ -37,10 +39,16 @@ pub enum System {
 }
 
 impl System {
+    /// The Raft groups of its cluster; `None` for the hub's default.
+    pub fn groups(self) -> Option<u32> {
+        (self == Self::OneGroup).then_some(1)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Drover3 => "Drover, 3 nodes",
             Self::Drover1 => "Drover, 1 node",
+            Self::OneGroup => "Drover, 3 nodes, 1 group",
             Self::Unused => "Drover, control room unused",
             Self::Baseline => "Drover, earlier build",
             Self::OneDay => "Drover, one day old",
@@ -79,7 +87,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    pub fn add(&mut self, row: Row, system: System, metric: &'static str, runs: Vec<f64>) {
+    pub fn add(&mut self, row: Row, system: System, metric: &str, runs: Vec<f64>) {
         let Some(median) = median(&runs) else { return };
         tracing::info!(?row, system = system.name(), metric, median, "measured");
         self.measured.push(Figure { row, system, metric: metric.to_owned(), median, runs });
@@ -92,6 +100,11 @@ impl Figures {
 
     pub fn get(&self, row: Row, system: System, metric: &str) -> Option<f64> {
         self.find(row, system, metric).map(|figure| figure.median)
+    }
+
+    /// The largest value of any run.
+    pub fn most(&self, row: Row, system: System, metric: &str) -> Option<f64> {
+        self.find(row, system, metric)?.runs.iter().copied().reduce(f64::max)
     }
 
     /// The ratio of two systems that took turns: the median of the ratios of their rounds, in which the machine's drift cancels.

@@ -23,6 +23,7 @@ pub mod figures;
 mod firmware;
 mod https;
 mod hub;
+mod incidents;
 mod input;
 mod jobs;
 mod members;
@@ -32,11 +33,14 @@ mod plants;
 mod plots;
 mod queries;
 mod read_ahead;
+mod recovery;
 mod registrations;
 mod results;
 mod rules;
 mod scale;
+mod scaling;
 mod sealing;
+mod site;
 mod soak;
 mod surge;
 
@@ -64,7 +68,7 @@ const TOGETHER: [&[Row]; 3] = [
 ];
 
 /// These take about an hour each, so they run only if `--only` names them.
-const ON_REQUEST: [Row; 2] = [Row::History, Row::Soak];
+const ON_REQUEST: [Row; 3] = [Row::History, Row::Recovery, Row::Soak];
 
 /// The benchmarks, in the order in which they run. The page of results quotes their descriptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
@@ -130,6 +134,10 @@ pub enum Row {
     Shrink,
     /// From one node to nine under load, with default settings: losses, and how evenly the nodes are loaded.
     Expansion,
+    /// Telemetry on three, six and nine nodes with 0.15 cores each, with ten rules and with none.
+    Scaling,
+    /// From three such nodes to six under load: throughput with ten rules, before and after.
+    ScaleOut,
     /// 10,000 definitions: a change of one, and the start of a node.
     Definitions,
     /// Fleet queries over 100,000 devices, and what their index costs.
@@ -214,7 +222,9 @@ pub enum Row {
     Retained,
     /// 10,000 devices with a year of history: start, charts, backups, and a node that is away, paused or replaced.
     Aged,
-    /// A million devices, of which 100,000 send once a minute for an hour: whether memory, disk and latency level off.
+    /// 24,000 real devices on nodes with CPU quotas: time until normal after a kill, a pause, starved nodes, or a reconnect of all.
+    Recovery,
+    /// A million registered devices, and real ones that use half the machine for an hour: whether all levels off, and survives a kill.
     Soak,
 }
 
@@ -247,7 +257,7 @@ pub struct Options {
     /// Start no row after this time, such as `90m`. The next call continues.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     stop_after: Option<Duration>,
-    /// A row that takes longer fails, so that the others still run. `history` and `soak` have no limit.
+    /// A row that takes longer fails, so that the others still run. `history`, `recovery` and `soak` have no limit.
     #[arg(long, value_name = "TIME", default_value = "45m", value_parser = humantime::parse_duration)]
     row_limit: Duration,
     /// Write the results into the manual and the README even if rows are missing.
@@ -286,9 +296,15 @@ pub struct Options {
     #[arg(long, default_value_t = 60, default_value_if("quick", "true", "2"))]
     #[arg(value_parser = value_parser!(u16).range(1..=1200))]
     minutes: u16,
-    /// Connected devices in the row `soak`, before `--percent` applies.
-    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
-    connected: u32,
+    /// Connected devices, whatever `--percent` says. By default `recovery` has 24,000, and `soak` as many as use half the machine.
+    #[arg(long, value_parser = value_parser!(u32).range(100..=1_000_000))]
+    connected: Option<u32>,
+    /// Cores of a node "at 50 %" in the row `recovery`. By default twice what the calm leader of one group uses, with `--baseline` if given.
+    #[arg(long, value_name = "CORES")]
+    quota: Option<f64>,
+    /// Run only these cases of the row `recovery`.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    cases: Vec<recovery::Case>,
     /// In the row `soak`, apply all 100 rules to each connected device, instead of the ten of its site.
     #[arg(long)]
     all_rules: bool,
@@ -298,7 +314,7 @@ pub struct Options {
     /// An earlier release build of `drover`, which takes turns with this one in `actors`, `control-room` and the rows before `fleet`.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
-    /// Folder for the samples, the plot and the logs of the row `soak`.
+    /// Folder for the samples, the plot and the logs of the row `soak`, and for the logs of the last run of `recovery`.
     #[arg(long, default_value = "target/soak")]
     samples: PathBuf,
 }
@@ -334,26 +350,32 @@ impl Options {
         self.repeats.into()
     }
 
+    fn connected(&self) -> Option<usize> {
+        self.connected.map(|count| count as usize)
+    }
+
     fn scaled(&self, full: usize) -> usize {
         (full * usize::from(self.percent)).div_ceil(100)
     }
 
     /// The options that change a figure.
     fn line(&self) -> String {
-        let Self {
-            seconds, repeats, percent, hours, gigabytes, outage, minutes, connected, ..
-        } = self;
+        let Self { seconds, repeats, percent, hours, gigabytes, outage, minutes, .. } = self;
         let flags = [
             (self.alone, " --alone"),
             (!self.systems.is_empty(), " --systems …"),
+            (!self.cases.is_empty(), " --cases …"),
             (self.all_rules, " --all-rules"),
             (self.unsealed, " --unsealed"),
             (self.baseline.is_some(), " --baseline …"),
         ];
         let flags = flags.map(|(is_set, flag)| if is_set { flag } else { "" }).concat();
+        let connected =
+            self.connected.map(|count| format!(" --connected {count}")).unwrap_or_default();
+        let quota = self.quota.map(|cores| format!(" --quota {cores}")).unwrap_or_default();
         format!(
             "--seconds {seconds} --repeats {repeats} --percent {percent} --hours {hours} --gigabytes {gigabytes} \
-             --outage {outage} --minutes {minutes} --connected {connected}{flags}"
+             --outage {outage} --minutes {minutes}{connected}{quota}{flags}"
         )
     }
 }
@@ -474,8 +496,10 @@ impl Sitting {
         Box::pin(surge::all(self)).await;
         members::all(self).await;
         expansion::all(self).await;
+        Box::pin(scaling::all(self)).await;
         aged::all(self).await;
-        soak::all(self).await;
+        recovery::all(self).await;
+        Box::pin(soak::all(self)).await;
     }
 
     /// Records a part that could not be measured.
@@ -485,7 +509,7 @@ impl Sitting {
         }
     }
 
-    fn add(&mut self, row: Row, system: System, metric: &'static str, values: Vec<f64>) {
+    fn add(&mut self, row: Row, system: System, metric: &str, values: Vec<f64>) {
         self.figures.add(row, system, metric, values);
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::figures::{System, median};
 use super::hub::{SHARDS, start, until_spread};
-use super::{Row, Sitting, soak};
+use super::{Row, Sitting, site};
 use crate::fleet::Fleet;
 use crate::load::browser::Browser;
 use crate::load::crowd::{Crowd, WINDOW};
@@ -43,7 +43,7 @@ const NORMAL: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 const RECOVERY_MAX: Duration = Duration::from_mins(2);
 const SIGN_IN_MAX: Duration = Duration::from_secs(30);
-const RULE: &str = "silent";
+pub(super) const RULE: &str = "silent";
 
 pub(super) async fn all(sitting: &mut Sitting) {
     if sitting.options.wants(Row::Surge) {
@@ -110,7 +110,7 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
         is_normal = crowd.offline() == 0
             && report.acked >= BYSTANDERS as u64 * 9 / 10
             && report.p99_ms <= 2.0 * usual_ms
-            && soak::backlog(&nodes, ("rule", RULE)).await.is_ok_and(|left| left <= count as u64);
+            && site::backlog(&nodes, ("rule", RULE)).await.is_ok_and(|left| left <= count as u64);
     }
     add(RECOVERY, if is_normal { ended.elapsed().as_secs_f64() } else { f64::INFINITY });
     add(LOST, (lost + crowd.lost()) as f64);
@@ -168,7 +168,7 @@ async fn timed<T>(call: impl Future<Output = T>) -> (T, Duration) {
 }
 
 /// The devices for which the rule has ever raised its alarm.
-async fn alarmed(nodes: &Nodes) -> anyhow::Result<usize> {
+pub(super) async fn alarmed(nodes: &Nodes) -> anyhow::Result<usize> {
     let (mut client, mut count) = (nodes.admin().backends().remove(0).alarms, 0);
     let mut request = ListAlarmsRequest {
         include_cleared: true,

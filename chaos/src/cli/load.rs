@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use drover_chaos::fleet::{Credentials, Fleet};
-use drover_chaos::load::paced::Paced;
-use drover_chaos::load::{Kind, Payload, closed, idle, open};
+use drover_chaos::load::field::Field;
+use drover_chaos::load::{Kind, Payload, closed, idle, open, processes};
 use drover_chaos::mqtt::link::Tls;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 #[derive(Args)]
 pub(super) struct Load {
@@ -28,10 +28,10 @@ pub(super) struct Load {
     /// Requests a second over all connections: makes it an open loop.
     #[arg(long)]
     rate: Option<u32>,
-    /// Seconds between two messages of a device (paced).
-    #[arg(long, default_value_t = 60.0)]
+    /// Seconds between two messages of a device (field).
+    #[arg(long, default_value_t = 24.0)]
     every: f64,
-    /// Number of the first device (paced).
+    /// Number of the first device (field).
     #[arg(long, default_value_t = 0)]
     first: usize,
     #[arg(long, default_value_t = 10.0)]
@@ -57,8 +57,8 @@ enum What {
     Telemetry,
     /// Patches of reported properties.
     Reported,
-    /// Send now and then, and print the latencies of each second as JSON.
-    Paced,
+    /// Behave as real devices do until the input ends, and print their counts as JSON for each line of it.
+    Field,
     /// Connect and send nothing.
     Idle,
     /// Connect and disconnect at once.
@@ -116,15 +116,10 @@ impl Load {
         let kind = match self.what {
             What::Telemetry => Kind::Telemetry,
             What::Reported => Kind::Reported,
-            What::Paced => {
-                let (mut paced, end) = (Paced::default(), Instant::now() + duration);
+            What::Field => {
                 let numbers = self.first..self.first + self.connections;
-                paced.add(&fleet, numbers, Duration::from_secs_f64(self.every));
-                while Instant::now() < end {
-                    sleep(Duration::from_secs(1)).await;
-                    super::print(&"", &paced.take(), true)?;
-                }
-                return Ok(());
+                let field = Field::start(&fleet, numbers, Duration::from_secs_f64(self.every));
+                return processes::serve(&field).await;
             }
             What::Idle | What::Storm => {
                 let (links, report) = idle::connect(&fleet, 0..self.connections).await?;

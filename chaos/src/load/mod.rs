@@ -5,6 +5,7 @@
 //! reconnects. [`amqp`] uses AMQP, [`https`] sends single requests, and [`downloads`] fetches files. [`commands`] and [`methods`] act as back ends for
 //! [`recipients`]. [`steady`] keeps sending while the cluster changes, and [`paced`] is a large fleet that sends
 //! now and then. [`crowd`] changes its rate. [`subscribers`] count what a broker delivers. [`browser`] calls as the console does.
+//! The devices of [`field`] also time out, back off and resend, and [`processes`] runs many of them.
 //!
 //! The generator runs on one thread, beside the nodes that it measures. Downloads have a second one.
 
@@ -15,6 +16,7 @@ pub mod closed;
 pub mod commands;
 pub mod crowd;
 pub mod downloads;
+pub mod field;
 pub mod herd;
 pub mod https;
 pub mod idle;
@@ -22,6 +24,7 @@ pub mod methods;
 pub mod open;
 pub mod paced;
 pub(crate) mod payload;
+pub mod processes;
 pub mod reads;
 pub mod recipients;
 pub mod report;

@@ -1,19 +1,13 @@
 //! A fleet as in production: many devices that stay connected, and send one message at a fixed interval.
 //!
 //! Latency counts from the time at which a message was due. A device notices a lost connection when it sends, and connects again.
-//! A process may hold few open files, so a large fleet runs in child processes that report their [`Counts`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::Command;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -22,20 +16,16 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::report::{Report, Tally};
 use super::steady::publish;
 use super::{Payload, Sensor};
-use crate::fleet::{Credentials, Fleet};
+use crate::fleet::Fleet;
 use crate::mqtt::link::Link;
 
-/// Well below the usual limits on open files.
-const DEVICES_PER_PROCESS: usize = 10_000;
 /// Parallel handshakes of the devices that were added together.
 const HANDSHAKES: usize = 32;
 /// Pause between two attempts to connect.
 const RETRY: Duration = Duration::from_secs(1);
-/// A child ends after a day at the latest. It ends at once when its output is closed.
-const CHILD_SECONDS: &str = "86400";
 
 /// What devices have seen during some time.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default)]
 pub struct Counts {
     /// Connections that were opened.
     pub connects: u64,
@@ -45,17 +35,11 @@ pub struct Counts {
     pub causes: BTreeMap<String, u64>,
     /// Of each acknowledged message.
     pub latencies_us: Vec<u64>,
-    /// The [`fingerprint`] of each acknowledged message. Child processes do not report them.
-    #[serde(skip)]
+    /// The [`fingerprint`] of each acknowledged message.
     pub bodies: Vec<u64>,
 }
 
 impl Counts {
-    fn lose(&mut self, cause: String, count: u64) {
-        self.lost += count;
-        *self.causes.entry(cause).or_default() += count;
-    }
-
     pub fn report(&self, elapsed: Duration) -> Report {
         let mut tally = Tally::new();
         for latency in &self.latencies_us {
@@ -79,12 +63,12 @@ pub struct Paced {
 }
 
 impl Paced {
-    /// Its devices in this process send `payload` instead of the default.
+    /// Its devices send `payload` instead of the default.
     pub fn sending(payload: Payload) -> Self {
         Self { payload, ..Self::default() }
     }
 
-    /// Starts the devices `numbers` in this process.
+    /// Starts the devices `numbers`.
     pub fn add(&mut self, fleet: &Fleet, numbers: Range<usize>, every: Duration) {
         let (handshakes, counts) = (Semaphore::new(HANDSHAKES), Arc::clone(&self.counts));
         let (fleet, payload) = (fleet.clone(), self.payload);
@@ -92,49 +76,6 @@ impl Paced {
         for number in numbers {
             self.tasks.spawn(Arc::clone(&devices).run(number));
         }
-    }
-
-    /// The same in child processes of `chaos`, for devices of a hub without TLS.
-    pub fn add_in_children(
-        &mut self,
-        fleet: &Fleet,
-        numbers: Range<usize>,
-        every: Duration,
-    ) -> anyhow::Result<()> {
-        let (Credentials::Sas { host, key }, None) = (&fleet.credentials, &fleet.tls) else {
-            bail!("child processes need devices with keys and without TLS");
-        };
-        let addresses: Vec<String> = fleet.addresses.iter().map(ToString::to_string).collect();
-        for first in numbers.clone().step_by(DEVICES_PER_PROCESS) {
-            let count = DEVICES_PER_PROCESS.min(numbers.end - first);
-            let mut child = Command::new(std::env::current_exe()?)
-                .args(["load", "paced", "--seconds", CHILD_SECONDS])
-                .args(["--addresses", &addresses.join(","), "--client-id", &fleet.client_id])
-                .args(["--host", host, "--sas-key", key])
-                .args(["--first", &first.to_string(), "--connections", &count.to_string()])
-                .args(["--every", &every.as_secs_f64().to_string()])
-                .stdout(Stdio::piped())
-                .kill_on_drop(true)
-                .spawn()?;
-            let mut lines = BufReader::new(child.stdout.take().context("no output")?).lines();
-            let counts = Arc::clone(&self.counts);
-            self.tasks.spawn(async move {
-                while let Ok(Some(line)) = lines.next_line().await
-                    && let Ok(more) = serde_json::from_str::<Counts>(&line)
-                {
-                    let mut counts = counts.lock();
-                    counts.connects += more.connects;
-                    for (cause, lost) in more.causes {
-                        counts.lose(cause, lost);
-                    }
-                    counts.latencies_us.extend(more.latencies_us);
-                }
-                tracing::warn!(first, "a process of devices has ended");
-                counts.lock().lose("the process of the device ended".to_owned(), count as u64);
-                drop(child);
-            });
-        }
-        Ok(())
     }
 
     /// Connections that were opened since the last [`Paced::take`].
@@ -177,7 +118,9 @@ impl Devices {
                 due += self.every;
             };
             tracing::warn!(number, "a connection was lost: {error:#}");
-            self.counts.lock().lose(format!("{error:#}"), 1);
+            let mut counts = self.counts.lock();
+            counts.lost += 1;
+            *counts.causes.entry(format!("{error:#}")).or_default() += 1;
         }
     }
 

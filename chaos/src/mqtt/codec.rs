@@ -38,23 +38,35 @@ pub struct Connect<'a> {
     pub password: Option<&'a str>,
     pub clean_session: bool,
     pub keep_alive_s: u16,
+    /// The topic and the payload of a will at QoS 1.
+    pub will: Option<(&'a str, &'a [u8])>,
 }
 
 impl Connect<'_> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         let optional = |text: Option<&str>| text.map_or(0, |text| 2 + text.len());
-        let length =
-            10 + 2 + self.client_id.len() + optional(self.username) + optional(self.password);
+        let will = self.will.map_or(0, |(topic, payload)| 4 + topic.len() + payload.len());
+        let length = 10
+            + 2
+            + self.client_id.len()
+            + will
+            + optional(self.username)
+            + optional(self.password);
         out.push(0x10);
         put_length(out, length);
         out.extend_from_slice(&[0, 4, b'M', b'Q', b'T', b'T', 4]);
         out.push(
             u8::from(self.username.is_some()) << 7
                 | u8::from(self.password.is_some()) << 6
+                | self.will.map_or(0, |_| 0x0C)
                 | u8::from(self.clean_session) << 1,
         );
         out.extend_from_slice(&self.keep_alive_s.to_be_bytes());
         put_text(out, self.client_id.as_bytes());
+        if let Some((topic, payload)) = self.will {
+            put_text(out, topic.as_bytes());
+            put_text(out, payload);
+        }
         for text in [self.username, self.password].into_iter().flatten() {
             put_text(out, text.as_bytes());
         }
@@ -84,6 +96,10 @@ pub fn put_subscribe(out: &mut Vec<u8>, id: u16, filter: &str, qos: u8) {
 pub fn put_puback(out: &mut Vec<u8>, id: u16) {
     out.extend_from_slice(&[0x40, 2]);
     out.extend_from_slice(&id.to_be_bytes());
+}
+
+pub fn put_pingreq(out: &mut Vec<u8>) {
+    out.extend_from_slice(&[0xC0, 0]);
 }
 
 pub fn put_disconnect(out: &mut Vec<u8>) {
@@ -216,6 +232,7 @@ mod tests {
             password: Some("pw"),
             clean_session: true,
             keep_alive_s: 60,
+            will: None,
         };
         connect.encode(&mut out);
         assert_eq!(out, b"\x10\x15\x00\x04MQTT\x04\xC2\x00\x3C\x00\x02ab\x00\x01u\x00\x02pw");

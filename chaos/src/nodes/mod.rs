@@ -215,6 +215,11 @@ impl Nodes {
         Tls::new(self.layout.ca_pem.as_bytes(), HOST)
     }
 
+    /// A file with the certificate of the authority that [`Self::tls`] trusts, for other processes.
+    pub fn ca_file(&self) -> anyhow::Result<PathBuf> {
+        self.layout.write_ca()
+    }
+
     /// The addresses at which the nodes serve their metrics.
     pub fn http(&self) -> Vec<SocketAddr> {
         self.layout.http_addresses()

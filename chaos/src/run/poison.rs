@@ -288,7 +288,8 @@ fn packets(id: &str) -> Vec<(&'static str, Vec<u8>, Fate)> {
 fn connect_again(client_id: &str) -> Vec<u8> {
     let (username, password, clean_session, keep_alive_s) = (None, None, true, 60);
     let mut packet = Vec::new();
-    Connect { client_id, username, password, clean_session, keep_alive_s }.encode(&mut packet);
+    Connect { client_id, username, password, clean_session, keep_alive_s, will: None }
+        .encode(&mut packet);
     packet
 }
 
@@ -312,6 +313,7 @@ mod tests {
             password: None,
             clean_session: true,
             keep_alive_s: 60,
+            will: None,
         };
         (Link::over(ours, &connect).await.expect("accepted"), of_hub)
     }

@@ -73,6 +73,7 @@ impl<'a> Login<'a> {
             password: Some(self.password.as_str()).filter(|password| !password.is_empty()),
             clean_session: self.clean_session,
             keep_alive_s: 60,
+            will: None,
         }
     }
 }

@@ -27,6 +27,7 @@ fn connect_again() -> Vec<u8> {
         password: None,
         clean_session: true,
         keep_alive_s: 60,
+        will: None,
     };
     let mut packet = Vec::new();
     connect.encode(&mut packet);

@@ -139,6 +139,7 @@ async fn behind_a_balancer(address: SocketAddr, header: &str, key: &str) -> Resu
         password: Some(&login.password),
         clean_session: true,
         keep_alive_s: 60,
+        will: None,
     };
     Link::over(hold(address, None, header.as_bytes()).await?, &connect).await
 }

@@ -14,7 +14,7 @@ use super::broker::clients;
 use super::compare::{CPU, P99};
 use super::figures::System;
 use super::hub::{DEVICES, SHARDS, until_spread};
-use super::{Options, Row, Sitting, control_room, input};
+use super::{Options, Row, Sitting, control_room, input, site};
 use crate::fleet::Fleet;
 use crate::http;
 use crate::load::subscribers::Subscribers;
@@ -48,14 +48,14 @@ enum Work {
 }
 
 pub(super) async fn all(sitting: &mut Sitting) {
-    use System::{Append, Baseline, Drover1, Drover3, NoDelay, Reference};
+    use System::{Append, Baseline, Drover1, Drover3, NoDelay, OneGroup, Reference};
     let options = sitting.options.clone();
     for (row, systems) in [
         (Row::Day, &[Reference, Drover1, Baseline, NoDelay][..]),
         (Row::DayRules, &[Drover1, Baseline][..]),
         (Row::DaySlow, &[Drover1, Baseline][..]),
-        (Row::DayCluster, &[Drover3, Baseline][..]),
-        (Row::Trickle, &[Append, Drover1, Baseline][..]),
+        (Row::DayCluster, &[Drover3, OneGroup, Baseline][..]),
+        (Row::Trickle, &[Append, Drover1, Baseline, Drover3, OneGroup][..]),
         (Row::RulesLatency, &[NoDelay, Baseline][..]),
     ] {
         for &system in systems {
@@ -87,14 +87,15 @@ async fn turn(options: &Options, row: Row, system: System) -> anyhow::Result<Val
         (_, System::Reference) => reference::broker_and_database(plan).await,
         (_, System::Append) => reference::append().await,
         (Row::Trickle, _) => {
-            let hub = Hub::start(program, vec![setup]).await?;
+            let count = if matches!(system, System::Drover3 | System::OneGroup) { 3 } else { 1 };
+            let hub = Hub::start(program, system, vec![setup; count]).await?;
             hub.trickle(Plan { devices: 1, rate: 1, ..brief }).await
         }
         (Row::RulesLatency, _) => {
             let mut values = Values::new();
             let loads = [(brief, Work::Nothing), (plan, Work::Rules)];
             for (metric, (plan, work)) in RULES_P99.into_iter().zip(loads) {
-                let hub = Hub::start(program, vec![setup.clone(); 3]).await?;
+                let hub = Hub::start(program, system, vec![setup.clone(); 3]).await?;
                 values.insert(metric, hub.sensors(plan, work).await?[P99]);
             }
             Ok(values)
@@ -104,7 +105,7 @@ async fn turn(options: &Options, row: Row, system: System) -> anyhow::Result<Val
             let setup = if options.unsealed { setup } else { sealing(setup, plan) };
             let count = if row == Row::DayCluster { 3 } else { 1 };
             let work = if row == Row::Day { Work::Nothing } else { Work::RulesAndWebhook };
-            let hub = Hub::start(program, vec![setup; count]).await?;
+            let hub = Hub::start(program, system, vec![setup; count]).await?;
             hub.sensors(plan, work).await
         }
     }
@@ -125,10 +126,14 @@ struct Hub {
 }
 
 impl Hub {
-    async fn start(program: Option<&Path>, setups: Vec<NodeSetup>) -> anyhow::Result<Self> {
+    async fn start(
+        program: Option<&Path>,
+        system: System,
+        setups: Vec<NodeSetup>,
+    ) -> anyhow::Result<Self> {
         let nodes = match program {
             Some(program) => Nodes::launch(program.to_owned(), setups, SHARDS, None).await?,
-            None => Nodes::start_at(setups, SHARDS).await?,
+            None => Nodes::start_in(setups, SHARDS, system.groups()).await?,
         };
         until_spread(&nodes).await?;
         // This status accepts a batch, and the receiver does not keep its events.
@@ -140,9 +145,7 @@ impl Hub {
     async fn sensors(&self, plan: Plan, work: Work) -> anyhow::Result<Values> {
         let (admin, fleet) = (self.nodes.admin(), self.nodes.fleet(DEVICES));
         if work != Work::Nothing {
-            for (number, rule) in input::ten_rules().iter().enumerate() {
-                admin.define("rule", &format!("rule-{number}"), &rule.to_string()).await?;
-            }
+            site::define_rules(&self.nodes, &input::ten_rules()).await?;
         }
         if work == Work::RulesAndWebhook {
             self.define_webhook().await?;

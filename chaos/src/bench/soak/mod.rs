@@ -1,42 +1,43 @@
 //! Runs a large fleet for an hour, with rules, a route and sealing, and checks that memory, disk and latency level off.
+//! Then it kills a node. [`super::site`] has the load.
 //!
 //! The disk can level off only if retention deletes messages during the run. So they are kept for a quarter of it, and the nodes
-//! seal correspondingly early. [`samples`] records the run, and [`incidents`] explains lost connections. Both are printed as the
+//! seal correspondingly early. [`samples`] records the run, and [`Incidents`] explains lost connections. Both are printed as the
 //! run goes, so that an interrupted one is still useful.
 
-mod incidents;
 mod samples;
 
-use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
 use futures::future::try_join_all;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::figures::System;
-use super::hub::{DEVICES, SHARDS};
+use super::hub::SHARDS;
+use super::incidents::Incidents;
 use super::sealing::counter;
+use super::site::{Disturbance, ROUTE, RULE, Site, backlog};
 use super::{Options, Row, Sitting, input};
-use crate::fleet::Fleet;
-use crate::load::paced::Paced;
+use crate::load::report::Tally;
 use crate::nodes::status::groups;
 use crate::nodes::{NodeSetup, Nodes};
 use crate::peers::until_ok;
 use crate::process::{disk_bytes, file_limit};
-use crate::receiver::Receiver;
-use incidents::Incidents;
 use samples::{Sample, Samples};
 
 pub(super) const GROWN: [&str; 3] =
     ["memory, last quarter to third", "disk, last quarter to third", "p99, last quarter to third"];
 pub(super) const BEHIND: &str = "last quarter: s of backlog, rules or route";
 pub(super) const LOST: &str = "connections lost";
+pub(super) const RECOVERY: &str = "killed node: s until normal";
 
+/// Devices that never connect.
 const REGISTERED: usize = 1_000_000;
-const EVERY: Duration = Duration::from_mins(1);
+/// The connected devices of the first step towards half of the machine.
+const FIRST_STEP: usize = 10_000;
 const SAMPLES: u32 = 120;
 /// With a shorter retention, the nodes could not seal a message before they delete it.
 const AGE_MIN: Duration = Duration::from_mins(1);
@@ -49,13 +50,9 @@ const HANDSHAKES: &str = "1000";
 const REGISTRARS: usize = 4;
 const PATIENCE: Duration = Duration::from_mins(20);
 const LOOK: Duration = Duration::from_secs(1);
-/// How often to print the progress while devices connect.
-const REPORT: Duration = Duration::from_secs(10);
 /// The logs also name each election and hand-over, and each loss of contact.
 const LOG: &str =
     "warn,rumqttd=off,drover_cluster::raft=info,drover_cluster::controllers::leader_balance=info";
-const RULE: (&str, &str) = ("rule", "rule-0");
-const ROUTE: (&str, &str) = ("route", "all");
 const MB: f64 = 1e6;
 
 pub(super) async fn all(sitting: &mut Sitting) {
@@ -68,22 +65,27 @@ pub(super) async fn all(sitting: &mut Sitting) {
 async fn soak(sitting: &mut Sitting) -> anyhow::Result<()> {
     let options = sitting.options.clone();
     let length = Duration::from_mins(options.minutes.into());
-    let connected = options.scaled(options.connected as usize);
     std::fs::create_dir_all(&options.samples)?;
-    let mut nodes = start(connected, length).await?;
-    // This status accepts a batch, and the receiver does not keep its events.
-    let receiver = Receiver::start(Ipv4Addr::LOCALHOST.into(), 0).await?;
-    receiver.judge_by(|_| 204);
-    define(&nodes, &options, &receiver).await?;
-    let measured = measure(sitting, &mut nodes, connected, length).await;
-    nodes.copy_logs(&options.samples)?;
+    let rules: Vec<Value> = if options.all_rules {
+        input::rules("tags.kind = 'sensor'").collect()
+    } else {
+        input::rules_by_site().collect()
+    };
+    let nodes = start(options.connected().unwrap_or_default(), length).await?;
+    let mut site = Site::open(nodes, &rules, false).await?;
+    let measured = measure(sitting, &mut site, length).await;
+    site.nodes.copy_logs(&options.samples)?;
     measured
 }
 
-/// Starts three nodes, or more if the limit on open files requires it.
+/// The devices that one node can hold.
+fn room() -> anyhow::Result<usize> {
+    Ok(usize::try_from(file_limit()?)?.saturating_sub(FILES_BESIDE).clamp(1, CONNECTIONS_PER_NODE))
+}
+
+/// Starts three nodes, or more if the limit on open files requires it. The others must hold the devices of the killed one.
 async fn start(connected: usize, length: Duration) -> anyhow::Result<Nodes> {
-    let room = usize::try_from(file_limit()?)?.saturating_sub(FILES_BESIDE);
-    let count = connected.div_ceil(room.clamp(1, CONNECTIONS_PER_NODE)).max(3);
+    let count = (connected.div_ceil(room()?) + 1).max(3);
     ensure!(
         count <= 9,
         "{connected} devices would need {count} nodes: raise `ulimit -Hn`, or lower --connected"
@@ -96,55 +98,58 @@ async fn start(connected: usize, length: Duration) -> anyhow::Result<Nodes> {
     Nodes::start_at(vec![NodeSetup { environment, ..NodeSetup::default() }; count], SHARDS).await
 }
 
-/// Comes before the devices, because each new rule makes the shards look at all of theirs.
-async fn define(nodes: &Nodes, options: &Options, receiver: &Receiver) -> anyhow::Result<()> {
-    let rules: Vec<Value> = if options.all_rules {
-        input::rules("tags.kind = 'sensor'").collect()
-    } else {
-        input::rules_by_site().collect()
-    };
-    for (number, rule) in rules.iter().enumerate() {
-        nodes.admin().define("rule", &format!("rule-{number}"), &rule.to_string()).await?;
-    }
-    let route = json!({ "source": "telemetry", "url": receiver.url("events") });
-    nodes.admin().define(ROUTE.0, ROUTE.1, &route.to_string()).await
-}
-
-async fn measure(
-    sitting: &mut Sitting,
-    nodes: &mut Nodes,
-    connected: usize,
-    length: Duration,
-) -> anyhow::Result<()> {
-    let (options, fleet) = (sitting.options.clone(), nodes.fleet(DEVICES));
-    let mut add = |metric: &'static str, value: f64| {
+async fn measure(sitting: &mut Sitting, site: &mut Site, length: Duration) -> anyhow::Result<()> {
+    let (options, figures) = (sitting.options.clone(), &mut sitting.figures);
+    let mut add = |metric: &str, value: f64| {
         eprintln!("soak: {metric}: {value:.2}");
-        sitting.add(Row::Soak, System::Drover3, metric, vec![value]);
+        figures.add(Row::Soak, System::Drover3, metric, vec![value]);
     };
-    let registered = options.scaled(REGISTERED);
+    let (nodes, registered) = (&site.nodes, options.scaled(REGISTERED));
     add("nodes", nodes.count() as f64);
-    add("devices registered", registered as f64);
-    add("devices connected", connected as f64);
+    add("devices that never connect", registered as f64);
     add("start: MB of memory, without devices", nodes.usage()?.rss_bytes as f64 / MB);
 
     let begun = Instant::now();
-    register(nodes, &fleet, connected, registered).await?;
+    register(nodes, registered).await?;
     add("start: s to register", begun.elapsed().as_secs_f64());
     add("start: MB of memory, registered", nodes.usage()?.rss_bytes as f64 / MB);
     add("start: MB of disk, registered", disk_bytes(nodes.folder()).await? as f64 / MB);
 
-    let (mut incidents, mut load) = (Incidents::default(), Paced::default());
-    incidents.look(nodes, &load.take()).await;
-    let begun = Instant::now();
-    load.add_in_children(&fleet, 0..connected, EVERY)?;
-    let lost_before = until_connected(nodes, &load, connected, &mut incidents).await? as f64;
-    add("start: s to connect", begun.elapsed().as_secs_f64());
-    add("start: MB of memory, connected", nodes.usage()?.rss_bytes as f64 / MB);
+    let mut incidents = Incidents::default();
+    incidents.look(nodes).await;
+    add("devices connected", connect(site, &options).await? as f64);
+    site.alarm_on_silence().await?;
+    incidents.look(&site.nodes).await;
+    add("start: MB of memory, connected", site.nodes.usage()?.rss_bytes as f64 / MB);
     add("start: leader changes while connecting", incidents.leader_changes as f64);
 
-    let samples = watch(nodes, &load, length, &options.samples, &mut incidents).await?;
+    let samples = watch(site, length, &options.samples, &mut incidents).await?;
     add("leader changes, in all", incidents.leader_changes as f64);
-    add(LOST, lost_before + samples.sum(|sample| sample.lost));
+    add(LOST, lost(site));
+    summarize(&site.nodes, &samples, &mut add).await?;
+    let killed = async {
+        site.watch("before the kill").await?;
+        let recovery = site.recover(Disturbance::Killed).await?;
+        add(RECOVERY, recovery.seconds);
+        let lost = recovery.healthy.given_up + recovery.healthy.closed;
+        add("killed node: connections lost at the others", lost as f64);
+        add("devices with a false alarm, in all", site.false_alarms().await? as f64);
+        anyhow::Ok(())
+    };
+    let killed = killed.await;
+    figures.plot = Some(samples.svg()?);
+    killed
+}
+
+fn lost(site: &Site) -> f64 {
+    (site.failures().given_up + site.failures().closed) as f64
+}
+
+async fn summarize(
+    nodes: &Nodes,
+    samples: &Samples,
+    add: &mut impl FnMut(&str, f64),
+) -> anyhow::Result<()> {
     let levels: [fn(&Sample) -> f64; 3] = [|it| it.memory_mb, |it| it.disk_mb, |it| it.p99_ms];
     for (metric, level) in GROWN.into_iter().zip(levels) {
         add(metric, samples.quarter(4, level) / samples.quarter(3, level));
@@ -168,23 +173,14 @@ async fn measure(
             try_join_all((0..nodes.count()).map(|node| counter(nodes, node, name))).await?;
         add(metric, counts.iter().sum());
     }
-    sitting.figures.plot = Some(samples.svg()?);
     Ok(())
 }
 
-/// Registers the devices and waits until the rules have seen them. Only those that will connect have tags, so rules concern no others.
-async fn register(
-    nodes: &Nodes,
-    fleet: &Fleet,
-    connected: usize,
-    registered: usize,
-) -> anyhow::Result<()> {
-    let twins: [fn(usize) -> (String, String); 2] = [input::twin, |_| Default::default()];
-    for (numbers, twin) in [0..connected, connected..registered].into_iter().zip(twins) {
-        let (end, share) = (numbers.end, numbers.len().div_ceil(REGISTRARS).max(1));
-        let parts = numbers.step_by(share).map(|first| first..end.min(first + share));
-        try_join_all(parts.map(|part| nodes.admin().create_with_twins(fleet, part, twin))).await?;
-    }
+/// Registers the devices that never connect, and waits until the rules have seen them. They have no tags, so no rule concerns them.
+async fn register(nodes: &Nodes, count: usize) -> anyhow::Result<()> {
+    let (fleet, share) = (nodes.fleet("idle-{n}"), count.div_ceil(REGISTRARS));
+    let parts = (0..count).step_by(share).map(|first| first..count.min(first + share));
+    try_join_all(parts.map(|part| nodes.admin().create_devices(&fleet, part))).await?;
     eprintln!("soak: the devices are registered, and the rules are reading them");
     until_ok("the rules have seen all devices", PATIENCE, async || {
         sleep(LOOK).await;
@@ -195,68 +191,59 @@ async fn register(
     .await
 }
 
-/// Waits until all devices are connected. Returns how many connections were lost meanwhile.
-async fn until_connected(
-    nodes: &Nodes,
-    load: &Paced,
-    devices: usize,
-    incidents: &mut Incidents,
-) -> anyhow::Result<u64> {
-    let (begun, mut connects, mut lost) = (Instant::now(), 0, 0);
-    while connects < devices as u64 + lost {
-        ensure!(begun.elapsed() < PATIENCE, "only {connects} logins have succeeded: {incidents}");
-        let report = Instant::now() + REPORT;
-        while connects + load.connects() < devices as u64 + lost && Instant::now() < report {
-            sleep(LOOK).await;
-        }
-        let counts = load.take();
-        (connects, lost) = (connects + counts.connects, lost + counts.lost);
-        incidents.look(nodes, &counts).await;
-        eprintln!("soak: {connects} logins; {incidents}");
+/// Connects the devices of `--connected`. Otherwise adds devices until the nodes use half of the cores or are full. Returns their number.
+async fn connect(site: &mut Site, options: &Options) -> anyhow::Result<usize> {
+    if let Some(count) = options.connected() {
+        return site.grow_to(count).await.map(|()| count);
     }
-    Ok(lost)
+    let half = std::thread::available_parallelism()?.get() as f64 / 2.0;
+    let most = options.scaled(room()? * (site.nodes.count() - 1));
+    let mut count = options.scaled(FIRST_STEP).min(most);
+    loop {
+        site.grow_to(count).await?;
+        let used: f64 = site.watch("the fleet is calm").await?.iter().sum();
+        if used >= 0.9 * half || count == most {
+            return Ok(count);
+        }
+        count = most.min((count as f64 * (half / used).min(2.0)) as usize);
+    }
 }
 
 async fn watch(
-    nodes: &mut Nodes,
-    load: &Paced,
+    site: &mut Site,
     length: Duration,
     folder: &Path,
     incidents: &mut Incidents,
 ) -> anyhow::Result<Samples> {
+    site.look().await?;
     let (begun, mut samples) = (Instant::now(), Samples::new(folder.to_owned()));
-    let (mut at, mut cpu) = (begun, nodes.usage()?.cpu);
     for number in 1..=SAMPLES {
         sleep_until(begun + length * number / SAMPLES).await;
-        nodes.check_alive()?;
-        let (counts, usage, now) = (load.take(), nodes.usage()?, Instant::now());
-        let report = counts.report(now - at);
+        let (minute, lost_before) = (begun.elapsed().as_secs_f64() / 60.0, lost(site));
+        let (look, mut tally) = (site.look().await?, Tally::new());
+        for latency in &look.latencies_us {
+            tally.record(Duration::from_micros(*latency));
+        }
+        let (nodes, report) = (&site.nodes, tally.report(look.elapsed, Vec::new()));
         // A call that fails must not end the hour: the sample has a gap instead.
         let backlogs = tokio::try_join!(backlog(nodes, RULE), backlog(nodes, ROUTE));
         let leader_changes = incidents.leader_changes;
-        incidents.look(nodes, &counts).await;
+        incidents.look(nodes).await;
         let sample = Sample {
-            minute: (now - begun).as_secs_f64() / 60.0,
+            minute,
             per_second: report.per_second,
             p50_ms: report.p50_ms,
             p99_ms: report.p99_ms,
-            memory_mb: usage.rss_bytes as f64 / MB,
+            memory_mb: nodes.usage()?.rss_bytes as f64 / MB,
             disk_mb: disk_bytes(nodes.folder()).await? as f64 / MB,
-            cores: usage.cpu.saturating_sub(cpu).as_secs_f64() / report.seconds,
+            cores: look.cores().sum(),
             backlog: backlogs.map_or(f64::NAN, |(rules, route)| rules.max(route) as f64),
-            lost: counts.lost as f64,
+            lost: lost(site) - lost_before,
             leader_changes: (incidents.leader_changes - leader_changes) as f64,
         };
         eprintln!("soak: {}. So far {incidents}", sample.line());
         samples.add(sample)?;
         nodes.copy_logs(folder)?;
-        (at, cpu) = (now, usage.cpu);
     }
     Ok(samples)
-}
-
-/// The messages and events that a definition has not read, in all shards.
-pub(super) async fn backlog(nodes: &Nodes, (kind, name): (&str, &str)) -> anyhow::Result<u64> {
-    let shards = nodes.admin().progress(kind, name).await?;
-    Ok(shards.iter().map(|shard| shard.end_offset.saturating_sub(shard.next_offset)).sum())
 }

@@ -74,10 +74,6 @@ impl Samples {
         Ok(fs::write(self.folder.join("soak.svg"), self.svg()?)?)
     }
 
-    pub(super) fn sum(&self, column: Column) -> f64 {
-        self.all.iter().map(column).sum()
-    }
-
     /// The mean over one quarter of the run, from 1 to 4. It evens out the saw teeth of compactions.
     pub(super) fn quarter(&self, number: usize, column: Column) -> f64 {
         let [from, to] = [number - 1, number].map(|quarters| self.all.len() * quarters / 4);

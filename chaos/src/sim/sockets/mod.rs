@@ -107,6 +107,7 @@ impl Fleet {
             password: Some(&device.token),
             clean_session: draw.random_bool(0.1),
             keep_alive_s: KEEP_ALIVE_S,
+            will: None,
         };
         let dialled = async {
             let stream = TcpStream::connect(mqtt_address(machine)).await?;

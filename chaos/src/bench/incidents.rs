@@ -1,4 +1,4 @@
-//! Counts the leader changes of a long run, and why its connections ended: as the devices saw it, and according to the nodes.
+//! Counts the leader changes of a run, and the reasons for which its nodes closed connections.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,6 @@ use std::fmt;
 use futures::future::join_all;
 
 use crate::http;
-use crate::load::paced::Counts;
 use crate::nodes::Nodes;
 use crate::nodes::status::groups;
 
@@ -17,18 +16,13 @@ pub(super) struct Incidents {
     pub(super) leader_changes: u64,
     /// The last known term of each group, by its first shard.
     terms: BTreeMap<Option<u32>, u64>,
-    /// Lost connections, by the error that the device saw.
-    causes: BTreeMap<String, u64>,
     /// For each node, the connections that it has closed, by reason. Failed logins count, too.
     closes: BTreeMap<usize, BTreeMap<String, u64>>,
 }
 
 impl Incidents {
-    /// Adds the losses in `counts`, and asks the nodes. A call that fails is made up for by the next look.
-    pub(super) async fn look(&mut self, nodes: &Nodes, counts: &Counts) {
-        for (cause, count) in &counts.causes {
-            *self.causes.entry(cause.clone()).or_default() += count;
-        }
+    /// Asks the nodes. A call that fails is made up for by the next look.
+    pub(super) async fn look(&mut self, nodes: &Nodes) {
         if let Ok(status) = nodes.admin().status().await {
             for group in groups(&status).filter(|group| group.term > 0) {
                 let known = self.terms.entry(group.shard).or_insert(group.term);
@@ -47,8 +41,8 @@ impl Incidents {
 
 impl fmt::Display for Incidents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { leader_changes, terms, causes, .. } = self;
-        write!(f, "{leader_changes} leader changes in {} groups; lost {causes:?}", terms.len())?;
+        let Self { leader_changes, terms, .. } = self;
+        write!(f, "{leader_changes} leader changes in {} groups", terms.len())?;
         for (node, reasons) in self.closes.iter().filter(|(_, reasons)| !reasons.is_empty()) {
             write!(f, "; node {node} closed {reasons:?}")?;
         }
