@@ -128,7 +128,7 @@ async fn hub_with(count: u32, sealing: Sealing) -> Vec<Node> {
         |config: &mut Config| (config.clock, config.sealing) = (Arc::clone(&clock), sealing);
     let (nodes, founders) = start_apart(switches_in_memory(count).1, configure).await;
     let shard_count = ShardCount::DEFAULT.get();
-    let request = Initialization { shard_count, ..initialization(founders, 1) };
+    let request = Initialization { shard_count, groups: None, ..initialization(founders, 1) };
     nodes[0].cluster.initialize(request).await.expect("a new cluster");
     until("every node is ready", async || nodes.iter().all(|node| node.cluster.ready().is_ok()))
         .await;
@@ -239,11 +239,11 @@ async fn messages_share_entries_at_167_a_second_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_nodes_need_as_few_entries_as_one() {
+async fn each_group_of_three_nodes_needs_as_few_entries_as_one_node() {
     let cost = Box::pin(with_rules_and_webhook(3, 400)).await;
     cost.assert_within(&Cost {
-        entries: 500,
-        fsyncs: 1_500,
+        entries: 1_500,
+        fsyncs: 4_500,
         fences: 315,
         bytes: 12_600_000,
         requests: 440,
