@@ -143,7 +143,7 @@ impl FlowControl {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {
             let answered = Arc::new(Mutex::new(Instant::now()));
-            [(); 6].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+            [(); 5].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
         });
         Arc::clone(&lanes[lane as usize])
     }
