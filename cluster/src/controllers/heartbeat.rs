@@ -56,7 +56,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             // Connections from now on are newer than this check.
             let moment = shared.moments.next();
             let nodes = shared.liveness.count_heartbeat(me, &members);
-            let present = Arc::new(Present { nodes, moment });
+            let delays_logins = shared.flow_control.lag().delays_logins
+                || shared.state::<Lockouts>().delays_logins();
+            let present = Arc::new(Present { nodes, moment, delays_logins });
             tell_shards(&shared, || ShardMsg::NodesPresent(Arc::clone(&present)));
         }
         sleep_until(next).await;
@@ -71,6 +73,9 @@ async fn say(shared: &Shared, node: NodeId, deadline: Duration) {
     {
         shared.liveness.note_contact(node);
         shared.liveness.has_asked(node, answer.wanted);
+        if let Some(boot) = shared.peers.recent_boot(node) {
+            shared.liveness.note_boot(node, boot);
+        }
         shared.peers.disks().spaces.lock().extend(answer.disk.map(|disk| (node, disk)));
         let is_total = answer.locks_out == Some(true);
         shared.state::<Lockouts>().note(node, is_total, answer.lag.unwrap_or_default());

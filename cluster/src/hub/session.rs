@@ -382,8 +382,11 @@ impl Session {
         if self.is_interrupted.load(Ordering::Relaxed) {
             // `closed` stays unsettled, so the leader learns from an announcement that the connection is gone.
             let noted = Box::pin(timeout(INTERRUPT_WAIT_MAX, async {
+                let Self { cluster, device, .. } = self;
+                let ask = || cluster.ask(device, Interrupt { epoch: self.epoch, survived: None });
                 loop {
-                    match self.ask(Interrupt { epoch: self.epoch, survived: None }).await {
+                    let turn = cluster.wait_for_turn(self.shard, Lane::End, device);
+                    match cluster.in_turn(device, turn, ask).await {
                         // An interruption is idempotent.
                         Err(Error::LeaderLost { .. } | Error::Busy { .. }) => {
                             sleep(CLOSE_PAUSE).await;

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use drover_core::ids::{LogTime, NodeId};
+use drover_core::ids::{BootId, LogTime, NodeId};
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -38,6 +38,7 @@ struct Neighbour {
     wanted: u64,
     /// How often it has asked this node to announce its sessions.
     asked: u64,
+    boot: Option<BootId>,
 }
 
 /// The nodes that are alive, as of a moment.
@@ -45,6 +46,8 @@ struct Neighbour {
 pub(crate) struct Present {
     pub(crate) nodes: BTreeSet<NodeId>,
     pub(crate) moment: u64,
+    /// Whether any node delays or sheds logins.
+    pub(crate) delays_logins: bool,
 }
 
 impl Liveness {
@@ -60,6 +63,14 @@ impl Liveness {
     /// Notes a contact with the node.
     pub(crate) fn note_contact(&self, node: NodeId) {
         self.with(node, |known| known.silent = 0);
+    }
+
+    /// Notes the node's boot. A restart is a failure, even if it was too quick for the node to count as gone.
+    pub(crate) fn note_boot(&self, node: NodeId, boot: BootId) {
+        let is_new = |known: &mut Neighbour| known.boot.replace(boot).is_some_and(|it| it != boot);
+        if self.with(node, is_new) {
+            self.failures.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Asks the node to announce its sessions to this one again.
@@ -120,7 +131,7 @@ impl Liveness {
     }
 
     fn with<T>(&self, node: NodeId, change: impl FnOnce(&mut Neighbour) -> T) -> T {
-        let new = || Neighbour { silent: 0, wanted: self.first, asked: 0 };
+        let new = || Neighbour { silent: 0, wanted: self.first, asked: 0, boot: None };
         change(self.table.lock().entry(node).or_insert_with(new))
     }
 }
@@ -150,6 +161,15 @@ mod tests {
 
     fn liveness() -> Liveness {
         Liveness::new(LogTime::new(1000))
+    }
+
+    #[test]
+    fn a_quick_restart_counts_as_one_failure() {
+        let liveness = liveness();
+        for (boot, failures) in [(7, 0), (7, 0), (8, 1), (8, 1)] {
+            liveness.note_boot(node(2), BootId(boot));
+            assert_eq!(liveness.failures(), failures);
+        }
     }
 
     #[test]

@@ -348,6 +348,9 @@ impl ShardState {
     }
 
     fn nodes_present(&mut self, present: &Present) {
+        if present.delays_logins {
+            self.disconnects.postpone();
+        }
         self.disconnects.end_overdue(&self.context, &self.addresses);
         for (device, epoch) in self.addresses.at_others(&present.nodes, present.moment) {
             self.disconnects.end(&self.context, &device, epoch);

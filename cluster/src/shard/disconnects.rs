@@ -35,6 +35,8 @@ const LOOK_AFTER: Duration = Duration::from_secs(1);
 const PAGE: usize = 1000;
 /// Pause between two pages of a group, so that the search does not slow down requests. Its shards search at the same time.
 const PAGE_PAUSE: Duration = Duration::from_millis(5);
+/// How long delayed logins can postpone a grace period. Strangers can cause them.
+const POSTPONED_MAX: Duration = Duration::from_mins(15);
 
 /// Proposes the ends of connections, for one shard.
 #[derive(Debug)]
@@ -52,6 +54,8 @@ pub(crate) struct Disconnects {
 struct Lost {
     epoch: SessionEpoch,
     since: Instant,
+    /// The end of its grace period.
+    due: Instant,
     /// Whether its [`Interrupt`] was proposed.
     is_noted: bool,
 }
@@ -74,7 +78,8 @@ impl Disconnects {
             propose(&self.limiter, context, device, epoch, disconnect(epoch));
         } else if self.lost.get(device).is_none_or(|lost| lost.epoch != epoch) {
             let is_noted = propose(&self.limiter, context, device, epoch, interrupt(epoch));
-            self.lost.insert(device.clone(), Lost { epoch, since: Instant::now(), is_noted });
+            let (since, due) = (Instant::now(), Instant::now() + self.grace);
+            self.lost.insert(device.clone(), Lost { epoch, since, due, is_noted });
         }
     }
 
@@ -97,13 +102,20 @@ impl Disconnects {
         }
     }
 
+    /// Restarts all grace periods, because the hub keeps devices from reconnecting.
+    pub(crate) fn postpone(&mut self) {
+        for lost in self.lost.values_mut() {
+            lost.due = Instant::now().min(lost.since + POSTPONED_MAX) + self.grace;
+        }
+    }
+
     /// Ends the connections whose devices have not returned in time. If there are too many, the rest is left for the next call.
     pub(crate) fn end_overdue(&mut self, context: &DeviceContext, addresses: &Addresses) {
         self.lost
             .retain(|device, lost| addresses.get(device).is_some_and(|it| it.epoch == lost.epoch));
         for (device, lost) in &mut self.lost {
             let epoch = lost.epoch;
-            if lost.since.elapsed() >= self.grace {
+            if lost.due <= Instant::now() {
                 propose(&self.limiter, context, device, epoch, disconnect(epoch));
             } else if !lost.is_noted {
                 lost.is_noted = propose(&self.limiter, context, device, epoch, interrupt(epoch));

@@ -180,7 +180,7 @@ async fn the_end_of_a_nodes_connections_touches_no_newer_one() {
     for node in &nodes {
         let present = [2, 3].map(|number| NodeId::new(number, 0)).into();
         let moment = node.cluster.shared.moments.next();
-        let present = Arc::new(Present { nodes: present, moment });
+        let present = Arc::new(Present { nodes: present, moment, delays_logins: false });
         for replica in node.cluster.shared.router.replicas().values() {
             let message = ShardMsg::NodesPresent(Arc::clone(&present));
             replica.actor.send_message(message).expect("a running shard");
@@ -273,6 +273,23 @@ async fn a_quick_restart_publishes_no_will_of_a_device_that_reconnects_elsewhere
     assert_eq!((presence.node, presence.interrupted), (Some(node), None));
     let _again = open_with(other, &device, will()).await.expect("a session");
     assert_eq!(wills().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shed_logins_postpone_the_end_of_a_lost_connection_for_a_quarter_of_an_hour() {
+    let grace = |config: &mut Config| config.limits.reconnect_grace = Duration::from_secs(30);
+    let Node { cluster, .. } = start_in_memory_with(1, grace).await.remove(0);
+    let device = id("pump-7");
+    create(&cluster, &device).await;
+    let (session, _queue) = open(&cluster, &device).await;
+    session.interrupt();
+    session.close(None).await.expect("interrupted");
+    let lost = tokio::time::Instant::now();
+    while is_connected(&cluster, &device).await && lost.elapsed() < Duration::from_mins(17) {
+        cluster.shared.flow_control.note_delayed_login();
+        sleep(Duration::from_secs(5)).await;
+    }
+    assert_eq!(lost.elapsed().as_secs() / 60, 15);
 }
 
 /// The last activity comes from committed data. So a new leader knows it, too, and telemetry needs no extra write for it.

@@ -59,9 +59,12 @@ impl CloseReason {
         Self::Unavailable,
     ];
 
-    /// Whether the hub's own trouble ends the connection. The device then has a grace period to reconnect (P12).
+    /// Whether the hub's own trouble may have ended the connection. The device then has a grace period to reconnect (P12).
     pub fn is_interruption(self) -> bool {
-        matches!(self, Self::Stopping | Self::Gap | Self::UnknownOutcome | Self::Unavailable)
+        matches!(
+            self,
+            Self::Stopping | Self::Gap | Self::Throttled | Self::UnknownOutcome | Self::Unavailable
+        )
     }
 
     /// The label of the reason in metrics and logs.
