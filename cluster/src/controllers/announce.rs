@@ -9,7 +9,8 @@
 //! announcement to a leader ends nothing, and the second follows soon. Nodes that do not answer at all are handled by
 //! `liveness`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,7 @@ use drover_core::delivery::{Delivery, EndReason};
 use drover_core::device::{Channel, Device};
 use drover_core::ids::{NodeId, ShardId, Version};
 use drover_core::twin::Twin;
-use futures::stream;
-use futures::stream::StreamExt;
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -42,12 +42,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// The leader lets other tasks run after this many records, so that they do not wait for whole parts.
 const JUDGED_AT_ONCE: usize = 64;
-/// How many shards are announced at the same time.
-const TOGETHER_MAX: usize = 64;
 /// Devices in one part of an announcement: a message of about 50 KB.
 const DEVICES_MAX: usize = 1000;
 /// Sessions that wait for a leader's answer. It reads a record for each, and has just begun to lead all shards of a group.
 const IN_FLIGHT_MAX: usize = 2 * DEVICES_MAX;
+/// A smaller part counts as this many sessions, so that a leader gets at most 64 parts at a time.
+const SESSIONS_MIN: usize = IN_FLIGHT_MAX / 64;
 /// The regular announcements of this many shards drift apart, so that they do not delay the leader together.
 const SPREAD: u32 = 32;
 /// How long a leader may take to answer one part. After a timeout, a slow leader would have to read all records again.
@@ -83,21 +83,34 @@ struct Due {
 
 /// Announces this node's sessions until it is dropped.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let (mut plans, in_flight) = (BTreeMap::new(), Semaphore::new(IN_FLIGHT_MAX));
+    let (mut plans, mut pending) = (BTreeMap::new(), BTreeSet::<ShardId>::new());
+    let (mut running, mut in_flight) = (FuturesUnordered::new(), BTreeMap::new());
     loop {
-        sleep_aligned(LOOK_EVERY).await;
+        let mut look = pin!(sleep_aligned(LOOK_EVERY));
+        // Announcements continue across looks, so that a slow leader delays none to another leader.
+        loop {
+            tokio::select! {
+                biased;
+                Some((shard, plan)) = running.next() => {
+                    pending.remove(&shard);
+                    plans.insert(shard, plan);
+                }
+                () = &mut look => break,
+            }
+        }
         let Some(meta) = shared.meta() else { continue };
-        let due = meta.shard_count.shards().filter_map(|shard| due(&shared, shard, &plans));
-        let announced = stream::iter(due.collect::<Vec<_>>()).map(async |due| {
-            let parts = shared.sessions.of_shard(due.shard, DEVICES_MAX);
-            let moment = announce(&shared, &due, parts, &in_flight).await;
-            (due, moment)
-        });
-        // A leader that does not answer delays the announcements to few others.
-        let announced: Vec<_> = announced.buffer_unordered(TOGETHER_MAX).collect().await;
-        let interval = shared.config.limits.announce_interval;
-        for (due, moment) in announced {
-            plans.insert(due.shard, due.plan_next(moment, interval));
+        let idle = meta.shard_count.shards().filter(|shard| !pending.contains(shard));
+        for due in idle.filter_map(|shard| due(&shared, shard, &plans)).collect::<Vec<_>>() {
+            let leader = if let Target::Node(node) = due.target { Some(node) } else { None };
+            let permits =
+                in_flight.entry(leader).or_insert_with(|| Arc::new(Semaphore::new(IN_FLIGHT_MAX)));
+            let (shared, permits) = (&*shared, Arc::clone(permits));
+            pending.insert(due.shard);
+            running.push(async move {
+                let parts = shared.sessions.of_shard(due.shard, DEVICES_MAX);
+                let moment = announce(shared, &due, parts, &permits).await;
+                (due.shard, due.plan_next(moment, shared.config.limits.announce_interval))
+            });
         }
     }
 }
@@ -107,7 +120,7 @@ fn due(shared: &Shared, shard: ShardId, plans: &BTreeMap<ShardId, Plan>) -> Opti
     let now = Instant::now();
     let target = shared.router.target(shard);
     let asked = match target {
-        // Waiting for it would only delay announcements to others. Its own is due when it answers again.
+        // Its announcement is due when it answers again.
         Target::Node(node) if shared.groups.is_silent(node) => return None,
         Target::Node(node) => shared.liveness.asked(node),
         Target::Here => shared.liveness.wanted(shared.config.node),
@@ -148,7 +161,7 @@ async fn announce(
     let Due { shard, target, after, .. } = *due;
     let mut confirmed = None;
     for part in parts {
-        let _permits = in_flight.acquire_many(part.sessions.len() as u32).await;
+        let _permits = in_flight.acquire_many(part.sessions.len().max(SESSIONS_MIN) as u32).await;
         let part = AnnouncementPart { after, ..part };
         let answer = match target {
             Target::Here => judge(shared, shard, shared.config.node, part).await,

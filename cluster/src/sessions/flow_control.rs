@@ -1,7 +1,7 @@
 //! Congestion control for devices: limits how many requests of its devices a node sends to a group of shards at the same time (P6).
 //!
 //! If a group gets more than it can answer soon, requests wait there: against their deadlines, before those of other nodes, and
-//! at the cost of CPU that Raft needs. So they wait here instead, in order of arrival and without a deadline. The connection of a
+//! at the cost of CPU that Raft needs. So they wait here instead, in order of arrival. Only logins have a deadline. The connection of a
 //! waiting request soon reads nothing more, so that TCP slows the device down.
 //!
 //! The right number depends on the machine and its load. It follows the response time, as TCP's window follows the network.
