@@ -14,6 +14,7 @@ use drover_core::change::{Change, Message};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::readings::repeats::{self, Bounds, Comparison, Newest};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore, watch};
 use tokio::task::coop::consume_budget;
 
@@ -33,7 +34,7 @@ use crate::wire::request::{Failure, Response, decode_request};
 
 /// With more devices and hashes than this, the cache is emptied. Each device then costs one search.
 const CACHED_MAX: usize = 1 << 19;
-/// Long comparisons of one group that run at once. Each has a thread.
+/// Long searches of one group that run at once, and as many long parses. Each has a thread.
 const THREADS_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -44,7 +45,10 @@ pub(crate) struct Intake {
     storage: Arc<dyn Storage>,
     clock: Arc<ClusterClock>,
     cache: Mutex<Cache>,
-    threads: Semaphore,
+    /// Comparisons must not delay Raft.
+    runtime: Handle,
+    long_parses: Semaphore,
+    long_searches: Semaphore,
 }
 
 /// The shared latches of a change's devices. Its marks hold only in their term.
@@ -79,7 +83,9 @@ impl Intake {
             storage: Arc::clone(&shared.storage),
             clock: Arc::clone(&shared.clock),
             cache: Mutex::default(),
-            threads: Semaphore::new(THREADS_MAX),
+            runtime: shared.config.task_runtime(),
+            long_parses: Semaphore::new(THREADS_MAX),
+            long_searches: Semaphore::new(THREADS_MAX),
         }
     }
 
@@ -98,7 +104,7 @@ impl Intake {
             proposal.latches = cache.admit(&proposal.bounds);
             if proposal.latches.is_none() {
                 let latches = cache.latches(&proposal.bounds);
-                tokio::spawn(Arc::clone(self).compare(proposal, latches, term));
+                self.runtime.spawn(Arc::clone(self).compare(proposal, latches, term));
                 return;
             }
         }
@@ -164,7 +170,7 @@ impl Intake {
         let now = self.clock.now();
         let parse = || messages.iter().map(|it| fingerprints(it, now)).collect::<Vec<_>>();
         let is_short = messages.iter().map(|it| it.bytes()).sum::<u64>() <= Limits::QUICK.bytes;
-        let parsed = if is_short { parse() } else { self.on_thread(parse).await };
+        let parsed = if is_short { parse() } else { on_thread(&self.long_parses, parse).await };
         let mut comparison = Comparison::default();
         for samples in &parsed {
             comparison.seek(samples, newest.as_ref());
@@ -205,18 +211,18 @@ impl Intake {
         };
         let mut found = within(Limits::QUICK)?;
         if found.has_given_up {
-            found = self.on_thread(|| within(Limits::FULL)).await?;
+            found = on_thread(&self.long_searches, || within(Limits::FULL)).await?;
         }
         if found.has_given_up {
             metrics::search_given_up();
         }
         Ok(found)
     }
+}
 
-    async fn on_thread<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _permit = self.threads.acquire().await;
-        at_length(work)
-    }
+async fn on_thread<T>(permits: &Semaphore, work: impl FnOnce() -> T) -> T {
+    let _permit = permits.acquire().await;
+    at_length(work)
 }
 
 impl Cache {

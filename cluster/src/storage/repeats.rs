@@ -58,7 +58,7 @@ pub(crate) fn fingerprints(message: &Message, received: LogTime) -> Vec<Option<F
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) comparison: Comparison,
-    /// No stored sample of the device is later.
+    /// No stored sample of the device is later, unless it lies beyond the limit of bytes.
     pub(crate) newest: LogTime,
     /// A sought sample may be beyond a limit, or in a file that this node lacks.
     pub(crate) has_given_up: bool,
@@ -119,6 +119,13 @@ impl Search<'_> {
         !self.is_over && self.comparison.sought(times).next().is_some()
     }
 
+    /// Sought messages beyond a limit do not count for the newest time. Their wide bounds would make each later message search.
+    fn skip(&mut self, times: &RangeInclusive<LogTime>) {
+        if !self.is_over || self.comparison.sought(times).next().is_none() {
+            self.newest = self.newest.max(*times.end());
+        }
+    }
+
     fn unsealed(&mut self, is_partly_sealed: bool) -> Result<(), Error> {
         let (Subject { storage, shard, device, .. }, stream) = (self.subject, self.stream);
         let (stamps, first) = (self.since..EVER.end, stream.first.max(stream.sealed.until));
@@ -134,7 +141,7 @@ impl Search<'_> {
             if self.wants(&own) {
                 self.read(run_messages(storage, shard, device, *run, first, Sources::TELEMETRY)?);
             } else {
-                self.newest = self.newest.max(*own.end());
+                self.skip(&own);
             }
         }
         if listed.len() == self.left.runs {
@@ -194,7 +201,7 @@ impl Search<'_> {
             let is_wanted = self.subject.has(stored.generation) && self.wants(&own);
             self.is_over |= is_wanted && stored.message.bytes() > self.left.bytes;
             if !is_wanted || self.is_over {
-                self.newest = self.newest.max(*own.end());
+                self.skip(&own);
                 continue;
             }
             self.left.bytes -= stored.message.bytes();

@@ -370,6 +370,29 @@ async fn samples_in_order_need_no_search_by_any_way_or_connection_and_ties_only_
     }
 }
 
+/// The bounds of each message reach from its sample to the present.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_with_the_time_of_sending_needs_few_searches_also_at_a_new_leader() {
+    let clock = paused_clock();
+    let (_pipes, nodes) = start_whole(3, |config| config.clock = Arc::clone(&clock)).await;
+    let (cluster, padding) = (&nodes[0].cluster, " ".repeat(250_000));
+    let (tap, mut time) = (Tap::new(cluster).await, cluster.now().minus_ms(3_600_000));
+    // The first part is too large for one search.
+    for padding in [padding.as_str(), ""] {
+        let follower = nodes.iter().find(|it| !it.cluster.leads(&id("tap"))).expect("three nodes");
+        hand_over(&nodes, follower.cluster.shared.config.node).await;
+        take_searches(follower);
+        for _ in 0..18 {
+            time = time.plus_ms(1_000);
+            let text = format!(r#"{{"ts":{time},"sentAt":{}{padding}}}"#, cluster.now());
+            tap.connection.0.append(vec![body(text)]).await.expect("stored");
+        }
+        // A search that is not quick begins again.
+        let searches = take_searches(follower);
+        assert!(searches <= 4, "{searches} searches");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_samples_of_a_refused_change_count_when_they_come_again() {
     let clock = paused_clock();

@@ -236,13 +236,14 @@ pub struct Newest {
     time: LogTime,
     /// Hashes of all samples with that time. Empty if they are not known.
     ties: BTreeSet<u64>,
-    /// Whether two messages have had different samples with the same time. From then on, all messages are parsed.
-    has_ties: bool,
+    /// Set once bounds were not enough: two messages had different samples of one time, or a body had a later time than its samples.
+    /// From then on, all messages are parsed.
+    needs_parsing: bool,
 }
 
 impl Newest {
     pub fn new(time: LogTime) -> Self {
-        Self { time, ties: BTreeSet::new(), has_ties: false }
+        Self { time, ties: BTreeSet::new(), needs_parsing: false }
     }
 
     /// The number of hashes that it keeps.
@@ -252,7 +253,7 @@ impl Newest {
 
     /// Whether these samples are new, and need not be parsed. [`Self::advance`] then notes them.
     pub fn precedes(&self, bounds: &Bounds) -> bool {
-        !self.has_ties && !bounds.may_tie && self.time < *bounds.times.start()
+        !self.needs_parsing && !bounds.may_tie && self.time < *bounds.times.start()
     }
 
     pub fn advance(&mut self, bounds: &Bounds) {
@@ -262,7 +263,7 @@ impl Newest {
     /// Takes the bound that a search has found, if that is closer.
     pub fn lower(&mut self, time: LogTime) {
         if time < self.time {
-            self.time = time;
+            (self.time, self.needs_parsing) = (time, true);
             self.ties.clear();
         }
     }
@@ -272,13 +273,14 @@ impl Newest {
         let before = self.time;
         for (sample, is_repeat) in samples.iter().zip(are_repeats) {
             let Some(sample) = sample else { continue };
-            self.has_ties |= sample.time == before && !is_repeat;
+            self.needs_parsing |= sample.time == before && !is_repeat;
             let is_newer = sample.time > self.time;
             if is_newer || self.ties.len() >= TIES_MAX {
                 self.ties.clear();
             }
             self.time = self.time.max(sample.time);
-            if self.has_ties && sample.time == self.time && (is_newer || !self.ties.is_empty()) {
+            if self.needs_parsing && sample.time == self.time && (is_newer || !self.ties.is_empty())
+            {
                 self.ties.insert(sample.hash());
             }
         }
