@@ -48,17 +48,31 @@ pub struct Outage {
     /// The time between the merged outages. Timers run during it.
     #[n(2)]
     heard_ms: u64,
+    /// The part in which the log continued, and only devices waited. People could still acknowledge alarms.
+    #[n(3)]
+    lockout_ms: Option<u64>,
 }
 
 impl From<Range<LogTime>> for Outage {
     fn from(period: Range<LogTime>) -> Self {
-        Self { start: period.start, end: period.end, heard_ms: 0 }
+        Self { start: period.start, end: period.end, heard_ms: 0, lockout_ms: None }
     }
 }
 
 impl Outage {
     fn unheard_ms(&self) -> u64 {
         self.end.since_ms(self.start).saturating_sub(self.heard_ms)
+    }
+
+    fn add_lockout(&mut self, ms: Option<u64>) {
+        self.lockout_ms = self.lockout_ms.into_iter().chain(ms).reduce(u64::saturating_add);
+    }
+
+    /// The same outage, shortened by its lockouts. `None`: it has nothing else.
+    fn without_lockouts(self) -> Option<Self> {
+        let Some(lockout_ms) = self.lockout_ms else { return Some(self) };
+        let end = self.end.minus_ms(lockout_ms);
+        (lockout_ms < self.unheard_ms()).then_some(Self { end, ..self })
     }
 
     /// What was known of it at a time of the log. If it was in progress, it ends `ahead_ms` later.
@@ -228,24 +242,14 @@ impl Outages {
     }
 
     fn deadline_as_of(&self, since: LogTime, length_ms: u64, known_at: Option<LogTime>) -> LogTime {
-        let (mut due, mut graces) = (since.plus_ms(length_ms), 0);
         let known = self.after(since).iter().filter_map(|it| it.as_of(known_at, 0));
-        for outage in known.filter(|it| since < it.end) {
-            let start = outage.start.max(since);
-            if due <= start {
-                break;
-            }
-            due = due.plus_ms(outage.end.since_ms(start).min(outage.unheard_ms())).max(outage.end);
-            if graces < GRACES_MAX && due < grace_end(&outage, length_ms) {
-                (due, graces) = (grace_end(&outage, length_ms), graces + 1);
-            }
-        }
-        due
+        deadline_across(known, since, length_ms)
     }
 
     /// The same for an escalation. A lockout may last until a person acts, so it must not keep alarms from people.
     pub fn escalation_deadline(&self, since: LogTime, length_ms: u64) -> LogTime {
-        self.deadline_as_of(since, length_ms, self.locked_out)
+        let pauses = self.after(since).iter().filter_map(|it| it.without_lockouts());
+        deadline_across(pauses, since, length_ms)
     }
 
     /// Exchanges the parts that seldom change, which are stored apart.
@@ -295,6 +299,9 @@ impl Outages {
             self.heard = self.heard.min(Some(to));
         } else if from < to && (has_paused || self.locked_out.is_some()) {
             self.add(from..to);
+            if let Some(last) = self.periods.last_mut().filter(|_| !has_paused) {
+                last.add_lockout(Some(to.since_ms(from)));
+            }
         }
     }
 
@@ -307,6 +314,25 @@ impl Outages {
     pub(crate) fn add(&mut self, outage: Range<LogTime>) {
         append(&mut self.periods, outage, OUTAGES_MAX);
     }
+}
+
+fn deadline_across(
+    outages: impl Iterator<Item = Outage>,
+    since: LogTime,
+    length_ms: u64,
+) -> LogTime {
+    let (mut due, mut graces) = (since.plus_ms(length_ms), 0);
+    for outage in outages.filter(|it| since < it.end) {
+        let start = outage.start.max(since);
+        if due <= start {
+            break;
+        }
+        due = due.plus_ms(outage.end.since_ms(start).min(outage.unheard_ms())).max(outage.end);
+        if graces < GRACES_MAX && due < grace_end(&outage, length_ms) {
+            (due, graces) = (grace_end(&outage, length_ms), graces + 1);
+        }
+    }
+    due
 }
 
 fn append(periods: &mut Vec<Outage>, outage: Range<LogTime>, count_max: usize) {
@@ -330,6 +356,7 @@ fn shorten(periods: &mut Vec<Outage>, count_max: usize) {
         earlier.heard_ms =
             earlier.heard_ms.saturating_add(between_ms).saturating_add(later.heard_ms);
         earlier.end = later.end;
+        earlier.add_lockout(later.lockout_ms);
     }
 }
 
@@ -457,9 +484,21 @@ mod tests {
         }
         assert_eq!(outages.deadline(time(0), 60_000), time(260));
         assert_eq!(outages.escalation_deadline(time(20), 60_000), time(80));
+        outages.locked_out = None;
+        assert_eq!(outages.escalation_deadline(time(20), 60_000), time(80), "nor after its end");
+    }
+
+    #[test]
+    fn a_pause_before_a_lockout_still_delays_an_escalation() {
+        let mut outages = Outages { heard: Some(time(10)), ..Outages::default() };
+        outages.follow(time(10), time(100));
         outages.locked_out = Some(time(100));
-        let due = outages.escalation_deadline(time(0), 60_000);
-        assert_eq!(due, time(160), "the outage before the lockout still counts");
+        for second in 100..200 {
+            outages.hear(time(second));
+            outages.follow(time(second), time(second + 1));
+        }
+        assert_eq!(outages.deadline(time(0), 60_000), time(260));
+        assert_eq!(outages.escalation_deadline(time(0), 60_000), time(160));
     }
 
     #[test]
