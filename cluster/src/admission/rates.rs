@@ -61,6 +61,11 @@ impl Rates {
         self.with(holder, |bucket| bucket.spend(count));
     }
 
+    /// Takes back a charge. The holder never has more than its burst.
+    pub fn refund(&self, holder: &Holder, count: u64) {
+        self.with(holder, |it| it.tokens = (it.tokens + tokens(count)).min(it.rate.burst));
+    }
+
     /// Unlike [`Self::try_spend`], it counts no refusal.
     pub fn is_in_debt(&self, holder: &Holder) -> bool {
         self.with(holder, |bucket| bucket.tokens < 0.0)

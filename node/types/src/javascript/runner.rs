@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::sync::{Mutex, oneshot};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::process::{Answer, CPU_MS_MAX, Process};
@@ -28,7 +28,7 @@ const COST_MAX: Duration = Duration::from_millis(2 * CPU_MS_MAX);
 /// The pause after a decoder has failed to start.
 const START_RETRY: Duration = Duration::from_secs(5);
 /// A sender's waits count as lag after two seconds of waiting, or if it keeps waiting for over half of its time.
-const WAIT_MS: Rate = Rate { per_second: 500.0, burst: 1_000.0 };
+const WAIT_MS: Rate = Rate { per_second: 500.0, burst: 1_200.0 };
 
 #[derive(Debug)]
 pub(crate) struct Runner {
@@ -78,6 +78,11 @@ impl Runner {
             self.waits.charge(&identity, wait.as_millis() as u64);
         }
         self.waits.is_in_debt(&identity)
+    }
+
+    /// Takes back the part of a wait that the sender has caused. Otherwise one sender could suspend the alarms of its shard.
+    fn refund_wait(&self, identity: &Holder, own: Duration) {
+        self.waits.refund(identity, own.as_millis() as u64);
     }
 
     /// Returns the member `data` as JSON.
@@ -142,8 +147,12 @@ impl Runner {
         sender: Sender,
         input: String,
     ) -> Result<Vec<u8>, String> {
-        let place = self.places.take(&sender.identity, 1).await;
-        let Admission { turn, shared_place } = script.admit(&sender).await?;
+        let (began, identity) = (Instant::now(), sender.identity.clone());
+        let place = self.places.take(&identity, 1).await;
+        let own = began.elapsed() + script.pause_of(&sender);
+        let admitted = script.admit(&sender).await;
+        self.refund_wait(&identity, own);
+        let Admission { turn, shared_place } = admitted?;
         let (script, process) = (Arc::clone(script), Arc::clone(&self.process));
         let (reply, result) = oneshot::channel();
         // In a task, so that a sender cannot avoid the cost by disconnecting.
@@ -162,7 +171,7 @@ impl Runner {
                 sleep(START_RETRY).await;
             };
             let is_awaited = process.try_lock().is_err();
-            reply.send(result).ok();
+            reply.send((result, cost)).ok();
             if cost > QUICK && is_awaited {
                 sleep(cost).await;
             }
@@ -172,7 +181,9 @@ impl Runner {
             }
             drop((shared_place, place));
         });
-        result.await.map_err(|_| "the node is stopping")?
+        let (result, cost) = result.await.map_err(|_| "the node is stopping")?;
+        self.refund_wait(&identity, cost);
+        result
     }
 }
 
@@ -353,7 +364,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_short_waits_of_many_children_hold_back_their_gateway() {
+    async fn a_wait_for_the_senders_own_call_is_no_lag() {
+        let (runner, script, pump) = (Runner::default(), codec("1"), Holder::device(&PUMP));
+        let earlier = runner.places.take(&pump, 1).await;
+        let mut decoding = Box::pin(decode(&runner, &script, &[]));
+        assert!((&mut decoding).now_or_never().is_none());
+        sleep(Duration::from_secs(2)).await;
+        assert!(runner.count_wait(&PUMP, Duration::from_secs(2)));
+        drop(earlier);
+        assert!(decoding.now_or_never().is_none());
+        assert!(!runner.waits.is_in_debt(&pump));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_short_waits_of_many_children_add_up_for_their_gateway() {
         let (gateway, wait) = ("gateway".parse::<DeviceId>().unwrap(), Duration::from_millis(100));
         for (interval, expected) in [(wait, true), (wait * 3, false)] {
             let (runner, mut is_held) = (Runner::default(), false);

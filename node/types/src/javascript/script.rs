@@ -236,6 +236,12 @@ impl Script {
         Ok(Admission { turn: Arc::clone(&self.turn).lock_owned().await, shared_place })
     }
 
+    /// How long [`Self::admit`] may pause the sender for the overruns of its own family.
+    pub(super) fn pause_of(&self, sender: &Sender) -> Duration {
+        let is_paused = self.penalties(sender).new_children.is_in_debt(&sender.identity);
+        if is_paused { NEW_CHILD_PAUSE } else { Duration::ZERO }
+    }
+
     pub(super) fn is_in_use(&self) -> bool {
         self.turn.try_lock().is_err()
     }
