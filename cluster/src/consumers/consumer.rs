@@ -9,10 +9,12 @@ use drover_core::ids::{LogTime, Offset};
 use drover_core::message::{Sources, StoredMessage, StreamPage};
 use drover_core::query::budget::OverBudget;
 use drover_core::shard_operations::{SavePosition, ShardOperation};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
+use super::buffer::Buffer;
 use super::catch_up::CatchUp;
 use super::delivery::Courier;
 use super::outlet::Outlet;
@@ -23,7 +25,7 @@ use crate::raft::timer_coalescing::sleep_aligned;
 use crate::shard::leader::ShardLeader;
 use crate::storage::segments::{self, ReaderClass, file};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{self, at_length, consumers};
+use crate::storage::{self, at_length, consumers, state};
 use crate::wire::consumer::ConsumerState;
 use crate::wire::history::HistoryFile;
 use crate::wire::{audit, publication};
@@ -50,6 +52,7 @@ pub(crate) struct Consumer {
     pub(super) outlet: Arc<Outlet>,
     /// See [`Routed::restored`]. No consumer starts before a restore has its time.
     restored: Option<LogTime>,
+    buffer: Mutex<Option<Buffer>>,
 }
 
 /// What a consumer reads at once.
@@ -59,7 +62,7 @@ pub(super) struct Page {
     undecided: Vec<StoredMessage>,
     /// Where to read on.
     pub(super) next: Offset,
-    /// There were as many messages as the sink takes at once, or more are sealed already.
+    /// There were as many messages as the sink takes at once, or the page has ended early.
     pub(super) is_full: bool,
     /// When the first one was stored, even if the route does not want it.
     oldest: Option<LogTime>,
@@ -75,7 +78,7 @@ impl Consumer {
         outlet: Arc<Outlet>,
     ) -> Self {
         let restored = leader.shared.meta().and_then(|meta| meta.restore).map(|last| last.at);
-        Self { leader, name, hub, outlet, restored }
+        Self { leader, name, hub, outlet, restored, buffer: Mutex::default() }
     }
 
     /// Runs until it is dropped, or cannot read the shard any more.
@@ -152,12 +155,13 @@ impl Consumer {
         let mut courier = Courier::new(self)?;
         loop {
             courier.tend_dead_letters().await?;
-            let permit = self.outlet.batches.acquire().await;
             let is_few =
                 *end.borrow() <= next.plus(FEW_ITEMS) || self.skip(next, sources).is_some();
-            if !is_few && !consumers::reads_audit(&self.name) {
-                segments::prefetch(store, shard, next, sources, ReaderClass::Routes).await;
+            if !is_few {
+                // Without a permit, or the waiting shards would take all of them from the one that has its segment.
+                self.read_ahead(next).await?;
             }
+            let permit = self.outlet.batches.acquire().await;
             let read = || self.read(next, usize::MAX);
             let page = if is_few { read() } else { at_length(read) }?;
             if !has_waited && !page.messages.is_empty() && !page.is_full {
@@ -176,6 +180,7 @@ impl Consumer {
             catch_up.take_if(|_| was_refused || !is_behind);
             let (sent, after, is_full) = (page.messages.len(), page.next, page.is_full);
             drop((page, permit));
+            self.buffer.lock().take_if(|buffer| !buffer.has(after));
             reached.send_replace(Some(after));
             if sent == 0 && !is_full {
                 sleep_aligned(LOOK_EVERY).await;
@@ -210,6 +215,37 @@ impl Consumer {
         self.leader.skip(from, sources).filter(|_| !consumers::reads_audit(&self.name))
     }
 
+    /// If the items from this offset on are sealed, waits for their segment and fills the buffer.
+    async fn read_ahead(&self, from: Offset) -> Result<(), storage::Error> {
+        let (store, shard) = (self.leader.storage(), self.leader.shard);
+        if self.buffered(from, |_| ())?.is_some() || !self.is_sealed(from)? {
+            return Ok(());
+        }
+        let sources = Sources::of(self.outlet.route.source);
+        segments::prefetch(store, shard, from, sources, ReaderClass::Routes).await;
+        let Some(limit) = self.outlet.buffer_limit() else { return Ok(()) };
+        let erased = state::stream(store, shard)?.erased;
+        let read = at_length(|| stream::read(store, shard, from, limit))?;
+        let gap = Gap::in_page(&read, from, sources, || ReaderKind::Route.named(&self.name));
+        if let Some(gap) = gap {
+            self.leader.record_gap(gap).await?;
+        }
+        *self.buffer.lock() = Some(Buffer { from, erased, read });
+        Ok(())
+    }
+
+    /// Reads the buffer, if it has this offset and nothing was erased since it was filled.
+    fn buffered<T>(
+        &self,
+        offset: Offset,
+        read: impl FnOnce(&Buffer) -> T,
+    ) -> Result<Option<T>, storage::Error> {
+        let buffer = self.buffer.lock();
+        let Some(buffer) = buffer.as_ref().filter(|it| it.has(offset)) else { return Ok(None) };
+        let erased = state::stream(self.leader.storage(), self.leader.shard)?.erased;
+        Ok((erased == buffer.erased).then(|| read(buffer)))
+    }
+
     /// Items of its source from an offset on.
     fn items(&self, from: Offset, limit: PageLimit) -> Result<StreamPage, storage::Error> {
         let (store, shard) = (self.leader.storage(), self.leader.shard);
@@ -238,7 +274,12 @@ impl Consumer {
         Ok(StreamPage { messages, next, first: from, removed })
     }
 
-    /// Whether a segment has this offset. A page may end before one although it has room for more.
+    /// Whether a page that ends here may have room for items that are stored already.
+    fn ends_early(&self, next: Offset) -> Result<bool, storage::Error> {
+        let ends_buffer = self.buffer.lock().as_ref().is_some_and(|it| it.read.next == next);
+        Ok(ends_buffer && next < *self.end().borrow() || self.is_sealed(next)?)
+    }
+
     fn is_sealed(&self, offset: Offset) -> Result<bool, storage::Error> {
         let may_be = offset < *self.end().borrow() && !consumers::reads_audit(&self.name);
         Ok(may_be && offset < segments::sealed_until(self.leader.storage(), self.leader.shard)?)
@@ -252,14 +293,15 @@ impl Consumer {
             bytes,
             sources: Sources::of(self.outlet.route.source),
         };
-        let read = self.items(next, limit)?;
+        let buffered = self.buffered(next, |buffer| buffer.page(next, limit))?;
+        let read = buffered.map_or_else(|| self.items(next, limit), Ok)?;
         let gap = Gap::in_page(&read, next, limit.sources, || ReaderKind::Route.named(&self.name));
         let StreamPage { messages: items, next, .. } = read;
         let mut page = Page {
             messages: Vec::new(),
             undecided: Vec::new(),
             next,
-            is_full: limit.is_reached_by(&items) || self.is_sealed(next)?,
+            is_full: limit.is_reached_by(&items) || self.ends_early(next)?,
             oldest: items.first().map(|first| first.at),
             gap,
         };

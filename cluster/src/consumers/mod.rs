@@ -4,6 +4,7 @@
 //! note are delivered again; receivers recognise repeats by shard and offset. Without a definition that needs a consumer, nothing
 //! runs and nothing is read.
 
+mod buffer;
 mod catch_up;
 pub(crate) mod consumer;
 mod dead_letters;

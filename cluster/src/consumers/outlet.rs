@@ -4,25 +4,30 @@ use std::fmt;
 
 use drover_core::definitions::{Receiver, Route};
 use drover_core::event::Event;
-use drover_core::message::StoredMessage;
+use drover_core::message::{Sources, StoredMessage};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::merger::{Merged, Merger, Role};
 use super::twins::Twins;
 use super::{Batch, MakeSink, Routed, Sink, SinkError};
+use crate::storage::stream::PageLimit;
 use crate::wire::record;
 
 /// Batches that a receiver gets from one node at the same time. Each needs a connection.
 const SINKS_MAX: usize = 8;
 /// The batches that the consumers have read and not delivered.
 const BATCH_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// A consumer's buffer of sealed messages has at most this many batches, and this fraction of the memory for batches.
+const BUFFERED_BATCHES: usize = 80;
+const BUFFER_DIVISOR: usize = 64;
 
 pub(crate) struct Outlet {
     pub(super) route: Route,
     pub(super) batch: Batch,
     /// A consumer takes a permit before it reads a batch.
     pub(super) batches: Semaphore,
+    buffer_bytes: usize,
     pub(super) twins: Twins,
     /// The name of the route, if it is a contact.
     contact: Option<String>,
@@ -48,6 +53,7 @@ impl Outlet {
             route,
             batch,
             batches: Semaphore::new(BATCH_BYTES_MAX.div_ceil(batch.bytes)),
+            buffer_bytes: BATCH_BYTES_MAX / BUFFER_DIVISOR,
             twins: Twins::default(),
             contact: None,
             make,
@@ -60,7 +66,21 @@ impl Outlet {
     /// Holds fewer batches on a node with little memory for requests.
     pub(crate) fn fit_to(self, request_bytes: usize) -> Self {
         let bytes = (request_bytes / 2).clamp(BATCH_BYTES_MAX / 4, BATCH_BYTES_MAX);
-        Self { batches: Semaphore::new(bytes.div_ceil(self.batch.bytes)), ..self }
+        let batches = Semaphore::new(bytes.div_ceil(self.batch.bytes));
+        Self { batches, buffer_bytes: bytes / BUFFER_DIVISOR, ..self }
+    }
+
+    /// The size of a consumer's buffer. `None`: a batch is as large.
+    pub(super) fn buffer_limit(&self) -> Option<PageLimit> {
+        let (bytes, sources) = (self.buffer_bytes, Sources::of(self.route.source));
+        // Small messages take memory too.
+        let fitting = bytes / size_of::<StoredMessage>() / 2;
+        let messages = fitting.min(self.batch.messages.saturating_mul(BUFFERED_BATCHES));
+        (messages > self.batch.messages && bytes > self.batch.bytes).then_some(PageLimit {
+            messages,
+            bytes,
+            sources,
+        })
     }
 
     /// The sinks of a contact have no connections. The batches of all shards must wait in them together, to share a digest.

@@ -10,7 +10,7 @@ use super::*;
 use crate::consumers::{Batch, Routed, Sink, SinkError};
 use crate::reads::streams::ReadStream;
 use crate::storage::manifest;
-use crate::storage::segments::ReadAhead;
+use crate::storage::segments::{ReadAhead, ReaderClass, prefetch};
 use crate::wire::history::FileKind;
 use crate::wire::message::Content;
 
@@ -25,7 +25,7 @@ struct Sealed {
     shards: Vec<ShardId>,
     /// Where the messages of each shard begin.
     starts: Vec<Offset>,
-    _sessions: Vec<(Session, Deliveries)>,
+    sessions: Vec<(Session, Deliveries)>,
 }
 
 impl Sealed {
@@ -45,7 +45,7 @@ impl Sealed {
             }
         }
         starts.truncate(shards.len());
-        let sealed = Self { nodes, shards, starts, _sessions: sessions };
+        let sealed = Self { nodes, shards, starts, sessions };
         sealed.cache().resize(1);
         assert_eq!(sealed.cache().misses(), 0);
         sealed
@@ -95,19 +95,46 @@ impl Sealed {
     }
 }
 
-/// Takes a batch in 10 ms. A batch that is not full would wait for an hour.
-#[derive(Debug, Clone, Default)]
-struct Quick(Arc<Mutex<Vec<(ShardId, Offset)>>>);
+/// Takes a fixed time for each batch, and keeps the places of its events.
+#[derive(Debug, Clone)]
+struct Receiver {
+    batch: Batch,
+    latency: Duration,
+    taken: Arc<Mutex<Vec<(ShardId, Offset)>>>,
+}
 
-impl Sink for Quick {
+impl Receiver {
+    /// A batch that is not full would wait for an hour.
+    fn new(messages: usize, bytes: usize, latency_ms: u64) -> Self {
+        let batch = Batch { messages, bytes, wait: Duration::from_hours(1) };
+        Self { batch, latency: Duration::from_millis(latency_ms), taken: Arc::default() }
+    }
+
+    /// Waits for all but the last batch of each shard, and checks the order.
+    async fn until_caught_up(&self, sealed: &Sealed) {
+        let waiting = (self.batch.messages - 1) * SHARDS as usize;
+        until("the route catches up", async || {
+            assert!(sealed.cache().cached() <= 1);
+            self.taken.lock().len() >= ALL_MESSAGES - waiting
+        })
+        .await;
+        let mut next: BTreeMap<_, _> = sealed.shards.iter().zip(sealed.starts.clone()).collect();
+        for (shard, offset) in self.taken.lock().iter() {
+            let expected = next.get_mut(shard).expect("a shard");
+            assert_eq!(std::mem::replace(expected, offset.next()), *offset);
+        }
+    }
+}
+
+impl Sink for Receiver {
     fn batch(&self) -> Batch {
-        Batch { messages: 20, bytes: 1 << 20, wait: Duration::from_hours(1) }
+        self.batch
     }
 
     fn take<'a>(&'a self, events: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
-            sleep(Duration::from_millis(10)).await;
-            self.0.lock().extend(events.iter().map(|it| (it.stored.shard, it.stored.offset)));
+            sleep(self.latency).await;
+            self.taken.lock().extend(events.iter().map(|it| (it.stored.shard, it.stored.offset)));
             Ok(())
         })
     }
@@ -115,19 +142,43 @@ impl Sink for Quick {
 
 #[tokio::test(start_paused = true)]
 async fn a_route_that_catches_up_alone_decodes_each_segment_once() {
-    let sealed = Sealed::start().await;
-    let sink = behind_route(sealed.cluster(), Quick::default()).await;
-    until("all but the last batches are delivered", async || {
-        assert!(sealed.cache().cached() <= 1);
-        sink.0.lock().len() > ALL_MESSAGES - 20 * SHARDS as usize && sealed.cache().cached() == 0
-    })
-    .await;
-    assert_eq!((sealed.segments(), sealed.cache().misses()), (8, 8));
-    let mut next: BTreeMap<_, _> = sealed.shards.iter().zip(sealed.starts.clone()).collect();
-    for (shard, offset) in sink.0.lock().iter() {
-        let expected = next.get_mut(shard).expect("a shard");
-        assert_eq!(std::mem::replace(expected, offset.next()), *offset);
+    // The first fills its buffer twice from a segment. The second has no buffer, and a permit for only one batch.
+    for receiver in [Receiver::new(2, 1024, 1), Receiver::new(20, 128 << 20, 10)] {
+        let sealed = Sealed::start().await;
+        behind_route(sealed.cluster(), receiver).await.until_caught_up(&sealed).await;
+        assert_eq!((sealed.segments(), sealed.cache().misses()), (8, 8));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_shards_send_to_a_slow_receiver_at_once() {
+    let (sealed, receiver) = (Sealed::start().await, Receiver::new(2, 1024, 100));
+    // One shard at a time would need 76 s, which is more than the test waits.
+    behind_route(sealed.cluster(), receiver).await.until_caught_up(&sealed).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_route_does_not_send_what_was_erased_after_it_has_read_ahead() {
+    let (sealed, receiver) = (Sealed::start().await, Receiver::new(2, 1024, 1_000));
+    let receiver = behind_route(sealed.cluster(), receiver).await;
+    let sent = |place: usize| {
+        receiver.taken.lock().iter().filter(|(shard, _)| *shard == sealed.shards[place]).count()
+    };
+    until("the first batch", async || sent(0) > 0).await;
+    sealed.cluster().erase(sealed.sessions[0].0.device()).await.expect("erased");
+    let (before, others) = (sent(0), sent(1));
+    until("another shard continues", async || sent(1) >= others + 10).await;
+    assert!(sent(0) <= before + 2, "only the batch in flight may follow");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rules_wait_for_one_slice_however_many_readers_are_queued() {
+    let sealed = Sealed::start().await;
+    let (store, began) = (&*sealed.cluster().shared.storage, Instant::now());
+    let replay =
+        prefetch(store, sealed.shards[3], sealed.starts[3], Sources::ALL, ReaderClass::Rules);
+    sealed.beside_slow_readers(&[0, 1, 2], replay).await;
+    assert_eq!(began.elapsed().as_secs(), 5);
 }
 
 #[tokio::test(start_paused = true)]

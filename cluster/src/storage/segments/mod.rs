@@ -31,6 +31,7 @@ use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_proto::record;
 use parquet::file::metadata::ParquetMetaData;
+use tokio::time::timeout_at;
 
 use self::pieces::Pieces;
 pub(crate) use self::read_ahead::{ReadAhead, ReaderClass};
@@ -77,6 +78,8 @@ pub(crate) async fn prefetch(
     let place = cache.enqueue(class).await;
     // A merge or a cut may replace the segment during each wait.
     loop {
+        cache.yield_to_rules(class).await;
+        let unpinned = cache.unpinned();
         let slice_end = {
             let Some(segment) = uncached() else { return };
             let Err(end) = cache.reserve(segment.cache_key(), segment.decoded_bytes()) else {
@@ -85,7 +88,7 @@ pub(crate) async fn prefetch(
             };
             end
         };
-        cache.until_unpinned(slice_end).await;
+        timeout_at(slice_end, unpinned).await.ok();
     }
 }
 

@@ -9,8 +9,9 @@ use std::time::Duration;
 use drover_core::message::StoredMessage;
 use drover_proto::record;
 use parking_lot::Mutex;
+use tokio::sync::futures::Notified;
 use tokio::sync::{Mutex as Queue, MutexGuard as Place, Notify};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::super::Error;
 use super::Footers;
@@ -29,9 +30,10 @@ type Messages = Arc<Vec<StoredMessage>>;
 /// A segment's messages, and when they were decoded.
 type Decoded = Arc<OnceLock<(Result<Messages, Error>, Instant)>>;
 
-/// Readers of all shards must not fill the queue. So each class has one place in it, except for the rules: alarms wait for them.
+/// Readers of all shards must not fill the queue. So each class has one place in it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReaderClass {
+    /// Alarms wait for them, so they have a queue of their own, which goes first.
     Rules,
     Routes,
     /// SQL and back-tests.
@@ -44,10 +46,11 @@ pub(crate) enum ReaderClass {
 pub(crate) struct ReadAhead {
     state: Mutex<State>,
     queue: Queue<()>,
+    rules: Queue<()>,
     routes: Queue<()>,
     scans: Queue<()>,
     others: Queue<()>,
-    /// Wakes the first reader in the queue.
+    /// Wakes the first reader of each queue.
     unpinned: Notify,
     pub(super) footers: Footers,
 }
@@ -107,6 +110,7 @@ impl ReadAhead {
         Self {
             state: Mutex::new(State { bytes_max, ..State::default() }),
             queue: Queue::default(),
+            rules: Queue::default(),
             routes: Queue::default(),
             scans: Queue::default(),
             others: Queue::default(),
@@ -119,18 +123,25 @@ impl ReadAhead {
         self.state.lock().position(key).is_some()
     }
 
-    /// Waits until the caller is first in the queue. It stays there until it drops the result.
+    /// Waits until the caller is first in its queue. It stays there until it drops the result.
     pub(super) async fn enqueue(
         &self,
         class: ReaderClass,
     ) -> (Option<Place<'_, ()>>, Place<'_, ()>) {
         let in_class = match class {
-            ReaderClass::Rules => None,
+            ReaderClass::Rules => return (None, self.rules.lock().await),
             ReaderClass::Routes => Some(self.routes.lock().await),
             ReaderClass::Scans => Some(self.scans.lock().await),
             ReaderClass::Others => Some(self.others.lock().await),
         };
         (in_class, self.queue.lock().await)
+    }
+
+    /// Lets the rules that are waiting go first.
+    pub(super) async fn yield_to_rules(&self, class: ReaderClass) {
+        if !matches!(class, ReaderClass::Rules) {
+            drop(self.rules.lock().await);
+        }
     }
 
     /// Pins room for a segment, unless it is cached. The caller must then call [`Self::get`] without awaiting anything.
@@ -153,13 +164,13 @@ impl ReadAhead {
 
     /// [`Self::reserve`] for a reader outside the queue, which must not overtake those in it.
     pub(super) fn try_reserve(&self, key: CacheKey, bytes: usize) -> bool {
-        let is_queue_empty = self.queue.try_lock().is_ok();
+        let is_queue_empty = self.queue.try_lock().is_ok() && self.rules.try_lock().is_ok();
         self.has(&key) || is_queue_empty && self.reserve(key, bytes).is_ok()
     }
 
-    /// Waits until a slice has ended, at the latest at `end`.
-    pub(super) async fn until_unpinned(&self, end: Instant) {
-        timeout_at(end, self.unpinned.notified()).await.ok();
+    /// Completes when a reader ends its slice after this call.
+    pub(super) fn unpinned(&self) -> Notified<'_> {
+        self.unpinned.notified()
     }
 
     /// Never waits for room. A segment without a reservation is not pinned, so at most one of those exceeds the limit.
@@ -188,12 +199,12 @@ impl ReadAhead {
         if let Some(entry) = self.state.lock().entries.iter_mut().find(|it| it.key == *key) {
             entry.slice = Duration::ZERO;
         }
-        self.unpinned.notify_one();
+        self.unpinned.notify_waiters();
     }
 
     pub(super) fn forget(&self, key: &CacheKey) {
         self.state.lock().entries.retain(|entry| entry.key != *key);
-        self.unpinned.notify_one();
+        self.unpinned.notify_waiters();
     }
 }
 
