@@ -14,8 +14,13 @@ use crate::shard::router::Target;
 impl Load for Cluster {
     /// A group without a leader does not count, because fewer connections would not help it.
     fn is_busy(&self) -> bool {
-        let congested = self.shared.flow_control.congested_groups();
-        congested.into_iter().any(|group| self.shared.router.target_of(group, 0) != Target::Unknown)
+        let (router, groups) = (&self.shared.router, &self.shared.groups);
+        let has_leader = |group| match router.target_of(group, 0) {
+            Target::Here => !groups.is_cut_off(group),
+            Target::Node(node) => !groups.is_silent(node),
+            Target::Unknown => false,
+        };
+        self.shared.flow_control.congested_groups().into_iter().any(has_leader)
     }
 
     fn note_shed(&self) {

@@ -88,6 +88,8 @@ async fn has_left(socket: &TcpStream) -> io::Result<bool> {
     if socket.peek(&mut first).await? == 0 {
         return Ok(true);
     }
+    // Tokio assumes that an accepted socket is readable. It learns of a hang-up when it next polls for events.
+    tokio::task::yield_now().await;
     Ok(first == [HANDSHAKE_RECORD] && socket.ready(Interest::READABLE).await?.is_read_closed())
 }
 
