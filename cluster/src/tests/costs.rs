@@ -309,7 +309,7 @@ impl Recorder for Forwards {
     }
 }
 
-/// Each device sends one message in a round. So after the failover, all messages meet an empty cache of newest times.
+/// Each device sends one message in a round. So after the failover, all messages of that group meet an empty cache of newest times.
 #[tokio::test(start_paused = true)]
 async fn a_message_costs_no_more_entries_and_forwards_after_a_failover() {
     const DEVICES: u32 = 1_200;
@@ -324,9 +324,10 @@ async fn a_message_costs_no_more_entries_and_forwards_after_a_failover() {
         open(&node.cluster, &device).await
     });
     let sensors = join_all(connecting).await;
-    let group = others[0].cluster.shared.groups.shard(ShardId::FIRST).expect("a replica");
+    let witness = &others[0].cluster;
+    let group = witness.shared.groups.shard(shard(witness, &first)).expect("a replica");
     let so_far = || [group.progress().committed_index, forwards.0.load(Ordering::Relaxed)];
-    // Returns the entries, and the forwards for 100 messages from other nodes than the leader.
+    // Returns the entries of the group that fails over, and the forwards for 100 messages whose leader is another node.
     let round = async || {
         sleep(SECOND * 5).await;
         let before = so_far();
@@ -337,7 +338,7 @@ async fn a_message_costs_no_more_entries_and_forwards_after_a_failover() {
             Box::pin(session.append(vec![message])).await.expect("stored");
         });
         join_all(sending).await;
-        let remote = sensors.iter().filter(|(it, _)| !it.cluster.leads(&first)).count() as u64;
+        let remote = sensors.iter().filter(|(it, _)| !it.cluster.leads(it.device())).count() as u64;
         let after = so_far();
         [after[0] - before[0], (after[1] - before[1]) * 100 / remote]
     };
@@ -347,7 +348,7 @@ async fn a_message_costs_no_more_entries_and_forwards_after_a_failover() {
     until("another node leads", async || others.iter().any(|it| it.cluster.leads(&first))).await;
     let after = round().await;
     eprintln!("{before:?} before, {after:?} after");
-    assert!(before[0] < u64::from(DEVICES / 2) && before[1] >= 100, "{before:?}");
+    assert!(before[0] < u64::from(DEVICES / 5) && before[1] >= 100, "{before:?}");
     let is_within = before.iter().zip(after).all(|(before, after)| after * 10 <= before * 12);
     assert!(is_within, "{after:?} is more than 1.2 times {before:?}");
 }
