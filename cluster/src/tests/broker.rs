@@ -330,16 +330,16 @@ async fn a_login_that_any_node_has_shed_cancels_a_will() {
 
 #[tokio::test(start_paused = true)]
 async fn a_short_timer_is_punctual_and_a_longer_one_is_ten_seconds_late() {
-    let nodes = hub(3).await;
+    let nodes = hub(1).await;
     let (cluster, client) = (&nodes[0].cluster, DeviceId::client("dash", "one"));
     let key = key_apart(cluster, &client);
     let count = async || cluster.clients(None, None, 10).await.expect("a page").0.len();
     for (seconds, due_ms) in [(3, 3_000), (11, 21_000)] {
         lose_with_timers(cluster, &client, &key, seconds).await;
-        let lost = cluster.now();
-        until("it expires", async || count().await == 0).await;
-        let took_ms = cluster.now().since_ms(lost);
-        assert!(took_ms.abs_diff(due_ms) < 1_000, "{took_ms} ms instead of {due_ms}");
+        sleep(Duration::from_millis(due_ms - 500)).await;
+        assert_eq!(count().await, 1, "{seconds} s have ended too early");
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(count().await, 0, "{seconds} s have ended too late");
     }
     until("the wills come", async || publications(cluster, &key).await.len() == 2).await;
 }

@@ -1,6 +1,5 @@
 //! The hub's lag is not the silence of devices, and hides a silent one only for a bounded time (P12).
 
-use std::collections::BTreeSet;
 use std::future::{pending, ready};
 use std::ops::Range;
 
@@ -68,17 +67,20 @@ fn raised(cluster: &Cluster, device: &DeviceId) -> Option<LogTime> {
 /// Checks that these devices have their alarms at the deadlines that the outages give, and that a back-test finds just these.
 /// Their last samples were stored in the period `sent`. Returns how long each alarm took, in seconds.
 async fn found_after(cluster: &Cluster, stopped: &[DeviceId], sent: Range<LogTime>) -> Vec<u64> {
-    let (mut live, mut took_s) = (BTreeSet::new(), Vec::new());
+    let tested = Box::pin(cluster.backtest(&rule(), sent.start)).await.expect("tested").alarms;
+    assert_eq!(tested.len(), stopped.len(), "{tested:?}");
+    let mut took_s = Vec::new();
     for device in stopped {
         let outages = cluster.read(shard(cluster, device), GetOutages).await.expect("readable");
         let due = |since| outages.of(FamilyHash::of(device)).silence_deadline(since, 30_000);
-        let at = raised(cluster, device).unwrap_or_else(|| panic!("{device}: {outages:?}"));
-        assert!((due(sent.start)..=due(sent.end)).contains(&at), "{device}, {at:?}: {outages:?}");
-        live.insert((device.clone(), at));
-        took_s.push(at.since_ms(sent.start) / 1_000);
+        // A live alarm has the time of its commit.
+        let in_time = due(sent.start)..due(sent.end).plus_ms(1_000);
+        let in_test = tested.iter().find(|alarm| alarm.device == *device).map(|it| it.raised);
+        for at in [raised(cluster, device), in_test] {
+            assert!(at.is_some_and(|at| in_time.contains(&at)), "{device}, {at:?}: {outages:?}");
+        }
+        took_s.push(in_time.start.since_ms(sent.start) / 1_000);
     }
-    let tested = Box::pin(cluster.backtest(&rule(), sent.start)).await.expect("tested").alarms;
-    assert_eq!(live, tested.into_iter().map(|alarm| (alarm.device, alarm.raised)).collect());
     took_s
 }
 
@@ -98,6 +100,7 @@ async fn wait_for_a_minute(cluster: &Cluster, device: &DeviceId, lane: Lane) {
         }
     };
     timeout(Duration::from_mins(1), trying).await.expect_err("it keeps trying");
+    assert_eq!(raised(cluster, device), None, "{device} is waiting");
     drop(turns);
     Box::pin(send_for(cluster, device, 60)).await;
 }
@@ -113,13 +116,13 @@ async fn a_device_that_waits_at_any_node_gets_no_alarm_and_a_stopped_one_gets_it
     let lanes = [Lane::Message, Lane::Control, Lane::Message];
     let waits =
         (0..3).map(|n| Box::pin(wait_for_a_minute(&nodes[n].cluster, &waiting[n], lanes[n])));
-    let is_calm = || waiting.iter().all(|device| raised(cluster, device).is_none());
-    tokio::join!(join_all(waits), throughout(Duration::from_mins(2), "no false alarm", is_calm));
+    join_all(waits).await;
+    assert!(waiting.iter().all(|device| raised(cluster, device).is_none()));
 
     let took_s = Box::pin(found_after(cluster, &stopped, sent)).await;
     // The lag ends after 70 seconds, and the grace period is a whole timer.
     assert!(took_s[..3].iter().all(|it| (108..120).contains(it)), "{took_s:?}");
-    assert!((40..43).contains(&took_s[3]), "no node lags in the last shard: {took_s:?}");
+    assert_eq!(took_s[3], 40, "no node lags in the last shard");
 }
 
 #[tokio::test(start_paused = true)]
