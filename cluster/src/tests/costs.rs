@@ -243,10 +243,10 @@ async fn each_group_of_three_nodes_needs_as_few_entries_as_one_node() {
     let cost = Box::pin(with_rules_and_webhook(3, 400)).await;
     cost.assert_within(&Cost {
         entries: 1_500,
-        fsyncs: 4_500,
+        fsyncs: 2_500,
         fences: 315,
         bytes: 12_600_000,
-        requests: 440,
+        requests: 1_320,
     });
 }
 

@@ -14,6 +14,8 @@ fn quick(config: &mut Config) {
 
 /// Longer than the planner and a leader need for a hand-over that is due.
 const PROMPT: Duration = Duration::from_secs(25);
+/// By then each node has looked at the leaders twice.
+const SEEN: Duration = Duration::from_secs(6);
 
 /// Shorter than the default, because paused time is not free.
 const BALANCE_AFTER: Duration = Duration::from_mins(1);
@@ -127,7 +129,7 @@ async fn after_a_failover(configure: impl Fn(&mut Config)) -> Vec<Node> {
     let (_pipes, mut nodes) = start_whole(3, configure).await;
     let placed = nodes[0].cluster.meta().expect("a cluster").placed(ShardId::FIRST).to_vec();
     nodes.sort_by_key(|node| placed.iter().position(|it| *it == node.cluster.shared.config.node));
-    sleep(PROMPT).await;
+    sleep(SEEN).await;
     assert_eq!(leader(&nodes), Some(0));
     nodes[0].switch.set_closed(true);
     until("another node leads", async || leader(&nodes[1..]).is_some()).await;
@@ -161,7 +163,7 @@ async fn a_new_leader_that_is_drained_or_full_hands_over_at_once() {
             let group = former.cluster.shared.groups.led(GroupId::Shard(ShardId::FIRST));
             group.expect("it leads").transfer_leader(id).await.expect("it is up to date");
         }
-        sleep(PROMPT).await;
+        sleep(SEEN).await;
         assert_eq!(leader(&nodes), Some(position));
         if is_drained {
             node.cluster.drain_for_restart(id).await.expect("two are left");

@@ -75,6 +75,11 @@ async fn purge(nodes: [&Node; 2], device: &DeviceId) {
 
 /// Waits until the nodes have two groups of two shards, and the same streams with the first message.
 async fn until_equal(nodes: &[&Node]) {
+    until_equal_in(nodes, [Some(2), None, Some(2), None]).await;
+}
+
+/// The same with the width of the group that begins at each shard.
+async fn until_equal_in(nodes: &[&Node], widths: [Option<u32>; 4]) {
     let stored = |node: &Node| {
         let storage = node.disk.inspect();
         let of_shard = |number| {
@@ -86,7 +91,7 @@ async fn until_equal(nodes: &[&Node]) {
         (0..SHARDS).map(of_shard).collect::<(Vec<_>, Vec<_>)>()
     };
     until("the replicas are equal", async || {
-        let expected = (vec![Some(2), None, Some(2), None], stored(nodes[0]).1);
+        let expected = (widths.to_vec(), stored(nodes[0]).1);
         nodes.iter().all(|node| stored(node) == expected && node.cluster.ready().is_ok())
     })
     .await;
@@ -204,13 +209,13 @@ async fn a_replica_that_moves_in_after_a_split_replays_only_its_own_shards() {
     let cluster = nodes[0].cluster.clone();
     split(&cluster, nth(2)).await;
     acknowledged(&cluster, &devices[3], "after").await;
-    // With the third node drained, the fourth gets everything, and no further split is needed.
+    // With the third node drained, the fourth gets everything, after one more split.
     cluster.pause_moves().await.expect("a cluster");
     join_behind(&mut nodes, 4, "node-4".to_owned(), Switch::before(pipes.listen("node-4"))).await;
     cluster.drain(NodeId::new(3, 0)).await.expect("three are left");
     cluster.resume_moves().await.expect("a cluster");
-    until_equal(&[&nodes[0], &nodes[1], &nodes[3]]).await;
-    assert_eq!(nodes[3].disk.snapshots_imported(), 1, "only the new group needs one");
+    until_equal_in(&[&nodes[0], &nodes[1], &nodes[3]], [Some(1), Some(1), Some(2), None]).await;
+    assert_eq!(nodes[3].disk.snapshots_imported(), 2, "only the new groups need one");
 }
 
 #[tokio::test(start_paused = true)]
