@@ -23,7 +23,7 @@ use crate::consumers::{MakeSink, Routed, Sink, SinkError};
 use crate::features::event_hubs::Access;
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
 use crate::storage::dead_letters::ERASED;
-use crate::storage::{Order, ScanLimit, Table, consumers, erasure};
+use crate::storage::{Order, ScanLimit, Table, consumers, erasure, state};
 use crate::wire::message::{Content, samples};
 
 /// The body of a message that the receiver rejects, and its answer.
@@ -338,8 +338,11 @@ async fn losses_of_history_outlast_a_split_a_failover_an_outage_and_a_restore() 
     Box::pin(until_sealed(&hub.nodes, hub.shard)).await;
     Box::pin(delete_messages(hub.cluster(), hub.shard)).await;
     assert!(!Box::pin(hub.has_incomplete_hour()).await);
-    Box::pin(hub.send(&hub.pump, &format!(r#"{{"ts":{},"t":3}}"#, hub.began.get()))).await;
-    assert!(Box::pin(hub.has_incomplete_hour()).await, "the rollups have another value");
+    let offset = Box::pin(hub.send(&hub.pump, r#"{"t":3}"#)).await;
+    let stream = || state::stream(&*hub.cluster().shared.storage, hub.shard).expect("readable");
+    until("this node has the message", async || stream().next > offset).await;
+    Box::pin(delete_messages(hub.cluster(), hub.shard)).await;
+    assert!(Box::pin(hub.has_incomplete_hour()).await, "it was deleted before it was rolled up");
     Box::pin(hub.split()).await;
     assert!(Box::pin(hub.has_incomplete_hour()).await, "after a split");
     let former = Box::pin(hub.fail_over()).await;
