@@ -94,6 +94,7 @@ fixture: build clients ## store a data folder and a backup of the latest feature
 long-runs: build clients
 	$(NEXTEST) -E 'test(/::needs_.*minutes/)'
 	PROPTEST_CASES=1280 $(NEXTEST) --lib 10_000_devices raft::tests::sealed::
+	SEEDS=10 $(NEXTEST) --test simulation no_false_will
 	$(CHAOS) sim --seeds 200
 	$(CHAOS) grow --nodes 50
 	$(CHAOS) grow --nodes 50 --shards 128

@@ -129,7 +129,7 @@ fn restarts_with_wrong_clocks_delete_no_young_message() {
 #[needs("time")]
 #[test]
 fn a_restarted_paused_or_slow_node_causes_no_false_will_or_alarm() {
-    let seeds = std::env::var("SEEDS").map_or(2, |seeds| seeds.parse().expect("a number"));
+    let seeds = std::env::var("SEEDS").map_or(1, |seeds| seeds.parse().expect("a number"));
     for disturbance in [Disturbance::Restart, Disturbance::Pause, Disturbance::SlowDisks] {
         for seed in 0..seeds {
             let closed = failover::run(seed, disturbance)
