@@ -25,7 +25,6 @@ use crate::raft::Leadership;
 use crate::raft::group::Group;
 use crate::shard::inbox::Proposal;
 use crate::shard::queue::{Queue, redirect};
-use crate::shard::shared::Shared;
 use crate::storage::repeats::{Found, Limits, fingerprints, search};
 use crate::storage::{Storage, at_length};
 use crate::wire::message::Content;
@@ -75,15 +74,21 @@ struct Cached {
 }
 
 impl Intake {
-    pub(super) fn new(shared: &Shared, group: &Group, queue: Arc<Queue>) -> Self {
+    pub(super) fn new(
+        group: &Group,
+        queue: Arc<Queue>,
+        storage: Arc<dyn Storage>,
+        clock: Arc<ClusterClock>,
+        runtime: Handle,
+    ) -> Self {
         Self {
             queue,
             group: group.clone(),
             leadership: group.leadership(),
-            storage: Arc::clone(&shared.storage),
-            clock: Arc::clone(&shared.clock),
+            storage,
+            clock,
             cache: Mutex::default(),
-            runtime: shared.config.task_runtime(),
+            runtime,
             long_parses: Semaphore::new(THREADS_MAX),
             long_searches: Semaphore::new(THREADS_MAX),
         }

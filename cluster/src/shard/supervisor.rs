@@ -123,7 +123,9 @@ impl Hosted {
         let limits = &shared.config.limits;
         let requests = RequestLimiter::new(limits.group_requests_max, limits.node_bytes_max);
         let calls = RequestLimiter::new(limits.group_calls_max, limits.node_bytes_max);
-        let intake = Arc::new(Intake::new(shared, group, Arc::clone(&queue)));
+        let (storage, clock) = (Arc::clone(&shared.storage), Arc::clone(&shared.clock));
+        let runtime = shared.config.task_runtime();
+        let intake = Arc::new(Intake::new(group, Arc::clone(&queue), storage, clock, runtime));
         Self { group: group.clone(), queue, intake, owners, requests, calls }
     }
 }
