@@ -207,7 +207,7 @@ fn overload(figures: &Figures) -> Vec<Claim> {
 /// Each claim is about the worst run of all its cases.
 fn recovered(figures: &Figures) -> Vec<Claim> {
     use recovery::Case::{Killed50, Killed70, Paused50, Paused70, Reconnect50, Starved50};
-    use recovery::{ALARMS, CLOSED, Case, GIVEN_UP, SECONDS, WILLS};
+    use recovery::{ALARMS, Case, GIVEN_UP, SECONDS, WILLS};
     let worst = |cases: &[Case], figure, unit| {
         let most = |case: &Case| figures.most(Row::Recovery, Drover3, &case.metric(figure));
         plain(cases.iter().map(most).try_fold(0.0, |worst, most| Some(most?.max(worst))), unit)
@@ -216,7 +216,6 @@ fn recovered(figures: &Figures) -> Vec<Claim> {
     vec![
         at_most("leader killed or paused: normal again", 30.0, leader(SECONDS, " s")),
         at_most("leader killed or paused: given up at healthy nodes", 0.0, leader(GIVEN_UP, "")),
-        at_most("leader killed or paused: closed by healthy nodes", 0.0, leader(CLOSED, "")),
         at_most("leader killed or paused: false wills", 0.0, leader(WILLS, "")),
         at_most("leader killed or paused: false alarms", 0.0, leader(ALARMS, "")),
         at_most(

@@ -17,7 +17,7 @@ use crate::nodes::{NodeSetup, Nodes, program};
 
 pub(super) const SECONDS: &str = "s until normal";
 pub(super) const GIVEN_UP: &str = "connections given up at healthy nodes";
-pub(super) const CLOSED: &str = "connections closed by healthy nodes";
+const CLOSED: &str = "connections closed by healthy nodes";
 pub(super) const WILLS: &str = "false wills";
 pub(super) const ALARMS: &str = "devices with a false alarm";
 const REFUSED: &str = "logins refused by healthy nodes";
