@@ -53,6 +53,7 @@ use node::Machine;
 use observe::Observer;
 use operator::Operator;
 use plan::Plan;
+use samples::GivenUp;
 use sockets::Fleet;
 use verdict::{Evidence, Verdict};
 
@@ -86,9 +87,10 @@ const SOCKET_SEGMENTS: usize = 4_096;
 /// Runs a plan on this thread and returns the verdict.
 pub fn run(plan: Plan) -> Verdict {
     panics::watch();
+    let given_up = GivenUp::default();
     let mut run = Run::new(plan);
-    run.carry_out();
-    run.judge()
+    metrics::with_local_recorder(&given_up, || run.carry_out());
+    run.judge(&given_up)
 }
 
 struct Run {
@@ -300,7 +302,7 @@ impl Run {
         })
     }
 
-    fn judge(mut self) -> Verdict {
+    fn judge(mut self, given_up: &GivenUp) -> Verdict {
         self.observer.check_files(&self.machines);
         let simulated_ms = self.now_ms();
         if let Some(clients) = &self.broker {
@@ -313,6 +315,7 @@ impl Run {
             observer: &self.observer,
             machines: &self.machines,
             devices: &self.devices,
+            given_up,
         };
         verdict::judge(evidence, simulated_ms)
     }

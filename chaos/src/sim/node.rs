@@ -41,7 +41,6 @@ use super::{actions, assets, broker};
 use crate::promises::Violation;
 use crate::rollouts;
 
-pub(super) const SEAL_AFTER_MS: u64 = 500;
 const POLL: Duration = Duration::from_millis(50);
 /// Much longer than a snapshot of a few hundred records takes, so a request that waits longer is lost.
 const DEADLINE: Duration = Duration::from_secs(4);
@@ -157,12 +156,8 @@ impl Machine {
         config.log_retention.outage_bytes = 200 * self.plan.log_entries_kept;
         config.retention = Retention { age_ms_max: None, bytes_max: None };
         // Small segments, so that a run of some seconds has many. Their "day" ends after 16 seconds, and then they are merged.
-        config.sealing = Sealing {
-            after_ms: SEAL_AFTER_MS,
-            span_ms: 2_000,
-            messages_max: 300,
-            ..Sealing::default()
-        };
+        config.sealing =
+            Sealing { after_ms: 500, span_ms: 2_000, messages_max: 300, ..Sealing::default() };
         config.limits.retention_interval = Duration::from_millis(500);
         config.limits.deadline = DEADLINE;
         config.commands.limits.depth_max = MAILBOX_DEPTH;

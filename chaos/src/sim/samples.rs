@@ -3,6 +3,8 @@
 //! A crash within a sealing, a snapshot, a merge or the erasure of another device must not change the rollups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_cluster::storage::buckets::Chart;
 use drover_cluster::storage::readings::Subject;
@@ -14,13 +16,39 @@ use drover_core::message::StoredMessage;
 use drover_core::query::Segment;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Bucket, Buckets, Grid};
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 use super::batches::{NAME, samples};
 use super::clock::EPOCH_MS;
-use super::node::SEAL_AFTER_MS;
 use super::sockets::speaks_mqtt;
 use super::verdict::{Evidence, copy_of};
 use crate::promises::Violation;
+
+/// Counts the searches for repeats that have given up at any node, for example because a file was damaged.
+#[derive(Debug, Clone, Default)]
+pub(super) struct GivenUp(Arc<AtomicU64>);
+
+impl Recorder for GivenUp {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        if key.name() == "drover_actors_repeat_searches_given_up_total" {
+            Counter::from_arc(Arc::clone(&self.0))
+        } else {
+            Counter::noop()
+        }
+    }
+
+    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::noop()
+    }
+
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
 
 /// Compares the charts of every replica with the stored messages, which P1 compares with the acknowledged ones.
 pub(super) fn check(
@@ -29,6 +57,7 @@ pub(super) fn check(
 ) -> Vec<Violation> {
     let shards = evidence.plan.shard_count();
     let mut violations = Vec::new();
+    let has_given_up = evidence.given_up.0.load(Ordering::Relaxed) > 0;
     for device in evidence.devices.iter().filter(|device| speaks_mqtt(device.as_str())) {
         let shard = ShardId::of(device, shards);
         let stream = streams.get(&shard.number()).into_iter().flatten();
@@ -38,12 +67,10 @@ pub(super) fn check(
             let (is_first, counted) = (sequences.insert(copy.sequence), message::samples(stored));
             for (time, value) in samples(copy.sequence) {
                 // A further copy must not count, unless it follows another value of its time. Then it may be a value that has returned.
-                // A sealed first copy may be in a file that the leader lacks, or beyond the segments that a search opens.
-                let may_count = last.get(&time).is_none_or(|(former, at): &(i64, LogTime)| {
-                    *former != value || stored.at.get().abs_diff(at.get()) >= SEAL_AFTER_MS
-                });
+                // It may also count in a run in which the hub has reported that a search gave up.
+                let may_count = has_given_up || last.get(&time) != Some(&value);
                 if is_first || may_count && counted.iter().any(|it| it.time == time) {
-                    last.insert(time, (value, stored.at));
+                    last.insert(time, value);
                     sent.push((time, value));
                 }
             }

@@ -68,13 +68,14 @@ pub(super) struct Evidence<'a> {
     pub(super) observer: &'a Observer,
     pub(super) machines: &'a [Machine],
     pub(super) devices: &'a [DeviceId],
+    pub(super) given_up: &'a samples::GivenUp,
 }
 
 pub(super) fn judge(mut evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
     let mut problems = std::mem::take(&mut evidence.history.violations);
     let streams = streams(&evidence, &mut problems);
     let charts = samples::check(&mut evidence, &streams);
-    let Evidence { plan, history, observer, machines, devices } = evidence;
+    let Evidence { plan, history, observer, machines, devices, .. } = evidence;
     let histories = device_histories(plan, history, devices);
     let telemetry = p1_telemetry::check(&histories, &copies(plan, history, &streams));
     history.counts.operations.messages_stored = telemetry.stored;
