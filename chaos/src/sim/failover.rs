@@ -6,7 +6,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -21,11 +20,8 @@ use drover_cluster::core::event::Event;
 use drover_cluster::core::ids::{NodeId, Offset, ShardCount};
 use drover_cluster::core::json::parse_object;
 use drover_cluster::core::message::{Source, Sources, StoredMessage};
-use drover_cluster::critical_tasks::CriticalTasks;
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::hub::streams::ReadLimits;
-use drover_cluster::peers::{Peers, PeersConfig};
-use drover_cluster::storage::identify;
 use drover_cluster::storage::simulated::{Behaviour, SimulatedDisk};
 use drover_cluster::wire::message::Content;
 use drover_cluster::wire::record;
@@ -37,9 +33,8 @@ use tokio::time::{sleep, timeout};
 use turmoil::Sim;
 use turmoil::net::TcpStream;
 
-use super::clock::WallClock;
-use super::network::{Directory, SimulatedNetwork, address, host, mqtt_address, serve_devices};
-use super::node::{member, spec};
+use super::network::{Directory, address, host, mqtt_address, serve_devices};
+use super::node::{member, spec, start_node};
 use super::panics;
 use super::plan::{REPLICATION_FACTOR, stream};
 use super::sockets::{DEVICE_KEY, HOST, HUB, TOKEN_EXPIRES_S};
@@ -210,23 +205,13 @@ impl Site {
     }
 
     async fn run_node(self: Rc<Self>, number: u32) -> turmoil::Result {
-        let seed = self.seed << 16 | self.boots.replace(self.boots.get() + 1);
-        let (node, storage) = (NodeId::new(number, 0), Arc::new(self.disk(number).open()));
-        let (peers, incoming) = Peers::start(PeersConfig {
-            node,
-            store: identify(&*storage, seed + 1).await?,
-            members: (1..=NODES).map(|it| (NodeId::new(it, 0), address(it))).collect(),
-            cluster_id: None,
-            network: Arc::new(SimulatedNetwork { directory: Directory::new(NODES) }),
-            snapshot_rate: None,
-            seed: Some(seed),
-            tasks: CriticalTasks::default(),
-        });
-        let mut config = Config::new(node);
-        config.seed = Some(seed);
-        config.clock = Arc::new(WallClock { seed, node: number, ahead_ms: 0, is_wrong: false });
+        self.boots.set(self.boots.get() + 1);
+        let seed = self.seed << 16 | self.boots.get();
+        let mut config = Config::new(NodeId::new(number, 0));
         config.limits.reconnect_grace = GRACE;
-        let cluster = Cluster::start(config, storage, peers, incoming).await?;
+        let members = (1..=NODES).map(|it| (NodeId::new(it, 0), address(it))).collect();
+        let (disk, directory) = (self.disk(number), Directory::new(NODES));
+        let cluster = Box::pin(start_node(config, number, seed, disk, members, directory)).await?;
         let mqtt = mqtt::Config { host_names: vec![HUB.to_owned()], ..mqtt::Config::default() };
         tokio::spawn(serve_devices(mqtt::Server::new(cluster.clone(), mqtt)));
         if number == 1 {

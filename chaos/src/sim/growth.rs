@@ -6,7 +6,6 @@
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -19,20 +18,16 @@ use drover_cluster::core::level;
 use drover_cluster::core::membership::Joining;
 use drover_cluster::core::message::Sources;
 use drover_cluster::core::operations::Telemetry;
-use drover_cluster::critical_tasks::CriticalTasks;
 use drover_cluster::hub::initial::Initialization;
 use drover_cluster::hub::streams::ReadLimits;
-use drover_cluster::peers::{Peers, PeersConfig};
-use drover_cluster::storage::identify;
 use drover_cluster::storage::simulated::{Behaviour, SimulatedDisk};
 use drover_cluster::wire::message::Content;
 use futures::future::{try_join, try_join_all};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::clock::WallClock;
-use super::network::{Directory, SimulatedNetwork, address, host};
-use super::node::{member, spec};
+use super::network::{Directory, address, host};
+use super::node::{member, spec, start_node};
 use super::panics;
 use super::plan::REPLICATION_FACTOR;
 
@@ -115,21 +110,9 @@ impl Site {
         };
         let seed = self.seed << 16 | u64::from(number);
         let behaviour = Behaviour { sync_us_max: 2_000, failing_syncs_per_mille: 0 };
-        let storage = Arc::new(SimulatedDisk::new(seed, behaviour).open());
-        let (peers, incoming) = Peers::start(PeersConfig {
-            node,
-            store: identify(&*storage, seed).await?,
-            members: (number == 1).then(|| (node, address(1))).into_iter().collect(),
-            cluster_id: None,
-            network: Arc::new(SimulatedNetwork { directory: self.directory.clone() }),
-            snapshot_rate: None,
-            seed: Some(seed),
-            tasks: CriticalTasks::default(),
-        });
-        let mut config = Config::new(node);
-        config.seed = Some(seed);
-        config.clock = Arc::new(WallClock { seed, node: number, ahead_ms: 0, is_wrong: false });
-        Ok(Cluster::start(config, storage, peers, incoming).await?)
+        let (disk, directory) = (SimulatedDisk::new(seed, behaviour), self.directory.clone());
+        let members = (number == 1).then(|| (node, address(1))).into_iter().collect();
+        Box::pin(start_node(Config::new(node), number, seed, &disk, members, directory)).await
     }
 
     /// Everything that happens at the first node.

@@ -309,6 +309,31 @@ impl Machine {
     }
 }
 
+/// Starts the node of a machine with a right clock, for the simulations that have no [`Plan`].
+pub(super) async fn start_node(
+    mut config: Config,
+    machine: u32,
+    seed: u64,
+    disk: &SimulatedDisk,
+    members: BTreeMap<NodeId, String>,
+    directory: Directory,
+) -> anyhow::Result<Cluster> {
+    let storage = Arc::new(disk.open());
+    let (peers, incoming) = Peers::start(PeersConfig {
+        node: config.node,
+        store: identify(&*storage, seed).await?,
+        members,
+        cluster_id: None,
+        network: Arc::new(SimulatedNetwork { directory }),
+        snapshot_rate: None,
+        seed: Some(seed),
+        tasks: CriticalTasks::default(),
+    });
+    config.seed = Some(seed);
+    config.clock = Arc::new(WallClock { seed, node: machine, ahead_ms: 0, is_wrong: false });
+    Ok(Cluster::start(config, storage, peers, incoming).await?)
+}
+
 /// The description of a machine for the cluster.
 pub(super) fn member(number: u32) -> Member {
     let (admin_address, zone) = (String::new(), String::new());
