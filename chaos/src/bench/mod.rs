@@ -263,7 +263,7 @@ pub struct Options {
     /// Write the results into the manual and the README even if rows are missing.
     #[arg(long, conflicts_with = "quick")]
     publish: bool,
-    /// Leave mosquitto, NATS and etcd out.
+    /// Leave mosquitto, NATS and etcd out, and in the row `analysis` also DuckDB and PostgreSQL.
     #[arg(long)]
     alone: bool,
     /// Let only these systems take turns in the rows from `day` to `reported`.

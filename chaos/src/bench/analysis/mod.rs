@@ -119,6 +119,10 @@ async fn measure(sitting: &mut Sitting, row: Row, devices: usize) -> anyhow::Res
     }
     if row == Row::Analysis {
         scoped(sitting, &history).await?;
+        if sitting.options.alone {
+            latency(sitting, &history.fleet, devices, &backend).await?;
+            return history.nodes.check_alive();
+        }
         let archive = tempfile::tempdir()?;
         history.export(archive.path()).await?;
         latency(sitting, &history.fleet, devices, &backend).await?;
