@@ -124,6 +124,8 @@ async fn run(
     let mut site = Site::open(nodes, &input::ten_rules(), case == Case::Reconnect50).await?;
     site.grow_to(devices).await?;
     site.alarm_on_silence().await?;
+    // A new rule makes each shard replay its messages, and save the state of all its devices.
+    site.watch("the rules start again").await?;
     let (cores, mut incidents) = (half * 50.0 / percent, Incidents::default());
     incidents.look(&site.nodes).await;
     quotas.set(cores)?;
