@@ -43,6 +43,8 @@ pub struct Config {
     pub audit: audit::Limits,
     /// When old messages become segments.
     pub sealing: Sealing,
+    /// The threads that serve devices. They also compare samples with the store. `None`: the cluster's own threads do that.
+    pub device_threads: Option<Handle>,
     /// Threads with the priority of devices, for leader tasks and announcements. `None`: they run on the cluster's own.
     pub task_threads: Option<Handle>,
     /// Threads of low priority, for work that can wait. `None`: it runs on the cluster's own.
@@ -79,6 +81,7 @@ impl Config {
             source_limits: Vec::new(),
             audit: audit::Limits::default(),
             sealing: Sealing::default(),
+            device_threads: None,
             task_threads: None,
             background: None,
             commands: CommandSettings::default(),

@@ -32,13 +32,22 @@ impl Cluster {
     /// Waits for the turn of a login, for one deadline at most.
     ///
     /// Without that limit the queue would grow until its oldest client is about to give up, and only such clients would be served.
-    pub(super) fn login_turn<'a>(
+    ///
+    /// A device subscribes and resends after its login. So the login keeps its turn while it passes through those two queues too.
+    /// Devices then log in only as quickly as the group can serve them (backpressure).
+    pub(crate) fn login_turn<'a>(
         &'a self,
         shard: ShardId,
         device: &'a DeviceId,
     ) -> BoxFuture<'a, Result<Turn, Error>> {
         Box::pin(async move {
-            let turn = self.wait_for_turn(shard, Lane::Login, device);
+            let turn = async {
+                let turn = self.wait_for_turn(shard, Lane::Login, device).await?;
+                for lane in [Lane::Control, Lane::Batch] {
+                    self.wait_for_turn(shard, lane, device).await?;
+                }
+                Ok(turn)
+            };
             timeout(self.shared.config.limits.deadline, turn).await.unwrap_or_else(|_| {
                 metrics::refused("busy");
                 Err(Error::Busy {

@@ -20,17 +20,19 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::Error;
 use crate::wire::delivery::Lag;
 
-/// Initial size of a window, and its bounds: enough for some batches, and few enough that even a slow machine answers them all
-/// well within a deadline. Other work can make all answers slow, and a tiny window would then starve this node's devices.
-const START: usize = 256;
-const MIN: usize = 64;
+/// Initial size of a window, and its bounds. A crowd arrives before any answer can shrink a window, so a new leader on a slow machine
+/// must be able to answer all initial windows at once. Other work can make all answers slow, so a tiny window would starve devices.
+const START: usize = 32;
+const MIN: usize = 16;
 const MAX: usize = 4096;
+/// Lanes share a slow group in the ratio of their windows. Single messages are the cheapest requests, and their devices would
+/// reconnect if they waited behind a crowd that does so.
+const MESSAGES_MIN: usize = 256;
 /// While answers come within this time and requests wait, each answer makes the window larger by one. That doubles it within one
 /// response time, until the response time has doubled, too.
 const QUICK: Duration = Duration::from_millis(250);
-/// While answers take longer than this, every fourth one makes the window smaller by one.
+/// Each answer that takes longer than this makes the window smaller by one.
 const SLOW: Duration = Duration::from_millis(500);
-const SHRINK_EACH: u64 = 4;
 /// A node sheds new connections while single messages wait longer than this for their turn (decision 116).
 const MESSAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The same for other requests that a client waits for. A shed device backs off, so a crowd logs in sooner if its logins may queue.
@@ -143,7 +145,9 @@ impl FlowControl {
         let mut by_group = self.by_group.lock();
         let lanes = by_group.entry(group).or_insert_with(|| {
             let answered = Arc::new(Mutex::new(Instant::now()));
-            [(); 5].map(|()| Arc::new(Window::new(Arc::clone(&answered))))
+            let mut mins = [MIN; 5];
+            mins[Lane::Message as usize] = MESSAGES_MIN;
+            mins.map(|min| Arc::new(Window::new(min, Arc::clone(&answered))))
         });
         Arc::clone(&lanes[lane as usize])
     }
@@ -165,8 +169,7 @@ impl Turn {
             *window.answered.lock() = Instant::now();
         }
         if took > SLOW {
-            let is_due = window.slow.fetch_add(1, Ordering::Relaxed).is_multiple_of(SHRINK_EACH);
-            if is_due && window.resize(|size| (size > MIN).then(|| size - 1)) {
+            if window.resize(|size| (size > window.min).then(|| size - 1)) {
                 permit.forget();
             }
         } else if took < QUICK
@@ -183,23 +186,18 @@ impl Turn {
 pub(crate) struct Window {
     permits: Arc<Semaphore>,
     size: AtomicUsize,
+    min: usize,
     /// When the group last answered a request of any lane. A refusal for lack of room or of a leader does not count.
     answered: Arc<Mutex<Instant>>,
-    slow: AtomicU64,
     /// How long the latest request has waited for its turn.
     waited_ms: AtomicU64,
 }
 
 impl Window {
-    fn new(answered: Arc<Mutex<Instant>>) -> Self {
-        let (permits, size) = (Arc::new(Semaphore::new(START)), AtomicUsize::new(START));
-        Self {
-            permits,
-            size,
-            answered,
-            slow: AtomicU64::default(),
-            waited_ms: AtomicU64::default(),
-        }
+    fn new(min: usize, answered: Arc<Mutex<Instant>>) -> Self {
+        let start = START.max(min);
+        let (permits, size) = (Arc::new(Semaphore::new(start)), AtomicUsize::new(start));
+        Self { permits, size, min, answered, waited_ms: AtomicU64::default() }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -350,7 +348,18 @@ mod tests {
         let control = FlowControl::default();
         let lanes = [Lane::Batch, Lane::End, Lane::Control, Lane::Login, Lane::Message];
         let turns = lanes.map(|lane| fill(&control.window(GroupId::Meta, lane)));
-        assert!(turns.iter().all(|turns| turns.len() == START));
+        assert_eq!(turns.map(|turns| turns.len()), [START, START, START, START, MESSAGES_MIN]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn single_messages_keep_the_largest_share_of_a_slow_group() {
+        let (control, mut sizes) = (FlowControl::default(), Vec::new());
+        for lane in [Lane::Message, Lane::Login, Lane::Control, Lane::Batch] {
+            let window = control.window(GroupId::Meta, lane);
+            flood(&window, 1, |_| 2 * SLOW).await;
+            sizes.push(fill(&window).len());
+        }
+        assert!(sizes[0] > sizes[1..].iter().sum(), "{sizes:?}");
     }
 
     #[tokio::test(start_paused = true)]

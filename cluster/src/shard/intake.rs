@@ -44,7 +44,7 @@ pub(crate) struct Intake {
     storage: Arc<dyn Storage>,
     clock: Arc<ClusterClock>,
     cache: Mutex<Cache>,
-    /// Comparisons must not delay Raft.
+    /// Comparisons must neither delay Raft, nor wait behind the replay of a new leader's rules.
     runtime: Handle,
     long_parses: Semaphore,
     long_searches: Semaphore,

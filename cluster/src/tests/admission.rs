@@ -2,7 +2,7 @@
 
 use drover_core::definitions::Kind;
 use drover_core::documents::{members, text};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::time::Instant;
 
 use super::history::paused_clock;
@@ -11,6 +11,7 @@ use crate::admission::Load as _;
 use crate::sessions::flow_control::{Lane, Turn, Window};
 use crate::storage::rules::alarms;
 use crate::storage::state;
+use crate::wire::message::Content;
 
 fn window(cluster: &Cluster, device: &DeviceId, lane: Lane) -> Arc<Window> {
     cluster.shared.flow_control.window(cluster.shared.groups.group_of(shard(cluster, device)), lane)
@@ -38,14 +39,30 @@ async fn congest(window: &Arc<Window>, wait: Duration) -> Vec<Turn> {
     turns
 }
 
+/// No thread runs its tasks. It is leaked, because the drop of a runtime would panic here.
+fn stopped_runtime() -> Handle {
+    Box::leak(Box::new(Builder::new_current_thread().build().expect("built"))).handle().clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resend_does_not_wait_for_the_leader_tasks() {
+    let nodes = start_in_memory_with(1, |config| config.task_threads = Some(stopped_runtime()));
+    let (Node { cluster, .. }, pump) = (nodes.await.remove(0), id("pump-7"));
+    create(&cluster, &pump).await;
+    let (session, _queue) = open(&cluster, &pump).await;
+    let sample = format!(r#"{{"ts":{},"n":1}}"#, cluster.now().get());
+    for _ in 0..2 {
+        let sample = Content { body: sample.clone().into(), ..Content::default() }.encode();
+        session.append(vec![sample]).await.expect("stored");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn heartbeats_continue_while_the_other_leader_tasks_get_no_time() {
     for is_starved in [false, true] {
-        // No thread runs its tasks. The drop of a runtime would panic here.
-        let stopped = Box::leak(Box::new(Builder::new_current_thread().build().expect("built")));
         let nodes = start_in_memory_with(1, |config| {
             config.clock = paused_clock();
-            config.task_threads = is_starved.then(|| stopped.handle().clone());
+            config.task_threads = is_starved.then(stopped_runtime);
         });
         let (Node { cluster, .. }, pump) = (nodes.await.remove(0), id("pump-7"));
         create(&cluster, &pump).await;
@@ -120,6 +137,20 @@ async fn a_login_waits_one_deadline_at_most_and_delays_no_open_connection() {
     };
     assert!(matches!(refused, Err(Error::Busy { .. })), "{refused:?}");
     assert_eq!(began.elapsed().as_secs(), cluster.shared.config.limits.deadline.as_secs());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_waits_for_the_subscriptions_and_resends_of_earlier_logins() {
+    let (Node { cluster, .. }, pump) = (start_in_memory(1).await.remove(0), id("pump-7"));
+    create(&cluster, &pump).await;
+    let shard = shard(&cluster, &pump);
+    for lane in [Lane::Control, Lane::Batch] {
+        let mut turns = fill(&window(&cluster, &pump, lane)).await;
+        let mut login = cluster.login_turn(shard, &pump);
+        assert!(timeout(Duration::from_secs(3), &mut login).await.is_err(), "{lane:?}");
+        turns.pop();
+        assert!(login.await.is_ok(), "{lane:?}: a full lane does not keep logins out");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -196,9 +196,13 @@ async fn start_cluster(
     let store = store.map_err(|error| Error::Storage(error.to_string()))?;
     let (peers, incoming) = start_peers(config, store, network, tasks.clone());
     let background = Some(threads::start(Purpose::Background)?);
-    let task_threads = Some(threads::start(Purpose::Tasks)?);
-    let settings =
-        cluster_config::Config { task_threads, background, artifacts, ..cluster_config(config) };
+    let settings = cluster_config::Config {
+        device_threads: Some(devices.clone()),
+        task_threads: Some(threads::start(Purpose::Tasks)?),
+        background,
+        artifacts,
+        ..cluster_config(config)
+    };
     let cluster = Cluster::start(settings, storage, peers, incoming).await;
     Ok((cluster.map_err(not_started)?, Arc::new(certificates)))
 }
