@@ -112,8 +112,15 @@ impl Stalls {
     /// Takes each node's sync time and timer delay in milliseconds. Answers the nodes that should lead nothing.
     ///
     /// If several nodes have had late timers, the load is the cause. It would follow the leadership, so their CPUs do not count.
-    fn look(&mut self, syncs: Vec<(u64, NodeId)>, delays: Vec<(u64, NodeId)>) -> BTreeSet<NodeId> {
+    /// A sync waits for the CPU before and after the disk, so two delays of its time do not count either.
+    fn look(&mut self, waits: &[(NodeId, u64, u64)]) -> BTreeSet<NodeId> {
         let now = Instant::now();
+        let (syncs, delays): (Vec<_>, Vec<_>) = waits
+            .iter()
+            .map(|&(node, sync, delay)| {
+                ((sync.saturating_sub(delay.saturating_mul(2)), node), (delay, node))
+            })
+            .unzip();
         let late = delays.iter().filter(|(delay_ms, _)| *delay_ms >= DELAY_MS_MIN);
         self.late.extend(late.map(|(_, node)| (*node, now)));
         self.late.retain(|_, seen| now.duration_since(*seen) < LATE_REMEMBERED);
@@ -152,10 +159,10 @@ pub(crate) async fn run(cluster: Cluster) {
 
 async fn look(cluster: &Cluster, group: &Group, planner: &mut Planner) -> Result<(), Error> {
     let status = cluster.status().await?;
-    let reachable = || status.nodes.iter().filter(|node| node.reachable);
-    let syncs = reachable().map(|node| (node.summary.sync_ms, node.node)).collect();
-    let delays = reachable().map(|node| (node.summary.delay_ms, node.node)).collect();
-    let loads = loads(&status, &planner.stalls.look(syncs, delays) | &full_disks(cluster, &status));
+    let reachable = status.nodes.iter().filter(|node| node.reachable);
+    let waits: Vec<_> =
+        reachable.map(|it| (it.node, it.summary.sync_ms, it.summary.delay_ms)).collect();
+    let loads = loads(&status, &planner.stalls.look(&waits) | &full_disks(cluster, &status));
     let Some(meta) = cluster.meta() else { return Ok(()) };
     let settled = planner.settled(&status, cluster.shared.groups.balance_after());
     let mut placement = planner.place(&meta, &loads, &settled);
@@ -182,9 +189,14 @@ fn lasting(busy: &mut BTreeMap<ShardId, u32>, loads: &Loads, limit: u64) -> BTre
 }
 
 /// Nodes that wait much longer than the others, and at least so many milliseconds.
+///
+/// Of two nodes, neither stalls. Each write needs both, and after a failover one of them does the work of the third.
 fn stalling(mut waits: Vec<(u64, NodeId)>, ms_min: u64) -> Vec<(u64, NodeId)> {
+    if waits.len() < 3 {
+        return Vec::new();
+    }
     waits.sort_unstable();
-    let middle = waits.get(waits.len().saturating_sub(1) / 2).map_or(0, |(wait, _)| *wait);
+    let (middle, _) = waits[(waits.len() - 1) / 2];
     let limit = middle.saturating_mul(STALL_TIMES).max(ms_min);
     waits.retain(|(wait, _)| *wait >= limit);
     waits
@@ -245,14 +257,23 @@ mod tests {
     async fn late_timers_that_follow_the_leadership_are_no_stall() {
         let mut stalls = Stalls::default();
         let mut look = |delays: [u64; 3]| -> Vec<u32> {
-            let delays = delays.into_iter().zip((1..).map(|number| NodeId::new(number, 0)));
-            stalls.look(Vec::new(), delays.collect()).iter().map(|node| node.number()).collect()
+            let waits = (1..).zip(delays).map(|(number, delay)| (NodeId::new(number, 0), 0, delay));
+            stalls.look(&waits.collect::<Vec<_>>()).iter().map(|node| node.number()).collect()
         };
         assert_eq!(look([90, 3, 3]), [1]);
         tokio::time::advance(STALL_REMEMBERED).await;
         assert_eq!(look([3, 90, 3]), [0; 0], "the successor");
         tokio::time::advance(LATE_REMEMBERED).await;
         assert_eq!(look([3, 3, 90]), [3]);
+    }
+
+    #[tokio::test]
+    async fn a_sync_that_waits_for_the_cpu_is_no_stall_of_the_disk() {
+        let [one, two, three] = [1, 2, 3].map(|number| NodeId::new(number, 0));
+        for (delay_ms, stalled) in [(35, 0), (2, 1)] {
+            let waits = [(one, 4, 6), (two, 110, delay_ms), (three, 1, 0)];
+            assert_eq!(Stalls::default().look(&waits).len(), stalled, "{delay_ms}");
+        }
     }
 
     #[test]
@@ -276,7 +297,7 @@ mod tests {
         assert_eq!(stalls(&[2, 3, 150]), [3]);
         assert_eq!(stalls(&[2, 3, 90]), [0; 0], "slow, and bearable");
         assert_eq!(stalls(&[120, 150, 400]), [0; 0], "all are slow");
-        assert_eq!(stalls(&[500, 1]), [1]);
+        assert_eq!(stalls(&[500, 1]), [0; 0], "it may have taken over from the third");
         assert_eq!(stalls(&[5_000]), [0; 0], "there is nobody else");
     }
 }
