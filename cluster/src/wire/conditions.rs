@@ -2,7 +2,7 @@
 
 use drover_core::document::Value;
 use drover_core::message::StoredMessage;
-use drover_core::query::fleet::{Attribute, Row};
+use drover_core::query::fleet::{AnyCase, Attribute, Row};
 use drover_core::query::routing::{Message, System};
 use drover_core::query::{Datum, Scope};
 use drover_core::rules::Item;
@@ -54,7 +54,9 @@ pub(crate) fn show<T>(
 ) -> Option<T> {
     let content = notifications::content(stored).ok()?;
     let body = (needs_body && content.json().is_some()).then(|| read_body(&content)).flatten();
-    Some(with_content(stored, &content, body, twin.as_ref().map(Row::scope), look))
+    let twin = twin.map(AnyCase);
+    let twin = twin.as_ref().map(|twin| twin as &dyn Scope<Attribute>);
+    Some(with_content(stored, &content, body, twin, look))
 }
 
 fn with_content<T>(

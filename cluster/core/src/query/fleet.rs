@@ -277,6 +277,22 @@ impl Scope<Attribute> for Row<'_> {
     }
 }
 
+/// A row as routes see it. As in Azure IoT Hub, a key of the twin also matches in another case of A to Z.
+#[derive(Debug, Clone, Copy)]
+pub struct AnyCase<'a>(pub Row<'a>);
+
+impl Scope<Attribute> for AnyCase<'_> {
+    fn get<'a>(&'a self, attribute: &'a Attribute) -> Datum<'a> {
+        let exact = self.0.get(attribute);
+        if matches!(exact, Datum::Undefined)
+            && let Some(other) = attribute.with_case_of(self.0.twin)
+        {
+            return self.0.get(&other).into_owned();
+        }
+        exact
+    }
+}
+
 impl<'a> Row<'a> {
     pub fn scope(&self) -> &dyn Scope<Attribute> {
         self
@@ -456,6 +472,19 @@ mod tests {
         let (device, twin) = pump();
         let row = Row { device: &device, twin: &twin };
         Expression::condition(condition).expect(condition).holds(&row).expect(condition)
+    }
+
+    #[test]
+    fn a_route_finds_a_key_in_another_case_and_prefers_the_exact_one() {
+        let (device, twin) = pump();
+        let row = AnyCase(Row { device: &device, twin: &twin });
+        for text in [
+            "tags.Site = 'north' AND properties.reported.FW = '1.2.3'",
+            "tags.hall.Row = 1 AND tags.hall.row = 2",
+            "NOT IS_DEFINED(tags.Sites)",
+        ] {
+            assert_eq!(Expression::condition(text).expect(text).holds(&row), Ok(true), "{text}");
+        }
     }
 
     #[test]
