@@ -7,8 +7,8 @@ use drover_core::alarm::Note;
 use drover_core::alarm::notices::{DETAILED_MAX, Notice};
 use drover_core::definitions::{Channel, Contact, Route};
 use drover_core::ids::LogTime;
-use minijinja::value::Serde;
-use minijinja::{AutoEscape, Environment, ErrorKind};
+use minijinja::value::{Kwargs, Serde};
+use minijinja::{AutoEscape, Environment, ErrorKind, filters};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
@@ -109,7 +109,21 @@ fn run(source: &str, escape: AutoEscape, variables: Variables<'_>) -> Result<Str
     engine.add_filter("slack", |text: &str| {
         text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
     });
+    engine.add_filter("tojson", to_json);
     engine.render_named_str("template", source, Serde(variables)).map_err(|error| explain(&error))
+}
+
+/// The engine charges fuel for an indentation only after it has written it, which can take gigabytes.
+fn to_json(
+    value: &minijinja::Value,
+    indent: Option<minijinja::Value>,
+    options: Kwargs,
+) -> Result<minijinja::Value, minijinja::Error> {
+    if indent.is_some() || options.has("indent") {
+        let problem = "tojson cannot indent: remove its argument";
+        return Err(minijinja::Error::new(ErrorKind::InvalidOperation, problem));
+    }
+    filters::tojson(value, indent, options)
 }
 
 fn preset(channel: Channel) -> &'static str {
@@ -223,6 +237,8 @@ mod tests {
             ("{% for a in [1] recursive %}{{ loop([1]) }}{% endfor %}", "template: "),
             (nested.as_str(), "template: "),
             (chained.as_str(), "template: "),
+            ("{{ [1] | tojson(indent=3500000000) }}", "cannot indent"),
+            ("{{ [1] | tojson(2) }}", "cannot indent"),
             ("{{ title", "syntax error"),
             (r#"{"text": "{{ title }}"}"#, r#"as in {"text": {{ title }}}."#),
         ] {
@@ -232,6 +248,13 @@ mod tests {
                 "{template:.80}: {refused:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_template_can_write_json_without_indentation() {
+        let it = webhook(&json!({ "type": "webhook", "template": "{{ [count, 'a'] | tojson }}" }));
+        let body = it.expect("legal").render(&Message::of(&notices(1), "https://hub"));
+        assert_eq!(body.as_deref(), Ok(r#"[1, "a"]"#));
     }
 
     #[test]
