@@ -6,7 +6,9 @@ use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use clap::Args;
-use drover_base::clock;
+use drover_base::{clock, csv};
+use drover_core::document::Value;
+use drover_core::json::parse_value;
 use drover_proto::admin::{
     Bucket, DeviceClock, GetNewestReadingsRequest, SummarizeReadingsRequest,
 };
@@ -52,6 +54,9 @@ pub(super) struct Arguments {
     /// Print a table, not a chart. This is the default if the output is not a terminal.
     #[arg(long)]
     table: bool,
+    /// Print comma-separated values (RFC 4180) with a header. Numbers are not rounded.
+    #[arg(long, conflicts_with_all = ["json", "table"])]
+    csv: bool,
 }
 
 pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Failure> {
@@ -71,6 +76,13 @@ async fn newest(
     let newest = client.call(GetNewestReadingsRequest { device_id, module_id }).await?;
     if out.form() == Form::Json {
         return newest.readings.iter().try_for_each(|reading| out.json(&json::of(reading)));
+    }
+    if arguments.csv {
+        out.line("name,value,time")?;
+        return newest.readings.into_iter().try_for_each(|it| {
+            let time = Value::Text(json::time_cell(it.time));
+            out.line(&csv::line(&[Value::Text(it.name), parsed(&it.value), time]))
+        });
     }
     let meanings = meaning::of(client, &arguments.id, &arguments.module).await;
     let columns = if meanings.is_empty() { 3 } else { 5 };
@@ -133,6 +145,10 @@ async fn series(
     if out.form() == Form::Json {
         return buckets.iter().try_for_each(|bucket| out.json(&json::of(bucket)));
     }
+    if arguments.csv {
+        out.line("time,count,mean,least,greatest,first,last")?;
+        return buckets.iter().try_for_each(|bucket| out.line(&csv_line(bucket)));
+    }
     let mut meanings = meaning::of(client, &arguments.id, &arguments.module).await;
     let meaning = meanings.remove(&name).unwrap_or_default();
     let label = if meaning.label.is_empty() { &name } else { &meaning.label };
@@ -158,6 +174,24 @@ async fn series(
         out.line(&format!("Increase{unit}: {}", meaning.number(meaning::increase(&buckets))))?;
     }
     summary.messages_kept_from.map_or(Ok(()), |kept| out.line(&retention_text(&kept, every)))
+}
+
+fn csv_line(bucket: &Bucket) -> String {
+    let number = |number: Option<f64>| parsed(&serde_json::Value::from(number).to_string());
+    csv::line(&[
+        Value::Text(json::time_cell(bucket.start)),
+        Value::Text(bucket.count.to_string()),
+        number(bucket.mean),
+        number(bucket.least),
+        number(bucket.greatest),
+        parsed(&bucket.first),
+        parsed(&bucket.last),
+    ])
+}
+
+/// The hub sends values as JSON, and an empty text for none.
+fn parsed(json: &str) -> Value {
+    parse_value(json.as_bytes()).unwrap_or(Value::Null)
 }
 
 fn retention_text(kept_from: &Timestamp, every: Duration) -> String {

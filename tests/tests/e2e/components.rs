@@ -37,6 +37,16 @@ async fn two_components_with_the_same_reading_are_two_series() -> Result<()> {
     let chart =
         run(&nodes, 0, "readings oven thermostat2.temperature --since 1h --every 1h").await?;
     assert_eq!(chart.iter().filter_map(|bucket| bucket["count"].as_u64()).sum::<u64>(), 8);
+    let latest = nodes.drover(0, &["readings", "oven", "--csv"]).await?;
+    assert!(latest.starts_with("name,value,time\n"), "{latest}");
+    assert!(latest.contains("\nthermostat1.temperature,90,2"), "{latest}");
+    let buckets =
+        nodes.drover(0, &["readings", "oven", "thermostat2.temperature", "--csv"]).await?;
+    assert!(buckets.starts_with("time,count,mean,least,greatest,first,last\n"), "{buckets}");
+    assert!(
+        buckets.contains("Z,0,,,,,\n") && buckets.contains(",10.0,10.0,10.0,10,10"),
+        "{buckets}"
+    );
     oven.send(r#"{"busy":false}"#).await?;
     let steps = async || alarms(&nodes, "oven").await.unwrap_or_default();
     let steps = until("both rules have decided", steps, |steps| steps.len() >= 3).await;
