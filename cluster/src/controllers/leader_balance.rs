@@ -112,20 +112,20 @@ impl Stalls {
     /// Takes each node's sync time and timer delay in milliseconds. Answers the nodes that should lead nothing.
     ///
     /// If several nodes have had late timers, the load is the cause. It would follow the leadership, so their CPUs do not count.
-    /// A sync waits for the CPU before and after the disk, so two delays of its time do not count either.
+    /// A sync waits for the CPU too, so it counts only if it takes much longer than the node's timers are late.
     fn look(&mut self, waits: &[(NodeId, u64, u64)]) -> BTreeSet<NodeId> {
         let now = Instant::now();
-        let (syncs, delays): (Vec<_>, Vec<_>) = waits
-            .iter()
-            .map(|&(node, sync, delay)| {
-                ((sync.saturating_sub(delay.saturating_mul(2)), node), (delay, node))
-            })
-            .unzip();
+        let (syncs, delays): (Vec<_>, Vec<_>) =
+            waits.iter().map(|&(node, sync, delay)| ((sync, node), (delay, node))).unzip();
+        let mut disks = stalling(syncs, SYNC_MS_MIN);
+        disks.retain(|(sync, node)| {
+            delays.iter().any(|(delay, its)| its == node && *sync / STALL_TIMES >= *delay)
+        });
         let late = delays.iter().filter(|(delay_ms, _)| *delay_ms >= DELAY_MS_MIN);
         self.late.extend(late.map(|(_, node)| (*node, now)));
         self.late.retain(|_, seen| now.duration_since(*seen) < LATE_REMEMBERED);
         let cpus = if self.late.len() == 1 { stalling(delays, DELAY_MS_MIN) } else { Vec::new() };
-        let disks = stalling(syncs, SYNC_MS_MIN).into_iter().map(|stall| ("disk", stall));
+        let disks = disks.into_iter().map(|stall| ("disk", stall));
         for (what, (wait_ms, node)) in disks.chain(cpus.into_iter().map(|stall| ("CPU", stall))) {
             if self.stalled.insert(node, now).is_none() {
                 warn!(%node, what, wait_ms, "a node stalls: other nodes lead its shards until it has recovered");
@@ -270,8 +270,8 @@ mod tests {
     #[tokio::test]
     async fn a_sync_that_waits_for_the_cpu_is_no_stall_of_the_disk() {
         let [one, two, three] = [1, 2, 3].map(|number| NodeId::new(number, 0));
-        for (delay_ms, stalled) in [(35, 0), (2, 1)] {
-            let waits = [(one, 4, 6), (two, 110, delay_ms), (three, 1, 0)];
+        for (delay_ms, stalled) in [(27, 0), (2, 1)] {
+            let waits = [(one, 4, 6), (two, 180, delay_ms), (three, 1, 0)];
             assert_eq!(Stalls::default().look(&waits).len(), stalled, "{delay_ms}");
         }
     }
