@@ -134,6 +134,7 @@ def versions():
     drover("versions", "restore", "route", "erp", str(first["version"]))
     same(now(), ("a = 1", NEW_SECRET))
     drover("definitions", "delete", "route", "erp")
+    drover("definitions", "delete", "deleted-route", drover("routes", "deleted")[0]["name"])
     same(drover("versions", "get", "route", "erp")[0]["missingSecrets"], ["password"])
     refused("no such secret is stored", "versions", "restore", "route", "erp")
     drover("versions", "restore", "route", "erp", "--secrets", {"password": "third"})

@@ -5,7 +5,7 @@ use drover_base::document_diff::unified;
 use drover_cluster::features::audit::ReadAudit;
 use drover_core::access::Permission;
 use drover_core::audit::{Category, Entry, Filter, Place, Version};
-use drover_core::definitions::{Kind, secrets};
+use drover_core::definitions::{DeletedRoute, Kind, secrets};
 use drover_core::document::{Object, Value};
 use drover_core::ids::{LogTime, ShardCount, ShardId};
 use drover_core::json;
@@ -81,6 +81,13 @@ impl Audit for Service {
         let (metadata, extensions, asked) = request.into_parts();
         let RestoreVersionRequest { name, version, if_match, secrets: mut given, .. } = asked;
         let mut document = self.version(kind, &name, version).await?.0.former.document;
+        // A put would create a new route, which skips the events since the deletion.
+        if kind == Kind::Route && self.is_deleted_route(&name) {
+            let problem = format!(
+                "the route {name} was deleted: undelete it first, so that it sends the events that it has missed: drover routes undelete {name}"
+            );
+            return Err(status::refused(Code::FailedPrecondition, "ROUTE_IS_DELETED", &problem));
+        }
         secrets::each(kind, &mut document, |path, _, value| {
             if let Some(secret) = given.remove(path) {
                 *value = Value::Text(secret);
@@ -97,6 +104,13 @@ impl Audit for Service {
 }
 
 impl Service {
+    /// Whether no route has this name, and one can be undeleted.
+    fn is_deleted_route(&self, name: &str) -> bool {
+        let deleted = self.cluster.all_definitions(Kind::DeletedRoute);
+        self.cluster.definition(Kind::Route, name).is_err()
+            && deleted.iter().any(|it| DeletedRoute::route_name(&it.name) == name)
+    }
+
     /// A version, and the one that followed it unless that is the present definition. The number 0 stands for the newest.
     async fn version(
         &self,

@@ -59,6 +59,8 @@ module.exports = {
     const restore = page.getByRole('button', { name: /^Restore version/ });
     assert.equal(await restore.getAttribute('title'), 'Enter the secrets first.');
     await page.getByLabel('Secret: password').fill('typed');
+    // Only a final deletion is undone by a version.
+    drover(given, 'definitions', 'delete', 'deleted-route', drover(given, 'routes', 'deleted')[0].name);
     await restore.click();
     await page.getByRole('status').filter({ hasText: 'was restored' }).waitFor();
     const [{ document }] = drover(given, 'definitions', 'get', 'route', 'erp');

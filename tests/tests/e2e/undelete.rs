@@ -81,6 +81,7 @@ async fn a_device_and_a_route_continue_where_they_were_deleted() -> Result<()> {
     until("the route to save its position", progress, is_saved).await;
 
     run(&nodes, "routes delete erp").await?;
+    assert_refused(&nodes, "versions restore route erp", "drover routes undelete erp").await;
     let mut pump = send(&nodes, &key, &[3]).await?;
     run(&nodes, "devices delete pump").await?;
     pump.until_closed().await?;
