@@ -127,6 +127,8 @@ impl Messages for Service {
         let is_full = page.len() >= read.limit as usize || bytes >= HISTORY_BYTES_MAX as u64;
         let goes_on = is_full || read.wait.is_some();
         let last = page.last().map(|message| message.offset).or(read.after).filter(|_| goes_on);
+        // The store finds a stamp from the future under the time at which the clock was corrected.
+        page.retain(|stored| stored.at < read.until);
         self.cluster.add_causes(&mut page).await;
         let messages = page.into_iter().map(message).collect::<Result<_, _>>()?;
         let next_page_token = last.as_ref().map(Offset::to_string).unwrap_or_default();

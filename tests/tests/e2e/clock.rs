@@ -7,6 +7,7 @@ use drover_proto::admin::CommandState;
 use drover_tests::clients::{Device, HOST, Login};
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::{needs, programs, until};
+use time::OffsetDateTime;
 use tokio::process::Command;
 
 const TEN_YEARS_S: i64 = 10 * 365 * 24 * 3_600;
@@ -80,6 +81,11 @@ async fn a_node_that_ran_a_month_ahead_has_the_right_time_as_soon_as_it_restarts
     // The token of the command line would have expired by the inherited time.
     nodes.drover(0, &["devices", "list"]).await?;
     assert_eq!(nodes.admin(0)?.messages_of("pump").await?.len(), 2);
+    // The node's clock may be a little ahead, so the period ends tomorrow.
+    let tomorrow = OffsetDateTime::now_utc() + time::Duration::DAY;
+    let until = format!("{}T23:59:59Z", tomorrow.date());
+    let history = nodes.drover(0, &["messages", "history", "pump", "--until", &until]).await?;
+    assert!(history.contains("before") && !history.contains("ahead"), "{history}");
     Ok(())
 }
 
