@@ -546,14 +546,14 @@ impl Cluster {
     }
 }
 
-/// The size limit of a change, in usual entries. The largest MQTT packet fills one, and is stored twice and with its decoded body.
+/// The size limit of a change, in usual entries. The largest MQTT packet fills two, and may be stored twice.
 fn entries_allowed(change: &Change) -> usize {
     match change {
         // The children get the same data once more.
         Change::Device(_, DeviceChange::Publish(publish)) if publish.children.is_some() => 8,
-        Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_)) => 4,
+        Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_))
         // It may end with the largest parcel.
-        Change::Stream(StreamChange::Relay(_)) => 5,
+        | Change::Stream(StreamChange::Relay(_)) => 5,
         // It may keep most of a page of history.
         Change::Stream(StreamChange::EraseItems(_))
         | Change::AuditedStream(StreamChange::EraseItems(_), _) => 6,

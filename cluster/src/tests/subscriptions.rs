@@ -170,7 +170,7 @@ async fn a_failed_checkpoint_that_arrives_late_does_not_overwrite_a_newer_one() 
         Box::pin(saver.save(vec![(CHECKPOINT.into(), Some(value))])).await
     };
     // Any error counts like a timeout.
-    let huge = Bytes::from(vec![0_u8; 4 * cluster.shared.config.limits.entry_bytes_max]);
+    let huge = Bytes::from(vec![0_u8; 5 * cluster.shared.config.limits.entry_bytes_max]);
     save(&session, huge).await.expect_err("it is too large");
     let newer = Bytes::from_static(b"newer");
     save(&session, newer.clone()).await.expect("saved");

@@ -22,8 +22,8 @@ use crate::template::Captures;
 /// The user property with LoRaWAN's port.
 pub const PORT: &str = "fPort";
 const ERROR_CHARACTERS_MAX: usize = 256;
-/// As for a packet of MQTT.
-const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+/// The largest payload that gives readings. So a payload with its readings is no larger than a packet of MQTT.
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
 
 /// What a publication means.
 #[derive(Debug, Clone, Default)]
@@ -82,9 +82,6 @@ impl Decoders {
     pub async fn interpret(&self, kind: &Type, context: Context<'_>, input: Input<'_>) -> Up {
         if let (Err(wrong), false) = (check_topic(input.topic), input.topic.is_empty()) {
             return failed(&wrong.to_string());
-        }
-        if input.payload.len() > PAYLOAD_BYTES_MAX {
-            return failed(&format!("the payload is larger than {PAYLOAD_BYTES_MAX} bytes"));
         }
         self.apply_rows(kind, context, input).await
     }

@@ -116,7 +116,7 @@ async fn refusals_have_their_codes(nodes: &Nodes, user: &Connect) -> Result<()> 
     }
     for (publish, code) in [
         (Publish::new("t/a", "").with(Property::Number(TOPIC_ALIAS, 17)), 0x94),
-        (Publish::new("t/a", vec![0; 1 << 20]), 0x95),
+        (Publish::new("t/a", vec![0; 2 << 20]), 0x95),
     ] {
         let mut client = Client::connect(nodes.mqtt(0), user).await?;
         // The hub answers the header, so the rest of a long packet is not needed.
@@ -226,7 +226,7 @@ async fn the_limits_of_a_subscriber_hold(nodes: &Nodes, user: &Connect) -> Resul
         client.subscribe("t/limits", 2).await?;
     }
     // The longest packet that the hub accepts.
-    let longest = "x".repeat((1 << 20) - 17);
+    let longest = "x".repeat((2 << 20) - 17);
     for (text, qos) in [(longest.as_str(), 2), ("one", 1), (&longest[..100], 1), ("two", 1)] {
         quick.send(Publish::new("t/limits", text).qos(qos)).await?;
     }

@@ -95,7 +95,7 @@ impl Session {
     /// post without a key. Success: every post is durable at its home.
     ///
     /// A patch that the twin refuses, or that changes nothing, is skipped. Any error means that nothing was changed, unless it
-    /// [is unknown](Error::is_unknown). Everything together may have 4 MiB.
+    /// [is unknown](Error::is_unknown). Everything together may have 5 MiB.
     pub async fn publish(
         &self,
         posts: Vec<Post>,

@@ -22,7 +22,7 @@ pub use self::reason::Reason;
 pub const CONNECT_BYTES_MAX: usize = 80 * 1024;
 
 /// The longest packet after CONNECT. The list of devices that Zigbee2MQTT publishes needs about 3 KB for each.
-pub const PACKET_BYTES_MAX: usize = 1024 * 1024;
+pub const PACKET_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The most filters in one packet. Home Assistant sends up to 500.
 const FILTERS_MAX: usize = 1000;

@@ -151,7 +151,7 @@ fn each_broken_rule_has_its_reason_code() {
         ("no length of the properties", 0x81, framed(0x30, &[&text("t")])),
         ("129 user properties", 0x97, publish(0x30, "t", &user.repeat(129))),
         ("long properties", 0x97, publish(0x30, "t", &long)),
-        ("a header that announces 1 MiB", 0x95, vec![0x30, 0x80, 0x80, 0x40]),
+        ("a header that announces 2 MiB", 0x95, vec![0x30, 0x80, 0x80, 0x80, 1]),
         ("a length that is not minimal", 0x81, vec![0xc0, 0x80, 0]),
         ("no filter", 0x81, framed(0x82, &[&[0, 1, 0]])),
         ("a bad filter", 0x81, subscribe(&[], "a/#/b", 0)),

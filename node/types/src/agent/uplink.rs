@@ -20,10 +20,7 @@ use crate::dialects::{Dialect, Outgoing, Part, Radio, values};
 use crate::formats::{Context, Decoders, Format};
 use crate::metrics::{CHILDREN_REFUSED, DECODE_ERRORS};
 use crate::rows::Target;
-use crate::up::{PORT, Reply, Up, shortened};
-
-/// The largest JSON that a dialect makes of one message for one device.
-const READINGS_BYTES_MAX: usize = 1024 * 1024;
+use crate::up::{PAYLOAD_BYTES_MAX, PORT, Reply, Up, shortened};
 
 /// What has become of a publication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -280,8 +277,11 @@ impl Uplink {
         self.is_split |= is_split;
         let render = |json| serde_json::to_vec(&json).expect("memory does not fail");
         let mut readings = readings.map(render).map(Bytes::from);
-        if readings.take_if(|json| json.len() > READINGS_BYTES_MAX).is_some() {
-            self.fail(&format!("the readings are larger than {READINGS_BYTES_MAX} bytes"));
+        let payload_bytes = self.publication.payload.len();
+        if readings.take_if(|json| json.len().max(payload_bytes) > PAYLOAD_BYTES_MAX).is_some() {
+            self.fail(&format!(
+                "the payload or its readings are larger than {PAYLOAD_BYTES_MAX} bytes"
+            ));
         }
         if let Some(Err(invalid)) = readings.as_deref().map(json::check_body) {
             readings = None;

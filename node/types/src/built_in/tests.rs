@@ -143,6 +143,10 @@ async fn the_messages_of_tasmota_have_their_meanings() {
         tele/d/STATE | {"Heap":26,"POWER12":"ON"} | {"Heap":26,"POWER12":true} | {"POWER12":true}
         tele/d/STATE | {"Heap":26} | =
         tele/d/SENSOR | {"Switch1":"ON","AM2301":{"Temperature":null}} | =
+        tele/d/4F2A/SENSOR | {"ZbReceived":{"0x4F2A":{"Device":"0x4F2A","Temperature":21.5}}} | =
+        tele/d/Bulb/SENSOR | {"Time":"2026-01-01T12:00:00","Bulb":{"Device":"0x5ADF","Dimmer":254}} | {"Bulb":{"Device":"0x5ADF","Dimmer":254}}
+        tele/d/4F2A/SENSOR | {"Device":"0x4F2A","Power":1} | {"4F2A":{"Device":"0x4F2A","Power":1}}
+        tele/d/Bulb/SENSOR | {"ZbReceived":{"Device":"0x5ADF"}} | {"Bulb":{"ZbReceived":{"Device":"0x5ADF"}}}
         tele/d/MARGINS | {"MARGINS":{"PowerHigh":"ON"}} | =
         tele/d/RESULT | {"RfReceived":{"Data":"E5D80E"}} | =
         tele/d/DEEPSLEEP | {"DeepSleep":{"Wakeup":1800000000}}

@@ -9,6 +9,7 @@ use super::format::Format;
 use super::output::{BYTES_MAX, check_result};
 use super::{cbor, protobuf, senml, text};
 use crate::javascript::{Call, Runner};
+use crate::up::PAYLOAD_BYTES_MAX;
 
 /// One for each node. It owns the process that runs JavaScript, which starts on first use.
 #[derive(Debug, Default)]
@@ -59,8 +60,13 @@ impl Decoders {
         Input { topic, payload, port }: Input<'_>,
         Context { device, now, variables }: Context<'_>,
     ) -> Result<Option<Bytes>, String> {
-        if payload.len() > BYTES_MAX && !matches!(format, Format::Json | Format::Text) {
-            return Err(format!("the payload is larger than {BYTES_MAX} bytes"));
+        let bytes_max = if matches!(format, Format::Json | Format::Text) {
+            PAYLOAD_BYTES_MAX
+        } else {
+            BYTES_MAX
+        };
+        if payload.len() > bytes_max {
+            return Err(format!("the payload is larger than {bytes_max} bytes"));
         }
         let json = match format {
             Format::Json => text::json(payload)?,

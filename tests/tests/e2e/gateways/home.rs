@@ -176,3 +176,24 @@ async fn an_offline_zigbee_sensor_stays_offline_when_its_bridge_restarts() -> Re
     assert_eq!(telemetry(&admin, "z~0x1").await?.len(), 1);
     Ok(())
 }
+
+#[needs("time")]
+#[tokio::test]
+async fn a_zigbee_list_of_over_a_mebibyte_names_children_after_a_reconnect() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let login = broker::create_device(&nodes, "z", "zigbee2mqtt").await?;
+    let exposed = json!({ "access": 1, "property": "temperature", "description": "x".repeat(200) });
+    let definition = json!({ "exposes": vec![exposed; 100] });
+    let device = |number: u32| {
+        let (address, name) = (format!("0x{number}"), format!("probe{number}"));
+        json!({ "ieee_address": address, "friendly_name": name, "definition": definition })
+    };
+    let list = json!((0..50).map(device).collect::<Vec<_>>()).to_string();
+    assert!(list.len() > 1_200_000);
+    let mut bridge = Client::connect(nodes.mqtt(0), &login).await?;
+    assert_eq!(bridge.send(Publish::new("z/bridge/devices", list).retained()).await?, 0);
+    let mut restarted = Client::connect(nodes.mqtt(0), &login).await?;
+    assert_eq!(restarted.send(Publish::new("z/probe49", r#"{"temperature":4}"#)).await?, 0);
+    assert_eq!(telemetry(&nodes.admin(0)?, "z~0x49").await?.len(), 1);
+    Ok(())
+}
