@@ -53,6 +53,12 @@ impl Cluster {
         Ok(deletions.pop().map(|deletion| deletion.twin.unpack()))
     }
 
+    /// Fails unless the identity exists or can be undeleted. One outside the scope is not found.
+    pub async fn check_known(&self, id: &DeviceId) -> Result<(), Error> {
+        let twin = Box::pin(self.last_twin(id)).await?;
+        twin.map(drop).ok_or_else(|| Refusal::not_found(id).into())
+    }
+
     /// Brings back a device with its modules, or a module. Without a generation, it is the last one that was deleted and is not
     /// superseded. A request that names the present generation succeeds, so that it can be repeated.
     pub async fn undelete_device(

@@ -79,7 +79,7 @@ pub(super) async fn call(
 }
 
 /// This is no error, because deleted devices, groups and MQTT users have logs too.
-async fn warn_if_absent(client: &Client, log: &ReadHistoryRequest) {
+pub(super) async fn warn_if_absent(client: &Client, log: &ReadHistoryRequest) {
     let (device_id, module_id) = (log.device_id.clone(), log.module_id.clone());
     let name = json::name(&device_id, &module_id);
     let twin = client.call(GetTwinRequest { device_id, module_id }).await;

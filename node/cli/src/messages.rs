@@ -15,6 +15,7 @@ use tonic::{Status, Streaming};
 use super::Failure;
 use super::client::Client;
 use super::credentials::Identity;
+use super::device_log::warn_if_absent;
 use super::follow::{Reopener, follow, wanted};
 use super::json;
 use super::output::{Form, Output, counted};
@@ -265,12 +266,16 @@ async fn history(arguments: History, client: &Client, out: &mut Output<'_>) -> R
     let mut left = arguments.limit.unwrap_or(u64::MAX);
     let Identity { id: device_id, module: module_id } = arguments.identity;
     let request = ReadHistoryRequest { device_id, module_id, from, until, ..Default::default() };
-    let mut pages = client.pages(request);
+    let (mut pages, mut is_empty) = (client.pages(request), true);
     while left > 0 {
         pages.request.page_size = u32::try_from(left).unwrap_or(u32::MAX).min(HISTORY_PAGE);
         let Some(page) = pages.next().await? else { break };
         page.messages.iter().try_for_each(|message| print(message, out))?;
         left = left.saturating_sub(page.messages.len() as u64);
+        is_empty &= page.messages.is_empty();
+    }
+    if is_empty {
+        warn_if_absent(client, &pages.request).await;
     }
     Ok(())
 }

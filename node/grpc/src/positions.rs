@@ -38,6 +38,9 @@ impl Positions for Service {
         let until = convert::required_time("until", request.until).map_err(status::of)?;
         let names = coordinates(request.coordinates.unwrap_or_default());
         let track = self.cluster.track(&device, &names, from..until).await.map_err(status::of)?;
+        if track.is_empty() {
+            self.cluster.check_known(&device).await.map_err(status::of)?;
+        }
         Ok(Response::new(GetTrackResponse {
             latitudes: track.iter().map(|(_, point)| point.latitude).collect(),
             longitudes: track.iter().map(|(_, point)| point.longitude).collect(),

@@ -31,6 +31,9 @@ impl Readings for Service {
         let GetNewestReadingsRequest { device_id, module_id } = request.into_inner();
         let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
         let readings = self.cluster.newest_readings(&device).await.map_err(status::of)?;
+        if readings.is_empty() {
+            self.cluster.check_known(&device).await.map_err(status::of)?;
+        }
         let with_clock = readings.iter().filter(|reading| reading.clock.is_some());
         let clock = with_clock
             .max_by_key(|reading| (reading.offset, reading.at))
@@ -52,6 +55,9 @@ impl Readings for Service {
         let after = place(&request.page_token).map_err(status::of)?;
         let found = self.cluster.readings(&device, &request.name, times, after, limit).await;
         let (readings, next) = found.map_err(status::of)?;
+        if readings.is_empty() && after.is_none() && next.is_none() {
+            self.cluster.check_known(&device).await.map_err(status::of)?;
+        }
         Ok(Response::new(ListReadingsResponse {
             readings: readings.into_iter().map(reading).collect(),
             next_page_token: next
@@ -71,6 +77,9 @@ impl Readings for Service {
         let grid = grid(request.every).map_err(status::of)?;
         let summary = self.cluster.buckets(&device, &request.name, times, grid).await;
         let Summary { buckets, kept_from } = summary.map_err(status::of)?;
+        if buckets.iter().all(|it| it.count == 0) {
+            self.cluster.check_known(&device).await.map_err(status::of)?;
+        }
         Ok(Response::new(SummarizeReadingsResponse {
             buckets: buckets.into_iter().map(bucket).collect(),
             messages_kept_from: kept_from.map(convert::timestamp),

@@ -24,12 +24,13 @@ use crate::revocation::run;
 const COMPRESSED_ENTRY: &[u8] = b"\xffzst";
 
 async fn assert_has_no_log(nodes: &Nodes, id: &str) -> Result<()> {
-    let mut log = Command::new(program()?);
-    let ended =
-        programs::output(log.args(["devices", "log", id]).args(nodes.cli_arguments(0)?)).await?;
-    let said = String::from_utf8(ended.stderr)?;
-    assert!(ended.status.success() && ended.stdout.is_empty(), "{said}");
-    assert!(said.contains("is not a registered device"), "{said}");
+    for words in [["devices", "log", id], ["messages", "history", id]] {
+        let mut log = Command::new(program()?);
+        let ended = programs::output(log.args(words).args(nodes.cli_arguments(0)?)).await?;
+        let said = String::from_utf8(ended.stderr)?;
+        assert!(ended.status.success() && ended.stdout.is_empty(), "{said}");
+        assert!(said.contains("is not a registered device"), "{said}");
+    }
     Ok(())
 }
 

@@ -136,3 +136,19 @@ async fn a_route_sends_what_its_condition_takes() -> Result<()> {
     assert_eq!(taken(), [31, 45]);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_misspelt_device_is_not_found_but_a_silent_or_deleted_one_is() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let key = nodes.admin(0)?.create_device("pump").await?;
+    assert!(lines(&nodes, 0, &["readings", "pump"]).await?.is_empty());
+    for words in [&["readings", "pmup"][..], &["readings", "pmup", "t"][..]] {
+        let refusal = nodes.drover(0, words).await.expect_err("it is misspelt").to_string();
+        assert!(refusal.contains("there is no device pmup"), "{refusal}");
+    }
+    Device::connect(nodes.mqtt(0), "pump", &key).await?.send(r#"{"t":20.5}"#).await?;
+    nodes.drover(0, &["devices", "delete", "pump"]).await?;
+    nodes.drover(0, &["readings", "pump"]).await?;
+    nodes.drover(0, &["readings", "pump", "absent"]).await?;
+    Ok(())
+}
