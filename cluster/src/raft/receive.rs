@@ -22,7 +22,7 @@ use super::types::{
     LogId, Snapshot, SnapshotMeta, StoredMembership, Vote, membership_from_record, vote_to_record,
 };
 use crate::peers::replicas::{Parts, Receiving, next};
-use crate::storage::{Chunk, Storage, Table, keys};
+use crate::storage::{self, Chunk, Storage, Table, Usage, keys};
 
 /// How long a replica may take to apply its log up to a split.
 const SPLIT_TIMEOUT: Duration = Duration::from_mins(5);
@@ -47,13 +47,14 @@ pub(super) async fn install(
     let (position, mut parts) = position(group, parts).await?;
     let span = position.span.unwrap_or(group.into());
     check_covered(replica, span)?;
-    let mut incoming = Incoming::begin(storage, span).map_err(failed)?;
+    let mut incoming = Incoming::begin(storage, span).map_err(|error| not_stored(group, error))?;
     let end = loop {
         match next(&mut parts).await? {
             Part::Chunk(part) => {
                 let chunk = chunk(span, part)?;
                 receiving.add(chunk.bytes());
-                incoming.add(chunk).map_err(failed)?;
+                let added = check_room(storage).and_then(|()| incoming.add(chunk));
+                added.map_err(|error| not_stored(group, error))?;
             }
             Part::End(end) => break end,
             Part::Header(_) => return Err(Status::invalid_argument("a second header")),
@@ -69,6 +70,22 @@ pub(super) async fn install(
     let snapshot = Snapshot { meta, snapshot: SnapshotData::Incoming(incoming) };
     let installed = replica.raft().install_full_snapshot(vote, snapshot).await.map_err(failed)?;
     Ok(SnapshotInstalled { vote: Some(vote_to_record(&installed.vote)) })
+}
+
+/// A snapshot may use half of the reserve, as the log and the files of history may.
+fn check_room(storage: &dyn Storage) -> Result<(), storage::Error> {
+    match storage.usage() {
+        Ok(Usage { free_bytes, reserve_bytes, .. }) if free_bytes < reserve_bytes / 2 => {
+            Err(storage::Error::Full { free_bytes, reserve_bytes })
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// This code makes the leader pause before its next attempt.
+fn not_stored(group: GroupId, error: storage::Error) -> Status {
+    tracing::warn!(%group, %error, "cannot store a snapshot: the replica stays behind");
+    Status::resource_exhausted(error.to_string())
 }
 
 /// Reads the position from the first chunk, and returns it with the same parts.

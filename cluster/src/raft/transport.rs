@@ -26,6 +26,7 @@ use openraft::raft::{
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tonic::Code;
 
 use super::messages as wire;
 use super::pace::{self, Followers, Pace};
@@ -53,6 +54,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// this node.
 const RETRY_PAUSES: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(200)];
+/// After a follower could not store a snapshot, the leader pauses ten times as long as the attempt took, within these bounds.
+const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(10);
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_mins(10);
 
 /// Makes openraft's clients for one group, on the node's shared connections.
 #[derive(Debug, Clone)]
@@ -256,7 +260,7 @@ impl Remote {
         let link = peers.link(self.target.node());
         let client = link.and_then(|link| link.client(Some(self.store)));
         let mut client = client.map_err(unreachable)?;
-        let _in_flight = self.transport.followers.begin_snapshot(self.target);
+        let in_flight = self.transport.followers.begin_snapshot(self.target);
         let header = SnapshotHeader {
             hello: Some(peers.hello(self.target.node())),
             incarnation: self.target.incarnation().into(),
@@ -265,12 +269,18 @@ impl Remote {
         let failure = Failure::default();
         let rate_limit = peers.snapshot_rate_limit();
         let parts = parts(header, outgoing.into_stream(), failure.clone(), rate_limit);
+        let begun = Instant::now();
         let answer = client.install_snapshot(parts).await;
+        drop(in_flight);
         if let Some(error) = failure.take() {
             return Err(StreamingError::StorageError(StorageError::read_snapshot(
                 None,
                 BoxedErrorSource::from_error(&error),
             )));
+        }
+        if answer.as_ref().is_err_and(|status| status.code() == Code::ResourceExhausted) {
+            let pause = (begun.elapsed() * 10).clamp(SNAPSHOT_PAUSE_MIN, SNAPSHOT_PAUSE_MAX);
+            tokio::time::sleep(pause).await;
         }
         let installed = answer.map_err(|status| {
             StreamingError::Unreachable(Unreachable::from_string(status.message()))

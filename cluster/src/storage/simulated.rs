@@ -94,6 +94,8 @@ struct Disk {
     synced: u64,
     /// How many snapshots were imported.
     imported: u64,
+    /// How many snapshots were refused because the disk was full.
+    refused_imports: u64,
     fsyncs: u64,
     file_fsyncs: u64,
     fence_writes: u64,
@@ -139,6 +141,7 @@ impl SimulatedDisk {
             unsynced: Vec::new(),
             synced: 0,
             imported: 0,
+            refused_imports: 0,
             fsyncs: 0,
             file_fsyncs: 0,
             fence_writes: 0,
@@ -275,6 +278,11 @@ impl SimulatedDisk {
     /// How many snapshots have replaced a group's records on this disk.
     pub fn snapshots_imported(&self) -> u64 {
         self.lock().imported
+    }
+
+    /// How many snapshots this disk has refused because it was full.
+    pub fn snapshots_refused(&self) -> u64 {
+        self.lock().refused_imports
     }
 
     /// How many syncs of the store have succeeded.
@@ -541,6 +549,13 @@ impl Storage for SimulatedStorage {
     }
 
     fn import(&self, span: Span) -> Result<Box<dyn Import>, Error> {
+        if let Ok(usage) = self.usage()
+            && usage.is_full()
+        {
+            self.lock().refused_imports += 1;
+            let Usage { free_bytes, reserve_bytes, .. } = usage;
+            return Err(Error::Full { free_bytes, reserve_bytes });
+        }
         Ok(Box::new(SimulatedImport { storage: self.clone(), span, records: Vec::new() }))
     }
 

@@ -186,6 +186,23 @@ async fn a_replica_that_has_missed_a_split_gets_both_groups_by_snapshot() {
     assert_eq!(absent.disk.snapshots_imported(), 2);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_follower_without_room_gets_a_snapshot_only_after_a_pause() {
+    let (_pipes, nodes, devices) = three().await;
+    let [leader, follower, full] = by_role(&nodes).await;
+    full.switch.set_closed(true);
+    // It has more than half of its reserve, so the leader still sends it data.
+    full.disk.set_reserve_bytes(1 << 30);
+    full.disk.set_free_bytes((1 << 30) - 1);
+    purge([leader, follower], &devices[0]).await;
+    full.switch.set_closed(false);
+    until("a refusal", async || full.disk.snapshots_refused() > 0).await;
+    // A new leader does not know of the pause.
+    throughout(Duration::from_secs(9), "the pause", || full.disk.snapshots_refused() <= 3).await;
+    full.disk.set_free_bytes(u64::MAX);
+    until("the snapshot", async || full.disk.snapshots_imported() > 0).await;
+}
+
 /// It is one of the majority that has committed the split. If it dropped the upper shards, only one replica might have them.
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_the_split_in_its_log_founds_the_new_group_before_it_takes_a_snapshot() {
