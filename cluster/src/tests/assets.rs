@@ -233,6 +233,42 @@ async fn an_asset_is_no_device_and_respects_scopes_and_erasure() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_asset_computes_nothing_while_a_scope_covers_it_but_not_a_member() {
+    let nodes = site(1).await;
+    let (cluster, hall, other) = (&nodes[0].cluster, id("hall"), id("other"));
+    let child = other.child("door").expect("a legal name");
+    for device in [&other, &child] {
+        create(cluster, device).await;
+    }
+    for name in ["hall", "a", "b"] {
+        tag(cluster, name, r#"{"customer":1}"#).await.expect("tagged");
+    }
+    for (name, customer) in [("ada", 1), ("bob", 2)] {
+        let user = json(&format!(r#"{{"role":"viewer","scope":"tags.customer = {customer}"}}"#));
+        cluster.define(Kind::User, name, Condition::Any, user).await.expect("a user");
+    }
+    for (device, tags, hidden) in [
+        (&other, r#"{"customer":2}"#, None),
+        (&other, r#"{"hall":3}"#, Some("other")),
+        (&other, r#"{"customer":1}"#, None),
+        (&hall, r#"{"customer":2}"#, Some("a")),
+        (&hall, r#"{"customer":1}"#, None),
+        (&other, r#"{"hall":null}"#, None),
+        (&child, r#"{"hall":3}"#, None),
+        (&other, r#"{"customer":2}"#, Some("other~door")),
+    ] {
+        cluster.ask(device, UpdateTwin::merge(Some(json(tags)), None)).await.expect("tagged");
+        let from = cluster.now().plus_ms(3_000);
+        send_each_second(cluster, &["a", "b", "other"], 10).await;
+        let counts = series(cluster, "hall", "n").await;
+        assert_eq!(counts.range(from..).next().is_none(), hidden.is_some(), "{device} {tags}");
+        let problem = problems(cluster, "hall").await;
+        let is_named = |id: &str| problem.contains(&format!("not its member {id}:"));
+        assert!(hidden.map_or(problem.is_empty(), is_named), "{device} {tags}: {problem}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hub_without_assets_keeps_no_task_and_commits_no_run() {
     let nodes = start_in_memory(1).await;
     let cluster = &nodes[0].cluster;

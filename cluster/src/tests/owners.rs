@@ -408,10 +408,11 @@ async fn a_member_outside_the_scope_gets_no_action() {
     give(cluster, &other, 2).await;
     let sum = r#"{"every":"2s","staleAfter":"6s","readings":{"t":{"formula":"SUM(m.t)"}}}"#;
     put(cluster, Kind::DeviceType, "sum", sum).await;
-    put(cluster, Kind::Asset, "fleet", r#"{"type":"sum","inputs":{"m":["truck","other"]}}"#).await;
+    let asset = r#"{"type":"sum","inputs":{"m":"truck","all":["truck","other"]}}"#;
+    put(cluster, Kind::Asset, "fleet", asset).await;
     cluster.until_asset_follows("fleet").await;
     give(cluster, &fleet, 1).await;
-    let action = r#""devices":"isAsset","toInput":"m","desired":{"on":true}"#;
+    let action = r#""devices":"isAsset","toInput":"all","desired":{"on":true}"#;
     let failure = format!("{}:@action", define(cluster, action, &fleet).await);
     until("the action and the failure", async || {
         for member in [&truck, &other] {

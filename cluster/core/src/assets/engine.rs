@@ -2,6 +2,7 @@
 
 mod fills;
 mod members;
+mod readers;
 mod runs;
 mod tails;
 #[cfg(test)]
@@ -10,13 +11,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::readers::Readers;
 pub use self::runs::Run;
 pub use self::tails::Tail;
 use super::binding::Binding;
 use super::member::{Identity, Member, Wanted};
 use super::progress::AssetProgress;
 use super::running::Running;
-use crate::definitions::{Definition, Selector};
+use crate::definitions::{Definition, Scope, Selector};
 use crate::ids::{CutCount, DeviceId, GenerationId, LogTime, Offset, ShardCount, ShardId};
 use crate::operations::KeepAsset;
 use crate::outages::Outages;
@@ -33,6 +35,8 @@ pub struct Engine {
     types: BTreeMap<String, Arc<Definition>>,
     /// The conditions that formulas need, by their texts.
     selectors: BTreeMap<String, Selector>,
+    /// The scopes that can read assets.
+    scopes: Vec<Scope>,
     /// The values of `every`.
     grids: BTreeSet<u64>,
     is_bound: bool,
@@ -66,6 +70,7 @@ struct Followed {
     matches: BTreeMap<String, Result<BTreeSet<DeviceId>, String>>,
     members: BTreeMap<DeviceId, Member>,
     is_loaded: bool,
+    readers: Readers,
     retried_at: LogTime,
 }
 
@@ -79,6 +84,7 @@ impl Engine {
             shards,
             types,
             selectors,
+            scopes: Vec::new(),
             grids,
             is_bound: false,
             bound_at,

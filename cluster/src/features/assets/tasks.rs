@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use drover_core::assets::{Engine, Fill, Identity, Load, Member, Step};
-use drover_core::definitions::{DeviceType, Kind};
+use drover_core::definitions::{DeviceType, Kind, Scope};
 use drover_core::ids::{DeviceId, GenerationId, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::operations::KeepAsset;
@@ -90,6 +90,16 @@ fn parse(stored: &StoredMessage) -> Vec<Sample> {
     content.map(|it| it.samples_with_repeats(stored.at, stored.source)).unwrap_or_default()
 }
 
+/// The scopes of users, policies and notifications.
+fn scopes(cluster: &Cluster) -> Vec<Scope> {
+    let mut texts = cluster.shared.groups.definitions().held_scopes();
+    for it in cluster.all_definitions(Kind::Notification) {
+        let scope = it.notification().and_then(|it| it.scope.as_ref());
+        texts.extend(scope.map(|scope| scope.text().to_owned()));
+    }
+    texts.iter().filter_map(|text| Scope::parse(text).ok()).collect()
+}
+
 fn stored((id, step): (DeviceId, Step)) -> (DeviceId, KeepAsset) {
     let message = |body: String| Content { body: body.into(), ..Content::default() }.encode();
     let telemetry = step.telemetry.into_iter().map(message).collect();
@@ -146,6 +156,7 @@ impl Runner {
             at_length(|| self.engine.lock().take(shard, tail, now, parse));
         }
         has_more |= self.resolve(shard).await?;
+        has_more |= self.find_readers(shard).await?;
         Ok(self.load_members(shard).await? || has_more)
     }
 
@@ -157,7 +168,11 @@ impl Runner {
             if assets.is_empty() {
                 self.engine.lock().define(assets, types);
             } else {
-                at_length(|| self.engine.lock().define(assets, types));
+                at_length(|| {
+                    let (scopes, mut engine) = (scopes(&self.cluster), self.engine.lock());
+                    engine.set_scopes(scopes);
+                    engine.define(assets, types);
+                });
             }
         }
     }
@@ -203,6 +218,16 @@ impl Runner {
             self.engine.lock().resolve(shard, selector.text(), found);
         }
         Ok(!selectors.is_empty())
+    }
+
+    async fn find_readers(&self, shard: ShardId) -> Result<bool, Error> {
+        let ids = self.engine.lock().unknown_readers(shard);
+        if ids.is_empty() {
+            return Ok(false);
+        }
+        let (_, found) = self.cluster.identities_in(shard, &ids).await?;
+        at_length(|| self.engine.lock().add_readers(shard, found));
+        Ok(true)
     }
 
     async fn load_members(&self, shard: ShardId) -> Result<bool, Error> {

@@ -61,7 +61,8 @@ impl Engine {
         let weight: usize = wanted.iter().flat_map(BTreeMap::values).map(Wanted::slots).sum();
         (self.slot_bytes, self.matched) = (VALUES_BYTES_MAX / weight.max(1), 0);
         for (shard, wanted) in self.shards.iter_mut().zip(wanted) {
-            let Followed { matches, members, is_loaded, .. } = &mut shard.followed;
+            let Followed { matches, members, is_loaded, readers, .. } = &mut shard.followed;
+            readers.retain(|id| wanted.contains_key(id) || shard.assets.contains_key(id));
             matches.retain(|text, _| selectors.contains_key(text));
             members.retain(|id, it| wanted.get(id).map_or(!is_whole, |new| *new == it.load.wanted));
             self.matched += matches.values().flatten().map(BTreeSet::len).sum::<usize>();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Engine;
+use super::{Engine, Shard};
 use crate::assets::binding::{Binding, Inputs, Step};
 use crate::assets::progress::{DELAY_MS, OVERDUE_MS};
 use crate::assets::running::Running;
@@ -19,15 +19,24 @@ impl Engine {
     /// The members of an asset, and until when they are known. `None`: it must wait.
     fn inputs<'a>(
         &'a self,
-        running: &Running,
+        (home, running): (&Shard, &Running),
         binding: &Binding,
         now: LogTime,
     ) -> Option<(Inputs<'a>, LogTime)> {
         // Any shard may have a new match.
         let any = self.shards.iter().filter(|_| running.has_selector);
-        let own = binding.members.iter().flatten().map(|(shard, _)| self.shard(*shard));
-        let mut known =
-            any.chain(own).map(|it| it.followed.known).fold(now.minus_ms(DELAY_MS), LogTime::min);
+        let mut own = binding.members.iter().flatten().map(|(shard, _)| self.shard(*shard));
+        let mut known = any
+            .chain(own.clone())
+            .map(|it| it.followed.known)
+            .fold(now.minus_ms(DELAY_MS), LogTime::min);
+        if !self.scopes.is_empty() {
+            if !home.followed.readers.is_whole || own.any(|it| !it.followed.readers.is_whole) {
+                return None;
+            }
+            // A change of the asset's own tags must be known before a later time is computed.
+            known = known.min(home.followed.known);
+        }
         for child in self.children(binding) {
             if child.progress.as_ref().is_some_and(|it| it.is_ahead(now)) {
                 return None;
@@ -99,10 +108,13 @@ impl Engine {
     }
 
     fn step(&mut self, place: usize, id: &DeviceId, now: LogTime) -> Option<Step> {
-        let running = self.shards[place].assets.get(id)?;
+        let home = &self.shards[place];
+        let running = home.assets.get(id)?;
         let binding = Arc::clone(running.binding.as_ref()?);
-        let (inputs, known) = self.inputs(running, &binding, now)?;
-        let (progress, problem) = (running.progress.clone()?, self.problem(&binding, &inputs));
+        let (inputs, known) = self.inputs((home, running), &binding, now)?;
+        let leak = self.leak((home, id), &binding, &inputs);
+        let problem = leak.or_else(|| self.problem(&binding, &inputs));
+        let progress = running.progress.clone()?;
         let step =
             binding.step(progress, (&inputs, problem), running.filled.as_ref(), (known, now));
         let running = self.shards[place].assets.get_mut(id)?;

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use super::{AT_ONCE, Engine, Followed, Shard};
 use crate::assets::member::{Identity, Load, MARGIN_MS, Member};
 use crate::assets::progress::DELAY_MS;
-use crate::definitions::{DeviceType, Selector};
+use crate::definitions::{DeviceType, Scope, Selector};
 use crate::encoding::Input;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
 use crate::message::StoredMessage;
@@ -90,7 +90,7 @@ impl Engine {
         }
     }
 
-    /// If a shard must be read: from where, for which members, and whether conditions need the changes of other devices.
+    /// If a shard must be read: from where, for which members, and whether conditions or scopes need the changes of other devices.
     pub fn unread(
         &mut self,
         shard: ShardId,
@@ -98,7 +98,7 @@ impl Engine {
     ) -> Option<(Option<Offset>, BTreeSet<DeviceId>, bool)> {
         let horizon = now.minus_ms(DELAY_MS).get();
         let due = self.grids.iter().map(|every_ms| horizon / every_ms * every_ms).max();
-        let has_selectors = !self.selectors.is_empty();
+        let has_selectors = !self.selectors.is_empty() || !self.scopes.is_empty();
         let Shard { assets, wanted, followed, .. } = &mut self.shards[shard.number() as usize];
         let is_needed = has_selectors || !wanted.is_empty();
         let is_outdated = followed.known > now || now.since_ms(followed.read_at) > UNREAD_MS_MAX;
@@ -125,6 +125,12 @@ impl Engine {
             (*followed, self.is_bound) = (Followed::default(), false);
         }
         self.is_bound &= !followed.retry(now);
+        if !tail.touched.is_empty() {
+            let is_touched = |id: &DeviceId| tail.touched.contains_key(id);
+            followed
+                .readers
+                .retain(|id| !is_touched(id) && !Scope::above(id).iter().any(is_touched));
+        }
         for (id, identity) in &tail.touched {
             let kind = identity.as_ref().map_or("", |it| DeviceType::named_in(&it.tags));
             let start = identity.as_ref().map(|it| it.start).unwrap_or_default();
