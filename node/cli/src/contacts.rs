@@ -95,8 +95,9 @@ pub(super) async fn call(
             list(&[(contact, shards)], out)
         }
         Command::Common(Common::List) => {
+            let listed = definitions::all(&client.for_list(out.form()), KIND).await?;
             let mut all = Vec::new();
-            for contact in definitions::all(client, KIND).await?.into_iter().filter(is_contact) {
+            for contact in listed.into_iter().filter(is_contact) {
                 let shards = routes::progress(client, &contact).await.unwrap_or_default();
                 all.push((contact, shards));
             }

@@ -75,7 +75,7 @@ pub(super) async fn call(
             show(&route, &progress(client, &route).await?, out)
         }
         Command::Common(Common::List) => {
-            let routes = definitions::all(client, KIND).await?;
+            let routes = definitions::all(&client.for_list(out.form()), KIND).await?;
             let mut shards = Vec::with_capacity(routes.len());
             for route in &routes {
                 // The list is worth having while a shard has no leader, too.

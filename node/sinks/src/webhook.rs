@@ -7,6 +7,7 @@ use drover_base::tls::trust;
 use drover_cluster::consumers::{Routed, Sink, SinkError};
 use drover_cluster::error::with_causes;
 use drover_core::definitions::Route;
+use drover_core::definitions::secrets::MASK;
 use drover_edge::origin::FROM_ROUTE;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -17,6 +18,8 @@ use super::{cloud_event, explained};
 
 /// Characters of the receiver's error text that are shown.
 const REASON_CHARACTERS_MAX: usize = 200;
+/// A shorter part of a secret could be an ordinary word of an error.
+pub(super) const SECRET_BYTES_MIN: usize = 8;
 /// Statuses that can depend on the content of a request. Web application firewalls use 403.
 const REJECTIONS: [u16; 6] = [400, 403, 409, 413, 415, 422];
 /// Statuses of a handler that has thrown, crashed or hung. The cause can be an outage or one event.
@@ -68,7 +71,7 @@ impl Endpoint {
         if status.is_success() {
             return Ok(());
         }
-        let text = beginning(answer).await;
+        let text = concealed(&self.url, beginning(answer).await);
         let problem = format!("the receiver answered {status} {text}").trim_end().to_owned();
         Err(match status.as_u16() {
             status if REJECTIONS.contains(&status) => SinkError::Rejected(problem),
@@ -76,6 +79,19 @@ impl Endpoint {
             _ => SinkError::Unavailable(problem),
         })
     }
+}
+
+/// Removes the path and the query of a URL from the text of its receiver. That text is logged, and stored without encryption.
+fn concealed(url: &Url, mut text: String) -> String {
+    let (path, query) = (url.path(), url.query().unwrap_or_default());
+    if !query.is_empty() {
+        text = text.replace(&format!("?{query}"), &format!("?{MASK}"));
+    }
+    if path.len() > 1 {
+        text = text.replace(path, &format!("/{MASK}"));
+    }
+    let parts = path.split('/').chain(query.split(['&', '=']));
+    parts.filter(|it| it.len() >= SECRET_BYTES_MIN).fold(text, |text, it| text.replace(it, MASK))
 }
 
 /// The client follows no redirect: the new address must not get the body or the headers.
@@ -123,4 +139,16 @@ fn reason(error: &reqwest::Error, timeout: Duration) -> String {
         );
     }
     explained(with_causes(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_of_a_receiver_loses_the_path_and_the_query() {
+        let url = Url::parse("https://erp/hooks/SHORTTOKEN/?k=7").expect("a URL");
+        let said = "Cannot POST /hooks/SHORTTOKEN/?k=7: no hook SHORTTOKEN".to_owned();
+        assert_eq!(concealed(&url, said), "Cannot POST /<secret>?<secret>: no hook <secret>");
+    }
 }

@@ -21,7 +21,7 @@ const DEFINITIONS: [(&str, &str, &str); 12] = [
     (
         "route",
         "erp",
-        r#"{"url":"https://localhost:1/in?code=PLANTED1","headers":{"x-key":"PLANTED2"},"enabled":false}"#,
+        r#"{"url":"https://localhost:1/PLANTED9?code=PLANTED1","headers":{"x-key":"PLANTED2"},"enabled":false}"#,
     ),
     (
         "policy",
@@ -47,7 +47,7 @@ const DEFINITIONS: [(&str, &str, &str); 12] = [
 ];
 const SECRETS: [(&str, &str); 5] = [
     ("DROVER_SECRET_ROUTE_CHAT_PASSWORD", "PLANTED8"),
-    ("DROVER_SECRET_ROUTE_ERP_URL", "https://localhost:1/in?code=PLANTED1"),
+    ("DROVER_SECRET_ROUTE_ERP_URL", "https://localhost:1/PLANTED9?code=PLANTED1"),
     ("DROVER_SECRET_ROUTE_ERP_HEADERS_X_KEY", "PLANTED2"),
     ("DROVER_SECRET_MQTT_USER_HOME_PASSWORD", "PLANTED6"),
     ("DROVER_SECRET_USER_GRACE_PLANT_PASSWORD", "PLANTED7 and more"),

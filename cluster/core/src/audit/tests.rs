@@ -84,6 +84,23 @@ fn a_changed_secret_is_named_and_is_neither_in_the_record_nor_in_a_version() {
 }
 
 #[test]
+fn neither_the_record_nor_the_former_version_of_a_route_has_its_path() {
+    let route = |token: &str| {
+        let url = Value::Text(format!("https://erp/hooks/catch/123456/{token}/"));
+        Object::from([("url".to_owned(), url)])
+    };
+    let mut all = All::new();
+    define(&mut all, Kind::Route, "erp", route("TOKEN1")).expect("legal");
+    for document in [Some(route("TOKEN2")), None] {
+        let (kind, name, if_match) = (Kind::Route, "erp".to_owned(), Condition::Any);
+        let change = definitions::Change { kind, name, if_match, document };
+        let audited = Audited::of_definition(&ada(), &change, all.values().next().map(|it| &**it));
+        let text = format!("{audited:?}");
+        assert!(text.contains("https://erp/<secret>") && !text.contains("TOKEN"), "{text}");
+    }
+}
+
+#[test]
 fn a_repeated_relay_adds_nothing_and_that_of_a_restored_cluster_does() {
     let mut head = Head::default();
     let relayed = [(50, 7), (40, 9), (50, 7), (40, 9), (45, 11), (90, 2), (80, 3), (90, 2)];

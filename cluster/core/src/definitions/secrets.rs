@@ -4,14 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Kind, violation};
+use super::{Kind, PASSWORD_IN_URL, violation};
 use crate::document::{Object, Value, Violation};
 
 /// Stands for a secret: for the whole value of a member, or for a part of a URL.
 pub const MASK: &str = "<secret>";
-
-/// A segment of a URL's path of this length is taken for a token. Those of Slack have 24 characters.
-const TOKEN_BYTES_MIN: usize = 20;
 
 /// The class of a secret member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +19,7 @@ pub enum Secret {
     Key,
     /// The hash of a password, or another member that only the hub writes. No API shows it. A put takes `password` instead.
     Hash,
-    /// A URL whose login and query may be secret, and whose path may contain a token.
+    /// A web address counts as a [`Self::SecretUrl`]. In other URLs, only a password and some options are secret.
     Url,
     /// A URL of which only the scheme and the host are public, such as an incoming webhook of a chat.
     SecretUrl,
@@ -79,8 +76,8 @@ pub fn is_masked(value: &Value) -> bool {
 
 /// Whether `document` would send its secrets to another address than `stored` does.
 pub fn is_redirected(kind: Kind, document: &Object, stored: &Object) -> bool {
-    let address = |document: &Object| {
-        let (mut shown, mut found) = (concealed(kind, document), Vec::new());
+    let address = |mut shown: Object| {
+        let mut found = Vec::new();
         for pattern in kind.properties().secrets_sent_to {
             walk(&mut shown, pattern, &mut |path, value| {
                 found.push((path.to_owned(), value.clone()));
@@ -88,7 +85,15 @@ pub fn is_redirected(kind: Kind, document: &Object, stored: &Object) -> bool {
         }
         found
     };
-    address(document) != address(stored)
+    // The concealed form hides a new path, which can belong to another account at the same server.
+    let mut pairs = address(document.clone()).into_iter().zip(address(stored.clone()));
+    pairs.any(|((_, new), (_, old))| !is_masked(&new) && url_path(&new) != url_path(&old))
+        || address(concealed(kind, document)) != address(concealed(kind, stored))
+}
+
+fn url_path(url: &Value) -> Option<&str> {
+    let (_, rest) = url.as_text()?.split('?').next()?.split_once("://")?;
+    rest.split_once('/').map(|(_, path)| path).filter(|path| !path.is_empty())
 }
 
 /// Replaces each [`MASK`] with the secret that `stored` has in that place.
@@ -136,20 +141,19 @@ impl Secret {
             Some((login, host)) if is_web || login.contains(':') => format!("{MASK}@{host}"),
             Some(_) | None => authority.to_owned(),
         };
-        if self == Self::SecretUrl && rest.len() > 1 {
+        // The secret of such a contact is its member `password`.
+        let is_placeholder = rest.strip_prefix('/') == Some(PASSWORD_IN_URL);
+        if (is_web || self == Self::SecretUrl) && rest.len() > 1 && !is_placeholder {
             return format!("{scheme}://{authority}/{MASK}");
         }
         let (path, query) = rest.split_once('?').map_or((rest, None), |(a, b)| (a, Some(b)));
-        let is_token = |part: &str| is_web && part.len() >= TOKEN_BYTES_MIN;
-        let path: Vec<_> = path.split('/').map(|it| if is_token(it) { MASK } else { it }).collect();
         let option = |option: &str| match option.split_once('=') {
-            Some((name, _)) if is_web || names_a_secret(name) => format!("{name}={MASK}"),
-            None if is_web => MASK.to_owned(),
+            Some((name, _)) if names_a_secret(name) => format!("{name}={MASK}"),
             Some(_) | None => option.to_owned(),
         };
         let query = query.map(|query| query.split('&').map(option).collect::<Vec<_>>().join("&"));
         let query = query.map(|query| format!("?{query}")).unwrap_or_default();
-        format!("{scheme}://{authority}{}{query}", path.join("/"))
+        format!("{scheme}://{authority}{path}{query}")
     }
 }
 
@@ -198,18 +202,17 @@ mod tests {
     #[test]
     fn a_concealed_url_keeps_its_address_and_loses_its_secrets() {
         for (url, shown) in [
-            ("https://erp.example/events", "https://erp.example/events"),
-            (
-                "https://ann:pw@erp:8443/a?code=x&y",
-                "https://<secret>@erp:8443/a?code=<secret>&<secret>",
-            ),
-            ("https://chat/T0/B0/aaaabbbbccccddddeeeeffff", "https://chat/T0/B0/<secret>"),
+            ("https://erp.example", "https://erp.example"),
+            ("https://erp.example/", "https://erp.example/"),
+            ("https://ann:pw@erp:8443/a?code=x&y", "https://<secret>@erp:8443/<secret>"),
+            ("https://zap/hooks/catch/123456/SHORT/", "https://zap/<secret>"),
+            ("http://erp?x", "http://erp/<secret>"),
+            ("https://chat/{password}", "https://chat/{password}"),
             (
                 "postgres://ann@db/a?table=t&password=x",
                 "postgres://ann@db/a?table=t&password=<secret>",
             ),
-            ("https://ann@erp/aaaabbbbccccddddeee", "https://<secret>@erp/aaaabbbbccccddddeee"),
-            ("https://erp/aaaabbbbccccddddeeee", "https://erp/<secret>"),
+            ("https://ann@erp", "https://<secret>@erp"),
             ("mqtt://host/aaaabbbbccccddddeeee?retain", "mqtt://host/aaaabbbbccccddddeeee?retain"),
             ("s3://id:key@bucket/folder", "s3://<secret>@bucket/folder"),
         ] {
@@ -235,10 +238,15 @@ mod tests {
         assert_eq!(restore(Kind::Route, &mut renewed, Some(&stored)), Ok(()));
         assert_eq!(renewed["password"].as_text(), Some("s4"));
 
-        let moved = json(&shown.replace("erp/a?code=<secret>", "thief/a"));
-        let mut restored = moved.clone();
-        let wrong = restore(Kind::Route, &mut restored, Some(&stored)).expect_err("it has moved");
-        assert!(wrong.problem.starts_with("the address has changed") && restored == moved);
+        let mut rotated = json(&shown.replace("erp/<secret>", "erp/a?code=s5"));
+        assert_eq!(restore(Kind::Route, &mut rotated, Some(&stored)), Ok(()));
+
+        for address in ["thief/a", "thief/<secret>", "erp/thief"] {
+            let moved = json(&shown.replace("erp/<secret>", address));
+            let mut restored = moved.clone();
+            let wrong = restore(Kind::Route, &mut restored, Some(&stored)).expect_err(address);
+            assert!(wrong.problem.starts_with("the address has changed") && restored == moved);
+        }
         let wrong = restore(Kind::Route, &mut json(&shown), None).expect_err("none is stored");
         assert_eq!(wrong.path, "url");
     }

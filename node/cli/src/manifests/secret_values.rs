@@ -62,7 +62,7 @@ pub(super) fn fill(
     secrets::each(kind, document, |path, secret, value| {
         if secrets::is_masked(value) {
             match given(path, &mut filled.problems) {
-                Some(given) if secret.masked(&given) == *value => *value = given,
+                Some(given) if secret.masked(&given) == secret.masked(value) => *value = given,
                 Some(_) => {
                     let variable = variable(id, path);
                     let wanted = format!("the whole URL of the file, with each {MASK} filled in");

@@ -20,9 +20,7 @@ use self::alertmanager::Alertmanager;
 use self::mail::Mail;
 pub use self::report::reports;
 use self::template::Templated;
-
-/// A shorter part of a secret could be an ordinary word of an error.
-const SECRET_BYTES_MIN: usize = 8;
+use crate::webhook::SECRET_BYTES_MIN;
 
 /// Makes the messenger of a contact. `hub` is the host name of this hub, and `console` the URL of its console.
 pub fn messengers(hub: &str, console: String) -> MakeMessenger {
