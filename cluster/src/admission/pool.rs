@@ -81,9 +81,17 @@ impl Pool {
         Self(Arc::new(Shared { name, state, refusals: Refusals::new(name) }))
     }
 
-    /// Sets the most that one holder can have. It may be the whole pool if leases are short and requests wait.
+    /// Sets the most that one holder can have. Panics unless that leaves room for others. A pool of one unit cannot leave any.
     pub fn with_share(self, units: usize) -> Self {
+        let capacity = self.0.state.lock().capacity;
+        assert!(units < capacity.max(2), "one share would fill the pool {}", self.0.name);
         self.0.state.lock().share = units;
+        self
+    }
+
+    /// Lets one holder use the whole pool. Only for short leases whose requests wait, because holders then take turns.
+    pub fn in_turns(self) -> Self {
+        self.0.state.lock().share = usize::MAX;
         self
     }
 
@@ -304,6 +312,12 @@ mod tests {
         assert_eq!([held[0].len(), held[1].len(), held[2].len()], [500, 250, 14]);
         assert_eq!(pool.try_take(&user(0), 1).unwrap_err(), Exhausted::Share("slots"));
         assert!(pool.has_room(&user(50)));
+    }
+
+    #[test]
+    #[should_panic(expected = "one share would fill the pool slots")]
+    fn a_share_must_be_smaller_than_its_pool() {
+        drop(Pool::new("slots", 100).with_share(100));
     }
 
     #[test]

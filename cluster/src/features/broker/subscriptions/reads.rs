@@ -81,8 +81,9 @@ impl Read for MemberPoll {
         let until = Instant::now() + Duration::from_millis(self.wait_ms.into());
         let (replica, name) = (serving(view.shared, view.shard)?, share_records::name(&self.group));
         let shares = view.shared.state::<SharedSubscriptions>();
-        let share = shares.get(view.shard, &name, Instant::now()).ok_or_else(|| Failure::Busy {
-            what: format!("the table of shared subscriptions in shard {}", view.shard),
+        let share = shares.get(view.shard, &name, &self.member, Instant::now());
+        let share = share.ok_or_else(|| Failure::Busy {
+            what: format!("the user's table of shared groups in shard {}", view.shard),
         })?;
         let Some(ticket) = report(self, view, &replica, &share, name).await? else {
             // The member would ask again at once, until its node learns of the takeover.

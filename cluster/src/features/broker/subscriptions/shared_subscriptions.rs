@@ -4,21 +4,32 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_core::ids::ShardId;
+use drover_core::ids::{DeviceId, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::dispatcher::Dispatcher;
 use super::share_records::ShareRecords;
+use crate::admission::{Holder, Lease, Pool};
 
-/// Groups in one shard. Each may keep some megabytes of open messages.
+/// Groups in one shard, of which one user gets half. Each may keep some megabytes of open messages.
 const GROUPS_MAX: usize = 1_000;
 /// A group is dropped from memory when no member has asked for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(30);
 
-/// Each group has the time of its last request.
-type Groups = BTreeMap<String, (Arc<SharedSubscription>, Instant)>;
+#[derive(Debug)]
+struct Groups {
+    pool: Pool,
+    /// Each group has the time of its last request.
+    by_name: BTreeMap<String, (Arc<SharedSubscription>, Instant, Lease)>,
+}
+
+impl Default for Groups {
+    fn default() -> Self {
+        Self { pool: Pool::new("shared groups", GROUPS_MAX), by_name: BTreeMap::new() }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct SharedSubscriptions(Mutex<BTreeMap<ShardId, Groups>>);
@@ -41,29 +52,50 @@ pub(crate) struct Dispatching {
 }
 
 impl SharedSubscriptions {
-    /// Finds or adds a group. `None`: the shard has too many.
+    /// Finds or adds a group. `None`: the shard, or the user of this member, has too many.
     pub(crate) fn get(
         &self,
         shard: ShardId,
         name: &str,
+        member: &DeviceId,
         now: Instant,
     ) -> Option<Arc<SharedSubscription>> {
         let mut shards = self.0.lock();
-        if let Some((share, used)) = shards.get_mut(&shard).and_then(|it| it.get_mut(name)) {
+        if let Some((share, used, _)) =
+            shards.get_mut(&shard).and_then(|it| it.by_name.get_mut(name))
+        {
             *used = now;
             return Some(Arc::clone(share));
         }
         for groups in shards.values_mut() {
-            groups.retain(|_, (_, used)| now < *used + UNUSED_MAX);
+            groups.by_name.retain(|_, (_, used, _)| now < *used + UNUSED_MAX);
         }
-        let (groups, share) = (shards.entry(shard).or_default(), Arc::default());
-        (groups.len() < GROUPS_MAX).then(|| {
-            groups.insert(name.to_owned(), (Arc::clone(&share), now));
-            share
-        })
+        let groups = shards.entry(shard).or_default();
+        let lease = groups.pool.try_take(&Holder::device(member), 1).ok()?;
+        let share = Arc::<SharedSubscription>::default();
+        groups.by_name.insert(name.to_owned(), (Arc::clone(&share), now, lease));
+        Some(share)
     }
 
     pub(crate) fn has(&self, shard: ShardId, name: &str) -> bool {
-        self.0.lock().get(&shard).is_some_and(|groups| groups.contains_key(name))
+        self.0.lock().get(&shard).is_some_and(|groups| groups.by_name.contains_key(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_groups_of_one_user_leave_room_for_those_of_another() {
+        let (all, now) = (SharedSubscriptions::default(), Instant::now());
+        let adds = |user: &str, number: usize, at: Instant| {
+            let member = DeviceId::client(user, &number.to_string());
+            all.get(ShardId::FIRST, &format!("{user} {number}"), &member, at).is_some()
+        };
+        let added = (0..GROUPS_MAX).filter(|number| adds("greedy", *number, now)).count();
+        assert_eq!(added, GROUPS_MAX / 2);
+        assert!(adds("other", 0, now) && adds("greedy", 0, now));
+        assert!(adds("greedy", GROUPS_MAX, now + UNUSED_MAX), "unused groups return their places");
     }
 }

@@ -40,7 +40,7 @@ pub(crate) struct Passwords {
 impl Default for Passwords {
     fn default() -> Self {
         // All clients may be behind one address, so it may use all threads while no other waits.
-        let pool = Pool::new("password checks", THREADS).with_share(THREADS);
+        let pool = Pool::new("password checks", THREADS).in_turns();
         let suspects = Pool::new("delayed password checks", 1);
         Self { pool, suspects, cache: Mutex::default() }
     }

@@ -56,7 +56,7 @@ pub(super) struct Node {
 
 impl Feeds {
     pub fn new(cluster: Cluster, catalogs: Arc<Catalogs>) -> Self {
-        let catch_ups = Pool::new("catch-up reads", CATCH_UPS_MAX).with_share(CATCH_UPS_MAX);
+        let catch_ups = Pool::new("catch-up reads", CATCH_UPS_MAX).in_turns();
         let calls = Pool::new("MQTT method calls", CALLS_MAX);
         let (feeds, allowances) = Default::default();
         let statistics = Statistics::new();
