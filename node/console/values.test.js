@@ -10,7 +10,7 @@ const [
   { digits, display, indented, number },
   { difference, notTaken },
   { matching },
-  { increase, latest },
+  { latest },
   { limits, namesIn },
 ] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings', 'condition'].map(load));
 const [{ csv }, { setting, standing }, { soon }] = await Promise.all(['csv', '../boards/control', 'paint'].map(load));
@@ -99,15 +99,6 @@ test('every name that the hub lists is found in a condition, with its limit', ()
       [40, 2],
     );
   }
-});
-
-test('a counter that is reset keeps growing', () => {
-  const buckets = [
-    [10, 10, 14, 14],
-    [15, 1, 20, 3],
-    [2, 2, 2, 2],
-  ].map(([first, least, greatest, last]) => ({ first, least, greatest, last }));
-  assert.equal(increase(buckets), 15);
 });
 
 test('no text of a CSV file becomes a formula, a row or a column', () => {

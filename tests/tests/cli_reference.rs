@@ -66,7 +66,7 @@ fn sections(page: &mut String, parent: &Command, level: &str) -> fmt::Result {
         let about = command.get_long_about().or(command.get_about()).unwrap_or_default();
         let name = command.get_bin_name().unwrap_or_default();
         writeln!(page, "\n{level} {name}\n\n{}.", about.to_string().trim_end_matches('.'))?;
-        if !command.has_subcommands() {
+        if !command.has_subcommands() || command.get_positionals().next().is_some() {
             let usage = command.clone().render_usage().to_string();
             writeln!(page, "\n```text\n{}\n```", usage.trim_start_matches("Usage: "))?;
         }
@@ -164,7 +164,7 @@ const NEVER_REPLACED: [&str; 8] = [
     "users",
 ];
 /// These list the state of a device, a consumer group or a user. They are no kinds of named things.
-const RECORDS: [&str; 4] = ["alarms", "commands", "cursors", "sessions"];
+const RECORDS: [&str; 5] = ["alarms", "commands", "cursors", "readings", "sessions"];
 /// Only the hub deletes these.
 const EXPIRING: [&str; 2] = ["jobs", "versions"];
 

@@ -149,6 +149,7 @@ pub(crate) async fn chart(
 ) -> anyhow::Result<Duration> {
     let at = |time: LogTime| Some(Timestamp { seconds: (time.get() / 1_000) as i64, nanos: 0 });
     let request = SummarizeReadingsRequest {
+        with_increase: false,
         device_id,
         name: READING.to_owned(),
         from: at(times.start),

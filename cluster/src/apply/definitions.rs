@@ -145,14 +145,15 @@ impl Definitions {
         self.shared.has_schemas.load(Ordering::Acquire)
     }
 
-    /// Whether a device type has a layout or formulas.
+    /// Whether a device type has a layout, formulas or ranges.
     pub(crate) fn has_layouts(&self) -> bool {
         self.shared.has_layouts.load(Ordering::Relaxed)
     }
 
     fn note_layouts(&self) {
         let types = self.all_of(Kind::DeviceType);
-        let is_needed = |it: &DeviceType| it.has_layout() || it.formulas.is_some();
+        let is_needed =
+            |it: &DeviceType| it.has_layout() || it.formulas.is_some() || it.ranges.is_some();
         let has_layouts = types.iter().filter_map(|it| it.device_type()).any(is_needed);
         self.shared.has_layouts.store(has_layouts, Ordering::Relaxed);
         let models = Arc::new(Models::new(&types));

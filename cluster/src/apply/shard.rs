@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_core::audit::Pending;
 use drover_core::broker::{BrokerWrite, Parcel};
@@ -11,6 +12,7 @@ use drover_core::change::{
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::outages::Outages;
+use drover_core::readings::corrections::Correction;
 use drover_core::shard::{Records, apply_device};
 use drover_core::shard_operations::{EraseItems, Replace, ShardWrite, Transaction};
 use drover_core::stream::Stream;
@@ -32,10 +34,18 @@ use crate::storage::broker::{Ledger, Name};
 use crate::storage::former::{Reuse, has_items};
 use crate::storage::segments::cut::{self, Cause};
 use crate::storage::{
-    self, Error, Order, ScanLimit, Storage, Table, Write, consumers, dead_letters, extents, fleet,
-    jobs, keys, losses, manifest, rollups, rules, shared_subscriptions, spill, state,
+    self, Error, Order, ScanLimit, Storage, Table, Write, consumers, corrections, dead_letters,
+    extents, fleet, jobs, keys, losses, manifest, rollups, rules, shared_subscriptions, spill,
+    state,
 };
 use crate::wire::record;
+
+/// One counter for the process, so that a replica that starts again repeats no version.
+static TAGS_VERSIONS: AtomicU64 = AtomicU64::new(1);
+
+fn model_id(records: &Records) -> Option<Box<str>> {
+    records.device.as_ref()?.model_id.clone()
+}
 
 #[derive(Debug)]
 pub(crate) struct ShardState {
@@ -52,6 +62,9 @@ pub(crate) struct ShardState {
     index: RunIndex,
     /// The collected writes change the manifest or the extents.
     has_replaced: bool,
+    /// They change tags or model ids.
+    has_retagged: bool,
+    tags_version: Arc<AtomicU64>,
     stream_end: watch::Sender<Offset>,
     source_ends: SourceEnds,
     tail: Publisher,
@@ -75,6 +88,7 @@ impl ShardState {
             stream_end: end,
             audit_end,
             source_ends: source_ends.clone(),
+            tags_version: Arc::default(),
             tail: readers,
             held: held.held(),
             recent: recorder.recent(),
@@ -90,6 +104,8 @@ impl ShardState {
             reuse,
             index: RunIndex::new(shard),
             has_replaced: false,
+            has_retagged: false,
+            tags_version: Arc::clone(&view.tags_version),
             stream_end,
             source_ends,
             tail,
@@ -109,6 +125,7 @@ impl ShardState {
         self.index.load(&*self.storage, &self.stream)?;
         self.source_ends.load(self.stream.next);
         self.audit.load(&*self.storage)?;
+        self.has_retagged = true;
         self.publish();
         Ok(())
     }
@@ -140,6 +157,10 @@ impl ShardState {
     }
 
     fn publish(&mut self) {
+        if std::mem::take(&mut self.has_retagged) {
+            self.tags_version
+                .store(TAGS_VERSIONS.fetch_add(1, Ordering::Relaxed), Ordering::Release);
+        }
         self.held.stored();
         self.recorder.stored(&self.stream);
         self.tail.publish();
@@ -304,7 +325,16 @@ impl ShardState {
             chunk.add(id, origin, applied.appended);
             return Ok((applied.outcome, applied.effects));
         }
-        self.load_and_apply(chunk, id, change, at)
+        let offset = self.stream.next;
+        let (outcome, effects) = self.load_and_apply(chunk, id, change, at)?;
+        if let (DeviceChange::Import(import), Ok(_)) = (change, &outcome)
+            && let Some((action, selection)) = import.correction.as_deref().cloned()
+        {
+            let generation = import.seen.generation;
+            let correction = Correction { offset, at, generation, action, selection };
+            self.writes.push(corrections::put(self.shard, id, &correction));
+        }
+        Ok((outcome, effects))
     }
 
     fn load_and_apply(
@@ -329,16 +359,16 @@ impl ShardState {
             |records: &Records| records.device.as_ref().map(|device| Origin::new(device, change));
         let kept = |records: &Records| records.deletions.as_ref().map_or(0, Vec::len);
         let (before, kept_before) = (origin(records), kept(records));
+        let model_before = model_id(records);
         let mut applied = apply_device(records, &mut self.stream, id, change, at);
+        self.has_retagged |= applied.retagged.is_some() || model_id(records) != model_before;
         records.broker = None;
         let undeleted = records.former.take().filter(|_| before.is_none());
-        for write in applied.broker {
-            // A node that stops closes its sessions, and has no time for a first heartbeat.
-            if let BrokerWrite::Timer(_, Some(_)) = write {
-                self.stream.expect_heartbeats();
-            }
-            broker::write(&mut self.ledger, id, write)?;
+        // A node that stops closes its sessions, and has no time for a first heartbeat.
+        if applied.broker.iter().any(|write| matches!(write, BrokerWrite::Timer(_, Some(_)))) {
+            self.stream.expect_heartbeats();
         }
+        applied.broker.into_iter().try_for_each(|it| broker::write(&mut self.ledger, id, it))?;
         if is_planted(Mutation::HashOrder) {
             mutant::order_by_hash(&mut applied.feedback);
         }
@@ -411,6 +441,7 @@ impl ShardState {
             &chunks,
             None,
         )?);
+        self.writes.extend(corrections::expire(&*self.storage, self.shard, before)?);
         for value in chunks {
             if record::chunk_end(&value) > before {
                 break;
@@ -469,6 +500,7 @@ impl ShardState {
         self.writes.extend(rollups::erase_horizons(&*self.storage, self.shard, devices, *before)?);
         for device in devices {
             self.writes.push(losses::erase(self.shard, device));
+            self.writes.push(corrections::erase(self.shard, device));
             self.writes.extend(extents::erase(
                 &*self.storage,
                 self.shard,

@@ -1,6 +1,7 @@
 //! The applied state of a group, for other tasks to watch.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use drover_core::ids::{GroupId, Offset, ShardId, Span};
@@ -37,6 +38,8 @@ pub struct ShardView {
     /// The same for the audit log.
     pub(crate) audit_end: watch::Receiver<Offset>,
     pub(crate) source_ends: SourceEnds,
+    /// It gets a new value when tags or model ids of devices have changed.
+    pub(crate) tags_version: Arc<AtomicU64>,
     pub(crate) tail: Readers,
     pub(crate) held: Held,
     pub(crate) recent: Recent,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drover_core::ids::LogTime;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::clock::Clock as _;
@@ -35,9 +35,10 @@ const TRIMMED_MAX: usize = 16;
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut known = BTreeMap::new();
     let mut has_more = false;
+    let mut hurried = shared.history.hurried.subscribe();
     loop {
         if !std::mem::take(&mut has_more) {
-            sleep(shared.config.limits.retention_interval).await;
+            drop(timeout(shared.config.limits.retention_interval, hurried.changed()).await);
         }
         if shared.meta().is_none_or(|meta| meta.restoring.is_some()) {
             continue;
@@ -77,6 +78,15 @@ struct Known {
 async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
     let (shared, shard, storage) = (&*leader.shared, leader.shard, leader.storage());
     let (sealing, load) = (shared.config.sealing, Load::from_now(shared));
+    let hurried = shared.history.hurried.borrow().get(&shard).copied();
+    if let Some(offset) = hurried
+        && state::stream(storage, shard)?.sealed.rolled_until() <= offset
+        && let Some(job) =
+            shared.history.in_background(move |it| plan::roll_up(it, shard, &sealing)).await?
+        && attempt(leader, &job, known).await.is_some()
+    {
+        return Ok(true);
+    }
     let now = shared.clock.aged(sealing.after_ms);
     let bytes =
         at_length(|| known.meter.measure(storage, shard, shared.clock.now()))?.unsealed_bytes;

@@ -23,8 +23,8 @@ use drover_core::ids::{DeviceId, ShardId};
 
 use crate::hub::cluster::Cluster;
 use crate::reads::{
-    Listed, alarms, claims, consumers, deletions, devices, gaps, history, mailboxes, positions,
-    readings, registrations, scopes, serve_encoded, streams, summaries,
+    Listed, alarms, claims, consumers, corrections, deletions, devices, gaps, history, mailboxes,
+    positions, readings, registrations, scopes, serve_encoded, streams, summaries,
 };
 use crate::shard::shared::Shared;
 use crate::wire::record;
@@ -98,6 +98,8 @@ reads! {
     23 => event_hubs::reads::ReleaseLease,
     24 => readings::MeasuredOffsets,
     25 => readings::ReadMeasured,
+    320 => corrections::GetCorrections [device],
+    321 => corrections::AskForRollups,
     26 => positions::ListPositions,
     30 => summaries::ReadSummary,
     109 => summaries::SummaryWithin,

@@ -1,19 +1,20 @@
 //! Consumption: the method of the [`Cluster`] handle that reads the increase of a counter by hour, day or month.
 //!
-//! It reads the rollups of whole days first. Only where the edge of a bar or a reset falls into one does it read hours, then
+//! It reads the rollups of whole days first. Only where the edge of a bar or a fall is in one does it read hours, then
 //! quarters of an hour, then single readings. The arithmetic is the core's.
 
 use std::ops::Range;
 
 use drover_core::ids::{DeviceId, LogTime};
-use drover_core::readings::consumption::{Bar, Stretch, bars, inspections, refined};
+use drover_core::readings::consumption::{Bar, CONTEXT_MS, Stretch, bars, inspections, refined};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
-use drover_core::readings::{Grid, number};
+use drover_core::readings::{Reading, number};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::readings::grid_of;
 use crate::wire::zones;
 
 /// The offsets of all zones are multiples of this.
@@ -24,7 +25,7 @@ const DAYS_MAX: u64 = 1_900;
 /// Fewer than [`Cluster::buckets`] allows.
 const BUCKETS_AT_ONCE: u64 = 9_600;
 /// Periods of one device whose single readings are read, and the pages for each. Further ones stay estimates.
-const INSPECTED_MAX: usize = 64;
+pub(super) const INSPECTED_MAX: usize = 64;
 const PAGES_MAX: usize = 8;
 
 /// The length of a bar.
@@ -124,8 +125,33 @@ impl Cluster {
         name: &str,
         calendar: &Calendar,
     ) -> Result<Vec<Bar>, Error> {
-        let edges = calendar.edges();
-        let mut all = self.days_around(device, name, edges[0]..edges[edges.len() - 1]).await?;
+        self.bars(device, name, calendar.edges(), Some(calendar.slack_ms())).await
+    }
+
+    /// The same for one bar with any edges, as beside a chart. It is incomplete only if its readings are in doubt.
+    pub async fn increase(
+        &self,
+        device: &DeviceId,
+        name: &str,
+        times: Range<LogTime>,
+    ) -> Result<Bar, Error> {
+        let edges = [times.start.max(times.end.minus_ms(DAYS_MAX * DAY_MS)), times.end];
+        if times.is_empty() {
+            return Ok(Bar::default());
+        }
+        let bar = self.bars(device, name, &edges, None).await?.pop().unwrap_or_default();
+        Ok(Bar { is_incomplete: bar.is_incomplete || edges[0] > times.start, ..bar })
+    }
+
+    async fn bars(
+        &self,
+        device: &DeviceId,
+        name: &str,
+        edges: &[LogTime],
+        slack_ms: Option<u64>,
+    ) -> Result<Vec<Bar>, Error> {
+        let (start, end) = (edges[0], edges[edges.len() - 1]);
+        let mut all = self.days_around(device, name, start..end).await?;
         for every_ms in [HOUR_MS, QUARTER_MS] {
             let is_wanted =
                 |it: &Stretch| it.is_split(edges) || every_ms == HOUR_MS && it.is_estimate();
@@ -135,11 +161,18 @@ impl Cluster {
             }
             all = refined(&all, &fine);
         }
-        for times in inspections(&all).into_iter().take(INSPECTED_MAX) {
-            let singles = self.singles(device, name, times).await?;
-            all = refined(&all, &singles);
+        // Further away, hours suffice.
+        let is_near = |it: &&Stretch| {
+            it.last_at >= start.minus_ms(DAY_MS) && it.first_at < end.plus_ms(DAY_MS)
+        };
+        let wanted = all.iter().filter(is_near).filter(|it| it.is_estimate() || it.is_split(edges));
+        let periods = inspections(wanted);
+        for times in periods.into_iter().take(INSPECTED_MAX) {
+            let found = self.singles(device, name, times).await?;
+            let single = |it: &Reading| Some(Stretch::single(it.at, number(&it.value)?));
+            all = refined(&all, &found.iter().filter_map(single).collect::<Vec<_>>());
         }
-        Ok(bars(&all, edges, calendar.slack_ms()))
+        Ok(bars(&all, edges, slack_ms))
     }
 
     /// The days of a period, and enough days around it to judge its first and last steps as a longer period would.
@@ -149,27 +182,21 @@ impl Cluster {
         name: &str,
         times: Range<LogTime>,
     ) -> Result<Vec<Stretch>, Error> {
-        let days = covering(times.start.minus_ms(DAY_MS), times.end.plus_ms(DAY_MS), DAY_MS);
+        let days =
+            covering(times.start.minus_ms(CONTEXT_MS), times.end.plus_ms(CONTEXT_MS), DAY_MS);
         let mut all = self.stretches(device, name, days.clone(), DAY_MS).await?;
         if all.is_empty() {
             return Ok(all);
         }
         // The last step can end long after the last bar, and the reading after it can prove it false.
-        let (mut from, mut ahead_ms) = (days.end, 32 * DAY_MS);
-        while from <= self.now() && all.iter().filter(|it| it.last_at >= times.end).count() < 2 {
-            let later = from..from.plus_ms(ahead_ms);
-            (from, ahead_ms) = (later.end, (ahead_ms * 32).min(BUCKETS_AT_ONCE * DAY_MS));
+        if days.end <= self.now() && all.iter().filter(|it| it.last_at >= times.end).count() < 2 {
+            let later = days.end..days.end.plus_ms(DAYS_MAX * DAY_MS);
             all.extend(self.stretches(device, name, later, DAY_MS).await?.into_iter().take(2));
         }
-        // A meter can send false zeros for days, or after a long silence.
-        let mut until = days.start;
-        for back_ms in [32 * DAY_MS, DAYS_MAX * DAY_MS] {
-            if until.get() == 0 || all.iter().any(|it| it.first_at < times.start && !it.is_zero()) {
-                break;
-            }
-            let period = until.minus_ms(back_ms)..until;
-            until = period.start;
-            let earlier = self.stretches(device, name, period, DAY_MS).await?;
+        // A meter can send false zeros after a long silence.
+        if days.start.get() > 0 && all.iter().all(|it| it.first_at >= times.start || it.is_zero()) {
+            let earlier = days.start.minus_ms(DAYS_MAX * DAY_MS)..days.start;
+            let earlier = self.stretches(device, name, earlier, DAY_MS).await?;
             let needed = earlier.iter().rposition(|it| !it.is_zero()).unwrap_or(0);
             all = [&earlier[needed..], &all[..]].concat();
         }
@@ -183,23 +210,21 @@ impl Cluster {
         times: Range<LogTime>,
         every_ms: u64,
     ) -> Result<Vec<Stretch>, Error> {
-        let grid = Grid::new(every_ms).expect("the lengths are constants above zero");
-        let summary = self.buckets(device, name, times, grid).await?;
+        let summary = self.buckets(device, name, times, grid_of(every_ms)).await?;
         Ok(summary.buckets.iter().filter_map(Stretch::of).collect())
     }
 
-    async fn singles(
+    /// The first 8,000 readings of a period, or fewer.
+    pub(super) async fn singles(
         &self,
         device: &DeviceId,
         name: &str,
         times: Range<LogTime>,
-    ) -> Result<Vec<Stretch>, Error> {
+    ) -> Result<Vec<Reading>, Error> {
         let (mut singles, mut after) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
             let (page, next) = self.readings(device, name, times.clone(), after, 1_000).await?;
-            singles.extend(
-                page.iter().filter_map(|it| Some(Stretch::single(it.at, number(&it.value)?))),
-            );
+            singles.extend(page);
             after = next;
             if after.is_none() {
                 break;

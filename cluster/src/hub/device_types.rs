@@ -1,10 +1,11 @@
 //! Device types: the node that receives a message writes the layout of its device's type into it, before the proposal.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use drover_core::broker::OwnTopics;
 use drover_core::change::Message;
-use drover_core::definitions::{DeviceType, Kind};
+use drover_core::definitions::{Definition, DeviceType, Kind};
 use drover_core::device::{Authentication, Device};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
@@ -13,7 +14,7 @@ use drover_core::query::formula::Formulas;
 use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::rollup::DAY_MS;
-use drover_core::readings::{computed, repeats};
+use drover_core::readings::{computed, ranges, repeats};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use time::UtcOffset;
@@ -23,6 +24,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::history::GetDeviceType;
 use crate::reads::scopes::GetTopicTags;
+use crate::sessions::layouts::{Known, Version};
 use crate::wire::message::Content;
 
 const NO_ROOM: &str =
@@ -76,39 +78,68 @@ impl Cluster {
         Ok(topics)
     }
 
-    /// Adds the layout of the device's type and the results of its formulas to its messages, if it has any.
+    /// The type of a device, if it has one and some type `is_relevant`. The caller's scope does not count.
+    pub(super) async fn type_if(
+        &self,
+        device: &DeviceId,
+        is_relevant: impl Fn(&DeviceType) -> bool,
+    ) -> Result<Option<Arc<Definition>>, Error> {
+        let all = self.shared.groups.definitions().all_of(Kind::DeviceType);
+        if !all.iter().filter_map(|it| it.device_type()).any(is_relevant) {
+            return Ok(None);
+        }
+        let name =
+            self.read_unscoped(self.shard_of(device)?, GetDeviceType(device.clone())).await?;
+        Ok(all.into_iter().find(|it| Some(&it.name) == name.as_ref()))
+    }
+
+    /// Adds the layout of the device's type to its messages, the results of its formulas, and the ranges that they exceed.
     async fn add_layout(
         &self,
         shard: ShardId,
         device: &DeviceId,
         messages: &mut [&mut Message],
     ) -> Result<(), Error> {
-        let (layouts, version) = (&self.shared.layouts, self.definitions_version());
-        let (layout, formulas) = if let Some(known) = layouts.get(device, version, Instant::now()) {
-            (known.layout, known.formulas)
+        let tags = self.shared.groups.shard(shard).map(|replica| replica.tags_version());
+        let version = Version { definitions: self.definitions_version(), tags };
+        let layouts = &self.shared.layouts;
+        let known = if let Some(known) = layouts.get(device, version, Instant::now()) {
+            known
         } else {
             let read = || self.read(shard, GetDeviceType(device.clone()));
             let name = self.with_permit(shard, device, read).await?;
             let definition =
                 name.and_then(|it| self.shared.groups.definitions().get(Kind::DeviceType, &it));
             let found = definition.as_ref().and_then(|it| it.device_type());
-            let layout = found.and_then(|it| self.layout(it)).map(Into::into);
-            let formulas = found.and_then(|it| it.formulas.clone());
-            layouts.put(device, layout.clone(), formulas.clone(), version, Instant::now());
-            (layout, formulas)
+            let known = found.map_or_else(Known::default, |found| Known {
+                layout: self.layout(found).map(Into::into),
+                formulas: found.formulas.clone(),
+                ranges: found.ranges.clone(),
+            });
+            layouts.put(device, known.clone(), version, Instant::now());
+            known
         };
-        if layout.is_none() && formulas.is_none() {
+        let (layout, formulas) = (known.layout.as_deref(), known.formulas.as_deref());
+        if layout.is_none() && formulas.is_none() && known.ranges.is_none() {
             return Ok(());
         }
-        let (layout, formulas) = (layout.as_deref(), formulas.as_deref());
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
+        let note = |problem: &str| self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), problem);
         for message in messages {
-            if let Ok(mut content) = Content::decode(Message::clone(message)) {
-                if add_type(&mut content, layout, formulas, now, &mut room_bytes) > 0 {
-                    self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), NO_ROOM);
-                }
-                **message = content.encode();
+            let Ok(mut content) = Content::decode(Message::clone(message)) else { continue };
+            if add_type(&mut content, layout, formulas, now, &mut room_bytes) > 0 {
+                note(NO_ROOM);
             }
+            if let Some(ranges) = &known.ranges
+                && let Some((violated, problems)) =
+                    ranges.check(&content.samples(now, Source::Telemetry))
+            {
+                content.system.push((ranges::PROPERTY.to_owned(), Some(violated)));
+                for problem in problems {
+                    note(&problem);
+                }
+            }
+            **message = content.encode();
         }
         Ok(())
     }
@@ -117,7 +148,7 @@ impl Cluster {
     pub fn try_formulas(&self, kind: &DeviceType, mut content: Content) -> Vec<Value> {
         let Some(formulas) = kind.formulas.as_deref() else { return Vec::new() };
         // A stored message has the properties of its former type.
-        let added = [Layout::PROPERTY, computed::PROPERTY, repeats::PROPERTY];
+        let added = [Layout::PROPERTY, computed::PROPERTY, ranges::PROPERTY, repeats::PROPERTY];
         content.system.retain(|(name, _)| !added.contains(&name.as_str()));
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
         add_type(&mut content, self.layout(kind).as_deref(), Some(formulas), now, &mut room_bytes);

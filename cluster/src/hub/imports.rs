@@ -41,10 +41,12 @@ impl Cluster {
             let problem = format!("give at most {SAMPLES_MAX} with {BYTES_MAX} bytes for a device");
             return Err(Error::Invalid { field: "samples".to_owned(), problem });
         }
+        let kind = self.type_if(device, |it| it.ranges.is_some()).await?;
+        let ranges = kind.and_then(|it| it.device_type()?.ranges.as_deref().cloned());
         // Samples are parsed one at a time, but each import has a thread.
         let longest = given.iter().map(|(_, json)| json.len()).max().unwrap_or(0);
         let memory = self.lease_json(current_holder, longest * EXPANSION_MAX).await?;
-        let (mut samples, now) = (Samples::default(), self.now());
+        let (mut samples, now) = (Samples::within(ranges.unwrap_or_default()), self.now());
         let add = |(place, (time, json))| Some((place, samples.add(time, json, now).err()?));
         let mut refused: Vec<_> =
             at_length(|| given.into_iter().enumerate().filter_map(add).collect());
@@ -74,7 +76,8 @@ impl Cluster {
         let messages: Vec<_> = samples.bodies().into_iter().map(message).collect();
         let Some(times) = samples.period() else { return Ok(()) };
         let guard = Bounds { device: device.clone(), times, may_tie: false, guard: Some(end) };
-        let change = Change::Device(device.clone(), Import { seen, messages }.into());
+        let change =
+            Change::Device(device.clone(), Import { seen, messages, correction: None }.into());
         self.change_guarded(shard, change, Urgency::Immediate, Some(guard)).await.map(drop)
     }
 }

@@ -8,6 +8,7 @@ mod claims;
 pub mod cluster;
 pub mod commands;
 pub mod consumption;
+pub mod corrections;
 mod dead_letters;
 pub(crate) mod definitions;
 pub mod deletions;

@@ -2,14 +2,17 @@
 
 use std::ops::Range;
 
+use drover_core::definitions::DeviceType;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::Source;
 use drover_core::past_start::PastStart;
 use drover_core::query::Path;
-use drover_core::readings::{Bucket, Buckets, Grid, Reading};
+use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
+use drover_core::readings::{Bucket, Buckets, Grid, Reading, steps, written};
 
 use crate::error::{Error, check_limit};
 use crate::hub::cluster::Cluster;
+use crate::hub::consumption::INSPECTED_MAX;
 pub use crate::reads::readings::MeasuredPage;
 use crate::reads::readings::{MeasuredOffsets, NewestReadings, ReadMeasured, ReadSeries};
 
@@ -25,6 +28,8 @@ pub struct Summary {
     pub buckets: Vec<Bucket>,
     /// Retention has removed the messages that were received before this time. `None`: it has removed none in the period.
     pub kept_from: Option<LogTime>,
+    /// Only for a step reading: until when its last value holds if no other follows.
+    pub held_until: Option<LogTime>,
 }
 
 impl Cluster {
@@ -83,13 +88,81 @@ impl Cluster {
         times: Range<LogTime>,
         grid: Grid,
     ) -> Result<Summary, Error> {
-        check_name(name)?;
-        let length = times.end.get().saturating_sub(times.start.get());
-        if length / grid.every_ms() > BUCKETS_MAX {
-            let problem =
-                format!("there would be more than {BUCKETS_MAX} buckets: make them longer");
+        check_length(&times, grid)?;
+        let (buckets, kept_from) = self.filled(device, name, times.clone(), grid).await?;
+        Ok(Summary { buckets: buckets.with_gaps(grid, &times), kept_from, held_until: None })
+    }
+
+    /// Like [`Self::buckets`], but a value of a step reading holds until the next one, and the mean is weighted by time.
+    pub async fn chart(
+        &self,
+        device: &DeviceId,
+        name: &str,
+        times: Range<LogTime>,
+        grid: Grid,
+    ) -> Result<Summary, Error> {
+        let listed = written(&check_name(name)?.segments);
+        let hold_ms = |kind: &DeviceType| kind.readings.get(&listed)?.hold_ms;
+        let kind = self.type_if(device, |kind| hold_ms(kind).is_some()).await?;
+        let Some(hold_ms) = kind.and_then(|it| hold_ms(it.device_type()?)) else {
+            return self.buckets(device, name, times, grid).await;
+        };
+        check_length(&times, grid)?;
+        if grid.every_ms() > HOUR_MS && !grid.every_ms().is_multiple_of(HOUR_MS) {
+            let problem = "for a step reading, use at most an hour, or whole hours".to_owned();
             return Err(Error::Invalid { field: "every".to_owned(), problem });
         }
+        let earlier = times.start.minus_ms(hold_ms)..times.start;
+        let (earlier, _) = self.filled(device, name, earlier, grid_of(DAY_MS)).await?;
+        let last_of = |it: &Bucket| Some((it.times?.1, it.last.clone()?));
+        let before = earlier.into_vec().last().and_then(last_of);
+        let fine = grid_of(grid.every_ms().min(HOUR_MS)).with_areas();
+        let (parts, kept_from) = self.filled(device, name, times.clone(), fine).await?;
+        let parts = self.with_areas(device, name, parts.into_vec()).await?;
+        let last = parts.last().and_then(last_of).or_else(|| before.clone());
+        let held_until = last.map_or(times.start, |(at, _)| at.plus_ms(hold_ms));
+        let past = times.start..times.end.min(self.now());
+        let buckets = steps::held(before, parts, hold_ms, grid, &past).with_gaps(grid, &times);
+        Ok(Summary { buckets, kept_from, held_until: Some(held_until) })
+    }
+
+    /// Replaces the newest parts that lack an area with their single readings, if those are kept.
+    async fn with_areas(
+        &self,
+        device: &DeviceId,
+        name: &str,
+        parts: Vec<Bucket>,
+    ) -> Result<Vec<Bucket>, Error> {
+        let (mut all, mut left) = (Vec::with_capacity(parts.len()), INSPECTED_MAX);
+        for part in parts.into_iter().rev() {
+            if let Some((first, last)) = part.times.filter(|_| left > 0 && steps::lacks_area(&part))
+            {
+                left -= 1;
+                let singles = self.singles(device, name, first..last.plus_ms(1)).await?;
+                if singles.len() as u64 >= part.count {
+                    let mut moments = Buckets::default();
+                    for it in &singles {
+                        moments.add(grid_of(1), it.at, &it.value);
+                    }
+                    all.extend(moments.into_vec().into_iter().rev());
+                    continue;
+                }
+            }
+            all.push(part);
+        }
+        all.reverse();
+        Ok(all)
+    }
+
+    /// The buckets that have readings, and [`Summary::kept_from`].
+    async fn filled(
+        &self,
+        device: &DeviceId,
+        name: &str,
+        times: Range<LogTime>,
+        grid: Grid,
+    ) -> Result<(Buckets, Option<LogTime>), Error> {
+        check_name(name)?;
         let (mut buckets, mut kept_from) = (Buckets::default(), None);
         let (name, shard) = (name.to_owned(), self.shard_of(device)?);
         let mut read = ReadSeries {
@@ -108,7 +181,7 @@ impl Cluster {
             (read.after, read.progress, kept_from) =
                 (page.next, page.progress, page.kept_from.max(kept_from));
             if read.after.is_none() {
-                return Ok(Summary { buckets: buckets.with_gaps(grid, &read.times), kept_from });
+                return Ok((buckets, kept_from));
             }
         }
     }
@@ -138,10 +211,23 @@ impl Cluster {
     }
 }
 
-fn check_name(name: &str) -> Result<(), Error> {
+/// For a constant length.
+pub(super) fn grid_of(every_ms: u64) -> Grid {
+    Grid::new(every_ms).expect("the length is above zero")
+}
+
+fn check_length(times: &Range<LogTime>, grid: Grid) -> Result<(), Error> {
+    if times.end.since_ms(times.start) / grid.every_ms() > BUCKETS_MAX {
+        let problem = format!("there would be more than {BUCKETS_MAX} buckets: make them longer");
+        return Err(Error::Invalid { field: "every".to_owned(), problem });
+    }
+    Ok(())
+}
+
+pub(super) fn check_name(name: &str) -> Result<Path, Error> {
     let invalid = |wrong: drover_core::query::ParseError| {
         let (field, problem) = ("name".to_owned(), wrong.to_string());
         Error::Invalid { field, problem }
     };
-    Path::parse(name).map(drop).map_err(invalid)
+    Path::parse(name).map_err(invalid)
 }

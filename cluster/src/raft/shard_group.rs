@@ -78,6 +78,11 @@ impl ShardGroup {
         (next <= end && !self.0.view.source_ends.may_have(sources, next)).then_some(end)
     }
 
+    /// It gets a new value when this replica has applied a change of tags or model ids.
+    pub(crate) fn tags_version(&self) -> u64 {
+        self.0.view.tags_version.load(std::sync::atomic::Ordering::Acquire)
+    }
+
     /// The offset that routes give to the next record of the audit log.
     pub(crate) fn audit_end(&self) -> watch::Receiver<Offset> {
         self.0.view.audit_end.clone()

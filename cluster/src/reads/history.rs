@@ -44,8 +44,8 @@ impl Read for FindStored {
         {
             return Err(Refusal::ImportMustWait { shard }.into());
         }
-        let subject = Subject::of(view.store, shard, &device);
-        let stored = at_length(|| duplicates::find(subject, &self.times))?;
+        let subject = Subject::of(view.store, shard, &device).corrected()?;
+        let stored = at_length(|| duplicates::find(&subject, &self.times))?;
         let rolled = at_length(|| subject.compare_with_deleted(&self.times))?;
         Ok((ImportVersion::of(&device), stream.next, stored, rolled))
     }

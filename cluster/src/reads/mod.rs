@@ -6,6 +6,7 @@ pub(crate) mod alarms;
 pub(crate) mod built_in;
 pub(crate) mod claims;
 pub(crate) mod consumers;
+pub(crate) mod corrections;
 pub(crate) mod deletions;
 pub(crate) mod devices;
 pub(crate) mod gaps;

@@ -15,7 +15,7 @@ use super::summaries::hours_from;
 use super::view::{Cost, Read, ReadError, ShardView};
 use crate::storage::buckets::Chart;
 use crate::storage::readings::Subject;
-use crate::storage::{at_length, late, measured};
+use crate::storage::{at_length, corrections, late, measured};
 use crate::wire::readings::{Progress, ReadingsPage};
 
 /// The newest reading of each name.
@@ -32,7 +32,8 @@ impl Read for NewestReadings {
     const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let subject = Subject::new(view.store, view.shard, &self.device)?.since(self.start);
+        let subject =
+            Subject::new(view.store, view.shard, &self.device)?.since(self.start).corrected()?;
         Ok(at_length(|| subject.newest())?)
     }
 
@@ -70,7 +71,8 @@ impl Read for ReadSeries {
     fn run(&self, view: &ShardView<'_>) -> Result<ReadingsPage, ReadError> {
         let Self { ref device, ref name, ref times, after, limit, grid, progress, .. } = *self;
         let path = &Path::parse(name).map_err(|wrong| ReadError::invalid("name", wrong))?.segments;
-        let subject = Subject::new(view.store, view.shard, device)?.since(self.start);
+        let subject =
+            Subject::new(view.store, view.shard, device)?.since(self.start).corrected()?;
         let mut start = times.start;
         if grid.is_some_and(|grid| grid.every_ms().is_multiple_of(HOUR_MS)) {
             start = start.max(hours_from(view)?);
@@ -139,7 +141,8 @@ impl Read for ReadMeasured {
             times: self.times.clone(),
             from,
         };
-        let (messages, next) = at_length(|| measured::page(view.store, view.shard, &wanted))?;
+        let (mut messages, next) = at_length(|| measured::page(view.store, view.shard, &wanted))?;
+        at_length(|| corrections::mark_all(view.store, view.shard, &mut messages))?;
         Ok(MeasuredPage { messages, next })
     }
 }

@@ -3,7 +3,7 @@
 //! It visits one device of a shard after the other. A page can end within a device, so the caller merges the entries of a device
 //! until [`Place::key`] has passed them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use crate::storage::readings::{Subject, parsing_turn};
 use crate::storage::senders::first_id;
 use crate::storage::state::{self, decoded};
 use crate::storage::stream::{self, PageLimit};
-use crate::storage::{Error, Order, at_length, keys, measured, rollups, rules};
+use crate::storage::{Error, Order, at_length, corrections, keys, measured, rollups, rules};
 use crate::wire::message::samples;
 use crate::wire::record;
 
@@ -127,9 +127,9 @@ pub enum Entry {
     /// The device was deleted, and with it the alarms before this entry.
     #[n(3)]
     Deleted(#[n(0)] LogTime),
-    /// Hours before this time are incomplete: retention has deleted messages that no rollups replace, or that were perhaps sent again.
+    /// Retention has deleted samples of this period that no rollups replace.
     #[n(4)]
-    Incomplete(#[n(0)] LogTime),
+    Incomplete(#[n(0)] Range<LogTime>),
     /// Retention has deleted messages that this read still needed. A new read may succeed.
     #[n(5)]
     Overtaken,
@@ -193,20 +193,20 @@ impl Read for SummaryWithin {
     }
 }
 
-/// Until when samples are deleted, if that concerns an hour of these entries. An hour without any message has simply expired.
-fn partly_deleted(entries: &[Entry], losses: &Losses) -> Option<LogTime> {
-    let mut end = None;
+/// The hours of these entries that may have deleted samples. An hour without any message has simply expired.
+fn partly_deleted(entries: &[Entry], losses: &Losses) -> Vec<Range<LogTime>> {
+    let mut starts = BTreeSet::new();
     for entry in entries {
         let Entry::Day(midnight, day) = entry else { continue };
         let times = *midnight..midnight.plus_ms(DAY_MS);
         if losses.in_messages(&times).is_some() {
             let all = day.names().filter_map(|name| day.hours(name));
-            for hour in all.flat_map(|hours| hours.buckets(*midnight, &times, |at| at)) {
-                end = losses.in_messages(&(hour.start..hour.start.plus_ms(HOUR_MS))).max(end);
-            }
+            let all = all.flat_map(|hours| hours.buckets(*midnight, &times, |at| at));
+            starts.extend(all.map(|hour| hour.start));
         }
     }
-    end
+    let hours = starts.into_iter().map(|start| start..start.plus_ms(HOUR_MS));
+    hours.filter_map(|hour| Some(hour.start..losses.in_messages(&hour)?.min(hour.end))).collect()
 }
 
 /// The first midnight that has hours. On an expired day, a late sample would pass for its whole hour.
@@ -345,6 +345,7 @@ impl ReadSummary {
             day.retain(|name| self.wants(name));
             let found = day.names().count();
             day.has_others &= self.names.as_ref().is_none_or(|names| found < names.len());
+            day.exclude_others();
             days.extend(subject.has(generation).then_some((midnight, day)));
         };
         let (mut days, mut first) = rollups::fold(store, shard, &place.device, &times, add)?;
@@ -366,7 +367,9 @@ impl ReadSummary {
             }
         }
         // A day that had no room for a wanted name begins a step, which reads the messages instead.
-        if let Some(&(lacking, _)) = days.iter().find(|(_, day)| day.has_others) {
+        if self.names.is_some()
+            && let Some(&(lacking, _)) = days.iter().find(|(_, day)| day.has_others)
+        {
             if lacking > times.start {
                 days.retain(|(midnight, _)| *midnight < lacking);
                 times.end = lacking;
@@ -403,21 +406,23 @@ impl ReadSummary {
         if !messages.is_empty() {
             let subject = Subject::new(view.store, view.shard, &place.device)?;
             messages.retain(|stored| subject.has(stored.generation));
+            corrections::mark_all(view.store, view.shard, &mut messages)?;
         }
-        let (entries, last) = self.days(&wanted.times, &messages, start);
+        let (mut entries, last) = self.days(&wanted.times, &messages, start);
         if state::stream(view.store, view.shard)?.cuts != CutCount::default() {
             let losses = Subject::new(view.store, view.shard, &place.device)?.losses()?;
-            let mut lost = losses.in_rollups(&wanted.times);
-            if first == Offset::default() {
-                lost = lost.max(partly_deleted(&entries, &losses));
-            }
-            // What retention has removed of a hidden past is no loss.
-            if let Some(until) = lost.filter(|until| *until > start.at) {
-                return Ok((vec![Entry::Incomplete(until)], None));
-            }
             if losses.since(cuts, from, &wanted.times).is_some() {
                 return Ok((vec![Entry::Overtaken], None));
             }
+            let is_first = source == Source::Telemetry && place.after.is_none();
+            let mut lost = if is_first { losses.in_rollups(&wanted.times) } else { Vec::new() };
+            if first == Offset::default() {
+                lost.extend(partly_deleted(&entries, &losses));
+            }
+            // What retention has removed of a hidden past is no loss.
+            let (from, until) = (wanted.times.start.max(start.at), wanted.times.end);
+            let lost = lost.into_iter().map(|it| it.start.max(from)..it.end.min(until));
+            entries.extend(lost.filter(|it| !it.is_empty()).map(Entry::Incomplete));
         }
         let after = last.or(after);
         let next = if after.is_some() {
@@ -464,7 +469,9 @@ impl ReadSummary {
             }
         }
         let entry = |(midnight, day): (LogTime, OpenDay)| {
-            Entry::Day(midnight, day.close(Offset::default()))
+            let mut day = day.close(Offset::default());
+            day.exclude_others();
+            Entry::Day(midnight, day)
         };
         (days.into_iter().map(entry).collect(), last)
     }
@@ -478,8 +485,11 @@ impl ReadSummary {
         if state::device(view.store, view.shard, device)?.is_none() {
             return Ok(Vec::new());
         }
-        let newest =
-            Subject::new(view.store, view.shard, device)?.since(start).newest()?.into_iter();
+        let newest = Subject::new(view.store, view.shard, device)?
+            .since(start)
+            .corrected()?
+            .newest()?
+            .into_iter();
         Ok(newest.filter(|reading| self.wants(&reading.name)).map(Entry::Latest).collect())
     }
 

@@ -1,4 +1,4 @@
-//! The layouts of the devices that have lately sent messages to this node, so that not every message reads a twin.
+//! The types of the devices that have lately sent messages to this node, so that not every message reads a twin.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,57 +6,56 @@ use std::time::Duration;
 
 use drover_core::ids::DeviceId;
 use drover_core::query::formula::Formulas;
+use drover_core::readings::ranges::Ranges;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A changed tag takes effect after this time at the latest.
-const VALID_FOR: Duration = Duration::from_secs(3);
+/// A node without a replica of the device's shard does not see its tags change. It asks again after this time.
+const UNWATCHED_FOR: Duration = Duration::from_secs(3);
+/// For a node with a replica, this only limits the memory. Many meters send four times an hour.
+const WATCHED_FOR: Duration = Duration::from_mins(20);
+const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
 
-/// It holds only the devices of the last seconds, so the rate of messages limits its size.
 #[derive(Debug, Default)]
 pub(crate) struct Layouts(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    known: HashMap<DeviceId, Known>,
+    known: HashMap<DeviceId, (Known, Version, Instant)>,
     swept: Option<Instant>,
 }
 
-#[derive(Debug, Clone)]
+/// What the type of a device adds to its messages.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Known {
-    /// Encoded. `None`: the device has no type with a layout.
+    /// Encoded.
     pub(crate) layout: Option<Arc<str>>,
     pub(crate) formulas: Option<Arc<Formulas>>,
-    /// Of the definitions from which it was read.
-    version: u64,
-    until: Instant,
+    pub(crate) ranges: Option<Arc<Ranges>>,
+}
+
+/// It changes whenever the type of a device may have changed. Take it before the type is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Version {
+    pub(crate) definitions: u64,
+    /// Of the tags and model ids in the device's shard. `None`: this node has no replica of it.
+    pub(crate) tags: Option<u64>,
 }
 
 impl Layouts {
-    pub(crate) fn get(&self, device: &DeviceId, version: u64, now: Instant) -> Option<Known> {
-        self.0
-            .lock()
-            .known
-            .get(device)
-            .filter(|known| now < known.until && known.version == version)
-            .cloned()
+    pub(crate) fn get(&self, device: &DeviceId, version: Version, now: Instant) -> Option<Known> {
+        let state = self.0.lock();
+        let (known, its, until) = state.known.get(device)?;
+        (now < *until && *its == version).then(|| known.clone())
     }
 
-    pub(crate) fn put(
-        &self,
-        device: &DeviceId,
-        layout: Option<Arc<str>>,
-        formulas: Option<Arc<Formulas>>,
-        version: u64,
-        now: Instant,
-    ) {
+    pub(crate) fn put(&self, device: &DeviceId, known: Known, version: Version, now: Instant) {
         let mut state = self.0.lock();
-        if state.swept.is_none_or(|swept| swept + VALID_FOR <= now) {
-            state.known.retain(|_, known| now < known.until);
+        if state.swept.is_none_or(|swept| swept + SWEEP_INTERVAL <= now) {
+            state.known.retain(|_, (_, _, until)| now < *until);
             state.swept = Some(now);
         }
-        state
-            .known
-            .insert(device.clone(), Known { layout, formulas, version, until: now + VALID_FOR });
+        let until = now + if version.tags.is_some() { WATCHED_FOR } else { UNWATCHED_FOR };
+        state.known.insert(device.clone(), (known, version, until));
     }
 }

@@ -6,6 +6,7 @@ use drover_core::ids::{CutCount, LogTime, Offset};
 use drover_core::message::{Source, Sources};
 use drover_core::query::Segment;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
+use drover_core::readings::steps::Area;
 use drover_core::readings::{self, Bucket, Buckets, Grid};
 
 use super::keys::Shelf;
@@ -131,10 +132,12 @@ impl Subject<'_> {
                 if found.is_none() && stored.day.has_others && has_messages {
                     *lacking = lacking.or(Some(start));
                 }
-                let found = found
-                    .unwrap_or_default()
-                    .buckets(stored.midnight, &hours, |at| chart.grid.start(at));
-                buckets.extend(found);
+                let found = found.unwrap_or_default();
+                buckets.extend(if chart.grid.has_areas() {
+                    found.with_areas(start, &hours)
+                } else {
+                    found.buckets(start, &hours, |at| chart.grid.start(at))
+                });
             }
         };
         let ((buckets, lacking), rolled) =
@@ -181,7 +184,9 @@ impl Subject<'_> {
                     {
                         let ((first_at, first), (last_at, last)) =
                             (values[0], values[values.len() - 1]);
+                        let points = values.iter().map(|(at, number)| (*at, *number));
                         let mut bucket = Bucket {
+                            area: chart.grid.has_areas().then(|| Area::under(points)),
                             count: values.len() as u64,
                             first: Some(column.kind.value(first)),
                             last: Some(column.kind.value(last)),
@@ -219,7 +224,7 @@ impl Subject<'_> {
         let passes = chart.passes(progress).into_iter().filter(|(times, ..)| !times.is_empty());
         let ends =
             passes.filter_map(|(times, _, from)| losses.since(CutCount::default(), from, &times));
-        let end = ends.chain(losses.in_rollups(&chart.times)).max();
+        let end = ends.chain(losses.in_rollups(&chart.times).into_iter().map(|it| it.end)).max();
         Ok(end.map(|end| end.min(view.stream.at)))
     }
 

@@ -67,7 +67,7 @@ impl Subject<'_> {
             let horizon = rollups::horizon(self.storage, self.shard, self.device)?
                 .max(rollups::expired_before(self.storage, self.shard)?);
             let kept = period.start.max(horizon)..period.end;
-            rollups::visit_before(*self, before, &kept, |stored| {
+            rollups::visit_before(self, before, &kept, |stored| {
                 if self.has(stored.generation) {
                     rolled.add(wanted, &stored);
                 }
@@ -104,7 +104,7 @@ impl Rolled {
 }
 
 /// The stored values at the names and times of `wanted`. Of several at one time, the wanted one is returned.
-pub(crate) fn find(subject: Subject<'_>, wanted: &Times) -> Result<Times, Error> {
+pub(crate) fn find(subject: &Subject<'_>, wanted: &Times) -> Result<Times, Error> {
     let mut times: Vec<_> = wanted.values().flatten().map(|(time, _)| *time).collect();
     times.sort();
     times.dedup();

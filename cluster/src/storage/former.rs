@@ -7,20 +7,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use drover_core::deletion::FormerOffsets;
-use drover_core::ids::{DeviceId, Offset, ShardId};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::StoredMessage;
+use drover_core::readings::corrections::Corrections;
+use drover_proto::record::SegmentRun;
 use minicbor::{Decode, Encode};
 
+use super::measured::Run;
+use super::readings::EVER;
 use super::scan::for_each;
 use super::segments::Segment;
 use super::state::decoded;
-use super::{Error, Storage, Table, Write, keys};
+use super::{Error, Storage, Table, Write, corrections, keys};
 use crate::wire::record;
 
-/// The items of former devices in a shard. For each reused id, it has their offsets.
+/// What no longer counts in a shard: the offsets of former devices for each reused id, and the readings that were deleted.
 #[derive(Debug, Default, Encode, Decode)]
-#[cbor(transparent)]
-pub struct Former(#[n(0)] BTreeMap<DeviceId, FormerOffsets>);
+pub struct Former(
+    #[n(0)] BTreeMap<DeviceId, FormerOffsets>,
+    #[n(1)] BTreeMap<DeviceId, Corrections>,
+);
 
 fn key(shard: ShardId, id: &[u8]) -> Vec<u8> {
     keys::with(shard, &[&[1], id])
@@ -52,7 +58,7 @@ impl Former {
                 Ok(())
             },
         )?;
-        Ok(Self(all))
+        Ok(Self(all, corrections::of_shard(storage, shard)?))
     }
 
     fn ranges(&self, id: &str) -> &[Range<Offset>] {
@@ -73,16 +79,45 @@ impl Former {
         self.skip(item.device.as_str(), item.offset) != item.offset
     }
 
-    pub(crate) fn ends_before(&self, offset: Offset) -> bool {
-        self.0.values().flatten().all(|range| range.end <= offset)
+    /// Makes the samples of these items lack the deleted readings.
+    pub fn mark(&self, items: &mut [StoredMessage]) {
+        for item in items {
+            if let Some(all) = self.1.get(&item.device) {
+                corrections::mark(all, item);
+            }
+        }
     }
 
-    /// Whether a segment may have such items. Then its columns must not be used.
+    /// Whether the items of an id from an offset on may have deleted readings in a period.
+    pub fn is_corrected(&self, id: &str, from: Offset, times: &Range<LogTime>) -> bool {
+        self.1.get(id).is_some_and(|all| all.touch(from, times))
+    }
+
+    pub(crate) fn ends_before(&self, offset: Offset) -> bool {
+        self.0.values().flatten().all(|range| range.end <= offset)
+            && !self.1.values().any(|all| all.touch(offset, &EVER))
+    }
+
+    /// Whether a segment may have such items or readings. Then its columns must not be used.
     pub(crate) fn is_in(&self, segment: &Segment<'_>) -> bool {
+        let is_former = |run: &SegmentRun| run.first_offset < self.end(&run.device).get();
+        self.is_in_any(segment, |run| is_former(run) || self.has_corrected(run))
+    }
+
+    /// The same for deleted readings alone.
+    pub(crate) fn corrects(&self, segment: &Segment<'_>) -> bool {
+        !self.1.is_empty() && self.is_in_any(segment, |run| self.has_corrected(run))
+    }
+
+    fn is_in_any(&self, segment: &Segment<'_>, is_in: impl Fn(&SegmentRun) -> bool) -> bool {
         !self.ends_before(segment.first)
-            && !segment.runs().is_ok_and(|runs| {
-                runs.iter().all(|run| run.first_offset >= self.end(&run.device).get())
-            })
+            && !segment.runs().is_ok_and(|runs| !runs.iter().any(is_in))
+    }
+
+    fn has_corrected(&self, run: &SegmentRun) -> bool {
+        let sealed = Run::sealed(run);
+        sealed.source().has_samples()
+            && self.is_corrected(&run.device, sealed.first, &sealed.times())
     }
 }
 

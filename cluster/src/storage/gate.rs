@@ -13,7 +13,7 @@ use drover_core::restore::Restore;
 
 use super::state::{self, decoded};
 use super::stream::{self, HistoryBounds, PageLimit};
-use super::{Error, Storage, rules};
+use super::{Error, Storage, corrections, rules};
 use crate::wire::conditions::{Body, with_item};
 use crate::wire::record;
 
@@ -72,7 +72,8 @@ impl History for StoredHistory<'_> {
     }
 
     fn messages(&self, times: Range<LogTime>, limit: usize, look: Look<'_>) -> Result<bool, Error> {
-        let (items, has_more) = self.page(Source::Telemetry, times, limit)?;
+        let (mut items, has_more) = self.page(Source::Telemetry, times, limit)?;
+        corrections::mark_all(self.storage, self.shard, &mut items)?;
         for stored in &items {
             with_item(stored, Body::Samples, Some(self.row.scope()), |item| look(stored.at, item));
         }

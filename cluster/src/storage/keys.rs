@@ -43,6 +43,7 @@
 //! | `StreamNote` | `0x12`, hash of a sender | the hash, and the horizon of its rollups |
 //! | `StreamNote` | `0x13` | the offsets and days of the files of rollups that were given up |
 //! | `StreamNote` | `0x14` | the midnight before which rollups have expired |
+//! | `StreamNote` | `0x15`, device id, `0x00`, offset | the device, and a correction of its readings |
 //! | `Rollup` | first offset | `record.v1.Rollups` |
 //! | `Extent` | device id, source | the source and its `Extent` |
 //! | `Broker`, `Audit`, `SharedSubscription` | see `broker.rs`, `audit.rs` and `shared_subscriptions.rs` | |

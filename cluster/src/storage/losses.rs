@@ -274,14 +274,14 @@ impl Losses {
         later.filter_map(|it| it.periods.end_in(times)).max()
     }
 
-    /// The same for samples that are neither in messages nor in rollups.
-    pub(crate) fn in_rollups(&self, times: &Range<LogTime>) -> Option<LogTime> {
+    /// The parts of a period whose samples may be neither in messages nor in rollups.
+    pub(crate) fn in_rollups(&self, times: &Range<LogTime>) -> Vec<Range<LogTime>> {
         let unrolled = self.deleted.iter().flat_map(|it| it.unrolled.values());
-        let given_up = self
-            .days
-            .iter()
-            .filter_map(|days| Some(self.in_messages(&overlap(days, times)?)?.min(days.end)));
-        unrolled.filter_map(|it| it.end_in(times)).chain(given_up).max()
+        let deleted = || self.deleted.iter().flat_map(|it| &it.periods.0);
+        let given_up =
+            self.days.iter().flat_map(|days| deleted().filter_map(|it| overlap(it, days)));
+        let all = unrolled.flat_map(|it| it.0.iter().cloned()).chain(given_up);
+        all.filter(|it| overlap(it, times).is_some()).collect()
     }
 }
 

@@ -85,6 +85,12 @@ impl Run {
         })
     }
 
+    /// The same as a period.
+    pub(super) fn times(&self) -> Range<LogTime> {
+        let record::Measured { earliest_ms, latest_ms } = self.measured();
+        LogTime::new(earliest_ms)..LogTime::new(latest_ms).plus_ms(1)
+    }
+
     /// No sample of a sealed run states an earlier time.
     pub(super) fn earliest_stated(&self) -> LogTime {
         LogTime::new(self.stated_ms.unwrap_or(self.measured().earliest_ms))

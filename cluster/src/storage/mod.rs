@@ -20,6 +20,7 @@ mod compression;
 #[cfg(test)]
 mod conformance;
 pub mod consumers;
+pub(crate) mod corrections;
 #[cfg(test)]
 mod damage;
 mod db;

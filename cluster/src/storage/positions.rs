@@ -56,8 +56,8 @@ pub fn of(
     let records = state::device(storage, shard, id)?.zip(state::twin(storage, shard, id)?);
     let Some((device, twin)) = records else { return Ok(None) };
     let start = scope.map(|_| state::past_start(storage, shard, &device)).transpose()?;
-    let (generation, start) = (Some(device.generation), start.unwrap_or_default());
-    let subject = Subject { storage, shard, device: id, generation, start };
+    let subject =
+        Subject::of(storage, shard, &device).since(start.unwrap_or_default()).corrected()?;
     let fix = between_cuts(storage, shard, |view| newest(&subject, view, search))?;
     let name = twin.tags.get("name").and_then(Value::as_text).unwrap_or_default();
     let name = name.chars().take(NAME_CHARACTERS_MAX).collect();

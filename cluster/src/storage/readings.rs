@@ -10,6 +10,7 @@ use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::past_start::PastStart;
 use drover_core::query::Segment;
 use drover_core::readings::clock::LATE_MS;
+use drover_core::readings::corrections::Corrections;
 use drover_core::readings::samples::Sample;
 use drover_core::readings::{self, Clock, Reading};
 use parking_lot::{Mutex, MutexGuard};
@@ -19,7 +20,7 @@ use super::measured::{self, Opened, Run, Runs, Wanted};
 use super::runs::Listing;
 use super::segments::numbers::Found;
 use super::stream::{self, PageLimit, View, between_cuts, earliest_stamp};
-use super::{Error, Order, Storage, rollups, state};
+use super::{Error, Order, Storage, corrections, rollups, state};
 use crate::wire::message::samples;
 use crate::wire::readings::ReadingsPage;
 
@@ -46,7 +47,7 @@ pub(crate) fn parsing_turn(stored: &StoredMessage) -> Option<MutexGuard<'static,
 }
 
 /// A device, without the former devices of its id.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct Subject<'a> {
     pub(super) storage: &'a dyn Storage,
     pub(super) shard: ShardId,
@@ -54,6 +55,8 @@ pub struct Subject<'a> {
     /// `None`: the device is deleted, and all generations count.
     pub(super) generation: Option<GenerationId>,
     pub(super) start: PastStart,
+    /// Empty unless it is [`Self::corrected`].
+    pub(super) corrections: Corrections,
 }
 
 impl<'a> Subject<'a> {
@@ -63,12 +66,19 @@ impl<'a> Subject<'a> {
         device: &'a DeviceId,
     ) -> Result<Self, Error> {
         let generation = state::device(storage, shard, device)?.map(|device| device.generation);
-        Ok(Self { storage, shard, device, generation, start: PastStart::default() })
+        let (start, corrections) = Default::default();
+        Ok(Self { storage, shard, device, generation, start, corrections })
     }
 
     pub(crate) fn of(storage: &'a dyn Storage, shard: ShardId, device: &'a Device) -> Self {
         let generation = Some(device.generation);
-        Self { storage, shard, device: &device.id, generation, start: PastStart::default() }
+        let (start, corrections) = Default::default();
+        Self { storage, shard, device: &device.id, generation, start, corrections }
+    }
+
+    /// The same device without the readings that were deleted. Whoever reads the values of samples needs this.
+    pub(crate) fn corrected(self) -> Result<Self, Error> {
+        Ok(Self { corrections: corrections::of(self.storage, self.shard, self.device)?, ..self })
     }
 
     /// The same device without the past that it hides from scopes.
@@ -87,6 +97,7 @@ impl<'a> Subject<'a> {
     pub(super) fn owns(&self, run: &Run) -> bool {
         self.generation.is_none_or(|own| run.generation == Some(own.get()))
             && !self.start.may_hide(run.earliest_stated())
+            && !self.corrections.touch(run.first, &run.times())
     }
 
     pub(super) fn runs(
@@ -114,8 +125,9 @@ impl<'a> Subject<'a> {
         let later = messages.iter().filter(|stored| stored.offset >= self.start.offset);
         for stored in later.filter(|stored| self.has(stored.generation)) {
             let _turn = parsing_turn(stored);
-            for sample in samples(stored).iter().filter(|sample| !self.start.hides(stored, sample))
-            {
+            let mut all = samples(stored);
+            self.corrections.hide(stored, &mut all);
+            for sample in all.iter().filter(|sample| !self.start.hides(stored, sample)) {
                 look(stored, sample);
             }
         }

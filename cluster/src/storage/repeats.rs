@@ -77,7 +77,7 @@ pub(crate) fn search(
     let start = comparison.start().unwrap_or(now);
     between_cuts(storage, shard, |view| {
         let mut search = Search {
-            subject,
+            subject: subject.clone(),
             stream: &view.stream,
             since: start.minus_ms(AHEAD_MS_MAX).max(now.minus_ms(AGE_MS_MAX)),
             left: limits,
@@ -127,7 +127,7 @@ impl Search<'_> {
     }
 
     fn unsealed(&mut self, is_partly_sealed: bool) -> Result<(), Error> {
-        let (Subject { storage, shard, device, .. }, stream) = (self.subject, self.stream);
+        let (&Subject { storage, shard, device, .. }, stream) = (&self.subject, self.stream);
         let (stamps, first) = (self.since..EVER.end, stream.first.max(stream.sealed.until));
         let mut listing = Listing::new(storage, shard, stream, device, Shelf::Telemetry, stamps);
         if is_partly_sealed {
@@ -152,7 +152,7 @@ impl Search<'_> {
 
     /// Returns whether this node has all files that it needed.
     fn sealed(&mut self) -> Result<bool, Error> {
-        let (Subject { storage, shard, device, .. }, stream) = (self.subject, self.stream);
+        let (&Subject { storage, shard, device, .. }, stream) = (&self.subject, self.stream);
         let (all, sources) = (Offset::default()..stream.next, Sources::TELEMETRY);
         let mut walk = Walk::new(storage, shard, stream, device, sources, all, Order::Descending)?;
         let mut has_all_files = true;

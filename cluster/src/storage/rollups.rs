@@ -11,20 +11,23 @@ use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
 use drover_core::past_start::PastStart;
+use drover_core::query::Path;
+use drover_core::readings::corrections::Correction;
+use drover_core::readings::find;
 use drover_core::readings::horizons::{Horizons, Weigh, sender};
-use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
+use drover_core::readings::rollup::{DAY_MS, Day, HOUR_MS, Hours, OpenDay};
 use drover_core::readings::samples::Sample;
 use drover_core::shard_operations::{Replace, Replacement};
 use drover_proto::record::{Pair, Rollups};
 use prost::Message as _;
 
 use super::files::{self, Checked, blocks};
-use super::readings::Subject;
+use super::readings::{SOURCES, Subject};
 use super::scan::{for_each, id_in};
 use super::segments::encoded::Encoded;
 use super::state::{self, decoded};
 use super::stream::between_cuts;
-use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
+use super::{Error, Order, ScanLimit, Storage, Table, Write, corrections, extents, keys};
 use crate::wire::history::{FileKind, FileName};
 use crate::wire::{Invalid, record};
 
@@ -53,6 +56,15 @@ pub struct Stored {
 /// Generations are random, so no other device has it.
 pub(super) fn hidden(generation: GenerationId) -> GenerationId {
     GenerationId::new(!generation.get())
+}
+
+/// The generation under which rollups have a sample, if the past of its device has this start.
+fn generation_under(start: PastStart, stored: &StoredMessage, sample: &Sample) -> GenerationId {
+    // Scopes read no rollups from before a mark. So a later mark must not change the file, which a replica may make again (H2).
+    let is_hidden = sample.postdated_from().is_some()
+        && stored.offset >= start.offset
+        && start.hides(stored, sample);
+    if is_hidden { hidden(stored.generation) } else { stored.generation }
 }
 
 pub(super) fn day_of(time: LogTime) -> u32 {
@@ -260,6 +272,7 @@ impl Reader<'_> {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+        all.retain(|_, day| !day.is_deleted());
         Ok(all)
     }
 
@@ -358,7 +371,7 @@ pub fn fold_while<T: Default>(
 
 /// Shows the days of a device that overlap a period, as the files that begin before an offset have them.
 pub(super) fn visit_before(
-    Subject { storage, shard, device, .. }: Subject<'_>,
+    &Subject { storage, shard, device, .. }: &Subject<'_>,
     before: Offset,
     times: &Range<LogTime>,
     mut look: impl FnMut(Stored),
@@ -611,19 +624,18 @@ impl<'a> Roller<'a> {
             return Ok(generation);
         }
         if self.start.is_none_or(|(known, _)| known != generation) {
-            let device = state::device(self.storage, self.shard, &stored.device)?;
-            let start = match device.filter(|it| it.generation == generation) {
-                Some(device) => state::past_start(self.storage, self.shard, &device)?,
-                // An undelete may bring a mark back.
-                None => PastStart { at: LogTime::new(u64::MAX), ..PastStart::default() },
-            };
-            self.start = Some((generation, start));
+            self.start = Some((generation, self.start_of(&stored.device, generation)?));
         }
-        // Scopes read no rollups from before a mark. So a later mark must not change the file, which a replica may make again (H2).
-        let is_hidden = self
-            .start
-            .is_some_and(|(_, start)| stored.offset >= start.offset && start.hides(stored, sample));
-        Ok(if is_hidden { hidden(generation) } else { generation })
+        Ok(self.start.map_or(generation, |(_, start)| generation_under(start, stored, sample)))
+    }
+
+    fn start_of(&self, id: &DeviceId, generation: GenerationId) -> Result<PastStart, Error> {
+        match state::device(self.storage, self.shard, id)?.filter(|it| it.generation == generation)
+        {
+            Some(device) => state::past_start(self.storage, self.shard, &device),
+            // An undelete may bring a mark back.
+            None => Ok(PastStart { at: LogTime::new(u64::MAX), ..PastStart::default() }),
+        }
     }
 
     fn open_day(&self, device: &DeviceId, place: Place) -> (OpenDay, EarlierNames) {
@@ -667,6 +679,86 @@ impl<'a> Roller<'a> {
         self.open_bytes = 0;
     }
 
+    /// Rebuilds the hours that the corrections among the new items touch. A minimum cannot be subtracted.
+    fn correct(&mut self) -> Result<(), Error> {
+        if self.offsets.is_empty() {
+            return Ok(());
+        }
+        let (storage, shard, offsets) = (self.storage, self.shard, self.offsets.clone());
+        for (device, mut corrections) in corrections::of_shard(storage, shard)? {
+            corrections.0.retain(|it| it.offset < offsets.end);
+            for correction in corrections.0.iter().filter(|it| offsets.start <= it.offset) {
+                let (generation, start) = (Some(correction.generation), PastStart::default());
+                let corrections = corrections.clone();
+                let subject =
+                    Subject { storage, shard, device: &device, generation, start, corrections };
+                match self.rebuild(&subject, correction) {
+                    // Sealing must continue.
+                    Err(Error::Missing(file)) if storage.files().is_lost(&file.name) => {}
+                    outcome => outcome?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn rebuild(&mut self, subject: &Subject<'_>, correction: &Correction) -> Result<(), Error> {
+        let (name, end) = (&correction.selection.name, self.offsets.end);
+        let Ok(path) = Path::parse(name) else { return Ok(()) };
+        let mut times = correction.selection.hours();
+        times.start = times.start.max(midnight(self.horizons.day(subject.device)));
+        let start = self.start_of(subject.device, correction.generation)?;
+        let mut found = between_cuts(self.storage, self.shard, |view| {
+            let mut found = BTreeMap::<Place, Hours>::new();
+            for source in SOURCES {
+                let mut runs = subject.runs(view, source, times.clone(), Offset::default())?;
+                while let Some((_, opened)) = runs.next_opened()? {
+                    let mut messages = opened.messages()?;
+                    messages.retain(|stored| stored.offset < end);
+                    subject.for_samples(&messages, |stored, sample| {
+                        let value = find(&sample.values, &path.segments);
+                        let Some(value) = value.filter(|_| times.contains(&sample.time)) else {
+                            return;
+                        };
+                        let place =
+                            (day_of(sample.time), generation_under(start, stored, sample).get());
+                        found.entry(place).or_default().add(sample.time, value);
+                    });
+                }
+            }
+            Ok(found)
+        })?;
+        for day in
+            (day_of(times.start)..=day_of(times.end.minus_ms(1))).filter(|_| !times.is_empty())
+        {
+            let number = |at: LogTime| (at.since_ms(midnight(day)) / HOUR_MS).min(24) as u8;
+            for generation in [correction.generation, hidden(correction.generation)] {
+                let place = (day, generation.get());
+                if !self.has_room(subject.device, place, name)? {
+                    continue;
+                }
+                let hours = found.remove(&place).unwrap_or_default();
+                let part = Day::replacing(name, number(times.start)..number(times.end), hours, end);
+                self.done.push(Pair {
+                    key: key(subject.device, place).into(),
+                    value: record::encode(&part),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a day has rollups of a name, or room for them.
+    fn has_room(&self, device: &DeviceId, place: Place, name: &str) -> Result<bool, Error> {
+        let reader = Reader { storage: self.storage, shard: self.shard, device };
+        let mut days = reader.days(&self.earlier, &mut (place.0..place.0 + 1), Order::Ascending)?;
+        let (mut day, key) = (days.remove(&place).unwrap_or_default(), key(device, place));
+        for part in self.done.iter().filter(|it| it.key == key) {
+            day.absorb(decoded("a day of rollups", record::decode(part.value.clone()))?);
+        }
+        Ok(day.names().any(|it| it == name) || !day.has_others && day.admit(name))
+    }
+
     /// `None`: the rollups are too large.
     pub(super) fn finish(
         mut self,
@@ -674,6 +766,7 @@ impl<'a> Roller<'a> {
         times_ms: [u64; 2],
     ) -> Result<Option<Encoded>, Error> {
         self.close_days();
+        self.correct()?;
         if let Some(error) = self.failure {
             return Err(error);
         }

@@ -552,7 +552,7 @@ impl Storage for SimulatedStorage {
         if let Ok(usage) = self.usage()
             && usage.is_full()
         {
-            self.lock().refused_imports += 1;
+            self.disk.lock().refused_imports += 1;
             let Usage { free_bytes, reserve_bytes, .. } = usage;
             return Err(Error::Full { free_bytes, reserve_bytes });
         }

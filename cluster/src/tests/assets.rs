@@ -5,6 +5,7 @@ use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{FamilyHash, GroupId, LogTime};
 use drover_core::json::{parse_object, render_value};
 use drover_core::operations::Delete;
+use drover_core::readings::corrections::Selection;
 
 use super::history::paused_clock;
 use super::*;
@@ -108,6 +109,26 @@ async fn a_backlog_fills_the_gaps_of_an_asset_and_of_its_parent_and_changes_no_v
 
     put(cluster, "late", r#"{"type":"sum","since":"10m","inputs":{"m":["a","b"]}}"#).await;
     until("the past is computed", async || has_sums(cluster, "late", times.clone()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_values_of_an_asset_lack_a_deleted_reading() {
+    let nodes = site(1).await;
+    let cluster = &nodes[0].cluster;
+    let slow = json(&SUM.replace("6s", "5m"));
+    cluster.define(Kind::DeviceType, "sum", Condition::Any, slow).await.expect("a type");
+    send_each_second(cluster, &["a", "b"], 4).await;
+    let from = cluster.now();
+    send(cluster, "b", r#"{"p":900}"#.to_owned()).await;
+    let last_sum = async || {
+        send_each_second(cluster, &["a"], 10).await;
+        series(cluster, "hall", "p").await.pop_last().expect("a sum").1
+    };
+    assert_eq!(last_sum().await, "902");
+    let (name, times) = ("p".to_owned(), from..cluster.now());
+    let selection = Selection { name, times, below: None, above: None };
+    Box::pin(cluster.delete_readings(&id("b"), selection)).await.expect("deleted");
+    assert_eq!(last_sum().await, "4");
 }
 
 #[tokio::test(start_paused = true)]

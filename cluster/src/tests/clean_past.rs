@@ -22,6 +22,7 @@ use crate::hub::commands::SendCommand;
 use crate::hub::deletions::IfTaken;
 use crate::hub::streams::{Coverage, ReadLimits, SealedRead};
 use crate::hub::summaries::{Entry, ReadSummary, Summary};
+use crate::storage::former::Former;
 use crate::wire::message::samples;
 
 const EVER: std::ops::Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
@@ -148,7 +149,8 @@ async fn a_wrong_clock_after_a_clean_past_shows_no_former_sample_and_hides_no_ne
             measured: EVER,
             projection: &projection,
         };
-        let columns = scoped.filter_sealed(&Coverage::new(&scope_b()), &read).await;
+        let columns =
+            scoped.filter_sealed(&Coverage::new(&scope_b()), &read, &Former::default()).await;
         assert!(columns.expect("an answer").is_none(), "SQL must read the messages: {ahead_ms}");
     }
 }
@@ -367,7 +369,8 @@ async fn the_columns_for_a_scoped_engine_have_no_row_and_no_name_of_another_devi
             measured: EVER,
             projection: &projection,
         };
-        let found = scoped.filter_sealed(&coverage, &read).await.expect("an answer");
+        let found =
+            scoped.filter_sealed(&coverage, &read, &Former::default()).await.expect("an answer");
         let mut rows = BTreeSet::new();
         for part in found.expect("the columns are enough").0 {
             for reading in &part.readings {

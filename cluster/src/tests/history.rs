@@ -9,6 +9,7 @@ use drover_core::json::{parse_object, render_value};
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::{Delete, UpdateTwin};
 use drover_core::readings::Grid;
+use drover_core::readings::corrections::Selection;
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::shard::retention::Retention;
 use drover_core::shard_operations::{Replace, Retain, Thin};
@@ -563,12 +564,53 @@ async fn an_import_adds_nothing_that_the_rollups_of_deleted_messages_may_have() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_correction_outlives_its_messages_and_then_only_whole_hours_can_be_deleted() {
+    let nodes = sealing_with(1, unmerged).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    let ([first, second, _], file) = three_sealed_samples(&nodes).await;
+    let selection =
+        Selection { name: "t".to_owned(), times: first..second, below: None, above: None };
+    let delete = async |selection| Box::pin(cluster.delete_readings(&pump, selection)).await;
+    let done = delete(selection.clone()).await.expect("deleted");
+    assert_eq!((done.deleted, done.is_pending), (1, false));
+    delete_messages(cluster, file.name.shard).await;
+    assert_eq!(hourly_count(cluster, &pump).await, Some(2));
+    assert_eq!(cluster.corrections(&pump).await.expect("listed").0, [], "it has expired");
+
+    let hours = Selection { times: selection.hours(), ..selection.clone() };
+    for partial in [selection, Selection { above: Some(0.0), ..hours.clone() }] {
+        let refusal = delete(partial).await.expect_err("its messages are gone").to_string();
+        assert!(refusal.contains("only whole hours"), "{refusal}");
+    }
+    let id = delete(hours).await.expect("deleted").id.expect("it had readings");
+    assert!(all_hours(cluster, &pump).await.is_empty());
+    Box::pin(cluster.undo_correction(&pump, id)).await.expect_err("nothing can bring them back");
+    cluster.erase(&pump).await.expect("erased");
+    assert_eq!(cluster.corrections(&pump).await.expect("listed").0, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn corrections_of_a_name_without_rollups_leave_those_of_the_others() {
+    let nodes = sealing_soon(1, None).await;
+    let (cluster, pump) = (&nodes[0].cluster, id("pump"));
+    create(cluster, &pump).await;
+    let body = format!(r#"{{"a":[{0}],"b":[{0}],"t":1}}"#, ["1"; 128].join(","));
+    send(cluster, &pump, &[body]).await;
+    until_sealed(&nodes, shard(cluster, &pump)).await;
+    for value in ["2", "3"] {
+        Box::pin(cluster.set_reading(&pump, "t", cluster.now(), value)).await.expect("set");
+    }
+    let entries = all_hours(cluster, &pump).await;
+    assert!(matches!(&entries[..], [Entry::Day(_, day)] if day.names().count() == 256));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_names_of_a_former_device_take_no_room_in_the_hours_of_its_successor() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     let shard = shard(cluster, &pump);
     create(cluster, &pump).await;
-    send(cluster, &pump, &[format!(r#"{{"a":[{}]}}"#, ["1"; 256].join(","))]).await;
+    send(cluster, &pump, &[format!(r#"{{"a":[{0}],"b":[{0}]}}"#, ["1"; 128].join(","))]).await;
     until_sealed(&nodes, shard).await;
     cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
     create(cluster, &pump).await;
@@ -588,7 +630,8 @@ async fn the_hours_of_a_name_without_rollups_come_from_sealed_messages() {
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     let shard = shard(cluster, &pump);
     create(cluster, &pump).await;
-    send(cluster, &pump, &[format!(r#"{{"a":[{}],"t":1}}"#, ["1"; 256].join(","))]).await;
+    send(cluster, &pump, &[format!(r#"{{"a":[{0}],"b":[{0}],"t":1}}"#, ["1"; 128].join(","))])
+        .await;
     until_sealed(&nodes, shard).await;
     let (devices, names) = (Some(vec![pump]), Some(vec!["a[0]".to_owned(), "t".to_owned()]));
     let read = ReadSummary { summary: Summary::Hours, devices, names, times: EVER, place: None };
@@ -604,7 +647,8 @@ async fn hours_from_partly_removed_messages_are_marked_as_incomplete() {
     let shard = shard(cluster, &pump);
     create(cluster, &pump).await;
     for _ in 0..2 {
-        send(cluster, &pump, &[format!(r#"{{"a":[{}],"t":1}}"#, ["1"; 256].join(","))]).await;
+        send(cluster, &pump, &[format!(r#"{{"a":[{0}],"b":[{0}],"t":1}}"#, ["1"; 128].join(","))])
+            .await;
     }
     until_sealed(&nodes, shard).await;
     let is_incomplete = async |name: &str| {
@@ -667,11 +711,11 @@ async fn retention_rolls_up_unsealed_messages_or_records_their_loss() {
         cluster.summary(shard, read).await.expect("a page").entries
     };
     let entries = hours(EVER).await;
-    let [(kept, Entry::Day(_, day)), (lost, Entry::Incomplete(end))] = &entries[..] else {
+    let [(kept, Entry::Day(_, day)), (lost, Entry::Incomplete(lost_times))] = &entries[..] else {
         panic!("{entries:?}")
     };
     assert!(*kept == meter && *lost == pump && day.names().eq(["t"]), "{entries:?}");
-    assert!(hours(*end..EVER.end).await.iter().all(|(device, _)| *device == meter));
+    assert!(hours(lost_times.end..EVER.end).await.iter().all(|(device, _)| *device == meter));
 }
 
 async fn all_hours(cluster: &Cluster, device: &DeviceId) -> Vec<Entry> {
@@ -687,7 +731,7 @@ async fn all_hours(cluster: &Cluster, device: &DeviceId) -> Vec<Entry> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_refused() {
+async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_incomplete() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, pump) = (&nodes[0].cluster, id("pump"));
     let (shard, storage) = (shard(cluster, &pump), &*cluster.shared.storage);

@@ -452,7 +452,8 @@ async fn a_message_with_a_second_time_overtakes_no_import_of_the_period_between(
     for (time, holds) in [(now, false), (now.minus_ms(5_000), true)] {
         let bounds = Bounds { device: device.clone(), times: time..=time, may_tie: false, guard };
         let messages = vec![plain((time, "litres", 1))];
-        let change = Change::Device(device.clone(), Import { seen, messages }.into());
+        let change =
+            Change::Device(device.clone(), Import { seen, messages, correction: None }.into());
         let done = cluster.change_guarded(shard, change, Urgency::Immediate, Some(bounds)).await;
         assert_eq!(done.err(), (!holds).then(|| Refusal::HistoryChanged.into()), "{time}");
     }

@@ -10,7 +10,7 @@ use drover_core::message::{Source, StoredMessage};
 use drover_core::query::formula::Formulas;
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope, Sample};
-use drover_core::readings::{computed, repeats};
+use drover_core::readings::{computed, corrections, ranges, repeats};
 use drover_proto::record;
 use prost::Message as _;
 
@@ -58,10 +58,15 @@ impl Content {
         })
     }
 
-    /// The samples of a message that was received at this time, in the order of its body and without repeats.
+    /// The samples of a message that was received at this time, in the order of its body.
+    ///
+    /// It leaves out repeats, and values outside their range.
     pub fn samples(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let mut all = self.samples_with_repeats(received, source);
         all.retain(|sample| !sample.is_repeat);
+        if let Some(violated) = self.system_property(ranges::PROPERTY) {
+            ranges::apply(violated, &mut all);
+        }
         all
     }
 
@@ -70,7 +75,11 @@ impl Content {
         let results = self.system_property(computed::PROPERTY);
         let formulas = results.map(|it| computed::add(it, &mut all)).unwrap_or_default();
         let marks = self.system_property(repeats::PROPERTY).unwrap_or_default();
-        repeats::marks::apply(all, marks, &formulas)
+        let mut all = repeats::marks::apply(all, marks, &formulas);
+        if let Some(deleted) = self.system_property(corrections::PROPERTY) {
+            corrections::apply(deleted, &mut all);
+        }
+        all
     }
 
     /// Without the marks of repeats, and without the results of formulas.

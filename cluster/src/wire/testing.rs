@@ -35,6 +35,7 @@ use drover_core::operations::{
 };
 use drover_core::outages::{Outage, Outages};
 use drover_core::past_start::PastStart;
+use drover_core::readings::corrections;
 use drover_core::readings::horizons::Horizons;
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
@@ -252,7 +253,14 @@ fn import() -> impl Strategy<Value = Import> {
     (any::<(u64, Option<u64>)>(), prop::collection::vec(message(), 0..3)).prop_map(
         |((generation, imported), messages)| {
             let (generation, imported) = (GenerationId::new(generation), imported.map(Offset::new));
-            Import { seen: ImportVersion { generation, imported }, messages }
+            let correction = imported.map(|offset| {
+                let (name, times) = ("t".to_owned(), LogTime::new(1)..LogTime::new(2));
+                Box::new((
+                    corrections::Action::Undo(offset),
+                    corrections::Selection { name, times, below: Some(0.5), above: None },
+                ))
+            });
+            Import { seen: ImportVersion { generation, imported }, messages, correction }
         },
     )
 }

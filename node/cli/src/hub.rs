@@ -41,7 +41,7 @@ pub enum Command {
     Import(With<import::Command>),
     /// Find devices with Azure IoT Hub's query language.
     Query(query::Arguments),
-    /// Show or chart a device's readings.
+    /// Show, chart or correct a device's readings.
     Readings(readings::Arguments),
     /// Sum the increase of counters by hour, day or month.
     Consumption(consumption::Arguments),

@@ -1,5 +1,6 @@
 //! `drover readings`: what a device measures, now and over time.
 
+mod corrections;
 mod meaning;
 
 use std::io::{IsTerminal as _, stdout};
@@ -31,10 +32,14 @@ const LENGTHS: [u64; 16] = [
 ];
 
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(super) struct Arguments {
     #[command(flatten)]
     pub(super) connection: HubArguments,
-    id: String,
+    #[command(subcommand)]
+    command: Option<corrections::Command>,
+    #[arg(required = true)]
+    id: Option<String>,
     /// The path of the reading in the JSON body, such as temperature or weather.wind. Without it, the latest reading of each
     /// name is shown, and where its time comes from.
     name: Option<String>,
@@ -59,8 +64,18 @@ pub(super) struct Arguments {
     csv: bool,
 }
 
-pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(), Failure> {
+impl Arguments {
+    /// Only a subcommand has none here.
+    fn id(&self) -> &str {
+        self.id.as_deref().unwrap_or_default()
+    }
+}
+
+pub(super) async fn call(mut arguments: Arguments, out: &mut Output<'_>) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
+    if let Some(command) = arguments.command.take() {
+        return Box::pin(corrections::call(command, &client, out)).await;
+    }
     match arguments.name.clone() {
         None => newest(&arguments, &client, out).await,
         Some(name) => series(&arguments, name, &client, out).await,
@@ -72,7 +87,7 @@ async fn newest(
     client: &Client,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    let (device_id, module_id) = (arguments.id.clone(), arguments.module.clone());
+    let (device_id, module_id) = (arguments.id().to_owned(), arguments.module.clone());
     let newest = client.call(GetNewestReadingsRequest { device_id, module_id }).await?;
     if out.form() == Form::Json {
         return newest.readings.iter().try_for_each(|reading| out.json(&json::of(reading)));
@@ -84,7 +99,7 @@ async fn newest(
             out.line(&csv::line(&[Value::Text(it.name), parsed(&it.value), time]))
         });
     }
-    let meanings = meaning::of(client, &arguments.id, &arguments.module).await;
+    let meanings = meaning::of(client, arguments.id(), &arguments.module).await;
     let columns = if meanings.is_empty() { 3 } else { 5 };
     let mut table = Table::new(&["NAME", "VALUE", "TIME", "UNIT", "LABEL"][..columns]);
     for reading in &newest.readings {
@@ -132,8 +147,14 @@ async fn series(
     let from = time(&arguments.since, now_ms)?;
     let until = time(arguments.until.as_deref().unwrap_or("0s"), now_ms)?;
     let every = arguments.every.unwrap_or_else(|| length(&from, &until));
+    let mut meaning = Meaning::default();
+    if out.form() != Form::Json && !arguments.csv {
+        let mut all = meaning::of(client, arguments.id(), &arguments.module).await;
+        meaning = all.remove(&name).unwrap_or_default();
+    }
     let request = SummarizeReadingsRequest {
-        device_id: arguments.id.clone(),
+        with_increase: meaning.counter,
+        device_id: arguments.id().to_owned(),
         module_id: arguments.module.clone(),
         name: name.clone(),
         from: Some(from),
@@ -149,8 +170,6 @@ async fn series(
         out.line("time,count,mean,least,greatest,first,last")?;
         return buckets.iter().try_for_each(|bucket| out.line(&csv_line(bucket)));
     }
-    let mut meanings = meaning::of(client, &arguments.id, &arguments.module).await;
-    let meaning = meanings.remove(&name).unwrap_or_default();
     let label = if meaning.label.is_empty() { &name } else { &meaning.label };
     let unit =
         if meaning.unit.is_empty() { String::new() } else { format!(" in {}", meaning.unit) };
@@ -170,8 +189,11 @@ async fn series(
         }
         None => out.table(&table(&buckets, &meaning))?,
     }
-    if meaning.counter {
-        out.line(&format!("Increase{unit}: {}", meaning.number(meaning::increase(&buckets))))?;
+    if let Some(bar) = summary.increase
+        && let Some(increase) = bar.increase
+    {
+        let doubt = if bar.incomplete_devices > 0 { " (incomplete)" } else { "" };
+        out.line(&format!("Increase{unit}: {}{doubt}", meaning.number(increase)))?;
     }
     summary.messages_kept_from.map_or(Ok(()), |kept| out.line(&retention_text(&kept, every)))
 }

@@ -102,7 +102,9 @@ async fn summarize(
     let (found, truncated) = find(cluster, "deviceId", &request.devices, SUMMARIZED_MAX).await?;
     let (name, times) = (&name, &times);
     let mut summaries = stream::iter(found)
-        .map(|(device, _)| async move { cluster.buckets(&device, name, times.clone(), grid).await })
+        .map(|(device, _)| async move {
+            Box::pin(cluster.chart(&device, name, times.clone(), grid)).await
+        })
         .buffered(DEVICES_AT_ONCE);
     let (mut buckets, mut devices, mut kept_from) = (BTreeMap::new(), 0, None);
     while let Some(summary) = summaries.try_next().await.map_err(status::of)? {
@@ -123,7 +125,7 @@ fn add_device(
     buckets: &[Bucket],
     now: LogTime,
 ) -> bool {
-    let filled: Vec<_> = (0..buckets.len()).filter(|at| buckets[*at].numbers.count > 0).collect();
+    let filled: Vec<_> = (0..buckets.len()).filter(|at| buckets[*at].mean().is_some()).collect();
     let mut intervals: Vec<_> = filled.windows(2).map(|pair| pair[1] - pair[0]).collect();
     intervals.sort_unstable();
     let usual = intervals.get(intervals.len().saturating_sub(1) / 2).copied().unwrap_or(1);

@@ -1,4 +1,4 @@
-//! The gRPC service `drover.admin.v1.History`: imports readings, and erases devices.
+//! The gRPC service `drover.admin.v1.History`: imports and corrects readings, and erases devices.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -8,14 +8,17 @@ use drover_base::readings_file::upload::Upload;
 use drover_cluster::Error;
 use drover_cluster::admission::Pool;
 use drover_cluster::hub::audit::current_holder;
+use drover_cluster::hub::corrections::Corrected;
 use drover_core::change::Refusal;
 use drover_core::definitions::{DeviceType, Kind, Receiver};
-use drover_core::ids::{DeviceId, LogTime};
+use drover_core::ids::{DeviceId, LogTime, Offset};
+use drover_core::readings::corrections::{Action, Selection};
 use drover_proto::admin::history_server::History;
 use drover_proto::admin::{
-    DeviceSamples, EraseDeviceRequest, EraseDeviceResponse, ImportReadingsFileRequest,
-    ImportReadingsFileResponse, ImportReadingsRequest, ImportReadingsResponse, ImportedSamples,
-    RefusedSample,
+    Correction, CorrectionResult, DeleteReadingsRequest, DeviceSamples, EraseDeviceRequest,
+    EraseDeviceResponse, ImportReadingsFileRequest, ImportReadingsFileResponse,
+    ImportReadingsRequest, ImportReadingsResponse, ImportedSamples, ListCorrectionsRequest,
+    ListCorrectionsResponse, RefusedSample, SetReadingRequest, UndoCorrectionRequest,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::task::spawn_blocking;
@@ -77,6 +80,67 @@ impl History for Service {
         Ok(Response::new(upload.response()))
     }
 
+    async fn delete_readings(
+        &self,
+        request: Request<DeleteReadingsRequest>,
+    ) -> Reply<CorrectionResult> {
+        let DeleteReadingsRequest { device_id, module_id, name, from, until, below, above } =
+            request.into_inner();
+        let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
+        let times = super::readings::times(from, until).map_err(status::of)?;
+        corrected(
+            Box::pin(
+                self.cluster.delete_readings(&device, Selection { name, times, below, above }),
+            )
+            .await,
+        )
+    }
+
+    async fn set_reading(&self, request: Request<SetReadingRequest>) -> Reply<CorrectionResult> {
+        let SetReadingRequest { device_id, module_id, name, time, value } = request.into_inner();
+        let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
+        let at = convert::required_time("time", time).map_err(status::of)?;
+        corrected(Box::pin(self.cluster.set_reading(&device, &name, at, &value)).await)
+    }
+
+    async fn undo_correction(
+        &self,
+        request: Request<UndoCorrectionRequest>,
+    ) -> Reply<CorrectionResult> {
+        let UndoCorrectionRequest { device_id, module_id, number } = request.into_inner();
+        let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
+        corrected(Box::pin(self.cluster.undo_correction(&device, Offset::new(number))).await)
+    }
+
+    async fn list_corrections(
+        &self,
+        request: Request<ListCorrectionsRequest>,
+    ) -> Reply<ListCorrectionsResponse> {
+        let ListCorrectionsRequest { device_id, module_id } = request.into_inner();
+        let device = convert::identity(&device_id, &module_id).map_err(status::of)?;
+        let all = self.cluster.corrections(&device).await.map_err(status::of)?;
+        let undone = all.undone();
+        let listed = all.0.into_iter().filter(|it| !matches!(it.action, Action::Undo(_)));
+        let corrections = listed.map(|it| {
+            let Selection { name, times, below, above } = it.selection;
+            let [time, from, until] =
+                [it.at, times.start, times.end].map(|at| Some(convert::timestamp(at)));
+            let (set, undone) = (it.action == Action::Set, undone.contains(&it.offset));
+            Correction {
+                number: it.offset.get(),
+                time,
+                name,
+                from,
+                until,
+                below,
+                above,
+                set,
+                undone,
+            }
+        });
+        Ok(Response::new(ListCorrectionsResponse { corrections: corrections.collect() }))
+    }
+
     async fn erase_device(
         &self,
         request: Request<EraseDeviceRequest>,
@@ -108,6 +172,15 @@ impl History for Service {
         }
         Ok(Response::new(EraseDeviceResponse { bytes, files, out_of_reach, exists }))
     }
+}
+
+fn corrected(outcome: Result<Corrected, Error>) -> Reply<CorrectionResult> {
+    let Corrected { id, deleted, is_pending } = outcome.map_err(status::of)?;
+    Ok(Response::new(CorrectionResult {
+        number: id.map(Offset::get),
+        deleted,
+        pending: is_pending,
+    }))
 }
 
 impl Service {

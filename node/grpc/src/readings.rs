@@ -6,10 +6,11 @@ use drover_cluster::hub::readings::{Place, Summary};
 use drover_core::document::Value;
 use drover_core::ids::{LogTime, Offset};
 use drover_core::json::render_value;
+use drover_core::readings::consumption::Bar;
 use drover_core::readings::{self, Grid};
 use drover_proto::admin::readings_server::Readings;
 use drover_proto::admin::{
-    Bucket, DeviceClock, GetNewestReadingsRequest, GetNewestReadingsResponse,
+    Bucket, ConsumptionBar, DeviceClock, GetNewestReadingsRequest, GetNewestReadingsResponse,
     ListLatestReadingsRequest, ListLatestReadingsResponse, ListReadingsRequest,
     ListReadingsResponse, Reading, SummarizeConsumptionRequest, SummarizeConsumptionResponse,
     SummarizeFleetReadingsRequest, SummarizeFleetReadingsResponse, SummarizeReadingsRequest,
@@ -75,12 +76,21 @@ impl Readings for Service {
         let device = device.map_err(status::of)?;
         let times = times(request.from, request.until).map_err(status::of)?;
         let grid = grid(request.every).map_err(status::of)?;
-        let summary = self.cluster.buckets(&device, &request.name, times, grid).await;
-        let Summary { buckets, kept_from } = summary.map_err(status::of)?;
+        let summary = self.cluster.chart(&device, &request.name, times.clone(), grid).await;
+        let Summary { buckets, kept_from, held_until } = summary.map_err(status::of)?;
         if buckets.iter().all(|it| it.count == 0) {
             self.cluster.check_known(&device).await.map_err(status::of)?;
         }
+        let mut increase = None;
+        if request.with_increase {
+            let bar = Box::pin(self.cluster.increase(&device, &request.name, times)).await;
+            let Bar { increase: sum, resets, is_incomplete } = bar.map_err(status::of)?;
+            let incomplete_devices = is_incomplete.into();
+            increase = Some(ConsumptionBar { increase: sum, resets, incomplete_devices });
+        }
         Ok(Response::new(SummarizeReadingsResponse {
+            increase,
+            held_until: held_until.map(convert::timestamp),
             buckets: buckets.into_iter().map(bucket).collect(),
             messages_kept_from: kept_from.map(convert::timestamp),
         }))
@@ -158,5 +168,7 @@ fn bucket(bucket: readings::Bucket) -> Bucket {
         greatest: bucket.numbers.greatest,
         first: value(bucket.first.as_ref()),
         last: value(bucket.last.as_ref()),
+        held_ms: bucket.area.map(|area| area.ms),
+        incomplete: bucket.area.map(|_| bucket.is_estimate),
     }
 }

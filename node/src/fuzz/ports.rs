@@ -374,6 +374,7 @@ fn calls() -> Vec<Vec<u8>> {
         call(
             "Readings/SummarizeReadings",
             admin::SummarizeReadingsRequest {
+                with_increase: true,
                 device_id: device_id(),
                 name: name(),
                 from,

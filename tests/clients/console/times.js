@@ -42,7 +42,16 @@ module.exports = {
     await page.getByText('Late: the samples arrived').waitFor();
     drover(given, 'definitions', 'put', 'board', 'tanks', { tiles: [{ device: 'pump-1', reading: '[[Tank Level]]' }] });
     await page.at('/boards/tanks?span=6h');
+    await chart('Tank level: 42 l, between 42 and 42');
+    await page.at(`/devices/pump-1?reading=${encodeURIComponent('[[Tank Level]]')}&span=6h`);
     await chart('Tank level: 42 l, increased by 0');
+    await page.at('/devices/pump-1?reading=temperature&span=6h');
+    await page.getByRole('button', { name: 'Correct' }).click();
+    await page.getByLabel('Only values below').fill('6');
+    await page.getByRole('button', { name: 'Delete', exact: true }).click();
+    await chart(/^Oil: 22.50 °C, between (?!5.00)/);
+    await page.getByRole('button', { name: 'Undo' }).click();
+    await chart('Oil: 22.50 °C, between 5.00 and 22.50');
     await page.at('/cluster');
     await page.getByText(/Messages take .* They are kept for at most \d+ days/).waitFor();
     say('pages');

@@ -67,6 +67,8 @@ OWN = {
     "Devices/UpdateDevice": {"id": "spare", "status_reason": "checked"},
     "FirmwareImages": {"id": "pump:3", "name": "pump", "version": "3", "file_name": "pump.bin", "size": len(IMAGE), "from_version": "2"},
     "FirmwareImages/UploadPart": {"data": base64.b64encode(IMAGE).decode()},
+    "History/DeleteReadings": {"name": "absent"},
+    "History/SetReading": {"name": "set", "value": "1"},
     "History/EraseDevice": {"device_id": "nowhere"},
     "History/ImportReadings": {"devices": [{"device_id": "pump", "samples": [{"time_ms": 1700000000000, "values": '{"t":1}'}]}]},
     "History/ImportReadingsFile": {"file": base64.b64encode(b"time,t\n1700000000,1").decode(), "device": "pump", "zone": "UTC"},

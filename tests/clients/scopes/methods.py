@@ -97,7 +97,7 @@ REFUSED = {
     "Definitions": "GetProgress ListDeadLetters ReplayDeadLetters",
     "Deletions": "UndeleteRoute",
     "FirmwareImages": "AddFirmwareDelta BeginUpload CreateFirmware DeleteFirmware DownloadArtifact FinishUpload GetFirmware ListFirmware UploadPart",
-    "History": "EraseDevice ImportReadings ImportReadingsFile",
+    "History": "DeleteReadings EraseDevice ImportReadings ImportReadingsFile ListCorrections SetReading UndoCorrection",
     "Jobs": "CancelJob GetJob ListJobs ScheduleJob",
     "Members": """CancelMoves CreateJoinToken DrainNode FinishCaRotation FinishUpgrade HoldUpgrade Join PauseMoves RebuildReplica RemoveNode RenameCluster
         AcceptGap ResumeMoves RotateCa ScrubHistory SetReplicas SplitGroup UndrainNode""",

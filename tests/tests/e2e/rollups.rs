@@ -32,6 +32,11 @@ async fn number(nodes: &Nodes, statement: &str) -> Result<u32> {
     Ok(answer.lines().nth(1).context("there is no row")?.parse()?)
 }
 
+/// The elements of an array with 200 readings.
+fn two_hundred() -> String {
+    format!("[{0}],[{0}]", ["1"; 100].join(","))
+}
+
 fn rollup_bytes(path: &Path) -> u64 {
     if path.extension().is_some_and(|extension| extension == "rollups") {
         return fs::metadata(path).map_or(0, |file| file.len());
@@ -48,9 +53,12 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
     let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
     let idle_mib = nodes.peak_mib(0)?;
 
-    let (key, array) = ("k".repeat(250), ["1"; NAMES as usize].join(","));
+    let (key, array) = ("k".repeat(250), ["1"; NAMES as usize / 2].join(","));
     let sample = |day: u32| {
-        format!(r#"{{"ts":{}000,"values":{{"{key}":[{array}]}}}}"#, now_s - day * 86_400)
+        format!(
+            r#"{{"ts":{}000,"values":{{"{key}":[[{array}],[{array}]]}}}}"#,
+            now_s - day * 86_400
+        )
     };
     let samples = (1..=DAYS).map(sample).collect::<Vec<_>>().join(",");
     let mut gateway = Https::connect(nodes.https(0), &nodes.tls()?).await?;
@@ -93,25 +101,28 @@ async fn many_children_days_and_long_names_are_sealed_within_the_limits_of_memor
 
 #[needs("time")]
 #[tokio::test]
-async fn the_hours_of_a_device_with_too_many_names_are_complete_or_refused() -> Result<()> {
+async fn the_hours_of_a_device_with_too_many_names_are_right_and_a_row_says_that_names_are_missing()
+-> Result<()> {
     let nodes = Nodes::start_with(1, &SETTINGS).await?;
     broker::create_device(&nodes, "plc", "generic").await?;
     let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
     let mut device = Https::connect(nodes.https(0), &nodes.tls()?).await?;
     let login = broker::basic_header("plc");
     // A page has three messages, so the second one begins with other names than the day.
-    let (array, padding) = (["1"; 200].join(","), "x".repeat(200_000));
+    let (array, padding) = (two_hundred(), "x".repeat(200_000));
     for (ms, key) in ["a", "b"].repeat(3).into_iter().enumerate() {
         let body = format!(r#"{{"ts":{now_s}{ms:03},"{key}":[{array}],"z":"{padding}"}}"#);
         let answer = device.ask("POST /ingest/plc", &[&login], body.as_bytes()).await?;
         assert_eq!(answer.outcome(), (204, ""));
     }
-    let named = "SELECT sum(count)::bigint FROM readings_hourly WHERE name IN ('a[0]', 'b[199]')";
+    let named =
+        "SELECT sum(count)::bigint FROM readings_hourly WHERE name IN ('a[0][0]', 'b[1][99]')";
     assert_eq!(number(&nodes, named).await?, 6);
     let all = "SELECT count(*) FROM readings_hourly";
-    let refusal = number(&nodes, all).await.expect_err("names would be missing");
-    assert!(format!("{refusal:#}").contains("plc has over 256 names"), "{refusal:#}");
-    assert_eq!(number(&nodes, &format!("{all} WHERE device <> 'plc'")).await?, 0);
+    assert_eq!(number(&nodes, &format!("{all} WHERE name IS NULL AND NOT complete")).await?, 1);
+    assert!(number(&nodes, &format!("{all} WHERE complete")).await? >= 100);
+    assert_eq!(number(&nodes, &format!("{all} WHERE count <> 3")).await?, 0);
+    assert_eq!(number(&nodes, &format!("{all} WHERE name = 'never'")).await?, 0);
     Ok(())
 }
 
@@ -121,7 +132,7 @@ async fn imports_with_too_many_names_on_many_days_are_counted_exactly() -> Resul
     let nodes = Nodes::start(1).await?;
     broker::create_device(&nodes, "plc", "generic").await?;
     let now_s = number(&nodes, "SELECT extract(epoch FROM now())::bigint").await?;
-    let (today, array) = (u64::from(now_s) / 86_400, ["1"; 200].join(","));
+    let (today, array) = (u64::from(now_s) / 86_400, two_hundred());
     let mut history = HistoryClient::new(nodes.admin(0)?.service.clone());
     // Each import is a step of the read, and the second one begins each day with other names.
     for keys in [vec![(0_u64, "a")], vec![(1, "b"), (2, "a")]] {
@@ -136,7 +147,8 @@ async fn imports_with_too_many_names_on_many_days_are_counted_exactly() -> Resul
             DeviceSamples { device_id: "plc".to_owned(), module_id: String::new(), samples };
         history.import_readings(ImportReadingsRequest { devices: vec![device] }).await?;
     }
-    let named = "SELECT sum(count)::bigint FROM readings_hourly WHERE name IN ('a[199]', 'b[199]')";
+    let named =
+        "SELECT sum(count)::bigint FROM readings_hourly WHERE name IN ('a[1][99]', 'b[1][99]')";
     assert_eq!(number(&nodes, named).await?, 120 * 3);
     Ok(())
 }

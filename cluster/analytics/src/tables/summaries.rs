@@ -12,13 +12,13 @@ use drover_core::alarm::{Alarm, Grouping, Note};
 use drover_core::document::Value;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::readings::Bucket;
-use drover_core::readings::rollup::{HOUR_MS, NAMES_MAX};
+use drover_core::readings::rollup::{DAY_MS, Day, HOUR_MS};
 use drover_proto::engine::SummaryRead;
 
 use super::batch::{Batch, integer, reading_text, reading_value};
 use super::bounds::Bounds;
 use super::throttle::{CpuQuota, Throttle};
-use crate::error::{Error, INTERNAL, TOO_LARGE, UNAVAILABLE};
+use crate::error::{Error, INTERNAL, UNAVAILABLE};
 use crate::store::Store;
 use crate::values::{Datum, Type};
 
@@ -42,6 +42,7 @@ pub(crate) enum Attribute {
     Max,
     First,
     Last,
+    Complete,
     Severity,
     Cleared,
     Acknowledged,
@@ -69,6 +70,7 @@ pub(super) fn columns(summary: Summary) -> &'static [Column] {
             ("max", Type::Float8, Attribute::Max),
             ("first", Type::Float8, Attribute::First),
             ("last", Type::Float8, Attribute::Last),
+            ("complete", Type::Bool, Attribute::Complete),
         ],
         Summary::Latest => &[TIME, DEVICE, NAME, ("value", Type::Float8, Attribute::Value), TEXT],
         Summary::Alarms => &[
@@ -114,6 +116,8 @@ pub(super) struct Reading {
     /// Entries that later pages may change, by device, time and the name of a rule.
     open: BTreeMap<(DeviceId, LogTime, String), Entry>,
     complete: VecDeque<(DeviceId, Entry)>,
+    /// The starts and ends of the periods with deleted samples, for the devices in `open` and `complete`.
+    lost: BTreeMap<DeviceId, BTreeSet<(LogTime, LogTime)>>,
     memory: MemoryReservation,
     batch: Batch<Attribute>,
 }
@@ -138,6 +142,7 @@ impl Reading {
             has_pages: true,
             open,
             complete,
+            lost: BTreeMap::new(),
             memory,
             batch,
         }
@@ -166,14 +171,11 @@ impl Reading {
         let answer = self.store.node.read_summary(read).await.map_err(Error::from)?.into_inner();
         let SummaryPage { entries, next } =
             record::decode(answer.page).map_err(|error| Error::new(INTERNAL, error.to_string()))?;
+        let first = self.open.keys().next();
+        self.lost.retain(|device, _| first.is_some_and(|(open, ..)| open <= device));
         for (device, entry) in entries {
             if !self.excluded.contains(device.as_str()) {
                 self.merge(device, entry)?;
-            }
-        }
-        for ((device, ..), entry) in &self.open {
-            if matches!(entry, Entry::Day(_, day) if day.has_others) {
-                return Err(too_many_names(device.as_str()).into());
             }
         }
         let passed =
@@ -191,7 +193,13 @@ impl Reading {
 
     fn merge(&mut self, device: DeviceId, entry: Entry) -> Result<()> {
         match entry {
-            Entry::Incomplete(until) => return Err(incomplete(device.as_str(), until).into()),
+            Entry::Incomplete(Range { start, end }) => {
+                for day in start.get() / DAY_MS..end.get().div_ceil(DAY_MS) {
+                    let midnight = LogTime::new(day * DAY_MS);
+                    self.merge(device.clone(), Entry::Day(midnight, Day::default()))?;
+                }
+                self.lost.entry(device).or_default().insert((start, end));
+            }
             Entry::Overtaken => {
                 let text =
                     "retention deleted messages while readings_hourly was reading them: try again";
@@ -233,7 +241,7 @@ impl Reading {
     }
 
     fn push(&mut self, device: &DeviceId, entry: &Entry) {
-        let mut row = |time: LogTime, name: &str, cell: &dyn Fn(Attribute) -> Datum| {
+        let mut row = |time: LogTime, name: Option<&str>, cell: &dyn Fn(Attribute) -> Datum| {
             self.batch.push(|attribute| match attribute {
                 Attribute::Time => time.into(),
                 Attribute::Device => device.as_str().into(),
@@ -243,49 +251,41 @@ impl Reading {
         };
         match entry {
             Entry::Day(midnight, day) => {
+                let is_lost = |from: LogTime, length_ms| {
+                    let mut all = self.lost.get(device).into_iter().flatten();
+                    all.any(|(start, end)| *start < from.plus_ms(length_ms) && from < *end)
+                };
                 for name in day.names() {
-                    for hour in day.hours(name).unwrap_or_default().buckets(
-                        *midnight,
-                        &self.read.times,
-                        |at| at,
-                    ) {
-                        row(hour.start, name, &|attribute| of_hour(&hour, attribute));
+                    let hours = day.hours(name).unwrap_or_default();
+                    for hour in hours.buckets(*midnight, &self.read.times, |at| at) {
+                        let is_complete = !is_lost(hour.start, HOUR_MS);
+                        row(hour.start, Some(name), &|it| of_hour(&hour, is_complete, it));
                     }
+                }
+                // It stands for the names and hours that have no rows.
+                if day.has_others || is_lost(*midnight, DAY_MS) {
+                    row(self.read.times.start.max(*midnight), None, &|it| match it {
+                        Attribute::Complete => false.into(),
+                        _ => Datum::Null,
+                    });
                 }
             }
             Entry::Latest(reading) => {
-                row(reading.at, &reading.name, &|attribute| match attribute {
+                row(reading.at, Some(&reading.name), &|attribute| match attribute {
                     Attribute::Value => reading_value(&reading.value),
                     _ => reading_text(&reading.value),
                 });
             }
             Entry::Alarm(alarm) => {
-                row(alarm.raised, &alarm.rule, &|attribute| of_alarm(alarm, attribute));
+                row(alarm.raised, Some(&alarm.rule), &|attribute| of_alarm(alarm, attribute));
             }
             Entry::Deleted(_) | Entry::Incomplete(_) | Entry::Overtaken => {}
         }
     }
 }
 
-fn incomplete(device: &str, until: LogTime) -> Error {
-    let seconds = until.get().div_ceil(1_000);
-    let text = format!(
-        "readings_hourly would be incomplete, because retention has deleted messages of {device} that have no rollups, or were perhaps sent again: \
-         add time >= to_timestamp({seconds}), add device <> '{device}', or use the table readings"
-    );
-    Error::new(TOO_LARGE, text)
-}
-
-fn too_many_names(device: &str) -> Error {
-    let text = format!(
-        "readings_hourly would be incomplete, because {device} has over {NAMES_MAX} names in a day: \
-         add name IN (...) and a later period whose messages are all kept, add device <> '{device}', or use the table readings"
-    );
-    Error::new(TOO_LARGE, text)
-}
-
 /// As `count(value)`, `sum(value)` and so on of the table `readings`.
-fn of_hour(hour: &Bucket, attribute: Attribute) -> Datum {
+fn of_hour(hour: &Bucket, is_complete: bool, attribute: Attribute) -> Datum {
     let edge = |value: &Option<Value>| value.as_ref().map_or(Datum::Null, reading_value);
     match attribute {
         Attribute::Count => integer(hour.numbers.count),
@@ -294,6 +294,7 @@ fn of_hour(hour: &Bucket, attribute: Attribute) -> Datum {
         Attribute::Max => hour.numbers.greatest.into(),
         Attribute::First => edge(&hour.first),
         Attribute::Last => edge(&hour.last),
+        Attribute::Complete => is_complete.into(),
         _ => Datum::Null,
     }
 }

@@ -18,7 +18,9 @@ use crate::json;
 use crate::level::LevelChange;
 use crate::membership::{Departure, MembershipChange};
 use crate::meta::MetaChange;
-use crate::operations::UpdateTwin;
+use crate::operations::{Import, UpdateTwin};
+use crate::readings::corrections::{Action, Selection};
+use crate::readings::shortest;
 use crate::restore::{Restore, Stage};
 
 /// A detail has the values of this many members of a definition. It names all.
@@ -87,7 +89,7 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         D::Once(once) => return of_device(actor, id, &once.plain()),
         D::CancelCommand(it) => (Operation, "command.cancel", command(it.command.as_str())),
         D::PurgeCommands(_) => (Operation, "command.purge", none()),
-        D::Import(it) => (Operation, "readings.import", counted("messages", it.messages.len())),
+        D::Import(it) => of_import(it),
         D::HandleAlarm(handle) => {
             let (action, mut detail) = of_alarm(&handle.handling);
             detail.extend(texts([("rule", Some(handle.rule.as_str()))]));
@@ -146,6 +148,28 @@ fn of_twin(update: &UpdateTwin) -> (Category, &'static str, Object) {
     let action = if update.mode == TwinUpdate::Merge { "twin.update" } else { "twin.replace" };
     let sections = [("tags", update.tags.as_ref()), ("desired", update.desired.as_ref())];
     (Category::Operation, action, names(sections))
+}
+
+fn of_import(import: &Import) -> (Category, &'static str, Object) {
+    let Some((action, selection)) = import.correction.as_deref() else {
+        return (
+            Category::Operation,
+            "readings.import",
+            counted("messages", import.messages.len()),
+        );
+    };
+    let Selection { name, times, below, above } = selection;
+    let [from, until] = [times.start, times.end].map(|time| text(iso_time(time)));
+    let mut detail = members([("name", text(name.clone())), ("from", from), ("until", until)]);
+    for (key, bound) in [("below", below), ("above", above)] {
+        detail.extend(bound.map(|it| (key.to_owned(), shortest(it))));
+    }
+    let action = match action {
+        Action::Delete => "readings.delete",
+        Action::Set => "readings.set",
+        Action::Undo(_) => "readings.undo",
+    };
+    (Category::Registry, action, detail)
 }
 
 fn of_alarm(handling: &Handling) -> (&'static str, Object) {

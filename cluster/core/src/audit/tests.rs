@@ -231,7 +231,7 @@ fn the_record_of_a_device_says_what_was_done() {
         format!(r#"registry device.undelete pump {{"replaced":"{generation}"}}"#)
     );
     let seen = ImportVersion { generation, imported: None };
-    let import = Import { seen, messages: vec![Message("{}".into()); 2] };
+    let import = Import { seen, messages: vec![Message("{}".into()); 2], correction: None };
     assert_eq!(of(import.into()), r#"operation readings.import pump {"messages":2}"#);
     let handling = Handling::Assign { to: "bob".to_owned() };
     let assign = HandleAlarm { rule: "warm".to_owned(), by: "ada".to_owned(), handling };

@@ -25,9 +25,11 @@ use crate::query::formula::Formulas;
 use crate::query::{Path, Segment};
 use crate::readings::clock::Unit;
 use crate::readings::layout::{Layout, TimeField};
+use crate::readings::ranges::Ranges;
 use crate::readings::tag_list::{self, TagList};
-use crate::readings::written;
+use crate::readings::{number, written};
 
+const MONTH_S: u32 = 31 * 86_400;
 const DEVICE_TYPES_MAX: usize = 1_000;
 /// Each message carries the paths of its type.
 const TYPE_PATH_BYTES_MAX: usize = 128;
@@ -57,6 +59,8 @@ pub struct DeviceType {
     pub layout: Layout,
     /// The formulas of one sample. The type of an asset has its own in `asset`.
     pub formulas: Option<Arc<Formulas>>,
+    /// Those of `readings`. `None`: none has a minimum or a maximum.
+    pub ranges: Option<Arc<Ranges>>,
     /// `None`: it has no `every`.
     pub asset: Option<AssetType>,
     /// The name of the zone of times that have none.
@@ -72,10 +76,12 @@ pub struct ReadingType {
     pub label: Option<String>,
     pub unit: Option<String>,
     pub decimals: Option<u32>,
-    /// Its plausible values. Others are stored all the same.
+    /// Its plausible values. Others stay in their message, but are no readings.
     pub range: Range,
     /// It only grows, until it is reset.
     pub is_counter: bool,
+    /// For a step reading: how long a value holds if no other follows.
+    pub hold_ms: Option<u64>,
 }
 
 impl DeviceType {
@@ -147,7 +153,11 @@ impl Define for DeviceType {
         let model = Model::read(&mut members, main.as_deref().map(written))?;
         let readings = members.object("readings")?.into_iter().flatten();
         let readings = readings.map(|(name, value)| reading(name, value));
-        let readings = readings.collect::<Result<_, _>>()?;
+        let readings: BTreeMap<_, _> = readings.collect::<Result<_, _>>()?;
+        let ranges = Ranges::new(readings.iter().map(|(name, it)| {
+            let limits = [&it.range.minimum, &it.range.maximum];
+            (name.clone(), limits.map(|limit| limit.as_ref().and_then(number)))
+        }));
         let (formulas, asset) = formulas::read(document, &mut members)?;
         let tag_list = members.object("tagList")?.map(read_tag_list).transpose();
         let tag_list = tag_list.map_err(|wrong| wrong.under("tagList"))?.map(Box::new);
@@ -155,6 +165,7 @@ impl Define for DeviceType {
         Ok(Self {
             layout: Layout { array, time, unit, tag_list, ..Layout::default() },
             formulas,
+            ranges: (!ranges.is_empty()).then(|| Arc::new(ranges)),
             asset,
             zone,
             model,
@@ -234,8 +245,17 @@ impl ReadingType {
         let decimals = members.number("decimals", 0, 0..=15)?;
         let range = Range::read(&mut members)?;
         let is_counter = members.flag("counter", false)?;
+        // The areas within an hour must not depend on the hold.
+        let hold_s = match document.get("step") {
+            Some(Value::Bool(_) | Value::Null) | None => {
+                members.flag("step", false)?.then_some(MONTH_S)
+            }
+            Some(_) => Some(members.duration("step", MONTH_S, 3_600..=MONTH_S)?),
+        };
         members.end()?;
-        Ok(Self { label, unit, decimals: has_decimals.then_some(decimals), range, is_counter })
+        let (decimals, hold_ms) =
+            (has_decimals.then_some(decimals), hold_s.map(|it| u64::from(it) * 1_000));
+        Ok(Self { label, unit, decimals, range, is_counter, hold_ms })
     }
 }
 
@@ -266,6 +286,7 @@ mod tests {
             (r#"{"time":"received","timeUnit":"s"}"#, "time"),
             (r#"{"timeUnit":"min"}"#, "timeUnit"),
             (r#"{"readings":{"t":{"decimals":16}}}"#, "readings.t.decimals"),
+            (r#"{"readings":{"t":{"step":"59m"}}}"#, "readings.t.step"),
             (r#"{"readings":{"t":{"units":"K"}}}"#, "readings.t.units"),
             (r#"{"tagList":{"name":"id"}}"#, "tagList.value"),
             (r#"{"tagList":{"name":"id","value":"v","good":0}}"#, "tagList.quality"),

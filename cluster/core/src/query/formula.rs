@@ -272,12 +272,15 @@ impl<'a> Sent<'a> {
     /// Undefined if there is no reading at the path.
     fn get(self, path: &[Segment]) -> Datum<'a> {
         let found = match (self, path) {
-            (Self::Parsed(values), _) => readings::find(values, path).map(Datum::from),
+            // Unlike `readings::find`, a formula may pick an element of a long array.
+            (Self::Parsed(Value::Object(members)), _) => {
+                Segment::find(members, path).filter(|it| readings::is_reading(it)).map(Datum::from)
+            }
             (Self::Flat(members), [Segment::Member(key)]) => {
                 let last = members.iter().rfind(|(given, _)| *given == key.as_str());
                 last.and_then(|&(_, json)| flat_reading(json))
             }
-            (Self::Flat(_), _) => None,
+            (Self::Flat(_) | Self::Parsed(_), _) => None,
         };
         found.unwrap_or(Datum::Undefined)
     }

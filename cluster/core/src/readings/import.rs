@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::{ControlFlow, RangeInclusive};
 
+use super::ranges::Ranges;
 use super::{is_double, number, visit};
 use crate::document::Value;
 use crate::ids::{LogTime, stable_hash};
@@ -33,6 +34,7 @@ const AHEAD_MS_MAX: u64 = 60_000;
 /// Ends the description of a conflict.
 pub const CONFLICT: &str = "another value at this time";
 
+const RANGE: &str = "a value outside the range of the device's type";
 const DOUBT: &str = "only rollups around this time, which may count it already: to replace them, erase the device first";
 
 /// For each [`name_hash`], some times in ascending order, each with the [`fingerprint`] of its value.
@@ -65,6 +67,7 @@ pub struct Samples {
     name_bytes: usize,
     /// A sample has exceeded the limits of names. Later ones are refused, too.
     is_full: bool,
+    ranges: Ranges,
 }
 
 #[derive(Debug, Default)]
@@ -79,9 +82,15 @@ struct Row {
     duplicates: Vec<String>,
     conflicts: Vec<String>,
     doubtful: Vec<String>,
+    out_of_range: Vec<String>,
 }
 
 impl Samples {
+    /// It refuses the values outside these ranges, and takes the others of their samples.
+    pub fn within(ranges: Ranges) -> Self {
+        Self { ranges, ..Self::default() }
+    }
+
     /// Adds a sample whose values are a JSON object, or says what is wrong with it.
     pub fn add(&mut self, time: LogTime, json: String, now: LogTime) -> Result<(), String> {
         let index = self.offered;
@@ -101,6 +110,10 @@ impl Samples {
             self.is_full = self.name_bytes > NAME_BYTES_MAX || self.new.len() >= NAMES_MAX;
             if self.is_full {
                 return ControlFlow::Break(());
+            }
+            if self.ranges.excess(name, value).is_some() {
+                row.out_of_range.push(name.to_owned());
+                return ControlFlow::Continue(());
             }
             let times = match self.new.get_mut(name) {
                 Some(times) => times,
@@ -173,14 +186,12 @@ impl Samples {
         (self.rows.iter().map(|row| row.new).sum(), duplicates)
     }
 
-    /// The place of each sample that has conflicts or doubtful readings, and a description of them.
+    /// The place of each sample that has refused readings, and a description of them.
     pub fn conflicts(&self) -> impl Iterator<Item = (usize, String)> {
         self.rows.iter().filter_map(|row| {
-            let (names, problem) = if row.doubtful.is_empty() {
-                (&row.conflicts, CONFLICT)
-            } else {
-                (&row.doubtful, DOUBT)
-            };
+            let lists =
+                [(&row.doubtful, DOUBT), (&row.conflicts, CONFLICT), (&row.out_of_range, RANGE)];
+            let (names, problem) = lists.into_iter().find(|(names, _)| !names.is_empty())?;
             let (first, others) = names.split_first()?;
             let subject = match others.len() {
                 0 => format!("{first:.60} has"),
@@ -213,7 +224,11 @@ impl Samples {
 impl Row {
     /// `None`: all of its readings are new.
     fn only_new(&self) -> Option<String> {
-        let dropped = || self.duplicates.iter().chain(&self.conflicts).chain(&self.doubtful);
+        let dropped = || {
+            [&self.duplicates, &self.conflicts, &self.doubtful, &self.out_of_range]
+                .into_iter()
+                .flatten()
+        };
         dropped().next()?;
         let mut values = parse_value(self.json.as_bytes()).ok()?;
         for path in dropped().filter_map(|name| Path::parse(name).ok()) {
@@ -245,7 +260,7 @@ fn depth(value: &Value) -> usize {
 }
 
 /// An element of an array becomes null, so that no other is renamed.
-fn remove(value: &mut Value, path: &[Segment]) {
+pub(super) fn remove(value: &mut Value, path: &[Segment]) {
     let Some((first, rest)) = path.split_first() else { return *value = Value::Null };
     let inner = match (value, first) {
         (Value::Object(members), Segment::Member(key)) if rest.is_empty() => {
@@ -315,7 +330,8 @@ mod tests {
             all.add(*time, r#"{"ts":5,"temperature":21.5}"#.to_owned(), NOW).expect("valid");
         }
         let names = all.times();
-        let wide = format!(r#"{{"{}":[{}0]}}"#, "k".repeat(250), "0,".repeat(30_000));
+        let wide = format!(r#"{{"{}":{:?}}}"#, "k".repeat(250), vec![vec![[0; 100]; 100]; 3])
+            .replace(' ', "");
         all.add(NOW, wide, NOW).expect_err("its names have 7 MB");
         assert_eq!(all.times(), names);
         let bodies = all.bodies();
@@ -369,10 +385,9 @@ mod tests {
 
     #[test]
     fn an_import_has_at_most_32768_names_and_4_mib_of_them() {
-        let array =
-            |key: &str, count: usize| format!(r#"{{"{key}":[{}0]}}"#, "0,".repeat(count - 1));
-        let many = vec![array("b", 16_384), array("c", 16_384)];
-        for samples in [many, vec![array(&"k".repeat(253), 8); 2_048]] {
+        let many = ["b", "c"].map(|key| format!(r#"{{"{key}":{:?}}}"#, vec![[0; 128]; 128]));
+        let long = format!(r#"{{"{}":{:?}}}"#, "k".repeat(253), [0; 8]);
+        for samples in [many.into(), vec![long; 2_048]] {
             let mut all = Samples::default();
             for json in samples {
                 all.add(NOW, json, NOW).expect("it has room");

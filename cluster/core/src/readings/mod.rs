@@ -3,14 +3,17 @@
 pub mod clock;
 pub mod computed;
 pub mod consumption;
+pub mod corrections;
 pub mod horizons;
 pub mod import;
 pub mod layout;
 pub mod lenient;
 pub mod position;
+pub mod ranges;
 pub mod repeats;
 pub mod rollup;
 pub mod samples;
+pub mod steps;
 pub mod tag_list;
 
 use std::borrow::Cow;
@@ -21,6 +24,7 @@ use std::ops::{ControlFlow, Range};
 use minicbor::{Decode, Encode};
 
 use self::samples::TimeSource;
+use self::steps::{Area, Span};
 use crate::decimal::Decimal;
 use crate::document::{Object, Value};
 use crate::encoding::encoded_as;
@@ -31,6 +35,8 @@ use crate::query::{Partial, Segment, number_of};
 pub const TEXT_CHARACTERS_MAX: usize = 128;
 /// The maximum length of a reading's name, in bytes, without an array index.
 pub const NAME_BYTES_MAX: usize = 256;
+/// A longer array gives no readings. It is a waveform or a table, whose elements would crowd out the other names.
+pub const ARRAY_ITEMS_MAX: usize = 128;
 /// A double has every integer up to here.
 const EXACT_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
 
@@ -83,20 +89,38 @@ pub struct Bucket {
     /// When the first and the last were measured.
     #[n(5)]
     pub times: Option<(LogTime, LogTime)>,
+    /// Only in a [grid with areas](Grid::with_areas). A text, or a number that arrives between others, leaves none.
+    #[n(6)]
+    pub area: Option<Area>,
+    /// A part of the area is the mean of samples.
+    #[n(7)]
+    pub is_estimate: bool,
 }
 
 /// Divides time into buckets of a length, from 1970 on in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grid {
     every_ms: u64,
+    has_areas: bool,
 }
 
-encoded_as!(Grid, u64, |grid| grid.every_ms, Self::new);
+encoded_as!(Grid, (u64, bool), |grid| (grid.every_ms, grid.has_areas), |(every_ms, has_areas)| {
+    Self::new(every_ms).map(|grid| Self { has_areas, ..grid })
+});
 
 impl Grid {
     /// `None`: a length of zero.
     pub fn new(every_ms: u64) -> Option<Self> {
-        (every_ms > 0).then_some(Self { every_ms })
+        (every_ms > 0).then_some(Self { every_ms, has_areas: false })
+    }
+
+    /// Its buckets have the area between their first and last reading. They must not be longer than an hour.
+    pub fn with_areas(self) -> Self {
+        Self { has_areas: true, ..self }
+    }
+
+    pub fn has_areas(self) -> bool {
+        self.has_areas
     }
 
     pub fn every_ms(self) -> u64 {
@@ -111,21 +135,33 @@ impl Grid {
 
 impl Bucket {
     pub fn empty(start: LogTime) -> Self {
-        Self { start, count: 0, numbers: Partial::default(), first: None, last: None, times: None }
+        let (numbers, first, last, times, area) = Default::default();
+        Self { start, count: 0, numbers, first, last, times, area, is_estimate: false }
     }
 
-    fn of(start: LogTime, at: LogTime, value: &Value) -> Self {
+    fn of(grid: Grid, at: LogTime, value: &Value) -> Self {
         let (number, mut numbers) = (number(value), Partial::default());
         if let Some(number) = number {
             numbers.add(number);
         }
         let value = number.filter(|_| is_double(value)).map_or_else(|| value.clone(), shortest);
         let (first, last) = (Some(value.clone()), Some(value));
-        Self { start, count: 1, numbers, first, last, times: Some((at, at)) }
+        let area = number.filter(|_| grid.has_areas).map(|_| Area::default());
+        let times = Some((at, at));
+        Self { count: 1, numbers, first, last, times, area, ..Self::empty(grid.start(at)) }
+    }
+
+    fn span(&self) -> Option<Span> {
+        let (integral, (first_at, last_at)) = (self.area?.integral, self.times?);
+        let last = number(self.last.as_ref()?)?;
+        Some(Span { first_ms: first_at.get(), last_ms: last_at.get(), last, integral })
     }
 
     /// Adds readings of the same bucket that arrived later. Of two with the same time, the later arrival is the last.
     pub fn merge(&mut self, later: Self) {
+        let joined = || self.span()?.joined(later.span()?);
+        self.area = if self.count == 0 { later.area } else { joined() };
+        self.is_estimate |= later.is_estimate;
         self.count += later.count;
         self.numbers.merge(&later.numbers);
         let Some(((first, last), (from, until))) = self.times.zip(later.times) else {
@@ -143,10 +179,11 @@ impl Bucket {
         self.times = Some((first.min(from), last.max(until)));
     }
 
-    /// `None`: it has no numbers.
+    /// Weighted by time if it has an area. `None`: it has no numbers.
+    #[expect(clippy::cast_precision_loss, reason = "no bucket has 2^52 readings")]
     pub fn mean(&self) -> Option<f64> {
-        #[expect(clippy::cast_precision_loss, reason = "no bucket has 2^52 readings")]
-        (self.numbers.count > 0).then(|| self.numbers.sum / self.numbers.count as f64)
+        let Partial { count, sum, .. } = self.numbers;
+        self.area.and_then(Area::mean).or_else(|| (count > 0).then(|| sum / count as f64))
     }
 }
 
@@ -156,7 +193,7 @@ pub struct Buckets(BTreeMap<LogTime, Bucket>);
 
 impl Buckets {
     pub fn add(&mut self, grid: Grid, at: LogTime, value: &Value) {
-        self.merge(Bucket::of(grid.start(at), at, value));
+        self.merge(Bucket::of(grid, at, value));
     }
 
     /// Adds readings that arrived later.
@@ -252,10 +289,25 @@ pub fn written(name: &[Segment]) -> String {
     written
 }
 
+/// The JSON object that has a value under a name. `None`: the name is in an array that gives no readings.
+pub fn nested(name: &[Segment], json: String) -> Option<String> {
+    name.iter().try_rfold(json, |inner, segment| match segment {
+        Segment::Member(key) => Some(format!("{{{}:{inner}}}", serde_json::json!(key))),
+        Segment::Item(index) => {
+            (*index < ARRAY_ITEMS_MAX).then(|| format!("[{}{inner}]", "null,".repeat(*index)))
+        }
+    })
+}
+
 /// The value of a name in a body.
 pub fn find<'a>(body: &'a Value, name: &[Segment]) -> Option<&'a Value> {
     let Value::Object(body) = body else { return None };
-    Segment::find(body, name).filter(|value| is_reading(value))
+    let is_in_long_array = |(place, segment): (usize, &Segment)| {
+        matches!(segment, Segment::Item(_))
+            && matches!(Segment::find(body, &name[..place]), Some(Value::Array(items)) if items.len() > ARRAY_ITEMS_MAX)
+    };
+    let found = Segment::find(body, name).filter(|value| is_reading(value))?;
+    (!name.iter().enumerate().any(is_in_long_array)).then_some(found)
 }
 
 /// Calls `visit` with the readings of a body and their names, until it returns `Break`. Longer names than
@@ -290,6 +342,7 @@ fn named_members<'a>(
 fn visit_value(value: &Value, name: &str, visit: Visitor<'_>) -> ControlFlow<()> {
     match value {
         Value::Object(object) => visit_members(object, name, visit),
+        Value::Array(items) if items.len() > ARRAY_ITEMS_MAX => ControlFlow::Continue(()),
         Value::Array(items) => items
             .iter()
             .enumerate()
@@ -323,7 +376,7 @@ mod tests {
 
     #[test]
     fn a_body_with_very_many_readings_is_left_when_there_are_enough() {
-        let many = Value::Array(vec![Value::Integer(0); 60_000]);
+        let many = Value::Array(vec![Value::Array(vec![Value::Integer(0); 128]); 128]);
         let long = "x".repeat(NAME_BYTES_MAX + 1);
         let body = Value::Object([("a".to_owned(), many.clone()), (long, many)].into());
         let mut count = 0;
@@ -332,6 +385,20 @@ mod tests {
             if count < 1_000 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         assert_eq!(count, 1_000);
+    }
+
+    #[test]
+    fn an_array_of_over_128_elements_gives_no_readings() {
+        for (length, expected) in [(128, 129), (129, 1)] {
+            let body = format!("{{a:[{}],t:1}}", vec!["{v:1}"; length].join(","));
+            let (body, mut count) = (Value::Object(object(&body)), 0);
+            visit(&body, &mut |_, _| {
+                count += 1;
+                ControlFlow::Continue(())
+            });
+            let first = find(&body, &Path::parse("a[0].v").expect("a name").segments);
+            assert_eq!((count, first.is_some()), (expected, length == 128));
+        }
     }
 
     #[test]
@@ -351,7 +418,7 @@ mod tests {
 
     #[test]
     fn booleans_have_a_share_and_texts_have_no_mean() {
-        let of = |value| Bucket::of(LogTime::new(0), LogTime::new(0), &value);
+        let of = |value| Bucket::of(Grid::new(1).expect("not zero"), LogTime::new(0), &value);
         let mut bucket = of(Value::Text("open".to_owned()));
         assert_eq!((bucket.count, bucket.mean()), (1, None));
         for flag in [true, false, true, true] {

@@ -192,7 +192,9 @@ mod tests {
         assert_eq!(wanted(Search(Some(&given))), [true, true, false]);
         assert_eq!(wanted(Search(None)), [false, false, true]);
         for (others, is_found) in [(998, true), (999, false)] {
-            let body = format!(r#"{{"a":{:?},"lat":1,"lon":2}}"#, vec![0; others]);
+            let values = vec![0; others];
+            let arrays: Vec<_> = values.chunks(100).collect();
+            let body = format!(r#"{{"a":{arrays:?},"lat":1,"lon":2}}"#);
             assert_eq!(found(&body, None).is_some(), is_found);
         }
     }

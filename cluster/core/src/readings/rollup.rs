@@ -9,6 +9,7 @@ use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
 use super::samples::Sample;
+use super::steps::{Area, Span};
 use super::{Bucket, is_double, number, shortest, visit};
 use crate::document::Value;
 use crate::encoding::{Decoded, Encoded, Write};
@@ -42,6 +43,9 @@ pub struct Day {
     /// Set if it may have dropped names that other parts of the day have. Then only its own names can be complete.
     #[n(3)]
     is_exclusive: Option<bool>,
+    /// For the names that were corrected: a bit for each hour that replaces those of the day's earlier parts.
+    #[n(4)]
+    replaced: Option<BTreeMap<String, u32>>,
 }
 
 /// The names that have room in one day, as hashes.
@@ -84,9 +88,50 @@ struct Hour {
     first: Edge,
     #[n(8)]
     last: Edge,
+    /// The integral of the steps from the first reading to the last. Absent if it is unknown, or if the other fields tell it.
+    #[n(9)]
+    integral: Option<Number>,
+}
+
+impl Hour {
+    /// Whether the first value holds until the last reading.
+    fn is_flat(&self) -> bool {
+        self.count <= 2 || self.least == self.greatest
+    }
+
+    fn span(&self) -> Option<Span> {
+        let (first_ms, last_ms) = (u64::from(self.first_ms), u64::from(self.last_ms));
+        let integral = if self.is_flat() {
+            Area::of(self.first.number()?, last_ms - first_ms).integral
+        } else {
+            self.integral?.0
+        };
+        (self.texts == 0).then_some(Span { first_ms, last_ms, last: self.last.number()?, integral })
+    }
 }
 
 impl Day {
+    /// A part that replaces the hours of a name in a period of its day, also with nothing.
+    pub fn replacing(
+        name: &str,
+        numbers: std::ops::Range<u8>,
+        hours: Hours,
+        until: Offset,
+    ) -> Self {
+        let bits = numbers.map(|number| 1 << number).sum();
+        let mut day =
+            Self { until, replaced: Some([(name.to_owned(), bits)].into()), ..Self::default() };
+        if !hours.0.is_empty() {
+            day.merge(name, hours);
+        }
+        day
+    }
+
+    /// Whether corrections have left nothing of it.
+    pub fn is_deleted(&self) -> bool {
+        self.replaced.is_some() && self.names.is_empty() && !self.has_others
+    }
+
     /// `None`: the day has no rollups of this name.
     pub fn hours(&self, name: &str) -> Option<Hours> {
         let mut decoder = Decoder::new(self.names.get(name)?);
@@ -149,6 +194,17 @@ impl Day {
 
     /// Adds the same day as later messages have it. It drops the names that may be incomplete.
     pub fn absorb(&mut self, mut later: Self) {
+        for (name, bits) in later.replaced.take().into_iter().flatten() {
+            if let Some(mut hours) = self.hours(&name) {
+                hours.0.retain(|number, _| bits & (1 << number) == 0);
+                self.names.remove(&name);
+                // A name that had no room must not get this place.
+                if !hours.0.is_empty() || self.has_others {
+                    self.merge(&name, hours);
+                }
+            }
+            *self.replaced.get_or_insert_default().entry(name).or_default() |= bits;
+        }
         if self.is_exclusive() || later.is_exclusive() && self.has_others {
             later.retain(|name| self.names.contains_key(name));
         }
@@ -181,6 +237,8 @@ impl Day {
             let (first_ms, last_ms) = (start_ms + hour.first_ms, start_ms + hour.last_ms);
             total.merge(0, Hour { first_ms, last_ms, ..hour.clone() });
         }
+        // It would depend on the hold.
+        total.0.values_mut().for_each(|day| day.integral = None);
         let encoded = [total, hours].map(|it| minicbor::to_vec(it).expect("a vector takes all"));
         self.names.insert(name.to_owned(), encoded.concat().into());
     }
@@ -310,6 +368,7 @@ impl Hours {
             last_ms: ms,
             first,
             last,
+            integral: None,
         };
         self.merge((time.get() % DAY_MS / HOUR_MS) as u8, hour);
     }
@@ -322,6 +381,7 @@ impl Hours {
                 return;
             }
         };
+        let area = hour.span().zip(later.span()).and_then(|(known, later)| known.joined(later));
         if hour.count == hour.texts {
             (hour.least, hour.greatest) = (later.least, later.greatest);
         } else if later.count > later.texts {
@@ -337,6 +397,18 @@ impl Hours {
         if later.last_ms >= hour.last_ms {
             (hour.last_ms, hour.last) = (later.last_ms, later.last);
         }
+        hour.integral = area.filter(|_| !hour.is_flat()).map(|area| Number(area.integral));
+    }
+
+    /// The hours of a period, each with its [`Bucket::area`]. `day`: the day's midnight.
+    pub fn with_areas(self, day: LogTime, times: &std::ops::Range<LogTime>) -> Vec<Bucket> {
+        let spans: BTreeMap<_, _> = self.0.iter().map(|(at, it)| (*at, it.span())).collect();
+        let mut all = self.buckets(day, times, |at| at);
+        for hour in &mut all {
+            let span = spans[&((hour.start.since_ms(day) / HOUR_MS) as u8)];
+            hour.area = span.map(|it| Area { integral: it.integral, ms: it.last_ms - it.first_ms });
+        }
+        all
     }
 
     /// The hours from `from` until before `until`, merged into buckets that begin at `start(hour)`. `day`: the day's midnight.
@@ -388,6 +460,13 @@ enum Edge {
 }
 
 impl Edge {
+    fn number(&self) -> Option<f64> {
+        match self {
+            Self::Number(found) => Some(found.0),
+            Self::Other(value) => number(value),
+        }
+    }
+
     fn value(&self) -> Value {
         match self {
             Self::Number(number) => shortest(number.0),

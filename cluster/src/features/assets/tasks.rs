@@ -11,6 +11,7 @@ use drover_core::definitions::{DeviceType, Kind, Scope};
 use drover_core::ids::{DeviceId, GenerationId, GroupId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::operations::KeepAsset;
+use drover_core::readings::corrections::Corrections;
 use drover_core::readings::samples::Sample;
 use drover_core::shard_operations::RunAssets;
 use futures::future::{BoxFuture, join, join_all};
@@ -27,6 +28,7 @@ use crate::leader_tasks::supervisor::{LeaderTask, MetaLeader, Plan};
 use crate::leader_tasks::worker::Pace;
 use crate::raft::timer_coalescing::sleep_aligned;
 use crate::storage::at_length;
+use crate::storage::corrections;
 use crate::storage::stream::PageLimit;
 use crate::wire::message::Content;
 use crate::wire::request::HISTORY_BYTES_MAX;
@@ -295,8 +297,17 @@ impl Runner {
             return Ok((page.messages, page.next));
         }
         let (bounds, limit) = (HistoryBounds::new(times, after), HISTORY.messages as u32);
-        let page = self.cluster.history(&load.id, bounds, limit, HISTORY.sources).await?;
+        let mut page = self.cluster.history(&load.id, bounds, limit, HISTORY.sources).await?;
         let next = page.last().filter(|_| HISTORY.is_reached_by(&page)).map(|last| last.offset);
+        if !page.is_empty() {
+            let all = match self.cluster.corrections(&load.id).await {
+                Err(Error::Refused(_)) => Corrections::default(),
+                all => all?,
+            };
+            for stored in &mut page {
+                corrections::mark(&all, stored);
+            }
+        }
         Ok((page, next))
     }
 

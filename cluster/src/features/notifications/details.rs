@@ -112,6 +112,7 @@ pub(crate) fn own_messages(
     let mut newest = stream::newest(store, shard, id, MESSAGES)?;
     let Some(device) = state::device(store, shard, id)? else { return Ok(Vec::new()) };
     let (generation, start) = (device.generation, state::past_start(store, shard, &device)?);
+    storage::corrections::mark_all(store, shard, &mut newest)?;
     retain_samples(&mut newest, &BTreeMap::from([(id.clone(), Visible { generation, start })]));
     Ok(newest)
 }

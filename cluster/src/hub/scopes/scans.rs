@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use super::{own, past};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::storage::former::Former;
 use crate::storage::readings::parsing_turn;
 use crate::storage::segments::filtered::{self, SealedRead};
 use crate::wire::message::{Content, samples};
@@ -72,10 +73,14 @@ impl Cluster {
         &self,
         coverage: &Coverage,
         read: &SealedRead<'_>,
+        former: &Former,
     ) -> Result<Option<(Vec<FilteredPart>, Offset)>, Error> {
         let whole = self.unscoped();
         let Some(store) = whole.local_store(read.shard) else { return Ok(None) };
-        let Ok(segments) = filtered::list(store, read) else { return Ok(None) };
+        let Ok(mut segments) = filtered::list(store, read) else { return Ok(None) };
+        if let Some(place) = segments.iter().position(|it| former.corrects(&it.segment)) {
+            segments.truncate(place);
+        }
         let senders = filtered::senders(&segments);
         let visible = self.look_up_in(coverage, senders).await?;
         Ok(filtered::page(&segments, &visible, read).ok().flatten())

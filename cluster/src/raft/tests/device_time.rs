@@ -183,7 +183,7 @@ impl Hub {
         let messages = vec![Content { body: body.into(), ..Content::default() }.encode()];
         let device = state::device(&self.replica.storage, ShardId::FIRST, &id(0));
         let seen = ImportVersion::of(&device.expect("readable").expect("created"));
-        let change = DeviceChange::from(Import { seen, messages });
+        let change = DeviceChange::from(Import { seen, messages, correction: None });
         block_on(self.replica.apply(Change::Device(id(0), change)));
     }
 

@@ -61,9 +61,13 @@ fn replica() -> Replica {
 /// Returns the size of the message.
 fn send(replica: &mut Replica, device: &str, shape: &Shape) -> u64 {
     replica.at += 1;
-    let (key, array) = (&shape.key, vec![shape.element; shape.elements].join(","));
-    let sample =
-        |day: u64| format!(r#"{{"ts":{},"a":{day},"{key}":[{array}]}}"#, replica.at - day * DAY_MS);
+    // A longer array would give no readings, so it continues under other keys.
+    let array = |(place, elements): (usize, &[&str])| {
+        format!(r#""{}{}":[{}]"#, shape.key, "z".repeat(place), elements.join(","))
+    };
+    let elements = vec![shape.element; shape.elements];
+    let arrays = elements.chunks(128).enumerate().map(array).collect::<Vec<_>>().join(",");
+    let sample = |day: u64| format!(r#"{{"ts":{},"a":{day},{arrays}}}"#, replica.at - day * DAY_MS);
     let body = format!("[{}]", (0..shape.days).map(sample).collect::<Vec<_>>().join(","));
     let message = Content { body: body.into(), ..Content::default() }.encode();
     let bytes = message.bytes();
@@ -150,8 +154,10 @@ fn days_that_do_not_fit_into_memory_together_are_written_and_read_in_parts() {
         assert!(found.iter().all(|it| it.day.has_others && it.day.names().count() == NAMES_MAX));
         midnights.reverse();
     }
-    for (letter, place, count) in [("m", 0, 2), ("m", 249, 1), ("k", 0, 1), ("k", 9, 1)] {
-        let name = format!("{}[{place}]", letter.repeat(240));
+    for (letter, end, count) in
+        [("m", "[0]", 2), ("m", "z[121]", 1), ("k", "[0]", 1), ("k", "[9]", 1)]
+    {
+        let name = letter.repeat(240) + end;
         let buckets = replica.buckets("flood", &name, &EVER, DAY_MS);
         assert_eq!(buckets.iter().map(|it| it.count).collect::<Vec<_>>(), [count; 88]);
     }
@@ -207,7 +213,7 @@ fn rollups_ahead_of_sealing_count_each_sample_once_and_a_reader_sees_a_later_cut
 
     let subject = Subject::new(&replica.storage, ShardId::FIRST, &room).expect("readable");
     let losses = subject.losses().expect("readable");
-    assert_eq!(losses.in_rollups(&EVER), None);
+    assert_eq!(losses.in_rollups(&EVER), []);
     assert!(losses.since(cuts, unrolled, &EVER).is_some(), "this reader is overtaken");
     assert_eq!(losses.since(cuts, before, &EVER), None, "this one had passed the cut");
     assert_eq!(losses.since(cuts.next(), unrolled, &EVER), None, "this one began after it");
@@ -248,7 +254,7 @@ fn a_day_with_too_many_names_is_sealed_without_its_lost_file_and_is_right_after_
     send(&mut replica, "flood", &shape(3, "k", 1));
     seal(&mut replica);
     put(&storage, &lost.name, &bytes).expect("repaired");
-    for (name, count) in [("a", 3), ("k[0]", 2), ("m[0]", 1), ("m[299]", 1)] {
+    for (name, count) in [("a", 3), ("k[0]", 2), ("m[0]", 1), ("mzz[43]", 1)] {
         assert_eq!(replica.buckets("flood", name, &EVER, DAY_MS)[0].count, count, "{name}");
     }
     assert!(days(&replica, "flood", Order::Ascending)[0].day.hours("a").is_some());

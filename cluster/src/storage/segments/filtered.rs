@@ -44,7 +44,7 @@ pub struct SealedRead<'a> {
 
 /// A segment whose columns can serve a read.
 pub(crate) struct Listed<'a> {
-    segment: Segment<'a>,
+    pub(crate) segment: Segment<'a>,
     /// The wanted readings, with their places among the columns of readings.
     readings: Vec<(String, usize)>,
     /// In the order of their rows.

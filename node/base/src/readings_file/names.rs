@@ -6,57 +6,22 @@ use std::collections::BTreeMap;
 use drover_core::document::Value;
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::{Path, Segment};
-use drover_core::readings::import::SAMPLE_BYTES_MAX;
-use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, is_reading, written};
+use drover_core::readings::{
+    ARRAY_ITEMS_MAX, NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, is_reading, written,
+};
 
-/// From this index on, a name such as `HR[40001]` is a plain key, unless the table has the beginning of that array.
-const LARGE_INDEX: usize = 1_000;
-/// From this index on, the nulls before an element would nearly fill a sample.
-const PADDED_MAX: usize = SAMPLE_BYTES_MAX / 8;
 /// The memory of one row as a tree, and that of an object in it.
 const ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
 const OBJECT_BYTES: usize = 640;
 
-/// Decides which names of a table are elements of arrays.
-#[derive(Debug, Default)]
-pub struct Arrays {
-    /// Whether the table has named element 0 or 1 before any large index.
-    have_begun: BTreeMap<String, bool>,
-    /// Those of a wide table. A longer array would be mostly nulls.
-    columns: Option<usize>,
-    /// The first name that became a key because of its index.
-    pub first_key: Option<String>,
-}
-
-impl Arrays {
-    /// An upper bound of its memory.
-    pub fn bytes(&self) -> usize {
-        self.have_begun.len() * 2 * NAME_BYTES_MAX
+/// The place of a name. A long array would give no readings, so a name such as `HR[40001]` is one key. `first_key` gets the first such name.
+pub fn path(name: &str, first_key: &mut Option<String>) -> Vec<Segment> {
+    let path = parsed(name);
+    if elements(&path).all(|(_, index)| index < ARRAY_ITEMS_MAX) {
+        return path;
     }
-
-    pub fn path(&mut self, name: &str) -> Vec<Segment> {
-        let path = parsed(name);
-        self.note_beginnings(&path);
-        self.path_or_key(name, path)
-    }
-
-    fn path_or_key(&mut self, name: &str, path: Vec<Segment>) -> Vec<Segment> {
-        let is_key = |(array, index): (&[Segment], usize)| {
-            !*self.have_begun.entry(written(array)).or_default()
-                || index > self.columns.unwrap_or(PADDED_MAX)
-        };
-        if !elements(&path).filter(|(_, index)| *index >= LARGE_INDEX).any(is_key) {
-            return path;
-        }
-        self.first_key.get_or_insert_with(|| name.to_owned());
-        vec![Segment::Member(name.to_owned())]
-    }
-
-    fn note_beginnings(&mut self, path: &[Segment]) {
-        for (array, _) in elements(path).filter(|(_, index)| *index <= 1) {
-            self.have_begun.entry(written(array)).or_insert(true);
-        }
-    }
+    first_key.get_or_insert_with(|| name.to_owned());
+    vec![Segment::Member(name.to_owned())]
 }
 
 fn parsed(name: &str) -> Vec<Segment> {
@@ -115,30 +80,22 @@ pub struct Place {
 
 /// Gives each column a place of its own. Beside `power`, the column `power.max` cannot be nested.
 ///
-/// Also returns [`Arrays::first_key`].
+/// Also returns the first name that became a key because of its index.
 pub fn places(columns: Vec<(usize, &str)>) -> Result<(Vec<Place>, Option<String>), String> {
-    let too_many = || Err("it has too many columns: split it".to_owned());
-    let mut arrays = Arrays { columns: Some(columns.len()), ..Arrays::default() };
     let (mut bytes, mut lengths, mut paths) = (0, BTreeMap::new(), Vec::new());
+    let mut first_key = None;
     for (column, name) in columns {
-        let path = parsed(name);
+        let path = path(name, &mut first_key);
         bytes += path.len() * OBJECT_BYTES;
-        if bytes > ROW_BYTES_MAX {
-            return too_many();
-        }
-        arrays.note_beginnings(&path);
-        paths.push((column, name, path));
-    }
-    for (_, name, path) in &mut paths {
-        *path = arrays.path_or_key(name, std::mem::take(path));
-        for (array, index) in elements(path) {
+        for (array, index) in elements(&path) {
             let length = lengths.entry(written(array)).or_insert(0);
             bytes += index.saturating_sub(*length) * size_of::<Value>();
             *length = index.max(*length);
         }
-    }
-    if bytes > ROW_BYTES_MAX {
-        return too_many();
+        if bytes > ROW_BYTES_MAX {
+            return Err("it has too many columns: split it".to_owned());
+        }
+        paths.push((column, name, path));
     }
     paths.sort_by_key(|(_, _, path)| path.len());
     let (mut places, mut taken) = (Vec::new(), Value::Null);
@@ -150,7 +107,7 @@ pub fn places(columns: Vec<(usize, &str)>) -> Result<(Vec<Place>, Option<String>
         places.push(Place { column, name_bytes: written(&path).len(), path, key });
     }
     places.sort_by_key(|place| place.column);
-    Ok((places, arrays.first_key))
+    Ok((places, first_key))
 }
 
 /// The JSON object with these values, each of which is JSON.

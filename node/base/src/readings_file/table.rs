@@ -13,7 +13,7 @@ use jiff::civil::DateTime;
 
 use super::batches::{Batches, Row};
 use super::columns::Columns;
-use super::names::{Arrays, nested, object, overlong, quoted};
+use super::names::{nested, object, overlong, path, quoted};
 use super::numbers::{Guess, Numbers};
 use super::options::Options;
 use super::repeated_hour::{Series, When};
@@ -51,7 +51,8 @@ pub struct Table {
     pub numbers: Numbers,
     /// The first unit of each device, name and column. Grafana writes `900 W` and then `1.2 kW`.
     units: BTreeMap<[String; 3], String>,
-    arrays: Arrays,
+    /// The first name that became a key because of its index.
+    first_key: Option<String>,
     has_noted_key: bool,
 }
 
@@ -61,8 +62,8 @@ impl Table {
         times.format.clone_from(&options.time_format);
         let numbers =
             Numbers { decimal: options.decimal, has_kelvin: options.kelvin, ..Numbers::default() };
-        let (units, arrays) = Default::default();
-        Self { times, numbers, units, arrays, has_noted_key: false }
+        let (units, first_key) = Default::default();
+        Self { times, numbers, units, first_key, has_noted_key: false }
     }
 
     /// Adds each cell that can be a reading. The error describes all others.
@@ -83,12 +84,12 @@ impl Table {
             Ok(column) => cells[*column].text(),
             Err(id) => id.into(),
         };
-        let prefix = self.name(columns, cells, batches)?;
-        if let Some(key) = columns.first_key.as_ref().or(self.arrays.first_key.as_ref())
+        let prefix = self.name(columns, cells);
+        if let Some(key) = columns.first_key.as_ref().or(self.first_key.as_ref())
             && !std::mem::replace(&mut self.has_noted_key, true)
         {
             batches.note(&format!(
-                "the name {key} is read as one key, because of its large index: to fill an array, import JSON lines that have the array"
+                "the name {key} is read as one key, because an array of over 128 elements gives no readings"
             ));
         }
         let name = written(&prefix);
@@ -136,20 +137,9 @@ impl Table {
     }
 
     /// The name in a row of a long table.
-    fn name(
-        &mut self,
-        columns: &Columns,
-        cells: &[Cell<'_>],
-        batches: &mut Batches,
-    ) -> Result<Vec<Segment>, String> {
+    fn name(&mut self, columns: &Columns, cells: &[Cell<'_>]) -> Vec<Segment> {
         let parts = columns.names.iter().map(|column| cells[*column].text());
-        let known_bytes = self.arrays.bytes();
-        let path = parts
-            .filter(|part| !part.is_empty())
-            .flat_map(|part| self.arrays.path(&part))
-            .collect();
-        batches.spend(self.arrays.bytes() - known_bytes)?;
-        Ok(path)
+        parts.filter(|it| !it.is_empty()).flat_map(|it| path(&it, &mut self.first_key)).collect()
     }
 
     /// Also returns the column of the date, if it was needed.

@@ -58,37 +58,24 @@ fn common_exports_give_their_readings() {
 }
 
 #[test]
-fn a_large_index_is_an_element_if_the_table_has_the_beginning_of_its_array() {
-    let names = || (0..3_000).map(|index| format!("a[{index}]"));
-    let wide = format!(
-        "time,r[4001],{}\n1700000000{}",
-        names().rev().collect::<Vec<_>>().join(","),
-        ",1".repeat(3_001)
-    );
-    let (found, broken) = imported(wide.as_bytes(), "").expect("a table");
-    let key = r#"[["r[4001]"]]"#.to_owned();
-    let mut expected: Vec<_> = names().chain([key]).map(|name| name + "@0=1").collect();
-    expected.sort();
-    assert_eq!((found, broken), (expected, 0));
-
-    let rows = ["a[1]", "a[1500]", "a[40000]", "r[1500]", "r[0]", "r[1501]"];
-    let long = rows
-        .iter()
-        .fold("time,name,value".to_owned(), |all, it| format!("{all}\n1700000000,{it},1"));
-    let (found, broken) = imported(long.as_bytes(), "").expect("a table");
-    let expected =
-        r#"[["a[40000]"]]@0=1 [["r[1500]"]]@0=1 [["r[1501]"]]@0=1 a[1500]@0=1 a[1]@0=1 r[0]@0=1"#;
-    assert_eq!((&*found.join(" "), broken), (expected, 0));
+fn a_name_with_an_index_from_128_on_is_one_key() {
+    let wide = "time,a[0],a[127],a[128]\n1700000000,1,1,1";
+    let long = "time,name,value\n1700000000,a[0],1\n1700000000,a[127],1\n1700000000,a[128],1";
+    for table in [wide, long] {
+        let (found, broken) = imported(table.as_bytes(), "").expect("a table");
+        let expected = r#"[["a[128]"]]@0=1 a[0]@0=1 a[127]@0=1"#;
+        assert_eq!((&*found.join(" "), broken), (expected, 0));
+    }
 }
 
 #[test]
 fn the_first_name_that_its_index_makes_a_key_is_reported() {
     let options = Line::parse_from(["import", "--device", "a"]).options;
     for (file, expected) in [
-        ("time,a[999]\n1700000000,1", None),
+        ("time,a[127]\n1700000000,1", None),
         ("time,a[1000],b[1000]\n1700000000,1,1\n1700000001,1,1", Some("a[1000]")),
         ("time,a[0],a[1000]\n1700000000,1,1", Some("a[1000]")),
-        ("time,name,value\n1700000000,a[0],1\n1700000000,a[1000],1", None),
+        ("time,name,value\n1700000000,a[0],1\n1700000000,a[127],1", None),
         ("time,name,value\n1700000000,a[1000],1\n1700000000,b[1000],1", Some("a[1000]")),
         ("time,name,value\n1700000000,a[0],1\n1700000000,a[9000],1", Some("a[9000]")),
     ] {

@@ -144,10 +144,13 @@ mod tests {
 
     #[test]
     fn a_small_file_that_stands_for_much_memory_is_refused() {
-        let titles: Vec<_> = (0..4_000).map(|number| format!("c{number}[999]")).collect();
+        let titles: Vec<_> = (0..4_000).map(|number| format!("c{number}[127][127][127]")).collect();
         let wide = read(&format!("time,{}", titles.join(",")), false).expect_err("the header");
         assert!(wide.contains("too many columns"), "{wide}");
-        let long = format!("time,name,value\n{}", "1700000000,a[999][999],1\n".repeat(10_000));
+        let long = format!(
+            "time,name,value\n{}",
+            format!("1700000000,a{},1\n", "[127]".repeat(16)).repeat(10_000)
+        );
         assert_eq!(read(&long, false).expect_err("the rows"), TOO_LARGE);
     }
 }

@@ -12,10 +12,10 @@ use drover_core::document::Value;
 use drover_core::ids::LogTime;
 use drover_core::json::render_value;
 use drover_core::message::Source;
-use drover_core::readings::computed;
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope};
 use drover_core::readings::shortest;
+use drover_core::readings::{computed, ranges};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
@@ -182,6 +182,9 @@ fn add_message(number: u64, row: &[(String, Field)], batches: &mut Batches) -> R
     let mut all = samples::of(body.as_bytes(), &envelope);
     if let Some(results) = property(computed::PROPERTY) {
         computed::add(results, &mut all);
+    }
+    if let Some(violated) = property(ranges::PROPERTY) {
+        ranges::apply(violated, &mut all);
     }
     all.into_iter().try_for_each(|sample| {
         let values = render_value(&sample.values);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drover_core::definitions::{Content, DeviceType, Kind, Range, ReadingType, Spec};
 use drover_core::json::{parse_object, parse_value};
 use drover_proto::admin::{
-    Bucket, GetDefinitionRequest, GetTwinRequest, ListDefinitionsRequest, QueryDevicesRequest,
+    GetDefinitionRequest, GetTwinRequest, ListDefinitionsRequest, QueryDevicesRequest,
 };
 use serde_json::Value;
 
@@ -75,7 +75,7 @@ fn device_type(document: &str) -> Option<DeviceType> {
 
 impl Meaning {
     fn of(reading: &ReadingType) -> Self {
-        let ReadingType { label, unit, decimals, range, is_counter } = reading.clone();
+        let ReadingType { label, unit, decimals, range, is_counter, .. } = reading.clone();
         Self {
             label: label.unwrap_or_default(),
             unit: unit.unwrap_or_default(),
@@ -102,39 +102,7 @@ impl Meaning {
     }
 }
 
-/// How much a counter has grown. After a reset it counts from zero. Only one reset in each bucket is seen.
-pub(super) fn increase(buckets: &[Bucket]) -> f64 {
-    let turns = |bucket: &Bucket| {
-        let (first, last) = (number_in(&bucket.first)?, number_in(&bucket.last)?);
-        let peak = bucket.greatest.filter(|peak| *peak > last).unwrap_or(first);
-        Some([first, peak, bucket.least.filter(|least| *least < first).unwrap_or(last), last])
-    };
-    let values: Vec<_> = buckets.iter().filter_map(turns).flatten().collect();
-    values
-        .windows(2)
-        .fold(0.0, |sum, two| sum + if two[1] < two[0] { two[1] } else { two[1] - two[0] })
-}
-
 /// A text that is a number counts as that number.
 fn number_in(json: &str) -> Option<f64> {
     drover_core::json::from_str(json.trim_matches('"')).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_counter_that_is_reset_keeps_growing() {
-        let bucket = |[first, least, greatest, last]: [f64; 4]| Bucket {
-            first: first.to_string(),
-            least: Some(least),
-            greatest: Some(greatest),
-            last: last.to_string(),
-            ..Bucket::default()
-        };
-        let (rising, reset) = (bucket([10.0, 10.0, 14.0, 14.0]), bucket([15.0, 1.0, 20.0, 3.0]));
-        let total = increase(&[rising, Bucket::default(), reset, bucket([2.0; 4])]);
-        assert_eq!(total.to_string(), "15");
-    }
 }

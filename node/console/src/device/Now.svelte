@@ -14,11 +14,13 @@
   import { Series } from '../lib/series.svelte';
   import { count, digits } from '../lib/text';
   import { ms, range } from '../lib/time.svelte';
+  import Act from '../parts/Act.svelte';
   import Chart from '../parts/Chart.svelte';
   import Problem from '../parts/Problem.svelte';
   import Clock from './Clock.svelte';
   import CommandRow from './CommandRow.svelte';
   import Controls from './Controls.svelte';
+  import Correct from './Correct.svelte';
   import Firmware from './Firmware.svelte';
   import State from './State.svelte';
   import Twin from './Twin.svelte';
@@ -36,12 +38,14 @@
     COMMANDS = 5;
 
   let isWatching = $state(false);
+  let isCorrecting = $state(false);
   let width = $state(0);
   let inset = $state(0);
   let statesShown = $state(STATES);
   const name = $derived(reading?.name ?? '');
   const meaning = $derived(subject.newest.meaning(name));
-  const source = $derived(name ? { device: subject.id, module: subject.module, name } : undefined);
+  const isCounter = $derived(meaning.counter);
+  const source = $derived(name ? { device: subject.id, module: subject.module, name, isCounter } : undefined);
   const series = new Series(
     () => source,
     () => Math.max(200, Math.round(width / 1.5)),
@@ -109,6 +113,12 @@
           )}&for={encodeURIComponent(`deviceId = ${quoted(subject.id)}`)}">Create rule</a
         >{/if}
     {/if}
+    {#if source && session.may('registry-write') && !session.scope}<Act
+        needs="registry-write"
+        fleet
+        bare
+        press={() => (isCorrecting = true)}>Correct</Act
+      >{/if}
     {#if reading}<button
         type="button"
         class="btn bare"
@@ -116,6 +126,11 @@
         onclick={() => (isWatching = !isWatching)}>Watch</button
       >{/if}
   </div>
+  {#if isCorrecting && source}<Correct
+      {source}
+      changed={() => (series.again(), subject.newest.forget())}
+      close={() => (isCorrecting = false)}
+    />{/if}
   {#if isWatching}<Watch tile={{ device: subject.id, module: subject.module || undefined, reading: name }} />{/if}
 {/if}
 <Problem error={series.error} />
@@ -126,6 +141,7 @@
     buckets={series.buckets}
     every={series.every}
     keptFrom={series.keptFrom}
+    increase={series.increase}
     lanes={isAsset ? [alarmLane] : [alarmLane, ...happened.lanes]}
     limits={limits.all}
     away={isAsset ? [] : happened.away}

@@ -88,6 +88,12 @@ export class Newest {
     this.#asked.again();
   }
 
+  /** Call it when readings were corrected. */
+  forget(): void {
+    this.#fresh = NONE;
+    this.again();
+  }
+
   /** Call it when the device has got another type. */
   retag(): void {
     this.#tagged.again();

@@ -518,13 +518,16 @@ function trace({ buckets, every, pace: known }: Omit<Line, 'label'>, from: numbe
   const rows: (number | null)[][] = [[], [], [], []];
   const add = (...values: (number | null)[]) => values.forEach((value, i) => rows[i]?.push(value));
   const gaps: Trace['gaps'] = [];
-  shown.forEach(({ start, mean, least, greatest }, i) => {
-    const before = shown[i - 1];
-    if (before && start - before.start > longest(i - 1)) {
+  shown.forEach(({ start, mean, least, greatest, heldMs }, i) => {
+    const before = shown[i - 1],
+      values = [mean, least, greatest].map(drawable);
+    if (before && start - before.start > (heldMs === undefined ? longest(i - 1) : every)) {
       gaps.push([before.start + every, start]);
       add((before.start + start) / 2, null, null, null);
     }
-    add(Math.min(start + every / 2, until), ...[mean, least, greatest].map(drawable));
+    // A step reading is level through its bucket.
+    for (const at of heldMs === undefined ? [start + every / 2] : [start, start + every - 1])
+      add(Math.min(at, until), ...values);
   });
   const last = shown.at(-1);
   // The next value of an asset comes a few seconds after its time.
@@ -536,11 +539,12 @@ function trace({ buckets, every, pace: known }: Omit<Line, 'label'>, from: numbe
 /** What a chart says in figures. */
 export function figures(buckets: Bucket[], from: number, until: number) {
   const shown = buckets.filter(({ start }) => start >= from - SECOND && start <= until);
-  const all = shown.reduce((sum, { count }) => sum + count, 0);
+  const weight = ({ heldMs, count }: Bucket) => heldMs || count,
+    all = shown.reduce((sum, bucket) => sum + weight(bucket), 0);
   if (!all) return undefined;
   return {
     greatest: Math.max(...shown.map(({ greatest }) => greatest)),
-    mean: shown.reduce((sum, { mean, count }) => sum + mean * (count / all), 0),
+    mean: shown.reduce((sum, bucket) => sum + bucket.mean * (weight(bucket) / all), 0),
     least: Math.min(...shown.map(({ least }) => least)),
   };
 }

@@ -1,6 +1,5 @@
 // Readings as the hub lists them, and how people read them. Only the hub finds samples and their times in the bodies of messages.
 import type { DeviceClock, Reading } from '../gen/drover/admin/v1/readings_pb';
-import type { Bucket } from './series.svelte';
 import { capital, number, short } from './text';
 
 export type Value = number | boolean | string;
@@ -129,19 +128,5 @@ export function title(name: string): string {
       .replace(/[_.-]+/g, ' ')
       .replace(/([a-z])([A-Z])/g, '$1 $2')
       .toLowerCase(),
-  );
-}
-
-/** How much a counter has grown. After a reset it counts from zero. Only one reset in each bucket is seen. */
-export function increase(buckets: Bucket[]): number {
-  const turns = buckets.flatMap(({ last, least, greatest, first = last }) => [
-    first,
-    greatest > last ? greatest : first,
-    least < first ? least : last,
-    last,
-  ]);
-  return turns.reduce(
-    (sum, value, i) => sum + (value < (turns[i - 1] ?? value) ? value : value - (turns[i - 1] ?? value)),
-    0,
   );
 }

@@ -12,7 +12,9 @@ import { withState, type StateBucket } from './states';
 import { clock, HOUR, MINUTE, ms, range, SECOND, stamp, step, type Times } from './time.svelte';
 
 /** A bucket that has numbers. */
-export interface Bucket extends Required<Omit<Plain<Summary>, 'first' | 'last'>> {
+export interface Bucket extends Required<Omit<Plain<Summary>, 'first' | 'last' | 'heldMs' | 'incomplete'>> {
+  /** Only for a step reading: how long it had a number. */
+  heldMs?: number;
   first?: number;
   /** The newest value. */
   last: number;
@@ -20,6 +22,13 @@ export interface Bucket extends Required<Omit<Plain<Summary>, 'first' | 'last'>>
 
 export interface Source extends Sender {
   name: string;
+  /** The hub also computes its increase. */
+  isCounter?: boolean;
+}
+
+export interface Increase {
+  value: number;
+  isIncomplete: boolean;
 }
 
 interface Course {
@@ -32,6 +41,9 @@ interface Course {
   every: number;
   /** Retention has removed the messages before this time. */
   keptFrom?: number;
+  /** Only for a step reading: until when its last value holds. */
+  heldUntil?: number;
+  increase?: Increase;
 }
 
 type Point = [at: number, json: string];
@@ -55,13 +67,18 @@ export async function course(
     from: stamp(from),
     until: stamp(until),
     every: { seconds: BigInt(every / SECOND), nanos: 0 },
+    withIncrease: source.isCounter ?? false,
   };
   const answer = await hub.readings.summarizeReadings(request, { signal }),
-    keptFrom = ms(answer.messagesKeptFrom);
+    keptFrom = ms(answer.messagesKeptFrom),
+    heldUntil = ms(answer.heldUntil),
+    { increase: value, incompleteDevices } = answer.increase ?? {},
+    increase = value === undefined ? undefined : { value, isIncomplete: Boolean(incompleteDevices) };
   const buckets = answer.buckets
     .filter(({ mean }) => mean !== undefined)
-    .map(({ start, count, mean = 0, least = mean, greatest = mean, first, last }) => ({
+    .map(({ start, count, mean = 0, least = mean, greatest = mean, first, last, heldMs }) => ({
       start: ms(start) ?? 0,
+      heldMs: heldMs === undefined ? undefined : Number(heldMs),
       count: Number(count),
       mean,
       least,
@@ -82,7 +99,19 @@ export async function course(
   // Hourly rollups outlive the messages.
   return !filled.length && keptFrom && every < HOUR && until - from > HOUR
     ? await course(source, from, until, HOUR, signal)
-    : { buckets, states, hasNumbers: states.length < filled.length, every, keptFrom };
+    : { buckets, states, hasNumbers: states.length < filled.length, every, keptFrom, heldUntil, increase };
+}
+
+/** The buckets, and for a step reading those since the hub's answer. */
+function extended({ buckets, every, heldUntil = 0 }: Course, times: Times): Bucket[] {
+  const newest = buckets.at(-1);
+  if (!newest || heldUntil <= newest.start || !times.isLive) return buckets;
+  const { last } = newest,
+    held = { count: 0, heldMs: every, mean: last, least: last, greatest: last, first: last, last },
+    all = [...buckets];
+  const from = Math.max(newest.start + every, Math.floor((times.end - times.span) / every) * every);
+  for (let start = from; start < Math.min(heldUntil, times.end); start += every) all.push({ ...held, start });
+  return all;
 }
 
 export class Series {
@@ -91,6 +120,7 @@ export class Series {
   #times: () => Times;
   /** The newest readings since the buckets were asked for. The answer may be older. */
   #fresh: Point[] = [];
+  #buckets = $derived.by(() => extended(this.#shown, this.#times()));
 
   /** `points`: how many buckets fit into the width of the chart. */
   constructor(source: () => Source | undefined, points: () => number, times: () => Times = () => range) {
@@ -114,7 +144,10 @@ export class Series {
   }
 
   get buckets(): Bucket[] {
-    return this.#shown.buckets;
+    return this.#buckets;
+  }
+  get increase(): Increase | undefined {
+    return this.#shown.increase;
   }
   get states(): StateBucket[] {
     return this.#shown.states;
@@ -135,6 +168,10 @@ export class Series {
     return this.#loaded.value !== undefined;
   }
 
+  again(): void {
+    this.#loaded.again();
+  }
+
   /** Adds what the device sends from now on, until the returned function is called. */
   follow(source: Source): () => void {
     let newest: number | undefined;
@@ -146,12 +183,13 @@ export class Series {
           .sort(([a], [b]) => a - b);
         const { isLive, end } = this.#times(),
           [[earliest] = [Infinity]] = points;
-        // Only the hub can put a reading among those that it has summarized.
+        // Only the hub can put a reading among those that it has summarized, and compute steps and increases.
         const present = isLive
           ? Math.max(newest ?? clock.read() - MINUTE, this.buckets.at(-1)?.start ?? 0, this.states.at(-1)?.start ?? 0)
           : end;
-        if (earliest < present) this.#loaded.soon();
-        if (!isLive || !points.length) return;
+        const isStep = this.#shown.heldUntil !== undefined;
+        if (earliest < (isLive && (isStep || source.isCounter) ? Infinity : present)) this.#loaded.soon();
+        if (!isLive || !points.length || isStep) return;
         const newer = points.filter(([at]) => at >= present);
         newest = Math.max(newest ?? 0, ...points.map(([at]) => at));
         this.#fresh = [...this.#fresh, ...newer].slice(-FRESH_MAX);

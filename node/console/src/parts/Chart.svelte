@@ -4,8 +4,8 @@
 
   import type { Cell } from '../lib/csv';
   import { figures, Plot, type Lane, type Limit, type Line, type Mark } from '../lib/plot';
-  import { increase, type Meaning } from '../lib/readings';
-  import type { Bucket } from '../lib/series.svelte';
+  import type { Meaning } from '../lib/readings';
+  import type { Bucket, Increase } from '../lib/series.svelte';
   import { tables } from '../lib/keys.svelte';
   import { loading } from '../lib/loaded.svelte';
   import { STROKES } from '../lib/strokes';
@@ -21,6 +21,8 @@
     every: number;
     /** Retention has removed the messages before this time. */
     keptFrom?: number;
+    /** Of a counter. It takes the place of the other figures. */
+    increase?: Increase;
     /** Up to three further lines with the same unit. With this list, even if it is empty, a key names the lines. */
     others?: Line[];
     /** The lines of the CSV file, if they are not those of the chart. Empty: there is no file. */
@@ -45,7 +47,7 @@
     label: name,
     unit = '',
     decimals,
-    counter = false,
+    increase,
     pace,
     buckets,
     every,
@@ -80,7 +82,7 @@
   const placesOf = (line: Line) => line.decimals ?? digits(line.buckets.slice(-200).map(({ last }) => last));
   const places = $derived(placesOf({ label: name, decimals, buckets, every }));
   const said = $derived(figures(buckets, from, until));
-  const grown = $derived(counter ? number(increase(buckets.filter(({ start }) => start > from - every)), places) : '');
+  const grown = $derived(increase && number(increase.value, places));
   const picture = $derived({
     buckets,
     every,
@@ -104,8 +106,8 @@
   const pointed = $derived(pointedIn({ buckets, every }));
   const extent = $derived(
     said &&
-      (counter
-        ? `increased by ${grown}`
+      (increase
+        ? `increased by ${increase.isIncomplete ? 'about ' : ''}${grown}`
         : `between ${number(said.least, places)} and ${number(said.greatest, places)}`),
   );
   const cut = $derived(
@@ -197,9 +199,11 @@
     <dl>
       <dt class="name">{name}</dt>
       <dd class="dim">{unit}</dd>
-      {#if counter}
+      {#if increase}
         <dt>increase</dt>
         <dd>{grown}</dd>
+        {#if increase.isIncomplete}<dt>incomplete</dt>
+          <dd></dd>{/if}
       {:else}
         <dt>highest</dt>
         <dd>{number(said.greatest, places)}</dd>

@@ -2,12 +2,12 @@
 <script lang="ts">
   import { Limits } from '../lib/limits.svelte';
   import { Newest } from '../lib/newest.svelte';
-  import { excess } from '../lib/readings';
+  import { excess, numeral, written } from '../lib/readings';
   import { device as address } from '../lib/route.svelte';
   import { hasStates, Series } from '../lib/series.svelte';
   import { stateName } from '../lib/states';
   import { digits, number, short } from '../lib/text';
-  import { edge, MINUTE, range, time } from '../lib/time.svelte';
+  import { edge, MINUTE, ms, range, time } from '../lib/time.svelte';
   import Chart from './Chart.svelte';
   import None from './None.svelte';
   import Problem from './Problem.svelte';
@@ -41,7 +41,10 @@
   const lastState = $derived(series.states.at(-1));
   const beyond = $derived(excess(last?.last, meaning));
   const until = $derived(edge(range, 0));
-  const isOld = $derived(last !== undefined && last.start + series.every + MINUTE < range.end);
+  /** The last reading, unless it is later than the range. */
+  const earlier = $derived(newest.readings.find((it) => it.name === name && (ms(it.time) ?? 0) <= range.end));
+  const sentAt = $derived(series.buckets.findLast(({ count }) => count)?.start ?? ms(earlier?.time));
+  const isOld = $derived(sentAt !== undefined && sentAt + series.every + MINUTE < range.end);
   const href = $derived(`${address(device)}?${new URLSearchParams({ reading: name, ...(module && { module }) })}`);
 </script>
 
@@ -64,13 +67,18 @@
         <p>
           <b class:dim={isOld}
             >{number(last.last, meaning.decimals ?? digits(series.buckets.map((bucket) => bucket.last)))}</b
-          > <span class="dim">{meaning.unit}{isOld ? ` at ${time(last.start)}` : ''}</span>
+          > <span class="dim">{meaning.unit}{isOld && sentAt ? ` at ${time(sentAt)}` : ''}</span>
         </p>
         <Spark
           buckets={series.buckets.filter(({ start }) => start >= until - range.span)}
           from={until - range.span}
           {until}
         />
+      {:else if series.isLoaded && earlier && sentAt}
+        <p class="cut">
+          <b class="dim">{numeral(earlier.value) ? written(earlier.value, meaning) : stateName(earlier.value)}</b>
+          <span class="dim">{meaning.unit} at {time(sentAt)}</span>
+        </p>
       {:else if series.isLoaded}<p class="dim"><None>No readings in this range</None></p>{/if}
     </div>
   {:else if isState}

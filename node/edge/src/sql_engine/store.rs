@@ -136,14 +136,16 @@ impl store_server::Store for Store {
         if let Some(device) = &device {
             offsets.start = former.skip(device.as_str(), offsets.start);
         }
+        let measured = times.measured.as_ref().unwrap_or(&EVER);
         let parts = match (&read.projection, &device) {
             (Some(projection), None) => {
                 self.sealed(&times, offsets.clone(), projection, read.parts_max as usize, &former)
             }
             (Some(projection), Some(device))
-                if times.suit_sealed_runs() && former.end(device.as_str()) <= offsets.start =>
+                if times.suit_sealed_runs()
+                    && former.end(device.as_str()) <= offsets.start
+                    && !former.is_corrected(device.as_str(), offsets.start, measured) =>
             {
-                let measured = times.measured.as_ref().unwrap_or(&EVER);
                 self.cluster.sealed_history(
                     device,
                     only(sources),
@@ -162,6 +164,9 @@ impl store_server::Store for Store {
             }
         };
         messages.retain(|item| !former.has(item));
+        if times.measured.is_some() {
+            former.mark(&mut messages);
+        }
         Ok(Response::new(Page {
             parts,
             filtered: Vec::new(),

@@ -10,7 +10,7 @@ use crate::assets::progress::DELAY_MS;
 use crate::definitions::{DeviceType, Scope, Selector};
 use crate::encoding::Input;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
-use crate::message::StoredMessage;
+use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
 use crate::readings::clock::LATE_MS;
 use crate::readings::samples::Sample;
@@ -155,9 +155,16 @@ impl Engine {
             if let Some(member) =
                 member.filter(|it| it.next <= stored.offset && it.dropped.is_none())
             {
+                let samples = parse(stored);
+                // That is a correction, which may have deleted values that the member has.
+                if stored.source == Source::Imports && samples.is_empty() {
+                    followed.members.remove(&stored.device);
+                    followed.is_loaded = false;
+                    continue;
+                }
                 member.load.follow(now);
                 let kind = self.types.get(&member.kind).and_then(|it| it.device_type());
-                member.take(stored, &parse(stored), kind);
+                member.take(stored, &samples, kind);
                 member.limit(self.slot_bytes, now);
             }
         }

@@ -8,6 +8,7 @@ use crate::device::Device;
 use crate::encoding::Input;
 use crate::ids::{GenerationId, Offset};
 use crate::message::Item;
+use crate::readings::corrections::{Action, Selection};
 use crate::refusal::Refusal;
 use crate::shard::payload::Message;
 use crate::subject::Subject;
@@ -23,6 +24,9 @@ pub struct Import {
     pub seen: ImportVersion,
     #[cbor(n(1), decode_with = "decode_messages")]
     pub messages: Vec<Message>,
+    /// It gets the offset of the first message, which has no samples. Apply stores it beside the stream.
+    #[n(2)]
+    pub correction: Option<Box<(Action, Selection)>>,
 }
 
 /// Changes with each import of a device, and when the device is created again.
@@ -77,7 +81,8 @@ mod tests {
         };
         let (_, seen) = apply(Create { generation: GenerationId::new(1), spec: spec() }.into());
         let message = Message(bytes::Bytes::from_static(b"a"));
-        let import = |seen| Import { seen, messages: vec![message.clone()] }.into();
+        let import =
+            |seen| Import { seen, messages: vec![message.clone()], correction: None }.into();
         let stored = Ok(vec![Item::Import(message.clone())]);
         let (first, later) = apply(import(seen));
         assert_eq!(first, stored);

@@ -159,6 +159,7 @@ impl<'a> Replay<'a> {
             page.retain(|stored| stored.offset < self.end);
             let mut has_room = true;
             at_length(|| {
+                self.former.mark(&mut page);
                 for stored in page.iter().filter(|stored| !self.former.has(stored)) {
                     with_samples(self.rule, stored, None, from, |sample, at| {
                         has_room = has_room && sorted.add(sample, at, stored.at);
@@ -227,6 +228,7 @@ impl<'a> Replay<'a> {
         };
         let mut page = self.cluster.scan_stream(self.shard, &(start..end), limits).await?;
         page.messages.retain(|stored| !self.former.has(stored));
+        self.former.mark(&mut page.messages);
         for stored in &page.messages {
             self.meet(&stored.device, self.until).await?;
         }

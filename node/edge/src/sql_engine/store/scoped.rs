@@ -73,6 +73,8 @@ impl Store {
         device: Option<&DeviceId>,
     ) -> Result<Page, Status> {
         let (shard, sources) = (times.shard, Sources::from_bits(read.sources));
+        let whole = Self { cluster: self.cluster.unscoped(), ..self.clone() };
+        let former = retrying(|| whole.cluster.former(shard)).await?;
         if let Some(projection) = &read.projection
             && (device.is_none() || times.suit_sealed_runs())
         {
@@ -84,12 +86,11 @@ impl Store {
                 measured: times.measured.clone().unwrap_or(EVER),
                 projection,
             };
-            let found = retrying(|| self.cluster.filter_sealed(coverage, &sealed)).await?;
+            let found = retrying(|| self.cluster.filter_sealed(coverage, &sealed, &former)).await?;
             if let Some((filtered, next)) = found {
                 return Ok(Page { filtered, ..self.empty(next) });
             }
         }
-        let whole = Self { cluster: self.cluster.unscoped(), ..self.clone() };
         let (mut messages, next) = match device {
             Some(device) => whole.history(device, times, before(offsets.start), sources).await?,
             None => whole.stream(shard, &offsets, sources).await?,
@@ -99,6 +100,7 @@ impl Store {
         let coverage = later.as_ref().unwrap_or(coverage);
         let visible = retrying(|| self.cluster.look_up_in(coverage, senders(&messages))).await?;
         if times.measured.is_some() {
+            former.mark(&mut messages);
             retain_samples(&mut messages, &visible);
         } else {
             self.cluster.retain_visible(&mut messages, &visible);

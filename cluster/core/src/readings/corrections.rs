@@ -1,0 +1,158 @@
+//! Corrections: a person deletes readings of one name, or sets one (decision 121).
+//!
+//! No message changes. A correction has a place in the stream, and hides only the readings of earlier messages.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use minicbor::{Decode, Encode};
+
+use super::import::remove;
+use super::rollup::{DAY_MS, HOUR_MS};
+use super::samples::Sample;
+use super::{find, number};
+use crate::document::Value;
+use crate::ids::{GenerationId, LogTime, Offset};
+use crate::message::StoredMessage;
+use crate::query::Path;
+
+/// The system property that tells a reader which readings of a message are deleted. It is never stored.
+pub const PROPERTY: &str = "drover-deleted";
+/// Limits the hours that one correction rebuilds.
+pub const PERIOD_MS_MAX: u64 = 31 * DAY_MS;
+/// For one device, including those that undo another.
+pub const CORRECTIONS_MAX: usize = 1_000;
+
+/// Some readings of one name.
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Selection {
+    /// As [`written`](super::written) gives it.
+    #[n(0)]
+    pub name: String,
+    #[n(1)]
+    pub times: Range<LogTime>,
+    /// With either bound, it has only the numbers below the one or above the other.
+    #[n(2)]
+    pub below: Option<f64>,
+    #[n(3)]
+    pub above: Option<f64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Action {
+    #[n(0)]
+    Delete,
+    /// It deletes, and the next item of the stream has the new value.
+    #[n(1)]
+    Set,
+    /// It undoes the correction at this offset, and has the same selection.
+    #[n(2)]
+    Undo(#[n(0)] Offset),
+}
+
+#[derive(Debug, Clone, PartialEq, Encode, Decode)]
+pub struct Correction {
+    /// Of an import without samples. It identifies the correction.
+    #[n(0)]
+    pub offset: Offset,
+    #[n(1)]
+    pub at: LogTime,
+    #[n(2)]
+    pub generation: GenerationId,
+    #[n(3)]
+    pub action: Action,
+    #[n(4)]
+    pub selection: Selection,
+}
+
+/// Those of one device, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct Corrections(#[n(0)] pub Vec<Correction>);
+
+/// A [`Selection`] in [`PROPERTY`].
+type Written = (String, u64, u64, Option<f64>, Option<f64>);
+
+impl Selection {
+    pub fn has_bounds(&self) -> bool {
+        self.below.is_some() || self.above.is_some()
+    }
+
+    /// Whether a value of its name and period is selected.
+    pub fn has_number(&self, number: Option<f64>) -> bool {
+        let is_beyond = |number: f64| {
+            self.below.is_some_and(|it| number < it) || self.above.is_some_and(|it| number > it)
+        };
+        !self.has_bounds() || number.is_some_and(is_beyond)
+    }
+
+    /// The whole hours that it touches.
+    pub fn hours(&self) -> Range<LogTime> {
+        let Range { start, end } = self.times;
+        LogTime::new(start.get() / HOUR_MS * HOUR_MS)
+            ..LogTime::new(end.get().div_ceil(HOUR_MS) * HOUR_MS)
+    }
+
+    /// Removes its readings, and the samples that have no others. Returns whether there were any.
+    fn remove_from(&self, samples: &mut Vec<Sample>) -> bool {
+        if !samples.iter().any(|sample| self.times.contains(&sample.time)) {
+            return false;
+        }
+        let Ok(Path { segments, .. }) = Path::parse(&self.name) else { return false };
+        let mut has_removed = false;
+        for sample in samples.iter_mut().filter(|sample| self.times.contains(&sample.time)) {
+            if find(&sample.values, &segments).is_some_and(|it| self.has_number(number(it))) {
+                remove(&mut sample.values, &segments);
+                has_removed = true;
+            }
+        }
+        samples.retain(|it| !matches!(&it.values, Value::Object(members) if members.is_empty()));
+        has_removed
+    }
+}
+
+impl Corrections {
+    /// The offsets of those that are undone.
+    pub fn undone(&self) -> BTreeSet<Offset> {
+        let target = |it: &Correction| match it.action {
+            Action::Undo(offset) => Some(offset),
+            Action::Delete | Action::Set => None,
+        };
+        self.0.iter().filter_map(target).collect()
+    }
+
+    /// Whether messages from this offset on may have hidden readings in a period.
+    pub fn touch(&self, from: Offset, times: &Range<LogTime>) -> bool {
+        self.0.iter().any(|Correction { offset, selection, .. }| {
+            from <= offset.next()
+                && selection.times.start < times.end
+                && times.start < selection.times.end
+        })
+    }
+
+    /// Removes the hidden readings from the samples of a message. Returns the value of [`PROPERTY`], if there were any.
+    pub fn hide(&self, stored: &StoredMessage, samples: &mut Vec<Sample>) -> Option<String> {
+        let (undone, mut applied) = (self.undone(), Vec::<Written>::new());
+        for Correction { offset, generation, action, selection, .. } in &self.0 {
+            let concerns = match (action, undone.contains(offset)) {
+                (Action::Delete | Action::Set, false) => stored.offset < *offset,
+                (Action::Set, true) => stored.offset == offset.next(),
+                (Action::Delete, true) | (Action::Undo(_), _) => false,
+            };
+            if concerns && *generation == stored.generation && selection.remove_from(samples) {
+                let Selection { name, times, below, above } = selection.clone();
+                applied.push((name, times.start.get(), times.end.get(), below, above));
+            }
+        }
+        (!applied.is_empty()).then(|| serde_json::json!(applied).to_string())
+    }
+}
+
+/// Removes the readings that [`PROPERTY`] names.
+pub fn apply(property: &str, samples: &mut Vec<Sample>) {
+    let all: Vec<Written> = crate::json::from_str(property).unwrap_or_default();
+    for (name, from_ms, until_ms, below, above) in all {
+        let times = LogTime::new(from_ms)..LogTime::new(until_ms);
+        Selection { name, times, below, above }.remove_from(samples);
+    }
+}

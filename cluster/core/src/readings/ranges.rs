@@ -1,0 +1,104 @@
+//! The ranges of a device type. A value outside its range is no reading, but live rules still see it.
+//!
+//! The node that receives a message writes the violated ranges into it. So replicas agree, and a changed type does not rewrite
+//! history.
+
+use std::collections::BTreeMap;
+
+use super::import::remove;
+use super::samples::Sample;
+use super::{find, number};
+use crate::document::Value;
+use crate::query::{Path, Segment};
+
+/// The system property: a JSON object with the minimum and the maximum of each name that the message exceeds. No device can set it.
+pub const PROPERTY: &str = "drover-out-of-range";
+
+type Limits = [Option<f64>; 2];
+
+/// By the names of readings.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Ranges(BTreeMap<String, (Vec<Segment>, Limits)>);
+
+// Limits come from JSON, so none is NaN.
+impl Eq for Ranges {}
+
+impl Ranges {
+    /// Each name has its minimum and its maximum. Those without either are left out.
+    pub fn new(all: impl IntoIterator<Item = (String, Limits)>) -> Self {
+        let limited = all.into_iter().filter(|(_, limits)| limits.iter().any(Option::is_some));
+        let parsed = |(name, limits): (String, Limits)| {
+            let path = Path::parse(&name).ok()?.segments;
+            Some((name, (path, limits)))
+        };
+        Self(limited.filter_map(parsed).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Says which limit a value exceeds, as in `below the minimum -40`. A text that is a number counts as one.
+    pub fn excess(&self, name: &str, value: &Value) -> Option<String> {
+        let (_, [minimum, maximum]) = self.0.get(name)?;
+        let value = number(value).filter(|_| !matches!(value, Value::Bool(_)))?;
+        let below = minimum.filter(|it| value < *it).map(|it| format!("below the minimum {it}"));
+        below.or_else(|| {
+            maximum.filter(|it| value > *it).map(|it| format!("above the maximum {it}"))
+        })
+    }
+
+    /// The value of [`PROPERTY`] for a message, and a problem for each name in it. `None`: all values are in range.
+    pub fn check(&self, samples: &[Sample]) -> Option<(String, Vec<String>)> {
+        let (mut violated, mut problems) = (BTreeMap::new(), Vec::new());
+        for (name, (path, limits)) in &self.0 {
+            let mut values = samples.iter().filter_map(|sample| find(&sample.values, path));
+            if let Some(excess) = values.find_map(|value| self.excess(name, value)) {
+                violated.insert(name, limits);
+                problems.push(format!("{name} was {excess}: such values are no readings"));
+            }
+        }
+        (!problems.is_empty()).then(|| (serde_json::json!(violated).to_string(), problems))
+    }
+}
+
+/// Removes the values that [`PROPERTY`] excludes, and the samples that have no others.
+pub fn apply(property: &str, samples: &mut Vec<Sample>) {
+    let violated: BTreeMap<String, Limits> = crate::json::from_str(property).unwrap_or_default();
+    let ranges = Ranges::new(violated);
+    for sample in &mut *samples {
+        for (name, (path, _)) in &ranges.0 {
+            if find(&sample.values, path).is_some_and(|it| ranges.excess(name, it).is_some()) {
+                remove(&mut sample.values, path);
+            }
+        }
+    }
+    samples.retain(|it| !matches!(&it.values, Value::Object(members) if members.is_empty()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::LogTime;
+    use crate::json::render_value;
+    use crate::readings::samples::{self, Envelope};
+
+    #[test]
+    fn only_the_values_outside_their_range_are_removed() {
+        let limits = [("t", [Some(-40.0), Some(85.1)]), ("a.h", [None, Some(0.5)])];
+        let ranges = Ranges::new(limits.map(|(name, limits)| (name.to_owned(), limits)));
+        let body = r#"[{"ts":1,"t":-40},{"ts":2,"t":-127},{"ts":3,"t":"85.2","a":{"h":true}},
+            {"ts":4,"t":85.1},{"ts":5,"t":"off"}]"#;
+        let envelope = Envelope { received: LogTime::new(60_000), ..Envelope::default() };
+        let mut all = samples::of(body.as_bytes(), &envelope);
+        assert_eq!(ranges.check(&all[..1]), None);
+        let (property, problems) = ranges.check(&all).expect("two are outside");
+        assert_eq!(problems, ["t was below the minimum -40: such values are no readings"]);
+        apply(&property, &mut all);
+        let left: Vec<_> = all.iter().map(|it| render_value(&it.values)).collect();
+        assert_eq!(
+            left,
+            [r#"{"t":-40}"#, r#"{"a":{"h":true}}"#, r#"{"t":85.1}"#, r#"{"t":"off"}"#]
+        );
+    }
+}
