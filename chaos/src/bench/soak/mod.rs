@@ -194,7 +194,9 @@ async fn register(nodes: &Nodes, count: usize) -> anyhow::Result<()> {
 /// Connects the devices of `--connected`. Otherwise adds devices until the nodes use half of the cores or are full. Returns their number.
 async fn connect(site: &mut Site, options: &Options) -> anyhow::Result<usize> {
     if let Some(count) = options.connected() {
-        return site.grow_to(count).await.map(|()| count);
+        site.grow_to(count).await?;
+        // The last devices have been silent until now, and a new rule on silence might still find that.
+        return site.watch("the fleet is calm").await.map(|_| count);
     }
     let half = std::thread::available_parallelism()?.get() as f64 / 2.0;
     let most = options.scaled(room()? * (site.nodes.count() - 1));
