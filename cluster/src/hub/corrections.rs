@@ -113,7 +113,7 @@ impl Cluster {
         let all = self.corrections(device).await?;
         let mut found = all.0.into_iter().filter(|it| !matches!(it.action, Action::Undo(_)));
         let found = found.find(|it| it.offset == id);
-        let found = found.ok_or_else(|| invalid("id", "the device has no such correction"))?;
+        let found = found.ok_or_else(|| invalid("number", "the device has no such correction"))?;
         self.correct(device, Action::Undo(id), found.selection, None).await
     }
 

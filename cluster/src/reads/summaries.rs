@@ -21,7 +21,8 @@ use tokio::time::Instant;
 
 use super::view::{Cost, Read, ReadError, ShardView};
 use crate::storage::losses::Losses;
-use crate::storage::readings::{Subject, parsing_turn};
+use crate::storage::readings::Subject;
+use crate::storage::scan::parsing_turn;
 use crate::storage::senders::first_id;
 use crate::storage::state::{self, decoded};
 use crate::storage::stream::{self, PageLimit};

@@ -7,8 +7,7 @@ use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::StoredMessage;
 use drover_core::readings::corrections::{self, Correction, Corrections};
 
-use super::readings::parsing_turn;
-use super::scan::for_each;
+use super::scan::{for_each, parsing_turn};
 use super::state::decoded;
 use super::{Error, Storage, Table, Write, keys};
 use crate::wire::message::Content;

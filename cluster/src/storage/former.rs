@@ -13,13 +13,13 @@ use drover_core::readings::corrections::Corrections;
 use drover_proto::record::SegmentRun;
 use minicbor::{Decode, Encode};
 
-use super::measured::Run;
-use super::readings::EVER;
 use super::scan::for_each;
 use super::segments::Segment;
 use super::state::decoded;
 use super::{Error, Storage, Table, Write, corrections, keys};
 use crate::wire::record;
+
+const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
 
 /// What no longer counts in a shard: the offsets of former devices for each reused id, and the readings that were deleted.
 #[derive(Debug, Default, Encode, Decode)]
@@ -115,9 +115,11 @@ impl Former {
     }
 
     fn has_corrected(&self, run: &SegmentRun) -> bool {
-        let sealed = Run::sealed(run);
-        sealed.source().has_samples()
-            && self.is_corrected(&run.device, sealed.first, &sealed.times())
+        let times = run
+            .measured
+            .map_or(EVER, |it| LogTime::new(it.earliest_ms)..LogTime::new(it.latest_ms).plus_ms(1));
+        record::source_from_record(run.source()).has_samples()
+            && self.is_corrected(&run.device, Offset::new(run.first_offset), &times)
     }
 }
 

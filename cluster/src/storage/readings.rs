@@ -13,11 +13,11 @@ use drover_core::readings::clock::LATE_MS;
 use drover_core::readings::corrections::Corrections;
 use drover_core::readings::samples::Sample;
 use drover_core::readings::{self, Clock, Reading};
-use parking_lot::{Mutex, MutexGuard};
 
 use super::keys::Shelf;
 use super::measured::{self, Opened, Run, Runs, Wanted};
 use super::runs::Listing;
+use super::scan::parsing_turn;
 use super::segments::numbers::Found;
 use super::stream::{self, PageLimit, View, between_cuts, earliest_stamp};
 use super::{Error, Order, Storage, corrections, rollups, state};
@@ -35,16 +35,6 @@ const NAMES_MAX: usize = 1_000;
 pub(super) const PARSED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 pub(crate) const SOURCES: [Source; 2] = [Source::Telemetry, Source::Imports];
 pub(super) const EVER: Range<LogTime> = LogTime::new(0)..LogTime::new(u64::MAX);
-
-/// A longer message can take over 4 MB once it is parsed.
-const SHORT_MESSAGE_BYTES: u64 = 32 * 1024;
-
-/// Blocks until a scan may parse this message. Each scan has a thread, and only four of them hold a long message at once.
-pub(crate) fn parsing_turn(stored: &StoredMessage) -> Option<MutexGuard<'static, ()>> {
-    static TURNS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
-    let turn = &TURNS[stored.shard.number() as usize % TURNS.len()];
-    (stored.message.bytes() > SHORT_MESSAGE_BYTES).then(|| turn.lock())
-}
 
 /// A device, without the former devices of its id.
 #[derive(Clone)]

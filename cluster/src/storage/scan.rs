@@ -4,12 +4,23 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use drover_core::ids::DeviceId;
+use drover_core::message::StoredMessage;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::state::decoded;
 use super::{Error, Order, Record, ScanLimit, Storage, Table};
 use crate::wire::record;
 
 const AT_ONCE: ScanLimit = ScanLimit { records: 1_024, bytes: 1024 * 1024 };
+/// A longer message can take over 4 MB once it is parsed.
+const SHORT_MESSAGE_BYTES: u64 = 32 * 1024;
+
+/// Blocks until a scan may parse this message. Each scan has a thread, and only four of them hold a long message at once.
+pub(crate) fn parsing_turn(stored: &StoredMessage) -> Option<MutexGuard<'static, ()>> {
+    static TURNS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
+    let turn = &TURNS[stored.shard.number() as usize % TURNS.len()];
+    (stored.message.bytes() > SHORT_MESSAGE_BYTES).then(|| turn.lock())
+}
 
 /// Shows the records of a range in order, and holds only some at a time.
 pub(super) fn for_each(

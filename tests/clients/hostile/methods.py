@@ -68,7 +68,7 @@ OWN = {
     "FirmwareImages": {"id": "pump:3", "name": "pump", "version": "3", "file_name": "pump.bin", "size": len(IMAGE), "from_version": "2"},
     "FirmwareImages/UploadPart": {"data": base64.b64encode(IMAGE).decode()},
     "History/DeleteReadings": {"name": "absent"},
-    "History/SetReading": {"name": "set", "value": "1"},
+    "History/SetReading": {"name": "set", "value": "1", "time": stamp(-1800)},
     "History/EraseDevice": {"device_id": "nowhere"},
     "History/ImportReadings": {"devices": [{"device_id": "pump", "samples": [{"time_ms": 1700000000000, "values": '{"t":1}'}]}]},
     "History/ImportReadingsFile": {"file": base64.b64encode(b"time,t\n1700000000,1").decode(), "device": "pump", "zone": "UTC"},
@@ -93,8 +93,8 @@ OWN = {
 # These methods and fields wait for news. The test hangs up instead.
 ENDLESS = "Alarms/WatchAlarms Backups/HoldFiles Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow".split()
 WAITING = ("follow", "wait", "connect_timeout")
-# These need a proof of possession, the name of a file of history, or a restored hub.
-WITHOUT_VALID_REQUEST = "Authorities/VerifyAuthority Backups/CopyFile Backups/RepairFile Cluster/ResumeCluster Members/AcceptGap".split()
+# These need a proof of possession, the name of a file of history, the number of a correction, or a restored hub.
+WITHOUT_VALID_REQUEST = "Authorities/VerifyAuthority Backups/CopyFile Backups/RepairFile Cluster/ResumeCluster History/UndoCorrection Members/AcceptGap".split()
 LIST_BYTES = 4000 * KB
 
 

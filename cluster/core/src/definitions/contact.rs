@@ -5,6 +5,7 @@
 //!  "contact": {"type": "mail", "from": "hub@example.com", "to": ["shift@example.com"]}}
 //! ```
 
+use super::secrets::PASSWORD_IN_URL;
 use super::{Members, Receiver, Route, Start, violation};
 use crate::alarm::{Alarm, Step};
 use crate::document::{Object, Violation};
@@ -12,8 +13,6 @@ use crate::ids::LogTime;
 use crate::message::Source;
 use crate::named::named;
 
-/// In the URL of a contact, this stands for its password.
-pub const PASSWORD_IN_URL: &str = "{password}";
 const RECIPIENTS_MAX: usize = 50;
 const TEMPLATE_BYTES_MAX: usize = 8 * 1024;
 

@@ -4,11 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Kind, PASSWORD_IN_URL, violation};
+use super::{Kind, violation};
 use crate::document::{Object, Value, Violation};
 
 /// Stands for a secret: for the whole value of a member, or for a part of a URL.
 pub const MASK: &str = "<secret>";
+/// In the URL of a contact, this stands for its password.
+pub const PASSWORD_IN_URL: &str = "{password}";
 
 /// The class of a secret member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::streams::ReadHistory;
-use crate::storage::readings::parsing_turn;
+use crate::storage::scan::parsing_turn;
 use crate::wire::message::Content;
 use crate::wire::record;
 

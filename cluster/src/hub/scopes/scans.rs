@@ -14,7 +14,7 @@ use super::{own, past};
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::storage::former::Former;
-use crate::storage::readings::parsing_turn;
+use crate::storage::scan::parsing_turn;
 use crate::storage::segments::filtered::{self, SealedRead};
 use crate::wire::message::{Content, samples};
 

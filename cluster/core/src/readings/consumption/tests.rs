@@ -1,3 +1,5 @@
+//! Counters with known faults, as single readings and as rollups.
+
 use proptest::prelude::*;
 
 use super::*;
