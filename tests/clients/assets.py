@@ -117,7 +117,8 @@ class Meter:
     def check_formulas(self):
         """Also keeps the samples that count for assets, with the time of their arrival."""
         sent = pandas.DataFrame(self.sent).set_index("ts").sort_index()
-        sent["kw"] = sent.volts * sent.amps / 1000
+        # A result above the maximum is no reading.
+        sent["kw"] = (sent.volts * sent.amps / 1000).where(lambda kw: kw <= KW_MAX)
         sent["ohms"] = (sent.volts / sent.amps).replace(numpy.inf, numpy.nan)
         found = stored(self.name, sent.columns)
         assert list(found.index) == list(sent.index), f"{self.name} has other samples"
