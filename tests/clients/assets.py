@@ -210,7 +210,8 @@ def import_counters():
             at, end = (int(pandas.Timestamp(day, tz=ZONE).timestamp()) for day in (first, last))
             while (at := at + 900 * draw.choices([1, 2, 4, 130], [100, 100, 100, 1])[0]) < end:
                 half, most = (value + 1) // 2, (9 * value + 9) // 10
-                falls = [max(it, 0) for it in (most, most - 1, half, half - 1, 0)]
+                # After a fall by less than an eighth, rollups may show a dip where single readings have none. The guide says so.
+                falls = [max(it, 0) for it in (most, value * 6 // 7, half, half - 1, 0)]
                 value = draw.choices([value + draw.randint(0, 90), max(value - 3, 0), *falls], [200, 2, 1, 1, 1, 1, 1])[0]
                 false = false[1:] or draw.choices([[], [value // 4], [0, 0, 0], [value * 9]], [200, 1, 1, 1])[0]
                 rows.append((at, device, false[0] if false else value))
@@ -220,26 +221,63 @@ def import_counters():
     return counters
 
 
-def believed(counter):
-    """The values of one counter, by the table in the guide. A false one is replaced with the value before it."""
-    values = list(counter)
-    for place in range(1, len(values) - 1):
-        before, value, rest = values[place - 1], values[place], values[place + 1 :]
-        after = rest[0] if value else next((it for it in rest if it), 0)
-        is_dip, is_spike = 10 * value < 9 * before, 10 * after < 9 * value and 9 * after <= 10 * before
-        if 0 < before <= after and (is_dip or is_spike):
-            values[place] = before
-    return pandas.Series(values, index=counter.index)
+def is_fall(earlier, later):
+    return earlier > 0 and 10 * later < 9 * earlier
+
+
+def leading(readings, condition):
+    return next((place for place, (_, value) in enumerate(readings) if not condition(value)), len(readings))
+
+
+def spike(before, after):
+    """The seconds and the number of the high readings before a decrease, if they are a spike. Readings are times and values."""
+    margin = (before[-1][1] - after[0][1]) / 10
+    count = leading(before[::-1], lambda it: it >= before[-1][1] - margin)
+    base = before[-count - 1][1] if count < len(before) else 0
+    if 0 < base <= after[0][1] + margin and not is_fall(base, after[0][1]):
+        return after[0][0] - before[-count][0], "before", count
+
+
+def dip(before, after):
+    """The same for the low readings after it."""
+    margin = (before[-1][1] - after[0][1]) / 10
+    low = after[0][1] + margin
+    count = leading(after, lambda it: it <= low)
+    if count == len(after) or after[count][1] < before[-1][1] - margin:
+        return None
+    seconds, end = after[count][0] - after[0][0], count + leading(after[count:], lambda it: it > low)
+    ends_in_spike = end < len(after) and after[end][0] - after[count][0] < seconds and spike(after[:end], after[end:])
+    return None if ends_in_spike else (seconds, "following", count)
+
+
+def steps_of(device, counter):
+    """The steps of one counter, by the table in the guide. A skipped reading has no increase."""
+    kept, left, rows = [], list(zip(counter.time, counter.kwh)), []
+    while left:
+        found = [it(kept, left) for it in (spike, dip)] if kept and is_fall(kept[-1][1], left[0][1]) else []
+        _, side, count = min((it for it in found if it and it[0] <= 32 * 86_400), default=(0, None, 0))
+        if side == "before":
+            kept, skipped = kept[:-count], kept[-count:]
+        else:
+            skipped, left = left[:count], left[count:]
+        rows += [(device, at, 0, False, True, "skipped") for at, _ in skipped]
+        if not side:
+            kept.append(left.pop(0))
+    times, totals = [at for at, _ in kept], [0]
+    for (at, value), (_, following) in zip(kept, kept[1:]):
+        step, kind = following - value, "step"
+        if is_fall(value, following):
+            day = totals[-1] - numpy.interp(at - 86_400, times[: len(totals)], totals)
+            step, kind = (following, "from zero") if 2 * following < value and following <= day else (0, "unknown")
+        totals.append(totals[-1] + step)
+        rows.append((device, at, step, kind != "step", kind == "unknown", kind))
+    return rows
 
 
 def check_consumption(counters):
-    kwh = counters.groupby("device").kwh.transform(believed)
-    following = kwh.groupby(counters.device).shift(-1)
-    is_reset, is_false = 10 * following < 9 * kwh, kwh != counters.kwh
-    is_shallow = is_reset & (2 * following >= kwh)
-    increase = (following - kwh).mask(is_reset, following).mask(is_shallow, 0)
-    steps = counters.assign(increase=increase, resets=is_reset, incomplete=is_false | is_shallow)
-    assert all(it.any() for it in (is_reset & ~is_shallow, is_shallow, is_false, increase < 0)), "the seed lacks a kind of fall"
+    rows = [row for device, counter in counters.groupby("device") for row in steps_of(device, counter)]
+    steps = pandas.DataFrame(rows, columns=["device", "time", "increase", "resets", "incomplete", "kind"])
+    assert steps.kind.nunique() == 4 and (steps.increase < 0).any(), "the seed lacks a kind of fall"
     local = pandas.to_datetime(steps.time, unit="s", utc=True).dt.tz_convert(ZONE).dt.tz_localize(None)
     for per, period in (("day", "D"), ("month", "M")):
         bars = local.dt.to_period(period).dt.start_time.dt.tz_localize(ZONE).dt.as_unit("ms").astype("int64")
