@@ -101,6 +101,15 @@ fn without_leader(meta: &Meta, row: &ShardStatus, loads: &Loads) -> Option<(Shar
     (order != meta.placed(shard)).then_some((shard, order))
 }
 
+/// The nodes that lead a group in place of its first replica, as they do after a failover.
+fn stand_ins(meta: &Meta, status: &ClusterStatus) -> BTreeSet<NodeId> {
+    let stand_in = |row: &ShardStatus| {
+        let first = meta.placed(row.shard?).first();
+        row.leader.filter(|leader| Some(leader) != first)
+    };
+    status.groups().filter_map(stand_in).collect()
+}
+
 /// When each node was last seen to stall, and to have late timers.
 #[derive(Debug, Default)]
 struct Stalls {
@@ -113,7 +122,12 @@ impl Stalls {
     ///
     /// If several nodes have had late timers, the load is the cause. It would follow the leadership, so their CPUs do not count.
     /// A sync waits for the CPU too, so it counts only if it takes much longer than the node's timers are late.
-    fn look(&mut self, waits: &[(NodeId, u64, u64)]) -> BTreeSet<NodeId> {
+    /// `stand_ins` do the work of two nodes, so they do not stall. Their successor would do that of three.
+    fn look(
+        &mut self,
+        waits: &[(NodeId, u64, u64)],
+        stand_ins: &BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
         let now = Instant::now();
         let (syncs, delays): (Vec<_>, Vec<_>) =
             waits.iter().map(|&(node, sync, delay)| ((sync, node), (delay, node))).unzip();
@@ -127,7 +141,7 @@ impl Stalls {
         let cpus = if self.late.len() == 1 { stalling(delays, DELAY_MS_MIN) } else { Vec::new() };
         let disks = disks.into_iter().map(|stall| ("disk", stall));
         for (what, (wait_ms, node)) in disks.chain(cpus.into_iter().map(|stall| ("CPU", stall))) {
-            if self.stalled.insert(node, now).is_none() {
+            if !stand_ins.contains(&node) && self.stalled.insert(node, now).is_none() {
                 warn!(%node, what, wait_ms, "a node stalls: other nodes lead its shards until it has recovered");
             }
         }
@@ -162,8 +176,9 @@ async fn look(cluster: &Cluster, group: &Group, planner: &mut Planner) -> Result
     let reachable = status.nodes.iter().filter(|node| node.reachable);
     let waits: Vec<_> =
         reachable.map(|it| (it.node, it.summary.sync_ms, it.summary.delay_ms)).collect();
-    let loads = loads(&status, &planner.stalls.look(&waits) | &full_disks(cluster, &status));
     let Some(meta) = cluster.meta() else { return Ok(()) };
+    let stalled = planner.stalls.look(&waits, &stand_ins(&meta, &status));
+    let loads = loads(&status, &stalled | &full_disks(cluster, &status));
     let settled = planner.settled(&status, cluster.shared.groups.balance_after());
     let mut placement = planner.place(&meta, &loads, &settled);
     for (shard, order) in status.groups().filter_map(|row| without_leader(&meta, row, &loads)) {
@@ -189,14 +204,9 @@ fn lasting(busy: &mut BTreeMap<ShardId, u32>, loads: &Loads, limit: u64) -> BTre
 }
 
 /// Nodes that wait much longer than the others, and at least so many milliseconds.
-///
-/// Of two nodes, neither stalls. Each write needs both, and after a failover one of them does the work of the third.
 fn stalling(mut waits: Vec<(u64, NodeId)>, ms_min: u64) -> Vec<(u64, NodeId)> {
-    if waits.len() < 3 {
-        return Vec::new();
-    }
     waits.sort_unstable();
-    let (middle, _) = waits[(waits.len() - 1) / 2];
+    let middle = waits.get(waits.len().saturating_sub(1) / 2).map_or(0, |(wait, _)| *wait);
     let limit = middle.saturating_mul(STALL_TIMES).max(ms_min);
     waits.retain(|(wait, _)| *wait >= limit);
     waits
@@ -258,7 +268,8 @@ mod tests {
         let mut stalls = Stalls::default();
         let mut look = |delays: [u64; 3]| -> Vec<u32> {
             let waits = (1..).zip(delays).map(|(number, delay)| (NodeId::new(number, 0), 0, delay));
-            stalls.look(&waits.collect::<Vec<_>>()).iter().map(|node| node.number()).collect()
+            let stalled = stalls.look(&waits.collect::<Vec<_>>(), &BTreeSet::new());
+            stalled.iter().map(|node| node.number()).collect()
         };
         assert_eq!(look([90, 3, 3]), [1]);
         tokio::time::advance(STALL_REMEMBERED).await;
@@ -272,7 +283,18 @@ mod tests {
         let [one, two, three] = [1, 2, 3].map(|number| NodeId::new(number, 0));
         for (delay_ms, stalled) in [(27, 0), (2, 1)] {
             let waits = [(one, 4, 6), (two, 180, delay_ms), (three, 1, 0)];
-            assert_eq!(Stalls::default().look(&waits).len(), stalled, "{delay_ms}");
+            let found = Stalls::default().look(&waits, &BTreeSet::new());
+            assert_eq!(found.len(), stalled, "{delay_ms}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_that_has_taken_over_a_group_does_not_stall() {
+        let [one, two, three] = [1, 2, 3].map(|number| NodeId::new(number, 0));
+        for (sync_ms, delay_ms) in [(4, 81), (180, 2)] {
+            let waits = [(one, 4, 6), (two, sync_ms, delay_ms), (three, 1, 0)];
+            let stalled = |stand_in| Stalls::default().look(&waits, &[stand_in].into());
+            assert_eq!([stalled(one), stalled(two)], [[two].into(), BTreeSet::new()]);
         }
     }
 
@@ -297,7 +319,7 @@ mod tests {
         assert_eq!(stalls(&[2, 3, 150]), [3]);
         assert_eq!(stalls(&[2, 3, 90]), [0; 0], "slow, and bearable");
         assert_eq!(stalls(&[120, 150, 400]), [0; 0], "all are slow");
-        assert_eq!(stalls(&[500, 1]), [0; 0], "it may have taken over from the third");
+        assert_eq!(stalls(&[500, 1]), [1]);
         assert_eq!(stalls(&[5_000]), [0; 0], "there is nobody else");
     }
 }
