@@ -177,11 +177,16 @@ impl Nodes {
     pub async fn start_on_a_small_disk(size: &str, settings: &[(&str, &str)]) -> Result<Self> {
         let mut nodes = Self::prepare(1, settings)?;
         fs::create_dir_all(nodes.data(0).join("store"))?;
-        nodes.members[0].disk = Some(size.to_owned());
+        nodes.set_disk(0, size);
         nodes.restart(0)?;
         nodes.initialize(1).await?;
         nodes.until_ready().await;
         Ok(nodes)
+    }
+
+    /// From its next start on, a node has a copy of its store on a file system of this size. The test needs `namespaces`.
+    pub fn set_disk(&mut self, index: usize, size: &str) {
+        self.members[index].disk = Some(size.to_owned());
     }
 
     /// The path of a node's store as the node itself sees it, because it may be on its own file system.
@@ -601,9 +606,12 @@ impl Drop for Starving {
     }
 }
 
-/// A command prefix that mounts a file system of this size at `folder`. Only the program that is appended to it sees the mount.
+/// A command prefix that mounts a file system of this size at `folder`, with a copy of its files. Only the program that is appended
+/// to it sees the mount.
 pub fn mounting(size: &str, folder: &Path) -> Command {
-    let script = format!("mount -t tmpfs -o size={size} drover-test \"$0\" && exec \"$@\"");
+    // The working directory of the subshell remains the folder below the mount.
+    let mount = format!(r#"mount -t tmpfs -o size={size} drover-test "$0""#);
+    let script = format!(r#"(cd "$0" && {mount} && cp -a . "$0") && exec "$@""#);
     let mut command = Command::new("unshare");
     command.args(["--user", "--map-root-user", "--mount", "sh", "-c", &script]).arg(folder);
     command

@@ -436,6 +436,36 @@ fn the_manual_lists_every_pool_and_every_queue_without_shares() {
     assert_none("docs/reference/pools.md differs from the code", &breaches);
 }
 
+/// The number at the start of a cell, and its unit of bytes, if it has one.
+fn amount(cell: &str) -> Option<(u64, Option<&str>)> {
+    let mut words = cell.split_whitespace().map(|word| word.trim_end_matches([',', '.', ':']));
+    let number = words.next()?.replace(',', "").parse().ok()?;
+    Some((number, words.next().filter(|word| word.ends_with("iB"))))
+}
+
+/// `Pool::with_share` asserts this too, but some pools are created only at their first use.
+#[test]
+fn each_share_in_the_manual_is_smaller_than_its_pool() {
+    let examples = [" 2,048 changes ", "48 MiB, or less", "half"].map(amount);
+    assert_eq!(examples, [Some((2_048, None)), Some((48, Some("MiB"))), None]);
+    let page = text(&checkout().join("docs/reference/pools.md"));
+    let tables = page.split("\n\n").filter(|block| block.starts_with("| pool | size | share"));
+    let (mut compared, mut breaches) = (0, Vec::new());
+    for row in tables.flat_map(str::lines) {
+        let cells: Vec<_> = row.split('|').collect();
+        if let Some(((size, unit), (share, share_unit))) = amount(cells[2]).zip(amount(cells[3]))
+            && unit == share_unit
+        {
+            compared += 1;
+            if share >= size {
+                breaches.push(format!("{}: {share} of {size}", cells[1].trim()));
+            }
+        }
+    }
+    assert!(compared >= 8, "only {compared} rows: does this test still read the right tables?");
+    assert_none("one share fills its pool", &breaches);
+}
+
 /// The numbers of lines that a merge has probably broken without a conflict.
 fn broken_lines(page: &str) -> Vec<usize> {
     let (mut is_code, mut former, mut columns) = (None, "", 0);

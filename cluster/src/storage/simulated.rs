@@ -240,6 +240,17 @@ impl SimulatedDisk {
         self.lock().scans.remove(&table).unwrap_or(0)
     }
 
+    /// The point reads and scans of each table since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_reads(&self) -> BTreeMap<Table, usize> {
+        let mut disk = self.lock();
+        let mut reads = std::mem::take(&mut disk.scans);
+        for ((table, _), count) in std::mem::take(&mut disk.gets) {
+            *reads.entry(table).or_default() += count;
+        }
+        reads
+    }
+
     /// Inspects or damages the files of history.
     pub fn with_files<T>(&self, work: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T) -> T {
         work(&mut self.lock().files)

@@ -1,4 +1,4 @@
-//! Bounds the log entries, fsyncs and bytes of an ordinary day, in simulated time.
+//! Bounds the log entries, fsyncs, bytes and reads of an ordinary day, in simulated time.
 //!
 //! The loads are those of the first rows of `make bench`, with fewer devices. Each device sends once a second.
 
@@ -10,6 +10,7 @@ use drover_core::definitions::{Kind, Route};
 use drover_core::documents::{iso_time, members, text};
 use drover_core::ids::{LogTime, ShardCount};
 use drover_core::json::parse_object;
+use drover_core::readings::ranges;
 use futures::future::{BoxFuture, join, join_all, ready};
 use metrics::{Counter, Gauge, Histogram, KeyName, Metadata, Recorder, SharedString, Unit};
 use tokio::time::{Instant, sleep_until};
@@ -428,4 +429,104 @@ async fn a_message_needs_no_key_of_its_own() {
     let (put, of_index) = (count() - before, disk.put_keys(Table::History));
     assert!((1..=messages / 10).contains(&of_index), "{of_index} keys of the index");
     assert!(put <= messages / 3, "{put} keys for {messages} messages");
+}
+
+const SENSORS: u32 = 400;
+const TYPE_WITHOUT_RANGES: &str = r#"{"readings":{"t":{"unit":"K"}}}"#;
+const TYPE_WITH_RANGES: &str = r#"{"readings":{"t":{"unit":"K","minimum":230,"maximum":360}}}"#;
+
+/// The counts of about [`COUNTED_SECONDS`] at one node.
+#[derive(Debug)]
+struct Work {
+    messages: usize,
+    entries: u64,
+    /// Point reads and scans of the store.
+    reads: BTreeMap<Table, usize>,
+}
+
+/// Each sensor sends one message in this time.
+async fn send_round(sensors: &[(Session, Deliveries)], time: Duration) {
+    let sending = (0..SENSORS).zip(sensors).map(|(number, (session, _))| async move {
+        sleep(time * number / SENSORS).await;
+        let body = format!(r#"{{"ts":{},"t":294}}"#, session.cluster.now()).into();
+        let message = Content { body, ..Content::default() }.encode();
+        Box::pin(session.append(vec![message])).await.expect("stored");
+    });
+    join(join_all(sending), sleep(time)).await;
+}
+
+/// The first round fills the caches, and is not counted.
+async fn work_of(nodes: &[Node], sensors: &[(Session, Deliveries)], every_seconds: u32) -> Work {
+    let (webhook, rounds) = (Webhook::default(), COUNTED_SECONDS / every_seconds);
+    send_round(sensors, SECOND * every_seconds).await;
+    let before = Cost::so_far(nodes, &webhook).await;
+    nodes[0].disk.take_reads();
+    for _ in 0..rounds {
+        send_round(sensors, SECOND * every_seconds).await;
+    }
+    let reads = nodes[0].disk.take_reads();
+    let entries = Cost::so_far(nodes, &webhook).await.since(&before).entries;
+    let work = Work { messages: (SENSORS * rounds) as usize, entries, reads };
+    eprintln!("every {every_seconds} s: {work:?}");
+    work
+}
+
+/// The work for sensors of a type that send each second, and then every five seconds.
+///
+/// Five seconds are longer than `sessions::layouts` keeps a type whose changes it cannot watch.
+async fn fast_and_slow_work(document: &str) -> [Work; 2] {
+    let json = |source: &str| parse_object(source.as_bytes()).expect("JSON");
+    let nodes = Box::pin(hub(1)).await;
+    let cluster = &nodes[0].cluster;
+    let defined = cluster.define(Kind::DeviceType, "sensor", Condition::Any, json(document));
+    defined.await.expect("a type");
+    let connecting = (0..SENSORS).map(|number| async move {
+        let device = id(&format!("sensor-{number}"));
+        sleep(Duration::from_millis(100) * (number / 25)).await;
+        create(cluster, &device).await;
+        let tag = UpdateTwin::merge(Some(json(r#"{"deviceType":"sensor"}"#)), None);
+        cluster.ask(&device, tag).await.expect("tagged");
+        open(cluster, &device).await
+    });
+    let sensors = join_all(connecting).await;
+    eprintln!("{document}");
+    let fast = Box::pin(work_of(&nodes, &sensors, 1)).await;
+    let slow = Box::pin(work_of(&nodes, &sensors, 5)).await;
+
+    // A node that ignored the ranges would look cheap.
+    let (session, body) = (&sensors[0].0, Bytes::from_static(br#"{"t":0}"#));
+    let outlier = Content { body, ..Content::default() }.encode();
+    let offset = Box::pin(session.append(vec![outlier])).await.expect("stored");
+    let read = cluster.read_stream(shard(cluster, session.device()), offset, PAGE);
+    let stored = Box::pin(read).await.expect("a page").messages[0].message.clone();
+    let properties = Content::decode(stored).expect("a message").system;
+    let is_marked = properties.iter().any(|(name, _)| name == ranges::PROPERTY);
+    assert_eq!(is_marked, document == TYPE_WITH_RANGES);
+    Box::pin(cluster.stop(5_000)).await;
+    [fast, slow]
+}
+
+/// Ranges and steps need the type in a device's twin, and corrections are notes of the stream.
+#[tokio::test(start_paused = true)]
+async fn without_ranges_steps_and_corrections_a_message_reads_no_twin_and_no_note() {
+    let [fast, slow] = Box::pin(fast_and_slow_work(TYPE_WITHOUT_RANGES)).await;
+    // Periodic work is the same in both runs.
+    let tolerance = (fast.messages - slow.messages) / 10;
+    for table in [Table::Twin, Table::StreamNote] {
+        let reads = |work: &Work| work.reads.get(&table).copied().unwrap_or(0);
+        assert!(reads(&fast) <= reads(&slow) + tolerance, "{table:?}: {fast:?}, and {slow:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ranges_cost_no_entry_and_no_read_for_each_message_even_of_slow_devices() {
+    let without = Box::pin(fast_and_slow_work(TYPE_WITHOUT_RANGES)).await;
+    let with = Box::pin(fast_and_slow_work(TYPE_WITH_RANGES)).await;
+    let reads = |work: &Work| work.reads.values().sum::<usize>();
+    for (with, without) in with.iter().zip(&without) {
+        // One run may have one more round of periodic work.
+        let is_within = with.entries <= without.entries + without.entries / 10
+            && reads(with) <= reads(without) + with.messages / 2;
+        assert!(is_within, "{with:?} with ranges, and {without:?} without");
+    }
 }
