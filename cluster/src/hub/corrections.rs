@@ -16,12 +16,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
+use crate::hub::imports::{ATTEMPTS_MAX, message};
 use crate::hub::readings::{check_name, grid_of};
 use crate::reads::corrections::{AskForRollups, GetCorrections};
-use crate::wire::message::Content;
 
-/// How often a correction is tried when imports of the device overtake it.
-const ATTEMPTS_MAX: usize = 8;
 /// How long a call waits for the rollups, and how often it looks.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -88,8 +86,7 @@ impl Cluster {
             value.ok_or_else(|| invalid("value", "give a number, a boolean or a short text"))?;
         let values = nested(&path, render_value(&value));
         let values = values.ok_or_else(|| invalid("name", "a long array gives no readings"))?;
-        let kind = self.type_if(device, |it| it.ranges.is_some()).await?;
-        let ranges = kind.and_then(|it| it.device_type()?.ranges.as_deref().cloned());
+        let ranges = self.ranges_of(device).await?;
         let second = at..at.plus_ms(if at.get().is_multiple_of(1_000) { 1_000 } else { 1 });
         let near = self.singles(device, &name, second).await?;
         let at = match near.first().zip(near.last()) {
@@ -99,7 +96,7 @@ impl Cluster {
             Some((first, _)) => first.at,
             None => at,
         };
-        let mut samples = import::Samples::within(ranges.unwrap_or_default());
+        let mut samples = import::Samples::within(ranges);
         let problem = samples.add(at, values, self.now()).err();
         if let Some(problem) = problem.or_else(|| Some(samples.conflicts().next()?.1)) {
             return Err(invalid("value", problem));
@@ -130,14 +127,15 @@ impl Cluster {
             it.count > 0 && extremes.into_iter().any(|number| selection.has_number(number))
         };
         // With whole hours, the check does not depend on messages that may be gone.
-        let before = self.hours_of(device, &selection, selection.hours()).await?;
+        let may_delete = action == Action::Delete
+            && self.hours_of(device, &selection, selection.hours()).await?.iter().any(is_selected);
         let read = GetCorrections { device: device.clone(), periods: needed(action, &selection) };
         let (shard, mut attempt) = (self.shard_of(device)?, 1);
         let (seen, count) = loop {
             let (seen, all, is_lost) = self.read(shard, read.clone()).await?;
             let count = count(&self.hours_of(device, &selection, selection.times.clone()).await?);
             let is_needed = match action {
-                Action::Delete => before.iter().any(is_selected) && (count > 0 || is_lost),
+                Action::Delete => may_delete && (count > 0 || is_lost),
                 Action::Set => true,
                 Action::Undo(id) => !all.undone().contains(&id),
             };
@@ -162,8 +160,6 @@ impl Cluster {
                 ));
             }
             let place = format!(r#"[{{"ts":{},"values":{{}}}}]"#, self.now());
-            let message =
-                |body: String| Content { body: body.into(), ..Content::default() }.encode();
             let messages = [place].into_iter().chain(body.clone()).map(message).collect();
             let correction = Some(Box::new((action, selection.clone())));
             match self.ask(device, Import { seen, messages, correction }).await {

@@ -1,10 +1,11 @@
 //! Imports: the method of the [`Cluster`] handle that adds readings of any age to the history of a device.
 
-use drover_core::change::{Change, Refusal};
+use drover_core::change::{Change, Message, Refusal};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::EXPANSION_MAX;
 use drover_core::operations::Import;
 use drover_core::readings::import::{BYTES_MAX, SAMPLES_MAX, Samples};
+use drover_core::readings::ranges::Ranges;
 use drover_core::readings::repeats::Bounds;
 
 use crate::error::Error;
@@ -15,8 +16,8 @@ use crate::storage::at_length;
 use crate::wire::message::Content;
 use crate::wire::request::Urgency;
 
-/// How often an import is tried when other samples of the device overtake it.
-const ATTEMPTS_MAX: usize = 8;
+/// How often an import or a correction is tried when other samples of the device overtake it.
+pub(super) const ATTEMPTS_MAX: usize = 8;
 
 /// The result of an import.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -41,12 +42,11 @@ impl Cluster {
             let problem = format!("give at most {SAMPLES_MAX} with {BYTES_MAX} bytes for a device");
             return Err(Error::Invalid { field: "samples".to_owned(), problem });
         }
-        let kind = self.type_if(device, |it| it.ranges.is_some()).await?;
-        let ranges = kind.and_then(|it| it.device_type()?.ranges.as_deref().cloned());
+        let ranges = self.ranges_of(device).await?;
         // Samples are parsed one at a time, but each import has a thread.
         let longest = given.iter().map(|(_, json)| json.len()).max().unwrap_or(0);
         let memory = self.lease_json(current_holder, longest * EXPANSION_MAX).await?;
-        let (mut samples, now) = (Samples::within(ranges.unwrap_or_default()), self.now());
+        let (mut samples, now) = (Samples::within(ranges), self.now());
         let add = |(place, (time, json))| Some((place, samples.add(time, json, now).err()?));
         let mut refused: Vec<_> =
             at_length(|| given.into_iter().enumerate().filter_map(add).collect());
@@ -65,6 +65,12 @@ impl Cluster {
         Ok(Imported { stored, duplicates, refused })
     }
 
+    /// The ranges of the device's type. Empty if it has none.
+    pub(super) async fn ranges_of(&self, device: &DeviceId) -> Result<Ranges, Error> {
+        let kind = self.type_if(device, |it| it.ranges.is_some()).await?;
+        Ok(kind.and_then(|it| it.device_type()?.ranges.as_deref().cloned()).unwrap_or_default())
+    }
+
     async fn import_new(&self, device: &DeviceId, samples: &mut Samples) -> Result<(), Error> {
         let find = FindStored { device: device.clone(), times: samples.times() };
         let shard = self.shard_of(device)?;
@@ -72,7 +78,6 @@ impl Cluster {
         samples.drop_stored(&stored);
         samples.drop_stored(&rolled.last);
         samples.drop_doubtful(&rolled.doubtful);
-        let message = |body: String| Content { body: body.into(), ..Content::default() }.encode();
         let messages: Vec<_> = samples.bodies().into_iter().map(message).collect();
         let Some(times) = samples.period() else { return Ok(()) };
         let guard = Bounds { device: device.clone(), times, may_tie: false, guard: Some(end) };
@@ -80,4 +85,9 @@ impl Cluster {
             Change::Device(device.clone(), Import { seen, messages, correction: None }.into());
         self.change_guarded(shard, change, Urgency::Immediate, Some(guard)).await.map(drop)
     }
+}
+
+/// The message of an import with this body.
+pub(super) fn message(body: String) -> Message {
+    Content { body: body.into(), ..Content::default() }.encode()
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use drover_core::ids::{DeviceId, Offset, ShardId};
 use drover_core::message::StoredMessage;
-use drover_core::readings::corrections::{self, Correction, Corrections};
+use drover_core::readings::corrections::{self, Correction, Corrections, Filter};
 
 use super::scan::{for_each, parsing_turn};
 use super::state::decoded;
@@ -79,15 +79,17 @@ pub(crate) fn expire(
     Ok(writes)
 }
 
-/// Tells whoever reads the samples of this copy of a message which of them are deleted.
-pub(crate) fn mark(corrections: &Corrections, stored: &mut StoredMessage) {
-    if corrections.0.is_empty() || !stored.source.has_samples() {
+/// Adds a property to this copy of a message, so that `Content::samples` leaves out its deleted readings.
+pub(crate) fn mark(filter: &Filter<'_>, stored: &mut StoredMessage) {
+    if filter.is_empty() || !stored.source.has_samples() {
         return;
     }
     let _turn = parsing_turn(stored);
     let Ok(mut content) = Content::decode(stored.message.clone()) else { return };
     let mut samples = content.samples_with_repeats(stored.at, stored.source);
-    if let Some(deleted) = corrections.hide(stored, &mut samples) {
+    let applied = filter.hide(stored, &mut samples);
+    if !applied.is_empty() {
+        let deleted = corrections::property(&applied);
         content.system.push((corrections::PROPERTY.to_owned(), Some(deleted)));
         stored.message = content.encode();
     }
@@ -101,8 +103,9 @@ pub(crate) fn mark_all(
 ) -> Result<(), Error> {
     if let Some(first) = messages.first() {
         let corrections = of(storage, shard, &first.device)?;
+        let filter = corrections.filter();
         for stored in messages {
-            mark(&corrections, stored);
+            mark(&filter, stored);
         }
     }
     Ok(())

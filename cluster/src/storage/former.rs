@@ -81,9 +81,11 @@ impl Former {
 
     /// Makes the samples of these items lack the deleted readings.
     pub fn mark(&self, items: &mut [StoredMessage]) {
+        let mut filters = BTreeMap::new();
         for item in items {
-            if let Some(all) = self.1.get(&item.device) {
-                corrections::mark(all, item);
+            if let Some((device, all)) = self.1.get_key_value(&item.device) {
+                let filter = filters.entry(device).or_insert_with(|| all.filter());
+                corrections::mark(filter, item);
             }
         }
     }

@@ -66,7 +66,7 @@ impl<'a> Subject<'a> {
         Self { storage, shard, device: &device.id, generation, start, corrections }
     }
 
-    /// The same device without the readings that were deleted. Whoever reads the values of samples needs this.
+    /// The same device without the readings that were deleted. Call it before a read that returns values of samples.
     pub(crate) fn corrected(self) -> Result<Self, Error> {
         Ok(Self { corrections: corrections::of(self.storage, self.shard, self.device)?, ..self })
     }
@@ -112,11 +112,12 @@ impl<'a> Subject<'a> {
         messages: &[StoredMessage],
         mut look: impl FnMut(&StoredMessage, &Sample),
     ) {
+        let filter = self.corrections.filter();
         let later = messages.iter().filter(|stored| stored.offset >= self.start.offset);
         for stored in later.filter(|stored| self.has(stored.generation)) {
             let _turn = parsing_turn(stored);
             let mut all = samples(stored);
-            self.corrections.hide(stored, &mut all);
+            filter.hide(stored, &mut all);
             for sample in all.iter().filter(|sample| !self.start.hides(stored, sample)) {
                 look(stored, sample);
             }

@@ -109,8 +109,9 @@ async fn newest(
     }
     out.table(&table)?;
     for reading in &newest.readings {
-        if let Some(excess) = meanings.get(&reading.name).and_then(|it| it.excess(&reading.value)) {
-            out.line(&format!("{}: {excess}.", reading.name))?;
+        let name = &reading.name;
+        if let Some(excess) = meanings.get(name).and_then(|it| it.excess(name, &reading.value)) {
+            out.line(&format!("{name}: {excess}."))?;
         }
     }
     newest.clock.map_or(Ok(()), |clock| out.line(&clock_text(&clock)))

@@ -299,7 +299,7 @@ impl Member {
 
 /// Whether a value is within the limits that the member's type gives the reading.
 fn is_in_range(kind: Option<&DeviceType>, reading: &str, value: &Value) -> bool {
-    kind.and_then(|it| it.readings.get(reading)).is_none_or(|it| it.range.excess(value).is_none())
+    kind.and_then(|it| it.ranges.as_ref()?.excess(reading, value)).is_none()
 }
 
 /// Keeps only the last point before each tick. Returns the time of the point before the new one.

@@ -68,8 +68,8 @@ impl Range {
         }
     }
 
-    /// Says which limit a number exceeds. `None`: it is within the range, or it is no number.
-    pub fn excess(&self, value: &Value) -> Option<String> {
+    /// Says which limit a setting exceeds. `None`: it is within the range, or it is no number. `Ranges::excess` checks readings.
+    fn excess(&self, value: &Value) -> Option<String> {
         let beyond = |limit: Option<&Value>, order: Ordering, words: &str| {
             let limit = limit.filter(|limit| compare(value, limit) == Some(order))?;
             Some(format!("{} is {words} {}", quoted(value), quoted(limit)))

@@ -7,11 +7,9 @@ use std::ops::Range;
 
 use minicbor::{Decode, Encode};
 
-use super::import::remove;
+use super::number;
 use super::rollup::{DAY_MS, HOUR_MS};
-use super::samples::Sample;
-use super::{find, number};
-use crate::document::Value;
+use super::samples::{Sample, remove_readings};
 use crate::ids::{GenerationId, LogTime, Offset};
 use crate::message::StoredMessage;
 use crate::query::Path;
@@ -70,6 +68,10 @@ pub struct Correction {
 #[cbor(transparent)]
 pub struct Corrections(#[n(0)] pub Vec<Correction>);
 
+/// The corrections that hide readings, each with the offsets of the messages that it concerns.
+#[derive(Debug)]
+pub struct Filter<'a>(Vec<(&'a Correction, Range<Offset>)>);
+
 /// A [`Selection`] in [`PROPERTY`].
 type Written = (String, u64, u64, Option<f64>, Option<f64>);
 
@@ -99,15 +101,9 @@ impl Selection {
             return false;
         }
         let Ok(Path { segments, .. }) = Path::parse(&self.name) else { return false };
-        let mut has_removed = false;
-        for sample in samples.iter_mut().filter(|sample| self.times.contains(&sample.time)) {
-            if find(&sample.values, &segments).is_some_and(|it| self.has_number(number(it))) {
-                remove(&mut sample.values, &segments);
-                has_removed = true;
-            }
-        }
-        samples.retain(|it| !matches!(&it.values, Value::Object(members) if members.is_empty()));
-        has_removed
+        remove_readings(samples, &segments, |time, value| {
+            self.times.contains(&time) && self.has_number(number(value))
+        })
     }
 }
 
@@ -130,22 +126,49 @@ impl Corrections {
         })
     }
 
-    /// Removes the hidden readings from the samples of a message. Returns the value of [`PROPERTY`], if there were any.
-    pub fn hide(&self, stored: &StoredMessage, samples: &mut Vec<Sample>) -> Option<String> {
-        let (undone, mut applied) = (self.undone(), Vec::<Written>::new());
-        for Correction { offset, generation, action, selection, .. } in &self.0 {
-            let concerns = match (action, undone.contains(offset)) {
-                (Action::Delete | Action::Set, false) => stored.offset < *offset,
-                (Action::Set, true) => stored.offset == offset.next(),
-                (Action::Delete, true) | (Action::Undo(_), _) => false,
+    /// Make it once for all messages of a read.
+    pub fn filter(&self) -> Filter<'_> {
+        let (undone, mut hiding) = (self.undone(), Vec::new());
+        for correction in &self.0 {
+            let offset = correction.offset;
+            let offsets = match (correction.action, undone.contains(&offset)) {
+                (Action::Delete | Action::Set, false) => Offset::default()..offset,
+                (Action::Set, true) => offset.next()..offset.plus(2),
+                (Action::Delete, true) | (Action::Undo(_), _) => continue,
             };
-            if concerns && *generation == stored.generation && selection.remove_from(samples) {
-                let Selection { name, times, below, above } = selection.clone();
-                applied.push((name, times.start.get(), times.end.get(), below, above));
+            hiding.push((correction, offsets));
+        }
+        Filter(hiding)
+    }
+}
+
+impl<'a> Filter<'a> {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Removes the hidden readings from the samples of a message. Returns the selections that had any.
+    pub fn hide(&self, stored: &StoredMessage, samples: &mut Vec<Sample>) -> Vec<&'a Selection> {
+        let mut applied = Vec::new();
+        for &(correction, ref offsets) in &self.0 {
+            if offsets.contains(&stored.offset)
+                && correction.generation == stored.generation
+                && correction.selection.remove_from(samples)
+            {
+                applied.push(&correction.selection);
             }
         }
-        (!applied.is_empty()).then(|| serde_json::json!(applied).to_string())
+        applied
     }
+}
+
+/// The value of [`PROPERTY`] for a message in which these selections hide readings.
+pub fn property(selections: &[&Selection]) -> String {
+    let written = selections
+        .iter()
+        .map(|it| (it.name.clone(), it.times.start.get(), it.times.end.get(), it.below, it.above));
+    let written: Vec<Written> = written.collect();
+    serde_json::json!(written).to_string()
 }
 
 /// Removes the readings that [`PROPERTY`] names.

@@ -8,11 +8,12 @@ use std::fmt::Write as _;
 use std::ops::{ControlFlow, RangeInclusive};
 
 use super::ranges::Ranges;
+use super::samples::remove;
 use super::{is_double, number, visit};
 use crate::document::Value;
 use crate::ids::{LogTime, stable_hash};
 use crate::json::{parse_value, render_value};
-use crate::query::{Path, Segment};
+use crate::query::Path;
 
 /// Limits of one device's samples in one request. With their times they fit into a log entry.
 pub const SAMPLES_MAX: usize = 10_000;
@@ -256,22 +257,6 @@ fn depth(value: &Value) -> usize {
         Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
         Value::Null | Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) | Value::Text(_) => 0,
-    }
-}
-
-/// An element of an array becomes null, so that no other is renamed.
-pub(super) fn remove(value: &mut Value, path: &[Segment]) {
-    let Some((first, rest)) = path.split_first() else { return *value = Value::Null };
-    let inner = match (value, first) {
-        (Value::Object(members), Segment::Member(key)) if rest.is_empty() => {
-            return drop(members.remove(key));
-        }
-        (Value::Object(members), Segment::Member(key)) => members.get_mut(key),
-        (Value::Array(items), Segment::Item(place)) => items.get_mut(*place),
-        _ => None,
-    };
-    if let Some(inner) = inner {
-        remove(inner, rest);
     }
 }
 

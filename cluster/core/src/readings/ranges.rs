@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::import::remove;
-use super::samples::Sample;
+use super::samples::{Sample, remove_readings};
 use super::{find, number};
 use crate::document::Value;
 use crate::query::{Path, Segment};
@@ -66,14 +65,9 @@ impl Ranges {
 pub fn apply(property: &str, samples: &mut Vec<Sample>) {
     let violated: BTreeMap<String, Limits> = crate::json::from_str(property).unwrap_or_default();
     let ranges = Ranges::new(violated);
-    for sample in &mut *samples {
-        for (name, (path, _)) in &ranges.0 {
-            if find(&sample.values, path).is_some_and(|it| ranges.excess(name, it).is_some()) {
-                remove(&mut sample.values, path);
-            }
-        }
+    for (name, (path, _)) in &ranges.0 {
+        remove_readings(samples, path, |_, value| ranges.excess(name, value).is_some());
     }
-    samples.retain(|it| !matches!(&it.values, Value::Object(members) if members.is_empty()));
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::clock::{self, AHEAD_MS_MAX, BEHIND_MS_MAX, Unit};
 use super::layout::{Layout, TimeField};
-use super::{NAME_BYTES_MAX, is_reading, lenient, number};
+use super::{NAME_BYTES_MAX, find, is_reading, lenient, number};
 use crate::document::{Object, Value};
 use crate::ids::LogTime;
 use crate::query::Segment;
@@ -158,6 +158,39 @@ pub fn of(body: &[u8], envelope: &Envelope<'_>) -> Vec<Sample> {
 pub fn stated_outside(envelope: &Envelope<'_>) -> Option<LogTime> {
     let layout = envelope.layout.and_then(Layout::decode).unwrap_or_default();
     Reader { envelope, layout, samples: Vec::new() }.outer_time().stated
+}
+
+/// Removes the selected readings of a name, and the samples that have no others. Returns whether there were any.
+pub(super) fn remove_readings(
+    samples: &mut Vec<Sample>,
+    name: &[Segment],
+    is_selected: impl Fn(LogTime, &Value) -> bool,
+) -> bool {
+    let mut has_removed = false;
+    for sample in &mut *samples {
+        if find(&sample.values, name).is_some_and(|value| is_selected(sample.time, value)) {
+            remove(&mut sample.values, name);
+            has_removed = true;
+        }
+    }
+    samples.retain(|it| !matches!(&it.values, Value::Object(members) if members.is_empty()));
+    has_removed
+}
+
+/// Removes the value at a path. An element of an array becomes null, so that no other is renamed.
+pub(super) fn remove(value: &mut Value, path: &[Segment]) {
+    let Some((first, rest)) = path.split_first() else { return *value = Value::Null };
+    let inner = match (value, first) {
+        (Value::Object(members), Segment::Member(key)) if rest.is_empty() => {
+            return drop(members.remove(key));
+        }
+        (Value::Object(members), Segment::Member(key)) => members.get_mut(key),
+        (Value::Array(items), Segment::Item(place)) => items.get_mut(*place),
+        _ => None,
+    };
+    if let Some(inner) = inner {
+        remove(inner, rest);
+    }
 }
 
 /// Whether a member with this key may hold a time, in a body without a layout.

@@ -304,8 +304,9 @@ impl Runner {
                 Err(Error::Refused(_)) => Corrections::default(),
                 all => all?,
             };
+            let filter = all.filter();
             for stored in &mut page {
-                corrections::mark(&all, stored);
+                corrections::mark(&filter, stored);
             }
         }
         Ok((page, next))

@@ -42,14 +42,6 @@ pub fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// The JSON object that has a value at a path.
-pub fn nested(path: &[Segment], json: String) -> String {
-    path.iter().rfold(json, |inner, segment| match segment {
-        Segment::Member(key) => format!("{{{}:{inner}}}", quoted(key)),
-        Segment::Item(index) => format!("[{}{inner}]", "null,".repeat(*index)),
-    })
-}
-
 /// Describes the first part of a value that is too long to be a reading.
 pub fn overlong(name: &str, value: &Value) -> Option<String> {
     if name.len() > NAME_BYTES_MAX {

@@ -7,13 +7,13 @@ use drover_core::document::Value;
 use drover_core::json::{parse_value, render_value};
 use drover_core::query::Segment;
 use drover_core::readings::import::fingerprint;
-use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, written};
+use drover_core::readings::{NAME_BYTES_MAX, TEXT_CHARACTERS_MAX, nested, written};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 
 use super::batches::{Batches, Row};
 use super::columns::Columns;
-use super::names::{nested, object, overlong, path, quoted};
+use super::names::{object, overlong, path, quoted};
 use super::numbers::{Guess, Numbers};
 use super::options::Options;
 use super::repeated_hour::{Series, When};
@@ -129,7 +129,7 @@ impl Table {
         // One object cannot have both `flow` and `flow.unit`, so they are two samples.
         let others = (!others.is_empty()).then(|| object(&others)).transpose()?;
         for json in value.map(Cow::into_owned).into_iter().chain(others) {
-            let values = nested(&prefix, json);
+            let values = nested(&prefix, json).expect("`path` has made keys of large indexes");
             let row = Row { device: &device, time, values, is_single: !name.is_empty() };
             self.times.repeated.add(line, row, batches)?;
         }

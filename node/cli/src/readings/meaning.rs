@@ -1,9 +1,11 @@
 //! What the type of a device says about its readings: their labels, units and decimals, and which are counters.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use drover_core::definitions::{Content, DeviceType, Kind, Range, ReadingType, Spec};
+use drover_core::definitions::{Content, DeviceType, Kind, ReadingType, Spec};
 use drover_core::json::{parse_object, parse_value};
+use drover_core::readings::ranges::Ranges;
 use drover_proto::admin::{
     GetDefinitionRequest, GetTwinRequest, ListDefinitionsRequest, QueryDevicesRequest,
 };
@@ -17,7 +19,8 @@ pub(super) struct Meaning {
     pub(super) label: String,
     pub(super) unit: String,
     decimals: Option<u32>,
-    range: Range,
+    /// Those of the whole type.
+    ranges: Option<Arc<Ranges>>,
     pub(super) counter: bool,
 }
 
@@ -35,7 +38,8 @@ pub(super) async fn of(client: &Client, device: &str, module: &str) -> BTreeMap<
             }
             None => announced(client, device, module).await?,
         };
-        Some(found.readings.iter().map(|(name, it)| (name.clone(), Meaning::of(it))).collect())
+        let meaning = |it: &ReadingType| Meaning::of(it, found.ranges.clone());
+        Some(found.readings.iter().map(|(name, it)| (name.clone(), meaning(it))).collect())
     };
     read.await.unwrap_or_default()
 }
@@ -74,20 +78,21 @@ fn device_type(document: &str) -> Option<DeviceType> {
 }
 
 impl Meaning {
-    fn of(reading: &ReadingType) -> Self {
-        let ReadingType { label, unit, decimals, range, is_counter, .. } = reading.clone();
+    fn of(reading: &ReadingType, ranges: Option<Arc<Ranges>>) -> Self {
+        let ReadingType { label, unit, decimals, is_counter, .. } = reading.clone();
         Self {
             label: label.unwrap_or_default(),
             unit: unit.unwrap_or_default(),
             decimals,
-            range,
+            ranges,
             counter: is_counter,
         }
     }
 
     /// Says which limit of the type a JSON value exceeds.
-    pub(super) fn excess(&self, json: &str) -> Option<String> {
-        self.range.excess(&parse_value(json.trim_matches('"').as_bytes()).ok()?)
+    pub(super) fn excess(&self, name: &str, json: &str) -> Option<String> {
+        let excess = self.ranges.as_ref()?.excess(name, &parse_value(json.as_bytes()).ok()?)?;
+        Some(format!("{} is {excess}", json.trim_matches('"')))
     }
 
     pub(super) fn number(&self, number: f64) -> String {

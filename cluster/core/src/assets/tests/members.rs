@@ -49,6 +49,7 @@ fn a_member_ignores_repeats_implausible_values_and_times_beyond_its_load() {
         (999, r#"{"p":9}"#, false, 1),
         (999, r#"{"p":9}"#, true, 0),
         (999, r#"{"p":10}"#, false, 0),
+        (999, r#"{"p":"9.5"}"#, false, 0),
         (1_000, r#"{"p":9}"#, false, 0),
     ] {
         let (mut member, stored) = (member(), message("meter", at(ms), body));
