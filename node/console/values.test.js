@@ -13,7 +13,9 @@ const [
   { latest },
   { limits, namesIn },
 ] = await Promise.all(['scale', 'text', 'twin', 'query', 'readings', 'condition'].map(load));
-const [{ csv }, { setting, standing }, { soon }] = await Promise.all(['csv', '../boards/control', 'paint'].map(load));
+const [{ csv }, { setting, standing }, { soon }] = await Promise.all(
+  ['csv', '../dashboards/control', 'paint'].map(load),
+);
 
 const CASES = 5_000;
 const EDGES = [0, -0, 0.3, 1, 2 ** 53, 1e21, Number.MIN_VALUE, Number.MAX_VALUE, Infinity];
@@ -193,7 +195,7 @@ test('the form of tags sends only what has changed, and keeps the types of value
 });
 
 test('a setting of a component is sent with its marker', async () => {
-  const { setting } = await load('../boards/control');
+  const { setting } = await load('../dashboards/control');
   const schemas = { top: { properties: { __t: { enum: ['c'] }, mode: {} } }, fan: { properties: { speed: {} } } };
   assert.equal(setting('top.mode', 'eco', schemas), '{"top":{"mode":"eco","__t":"c"}}');
   assert.equal(setting('fan.speed', 5, schemas), '{"fan":{"speed":5}}');

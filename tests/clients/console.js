@@ -15,7 +15,7 @@ const scenarios = {
   ...require('./console/held'),
   ...require('./console/undelete'),
   ...require('./console/bench'),
-  ...require('./console/boards'),
+  ...require('./console/dashboards'),
   ...require('./console/data'),
   ...require('./console/files'),
   ...require('./console/jobs'),

@@ -52,8 +52,8 @@ async fn map(sitting: &mut Sitting) -> anyhow::Result<()> {
         (json!({ "location": place }).to_string(), String::new())
     };
     nodes.admin().create_with_twins(&fleet, 0..count, twin).await?;
-    let board = json!({ "tiles": [{ "show": "map", "width": 12, "height": 6 }] });
-    nodes.admin().define("board", "map", &board.to_string()).await?;
+    let dashboard = json!({ "widgets": [{ "show": "map", "width": 12, "height": 6 }] });
+    nodes.admin().define("dashboard", "map", &dashboard.to_string()).await?;
     let given = json!({
         "url": url(&nodes)?,
         "key": nodes.admin().connection_string(),
@@ -69,9 +69,9 @@ async fn measure(sitting: &mut Sitting) -> anyhow::Result<()> {
     let (mut nodes, fleet) = start(3, SHARDS).await?;
     nodes.admin().create_devices(&fleet, 0..CHARTS).await?;
     let devices: Vec<_> = (0..CHARTS).map(|number| fleet.id(number)).collect();
-    let tile = |device| json!({ "device": device, "reading": "value", "width": 3 });
-    let board = json!({ "tiles": devices.iter().map(tile).collect::<Vec<_>>() });
-    nodes.admin().define("board", "bench", &board.to_string()).await?;
+    let widget = |device| json!({ "device": device, "reading": "value", "width": 3 });
+    let dashboard = json!({ "widgets": devices.iter().map(widget).collect::<Vec<_>>() });
+    nodes.admin().define("dashboard", "bench", &dashboard.to_string()).await?;
     let given = json!({
         "url": url(&nodes)?,
         "key": nodes.admin().connection_string(),

@@ -28,8 +28,8 @@ const OUTAGE: Duration = Duration::from_secs(100);
 const CONTACT: &str =
     r#"{"source":"alarms","url":"smtp://m","contact":{"type":"mail","from":"a@b","to":["c@d"]}}"#;
 const DEFINITIONS: [(Kind, &str, &str); 7] = [
-    (Kind::Board, "hall", r#"{"tiles":[]}"#),
-    (Kind::Board, "hall", r#"{"title":"Hall","tiles":[]}"#),
+    (Kind::Dashboard, "hall", r#"{"widgets":[]}"#),
+    (Kind::Dashboard, "hall", r#"{"title":"Hall","widgets":[]}"#),
     (Kind::User, "ada", r#"{"role":"viewer"}"#),
     (Kind::Session, "ada", r#"{"user":"ada","expires":1,"ends":1}"#),
     (Kind::Route, "shift", CONTACT),
@@ -198,7 +198,7 @@ impl Site {
         let filter = Filter { action: "device.create".to_owned(), ..Filter::default() };
         let read = ReadAudit { filter, before: None, limit: 9, is_first: true };
         let audit = Box::pin(cluster.audit_log(read)).await.expect("a page").entries;
-        let versions = Box::pin(cluster.versions(Kind::Board, "hall", Some(0))).await;
+        let versions = Box::pin(cluster.versions(Kind::Dashboard, "hall", Some(0))).await;
         let versions = versions.expect("versions");
         let jobs = Box::pin(cluster.query("SELECT * FROM devices.jobs", None, 9)).await;
         let jobs = jobs.expect("rows").rows;

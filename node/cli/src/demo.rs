@@ -6,7 +6,7 @@
 //! how they are updated. [`history`] gives them their types and two weeks of earlier readings. [`mod@station`] has the oil
 //! pumping station.
 
-mod board;
+mod dashboard;
 mod factory;
 mod firmware;
 mod history;
@@ -30,7 +30,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-pub use self::board::boards;
+pub use self::dashboard::dashboards;
 use self::factory::Machine;
 pub use self::factory::{DEVICES, Part};
 use self::firmware::Offer;

@@ -1,4 +1,4 @@
-//! `drover drawings`: the images on which boards place live values.
+//! `drover drawings`: the images on which dashboards place live values.
 
 use std::io::Write as _;
 

@@ -33,7 +33,7 @@ pub enum Command {
     Types(With<types::Command>),
     /// Manage sites, lines and machines, and their computed readings.
     Assets(With<assets::Command>),
-    /// Manage the drawings on which boards place live values.
+    /// Manage the drawings on which dashboards place live values.
     Drawings(With<drawings::Command>),
     /// Manage the JavaScript codecs and protobuf schemas of device types.
     Codecs(With<codecs::Command>),
@@ -47,7 +47,7 @@ pub enum Command {
     Consumption(consumption::Arguments),
     /// Run SQL on devices, messages, readings, events and commands.
     Sql(sql::Arguments),
-    /// Save SQL under a name, for tiles and reports.
+    /// Save SQL under a name, for widgets and reports.
     Statements(With<statements::Command>),
     /// Mail the rows of a saved statement on a schedule.
     Reports(With<reports::Command>),

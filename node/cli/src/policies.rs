@@ -76,7 +76,7 @@ enum Allowed {
     ServiceRead,
     /// The same as service-read; also handle alarms, send commands, call methods, patch desired properties.
     ServiceOperate,
-    /// The same as service-operate; also change tags, rules, boards, jobs and firmware, and commit cursors.
+    /// The same as service-operate; also change tags, rules, dashboards, jobs and firmware, and commit cursors.
     ServiceConnect,
     /// Connect as any device.
     DeviceConnect,

@@ -1,4 +1,4 @@
-//! `drover statements`: SQL under a name, for tiles and reports.
+//! `drover statements`: SQL under a name, for widgets and reports.
 
 use clap::Subcommand;
 use drover_proto::admin::Definition;

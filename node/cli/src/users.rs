@@ -36,7 +36,7 @@ pub(super) enum Command {
     },
     #[command(flatten)]
     Common(Common),
-    /// Change a user. Options that are not given keep their values. Their sessions end, unless only the time zone or the start board changes.
+    /// Change a user. Options that are not given keep their values. Their sessions end, unless only the time zone or the start dashboard changes.
     Update {
         name: String,
         #[command(flatten)]
@@ -49,7 +49,7 @@ pub(super) enum Command {
         #[command(flatten)]
         password: PasswordSource,
     },
-    /// Show or set your own time zone and start board.
+    /// Show or set your own time zone and start dashboard.
     Preferences {
         #[command(flatten)]
         preferences: Preferences,
@@ -83,9 +83,9 @@ pub(super) struct Preferences {
     /// The zone of times in the console, such as Europe/Berlin. An empty text stands for the zone of the hub.
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
-    /// The board that the console opens first. An empty text stands for the Overview.
-    #[arg(long, value_name = "BOARD")]
-    start_board: Option<String>,
+    /// The dashboard that the console opens first. An empty text stands for the Overview.
+    #[arg(long, value_name = "DASHBOARD")]
+    start_dashboard: Option<String>,
 }
 
 impl Settings {
@@ -98,7 +98,7 @@ impl Settings {
             ("scope", self.scope.map(text)),
             ("deviceKeys", self.device_keys.map(Value::Bool)),
             ("timeZone", self.preferences.time_zone.map(text)),
-            ("startBoard", self.preferences.start_board.map(text)),
+            ("startDashboard", self.preferences.start_dashboard.map(text)),
         ];
         all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -166,15 +166,16 @@ pub(super) async fn call(
 }
 
 async fn prefer(
-    Preferences { time_zone, start_board }: Preferences,
+    Preferences { time_zone, start_dashboard }: Preferences,
     client: &Client,
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
-    client.call(SetPreferencesRequest { time_zone, start_board }).await?;
+    client.call(SetPreferencesRequest { time_zone, start_dashboard }).await?;
     let caller = client.call(GetCallerRequest {}).await?;
     let zone = if caller.time_zone.is_empty() { "that of the hub" } else { &caller.time_zone };
-    let board = if caller.start_board.is_empty() { "the Overview" } else { &caller.start_board };
-    let text = format!("Your time zone is {zone}. The console starts with {board}.");
+    let dashboard =
+        if caller.start_dashboard.is_empty() { "the Overview" } else { &caller.start_dashboard };
+    let text = format!("Your time zone is {zone}. The console starts with {dashboard}.");
     out.either(&printed::of(&caller), &text)
 }
 

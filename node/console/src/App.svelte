@@ -74,8 +74,8 @@
     if (mayRead) untrack(() => void alarms.read());
   });
   $effect(() => {
-    // On a wall nobody presses keys: it goes back to the Overview by itself, except from a board.
-    if (!isWall || route.path === '/' || route.parts[0] === 'boards') return;
+    // On a wall nobody presses keys: it goes back to the Overview by itself, except from a dashboard.
+    if (!isWall || route.path === '/' || route.parts[0] === 'dashboards') return;
     const timer = setTimeout(() => route.go('/?wall'), WALL_PAUSE);
     return () => clearTimeout(timer);
   });

@@ -87,17 +87,17 @@ export const SECTIONS: Section[] = [
     ],
   },
   {
-    name: 'Boards',
+    name: 'Dashboards',
     pages: [
       {
-        name: 'Boards',
-        path: '/boards',
+        name: 'Dashboards',
+        path: '/dashboards',
         letter: 'B',
         needs: 'service-read',
         scoped: true,
         ribbon: hasName,
-        manual: 'guides/boards.html',
-        load: () => import('./pages/Boards.svelte'),
+        manual: 'guides/dashboards.html',
+        load: () => import('./pages/Dashboards.svelte'),
       },
       {
         name: 'Reports',
@@ -337,7 +337,7 @@ export const isOpenTo = ({ needs, scoped, technical }: Page): boolean =>
   session.may(needs) && Boolean(scoped || !session.scope) && !(technical && session.isViewer);
 
 /** The pages that the ribbon moves into the past. On the others it moves only charts and tests, and they say so. */
-export const WITH_PAST = ['/', '/alarms', '/devices', '/boards', '/commands', '/query', '/messages', '/audit'];
+export const WITH_PAST = ['/', '/alarms', '/devices', '/dashboards', '/commands', '/query', '/messages', '/audit'];
 
 /** The footer links to it. */
 export const ACCOUNT: Page = {
@@ -346,7 +346,7 @@ export const ACCOUNT: Page = {
   letter: '',
   needs: 'service-read',
   scoped: true,
-  manual: 'guides/users.html#start-board-and-time-zone',
+  manual: 'guides/users.html#start-dashboard-and-time-zone',
   load: () => import('./pages/Account.svelte'),
 };
 

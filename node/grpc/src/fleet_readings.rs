@@ -1,4 +1,4 @@
-//! The readings of all devices that match a condition, for the tiles of boards: their mean and range, and their latest values.
+//! The readings of all devices that match a condition, for the widgets of dashboards: their mean and range, and their latest values.
 //!
 //! A fleet query finds the devices, so a caller's scope applies as it does to any query. Each call has a budget of devices and of time.
 
@@ -194,7 +194,7 @@ pub(super) async fn find(
     Expression::<Attribute>::condition(condition)
         .map_err(|wrong| status::of(Invalid::new("devices", wrong.to_string())))?;
     let condition = if matches!(condition.trim(), "" | "*") { "true" } else { condition };
-    // A tile for a type also shows its assets. One for all devices would count their members twice.
+    // A widget for a type also shows its assets. One for all devices would count their members twice.
     let with_assets = format!("({condition}) AND IS_DEFINED(isAsset)");
     let condition = if condition == "true" { condition } else { with_assets.as_str() };
     let statement = format!("SELECT {columns} FROM devices WHERE {condition}");

@@ -113,9 +113,9 @@ impl Sessions for Service {
         &self,
         request: Request<SetPreferencesRequest>,
     ) -> Reply<SetPreferencesResponse> {
-        let SetPreferencesRequest { time_zone, start_board } = request.get_ref();
+        let SetPreferencesRequest { time_zone, start_dashboard } = request.get_ref();
         let (cluster, user) = (self.cluster.unscoped(), person(caller(&request))?);
-        preferences::set(&cluster, user, time_zone.as_deref(), start_board.as_deref()).await?;
+        preferences::set(&cluster, user, time_zone.as_deref(), start_dashboard.as_deref()).await?;
         Ok(Response::new(SetPreferencesResponse {}))
     }
 

@@ -312,7 +312,7 @@ const DEFINITIONS: &[&str] = &[
     r#"rule {"devices":"tags.kind = 'truck'","when":"t > 8 for '5m'","until":"t < 6","alarm":"high","command":{"a":1},"desired":{"b":2},"atMost":"4/h","escalation":{"after":"30m","to":"critical"},"group":{"by":"tags.site","atLeast":3,"wait":"30s"},"canary":10,"stable":{"when":"t"}}"#,
     r#"job {"devices":"*","start":"2027-01-01T02:00:00Z","deadline":"1h","method":"reboot","payload":"{}","connectTimeout":"1m"}"#,
     r#"configuration {"devices":"tags.a = 1","priority":10,"desired":{"rate":5},"labels":{"a":"b"},"metrics":{"m":"SELECT deviceId FROM devices"}}"#,
-    r#"board {"title":"Cold","tiles":[{"device":"pump","reading":"t","show":"chart","width":8,"label":"Fish"}]}"#,
+    r#"dashboard {"title":"Cold","widgets":[{"device":"pump","reading":"t","show":"chart","width":8,"label":"Fish"}]}"#,
     r#"policy {"permissions":["service-read"],"primaryKey":"MDEyMzQ1Njc4OWFiY2RlZg==","secondaryKey":"MDEyMzQ1Njc4OWFiY2RlZg=="}"#,
     r#"enrollment {"attestation":{"type":"symmetricKey","symmetricKey":{"primaryKey":"MDEyMzQ1Njc4OWFiY2RlZg==","secondaryKey":"MDEyMzQ1Njc4OWFiY2RlZg=="}},"initialTwin":{"tags":{"a":1}}}"#,
     r#"linked-hub {"connectionString":"HostName=hub;SharedAccessKeyName=a;SharedAccessKey=MDEyMzQ1Njc4OWFiY2RlZg==","allocationWeight":2}"#,

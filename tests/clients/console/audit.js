@@ -13,8 +13,8 @@ async function looks(page, given) {
   drover(given, 'devices', 'create', 'pump-2');
   drover(given, 'modules', 'create', 'pump-1', 'filter');
   assert.match(JSON.stringify(drover(given, 'enrollments', 'put', 'line-1', '--group')), /"primaryKey":"[\w+/=]{20,}"/);
-  drover(given, 'definitions', 'put', 'board', 'shift', { tiles: [{ show: 'switch', device: 'pump-1', property: 'run' }] });
-  await eachPage(page, () => {}, { board: '/boards/shift', device: '/devices/pump-1', keys: '/devices/pump-1/keys', module: '/devices/pump-1?module=filter' });
+  drover(given, 'definitions', 'put', 'dashboard', 'shift', { widgets: [{ show: 'switch', device: 'pump-1', property: 'run' }] });
+  await eachPage(page, () => {}, { dashboard: '/dashboards/shift', device: '/devices/pump-1', keys: '/devices/pump-1/keys', module: '/devices/pump-1?module=filter' });
   for (const words of [['devices', 'list'], ['modules', 'list', 'pump-1'], ['policies', 'list']]) execFileSync(given.program, [...words, ...given.hub], { timeout: DEADLINE });
   await page.at('/devices/pump-2/keys');
   await page.button('Show keys').click();

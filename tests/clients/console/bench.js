@@ -47,10 +47,10 @@ async function session(browser, given) {
 }
 
 module.exports = {
-  /** A board with a chart for each device, all of them visible, and ten readings a second for each. */
+  /** A dashboard with a chart for each device, all of them visible, and ten readings a second for each. */
   async charts(browser, given) {
     const page = await signedIn(browser, given, { viewport: { width: 1440, height: 1400 }, reducedMotion: 'no-preference' });
-    await page.at('/boards/bench?span=10m');
+    await page.at('/dashboards/bench?span=10m');
     await page.settled();
     await page.evaluate(observe);
     const agent = new https.Agent({ keepAlive: true, rejectUnauthorized: false }), acknowledged = [];
@@ -85,18 +85,18 @@ module.exports = {
     for (const page of pages) assert.ok(await page.evaluate(() => !document.hidden && !document.querySelector('.broken')), 'each console is live');
   },
 
-  /** Opens a board with a map, then drags it and zooms in and out. Long tasks count from the moment that the console asks for the board. */
+  /** Opens a dashboard with a map, then drags it and zooms in and out. Long tasks count from the moment that the console asks for the dashboard. */
   async map(browser, given) {
     const options = { ...(await session(browser, given)), viewport: { width: 1920, height: 1080 } }, runs = { longTasks: [], shown: [], calls: [] };
     const frames = (page) => page.evaluate(() => new Promise(requestAnimationFrame).then(() => new Promise(requestAnimationFrame)));
     const calls = (page) => page.evaluate(() => window.calls.filter(({ name }) => name.startsWith('Positions/')).length);
     while (runs.shown.length < given.repeats) {
       const page = await person(browser, given, options), map = page.getByRole('application', { name: `Map: ${given.devices.toLocaleString('en')} devices` });
-      await page.at('/boards');
+      await page.at('/dashboards');
       await page.settled();
       await page.evaluate(observe);
       const begun = Date.now();
-      await page.locator('a[href="/boards/map"]').click();
+      await page.locator('a[href="/dashboards/map"]').click();
       await map.waitFor();
       await frames(page);
       runs.shown.push(Date.now() - begun);

@@ -1,4 +1,4 @@
-// Scenarios in which people arrange the hub: boards, devices, keys and policies.
+// Scenarios in which people arrange the hub: dashboards, devices, keys and policies.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -11,41 +11,41 @@ function as(given, policy) {
 }
 
 module.exports = {
-  /** An operator, who does not manage the hub, makes a board while somebody else changes it. */
-  async boards(browser, given) {
+  /** An operator, who does not manage the hub, makes a dashboard while somebody else changes it. */
+  async dashboards(browser, given) {
     const [operator, reader] = [as(given, 'service'), as(given, 'serviceRead')], page = await signedIn(browser, operator);
     await page.at('/devices/pump-1');
     await page.button('Watch').click();
-    await page.getByLabel('New board name').fill('Night shift');
-    await page.button('Create board').click();
+    await page.getByLabel('New dashboard name').fill('Night shift');
+    await page.button('Create dashboard').click();
     await page.picture('watch');
     await page.link('Night shift').click();
     await page.button('Edit').click();
     await page.getByLabel('Device', { exact: true }).fill('pump-1');
     await page.getByLabel('Reading', { exact: true }).fill('temperature');
     await page.getByLabel('Shown as').selectOption('figure');
-    await page.button('Add tile').click();
+    await page.button('Add widget').click();
     await page.button('Move up').last().click();
-    drover(given, 'definitions', 'put', 'board', 'night-shift', { tiles: [] });
+    drover(given, 'definitions', 'put', 'dashboard', 'night-shift', { widgets: [] });
     await page.button('Save').click();
-    await page.getByText('Another user saved this board').waitFor();
-    await page.picture('board-edited');
+    await page.getByText('Another user saved this dashboard').waitFor();
+    await page.picture('dashboard-edited');
     await page.button('Save').click();
     await page.button('Edit').click();
-    await page.button('Delete board').click();
+    await page.button('Delete dashboard').click();
     await page.button('Undo').click();
     await page.answer('^Night shift$');
 
     const other = await signedIn(browser, reader), first = other.locator('main li').first();
-    await other.at('/boards/night-shift');
+    await other.at('/dashboards/night-shift');
     await first.getByText('21.5 °C').waitFor();
     await other.settled();
     say('shown');
     await first.getByText('22.5 °C').waitFor();
     await other.getByRole('img', { name: /^Temperature: 22.5/ }).waitFor();
     assert.match(await other.button('Edit').getAttribute('title'), /Requires the permission service-connect/);
-    // The hub decides, not the button. Boards open no kind that has secrets.
-    assert.throws(() => drover(reader, 'definitions', 'delete', 'board', 'night-shift'), /lacks a permission/);
+    // The hub decides, not the button. Dashboards open no kind that has secrets.
+    assert.throws(() => drover(reader, 'definitions', 'delete', 'dashboard', 'night-shift'), /lacks a permission/);
     for (const words of [['list', 'policy'], ['put', 'route', 'out', {}], ['delete', 'policy', 'device']]) assert.throws(() => drover(operator, 'definitions', ...words), /lacks a permission/);
     assert.deepEqual([...page.errors, ...other.errors], []);
   },

@@ -1,4 +1,4 @@
-// A scenario in which a person puts a drawing and a map on a board. The drawing tries to run scripts and to load from other hosts.
+// A scenario in which a person puts a drawing and a map on a dashboard. The drawing tries to run scripts and to load from other hosts.
 'use strict';
 
 const assert = require('node:assert/strict');
@@ -73,7 +73,7 @@ async function placeValues(page, svg) {
   await page.getByLabel('Reading', { exact: true }).fill('lat');
   for (const key of ['Shift+ArrowRight', 'Shift+ArrowRight', 'ArrowUp']) await page.button('lat').press(key);
   assert.deepEqual(await inspect(page, 'drawing-editor'), []);
-  await page.button('Add tile').click();
+  await page.button('Add widget').click();
   await page.button('Save').click();
   await page.button('Edit').waitFor();
 }
@@ -92,10 +92,10 @@ module.exports = {
     say('counted');
 
     const moving = { show: 'map', label: 'Moving', devices: 'NOT IS_DEFINED(tags.site)', tracks: true };
-    drover(given, 'definitions', 'put', 'board', 'site', { title: 'Site', tiles: [moving, { show: 'map', label: 'All' }] });
-    await page.at('/boards/site?span=1h');
+    drover(given, 'definitions', 'put', 'dashboard', 'site', { title: 'Site', widgets: [moving, { show: 'map', label: 'All' }] });
+    await page.at('/dashboards/site?span=1h');
     await placeValues(page, svg);
-    const [dragged, pressed] = drover(given, 'definitions', 'get', 'board', 'site')[0].document.tiles[2].points;
+    const [dragged, pressed] = drover(given, 'definitions', 'get', 'dashboard', 'site')[0].document.widgets[2].points;
     assert.ok(Math.abs(dragged.x - 25) < 1 && Math.abs(dragged.y - 50) < 1, JSON.stringify(dragged));
     assert.deepEqual(pressed, { device: 'truck', reading: 'lat', x: 50, y: 39.5 });
     say('placed');
@@ -103,7 +103,7 @@ module.exports = {
     // This browser obeys the page's policy.
     const strict = await signedIn(browser, given);
     await strict.context().route('https://*.example/**', (route) => (tiles.push(route.request().url()), route.fulfill({ contentType: 'image/svg+xml', body: TILE })));
-    const policy = (await strict.at('/boards/site?span=1h')).headers()['content-security-policy'];
+    const policy = (await strict.at('/dashboards/site?span=1h')).headers()['content-security-policy'];
     assert.match(policy, /^default-src 'self';[^*]*; img-src 'self' blob: data: https:\/\/tiles\.example$/);
     await strict.getByRole('link', { name: /^Load\s+21\.5/ }).waitFor();
     await strict.getByRole('application', { name: /^All: 602 devices/ }).waitFor();
@@ -122,7 +122,7 @@ module.exports = {
     say('shown');
     await strict.getByRole('link', { name: /^Load\s+22\.5/ }).waitFor();
     await strict.getByText('47.39000, 8.55000').waitFor();
-    await strict.at(`/boards/site?span=1h&to=${new Date(given.between).toISOString()}`);
+    await strict.at(`/dashboards/site?span=1h&to=${new Date(given.between).toISOString()}`);
     await strict.getByRole('link', { name: /^Load\s+21\.5/ }).waitFor();
     await strict.settled();
     await find('truck');
@@ -130,10 +130,10 @@ module.exports = {
     say('moved');
     assert.deepEqual(await inspect(page, 'drawing-and-map'), []);
     say('inspected');
-    const [, all, drawing] = drover(given, 'definitions', 'get', 'board', 'site')[0].document.tiles;
+    const [, all, drawing] = drover(given, 'definitions', 'get', 'dashboard', 'site')[0].document.widgets;
     drawing.points.push({ device: 'scrapped', reading: 'speed', x: 75, y: 20 });
-    drover(given, 'definitions', 'put', 'board', 'hall', { tiles: [drawing, all, { show: 'figure', device: 'truck', reading: 'load', label: 'Cargo' }] });
-    await page.at('/boards/hall?span=1h&wall');
+    drover(given, 'definitions', 'put', 'dashboard', 'hall', { widgets: [drawing, all, { show: 'figure', device: 'truck', reading: 'load', label: 'Cargo' }] });
+    await page.at('/dashboards/hall?span=1h&wall');
     await page.getByRole('img', { name: 'The drawing hall-1' }).waitFor();
     await page.getByRole('application', { name: /^All: 602 devices/ }).waitFor();
     await page.getByRole('link', { name: /^Speed\s+unknown device/ }).waitFor();

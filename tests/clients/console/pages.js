@@ -4,25 +4,25 @@
 const assert = require('node:assert/strict');
 const { addresses, drover, eachPage, inspect, loadedKb, MENU, overflow, person, say, signedIn, signIn, STREAM, TABS, WALL } = require('./person');
 
-/** The parts of a device, one of its messages, and a board with one of its readings. */
+/** The parts of a device, one of its messages, and a dashboard with one of its readings. */
 function pagesOf(given, device, reading, label) {
-  drover(given, 'definitions', 'put', 'board', 'shift', { title: label, tiles: [{ device, reading, label }, { device, reading, show: 'figure' }] });
+  drover(given, 'definitions', 'put', 'dashboard', 'shift', { title: label, widgets: [{ device, reading, label }, { device, reading, show: 'figure' }] });
   const { shard, offset } = drover(given, 'devices', 'log', device, '--source', 'telemetry').at(-1), address = `/devices/${encodeURIComponent(device)}`;
-  return { device: address, log: `${address}/log`, compare: `${address}/compare`, past: `${address}?to=${new Date().toISOString()}`, trace: `/messages/${shard}:${offset}`, board: '/boards/shift' };
+  return { device: address, log: `${address}/log`, compare: `${address}/compare`, past: `${address}?to=${new Date().toISOString()}`, trace: `/messages/${shard}:${offset}`, dashboard: '/dashboards/shift' };
 }
 
 /** While calls get no answer, a page shows its name and its link to the manual, and never says that there is nothing. */
 async function stalls(browser, given) {
   drover(given, 'devices', 'create', 'pump-1');
   const line = { device: 'pump-1', reading: 'temperature' };
-  drover(given, 'definitions', 'put', 'board', 'shift', { tiles: [line, { ...line, lines: [{ ...line, reading: 'flow' }] }] });
+  drover(given, 'definitions', 'put', 'dashboard', 'shift', { widgets: [line, { ...line, lines: [{ ...line, reading: 'flow' }] }] });
   const page = await person(browser, given);
   const said = () => page.locator('main').evaluate((main) => [main.innerText, ...[...main.querySelectorAll('[aria-label]')].map((it) => it.getAttribute('aria-label'))].join('\n'));
   let stalled = /./;
   await page.route('**/drover.admin.v1.*/*', (route) => stalled.test(route.request().url()) || route.continue());
   await signIn(page, given);
   assert.ok((await page.locator(`${MENU} a`).count()) <= 9, 'the menu has at most nine entries');
-  for (const address of [...(await addresses(page)), '/devices/pump-1', '/boards/shift', '/messages/0:0']) {
+  for (const address of [...(await addresses(page)), '/devices/pump-1', '/dashboards/shift', '/messages/0:0']) {
     await page.visit(address);
     await page.locator('main h1').waitFor({ state: 'attached' });
     await page.locator(`${TABS} [aria-current]`).waitFor();
@@ -30,10 +30,10 @@ async function stalls(browser, given) {
     assert.doesNotMatch(await said(), /\b(No|None|Nothing|Nobody|no data|no readings?)\b/, address);
     say(`seen ${address}`);
   }
-  // The device and the board arrive, but not what they show.
+  // The device and the dashboard arrive, but not what they show.
   stalled = /\.(Readings|Messages|Commands)\//;
   const chart = page.getByRole('img', { name: /: loading$/ });
-  for (const [address, shown] of [['/devices/pump-1', chart], ['/devices/pump-1/commands', page.locator('main').getByText('Loading…')], ['/boards/shift', chart.nth(1)]]) {
+  for (const [address, shown] of [['/devices/pump-1', chart], ['/devices/pump-1/commands', page.locator('main').getByText('Loading…')], ['/dashboards/shift', chart.nth(1)]]) {
     await page.at(address);
     await shown.first().waitFor();
     assert.doesNotMatch(await said(), /no data|no reading|none pending|no recent/i, address);
@@ -97,7 +97,7 @@ module.exports = {
     await eachPage(page, async (name) => {
       await page.getByRole('alert').filter({ hasText: 'Shard 1 has no leader.' }).first().waitFor();
       await page.picture(`${name}-error`);
-    }, { device: '/devices/pump-1', board: '/boards/shift', trace: '/messages/0:0' });
+    }, { device: '/devices/pump-1', dashboard: '/dashboards/shift', trace: '/messages/0:0' });
     await stalls(browser, given);
     say('seen all');
   },
@@ -137,17 +137,17 @@ module.exports = {
 
   /** Every chart of extreme readings is drawn, and no page fails on the JSON values of twins. */
   async values(browser, given) {
-    const tiles = given.readings.map((reading) => ({ device: 'pump-1', reading, width: 2 }));
-    drover(given, 'definitions', 'put', 'board', 'extremes', { tiles });
+    const widgets = given.readings.map((reading) => ({ device: 'pump-1', reading, width: 2 }));
+    drover(given, 'definitions', 'put', 'dashboard', 'extremes', { widgets });
     const page = await signedIn(browser, given);
-    for (const address of ['/devices', '/', '/alarms', '/query', '/devices/pump-1', '/devices/pump-1/log', '/boards/extremes']) {
+    for (const address of ['/devices', '/', '/alarms', '/query', '/devices/pump-1', '/devices/pump-1/log', '/dashboards/extremes']) {
       await page.at(address);
       await page.settled();
       assert.deepEqual([...page.errors, ...(await page.getByRole('alert').allInnerTexts())], [], address);
       if (address === '/devices') await page.getByRole('button', { name: 'Only Firmware {"toString":1}' }).waitFor();
       say(`seen ${address}`);
     }
-    await page.getByRole('img', { name: /between/ }).nth(tiles.length - 1).waitFor();
+    await page.getByRole('img', { name: /between/ }).nth(widgets.length - 1).waitFor();
     await page.picture('extremes');
     assert.deepEqual(page.errors, []);
     say('seen all');

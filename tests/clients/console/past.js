@@ -8,7 +8,7 @@ module.exports = {
   /** Devices, twins, readings and alarms change. The ribbon brings all of them back, and the twin is restored. */
   async past(browser, given) {
     drover(given, 'devices', 'create', 'gone');
-    drover(given, 'definitions', 'put', 'board', 'shift', { tiles: [{ device: 'pump-1', reading: 'temperature', show: 'figure' }] });
+    drover(given, 'definitions', 'put', 'dashboard', 'shift', { widgets: [{ device: 'pump-1', reading: 'temperature', show: 'figure' }] });
     drover(given, 'twins', 'patch', 'pump-1', '--tags', { area: 'Dock' }, '--desired', { rate: 1 });
     const then = drover(given, 'devices', 'log', 'pump-1').at(-1).enqueuedTime;
     drover(given, 'twins', 'patch', 'pump-1', '--tags', { area: 'Yard' }, '--desired', { rate: 2 });
@@ -29,14 +29,14 @@ module.exports = {
       ['Cluster', '^Every shard', 'This page shows the current state.'],
       ['Rules', '^1 rule is enabled', 'too-warm'],
       ['Access', 'policies grant access to this hub', 'iothubowner'],
-      ['Boards', '^1 board', 'pump-1'],
+      ['Dashboards', '^1 dashboard', 'pump-1'],
       ['shift', '^shift', '21.5'],
       ['Devices', '^2 devices at', '21.5'],
     ]) {
       await (name === 'shift' ? page.link(name).click() : page.open(name));
       await page.answer(answer);
       // The time stays in the address, also on the pages that have no ribbon.
-      assert.equal(await page.getByRole('slider').count(), ['Rules', 'Access', 'Boards'].includes(name) ? 0 : 1, name);
+      assert.equal(await page.getByRole('slider').count(), ['Rules', 'Access', 'Dashboards'].includes(name) ? 0 : 1, name);
       await page.locator('main').getByText(shown).first().waitFor();
       await page.picture(`${name.toLowerCase()}-past`);
     }

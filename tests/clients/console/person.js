@@ -195,11 +195,11 @@ async function inspect(page, name, size = PHONE) {
   return [...found, ...(await inspectAt(page, name, size))];
 }
 
-/** The same at one size only. Axe is slow, so it checks only boards and walls here, whose layout changes most. */
+/** The same at one size only. Axe is slow, so it checks only dashboards and walls here, whose layout changes most. */
 async function inspectAt(page, name, size) {
   await page.setViewportSize(size);
   await page.picture(`${name}-${size.width}`);
-  const found = [...(await overflow(page)), ...(/\/boards\/|[?&]wall/.test(page.url()) ? await violations(page) : [])];
+  const found = [...(await overflow(page)), ...(/\/dashboards\/|[?&]wall/.test(page.url()) ? await violations(page) : [])];
   await page.setViewportSize(DESK);
   return found.map((problem) => `${name}, ${size.width} px: ${problem}`);
 }

@@ -7,7 +7,7 @@ const { addresses, drover, inspect, say, signedIn } = require('./person');
 const SCOPE = "tags.site = 'north'";
 
 module.exports = {
-  /** An administrator limits a policy. Its holder opens each page, acknowledges, sends a command, adds a device, and saves a board and a rule. */
+  /** An administrator limits a policy. Its holder opens each page, acknowledges, sends a command, adds a device, and saves a dashboard and a rule. */
   async scoped(browser, given) {
     const access = await signedIn(browser, given);
     await access.open('Access');
@@ -39,7 +39,7 @@ module.exports = {
     assert.deepEqual(await inspect(page, 'scoped'), []);
     say('seen overview');
     const links = await addresses(page);
-    const shown = { '/devices': 'n-gate~lamp', '/messages': 'n-fan', '/boards/pumps': 'n-gate', '/sql?q=SELECT device FROM devices': 'n-gate~lamp', '/cluster': 'requires access to the whole fleet' };
+    const shown = { '/devices': 'n-gate~lamp', '/messages': 'n-fan', '/dashboards/pumps': 'n-gate', '/sql?q=SELECT device FROM devices': 'n-gate~lamp', '/cluster': 'requires access to the whole fleet' };
     const more = ['/devices/n-pump', '/devices/n-pump/log', '/devices/n-gate~lamp', '/alarms/n-pump/hot', `/?to=${new Date().toISOString()}`];
     for (const address of new Set([...links, ...Object.keys(shown), ...more])) {
       await page.evaluate((to) => (history.pushState(null, '', to), dispatchEvent(new PopStateEvent('popstate'))), address);
@@ -67,9 +67,9 @@ module.exports = {
     await page.getByLabel('Device ids, one per line').fill('n-added');
     await page.button('Add 1 device').click();
     await page.getByText('1 device added.').waitFor();
-    await page.at('/boards');
-    await page.getByLabel('New board name').fill('Our pumps');
-    await page.button('Create board').click();
+    await page.at('/dashboards');
+    await page.getByLabel('New dashboard name').fill('Our pumps');
+    await page.button('Create dashboard').click();
     await page.button('Edit').click();
     await page.getByLabel('Title').fill('Our own pumps');
     await page.button('Save').click();
@@ -82,7 +82,7 @@ module.exports = {
     await page.button('Enable').click();
     await page.waitForURL(/rules\/ours(%40|@)/);
     const owned = (kind) => drover(given, 'definitions', 'list', kind).filter(({ document }) => document.scope === SCOPE).map(({ document }) => document.title ?? document.when);
-    assert.deepEqual([owned('board'), owned('rule')], [['Our own pumps'], ['temperature > 10']]);
+    assert.deepEqual([owned('dashboard'), owned('rule')], [['Our own pumps'], ['temperature > 10']]);
     assert.equal(drover(given, 'commands', 'list', 'n-fan').length, 1);
     assert.deepEqual([...page.errors, ...refused], []);
   },

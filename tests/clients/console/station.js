@@ -185,14 +185,14 @@ async function enable(page, name) {
   await page.button('Disable').waitFor();
 }
 
-async function addTile(page, show, devices, more = () => undefined) {
+async function addWidget(page, show, devices, more = () => undefined) {
   await page.button('Edit').click();
-  const form = named(page, 'form', 'New tile');
+  const form = named(page, 'form', 'New widget');
   await form.getByLabel('Shown as').selectOption(show);
   await field(form, 'Devices').fill(devices);
   await field(form, 'Devices').press('Tab');
   await more(form);
-  await page.button('Add tile').click();
+  await page.button('Add widget').click();
   await page.button('Save').click();
   await page.button('Edit').waitFor();
 }
@@ -353,10 +353,10 @@ const STEPS = {
       await page.button('Save tags').click();
       await page.getByText(`site: ${site}`).waitFor();
     }
-    await page.at('/boards');
-    await field(page, 'New board name').fill('Station');
-    await page.button('Create board').click();
-    await addTile(page, 'consumption', 'meter', async (form) => {
+    await page.at('/dashboards');
+    await field(page, 'New dashboard name').fill('Station');
+    await page.button('Create dashboard').click();
+    await addWidget(page, 'consumption', 'meter', async (form) => {
       await field(form, 'Counter').fill('kwh');
       await form.getByLabel('One bar for each').selectOption('day');
       await form.getByLabel('Split by').selectOption({ label: 'a tag' });
@@ -368,7 +368,7 @@ const STEPS = {
   },
 
   async 'draw a geofence'({ page }) {
-    await addTile(page, 'map', 'tanker');
+    await addWidget(page, 'map', 'tanker');
     const map = page.getByRole('application', { name: /^Map: 1 device/ });
     await map.waitFor();
     await page.button('Geofences').click();
@@ -378,7 +378,7 @@ const STEPS = {
     await field(named(page, 'group', 'Geofences'), 'Name').fill('depot');
     await page.button('Save geofence').click();
     await page.getByText('depot was saved.').waitFor();
-    await picture(page, 'board');
+    await picture(page, 'dashboard');
   },
 
   async 'leave the geofence'({ page, given, devices: { tanker } }) {

@@ -40,8 +40,8 @@ module.exports = {
 
     await page.at('/alarms/pump-1/too-warm');
     await page.getByText('Late: the samples arrived').waitFor();
-    drover(given, 'definitions', 'put', 'board', 'tanks', { tiles: [{ device: 'pump-1', reading: '[[Tank Level]]' }] });
-    await page.at('/boards/tanks?span=6h');
+    drover(given, 'definitions', 'put', 'dashboard', 'tanks', { widgets: [{ device: 'pump-1', reading: '[[Tank Level]]' }] });
+    await page.at('/dashboards/tanks?span=6h');
     await chart('Tank level: 42 l, between 42 and 42');
     await page.at(`/devices/pump-1?reading=${encodeURIComponent('[[Tank Level]]')}&span=6h`);
     await chart('Tank level: 42 l, increased by 0');

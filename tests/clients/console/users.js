@@ -92,7 +92,7 @@ async function signsInTheCommandLine(page, { program, login }) {
 
 const LOGO = '<svg xmlns="http://www.w3.org/2000/svg" width="24" height="24" onload="window.top.hacked=1"><circle cx="12" cy="12" r="9"/></svg>';
 
-/** The hub gets a name and a logo. A viewer starts at her board, sees nothing technical, and chooses her time zone. */
+/** The hub gets a name and a logo. A viewer starts at her dashboard, sees nothing technical, and chooses her time zone. */
 async function welcomesAViewer(owner, page, given) {
   await owner.open('Branding');
   await owner.getByLabel('Name', { exact: true }).fill('Polar Freight');
@@ -100,8 +100,8 @@ async function welcomesAViewer(owner, page, given) {
   await owner.answer('^The console shows the name Polar Freight');
   await owner.getByLabel('Logo:').setInputFiles({ name: 'logo.svg', mimeType: 'image/svg+xml', buffer: Buffer.from(LOGO) });
   await owner.answer('and your logo');
-  drover(given, 'definitions', 'put', 'board', 'trucks', { title: 'Trucks', tiles: [] });
-  drover(given, 'users', 'update', 'ada', '--role', 'viewer', '--start-board', 'trucks');
+  drover(given, 'definitions', 'put', 'dashboard', 'trucks', { title: 'Trucks', widgets: [] });
+  drover(given, 'users', 'update', 'ada', '--role', 'viewer', '--start-dashboard', 'trucks');
   await page.at('/');
   await page.waitForFunction(() => document.title === 'Sign in, Polar Freight' && document.querySelector('main img')?.naturalWidth === 24);
   await signInWithPassword(page, 'ada', `${PASSWORD} staple`);

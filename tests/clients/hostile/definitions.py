@@ -16,7 +16,7 @@ NORTH, PUMP = "tags.site = 'north'", {"device": "pump", "reading": "t"}
 CA = pathlib.Path(os.environ["CA"]).read_text()
 MORE = [
     ("authority", {"certificate": CA}),
-    ("board", {"tiles": [{**PUMP, "lines": [PUMP]}, {"show": "table", "devices": NORTH, "readings": ["t"]}, {"show": "drawing", "drawing": "hall", "points": [{**PUMP, "x": 1, "y": 1}]}]}),
+    ("dashboard", {"widgets": [{**PUMP, "lines": [PUMP]}, {"show": "table", "devices": NORTH, "readings": ["t"]}, {"show": "drawing", "drawing": "hall", "points": [{**PUMP, "x": 1, "y": 1}]}]}),
     ("campaign", {"firmware": "pump:2", "devices": NORTH, "phases": ["10%", "100%"], "window": {"days": ["sun"], "from": "02:00", "to": "04:00"}, "gate": {"reconnects": 2, "readings": {"t": "falls"}, "conditions": ["t > 0"]}}),
     ("codec", {"protobuf": "syntax = 'proto3'; message M { int32 a = 1; }", "examples": [{"hex": "0801", "decoded": {"a": 1}}]}),
     ("device-type", {**TYPE, "will": "acme/{device}/on", "common": {"publish": ["all/+"]}, "private": ["p"], "children": {"createAtMost": 1, "types": {"a": "acme"}}}),

@@ -171,7 +171,7 @@ def hide_canaries():
         define("geofence", CANARY, CIRCLE, caller)
         define("drawing", CANARY, {"svg": f"<svg><text>{CANARY}</text></svg>"}, caller)
         define("rule", CANARY, {"when": f"speed > 500 AND INSIDE('{CANARY}')", "text": CANARY, "command": CANARY}, caller)
-        define("board", CANARY, {"title": CANARY, "tiles": [{"show": "alarms"}]}, caller)
+        define("dashboard", CANARY, {"title": CANARY, "widgets": [{"show": "alarms"}]}, caller)
     define("device-type", CANARY, {"readings": {"speed": {"label": CANARY}}})
     define("query", CANARY, {"query": f"SELECT deviceId FROM devices WHERE tags.note = '{CANARY}'"})
     define("statement", CANARY, {"sql": f"SELECT '{CANARY}'"})
@@ -185,8 +185,8 @@ def main():
     assert SCOPE in made.stdout, made
     define("rule", "hot", {"when": "temperature > 50", "text": "Too hot", "shared": True, "enabled": True, "group": {"by": "tags.kind", "atLeast": 2, "wait": "1h"}})
     own, other = ({"device": device, "reading": "temperature"} for device in ("n-pump", "south-pump"))
-    define("board", "pumps", {"title": "Pumps", "shared": True, "tiles": [{**own, "lines": [other]}, other, {"show": "table", "readings": ["temperature"]}]})
-    define("board", "south", {"shared": True, "tiles": [other]})
+    define("dashboard", "pumps", {"title": "Pumps", "shared": True, "widgets": [{**own, "lines": [other]}, other, {"show": "table", "readings": ["temperature"]}]})
+    define("dashboard", "south", {"shared": True, "widgets": [other]})
     for device, tags in {**OWN, **OTHERS}.items():
         create(owner, device, tags)
         send(device, temperature=20 if device in OWN else 40, latitude=1, longitude=2)

@@ -58,8 +58,8 @@ OF_THE_FLEET = {
     "Alarms/CompareRule": [{"name": "hot", "document": '{"when": "temperature > 10"}', "since": HOUR["from"]}],
     "Alarms/ListAlarms": [{}, {"include_held": True}, {"time": NOW}],
     "Alarms/TestRule": [{"name": "hot", "since": HOUR["from"]}, {"document": """{"when": "missing(speed, '1s')"}""", "since": HOUR["from"]}],
-    "Definitions/GetDefinition": [{"kind": "board", "name": "pumps"}],
-    "Definitions/ListDefinitions": [{"kind": "board"}],
+    "Definitions/GetDefinition": [{"kind": "dashboard", "name": "pumps"}],
+    "Definitions/ListDefinitions": [{"kind": "dashboard"}],
     "Devices/ListDevices": [{}],
     "Messages/ReadStream": [{"shard": shard, "sources": ["telemetry", "lifecycle", "alarms", "commands"]} for shard in range(4)],
     "Positions/ListPositions": [{}],
@@ -142,7 +142,7 @@ def of_the_fleet():
         outcomes = [north.outcome(name, request) for request in requests]
         assert "south" in whole and any("n-pump" in text for _, text in outcomes), (name, whole, outcomes)
         assert all(status == "OK" and "south" not in text for status, text in outcomes), (name, outcomes)
-    same(north.outcome("Definitions/GetDefinition", {"kind": "board", "name": "south"})[0], "NOT_FOUND")
+    same(north.outcome("Definitions/GetDefinition", {"kind": "dashboard", "name": "south"})[0], "NOT_FOUND")
 
 
 def every_kind():

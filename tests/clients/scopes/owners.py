@@ -1,4 +1,4 @@
-"""A scoped caller saves its own rules, boards, drawings and geofences. They reach only its devices, and it finds no others."""
+"""A scoped caller saves its own rules, dashboards, drawings and geofences. They reach only its devices, and it finds no others."""
 
 import json
 import pathlib
@@ -26,16 +26,16 @@ def alarms(device, caller=owner):
 
 
 def a_taken_name_is_free_in_another_scope():
-    before = {kind: listed(kind, owner) for kind in ("rule", "board", "drawing", "geofence")}
-    for kind, document in [("rule", {"when": "speed > 9"}), ("board", {"tiles": []}), ("drawing", {"svg": "<svg/>"}), ("geofence", CIRCLE)]:
+    before = {kind: listed(kind, owner) for kind in ("rule", "dashboard", "drawing", "geofence")}
+    for kind, document in [("rule", {"when": "speed > 9"}), ("dashboard", {"widgets": []}), ("drawing", {"svg": "<svg/>"}), ("geofence", CIRCLE)]:
         made = north.call("Definitions/PutDefinition", kind=kind, name=CANARY, document=json.dumps(document), if_match="0")
         assert made.name.startswith(f"{CANARY}@") and made.name not in before[kind], made
         same(north.call("Definitions/GetDefinition", kind=kind, name=CANARY), made)
         assert made.name not in listed(kind, south), kind
         delete(kind, CANARY)
         same(listed(kind, owner), before[kind])
-    assert "give your own" in put("board", "theirs", {"scope": SOUTH_SCOPE, "tiles": []})[1]
-    assert "only a definition without a scope" in put("board", "ours", {"shared": True, "tiles": []})[1]
+    assert "give your own" in put("dashboard", "theirs", {"scope": SOUTH_SCOPE, "widgets": []})[1]
+    assert "only a definition without a scope" in put("dashboard", "ours", {"shared": True, "widgets": []})[1]
     same(north.outcome("Definitions/DeleteDefinition", {"kind": "rule", "name": "hot"})[0], "NOT_FOUND")
 
 
@@ -91,7 +91,7 @@ def a_type_or_a_drawing_becomes_visible_when_the_operator_uses_it():
         refused = north.outcome("Twins/PatchTwin", {"device_id": "n-fan", "tags": json.dumps({"deviceType": name})})[1]
         assert f"no device of the scope has the type {name}" in refused, refused
     create(owner, "o-typed", {**NORTH, "deviceType": "reefer"})
-    define("board", "hall", {"shared": True, "tiles": [{"show": "drawing", "drawing": "hall"}]})
+    define("dashboard", "hall", {"shared": True, "widgets": [{"show": "drawing", "drawing": "hall"}]})
     same([north.outcome(*it)[0] for it in reads], ["OK"] * 2)
     same(listed("device-type"), ["reefer"])
     owner.call("Devices/DeleteDevice", id="o-typed")
@@ -101,14 +101,14 @@ def files_apply_twice_and_the_quota_holds():
     program, *connection = json.loads(environ["DROVER"])
     connection[-1] = f"HostName={HOST};SharedAccessKeyName=north;SharedAccessKey={KEY}"
     with tempfile.TemporaryDirectory() as folder:
-        pathlib.Path(folder, "board").mkdir()
+        pathlib.Path(folder, "dashboard").mkdir()
         for number in range(10):
-            pathlib.Path(folder, "board", f"b{number}.json").write_text('{"tiles": []}')
+            pathlib.Path(folder, "dashboard", f"b{number}.json").write_text('{"widgets": []}')
         for result in ("10 changed", "0 changed, 10 unchanged"):
             applied = subprocess.run([program, "apply", "-f", folder, "--prune", *connection], text=True, capture_output=True, check=False)
             assert result in applied.stdout, applied
-    assert "a scope may have 10 saved boards" in put("board", "more", {"tiles": []})[1]
-    same([put("board", "more", {"tiles": []}, it)[0] for it in (south, owner)], ["OK", "OK"])
+    assert "a scope may have 10 saved dashboards" in put("dashboard", "more", {"widgets": []})[1]
+    same([put("dashboard", "more", {"widgets": []}, it)[0] for it in (south, owner)], ["OK", "OK"])
 
 
 before = state_of_others()

@@ -428,10 +428,10 @@ async fn the_console_shows_the_past_compares_it_and_restores_a_twin() -> Result<
 
 #[needs("chromium", "npm")]
 #[tokio::test]
-async fn a_board_is_put_together_follows_its_devices_and_loses_no_change() -> Result<()> {
+async fn a_dashboard_is_put_together_follows_its_devices_and_loses_no_change() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let mut pump = pump(&nodes).await?;
-    let mut person = person("boards", &given(&nodes)?)?;
+    let mut person = person("dashboards", &given(&nodes)?)?;
     person.says("shown").await?;
     pump.send(r#"{"temperature":22.5,"unit":"C"}"#).await?;
     person.says("done").await.map(drop)

@@ -57,7 +57,7 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
         Kind::Route
         | Kind::Rule
         | Kind::SavedQuery
-        | Kind::Board
+        | Kind::Dashboard
         | Kind::Halt
         | Kind::SigningKey
         | Kind::Drawing
@@ -190,7 +190,7 @@ async fn an_engineer_writes_the_kinds_of_daily_work_and_no_others() -> Result<()
     }
     assert_eq!(
         written.join(" "),
-        "authority board rule job configuration halt device-type drawing geofence asset statement"
+        "authority dashboard rule job configuration halt device-type drawing geofence asset statement"
     );
     assert_eq!(read.join(" "), "transfer firmware campaign");
     let service = Caller::new(&nodes, "back-end", &["service-connect"]).await?;

@@ -28,7 +28,7 @@ mod clock;
 mod commands;
 mod components;
 mod console;
-mod console_boards;
+mod console_dashboards;
 mod console_firmware;
 mod console_maps;
 mod console_station;

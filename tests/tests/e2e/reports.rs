@@ -72,7 +72,7 @@ async fn the_guide_mails_a_customer_the_hours_of_its_own_trucks() -> Result<()> 
     assert!(refused.contains("1 of 2 addresses have got it; gone@example.com"), "{refused}");
     inbox.says_json("mail bob@north.example ").await?;
 
-    // A tile makes the same call.
+    // A widget makes the same call.
     let scope = "--permissions service-read --scope tags.customer='south'";
     run(&nodes, 0, &format!("policies put south {scope}")).await?;
     nodes.drover(0, &["statements", "put", "private", "SELECT 'north'"]).await?;

@@ -90,7 +90,7 @@ async fn each_role_may_do_more_than_the_last_and_keys_need_a_right_of_their_own(
             2,
             r#"twins patch pump --desired {"firmware":{"fwVersion":"2","fwPackageURI":"https://a"}}"#,
         ),
-        (2, r#"definitions put board shift {"tiles":[]}"#),
+        (2, r#"definitions put dashboard shift {"widgets":[]}"#),
         (2, "rules put hot --when t>9 --alarm high"),
         (2, "devices create fan"),
         (3, "users list"),
@@ -144,16 +144,16 @@ async fn users_set_their_own_preferences_and_stay_signed_in_and_apply_keeps_them
     let (code, text) = ada.runs("users preferences --time-zone Mars").await?;
     assert!(code != 0 && text.contains("there is no time zone Mars"), "{text}");
     run(&nodes, "users update ada --time-zone Mars").await.expect_err("there is no such zone");
-    let missing = ada.runs("users preferences --start-board trucks").await?;
-    assert!(missing.0 != 0 && missing.1.contains("there is no such board"), "{missing:?}");
-    nodes.drover(0, &["definitions", "put", "board", "trucks", r#"{"tiles":[]}"#]).await?;
-    assert_eq!(ada.runs("users preferences --start-board trucks").await?, missing);
-    run(&nodes, "users update ada --start-board trucks").await.expect_err("it is not shared");
-    let shared = r#"{"shared":true,"tiles":[]}"#;
-    nodes.drover(0, &["definitions", "put", "board", "trucks", shared]).await?;
-    run(&nodes, "users update ada --start-board trucks").await?;
-    // A deleted start board prevents no other change of its user.
-    run(&nodes, "definitions delete board trucks").await?;
+    let missing = ada.runs("users preferences --start-dashboard trucks").await?;
+    assert!(missing.0 != 0 && missing.1.contains("there is no such dashboard"), "{missing:?}");
+    nodes.drover(0, &["definitions", "put", "dashboard", "trucks", r#"{"widgets":[]}"#]).await?;
+    assert_eq!(ada.runs("users preferences --start-dashboard trucks").await?, missing);
+    run(&nodes, "users update ada --start-dashboard trucks").await.expect_err("it is not shared");
+    let shared = r#"{"shared":true,"widgets":[]}"#;
+    nodes.drover(0, &["definitions", "put", "dashboard", "trucks", shared]).await?;
+    run(&nodes, "users update ada --start-dashboard trucks").await?;
+    // A deleted start dashboard prevents no other change of its user.
+    run(&nodes, "definitions delete dashboard trucks").await?;
     run(&nodes, "users update ada --time-zone Asia/Tokyo").await?;
     run(&nodes, &format!("apply -f {folder}")).await?;
     let (code, text) = ada.runs("whoami --json").await?;

@@ -307,11 +307,11 @@ fn a_detail_has_16_values_of_200_bytes_and_all_names() {
         let others = ('c'..='p').map(|key| format!("{key}:1")).collect::<Vec<_>>().join(",");
         object(&format!("{{a:{a},b:{b},{others},q:{last}}}"))
     };
-    let (kind, name, long) = (Kind::Board, "a".to_owned(), "x".repeat(198));
+    let (kind, name, long) = (Kind::Dashboard, "a".to_owned(), "x".repeat(198));
     let given = Some(document(&long, &"x".repeat(199), "1"));
     let change = definitions::Change { kind, name, if_match: Condition::Any, document: given };
     let Audited { record, .. } = Audited::of_definition(&ada(), &change, None);
-    assert_eq!(record.action, "board.create");
+    assert_eq!(record.action, "dashboard.create");
     assert_eq!(record.detail, crate::json::render_object(&document(&long, "…", "…")));
 }
 

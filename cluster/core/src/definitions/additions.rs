@@ -80,7 +80,7 @@ mod tests {
     use crate::testing::object;
 
     const LATER: [(Addition, FeatureLevel); 5] = [
-        (Addition::Kind(Kind::Board), FeatureLevel::new(2)),
+        (Addition::Kind(Kind::Dashboard), FeatureLevel::new(2)),
         (Addition::Key(Kind::Rule, "quiet"), FeatureLevel::new(3)),
         (Addition::Word(Kind::Policy, "audit-read"), FeatureLevel::new(4)),
         (Addition::Function("IS_EVEN"), FeatureLevel::new(5)),
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_definition_needs_the_highest_level_of_what_it_uses() {
-        assert_eq!(level(&LATER, Kind::Board, None).get(), 2);
+        assert_eq!(level(&LATER, Kind::Dashboard, None).get(), 2);
         for (kind, document, condition, needed) in [
             (Kind::Rule, "{}", "x > 1", 1),
             (Kind::Rule, "{stable:{group:{quiet:true}}}", "", 3),

@@ -222,7 +222,11 @@ mod tests {
             (268_435_456, 32_769, false),
         ] {
             Arc::make_mut(all.values_mut().next().unwrap()).content.footprint = stored;
-            assert_eq!(check_room(&all, Kind::Board, growth).is_ok(), fits, "{stored} + {growth}");
+            assert_eq!(
+                check_room(&all, Kind::Dashboard, growth).is_ok(),
+                fits,
+                "{stored} + {growth}"
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! Drawings: images of a site, on which boards place live values.
+//! Drawings: images of a site, on which dashboards place live values.
 //!
 //! ```json
 //! {"svg": "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 800 400\">…</svg>"}

@@ -9,13 +9,13 @@ mod allocation;
 mod asset;
 mod attestation;
 mod authority;
-mod board;
 mod branding;
 mod campaign;
 mod change;
 mod codec;
 mod configuration;
 mod contact;
+mod dashboard;
 mod deleted_route;
 mod device_type;
 mod drawing;
@@ -66,13 +66,13 @@ pub use allocation::{Allocation, AllocationWebhook, LINKED_HUBS_MAX, LinkedHub};
 pub use asset::{ASSET_MEMBERS_MAX, Asset, AssetInput, Selector};
 pub use attestation::{Attestation, GroupAttestation, Tpm};
 pub use authority::{AUTHORITIES_MAX, Authority, CERTIFICATE_BYTES_MAX, Possession};
-pub use board::Board;
 pub use branding::{Branding, Logo};
 pub use campaign::{Campaign, OnHarm, PhaseSize, Plan};
 pub use change::{Change, Unreadable, admit, admit_and_apply, apply};
 pub use codec::Codec;
 pub use configuration::{CONFIGURATIONS_MAX, Configuration, Ranking};
 pub use contact::{Channel, Contact};
+pub use dashboard::Dashboard;
 pub use deleted_route::DeletedRoute;
 pub use device_type::{DeviceType, ReadingType};
 pub use drawing::{DRAWING_BYTES_MAX, Drawing};
@@ -223,7 +223,7 @@ kinds! {
     Route = "route",
     DeletedRoute = "deleted-route",
     SavedQuery = "query",
-    Board = "board",
+    Dashboard = "dashboard",
     Transfer = "transfer",
     Rule = "rule",
     Job = "job",

@@ -1,8 +1,8 @@
-//! The owner of a rule, a board, a drawing or a geofence: a scope, or the callers without one (decision 108).
+//! The owner of a rule, a dashboard, a drawing or a geofence: a scope, or the callers without one (decision 108).
 //!
 //! ```json
 //! {"scope": "tags.customer = 'acme'", "when": "temperature > 8"}
-//! {"shared": true, "title": "All trucks", "tiles": []}
+//! {"shared": true, "title": "All trucks", "widgets": []}
 //! ```
 //!
 //! The name of a scope's definition ends in a key of that scope, as in `too-warm@1f0c9a42`. So a name that one scope has taken
@@ -39,7 +39,7 @@ pub(super) struct Usage {
 impl Kind {
     /// Whether a scope can own definitions of this kind.
     pub fn can_have_scope(self) -> bool {
-        matches!(self, Self::Rule | Self::Board | Self::Drawing | Self::Geofence)
+        matches!(self, Self::Rule | Self::Dashboard | Self::Drawing | Self::Geofence)
     }
 }
 
@@ -182,7 +182,7 @@ fn usage(content: &Content) -> Vec<Usage> {
     } else if let Spec::Geofence(geofence) = content.spec() {
         geofence.usage()
     } else {
-        vec![Usage { of: "saved boards", amount: 1, limit: super::board::BOARDS_MAX }]
+        vec![Usage { of: "saved dashboards", amount: 1, limit: super::dashboard::DASHBOARDS_MAX }]
     };
     let of = "bytes of memory for the documents of one kind";
     rows.push(Usage { of, amount: content.footprint, limit: KIND_FOOTPRINT_MAX });
@@ -266,14 +266,15 @@ mod tests {
             };
             assert_eq!([fill(1), fill(2), fill(0)], [count, count, 21], "{members:.20}");
         }
-        let (mut all, board) = (All::new(), r#""tiles":[]"#);
+        let (mut all, dashboard) = (All::new(), r#""widgets":[]"#);
         for number in 0..250 {
-            put(&mut all, 1 + number / 10, Kind::Board, &format!("b{number}"), board)
+            put(&mut all, 1 + number / 10, Kind::Dashboard, &format!("b{number}"), dashboard)
                 .expect("room");
         }
-        let refused = put(&mut all, 99, Kind::Board, "late", board).expect_err("half of the hub");
+        let refused =
+            put(&mut all, 99, Kind::Dashboard, "late", dashboard).expect_err("half of the hub");
         assert!(refused.contains("ask an administrator"), "{refused}");
-        put(&mut all, 0, Kind::Board, "late", board).expect("the other half");
+        put(&mut all, 0, Kind::Dashboard, "late", dashboard).expect("the other half");
     }
 
     #[test]
@@ -355,10 +356,12 @@ mod tests {
     fn a_full_scope_can_replace_its_definitions() {
         let mut all = All::new();
         for number in (0..10).chain([0]) {
-            put(&mut all, 1, Kind::Board, &format!("b{number}"), r#""tiles":[]"#).expect("room");
+            put(&mut all, 1, Kind::Dashboard, &format!("b{number}"), r#""widgets":[]"#)
+                .expect("room");
         }
-        let refused = put(&mut all, 1, Kind::Board, "late", r#""tiles":[]"#).expect_err("full");
-        assert_eq!(refused, "quota: a scope may have 10 saved boards: delete or simplify some");
+        let refused =
+            put(&mut all, 1, Kind::Dashboard, "late", r#""widgets":[]"#).expect_err("full");
+        assert_eq!(refused, "quota: a scope may have 10 saved dashboards: delete or simplify some");
     }
 
     #[test]

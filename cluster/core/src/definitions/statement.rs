@@ -1,4 +1,4 @@
-//! Saved statements: SQL under a name, for tiles and [reports](super::Report). The node never parses it.
+//! Saved statements: SQL under a name, for widgets and [reports](super::Report). The node never parses it.
 //!
 //! ```json
 //! {"title": "Devices that are offline", "sql": "SELECT device FROM devices WHERE NOT connected", "shared": true}

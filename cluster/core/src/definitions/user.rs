@@ -2,7 +2,7 @@
 //!
 //! ```json
 //! {"role": "operator", "fullName": "Ada Byron", "scope": "tags.site = 'north'", "passwordHash": "$argon2id$…"}
-//! {"role": "viewer", "timeZone": "Europe/Berlin", "startBoard": "trucks"}
+//! {"role": "viewer", "timeZone": "Europe/Berlin", "startDashboard": "trucks"}
 //! {"role": "engineer", "deviceKeys": true, "provider": "company", "subject": "https://id.example 248289761001"}
 //! ```
 
@@ -28,11 +28,11 @@ named! {
     /// Each role may do all that the roles before it may.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub enum UserRole {
-        /// Sees devices, readings, alarms, rules and boards.
+        /// Sees devices, readings, alarms, rules and dashboards.
         Viewer = "viewer",
         /// Handles alarms, sends commands, calls methods and changes setpoints.
         Operator = "operator",
-        /// Changes devices, types, rules, boards, jobs and firmware.
+        /// Changes devices, types, rules, dashboards, jobs and firmware.
         Engineer = "engineer",
         /// Manages users, policies, routes and the cluster.
         Administrator = "administrator",
@@ -98,8 +98,8 @@ pub struct User {
     pub subject: String,
     /// An IANA name. `None`: the zone of the hub.
     pub time_zone: Option<String>,
-    /// The board that the console opens first. It may have been deleted since.
-    pub start_board: Option<String>,
+    /// The dashboard that the console opens first. It may have been deleted since.
+    pub start_dashboard: Option<String>,
     /// See [`Definition::user_stamp`].
     stamp: Option<String>,
 }
@@ -110,13 +110,14 @@ impl User {
     /// The key of the stamp that open sessions have. Only [`Self::keep_sessions`] writes it, and no API shows it.
     const STAMP: &'static str = "sessionStamp";
     /// The keys that users may set for themselves. They grant nothing.
-    pub const PREFERENCES: [&'static str; 2] = ["timeZone", "startBoard"];
+    pub const PREFERENCES: [&'static str; 2] = ["timeZone", "startDashboard"];
 
     /// Prepares a document to replace `known`. The user's sessions continue if at most the preferences differ, and end otherwise.
     /// Returns whether they continue.
     pub fn keep_sessions(document: &mut Object, known: Option<&Definition>) -> bool {
         document.remove(Self::STAMP);
-        let account = |user: Self| Self { time_zone: None, start_board: None, stamp: None, ..user };
+        let account =
+            |user: Self| Self { time_zone: None, start_dashboard: None, stamp: None, ..user };
         let Ok(new) = Self::read(document).map(account) else { return false };
         let same = known.filter(|known| known.user().cloned().map(account).as_ref() == Some(&new));
         document.extend(same.map(|known| (Self::STAMP.to_owned(), text(known.user_stamp()))));
@@ -180,12 +181,16 @@ impl Define for User {
             provider: members.text("provider")?.map(str::to_owned),
             subject: members.text("subject")?.unwrap_or_default().to_owned(),
             time_zone: members.text("timeZone")?.map(str::to_owned),
-            start_board: members.text("startBoard")?.map(str::to_owned),
+            start_dashboard: members.text("startDashboard")?.map(str::to_owned),
             stamp: members.text(Self::STAMP)?.map(str::to_owned),
         };
         members.end()?;
-        if user.start_board.as_deref().is_some_and(|board| !is_legal_name(split_key(board).0)) {
-            return Err(violation("startBoard", "give the name of a board"));
+        if user
+            .start_dashboard
+            .as_deref()
+            .is_some_and(|dashboard| !is_legal_name(split_key(dashboard).0))
+        {
+            return Err(violation("startDashboard", "give the name of a dashboard"));
         }
         if user.full_name != Self::legal_full_name(&user.full_name) {
             let advice = format!("use at most {USER_NAME_CHARACTERS_MAX} characters, on one line");
@@ -319,7 +324,7 @@ mod tests {
         for (etag, document, stamp) in [
             (1, "{role:viewer}", "1"),
             (2, "{role:viewer,timeZone:UTC}", "1"),
-            (3, "{role:viewer,startBoard:trucks@1f0c9a42}", "1"),
+            (3, "{role:viewer,startDashboard:trucks@1f0c9a42}", "1"),
             (4, "{role:viewer,disabled:true}", "4"),
             (5, "{role:viewer}", "5"),
             (6, "{role:operator,sessionStamp:forged}", "6"),
@@ -344,7 +349,7 @@ mod tests {
             ("ada", "{role:viewer,fullName:a\nb}", "fullName"),
             ("ada", "{}", "role"),
             ("ada", "{role:boss}", "role"),
-            ("ada", "{role:viewer,startBoard:a/b}", "startBoard"),
+            ("ada", "{role:viewer,startDashboard:a/b}", "startDashboard"),
             ("ada", "{role:administrator,scope:x}", "scope"),
             ("ada", "{role:viewer,password:clear}", "password"),
             ("ada", "{role:viewer,provider:company,passwordHash:x}", "provider"),
@@ -381,8 +386,11 @@ mod tests {
     #[test]
     fn a_put_keeps_the_preferences_that_it_does_not_mention() {
         let mut document = object("{timeZone:null}");
-        User::keep_preferences(&mut document, &object("{timeZone:UTC,startBoard:b,disabled:true}"));
-        assert_eq!(document, object("{timeZone:null,startBoard:b}"));
+        User::keep_preferences(
+            &mut document,
+            &object("{timeZone:UTC,startDashboard:b,disabled:true}"),
+        );
+        assert_eq!(document, object("{timeZone:null,startDashboard:b}"));
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl Part {
         }
     }
 
-    /// The properties that boards set, as far as it has them.
+    /// The properties that dashboards set, as far as it has them.
     fn controls(&self, is_running: bool, setpoint: Option<f64>) -> Value {
         let running = self.has_motor().then(|| ("running", json!(is_running)));
         running.into_iter().chain(setpoint.map(|setpoint| ("setpoint", json!(setpoint)))).collect()

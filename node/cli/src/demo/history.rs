@@ -39,7 +39,7 @@ pub struct Past {
 }
 
 impl Past {
-    /// Creates the device types and imports what the boards show first, at the hub whose folder this is. It must precede the
+    /// Creates the device types and imports what the dashboards show first, at the hub whose folder this is. It must precede the
     /// live devices, and the assets, which compute their past only once.
     pub async fn import_recent(folder: &Path) -> Result<Self, Failure> {
         let client = HubArguments::of_profile(folder).client()?;

@@ -132,7 +132,7 @@ pub fn station() -> Vec<(&'static str, &'static str, Value)> {
         ("geofence", "oil-depot", depot),
         ("rule", "tanker-away", away),
         ("rule", "oil-tank-full", full),
-        ("board", "pumping-station", board()),
+        ("dashboard", "pumping-station", dashboard()),
     ];
     tree().into_iter().chain(others).collect()
 }
@@ -169,9 +169,9 @@ fn tree() -> Vec<(&'static str, &'static str, Value)> {
     definitions
 }
 
-fn board() -> Value {
+fn dashboard() -> Value {
     let meters = "tags.deviceType = 'power-meter'";
-    let tiles = [
+    let widgets = [
         json!({ "show": "switch", "device": "oil-pump", "property": "running", "label": "Pump" }),
         json!({ "show": "setpoint", "device": "oil-pump", "property": "setpoint", "unit": "m³/h", "min": 10, "max": 600, "label": "Flow" }),
         json!({ "show": "figure", "device": "oil-pump-set", "reading": "pressure", "label": "Pressure" }),
@@ -181,7 +181,7 @@ fn board() -> Value {
         json!({ "show": "consumption", "devices": meters, "reading": "total", "per": "day", "by": "tags.area", "height": 3 }),
         json!({ "show": "map", "devices": "tags.deviceType = 'tanker'", "latitude": "trip.latitude", "longitude": "trip.longitude", "label": "Tanker" }),
     ];
-    json!({ "title": "The tank stops and starts the pump.", "tiles": tiles })
+    json!({ "title": "The tank stops and starts the pump.", "widgets": widgets })
 }
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ fn parse(text: &str) -> Result<Object, String> {
     parse_object(text.as_bytes()).map_err(|wrong| format!("1: {wrong}"))
 }
 
-/// The innermost value of a JSON text on a path such as `tiles[2].width`.
+/// The innermost value of a JSON text on a path such as `widgets[2].width`.
 fn member<'a>(text: &'a str, path: &str) -> &'a str {
     let mut children: BTreeMap<String, &RawValue> =
         drover_core::json::from_str(text).unwrap_or_default();
@@ -223,9 +223,10 @@ mod tests {
 
     #[test]
     fn a_problem_names_the_line_of_its_member() {
-        let text = "{\n\"width\": 1,\n\"tiles\": [\n{\"width\": 2},\n{\"a\": 0,\n\"width\": 3}]}";
+        let text = "{\n\"width\": 1,\n\"widgets\": [\n{\"width\": 2},\n{\"a\": 0,\n\"width\": 3}]}";
         let file = File { path: "b.json".to_owned(), text: text.to_owned(), ..File::default() };
-        for (path, line) in [("tiles[1].width", 6), ("tiles[1].absent", 5), ("width", 2), ("x", 1)]
+        for (path, line) in
+            [("widgets[1].width", 6), ("widgets[1].absent", 5), ("width", 2), ("x", 1)]
         {
             assert_eq!(file.blame(&format!("{path}: no")), format!("b.json:{line}: {path}: no"));
         }

@@ -41,7 +41,7 @@ pub(crate) struct Export {
     /// Replace an earlier export, and remove the files of definitions that the hub does not have.
     #[arg(long)]
     overwrite: bool,
-    /// Only these kinds, such as rule,board.
+    /// Only these kinds, such as rule,dashboard.
     #[arg(long = "kind", value_name = "KINDS", value_delimiter = ',', value_parser = kinds::parse)]
     kinds: Vec<Kind>,
     #[command(flatten)]
@@ -56,7 +56,7 @@ pub(crate) struct Compare {
     /// Also delete the definitions that have no file. This affects only kinds that have a subfolder.
     #[arg(long)]
     prune: bool,
-    /// Only these kinds, such as rule,board.
+    /// Only these kinds, such as rule,dashboard.
     #[arg(long = "kind", value_name = "KINDS", value_delimiter = ',', value_parser = kinds::parse)]
     kinds: Vec<Kind>,
     #[command(flatten)]

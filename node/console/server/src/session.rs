@@ -295,7 +295,7 @@ impl Sessions {
             "brand": branding::describe(&self.cluster),
             "zone": &*self.time_zone,
             "timeZone": caller.time_zone,
-            "startBoard": caller.start_board,
+            "startDashboard": caller.start_dashboard,
             "map": { "tiles": self.map.tiles, "attribution": self.map.attribution },
             "now": self.cluster.now().get(),
         });

@@ -1,9 +1,9 @@
 <!-- The consumption of the devices in an asset, stacked by the assets directly below it. Without an asset: by the assets at the top. -->
 <script lang="ts">
-  import Bars from '../boards/tiles/Consumption.svelte';
+  import Bars from '../dashboards/widgets/Consumption.svelte';
   import type { Asset } from '../gen/drover/admin/v1/assets_pb';
   import { naming } from '../lib/actions';
-  import type { ConsumptionTile } from '../lib/boards';
+  import type { ConsumptionWidget } from '../lib/dashboards';
   import { listed } from '../lib/condition';
   import { loaded } from '../lib/loaded.svelte';
   import { both, quoted } from '../lib/query';
@@ -13,7 +13,7 @@
 
   let { asset = '' }: { asset?: string } = $props();
   let chosen = $state(''),
-    per = $state<ConsumptionTile['per']>('day');
+    per = $state<ConsumptionWidget['per']>('day');
 
   /** For each counter, the types that have it. */
   const counters = loaded(async () => {
@@ -45,7 +45,7 @@
   const owners = loaded(async (signal) => ownersOf((await listAssets(signal, true)).all));
   const types = $derived(`tags.deviceType IN [${(counters.value?.get(reading) ?? []).map(quoted).join(', ')}]`);
   const ids = $derived(naming([...(owners.value?.keys() ?? [])]));
-  /** A condition has at most 8,192 characters. Beyond that, the hub reads all meters, and the tile picks from them. */
+  /** A condition has at most 8,192 characters. Beyond that, the hub reads all meters, and the widget picks from them. */
   const where = $derived(both(types, ids.length + types.length < 8_000 ? ids : ''));
 </script>
 
@@ -69,7 +69,7 @@
       >
     </div>
     <Bars
-      tile={{ show: 'consumption', reading, per, by: 'deviceId' }}
+      widget={{ show: 'consumption', reading, per, by: 'deviceId' }}
       {where}
       owners={owners.value}
       chosen=""

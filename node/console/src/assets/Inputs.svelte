@@ -159,7 +159,7 @@
         {#each devices.value ?? [] as { deviceId, tags } (deviceId)}<option value={deviceId}>{nameOf(tags)}</option
           >{/each}
       </datalist>
-      <p class="dim">The asset keeps its history, its rules and its boards.</p>
+      <p class="dim">The asset keeps its history, its rules and its dashboards.</p>
     </Sheet>
   {/if}
   {#each asset.inputs as input (input.name)}

@@ -1,14 +1,14 @@
-<!-- The chosen asset: its state, values, alarms, inputs, formulas and board. -->
+<!-- The chosen asset: its state, values, alarms, inputs, formulas and dashboard. -->
 <script lang="ts">
   import { untrack } from 'svelte';
 
   import Acknowledge from '../alarms/Acknowledge.svelte';
-  import Grid from '../boards/Grid.svelte';
-  import OfType from '../boards/OfType.svelte';
+  import Grid from '../dashboards/Grid.svelte';
+  import OfType from '../dashboards/OfType.svelte';
   import type { Asset } from '../gen/drover/admin/v1/assets_pb';
   import { address as alarmAddress, stateOf, title } from '../lib/alarm';
   import { alarms } from '../lib/alarms.svelte';
-  import { boards } from '../lib/boards';
+  import { dashboards } from '../lib/dashboards';
   import { hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { modelOfType } from '../lib/model';
@@ -62,9 +62,9 @@
     return { document: stored.document, model };
   });
   const model = $derived(type.value?.model);
-  const board = loaded(async () => {
+  const dashboard = loaded(async () => {
     const wanted = typeName;
-    return wanted ? (await boards.list()).find(({ deviceType }) => deviceType === wanted) : undefined;
+    return wanted ? (await dashboards.list()).find(({ deviceType }) => deviceType === wanted) : undefined;
   });
 
   const mayEdit = $derived(session.may('service-connect') && !session.scope && range.isLive);
@@ -210,7 +210,7 @@
     <Inputs {asset} {all} {mayEdit} changed={saved} />
     <Formulas {asset} type={type.value?.document} others={others.length} {mayEdit} changed={saved} />
   {:else if !detail.error}<p class="dim">Loading its members…</p>{/if}
-  {#if board.value}<section aria-label="Board"><Grid board={board.value} chosen={name} /></section>{/if}
+  {#if dashboard.value}<section aria-label="Dashboard"><Grid dashboard={dashboard.value} chosen={name} /></section>{/if}
 </article>
 
 <style>

@@ -19,7 +19,7 @@ export const CATEGORIES = {
 };
 
 /** The kinds that keep versions. All readers may see the first ones, and only administrators the others. */
-export const OPEN_KINDS = ['rule', 'board', 'drawing', 'device-type', 'halt'];
+export const OPEN_KINDS = ['rule', 'dashboard', 'drawing', 'device-type', 'halt'];
 export const KINDS = [
   ...OPEN_KINDS,
   'route',

@@ -1,6 +1,6 @@
 <!-- Readings with everything else that happened, on one axis; the twin; the newest commands. -->
 <script lang="ts">
-  import Watch from '../boards/Watch.svelte';
+  import Watch from '../dashboards/Watch.svelte';
   import type { Reading } from '../gen/drover/admin/v1/readings_pb';
   import { lane, step } from '../lib/alarm';
   import { inRule } from '../lib/condition';
@@ -131,7 +131,7 @@
       changed={() => (series.again(), subject.newest.forget())}
       close={() => (isCorrecting = false)}
     />{/if}
-  {#if isWatching}<Watch tile={{ device: subject.id, module: subject.module || undefined, reading: name }} />{/if}
+  {#if isWatching}<Watch widget={{ device: subject.id, module: subject.module || undefined, reading: name }} />{/if}
 {/if}
 <Problem error={series.error} />
 <div class="chart">

@@ -1,6 +1,6 @@
 <!-- One setting of the device's type: its field, and whether the device has confirmed the value. -->
 <script lang="ts">
-  import { standing, type Standing } from '../boards/control';
+  import { standing, type Standing } from '../dashboards/control';
   import type { Twin } from '../gen/drover/admin/v1/devices_pb';
   import type { Subject } from '../lib/device.svelte';
   import { hub, reason } from '../lib/hub.svelte';

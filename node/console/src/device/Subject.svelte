@@ -4,7 +4,7 @@
 
   import { address as assetAddress } from '../assets/assets';
   import OfDevice from '../assets/OfDevice.svelte';
-  import OfType from '../boards/OfType.svelte';
+  import OfType from '../dashboards/OfType.svelte';
   import { CommandState } from '../gen/drover/admin/v1/commands_pb';
   import { DeviceStatus } from '../gen/drover/admin/v1/devices_pb';
   import { title as alarmTitle } from '../lib/alarm';

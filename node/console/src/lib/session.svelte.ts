@@ -25,7 +25,7 @@ interface Signed {
   /** That of the hub. */
   zone: string;
   timeZone: string;
-  startBoard: string;
+  startDashboard: string;
   map: { tiles: string; attribution: string };
   now: number;
 }
@@ -75,7 +75,7 @@ class Session {
   brand = $state.raw<Brand>({ name: '', logo: '' });
   /** The preferences of a user; empty if there are none. */
   timeZone = $state('');
-  startBoard = $state('');
+  startDashboard = $state('');
   /** The tile server of maps. `tiles` is empty if there is none. */
   map = $state.raw({ tiles: '', attribution: '' });
   /** What a person wants to be called in the history of alarms. Many people may use one policy. */
@@ -95,7 +95,7 @@ class Session {
 
   /** The address of the page that opens first. */
   get start(): string {
-    return this.startBoard ? `/boards/${encodeURIComponent(this.startBoard)}` : '/';
+    return this.startDashboard ? `/dashboards/${encodeURIComponent(this.startDashboard)}` : '/';
   }
 
   /** A viewer comes for readings and alarms, and is shown no keys, modules or nodes. */
@@ -150,7 +150,7 @@ class Session {
     const response = await fetch('/console/session', { method: 'POST', headers, body: JSON.stringify(credential) });
     if (response.ok) {
       const signed = (await response.json()) as Signed;
-      this.startBoard = signed.startBoard;
+      this.startDashboard = signed.startDashboard;
       this.#goToStart();
       this.#take(signed);
     } else this.note = sentence(await response.text());
@@ -186,7 +186,7 @@ class Session {
 
   /** A link to a certain view, such as `/?wall`, stays. */
   #goToStart(): void {
-    if (this.startBoard && route.path === '/' && !location.search) route.choose(this.start);
+    if (this.startDashboard && route.path === '/' && !location.search) route.choose(this.start);
   }
 
   #take({ zone, now, ...signed }: Signed): void {

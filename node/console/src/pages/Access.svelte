@@ -15,7 +15,7 @@
   const RIGHTS: [Permission, string, string][] = [
     [Permission.SERVICE_READ, 'service-read', 'reads telemetry, twins and commands'],
     [Permission.SERVICE_OPERATE, 'service-operate', 'also handles alarms, sends commands and changes setpoints'],
-    [Permission.SERVICE_CONNECT, 'service-connect', 'also changes tags, rules, boards and firmware'],
+    [Permission.SERVICE_CONNECT, 'service-connect', 'also changes tags, rules, dashboards and firmware'],
     [Permission.REGISTRY_READ, 'registry-read', 'reads devices, including their keys'],
     [Permission.REGISTRY_WRITE, 'registry-write', 'also changes devices'],
     [Permission.DEVICE_CONNECT, 'device-connect', 'connects as any device'],

@@ -11,7 +11,7 @@
 
   let said = $state('');
   let version = $state(0);
-  let preferences = $state<Preferences>({ timeZone: session.timeZone, startBoard: session.startBoard });
+  let preferences = $state<Preferences>({ timeZone: session.timeZone, startDashboard: session.startDashboard });
   const digest = $derived(route.get('approve'));
   const code = $derived(`${digest.slice(0, 4)}-${digest.slice(4, 8)}`.toUpperCase());
 
@@ -30,7 +30,7 @@
     try {
       await sessions.setPreferences({
         timeZone: preferences.timeZone?.trim() ?? '',
-        startBoard: preferences.startBoard ?? '',
+        startDashboard: preferences.startDashboard ?? '',
       });
       await session.refresh();
       said = 'Your preferences were saved.';

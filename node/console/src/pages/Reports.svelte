@@ -47,8 +47,8 @@
 </script>
 
 <Head {answer}>
-  {#snippet detail()}A saved SQL statement can be a tile of a board. A report mails its rows, in the scope and the time
-    zone of a user.{/snippet}
+  {#snippet detail()}A saved SQL statement can be a widget of a dashboard. A report mails its rows, in the scope and the
+    time zone of a user.{/snippet}
   {#snippet actions()}
     <Act needs="service-connect" past press={() => route.go(`/reports?statement=${NEW}`)}>New statement</Act>
     {#if found.value?.statements.length}<Act

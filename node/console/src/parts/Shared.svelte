@@ -1,4 +1,4 @@
-<!-- Who sees a rule, a board or a geofence. A person without a scope can let all scopes read it. -->
+<!-- Who sees a rule, a dashboard or a geofence. A person without a scope can let all scopes read it. -->
 <script lang="ts">
   import { session } from '../lib/session.svelte';
 

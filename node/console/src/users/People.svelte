@@ -45,7 +45,7 @@
           ...cleaned(user.document),
           password: password || undefined,
           timeZone: user.document.timeZone?.trim() || undefined,
-          startBoard: user.document.startBoard || undefined,
+          startDashboard: user.document.startDashboard || undefined,
         },
       }),
     );
@@ -97,7 +97,7 @@
       {#each ROLES as [role, does] (role)}<li><b>{role}</b> {does}</li>{/each}
     </ul>
     {#if !isNew}<p class="mid">
-        Any change other than the time zone and the start board ends the user's sessions.
+        Any change other than the time zone and the start dashboard ends the user's sessions.
       </p>{/if}
     <div class="row">
       <Act needs="cluster-admin" go past press={() => draft && save(draft)} {off}>{isNew ? 'Add user' : 'Save'}</Act>

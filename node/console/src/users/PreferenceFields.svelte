@@ -1,6 +1,6 @@
-<!-- The time zone and the start board of a user. An empty text stands for the default. -->
+<!-- The time zone and the start dashboard of a user. An empty text stands for the default. -->
 <script lang="ts">
-  import { boards } from '../lib/boards';
+  import { dashboards } from '../lib/dashboards';
   import { loaded } from '../lib/loaded.svelte';
   import { short } from '../lib/text';
   import type { Preferences } from './users';
@@ -9,11 +9,11 @@
   let { preferences = $bindable(), scope = '' }: { preferences: Preferences; scope?: string } = $props();
   const ZONES = [...new Set(['UTC', ...Intl.supportedValuesOf('timeZone')])];
   const id = $props.id();
-  const all = loaded(() => boards.list());
+  const all = loaded(() => dashboards.list());
   const visible = $derived(
     (all.value ?? []).filter((it) => !scope.trim() || it.shared || it.scope?.trim() === scope.trim()),
   );
-  const { startBoard } = $derived(preferences);
+  const { startDashboard } = $derived(preferences);
 </script>
 
 <label class="field"
@@ -29,11 +29,12 @@
   >{#each ZONES as zone (zone)}<option value={zone}></option>{/each}</datalist
 >
 <label class="field"
-  >Start board
-  <select bind:value={() => startBoard ?? '', (name) => (preferences.startBoard = name)}>
+  >Start dashboard
+  <select bind:value={() => startDashboard ?? '', (name) => (preferences.startDashboard = name)}>
     <option value="">The Overview</option>
     {#each visible as { name, title } (name)}<option value={name}>{short(title || name, 40)}</option>{/each}
-    {#if startBoard && !visible.some(({ name }) => name === startBoard)}<option value={startBoard}>{startBoard}</option
+    {#if startDashboard && !visible.some(({ name }) => name === startDashboard)}<option value={startDashboard}
+        >{startDashboard}</option
       >{/if}
   </select>
 </label>

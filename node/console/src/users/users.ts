@@ -10,9 +10,9 @@ export const sessions = createClient(Sessions, transport);
 export const PASSWORD_MIN = 12;
 
 export const ROLES = [
-  ['viewer', 'sees devices, readings, alarms and boards'],
+  ['viewer', 'sees devices, readings, alarms and dashboards'],
   ['operator', 'also handles alarms, sends commands and changes setpoints'],
-  ['engineer', 'also changes devices, rules, boards and firmware'],
+  ['engineer', 'also changes devices, rules, dashboards and firmware'],
   ['administrator', 'also manages users, routes and the cluster'],
 ] as const;
 
@@ -24,7 +24,7 @@ export interface Rights {
 
 export interface Preferences {
   timeZone?: string | null;
-  startBoard?: string | null;
+  startDashboard?: string | null;
 }
 
 export interface User extends Rights, Preferences {

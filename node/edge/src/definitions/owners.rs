@@ -115,7 +115,7 @@ mod tests {
         };
         let scoped = r#"{"role":"engineer","scope":"tags.customer = 1"}"#;
         let (ada, bob) = (user("ada", scoped), user("bob", scoped));
-        let kinds = [Kind::Board, Kind::Rule, Kind::Geofence];
+        let kinds = [Kind::Dashboard, Kind::Rule, Kind::Geofence];
         assert_eq!(kinds.map(|kind| accepted(&ada, kind)), [50, 40, 0]);
         assert_eq!(accepted(&bob, Kind::Geofence), 40);
         assert_eq!(accepted(&user("eve", r#"{"role":"engineer"}"#), Kind::Rule), 50);

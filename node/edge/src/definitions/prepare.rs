@@ -36,9 +36,9 @@ impl Writer {
             Kind::Authority => authority::prepare(caller, document, known, self.cluster.now_s())?,
             Kind::Policy => logins::policy(document, known),
             Kind::User => {
-                // A rehearsal has not stored the boards of its earlier changes.
+                // A rehearsal has not stored the dashboards of its earlier changes.
                 if self.rehearsed.is_none() {
-                    preferences::check_board(&self.cluster, &document, stored)?;
+                    preferences::check_dashboard(&self.cluster, &document, stored)?;
                 }
                 logins::user(document, known).await?
             }
@@ -60,7 +60,7 @@ impl Writer {
             | Kind::Codec
             | Kind::DeletedRoute
             | Kind::SavedQuery
-            | Kind::Board
+            | Kind::Dashboard
             | Kind::Drawing
             | Kind::Branding
             | Kind::Geofence

@@ -144,7 +144,7 @@ impl Caller {
             provider: of_user(|user| user.provider.as_deref().unwrap_or_default()),
             session: of_user(SignedIn::id),
             time_zone: of_user(|user| user.time_zone.as_deref().unwrap_or_default()),
-            start_board: of_user(|user| user.start_board.as_deref().unwrap_or_default()),
+            start_dashboard: of_user(|user| user.start_dashboard.as_deref().unwrap_or_default()),
         }
     }
 

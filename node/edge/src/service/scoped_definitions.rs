@@ -1,7 +1,7 @@
 //! The definitions that a scoped caller may read, and the part of each that it sees (decision 108).
 //!
-//! The scoped handle finds only the scope's own rules, boards, drawings and geofences, and shared ones. This file refuses the other
-//! kinds, but for types and halts. A shared board loses the tiles, lines and points that name a device outside the scope.
+//! The scoped handle finds only the scope's own rules, dashboards, drawings and geofences, and shared ones. This file refuses the other
+//! kinds, but for types and halts. A shared dashboard loses the widgets, lines and points that name a device outside the scope.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub async fn get(cluster: &Cluster, kind: Kind, name: &str) -> Result<Arc<Defini
         return Err(not_found().into());
     }
     let found = cluster.definition(kind, name);
-    if found.is_err() && kind == Kind::Drawing && is_on_shared_board(cluster, name).await? {
+    if found.is_err() && kind == Kind::Drawing && is_on_shared_dashboard(cluster, name).await? {
         let drawing = cluster.unscoped().definition(kind, name)?;
         return Ok(Some(drawing).filter(|it| it.owner().is_none()).ok_or_else(not_found)?);
     }
@@ -60,19 +60,21 @@ fn check_kind(cluster: &Cluster, kind: Kind) -> Result<(), Error> {
     cluster.check_unscoped()
 }
 
-/// Sharing a board also shares its drawings.
-async fn is_on_shared_board(cluster: &Cluster, drawing: &str) -> Result<bool, Error> {
-    let mut boards = cluster.all_definitions(Kind::Board);
-    boards.retain(|it| it.is_shared());
-    let shows_it = |tile: &Value| {
-        let Value::Object(tile) = tile else { return false };
-        tile.get("drawing").and_then(Value::as_text) == Some(drawing)
+/// Sharing a dashboard also shares its drawings.
+async fn is_on_shared_dashboard(cluster: &Cluster, drawing: &str) -> Result<bool, Error> {
+    let mut dashboards = cluster.all_definitions(Kind::Dashboard);
+    dashboards.retain(|it| it.is_shared());
+    let shows_it = |widget: &Value| {
+        let Value::Object(widget) = widget else { return false };
+        widget.get("drawing").and_then(Value::as_text) == Some(drawing)
     };
-    let boards = shown(cluster, Kind::Board, boards).await?;
-    Ok(boards.iter().any(|board| tiles(board.content.document()).iter().any(shows_it)))
+    let dashboards = shown(cluster, Kind::Dashboard, dashboards).await?;
+    Ok(dashboards
+        .iter()
+        .any(|dashboard| widgets(dashboard.content.document()).iter().any(shows_it)))
 }
 
-/// Leaves out a shared board without a tile for the scope, and the reason of a halt, which may concern another scope.
+/// Leaves out a shared dashboard without a widget for the scope, and the reason of a halt, which may concern another scope.
 async fn shown(
     cluster: &Cluster,
     kind: Kind,
@@ -81,18 +83,18 @@ async fn shown(
     if kind == Kind::Halt {
         return Ok(all.iter().filter_map(|halt| with_document(halt, Object::new())).collect());
     }
-    let Some(scope) = cluster.scope().filter(|_| kind == Kind::Board) else { return Ok(all) };
+    let Some(scope) = cluster.scope().filter(|_| kind == Kind::Dashboard) else { return Ok(all) };
     let mut named = BTreeSet::new();
-    for board in all.iter().filter(|it| it.is_shared()) {
-        add_named(board.content.document(), &mut named);
+    for dashboard in all.iter().filter(|it| it.is_shared()) {
+        add_named(dashboard.content.document(), &mut named);
     }
     let covered = cluster.covered(scope, named).await?;
-    let narrowed = |board: Arc<Definition>| {
-        if !board.is_shared() {
-            return Some(board);
+    let narrowed = |dashboard: Arc<Definition>| {
+        if !dashboard.is_shared() {
+            return Some(dashboard);
         }
-        let document = without_others(board.content.document(), &covered);
-        if tiles(&document).is_empty() { None } else { with_document(&board, document) }
+        let document = without_others(dashboard.content.document(), &covered);
+        if widgets(&document).is_empty() { None } else { with_document(&dashboard, document) }
     };
     Ok(all.into_iter().filter_map(narrowed).collect())
 }
@@ -102,8 +104,8 @@ fn with_document(definition: &Definition, document: Object) -> Option<Arc<Defini
     Some(Arc::new(Definition { content, ..definition.clone() }))
 }
 
-fn tiles(board: &Object) -> &[Value] {
-    if let Some(Value::Array(tiles)) = board.get("tiles") { tiles } else { &[] }
+fn widgets(dashboard: &Object) -> &[Value] {
+    if let Some(Value::Array(widgets)) = dashboard.get("widgets") { widgets } else { &[] }
 }
 
 fn device_of(part: &Object) -> Option<DeviceId> {

@@ -5,7 +5,7 @@
 //! | [`sessions`] | opens, finds, renews and ends sessions |
 //! | [`local`] | signs users in with their passwords |
 //! | `passwords` | hashes passwords on a bounded pool, and slows down guessing |
-//! | [`preferences`] | lets users set their time zone and start board |
+//! | [`preferences`] | lets users set their time zone and start dashboard |
 //! | `id_token` | verifies the token in which an identity provider describes a person |
 //! | [`single_sign_on`] | makes a user of a person whom an identity provider vouches for |
 //! | [`oidc`] | speaks OpenID Connect with a provider |

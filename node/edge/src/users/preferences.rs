@@ -1,4 +1,4 @@
-//! The time zone and the start board of a user. Users set their own, and stay signed in.
+//! The time zone and the start dashboard of a user. Users set their own, and stay signed in.
 
 use std::sync::LazyLock;
 
@@ -24,11 +24,11 @@ pub async fn set(
     cluster: &Cluster,
     user: &SignedIn,
     time_zone: Option<&str>,
-    start_board: Option<&str>,
+    start_dashboard: Option<&str>,
 ) -> Result<(), Problem> {
     let stored = cluster.definition(Kind::User, &user.name)?;
     let mut document = stored.content.document().clone();
-    for (key, given) in User::PREFERENCES.into_iter().zip([time_zone, start_board]) {
+    for (key, given) in User::PREFERENCES.into_iter().zip([time_zone, start_dashboard]) {
         if given == Some("") {
             document.remove(key);
         } else if let Some(given) = given {
@@ -39,7 +39,7 @@ pub async fn set(
         return Ok(());
     }
     check_zone(&document)?;
-    check_board(cluster, &document, Some(stored.content.document()))?;
+    check_dashboard(cluster, &document, Some(stored.content.document()))?;
     if CHANGES.add(&user.name) > CHANGES_MAX {
         let advice = "too many changes of preferences: wait for a minute";
         return Err(Problem::new(Class::Exhausted, "TOO_MANY_ATTEMPTS", advice));
@@ -55,25 +55,25 @@ pub(crate) fn check_zone(user: &Object) -> Result<(), Invalid> {
     problem.map_or(Ok(()), |problem| Err(Invalid::new("timeZone", problem)))
 }
 
-/// Refuses a new start board that the user cannot open. A hidden board gets the same error as one that does not exist.
+/// Refuses a new start dashboard that the user cannot open. A hidden dashboard gets the same error as one that does not exist.
 ///
-/// The stored one passes, so that a deleted board never prevents another change of its user.
-pub(crate) fn check_board(
+/// The stored one passes, so that a deleted dashboard never prevents another change of its user.
+pub(crate) fn check_dashboard(
     cluster: &Cluster,
     user: &Object,
     stored: Option<&Object>,
 ) -> Result<(), Invalid> {
-    const KEY: &str = "startBoard";
+    const KEY: &str = "startDashboard";
     let new = user.get(KEY).filter(|given| Some(*given) != stored.and_then(|it| it.get(KEY)));
-    let Some(board) = new.and_then(Value::as_text) else { return Ok(()) };
+    let Some(dashboard) = new.and_then(Value::as_text) else { return Ok(()) };
     let scope = user.get(Scope::KEY).and_then(Value::as_text).and_then(|it| Scope::parse(it).ok());
-    if cluster.within(scope.as_ref()).definition(Kind::Board, board).is_ok() {
+    if cluster.within(scope.as_ref()).definition(Kind::Dashboard, dashboard).is_ok() {
         return Ok(());
     }
     let problem = if scope.is_some() {
-        "there is no such board for this user: give one of the user's scope, or a shared one"
+        "there is no such dashboard for this user: give one of the user's scope, or a shared one"
     } else {
-        "there is no such board: create it first"
+        "there is no such dashboard: create it first"
     };
     Err(Invalid::new(KEY, problem))
 }

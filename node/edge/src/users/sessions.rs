@@ -73,7 +73,7 @@ pub struct SignedIn {
     pub provider: Option<String>,
     /// An IANA name. `None`: the zone of the hub.
     pub time_zone: Option<String>,
-    pub start_board: Option<String>,
+    pub start_dashboard: Option<String>,
     digest: String,
     session: Session,
 }
@@ -100,7 +100,7 @@ impl SignedIn {
             rights: user.rights.clone(),
             provider: user.provider.clone(),
             time_zone: user.time_zone.clone(),
-            start_board: user.start_board.clone(),
+            start_dashboard: user.start_dashboard.clone(),
             digest,
             session,
         })

@@ -92,7 +92,7 @@ impl NewHub {
         stream::iter(demo::DEVICES).map(register).buffered(AT_ONCE).try_collect().await
     }
 
-    /// Makes the rules, the boards, the assets and the other definitions of the factory. One that exists stays as people have changed it.
+    /// Makes the rules, the dashboards, the assets and the other definitions of the factory. One that exists stays as people have changed it.
     pub(super) async fn definitions(&self, layout: &Layout) -> Result<()> {
         let token = policy_token(&self.admin)?;
         let mut client = DefinitionsClient::new(self.channel.clone());
@@ -102,7 +102,7 @@ impl NewHub {
         let archive = archive.context("the folder has no absolute path")?;
         let route =
             ("route", "alarm-archive", json!({ "source": "alarms", "url": archive.as_str() }));
-        let all = rules.into_iter().chain(demo::boards()).chain(demo::station()).chain([route]);
+        let all = rules.into_iter().chain(demo::dashboards()).chain(demo::station()).chain([route]);
         for (kind, name, document) in all {
             let (kind, name) = (kind.to_owned(), name.to_owned());
             let get = GetDefinitionRequest { kind: kind.clone(), name: name.clone() };

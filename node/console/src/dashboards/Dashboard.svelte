@@ -1,0 +1,208 @@
+<!-- One dashboard. Changes are made on a draft and saved with the ETag, so that nobody overwrites those of others unawares. -->
+<script lang="ts">
+  import { Code } from '@connectrpc/connect';
+
+  import { dashboards, documentOf, type Dashboard, type Widget } from '../lib/dashboards';
+  import { ABSENT, codeOf, hub, reason } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import { shell } from '../lib/query';
+  import { route } from '../lib/route.svelte';
+  import { session } from '../lib/session.svelte';
+  import { counted, short } from '../lib/text';
+  import { clock, MINUTE, range, time } from '../lib/time.svelte';
+  import Act from '../parts/Act.svelte';
+  import Head from '../parts/Head.svelte';
+  import Paste from '../parts/Paste.svelte';
+  import Problem from '../parts/Problem.svelte';
+  import Shared from '../parts/Shared.svelte';
+  import EditWidget from './EditWidget.svelte';
+  import Grid from './Grid.svelte';
+  import { kindOf, rowsOf, widthOf } from './kinds';
+  import Picker from './Picker.svelte';
+
+  let { name }: { name: string } = $props();
+  const upTo = (length: number) => Array.from({ length }, (_, i) => i + 1);
+  const saved = loaded((signal) => dashboards.get(name, signal));
+  let draft = $state<Dashboard>();
+  /** The widget of the draft that is in the form. */
+  let edited = $state.raw<Widget>();
+  let chosen = $state('');
+  let isDeleted = $state(false);
+  const isEditing = $derived(draft !== undefined);
+  const types = loaded((signal) => (isEditing ? hub.types.listTypes({}, { signal }) : undefined));
+  let failure = $state('');
+  const shown = $derived(isDeleted ? undefined : (draft ?? saved.value));
+  const isMissing = $derived(codeOf(saved.error) === Code.NotFound);
+  const answer = $derived.by(() => {
+    if (shown) return short(shown.title || name);
+    if (isDeleted) return `The dashboard ${name} was deleted.`;
+    return isMissing
+      ? `There is no dashboard ${short(name, 64)}.`
+      : saved.error
+        ? 'The dashboard could not be loaded.'
+        : '';
+  });
+
+  // A draft keeps the ribbon, because its next widget may follow it.
+  const ignoresRange = $derived(!draft && Boolean(shown?.widgets.every((widget) => kindOf(widget).ignoresRange)));
+  $effect(() => {
+    range.isIgnored = ignoresRange;
+    return () => void (range.isIgnored = false);
+  });
+  const printed = $derived(
+    (ignoresRange ? [range.end] : [range.start, range.end]).map((at) => time(at, 'dated')).join(' to '),
+  );
+
+  const isWall = $derived(route.query.has('wall'));
+  $effect(() => {
+    // Nobody reloads a screen on a wall, so it looks for a new version of its dashboard.
+    if (!isWall) return;
+    const timer = setInterval(
+      () =>
+        void dashboards.get(name).then(
+          (dashboard) => dashboard.etag === saved.value?.etag || (saved.value = dashboard),
+          () => undefined,
+        ),
+      MINUTE,
+    );
+    return () => clearInterval(timer);
+  });
+
+  async function change(run: () => Promise<unknown>) {
+    try {
+      await run();
+      [draft, failure] = [undefined, ''];
+    } catch (error) {
+      const theirs = codeOf(error) === Code.Aborted ? await dashboards.get(name).catch(() => undefined) : undefined;
+      if (!theirs || !draft) return void (failure = reason(error));
+      [saved.value, draft.etag] = [theirs, theirs.etag];
+      failure = `Another user saved this dashboard at ${time(theirs.changed)}. Your changes were not saved. Choose Discard to load their version, or Save to overwrite it.`;
+    }
+  }
+  const save = (dashboard: Dashboard) =>
+    change(async () => ([saved.value, isDeleted] = [await dashboards.put(dashboard), false]));
+  const remove = (dashboard: Dashboard) => change(() => dashboards.remove(dashboard).then(() => (isDeleted = true)));
+  const move = (from: number, to: number) =>
+    draft?.widgets.splice(Math.max(0, to), 0, ...draft.widgets.splice(from, 1));
+
+  function take(widget: Widget) {
+    const place = edited && draft ? draft.widgets.indexOf(edited) : -1;
+    if (edited && place >= 0)
+      draft?.widgets.splice(place, 1, { ...widget, width: edited.width, height: edited.height });
+    else draft?.widgets.push(widget);
+    edited = undefined;
+  }
+</script>
+
+<Head {answer}>
+  {#snippet detail()}{#if shown && !isWall}<span class="mono">{name}</span>&ensp;has {counted(
+        shown.widgets.length,
+        'widget',
+      )}. {draft ? 'Changes apply when you save.' : `Saved at ${time(shown.changed)}.`}{/if}{/snippet}
+  {#snippet actions()}
+    {#if draft}
+      <Act needs="service-connect" bare press={() => draft && remove(draft)}>Delete dashboard</Act>
+      <button type="button" class="btn" onclick={() => ([draft, failure] = [undefined, ''])}>Discard</button>
+      <Act needs="service-connect" go press={() => draft && save(draft)}>Save</Act>
+    {:else if shown}
+      <a class="btn bare large" href="{route.path}?{route.query}&wall">Show on a wall</a>
+      <button type="button" class="btn bare large" onclick={() => print()}>Print</button>
+      {#if !session.scope}<a class="btn bare" href="/versions/dashboard/{encodeURIComponent(name)}">Versions</a>{/if}
+      <Paste line label="Copy as command" text="drover definitions put dashboard {name} {shell(documentOf(shown))}" />
+      <Act
+        needs="service-connect"
+        fleet={shown.shared}
+        press={() => ([draft, edited] = [structuredClone(saved.value), undefined])}>Edit</Act
+      >
+    {:else if isDeleted}<Act needs="service-connect" press={() => saved.value && save({ ...saved.value, etag: ABSENT })}
+        >Undo</Act
+      >{/if}
+  {/snippet}
+</Head>
+<p class="paper dim">{printed}, {clock.utc ? 'UTC' : clock.zone}</p>
+{#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
+{#if failure}<p class="note" role="alert">{failure}</p>{/if}
+{#if draft}
+  <div class="row settings">
+    <label class="field grow">Title <input bind:value={draft.title} maxlength="200" /></label>
+    <label class="field"
+      >For each device of the type
+      <input
+        class="mono"
+        value={draft.deviceType}
+        onchange={(event) => draft && (draft.deviceType = event.currentTarget.value.trim())}
+        list="types"
+        placeholder="none"
+        spellcheck="false"
+        autocomplete="off"
+      />
+    </label>
+    <datalist id="types"
+      >{#each types.value?.types ?? [] as type (type.name)}<option value={type.name}></option>{/each}</datalist
+    >
+  </div>
+  <Shared scope={draft.scope} bind:isShared={() => draft?.shared ?? false, (isOn) => draft && (draft.shared = isOn)} />
+{/if}
+{#if shown?.deviceType}<Picker deviceType={shown.deviceType} bind:chosen />{/if}
+{#if draft}
+  {#key edited ?? draft.widgets.length}<EditWidget
+      {edited}
+      deviceType={draft.deviceType}
+      {chosen}
+      {take}
+      cancel={() => (edited = undefined)}
+    />{/key}
+{:else if shown && !shown.widgets.length}<p class="empty">
+    This dashboard is empty. Choose Edit to add widgets, or Watch on a device page.
+  </p>{/if}
+{#if shown && (chosen || !shown.deviceType)}<Grid dashboard={shown} {chosen} tools={draft && tools} {move} />{/if}
+
+{#snippet tools(i: number)}
+  {@const widget = draft?.widgets[i]}
+  {#if widget}
+    <select class="input" aria-label="Width" bind:value={() => widthOf(widget), (width) => (widget.width = width)}
+      >{#each upTo(12) as width (width)}<option value={width}>{width} of 12</option>{/each}</select
+    >
+    <select class="input" aria-label="Height" bind:value={() => rowsOf(widget), (rows) => (widget.height = rows)}
+      >{#each upTo(8) as rows (rows)}<option value={rows}>{counted(rows, 'row')}</option>{/each}</select
+    >
+    <span>
+      <button type="button" class="btn bare" aria-pressed={edited === widget} onclick={() => (edited = widget)}
+        >Change</button
+      >
+      <button type="button" class="btn bare" onclick={() => move(i, i - 1)}>Move up</button>
+      <button type="button" class="btn bare" onclick={() => move(i, i + 1)}>Move down</button>
+      <button type="button" class="btn bare" onclick={() => draft?.widgets.splice(i, 1)}>Remove</button>
+    </span>
+  {/if}
+{/snippet}
+
+<style>
+  .note {
+    margin-bottom: 16px;
+  }
+  .settings {
+    flex-wrap: wrap;
+    gap: 12px;
+    margin-bottom: 16px;
+  }
+  .field {
+    flex-basis: 240px;
+  }
+  select {
+    width: auto;
+  }
+  .paper {
+    margin-bottom: 12px;
+  }
+  @media screen {
+    .paper {
+      display: none;
+    }
+  }
+  @media (max-width: 900px) {
+    .large {
+      display: none;
+    }
+  }
+</style>

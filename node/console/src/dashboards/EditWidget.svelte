@@ -1,0 +1,94 @@
+<!-- The form for a new widget, or for an existing one. It edits a copy, so that the dashboard asks the hub nothing about half-typed names. -->
+<script lang="ts">
+  import { untrack } from 'svelte';
+
+  import { whereOf, type Widget } from '../lib/dashboards';
+  import { editorOf, KINDS, type Show } from './kinds';
+
+  interface Props {
+    /** Absent for a new widget. */
+    edited?: Widget;
+    deviceType: string;
+    chosen: string;
+    take: (widget: Widget) => void;
+    cancel: () => void;
+  }
+  let { edited, deviceType, chosen, take, cancel }: Props = $props();
+  const blank = (show: Show) => ({ show, ...structuredClone(KINDS[show].blank) }) as Widget;
+  let widget = $state(untrack(() => ($state.snapshot(edited) as Widget | undefined) ?? blank('chart')));
+  let first = $state<HTMLElement>();
+  const show = $derived(widget.show ?? 'chart');
+  const loading = $derived(editorOf(show).then((Editor) => ({ Editor, of: show })));
+  $effect(() => (edited ? first?.focus() : undefined));
+
+  /** Keeps the members that the other kind has, too. */
+  function become(other: Show) {
+    const groups: [Show[], string[]][] = [
+      [
+        ['chart', 'figure', 'switch', 'setpoint'],
+        ['device', 'module'],
+      ],
+      [['chart', 'figure', 'fleet', 'consumption'], ['reading']],
+      [['fleet', 'consumption', 'table', 'alarms', 'map'], ['devices']],
+      [
+        ['switch', 'setpoint'],
+        ['property', 'reported'],
+      ],
+    ];
+    const kept = ['label', ...groups.flatMap(([kinds, members]) => (kinds.includes(other) ? members : []))];
+    widget = { ...blank(other), ...Object.fromEntries(Object.entries(widget).filter(([key]) => kept.includes(key))) };
+  }
+
+  function submit(event: SubmitEvent) {
+    event.preventDefault();
+    // An empty field means the default, which the document expresses by leaving the member out.
+    const isEmpty = (value: unknown) => value === '' || value === null || (Array.isArray(value) && !value.length);
+    take(JSON.parse(JSON.stringify(widget, (_, value: unknown) => (isEmpty(value) ? undefined : value))) as Widget);
+  }
+</script>
+
+<form class="panel" aria-label={edited ? 'Edit widget' : 'New widget'} onsubmit={submit}>
+  <div class="fields">
+    <label class="field kind"
+      >Shown as
+      <select bind:this={first} bind:value={() => show, become}
+        >{#each Object.entries(KINDS) as [value, { name }] (value)}<option {value}>{name}</option>{/each}</select
+      >
+    </label>
+    <label class="field">Label <input bind:value={widget.label} maxlength="200" placeholder="automatic" /></label>
+  </div>
+  {#await loading then { Editor, of }}
+    {#if of === show}<Editor bind:widget {chosen} {deviceType} where={whereOf(widget, deviceType)} />{/if}
+    <div class="row">
+      <button class="btn">{edited ? 'Apply' : 'Add widget'}</button>
+      {#if edited}<button type="button" class="btn bare" onclick={cancel}>Cancel</button>{/if}
+    </div>
+  {:catch}
+    <p class="note" role="alert">This form failed to load: the node is unreachable or was upgraded. Reload the page.</p>
+  {/await}
+</form>
+
+<style>
+  form {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 12px;
+    margin-bottom: 28px;
+  }
+  form :global(.fields) {
+    display: flex;
+    flex-wrap: wrap;
+    align-items: end;
+    gap: 12px;
+  }
+  form :global(.fields > .field) {
+    flex: 0 1 220px;
+    min-width: 0;
+  }
+  form :global(.fields > .wide) {
+    flex-basis: 452px;
+  }
+  form :global(.fields > .narrow) {
+    flex-basis: 104px;
+  }
+</style>

@@ -1,0 +1,37 @@
+<!-- Makes a dashboard, empty or with these widgets. -->
+<script lang="ts">
+  import { dashboards, named, type Dashboard, type Widget } from '../lib/dashboards';
+  import Act from '../parts/Act.svelte';
+  import Problem from '../parts/Problem.svelte';
+
+  let { widgets = [], made }: { widgets?: Widget[]; made: (dashboard: Dashboard) => void } = $props();
+  let title = $state('');
+  let error = $state.raw<unknown>();
+
+  async function make() {
+    try {
+      made(await dashboards.put({ ...named(title), widgets }));
+      [title, error] = ['', undefined];
+    } catch (failure) {
+      error = failure;
+    }
+  }
+</script>
+
+<div class="row">
+  <input
+    class="input"
+    bind:value={title}
+    maxlength="200"
+    placeholder="New dashboard name"
+    aria-label="New dashboard name"
+  />
+  <Act needs="service-connect" go press={make} off={title.trim() ? '' : 'Enter a name first.'}>Create dashboard</Act>
+</div>
+<Problem {error} />
+
+<style>
+  input {
+    max-width: 260px;
+  }
+</style>

@@ -1,0 +1,55 @@
+<!-- The property of a switch or a setpoint, and the values that it may take. -->
+<script lang="ts">
+  import type { EditorProps, Scalar, SetpointWidget, SwitchWidget } from '../../lib/dashboards';
+  import { display } from '../../lib/text';
+  import { typed } from '../../lib/twin';
+  import Sender from './Sender.svelte';
+
+  let { widget = $bindable(), chosen }: EditorProps<SwitchWidget | SetpointWidget> = $props();
+  const take = (state: string, text: string) =>
+    Object.assign(widget, { [state]: (JSON.parse(typed(text)) as Scalar | null) ?? undefined });
+</script>
+
+<div class="fields">
+  <Sender bind:device={widget.device} bind:module={widget.module} {chosen} />
+  <label class="field"
+    >Desired property <input
+      class="mono"
+      bind:value={widget.property}
+      required
+      placeholder="fan.speed"
+      spellcheck="false"
+      autocomplete="off"
+    /></label
+  >
+  <label class="field"
+    >Reported property <input
+      class="mono"
+      bind:value={widget.reported}
+      placeholder="the same name"
+      spellcheck="false"
+      autocomplete="off"
+    /></label
+  >
+</div>
+<div class="fields">
+  {#if widget.show === 'switch'}
+    {#each ['on', 'off'] as const as state (state)}
+      <label class="field narrow"
+        >Value for {state}
+        <input
+          class="mono"
+          value={display(widget[state])}
+          placeholder={String(state === 'on')}
+          onchange={(event) => take(state, event.currentTarget.value)}
+          spellcheck="false"
+        /></label
+      >
+    {/each}
+  {:else}
+    <label class="field narrow">Unit <input bind:value={widget.unit} maxlength="10" /></label>
+    <label class="field narrow">Minimum <input type="number" step="any" bind:value={widget.min} /></label>
+    <label class="field narrow">Maximum <input type="number" step="any" bind:value={widget.max} /></label>
+    <label class="field narrow">Step <input type="number" step="any" min="0" bind:value={widget.step} /></label>
+  {/if}
+</div>
