@@ -1,10 +1,12 @@
 //! `drover devices bulk-create`: many devices from a file.
 
+mod csv;
 mod line;
 
 use clap::Args;
+use drover_proto::admin::authentication::Kind;
 use drover_proto::admin::{
-    BulkCreateDevicesRequest, BulkError, BulkResult, CreateModuleRequest, bulk_result,
+    BulkCreateDevicesRequest, BulkError, BulkResult, CreateModuleRequest, Device, bulk_result,
 };
 use tonic::{Code, Status};
 
@@ -21,6 +23,9 @@ const CHUNK: usize = 100;
 pub(super) struct Arguments {
     /// One device per line: its id, or a JSON object such as {"deviceId": "a", "tags": {}}; - is standard input.
     ///
+    /// A CSV file begins with a header that names its columns: `id`, and any of `password`, `type` and `tags.NAME`.
+    /// The hub generates a password for an empty cell, and the command prints it once.
+    ///
     /// The output of `drover devices list --json` is accepted, and so is the devices.txt that Azure IoT Hub exports,
     /// with its modules. Devices without keys get new ones.
     file: String,
@@ -32,6 +37,8 @@ struct BulkOutcome {
     /// Empty for the device itself.
     module: String,
     made: Result<Printed, BulkError>,
+    /// Set if the hub has generated a password. No later call returns it.
+    password: Option<String>,
 }
 
 pub(super) async fn create(
@@ -97,29 +104,46 @@ async fn create_module(
         }
         Err(status) => return Err(status.into()),
     };
-    Ok(BulkOutcome { device: module.device_id.clone(), module: module.module_id.clone(), made })
+    Ok(BulkOutcome {
+        device: module.device_id.clone(),
+        module: module.module_id.clone(),
+        made,
+        password: None,
+    })
 }
 
 impl From<BulkResult> for BulkOutcome {
     fn from(BulkResult { id, result }: BulkResult) -> Self {
-        let made = match result {
-            Some(bulk_result::Result::Device(device)) => Ok(json::of(&device)),
-            Some(bulk_result::Result::Error(error)) => Err(error),
+        let (made, password) = match result {
+            Some(bulk_result::Result::Device(device)) => {
+                (Ok(json::of(&device)), generated_password(device))
+            }
+            Some(bulk_result::Result::Error(error)) => (Err(error), None),
             None => {
                 let message = "no answer".to_owned();
-                Err(BulkError { code: Code::Unknown.into(), message })
+                (Err(BulkError { code: Code::Unknown.into(), message }), None)
             }
         };
-        Self { device: id, module: String::new(), made }
+        Self { device: id, module: String::new(), made, password }
     }
 }
 
+fn generated_password(device: Device) -> Option<String> {
+    let Kind::Password(given) = device.authentication?.kind? else { return None };
+    (!given.secret.is_empty()).then_some(given.secret)
+}
+
 fn print(outcomes: &[BulkOutcome], out: &mut Output<'_>) -> Result<(), Failure> {
-    let shown = |BulkOutcome { device, module, made }: &BulkOutcome| {
+    let shown = |BulkOutcome { device, module, made, .. }: &BulkOutcome| {
         made.clone().unwrap_or_else(|error| json::refusal(device, module, &error))
     };
-    out.list(outcomes, shown, &["ID", "RESULT"], |BulkOutcome { device, module, made }, table| {
+    let mut columns = vec!["ID", "RESULT"];
+    if outcomes.iter().any(|outcome| outcome.password.is_some()) {
+        columns.push("PASSWORD");
+    }
+    out.list(outcomes, shown, &columns, |BulkOutcome { device, module, made, password }, table| {
         let result = made.as_ref().map_or_else(|error| error.message.as_str(), |_| "created");
-        table.row([name(device, module).as_str(), result]);
+        let id = name(device, module);
+        table.row([id.as_str(), result].into_iter().chain(password.as_deref()));
     })
 }

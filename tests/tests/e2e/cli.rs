@@ -136,6 +136,22 @@ async fn devices_move_here_from_azures_export_as_a_windows_machine_has_saved_it(
     Ok(())
 }
 
+#[tokio::test]
+async fn bulk_create_takes_the_consoles_csv_and_prints_only_generated_passwords() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let file = nodes.folder().join("devices.csv");
+    std::fs::write(&file, "id,password,tags.site\nvan-77,abc,north\nvan-78,,south\n")?;
+    let file = file.to_str().context("a path of text")?;
+    let made = programs::run(&mut drover(&nodes, &["devices", "bulk-create", file])?).await?;
+    let rows: Vec<Vec<_>> = made.lines().map(|row| row.split_whitespace().collect()).collect();
+    assert_eq!(rows[0], ["ID", "RESULT", "PASSWORD"], "{made}");
+    assert_eq!(rows[1], ["van-77", "created"], "{made}");
+    assert!(matches!(rows[2][..], ["van-78", "created", _]), "{made}");
+    let twin = programs::run(&mut drover(&nodes, &["twins", "get", "van-77", "--json"])?).await?;
+    assert!(twin.contains(r#""tags":{"site":"north"}"#), "{twin}");
+    Ok(())
+}
+
 /// A running tail prints a new message within this time.
 const ROUND: Duration = Duration::from_millis(500);
 

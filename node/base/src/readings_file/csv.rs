@@ -19,7 +19,8 @@ const INDENTED: &str = "a quote follows a space";
 /// The fields of a record, or why it is broken.
 type Fields<'a> = Result<Vec<Cow<'a, str>>, &'static str>;
 
-pub(super) struct Parser {
+/// Splits lines at one separator.
+pub struct Parser {
     reader: Reader<Cursor<Vec<u8>>>,
     last: StringRecord,
     separator: char,
@@ -28,7 +29,7 @@ pub(super) struct Parser {
 }
 
 impl Parser {
-    pub(super) fn new(separator: u8) -> Self {
+    pub fn new(separator: u8) -> Self {
         let reader = ReaderBuilder::new()
             .delimiter(separator)
             .terminator(Terminator::Any(b'\n'))
@@ -56,7 +57,7 @@ impl Parser {
     }
 
     /// Drops the spaces around each field. The text ends with `\n`.
-    pub(super) fn fields<'a>(&mut self, text: &'a str) -> Fields<'a> {
+    pub fn fields<'a>(&mut self, text: &'a str) -> Fields<'a> {
         let fields = self.split(text);
         if fields != Err(INDENTED) {
             return fields;

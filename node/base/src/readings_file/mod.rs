@@ -4,7 +4,7 @@
 
 pub mod batches;
 pub mod columns;
-mod csv;
+pub mod csv;
 mod lines;
 pub mod names;
 pub mod numbers;

@@ -1,5 +1,5 @@
-//! Parses files for `bulk-create`: device ids, the objects that `drover devices list --json` prints, or those that
-//! Azure IoT Hub exports.
+//! Parses files for `bulk-create`: device ids, CSV, the objects that `drover devices list --json` prints, or those
+//! that Azure IoT Hub exports.
 
 use drover_base::device_json::{Entry, Mode};
 use drover_base::user_input;
@@ -8,6 +8,7 @@ use drover_core::document::{Object, Value};
 use drover_core::json;
 use drover_proto::admin::{CreateDeviceRequest, CreateModuleRequest, DeviceStatus};
 
+use super::csv;
 use crate::Failure;
 
 /// All identities that a file lists.
@@ -21,6 +22,10 @@ pub(super) struct Registrations {
 
 /// Errors name the line, or the position in a JSON array.
 pub(super) fn parse(text: &str) -> Result<Registrations, Failure> {
+    if let Some(separator) = csv::separator(text) {
+        let devices = csv::parse(text, separator)?;
+        return Ok(Registrations { devices, ..Registrations::default() });
+    }
     let mut all = Registrations::default();
     if text.trim_start().starts_with('[') {
         let list = json::parse_value(text.as_bytes());
