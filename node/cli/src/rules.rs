@@ -1,6 +1,7 @@
 //! `drover rules`: manages rules, which watch devices and act when something is wrong, and tests them on stored messages.
 
 mod backtest;
+mod dropped;
 
 use clap::{Args, Subcommand};
 use drover_core::definitions::Scope;
@@ -13,7 +14,7 @@ use super::client::Client;
 use super::definitions::{self, document, is_enabled, text};
 use super::grammar::{Common, about};
 use super::json::{Printed, object_argument};
-use super::output::{Form, Output, Table};
+use super::output::{Form, Output, Table, printable};
 use super::{Failure, times};
 
 const KIND: &str = "rule";
@@ -28,7 +29,10 @@ const HALT: (&str, &str) = ("halt", "commands");
 ))]
 #[command(mut_subcommand("get", |get| get.alias("show")))]
 pub(super) enum Command {
-    /// Create or update a rule. A new rule is disabled, so that you can test it first.
+    /// Create or replace a rule. A new rule is disabled, so that you can test it first.
+    ///
+    /// An existing rule loses each setting that you do not give again, and the command prints these settings.
+    /// An enabled rule stays enabled.
     Put(Box<Put>),
     #[command(flatten)]
     Common(Common),
@@ -283,6 +287,9 @@ pub(super) async fn call(
             let document =
                 serde_json::to_string(&put.document(former.as_ref())?).unwrap_or_default();
             let rule = definitions::put(client, KIND, put.name, document, put.if_match).await?;
+            if let Some(former) = &former {
+                warn_of_dropped(former, &rule);
+            }
             show(&rule, out)?;
             warn_of_names(client, rule.name, rule.document).await;
             Ok(())
@@ -323,6 +330,13 @@ async fn replaced(client: &Client, put: &Put) -> Result<Option<Definition>, Fail
     match definitions::get(client, KIND, &name).await {
         Err(Failure::Call(status)) if status.code() == Code::NotFound => Ok(None),
         found => found.map(Some),
+    }
+}
+
+/// Compares the stored documents, because the hub adds the scope of a scoped caller.
+fn warn_of_dropped(former: &Definition, rule: &Definition) {
+    for setting in dropped::settings(&document(former), &document(rule)) {
+        eprintln!("warning: replacing the rule dropped {}", printable(&setting));
     }
 }
 
