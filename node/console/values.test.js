@@ -145,6 +145,26 @@ test('a control is confirmed only by an answer to the present desired value', ()
   assert.equal(standing({}, ['constructor', 'constructor']).state, 'unset');
 });
 
+test('a fraction is confirmed if it is equal as a 32-bit float, and a whole number only if it is exact', () => {
+  for (const [wanted, is, isConfirmed] of [
+    [210.3, 210.3000030517578, true],
+    [210.3, 210.3, true],
+    [210.3, 210.3001, false],
+    [210.3, '210.3', false],
+    [16_777_217, 16_777_216, false],
+    [210, 210.000001, false],
+    [[0.1, 2], [Math.fround(0.1), 2], true],
+    [[0.1], [0.1, 2], false],
+    [{ low: 0.1 }, { low: Math.fround(0.1) }, true],
+    [[{ low: 0.1 }], [{ low: 0.1, high: 2 }], false],
+  ]) {
+    const [desired, reported] = [wanted, is].map((value) => ({ properties: JSON.stringify({ value }) }));
+    assert.equal(standing({ desired, reported }, ['value', 'value']).state, isConfirmed ? 'confirmed' : 'pending');
+    assert.equal(notTaken({ value: wanted }, { value: is }).length, isConfirmed ? 0 : 1);
+  }
+  assert.deepEqual({ ...difference({ value: 210.3 }, { value: 210.300003 }) }, { value: 210.300003 });
+});
+
 test('the main reading is that of the type, and otherwise never a coordinate', async () => {
   const { mainOf } = await load('readings');
   const main = (names, declared) =>

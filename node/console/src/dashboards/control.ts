@@ -1,6 +1,6 @@
 // A desired property against the reported one that answers it.
 import { marked, schemaAt, type Schema } from '../lib/schema';
-import { get, isObject, parse, same, type Document, type Json } from '../lib/twin';
+import { get, isObject, isTaken, parse, type Document, type Json } from '../lib/twin';
 
 interface Section {
   properties: string;
@@ -38,7 +38,7 @@ export function standing(twin: { desired?: Section; reported?: Section }, paths:
       ? 'unset'
       : status >= 400
         ? 'refused'
-        : status !== 202 && same(desired, reported)
+        : status !== 202 && isTaken(desired, reported)
           ? 'confirmed'
           : 'pending';
   return {

@@ -13,6 +13,7 @@
   import {
     get,
     isObject,
+    isTaken,
     keyOf,
     lines,
     parse,
@@ -127,7 +128,7 @@
   {@const edited = edits.get(keyOf(path))}
   {@const wanted = get(desired, path)}
   {@const is = get(reported, path)}
-  {@const differs = wanted !== undefined && is !== undefined && !same(wanted, is)}
+  {@const differs = wanted !== undefined && is !== undefined && !isTaken(wanted, is)}
   <div class="line" class:edited class:differs={differs && !edited}>
     <span style:padding-left="{14 + depth * 14}px">
       {#if canEdit || edited || wanted !== undefined}<span class="key">{short(key, 60)}:</span>{/if}

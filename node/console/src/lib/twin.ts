@@ -18,6 +18,20 @@ export const get = (document: Json | undefined, path: Path): Json | undefined =>
 export const same = (one: Json | undefined, other: Json | undefined): boolean =>
   JSON.stringify(sorted(one)) === JSON.stringify(sorted(other));
 
+/**
+ * Whether a reported value confirms a desired one. A PLC stores 210.3 as a 32-bit float, and reports 210.3000030517578.
+ * Whole numbers must be exact, because such a float cannot tell large neighbours apart.
+ */
+export function isTaken(desired: Json | undefined, reported: Json | undefined): boolean {
+  if (typeof desired === 'number' && typeof reported === 'number' && !Number.isInteger(desired))
+    return Math.fround(desired) === Math.fround(reported);
+  if (Array.isArray(desired) && Array.isArray(reported))
+    return desired.length === reported.length && desired.every((item, i) => isTaken(item, reported[i]));
+  if (isObject(desired) && isObject(reported))
+    return Object.keys({ ...desired, ...reported }).every((key) => isTaken(get(desired, [key]), get(reported, [key])));
+  return desired === reported;
+}
+
 function sorted(value: Json | undefined): Json | undefined {
   if (Array.isArray(value)) return value.map((item) => sorted(item) ?? null);
   if (!isObject(value)) return value;
@@ -55,7 +69,7 @@ export function lines(desired: Document, reported: Document, path: Path = []): L
 export function notTaken(desired: Document, reported: Document): Path[] {
   return lines(desired, reported).flatMap(({ path }) => {
     const [wanted, is] = path ? [get(desired, path), get(reported, path)] : [];
-    return path && wanted !== undefined && is !== undefined && !same(wanted, is) ? [path] : [];
+    return path && wanted !== undefined && is !== undefined && !isTaken(wanted, is) ? [path] : [];
   });
 }
 

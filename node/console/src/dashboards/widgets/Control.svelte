@@ -14,7 +14,7 @@
   import { session } from '../../lib/session.svelte';
   import { digits, display, number, short } from '../../lib/text';
   import { clock, range, SECOND } from '../../lib/time.svelte';
-  import { parse, same, type Json } from '../../lib/twin';
+  import { isTaken, parse, type Json } from '../../lib/twin';
   import Age from '../../parts/Age.svelte';
   import Problem from '../../parts/Problem.svelte';
   import { setting, standing } from '../control';
@@ -73,11 +73,12 @@
   const { on = true, off = false } = $derived<Partial<SwitchWidget>>(widget.show === 'switch' ? widget : {});
   const unit = $derived(widget.show === 'setpoint' ? short(widget.unit || schema.unit || '', 10) : '');
   const wanted = $derived(now?.desired ?? now?.reported);
-  const isOn = $derived(same(wanted, on));
+  const isOn = $derived(isTaken(on, wanted));
 
   function said(value: Json | undefined): string {
     if (value === undefined) return 'Unknown';
-    if (widget.show === 'switch' && (same(value, on) || same(value, off))) return same(value, on) ? 'On' : 'Off';
+    if (widget.show === 'switch' && (isTaken(on, value) || isTaken(off, value)))
+      return isTaken(on, value) ? 'On' : 'Off';
     return typeof value === 'number' ? number(value, digits([value])) : short(display(value), 24);
   }
   const desired = $derived(`${said(now?.desired)} ${unit}`.trim());
