@@ -66,7 +66,9 @@ impl Pumped {
             let arrived = log(nodes, target, &self.pump_id(), arrival).await?;
             let items = log(nodes, source, TANK, item).await?;
             let sent = items.iter().filter(|it| matches!(it, Item::Sent { .. })).count();
-            if arrived.len() >= sent || Instant::now() > until {
+            // Beyond the budget, the last `onClear` follows its alarm later.
+            let is_delayed = items.last() == Some(&Item::Cleared);
+            if (arrived.len() >= sent && !is_delayed) || Instant::now() > until {
                 return Ok(p9_actions::check(TANK, &items, items.len(), &arrived));
             }
             sleep(PAUSE).await;

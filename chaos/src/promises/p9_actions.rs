@@ -54,6 +54,8 @@ pub fn check(source: &str, items: &[Item], settled: usize, arrived: &[Arrival]) 
     let (mut sent, mut due) = (Vec::new(), 0);
     // A raise that does not act holds the target, too. The target then skips `onClear`.
     let (mut is_raised, mut is_pending, mut has_sent_raise) = (false, false, false);
+    // Beyond the budget, the action follows its raise later, and the next raise may come before `onClear`.
+    let (mut is_delayed, mut may_act) = (false, false);
     for (place, item) in items.iter().enumerate() {
         let (before, after) = (items[..place].last(), items.get(place + 1));
         let fits = match *item {
@@ -63,17 +65,23 @@ pub fn check(source: &str, items: &[Item], settled: usize, arrived: &[Arrival]) 
                 due += usize::from(place < settled);
                 let was_pending = std::mem::replace(&mut is_pending, !is_on_clear);
                 let raises = after == Some(&Item::Raised { has_acted: true });
-                !is_raised && if is_on_clear { was_pending } else { raises }
+                if is_raised {
+                    !is_on_clear && std::mem::take(&mut may_act)
+                } else if is_on_clear {
+                    was_pending
+                } else {
+                    raises
+                }
             }
             Item::Raised { has_acted } => {
                 let follows = matches!(before, Some(Item::Sent { is_on_clear: false, .. }));
-                is_pending = true;
+                (is_pending, is_delayed, may_act) = (true, !has_acted, !has_acted);
                 !std::mem::replace(&mut is_raised, true) && has_acted == follows
             }
             Item::Cleared => {
                 let is_followed = matches!(after, Some(Item::Sent { is_on_clear: true, .. }));
-                let is_forgotten =
-                    has_sent_raise && !is_followed && (place < settled || after.is_some());
+                let is_due = if after.is_some() { !is_delayed } else { place < settled };
+                let is_forgotten = has_sent_raise && !is_followed && is_due;
                 std::mem::take(&mut is_raised) && !is_forgotten
             }
         };
@@ -128,5 +136,16 @@ mod tests {
         let held = [Item::Raised { has_acted: false }, Item::Cleared, START];
         assert_eq!((found(&held, 3, &[refused]), found(&held, 3, &[start])), (0, 1));
         assert_eq!(found(&[STOP, RAISED, Item::Cleared, STOP, RAISED], 0, &[]), 1);
+    }
+
+    #[test]
+    fn a_delayed_raise_acts_once_and_only_the_next_raise_replaces_its_on_clear() {
+        let waiting = Item::Raised { has_acted: false };
+        let stop = Arrival { cause: 1, is_on_clear: false, is_done: true };
+        assert_eq!(found(&[waiting, STOP, Item::Cleared, START], 0, &[]), 0);
+        assert_eq!(found(&[waiting, STOP, Item::Cleared, waiting], 4, &[stop]), 0);
+        assert_eq!(found(&[waiting, STOP, Item::Cleared], 3, &[stop]), 1);
+        assert_eq!(found(&[waiting, STOP, STOP], 0, &[]), 1);
+        assert_eq!(found(&[waiting, Item::Cleared, STOP], 0, &[]), 1);
     }
 }

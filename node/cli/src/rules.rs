@@ -105,7 +105,7 @@ pub(super) struct Put {
     /// A patch for the desired properties when the condition ends.
     #[arg(long, value_name = "JSON")]
     on_clear_desired: Option<String>,
-    /// How often the rule may act on a device, such as 4/h. Alarms are not limited.
+    /// How often the rule may act on a device, such as 4/h. Alarms are not limited. Beyond that, a rule with an action on clear still acts, ten seconds later.
     #[arg(long, value_name = "RATE")]
     at_most: Option<String>,
     /// Raise the severity if the alarm is not acknowledged in time, such as 30m=critical.

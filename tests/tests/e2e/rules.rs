@@ -335,3 +335,28 @@ async fn a_tank_stops_and_starts_a_pump_once_each_when_a_leader_is_killed() -> R
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn the_thirteenth_stop_in_an_hour_reaches_the_pump() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let admin = nodes.admin(0)?;
+    let (tank_key, pump_key) =
+        (admin.create_device("tank").await?, admin.create_device("pump").await?);
+    let actions = r#"--to pump --desired {"running":false} --on-clear-desired {"running":true}"#;
+    let put = format!("rules put full --when level>90 --until level<70 {actions} --enable");
+    run(&nodes, 0, &put).await?;
+    let mut tank = Device::connect(nodes.mqtt(0), "tank", &tank_key).await?;
+    let mut pump = Device::connect(nodes.mqtt(0), "pump", &pump_key).await?;
+    pump.subscribe_twin().await?;
+    // Twelve whole cycles, and the stop of the next.
+    for (level, is_running) in [(95, false), (60, true)].into_iter().cycle().take(25) {
+        let running = async || {
+            tank.send(&json!({ "level": level }).to_string()).await.ok()?;
+            pump.twin().await.ok()?["desired"]["running"].as_bool()
+        };
+        until("the pump follows the level", running, |it| *it == Some(is_running)).await;
+    }
+    let open = nodes.drover(0, &["alarms", "list"]).await?;
+    assert!(open.contains("full:@action") && open.contains("switches too often"), "{open}");
+    Ok(())
+}

@@ -13,7 +13,7 @@ use super::decision::{Steps, spend};
 use super::instance::Instance;
 use super::version::{Version, signals};
 use super::{Needs, Transition};
-use crate::alarm::Spending;
+use crate::alarm::{BUDGET_DELAY_MS, Spending};
 use crate::definitions::{Rule, Share, Zones};
 use crate::ids::{DeviceId, Etag, FamilyHash, LogTime};
 use crate::outages::Outages;
@@ -405,10 +405,13 @@ impl Backtester {
                 self.raise(device, text, at);
             } else if let Transition::ActOnClear(_) = what {
                 device.report.clear_actions += u64::from(mem::take(&mut device.has_acted));
-            } else if let Transition::Clear(_) = what
-                && let Some(alarm) = end_alarm(device, at)
-            {
-                alarm.cleared = Some(at);
+            } else if let Transition::Clear(_) = what {
+                if self.version.rule.on_clear.is_some() {
+                    end_delay(device, at);
+                }
+                if let Some(alarm) = end_alarm(device, at) {
+                    alarm.cleared = Some(at);
+                }
             }
         }
     }
@@ -418,7 +421,8 @@ impl Backtester {
         if rule.acts() {
             let is_allowed = device.spending.spend(rule.at_most, at);
             device.has_acted = is_allowed;
-            *(if is_allowed { &mut report.actions } else { &mut report.held_back }) += 1;
+            let acts = is_allowed || rule.on_clear.is_some();
+            *(if acts { &mut report.actions } else { &mut report.held_back }) += 1;
         }
         report.alarm_count += 1;
         device.active = Some(at);
@@ -427,6 +431,16 @@ impl Backtester {
             let device = device.id.clone();
             report.alarms.push(PastAlarm { device, raised: at, cleared: None, text });
         }
+    }
+}
+
+/// A raise beyond the budget of a rule with `onClear` has acted, unless its alarm ends during the delay.
+fn end_delay(device: &mut TestedDevice, at: LogTime) {
+    let Some(raised) = device.active.filter(|_| !device.has_acted) else { return };
+    device.has_acted = at.since_ms(raised) >= BUDGET_DELAY_MS;
+    if !device.has_acted {
+        device.report.actions = device.report.actions.saturating_sub(1);
+        device.report.held_back += 1;
     }
 }
 

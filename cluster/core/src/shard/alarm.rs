@@ -27,6 +27,8 @@ pub const COMMENT_CHARACTERS_MAX: usize = 1_000;
 pub const COMMENTS_MAX: usize = 20;
 /// How long an alarm is remembered after its end. The stream keeps its events as long as all others.
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
+/// How long each action of a rule with `onClear` waits beyond its budget. A late alarm waits as long.
+pub const BUDGET_DELAY_MS: u64 = 10_000;
 
 /// The alarms of one device, by the names of their rules.
 pub type Alarms = BTreeMap<String, Alarm>;
@@ -95,6 +97,9 @@ pub struct Alarm {
     /// `Some`: a private rule has raised it after a clean past, so its text may have hidden values.
     #[n(23)]
     pub stays_private: Option<bool>,
+    /// `Some`: a rule with `onClear` has raised it beyond its budget. The action of its raise, and later of its end, waits until then.
+    #[n(24)]
+    pub delayed_until: Option<LogTime>,
 }
 
 /// A raise has acted or holds its targets, and `onClear` has not followed yet.
@@ -236,7 +241,7 @@ pub enum Response {
     /// The device could not take it, for this reason.
     #[n(4)]
     Refused(#[n(0)] String),
-    /// The alarm is late, and newer samples may still end it. Or a restored hub is held.
+    /// The alarm is late, and newer samples may still end it. Or a restored hub is held, or the budget delays the action.
     #[n(5)]
     Waiting,
     /// The problem was over before the rule could act.
@@ -370,6 +375,7 @@ impl Alarm {
             pending_clear: None,
             is_former: None,
             stays_private: None,
+            delayed_until: None,
         }
     }
 
@@ -385,6 +391,21 @@ impl Alarm {
     /// When the hub raised it. People cannot have reacted earlier.
     pub fn noticed(&self) -> LogTime {
         self.late.map_or(self.raised, |late| late.noticed)
+    }
+
+    /// When the action that the budget delays is due, if that is after `at`.
+    pub fn delay_after(&self, at: LogTime) -> Option<LogTime> {
+        let waits = if self.is_active {
+            self.response == Response::Waiting
+        } else {
+            self.pending_clear.is_some()
+        };
+        self.delayed_until.filter(|until| waits && *until > at)
+    }
+
+    /// Whether the budget still delays its action. A clock that was set back must not prolong that.
+    pub(crate) fn is_delayed(&self, at: LogTime) -> bool {
+        self.delayed_until.is_some_and(|until| at < until && until <= at.plus_ms(BUDGET_DELAY_MS))
     }
 
     /// The group that holds it.
@@ -425,6 +446,10 @@ impl Alarm {
     /// Its condition has ended. `None`: a person has cleared it before, so there is no event.
     pub(crate) fn end(&mut self, cause: Offset, at: LogTime) -> Option<Step> {
         self.is_active = false;
+        if self.delayed_until.is_some() {
+            self.delayed_until = Some(at.plus_ms(BUDGET_DELAY_MS));
+            self.skip_waiting_action();
+        }
         self.is_open().then(|| {
             self.clear("", at);
             self.cause = cause;
@@ -458,6 +483,13 @@ impl Alarm {
 
     pub(crate) fn clear(&mut self, by: &str, at: LogTime) {
         self.cleared = Some(Note { at, by: by.to_owned(), text: String::new() });
+        // Within its budget, the rule would have acted before a person could clear the alarm.
+        if self.delayed_until.is_none() {
+            self.skip_waiting_action();
+        }
+    }
+
+    fn skip_waiting_action(&mut self) {
         if self.response == Response::Waiting {
             self.response = Response::Skipped;
         }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_core::alarm::BUDGET_DELAY_MS;
 use drover_core::change::{Change, StreamChange};
 use drover_core::definitions::{Definition, Kind};
 use drover_core::ids::{LogTime, Offset};
@@ -322,23 +323,33 @@ impl Runner {
             return Ok(false);
         }
         for decision in &decided {
-            if self.waits_for_room(decision)? {
-                reading.postpone(decision, self.leader.shared.clock.now().plus_ms(OUTBOX_WAIT_MS));
+            if let Some(due) = self.retry_at(decision)? {
+                reading.postpone(decision, due);
             }
         }
         Ok(true)
     }
 
-    /// Whether apply has left a committed `onClear` pending, because an outbox is full.
-    fn waits_for_room(&self, decision: &Decision) -> Result<bool, storage::Error> {
-        if !matches!(decision.what, Transition::ActOnClear(_)) {
-            return Ok(false);
+    /// When to decide again, if apply has left a committed action pending: the budget delays it, or an outbox is full.
+    fn retry_at(&self, decision: &Decision) -> Result<Option<LogTime>, storage::Error> {
+        let is_on_clear = matches!(decision.what, Transition::ActOnClear(_));
+        let may_be_delayed = matches!(
+            &decision.what,
+            Transition::Raise { rule, .. } | Transition::Act(rule) if rule.on_clear.is_some()
+        );
+        if !is_on_clear && !may_be_delayed {
+            return Ok(None);
         }
         let alarms =
             storage::rules::alarms(self.leader.storage(), self.leader.shard, &decision.device)?;
-        let ended =
-            alarms.get(&decision.rule).filter(|it| it.origin == decision.origin && !it.is_active);
-        Ok(ended.and_then(|it| it.pending_clear.as_ref()).is_some_and(|it| !it.is_held))
+        let own = alarms.get(&decision.rule).filter(|it| it.origin == decision.origin);
+        let Some(alarm) = own.filter(|it| it.is_active != is_on_clear) else { return Ok(None) };
+        let now = self.leader.shared.clock.now();
+        if let Some(due) = alarm.delay_after(decision.at) {
+            return Ok(Some(due.min(now.plus_ms(BUDGET_DELAY_MS))));
+        }
+        let lacks_room = is_on_clear && alarm.pending_clear.as_ref().is_some_and(|it| !it.is_held);
+        Ok(lacks_room.then(|| now.plus_ms(OUTBOX_WAIT_MS)))
     }
 
     /// Commits the position lazily. All decisions must be committed. False: another run was committed before.

@@ -129,6 +129,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             pending_clear: shelved_until.map(|_| Box::new(actions::pending_clear(is_active))),
             is_former: None,
             stays_private: None,
+            delayed_until: None,
         }
     })
 }

@@ -124,6 +124,8 @@
   );
   const isFailure = $derived(ruleOf(alarm) !== alarm.rule);
   const did = $derived.by(() => {
+    if (isFailure && alarm.text.includes('switches too often'))
+      return 'It still acts, ten seconds later. This alarm stays until a person clears it.';
     if (isFailure) return 'It has failed. This alarm stays until a person or the next successful action clears it.';
     if (rule && whom(rule) && alarm.response === 'done')
       return `The rule ${acts(rule)}. The log of each target has the result.`;
@@ -139,7 +141,8 @@
       done: `Sent ${command}.`,
       halted: 'Not sent: automatic commands are stopped.',
       'over budget': 'Not sent: the rule reached its rate limit.',
-      waiting: 'Not sent yet: the device is still uploading its backlog, or the hub is held after a restore.',
+      waiting:
+        'Not sent yet: the device is still uploading its backlog, the rule switches too often, or the hub is held after a restore.',
       skipped: 'Not sent: the problem was over before the rule could act.',
     };
     return answers[alarm.response] ?? `Failed to send ${command}: ${alarm.response}.`;

@@ -212,6 +212,10 @@
       >
       {@render wrong('atMost')}
     </div>
+    {#if hasEnd(draft)}
+      <span></span>
+      <p class="dim help">Beyond that, each action waits ten seconds, and an alarm reports it.</p>
+    {/if}
   {/if}
   {#if hasMore}
     <label for="after">After</label>

@@ -21,6 +21,40 @@ fn on_clear_follows_each_raise_that_has_acted_as_the_back_test_says() {
     assert_eq!((test.actions, test.clear_actions, test.held_back), (2, 2, 1));
 }
 
+/// Two cycles have used up the budget by second 4.
+fn spent() -> Shard {
+    let mut shard = Shard::new(RULE, "{}");
+    for (at, t) in [(1, 9), (2, 4), (3, 9), (4, 4)] {
+        shard.send(at, &sample(at, t));
+    }
+    shard
+}
+
+#[test]
+fn beyond_the_budget_each_action_waits_ten_seconds_as_the_back_test_says() {
+    let mut shard = spent();
+    for (at, t, before) in [(20, 9, 4), (40, 4, 5), (60, 9, 6), (80, 4, 7)] {
+        shard.send(at, &sample(at, t));
+        shard.pass(at + 9);
+        assert_eq!(shard.actions(), before, "at {at}");
+        shard.pass(at + 10);
+        assert_eq!(shard.actions(), before + 1, "at {at}");
+    }
+    let test = shard.backtest(0, 99);
+    assert_eq!((test.actions, test.clear_actions, test.held_back), (4, 4, 0));
+}
+
+#[test]
+fn a_delayed_action_survives_a_failover() {
+    let mut shard = spent();
+    for (at, t, actions) in [(20, 9, 5), (60, 4, 6)] {
+        shard.send(at, &sample(at, t));
+        shard.fail_over_at(at + 1);
+        shard.pass(at + 30);
+        assert_eq!(shard.actions(), actions, "at {at}");
+    }
+}
+
 #[test]
 fn only_the_last_state_of_a_message_acts() {
     let mut shard = Shard::new(RULE, "{}");

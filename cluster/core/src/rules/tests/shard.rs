@@ -217,7 +217,8 @@ impl Shard {
     }
 
     fn commit(&mut self, decisions: Vec<Decision>) {
-        for Decision { rule, origin, at, cause, what, .. } in decisions {
+        for decision in decisions {
+            let Decision { rule, origin, at, cause, what, .. } = decision.clone();
             let cause = if let Transition::Record { first, .. } = what { first } else { cause };
             let change =
                 DeviceChange::Decide(Decide { rule, origin, cause, verdict: verdict(what) });
@@ -228,6 +229,11 @@ impl Shard {
                 if let crate::message::Item::Event(Event::AlarmChanged { step, alarm }) = item {
                     self.events.push((at, step, alarm));
                 }
+            }
+            if let Some(due) = self.alarm().and_then(|alarm| alarm.delay_after(at))
+                && !matches!(decision.what, Transition::Clear(_))
+            {
+                self.engine.postpone(&decision, due);
             }
         }
     }

@@ -1,12 +1,14 @@
 //! The actions of a rule on other devices, and its action at the end of an alarm (decision 102).
 //!
 //! The watched device is the source. The entry of its decision also puts a parcel for each target into the broker's relay, which
-//! delivers it in order and exactly once. A target has its own budget, and knows which sources still have an alarm.
+//! delivers it in order and exactly once. A target knows which sources still have an alarm. It has its own budget for a rule without `onClear`.
 //!
 //! A target stores neither the id nor the readings of a source. Its log points to a record in the source's log instead.
 
 use super::{Activity, Facts, Mail, Operation, Raise, UpdateTwin};
-use crate::alarm::{Alarm, Alarms, Budget, PendingClear, Response, Severity, Step, Targets};
+use crate::alarm::{
+    Alarm, Alarms, BUDGET_DELAY_MS, Budget, PendingClear, Response, Severity, Step, Targets,
+};
 use crate::broker::{Account, BrokerWrite, Parcel, Wakeup};
 use crate::command::{Expiry, NewCommand};
 use crate::device::{Device, DeviceRef};
@@ -32,8 +34,10 @@ const HOLDERS_MAX: usize = 64;
 const ACTION_BYTES: u64 = 512;
 const NOT_FOR_ASSETS: &str = "an asset takes no actions: send them to its members with toInput";
 const NO_ROOM: &str = "too much waits for the shard of a target";
+const TOO_OFTEN: &str = "switches too often, so each of its actions waits ten seconds";
 const NOT_DELIVERED: &str = "the command of the raise has not reached this device";
-const WITHHELD: &str = "a source has an alarm, but a halt, a budget, an edit or a restore has kept its action from this device";
+const WITHHELD: &str =
+    "a source has an alarm, but a halt, an edit or a restore has kept its action from this device";
 const LEFT_AS_IT_IS: &str = "the last source has released this device without onClear, so it stays as the raise has left it";
 
 impl Control {
@@ -58,6 +62,13 @@ impl Control {
         } else if holding == Holding::Begins {
             self.more_holders += 1;
         }
+    }
+
+    /// Counts an action, unless the budget is used up.
+    fn spend(&mut self, budget: Budget, at: LogTime) -> bool {
+        let is_allowed = self.spending.spend(budget, at);
+        self.spent_until = self.spending.since.plus_ms(budget.per_ms);
+        is_allowed
     }
 
     /// Fails with the reason if `onClear` is not due.
@@ -248,7 +259,7 @@ impl RemoteAction {
                 None
             }
             ActionRequest::Withheld => {
-                // The `onClear` of another source may have overtaken the hold. A halt or a budget forbids undoing it.
+                // The `onClear` of another source may have overtaken the hold. A halt forbids undoing it.
                 if !control.has_acted {
                     Cause { rule: &self.rule, origin: self.origin }.fail(WITHHELD, subject);
                 }
@@ -259,9 +270,8 @@ impl RemoteAction {
                 if let Some(obstacle) = action.obstacle(subject) {
                     return Some(obstacle);
                 }
-                let is_allowed = control.spending.spend(action.at_most, subject.at);
-                control.spent_until = control.spending.since.plus_ms(action.at_most.per_ms);
-                if !is_allowed {
+                // Either action of a rule with `onClear` may be the safe one.
+                if *holding == Holding::No && !control.spend(action.at_most, subject.at) {
                     return Some(refused("the rule has used up its budget for this device"));
                 }
                 let (command, follows_raise) = (action.command_at(subject.at), control.has_acted);
@@ -453,7 +463,9 @@ impl Cause<'_> {
     }
 
     fn end_failure(self, subject: &mut Subject<'_>) {
-        if let Some(mut alarm) = self.open_failure(subject) {
+        // The actions of a rule that switches too often succeed, so only a person clears that alarm.
+        let failure = self.open_failure(subject).filter(|it| !it.text.ends_with(TOO_OFTEN));
+        if let Some(mut alarm) = failure {
             let step = alarm.end(subject.stream.next, subject.at);
             subject.store(step, alarm);
         }
@@ -467,19 +479,27 @@ impl Cause<'_> {
         subject.alarm(&self.failure_name()).filter(|alarm| alarm.is_open()).cloned()
     }
 
-    /// The alarm is open but not active, because no condition keeps it. So the rules do not withdraw it.
     fn fail(self, reason: &str, subject: &mut Subject<'_>) {
+        let text = format!("an action of the rule {} has failed: {reason}", self.rule);
+        let advice = "Check the state of the rule's targets. The rule does not repeat an action.";
+        self.report(text, advice, subject);
+    }
+
+    fn report_switching(self, subject: &mut Subject<'_>) {
+        let advice = "Widen the gap between the rule's conditions, add `for`, or raise its budget.";
+        self.report(format!("the rule {} {TOO_OFTEN}", self.rule), advice, subject);
+    }
+
+    /// The alarm is open but not active, because no condition keeps it. So the rules do not withdraw it.
+    fn report(self, text: String, advice: &str, subject: &mut Subject<'_>) {
         let open = self.open_failure(subject);
         let step = open.is_none().then_some(Step::Raised);
         let alarm = open.unwrap_or_else(|| Alarm {
             is_active: false,
             cause: subject.stream.next,
-            advice: "Check the state of the rule's targets. The rule does not repeat an action."
-                .to_owned(),
             ..Alarm::new(&self.failure_name(), self.origin, Severity::High, subject.at)
         });
-        let text = format!("an action of the rule {} has failed: {reason}", self.rule);
-        subject.store(step, Alarm { text, ..alarm });
+        subject.store(step, Alarm { text, advice: advice.to_owned(), ..alarm });
     }
 }
 
@@ -574,6 +594,27 @@ impl Raise {
         Some(reason)
     }
 
+    /// Counts the raise in the budget of the source. `Some`: it does not act now.
+    ///
+    /// The budget only delays a rule with `onClear`, because either of its actions may be the safe one.
+    pub(super) fn spend(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) -> Option<Response> {
+        if alarm.delayed_until.is_some() || alarm.spending.spend(self.at_most, subject.at) {
+            return None;
+        }
+        if !self.plan.as_ref().is_some_and(|plan| plan.has_on_clear) {
+            return Some(Response::OverBudget);
+        }
+        Cause { rule: &alarm.rule, origin: alarm.origin }.report_switching(subject);
+        if alarm.response == Response::Waiting {
+            // It has waited already, for another reason.
+            alarm.delayed_until = Some(subject.at);
+            return None;
+        }
+        alarm.delayed_until = Some(subject.at.plus_ms(BUDGET_DELAY_MS));
+        self.hold_targets(alarm, subject);
+        Some(Response::Waiting)
+    }
+
     /// Acts for a raise that the budget of the source allows.
     pub(super) fn act_by_plan(
         &self,
@@ -649,7 +690,8 @@ impl Raise {
             alarm.pending_clear = Some(pending);
             return;
         }
-        if !pending.is_held && pending.targets.as_ref().is_some_and(|it| !has_room(it, subject)) {
+        let lacks_room = pending.targets.as_ref().is_some_and(|it| !has_room(it, subject));
+        if !pending.is_held && (lacks_room || alarm.is_delayed(subject.at)) {
             // The targets stay held, and the runner decides again later.
             alarm.pending_clear = Some(pending);
             return;

@@ -234,6 +234,7 @@ impl Decide {
             Verdict::ClearLate(at) => alarm.end(self.cause, *at),
             Verdict::Act(raise)
                 if alarm.response == Response::Waiting
+                    && !alarm.is_delayed(subject.at)
                     && !raise.is_held(subject)
                     && !raise.only_holds() =>
             {
@@ -398,9 +399,8 @@ impl Raise {
             Response::Waiting
         } else if let Some(refusal) = self.refuse(alarm, subject) {
             Response::Refused(refusal)
-        } else if !alarm.spending.spend(self.at_most, subject.at) {
-            self.withhold(alarm, subject);
-            Response::OverBudget
+        } else if let Some(response) = self.spend(alarm, subject) {
+            response
         } else if let Some(plan) = &self.plan {
             self.act_by_plan(plan, alarm, subject)
         } else {

@@ -212,7 +212,8 @@ impl Station {
 }
 
 #[test]
-fn the_budget_limits_raises_and_an_offline_target_keeps_only_the_last_command() {
+fn a_short_alarm_beyond_the_budget_sends_nothing_and_an_offline_target_keeps_only_the_last_command()
+{
     let mut station = Station::new(1, "tank pump");
     for _ in 0..3 {
         station.raise("tank");
@@ -220,8 +221,45 @@ fn the_budget_limits_raises_and_an_offline_target_keeps_only_the_last_command() 
         station.clear("tank");
         station.clear("tank");
     }
-    assert_eq!(station.log, ["stop", "start", "stop", "start", "start skipped"]);
     assert_eq!(station.waiting(), 1);
+    station.at = station.at.plus_ms(BUDGET_DELAY_MS);
+    station.clear("tank");
+    assert_eq!(station.log, ["stop", "start", "stop", "start", "start skipped"]);
+}
+
+#[test]
+fn a_rule_that_switches_too_often_still_acts_and_has_an_alarm_until_a_person_clears_it() {
+    let mut station = Station::new(1, "tank pump");
+    let clear = |rule: &str| HandleAlarm {
+        rule: rule.to_owned(),
+        by: "ann".to_owned(),
+        handling: Handling::Clear,
+    };
+    for _ in 0..2 {
+        station.raise("tank");
+        station.clear("tank");
+    }
+    assert_eq!(station.failure("tank"), None);
+    station.raise("tank");
+    // This must not cancel the stop.
+    station.apply("tank", clear("full"));
+    for (ms, count) in [(BUDGET_DELAY_MS - 1, 4), (1, 5)] {
+        station.at = station.at.plus_ms(ms);
+        let act = Verdict::Act(Box::new(station.action()));
+        station.decide("tank", act);
+        assert_eq!(station.log.len(), count);
+    }
+    for (ms, count) in [(0, 5), (BUDGET_DELAY_MS - 1, 5), (1, 6)] {
+        station.at = station.at.plus_ms(ms);
+        station.clear("tank");
+        assert_eq!(station.log.len(), count);
+    }
+    station.at = station.at.plus_ms(60_000);
+    station.raise("tank");
+    assert_eq!(station.log, ["stop", "start", "stop", "start", "stop", "start", "stop"]);
+    assert!(station.failure("tank").is_some_and(|text| text.contains("switches too often")));
+    station.apply("tank", clear("full:@action"));
+    assert_eq!((station.failure("tank"), station.failure("pump")), (None, None));
 }
 
 #[test]
@@ -473,7 +511,10 @@ fn a_source_with_a_full_outbox_holds_its_target_and_adds_one_parcel() {
         station.fill_outbox(1 << 40);
         for _ in 0..3 {
             station.clear("b");
-            station.raise_with("b", |raise| raise.is_halted = is_halted);
+            station.raise_with("b", |raise| {
+                raise.is_halted = is_halted;
+                raise.at_most.count = 3;
+            });
         }
         assert_eq!(station.outbox.len(), 2);
         station.fill_outbox(0);
@@ -521,19 +562,29 @@ fn an_alarm_from_before_the_rule_had_on_clear_holds_its_target() {
 }
 
 #[test]
-fn a_fleet_shares_the_budget_of_a_target_and_only_its_last_alarm_releases_it() {
+fn sources_share_the_budget_of_a_target_if_their_rule_has_no_on_clear() {
+    let mut station = Station::new(1, "a b c pump");
+    for tank in ["a", "b", "c"] {
+        station.raise_with(tank, |raise| raise.plan.as_mut().expect("a plan").has_on_clear = false);
+    }
+    assert_eq!(station.log, ["stop", "stop", "stop refused"]);
+    assert!(station.failure("pump").is_some_and(|text| text.contains("budget")));
+}
+
+#[test]
+fn each_raise_of_a_fleet_reaches_a_target_and_only_its_last_alarm_releases_it() {
     let tanks: Vec<_> = (0..HOLDERS_MAX + 9).map(|number| format!("tank-{number}")).collect();
     let mut station = Station::new(1, &format!("pump {}", tanks.join(" ")));
     for tank in &tanks {
         station.raise(tank);
     }
-    assert!(station.failure("pump").is_some_and(|text| text.contains("budget")));
+    assert_eq!(station.failure("pump"), None);
     for tank in &tanks {
         station.clear(tank);
     }
     assert_eq!(station.log.last().map(String::as_str), Some("start"));
     station.log.retain(|it| !it.contains(' '));
-    assert_eq!(station.log, ["stop", "stop", "start"]);
+    assert_eq!(station.log, [vec!["stop"; tanks.len()], vec!["start"]].concat());
 }
 
 #[test]
@@ -581,7 +632,7 @@ fn a_source_that_is_deleted_or_not_watched_any_more_releases_without_an_action()
     station.apply("a", Delete::new(Condition::Any));
     station.decide("b", Verdict::Withdraw("rule no longer applies".to_owned()));
     station.clear("b");
-    assert_eq!(station.log, ["stop", "stop", "stop refused"]);
+    assert_eq!(station.log, ["stop"; 3]);
     station.clear("c");
     assert_eq!(station.log[3..], ["start"]);
 }
@@ -652,6 +703,9 @@ fn a_raise_that_does_not_act_holds_the_target_and_its_end_starts_it() {
         station.clear("a");
         assert_eq!(station.log, ["stop", "start skipped"]);
         station.clear("b");
+        // Beyond the budget, `onClear` is decided again after its delay.
+        station.at = station.at.plus_ms(BUDGET_DELAY_MS);
+        station.clear("b");
         assert_eq!(station.log[2..], ["start"]);
     }
 }
@@ -662,7 +716,7 @@ fn a_hold_that_on_clear_has_overtaken_raises_an_alarm_unless_its_raise_acts() {
     let raises: [(Change, bool); 3] = [
         (|_| {}, true),
         (|raise| raise.is_halted = true, false),
-        (|raise| raise.at_most.count = 0, false),
+        (|raise| raise.at_most.count = 0, true),
     ];
     for (change, acts) in raises {
         for (is_overtaken, waits) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -677,7 +731,13 @@ fn a_hold_that_on_clear_has_overtaken_raises_an_alarm_unless_its_raise_acts() {
                 station.decide("b", Verdict::RaiseLate(raise.clone(), EARLIEST, true));
                 assert_eq!(station.failure("pump"), None, "its action may still follow");
             }
-            station.decide("b", if waits { Verdict::Act(raise) } else { Verdict::Raise(raise) });
+            let is_delayed = !waits && raise.at_most.count == 0;
+            if is_delayed {
+                station.decide("b", Verdict::Raise(raise.clone()));
+                station.at = station.at.plus_ms(BUDGET_DELAY_MS);
+            }
+            let verdict = if waits || is_delayed { Verdict::Act } else { Verdict::Raise };
+            station.decide("b", verdict(raise));
             station.clear("a");
             station.log.retain(|it| !it.contains(' '));
             let is_running = station.log.last().is_some_and(|it| it == "start");
