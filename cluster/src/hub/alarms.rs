@@ -27,6 +27,17 @@ pub struct AlarmPage {
 impl Cluster {
     /// The alarms of up to `limit` devices (1 to 1000). Linearizable.
     pub async fn alarms(&self, from: Option<PageStart>, limit: u32) -> Result<AlarmPage, Error> {
+        let mut page = self.alarm_records(from, limit).await?;
+        page.alarms.retain(|(_, alarm)| alarm.is_visible());
+        Ok(page)
+    }
+
+    /// The same with the hidden records of rules that only act.
+    pub(crate) async fn alarm_records(
+        &self,
+        from: Option<PageStart>,
+        limit: u32,
+    ) -> Result<AlarmPage, Error> {
         let read = |after, limit| ListAlarms { after, limit };
         let found = self.scan_covered(from, limit, read, |it: &(DeviceId, Alarms)| &it.0);
         let (mut found, next) = found.await?;
@@ -61,7 +72,7 @@ impl Cluster {
     async fn shown_alarms(&self, device: &DeviceId) -> Result<Alarms, Error> {
         let mut alarms = self.read(self.shard_of(device)?, GetAlarms(device.clone())).await?;
         let start = self.start_of(device).await?;
-        alarms.retain(|_, alarm| self.shows_alarm(start, alarm));
+        alarms.retain(|_, alarm| alarm.is_visible() && self.shows_alarm(start, alarm));
         Ok(alarms)
     }
 

@@ -521,7 +521,8 @@ impl ReadSummary {
             ));
         }
         for mut alarm in rules::alarms(view.store, view.shard, &place.device)?.into_values() {
-            let is_shown = view.shared.groups.definitions().show_alarm(start, &mut alarm);
+            let is_shown = alarm.is_visible()
+                && view.shared.groups.definitions().show_alarm(start, &mut alarm);
             entries.extend(is_shown.then(|| entry(alarm)));
         }
         Ok((entries, None))

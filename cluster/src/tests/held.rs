@@ -50,6 +50,7 @@ fn run_of_rules(device: DeviceRef, desired: Object) -> Run {
         is_halted: false,
         plan: None,
         is_at_start: None,
+        is_hidden: None,
         is_for_scopes: None,
         group: None,
     };

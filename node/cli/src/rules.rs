@@ -78,7 +78,7 @@ pub(super) struct Put {
     /// The condition that clears the alarm [default: --when no longer holds].
     #[arg(long, value_name = "CONDITION")]
     until: Option<String>,
-    /// The severity of the alarm: low, medium, high or critical.
+    /// The severity of the alarm: low, medium, high or critical. With none, the rule only acts.
     #[arg(long, value_name = "SEVERITY", default_value = "medium")]
     alarm: String,
     /// The alarm's description.

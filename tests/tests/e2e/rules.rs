@@ -337,13 +337,14 @@ async fn a_tank_stops_and_starts_a_pump_once_each_when_a_leader_is_killed() -> R
 }
 
 #[tokio::test]
-async fn the_thirteenth_stop_in_an_hour_reaches_the_pump() -> Result<()> {
+async fn the_thirteenth_stop_in_an_hour_reaches_the_pump_and_no_cycle_is_an_alarm() -> Result<()> {
     let nodes = Nodes::start(1).await?;
     let admin = nodes.admin(0)?;
     let (tank_key, pump_key) =
         (admin.create_device("tank").await?, admin.create_device("pump").await?);
     let actions = r#"--to pump --desired {"running":false} --on-clear-desired {"running":true}"#;
-    let put = format!("rules put full --when level>90 --until level<70 {actions} --enable");
+    let put =
+        format!("rules put full --when level>90 --until level<70 --alarm none {actions} --enable");
     run(&nodes, 0, &put).await?;
     let mut tank = Device::connect(nodes.mqtt(0), "tank", &tank_key).await?;
     let mut pump = Device::connect(nodes.mqtt(0), "pump", &pump_key).await?;
@@ -356,7 +357,11 @@ async fn the_thirteenth_stop_in_an_hour_reaches_the_pump() -> Result<()> {
         };
         until("the pump follows the level", running, |it| *it == Some(is_running)).await;
     }
-    let open = nodes.drover(0, &["alarms", "list"]).await?;
-    assert!(open.contains("full:@action") && open.contains("switches too often"), "{open}");
+    let all = run(&nodes, 0, "alarms list --all").await?;
+    assert_eq!(all.len(), 1, "{all:?}");
+    assert_eq!(all[0]["rule"], "full:@action");
+    assert!(all[0].to_string().contains("switches too often"), "{all:?}");
+    assert_eq!(alarms(&nodes, "tank").await?, ["raiseAlarm"]);
+    run(&nodes, 0, "alarms ack tank full --by ann").await.expect_err("it has no such alarm");
     Ok(())
 }

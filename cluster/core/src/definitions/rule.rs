@@ -59,6 +59,8 @@ pub struct Rule {
     pub when: Condition,
     /// `None`: as soon as `when` does not hold any more.
     pub until: Option<Condition>,
+    /// False: it only acts. The record of its alarm is hidden, and `severity` has no meaning.
+    pub has_alarm: bool,
     pub severity: Severity,
     pub text: String,
     /// The recommended response.
@@ -134,7 +136,7 @@ impl Define for Rule {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
         let when = members.text("when")?.ok_or_else(|| violation("when", "give a condition"))?;
-        let severity = members.text("alarm")?.unwrap_or("medium");
+        let severity = alarm(members.text("alarm")?.unwrap_or("medium"))?;
         let desired = members.take("desired").map(patch).transpose()?;
         let group = members.object("group")?.map(GroupBy::read).transpose();
         let stable = members.object("stable")?.map(stable).transpose();
@@ -147,7 +149,8 @@ impl Define for Rule {
             source: source(members.text("source")?.unwrap_or("telemetry"))?,
             when: condition("when", when)?,
             until: members.text("until")?.map(|text| condition("until", text)).transpose()?,
-            severity: self::severity("alarm", severity)?,
+            has_alarm: severity.is_some(),
+            severity: severity.unwrap_or(Severity::Low),
             text: short(&mut members, "text")?,
             advice: short(&mut members, "advice")?,
             command: members.take("command").map(command).transpose()?,
@@ -170,6 +173,9 @@ impl Define for Rule {
         }
         if rule.to_input.is_some() && !rule.to.is_empty() {
             return Err(violation("toInput", "give either to or toInput"));
+        }
+        if !rule.has_alarm {
+            rule.check_without_alarm()?;
         }
         if rule.needs_plan() && !rule.acts() {
             let key = if rule.to_input.is_some() { "toInput" } else { "to" };
@@ -212,6 +218,18 @@ impl Rule {
         self.escalation.is_some() || self.conditions().any(Condition::has_timers)
     }
 
+    fn check_without_alarm(&self) -> Result<(), Violation> {
+        if !self.acts() {
+            Err(violation("alarm", "a rule without an alarm needs a command or desired properties"))
+        } else if self.escalation.is_some() {
+            Err(violation("escalation", "a rule without an alarm cannot escalate: remove it"))
+        } else if self.group.is_some() {
+            Err(violation("group", "a rule without an alarm has no groups: remove it"))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Only readings have latest values. Each event stands for itself.
     fn with_latest_values(self) -> Self {
         if !self.reads_samples() {
@@ -249,7 +267,7 @@ impl Rule {
 
     /// Whether its decisions carry an [`ActionPlan`](crate::operations::ActionPlan).
     pub fn needs_plan(&self) -> bool {
-        self.has_targets() || self.on_clear.is_some()
+        self.has_targets() || self.on_clear.is_some() || !self.has_alarm
     }
 
     /// The bodies of its commands, at a raise and at a clear.
@@ -267,7 +285,7 @@ impl Rule {
         let ids: usize = self.to.iter().map(|id| id.as_str().len() + 3).sum();
         let parts = 4 * usize::from(self.has_targets()) + 2 * usize::from(self.on_clear.is_some());
         let members = usize::from(self.to_input.is_some()) * TARGETS_MAX * TARGET_BYTES_MAX;
-        ids + members + parts * PART_BYTES
+        ids + members + parts.max(usize::from(!self.has_alarm)) * PART_BYTES
     }
 
     /// The most bytes that an alarm adds to a log entry if it is raised and cleared there, without actions.
@@ -486,6 +504,16 @@ fn source(name: &str) -> Result<Source, Violation> {
     let names: Vec<_> = allowed.clone().map(Source::name).collect();
     let problem = || violation("source", format!("use one of {}", names.join(", ")));
     allowed.into_iter().find(|source| source.name() == name).ok_or_else(problem)
+}
+
+/// `None`: the rule raises no alarm.
+fn alarm(name: &str) -> Result<Option<Severity>, Violation> {
+    if name == "none" {
+        return Ok(None);
+    }
+    let names = Severity::ALL.map(Severity::name).join(", ");
+    let problem = || violation("alarm", format!("use one of {names}, none"));
+    Severity::from_name(name).map(Some).ok_or_else(problem)
 }
 
 pub(super) fn severity(key: &str, name: &str) -> Result<Severity, Violation> {
@@ -715,6 +743,23 @@ mod tests {
         assert_eq!(rule.at_most, Budget { count: 4, per_ms: 60_000 });
         assert_eq!(rule.escalation, Some((1_800_000, Severity::High)));
         assert_eq!(read(r#""when":"x""#).at_most, Budget { count: 12, per_ms: 3_600_000 });
+    }
+
+    #[test]
+    fn a_rule_without_an_alarm_must_act_and_has_neither_escalation_nor_group() {
+        let rule = read(r#""when":"x","alarm":"none","command":"go""#);
+        assert!(!rule.has_alarm && rule.needs_plan() && read(r#""when":"x""#).has_alarm);
+        for (members, problem) in [
+            (r#""text":"warm""#, "alarm: a rule without an alarm needs"),
+            (r#""command":1,"escalation":{"after":"1m","to":"high"}"#, "escalation: a rule"),
+            (r#""command":1,"group":{"by":"tags.site"}"#, "group: a rule"),
+        ] {
+            let document = json(&format!(r#"{{"when":"x","alarm":"none",{members}}}"#));
+            let members: Vec<_> =
+                document.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
+            let refused = put(&mut All::new(), "r", &members).expect_err(problem).to_string();
+            assert!(refused.starts_with(problem), "{refused}");
+        }
     }
 
     #[test]

@@ -112,6 +112,7 @@ impl Story {
             is_halted: false,
             plan: None,
             is_at_start: None,
+            is_hidden: None,
             is_for_scopes: None,
         })));
     }

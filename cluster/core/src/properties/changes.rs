@@ -327,6 +327,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         is_halted: false,
         plan: None,
         is_at_start: None,
+        is_hidden: None,
         is_for_scopes: None,
         group: None,
     };

@@ -60,6 +60,7 @@ impl Command<'_> {
             is_halted: self.says("halted"),
             plan: None,
             is_at_start: None,
+            is_hidden: None,
             is_for_scopes: None,
             group: None,
         }

@@ -100,6 +100,9 @@ pub struct Alarm {
     /// `Some`: a rule with `onClear` has raised it beyond its budget. The action of its raise, and later of its end, waits until then.
     #[n(24)]
     pub delayed_until: Option<LogTime>,
+    /// `Some`: its rule only acts. The record serves the budget and `onClear`. It has no events, and no view shows it.
+    #[n(25)]
+    pub is_hidden: Option<bool>,
 }
 
 /// A raise has acted or holds its targets, and `onClear` has not followed yet.
@@ -376,7 +379,13 @@ impl Alarm {
             is_former: None,
             stays_private: None,
             delayed_until: None,
+            is_hidden: None,
         }
+    }
+
+    /// Whether people may learn of it.
+    pub fn is_visible(&self) -> bool {
+        self.is_hidden.is_none()
     }
 
     pub fn is_late(&self) -> bool {

@@ -185,7 +185,8 @@ impl Caller {
     ) -> Result<Option<LogTime>, Error> {
         let (now, mut timers) = (self.cluster.now(), Vec::new());
         let outages = self.outages(now)?;
-        for alarm in alarms.values().filter(|it| it.common().is_none() || !it.is_open()) {
+        let visible = alarms.values().filter(|it| it.is_visible());
+        for alarm in visible.filter(|it| it.common().is_none() || !it.is_open()) {
             let mut due = Vec::new();
             for definition in &self.notifications {
                 match definition.notification().zip(definition.next_call(alarm, now, &outages)) {

@@ -38,7 +38,7 @@ impl Cluster {
     pub async fn waiting_rules(&self) -> Result<Vec<Arc<Definition>>, Error> {
         let (mut names, mut from) = (BTreeSet::new(), None);
         loop {
-            let page = self.alarms(from, 1_000).await?;
+            let page = self.alarm_records(from, 1_000).await?;
             let alarms = page.alarms.into_iter().map(|(_, alarm)| alarm);
             names.extend(alarms.filter(|it| it.response == Response::Waiting).map(|it| it.rule));
             from = page.next;

@@ -39,6 +39,7 @@ pub(super) fn decide(
         group: group.clone(),
         plan: None,
         is_at_start: decision.is_at_start.then_some(true),
+        is_hidden: (!rule.has_alarm).then_some(true),
         is_for_scopes: decision.is_for_scopes.then_some(true),
     };
     let acting = |rule: &Rule, text: &str, body: Option<&Value>, desired: Option<&Object>| {
@@ -71,6 +72,7 @@ pub(super) fn decide(
             let desired = rule.on_clear.as_ref().and_then(|it| it.desired.as_ref());
             Verdict::ActOnClear(acting(rule, "", body, desired)?)
         }
+        Transition::Record { rule, .. } if !rule.has_alarm => return None,
         Transition::Record { rule, first, periods } => {
             cause = *first;
             Verdict::Record(Box::new(Recorded {

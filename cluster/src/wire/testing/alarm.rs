@@ -130,6 +130,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             is_former: None,
             stays_private: None,
             delayed_until: None,
+            is_hidden: None,
         }
     })
 }
@@ -165,6 +166,7 @@ fn raise() -> impl Strategy<Value = Raise> {
             )| Raise {
                 plan,
                 is_at_start: None,
+                is_hidden: None,
                 is_for_scopes: None,
                 refusal,
                 severity,

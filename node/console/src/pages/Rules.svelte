@@ -84,9 +84,12 @@
           >{#each all as rule (rule.name)}
             <tr class:idle={!rule.isOn}>
               <td class="mark"
-                ><Mark severity={rule.severity} state={rule.isOn ? 'new' : 'had'} size={14} label={false} /><span
-                  class="hide">{SEVERITIES[rule.severity]}</span
-                ></td
+                >{#if rule.alarm === 'none'}<span class="hide">no alarm</span>{:else}<Mark
+                    severity={rule.severity}
+                    state={rule.isOn ? 'new' : 'had'}
+                    size={14}
+                    label={false}
+                  /><span class="hide">{SEVERITIES[rule.severity]}</span>{/if}</td
               >
               <td class="cut"
                 ><a href="/rules/{encodeURIComponent(rule.name)}">{title({ text: rule.text, rule: rule.name })}</a>

@@ -40,6 +40,7 @@
       ),
   );
 
+  const hasAlarm = $derived(draft.alarm !== 'none');
   const watched = $derived(named(draft.devices));
   const known = targets(() => draft);
   const inputs = $derived(new Set([...known.inputs, draft.toInput].filter(Boolean)));
@@ -124,25 +125,34 @@
         Leave a gap, such as above 90 until below 70. Otherwise a value near the limit switches back and forth.
       </p>{/if}
   </div>
-  <label for="alarm">raise a</label>
-  <div class="row">
-    <select id="alarm" class="input short" bind:value={draft.alarm}
-      >{#each Object.values(SEVERITIES) as name (name)}<option>{name}</option>{/each}</select
-    >
-    <label for="text">alarm:</label>
-    <input id="text" class="input" bind:value={draft.text} maxlength="512" placeholder="Cargo is warming up" />
-  </div>
-  <label for="advice">Advice</label>
+  <label for="alarm">{hasAlarm ? 'raise a' : 'raise'}</label>
   <div>
-    <textarea
-      id="advice"
-      class="input"
-      rows="2"
-      bind:value={draft.advice}
-      maxlength="512"
-      placeholder="Recommended action for operators"
-    ></textarea>
+    <div class="row">
+      <select id="alarm" class="input short" bind:value={draft.alarm}
+        >{#each Object.values(SEVERITIES) as name (name)}<option>{name}</option>{/each}<option value="none"
+          >no alarm</option
+        ></select
+      >
+      {#if hasAlarm}
+        <label for="text">alarm:</label>
+        <input id="text" class="input" bind:value={draft.text} maxlength="512" placeholder="Cargo is warming up" />
+      {:else}<span class="dim">The rule only acts. A failed action still raises an alarm.</span>{/if}
+    </div>
+    {@render wrong('alarm')}
   </div>
+  {#if hasAlarm}
+    <label for="advice">Advice</label>
+    <div>
+      <textarea
+        id="advice"
+        class="input"
+        rows="2"
+        bind:value={draft.advice}
+        maxlength="512"
+        placeholder="Recommended action for operators"
+      ></textarea>
+    </div>
+  {/if}
   <span>Control</span>
   <div class="stack">
     {#if inputs.size}

@@ -221,7 +221,8 @@ impl<H: History> Observer<'_, H> {
 
     fn alarms(&self) -> Result<f64, H::Error> {
         let alarms = self.history.alarms()?;
-        Ok(alarms.values().filter(|alarm| alarm.raised >= self.window.from).count() as f64)
+        let visible = alarms.values().filter(|alarm| alarm.is_visible());
+        Ok(visible.filter(|alarm| alarm.raised >= self.window.from).count() as f64)
     }
 
     fn reading(&self, path: &[Segment], direction: Direction) -> Result<Option<f64>, H::Error> {

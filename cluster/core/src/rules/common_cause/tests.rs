@@ -73,6 +73,7 @@ impl Site {
             is_halted: false,
             plan: None,
             is_at_start: None,
+            is_hidden: None,
             is_for_scopes: None,
             group: Some(id(NORTH)),
         };

@@ -56,6 +56,18 @@ fn a_delayed_action_survives_a_failover() {
 }
 
 #[test]
+fn a_rule_without_an_alarm_acts_without_events_even_across_a_failover() {
+    let rule = r#"{"when":"t > 8","alarm":"none","onClear":{"desired":{"cooling":false}}}"#;
+    let mut shard = Shard::new(rule, "{}");
+    shard.send(1, &sample(1, 9));
+    shard.fail_over();
+    shard.send(2, &sample(2, 9));
+    shard.send(3, &sample(3, 4));
+    assert_eq!((shard.actions(), shard.events.len()), (2, 0));
+    assert!(shard.alarm().is_some_and(|alarm| !alarm.is_visible()));
+}
+
+#[test]
 fn only_the_last_state_of_a_message_acts() {
     let mut shard = Shard::new(RULE, "{}");
     shard.send(2, &array([(1, 9), (2, 4)]));

@@ -311,6 +311,7 @@ fn verdict(what: Transition) -> Verdict {
             at_most: rule.at_most,
             is_halted: false,
             is_at_start: None,
+            is_hidden: (!rule.has_alarm).then_some(true),
             is_for_scopes: None,
             plan: rule.on_clear.is_some().then(|| {
                 Box::new(crate::operations::ActionPlan {

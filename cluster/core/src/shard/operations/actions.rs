@@ -34,6 +34,8 @@ const HOLDERS_MAX: usize = 64;
 const ACTION_BYTES: u64 = 512;
 const NOT_FOR_ASSETS: &str = "an asset takes no actions: send them to its members with toInput";
 const NO_ROOM: &str = "too much waits for the shard of a target";
+const HALTED: &str = "automatic commands are stopped";
+const OVER_BUDGET: &str = "the rule has used up its budget for this device";
 const TOO_OFTEN: &str = "switches too often, so each of its actions waits ten seconds";
 const NOT_DELIVERED: &str = "the command of the raise has not reached this device";
 const WITHHELD: &str =
@@ -272,7 +274,7 @@ impl RemoteAction {
                 }
                 // Either action of a rule with `onClear` may be the safe one.
                 if *holding == Holding::No && !control.spend(action.at_most, subject.at) {
-                    return Some(refused("the rule has used up its budget for this device"));
+                    return Some(refused(OVER_BUDGET));
                 }
                 let (command, follows_raise) = (action.command_at(subject.at), control.has_acted);
                 let deed = self.deed(action, command.as_deref());
@@ -615,6 +617,29 @@ impl Raise {
         Some(Response::Waiting)
     }
 
+    /// Logs the response of a hidden alarm, which no event shows. The actions on targets have their records already.
+    pub(super) fn log_response(
+        &self,
+        response: &Response,
+        alarm: &Alarm,
+        subject: &mut Subject<'_>,
+    ) {
+        let has_targets = self.plan.as_ref().is_some_and(|plan| plan.targets.is_some());
+        let result = match response {
+            Response::Done if !has_targets => ActionResult::Done,
+            Response::Refused(reason) if !has_targets => refused(reason),
+            Response::OverBudget => refused(OVER_BUDGET),
+            Response::Halted => ActionResult::Skipped(HALTED.to_owned()),
+            Response::None
+            | Response::Done
+            | Response::Refused(_)
+            | Response::Waiting
+            | Response::Skipped => return,
+        };
+        let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
+        cause.conclude(cause.record(false, result, self.command.as_deref()), subject);
+    }
+
     /// Acts for a raise that the budget of the source allows.
     pub(super) fn act_by_plan(
         &self,
@@ -707,7 +732,7 @@ impl Raise {
         let start = subject.start();
         let is_former = !start.hides_nothing() && decided <= start.offset;
         let obstacle = if self.is_halted {
-            Some("automatic commands are stopped")
+            Some(HALTED)
         } else if is_former && held.is_none() && alarm.rule.contains('@') {
             Some(CHANGED_CUSTOMER)
         } else if pending.is_held && discards {

@@ -157,6 +157,9 @@ pub struct Raise {
     /// `Some`: scopes could read the rule when it decided, so it has seen no hidden past.
     #[n(11)]
     pub is_for_scopes: Option<bool>,
+    /// As in [`Alarm`].
+    #[n(12)]
+    pub is_hidden: Option<bool>,
 }
 
 /// A person does something with an alarm.
@@ -320,6 +323,7 @@ impl Decide {
         let mut alarm = Alarm {
             is_former: (!start.hides_nothing() && self.cause < first).then_some(true),
             stays_private: stays_private(raise.is_for_scopes, start),
+            is_hidden: raise.is_hidden,
             text: raise.text.clone(),
             advice: raise.advice.clone(),
             grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),
@@ -389,6 +393,14 @@ impl Raise {
     }
 
     fn respond(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) -> Response {
+        let response = self.attempt(alarm, subject);
+        if !alarm.is_visible() {
+            self.log_response(&response, alarm, subject);
+        }
+        response
+    }
+
+    fn attempt(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) -> Response {
         if self.command.is_none() && self.desired.is_none() {
             Response::None
         } else if self.is_halted {
@@ -431,7 +443,7 @@ impl Operation for HandleAlarm {
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         subject.check_known(&self.rule)?;
-        let known = subject.alarm(&self.rule).cloned();
+        let known = subject.alarm(&self.rule).filter(|it| it.is_visible()).cloned();
         let mut alarm = known.ok_or_else(|| Refusal::AlarmNotFound {
             device: subject.id.clone(),
             rule: self.rule.clone(),
@@ -454,7 +466,7 @@ impl Subject<'_> {
             alarm.all_clears = self.alarm(&alarm.rule).and_then(|former| former.all_clears.clone());
         }
         self.alarms_mut().insert(alarm.rule.clone(), alarm.clone());
-        if let Some(step) = step {
+        if let Some(step) = step.filter(|_| alarm.is_visible()) {
             self.announce(step, alarm);
         }
     }

@@ -166,6 +166,7 @@ impl Station {
             refusal: None,
             plan: Some(Box::new(plan)),
             is_at_start: None,
+            is_hidden: None,
             is_for_scopes: None,
         }
     }
@@ -260,6 +261,28 @@ fn a_rule_that_switches_too_often_still_acts_and_has_an_alarm_until_a_person_cle
     assert!(station.failure("tank").is_some_and(|text| text.contains("switches too often")));
     station.apply("tank", clear("full:@action"));
     assert_eq!((station.failure("tank"), station.failure("pump")), (None, None));
+}
+
+#[test]
+fn a_rule_without_an_alarm_logs_each_raise_and_reports_a_failed_one() {
+    type Change = fn(&mut Raise);
+    let raises: [(Change, &str, bool); 4] = [
+        (|_| {}, "stop", false),
+        (|raise| raise.is_halted = true, "stop skipped", false),
+        (|raise| raise.refusal = Some("too low".to_owned()), "stop refused", true),
+        (|raise| raise.at_most.count = 0, "stop refused", true),
+    ];
+    for (change, logged, is_reported) in raises {
+        let mut station = Station::new(1, "pump");
+        station.raise_with("pump", |raise| {
+            let plan = raise.plan.as_mut().expect("a plan");
+            (plan.targets, plan.has_on_clear) = (None, false);
+            raise.is_hidden = Some(true);
+            change(raise);
+        });
+        assert_eq!(station.log, [logged]);
+        assert_eq!(station.failure("pump").is_some(), is_reported, "{logged}");
+    }
 }
 
 #[test]

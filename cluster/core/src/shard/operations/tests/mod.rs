@@ -148,6 +148,7 @@ fn raise() -> Raise {
         refusal: None,
         plan: None,
         is_at_start: None,
+        is_hidden: None,
         is_for_scopes: None,
     }
 }
