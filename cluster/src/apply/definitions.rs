@@ -15,6 +15,8 @@ use drover_core::definitions::{
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::meta::MetaRefusal;
 use drover_core::past_start::PastStart;
+use drover_core::query::Path;
+use drover_core::readings::error_texts::NumericKeys;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -38,15 +40,25 @@ struct Shared {
     version: AtomicU64,
     models: RwLock<Arc<Models>>,
     has_schemas: AtomicBool,
+    numeric_keys: RwLock<NumericKeys>,
 }
 
 impl Default for Definitions {
     fn default() -> Self {
         let (newest, trust) = (watch::Sender::new(Etag::new(0)), watch::Sender::default());
         let (by_name, reserved, has_layouts, version) = Default::default();
-        let (models, has_schemas) = Default::default();
-        let shared =
-            Shared { by_name, reserved, newest, trust, has_layouts, version, models, has_schemas };
+        let (models, has_schemas, numeric_keys) = Default::default();
+        let shared = Shared {
+            by_name,
+            reserved,
+            newest,
+            trust,
+            has_layouts,
+            version,
+            models,
+            has_schemas,
+            numeric_keys,
+        };
         Self { shared: Arc::new(shared) }
     }
 }
@@ -101,7 +113,7 @@ impl Definitions {
 
     /// Whether an alarm comes from a rule that no scope may read.
     pub(crate) fn is_private(&self, alarm: &Alarm) -> bool {
-        alarm.is_private(self.get(Kind::Rule, &alarm.rule).as_deref())
+        alarm.is_private(self.get(Kind::Rule, alarm.raising_rule()).as_deref())
     }
 
     /// Like [`PastStart::show_alarm`], but it hides an earlier alarm of a private rule, which may have watched the former customer.
@@ -150,8 +162,21 @@ impl Definitions {
         self.shared.has_layouts.load(Ordering::Relaxed)
     }
 
+    /// Whether a message may have a text in place of a numeric reading of some type.
+    pub(crate) fn may_have_error_text(&self, message: &[u8]) -> bool {
+        let keys = self.shared.numeric_keys.read();
+        !keys.is_empty() && keys.may_have_error(message)
+    }
+
     fn note_layouts(&self) {
         let types = self.all_of(Kind::DeviceType);
+        let mut keys = NumericKeys::default();
+        for found in types.iter().filter_map(|it| it.device_type()) {
+            for path in found.numeric_readings().filter_map(|name| Path::parse(name).ok()) {
+                keys.add(found.layout.tag_list.as_ref().map_or(&path.segments, |list| &list.value));
+            }
+        }
+        *self.shared.numeric_keys.write() = keys;
         let is_needed =
             |it: &DeviceType| it.has_layout() || it.formulas.is_some() || it.ranges.is_some();
         let has_layouts = types.iter().filter_map(|it| it.device_type()).any(is_needed);

@@ -14,7 +14,7 @@ use drover_core::query::formula::Formulas;
 use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::rollup::DAY_MS;
-use drover_core::readings::{computed, ranges, repeats};
+use drover_core::readings::{computed, error_texts, ranges, repeats};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use time::UtcOffset;
@@ -38,8 +38,10 @@ impl Cluster {
         device: &DeviceId,
         mut messages: Vec<&mut Message>,
     ) -> Result<(), Error> {
-        if self.shared.groups.has_layouts() && !device.is_client() && !messages.is_empty() {
-            Box::pin(self.add_layout(shard, device, &mut messages)).await?;
+        let groups = &self.shared.groups;
+        let has_texts = messages.iter().any(|it| groups.may_have_error_text(&it.0));
+        if (groups.has_layouts() || has_texts) && !device.is_client() && !messages.is_empty() {
+            Box::pin(self.add_layout(shard, device, &mut messages, has_texts)).await?;
         }
         Ok(())
     }
@@ -94,11 +96,13 @@ impl Cluster {
     }
 
     /// Adds the layout of the device's type to its messages, the results of its formulas, and the ranges that they exceed.
+    /// `has_texts`: they may have error texts.
     async fn add_layout(
         &self,
         shard: ShardId,
         device: &DeviceId,
         messages: &mut [&mut Message],
+        has_texts: bool,
     ) -> Result<(), Error> {
         let tags = self.shared.groups.shard(shard).map(|replica| replica.tags_version());
         let version = Version { definitions: self.definitions_version(), tags };
@@ -115,12 +119,15 @@ impl Cluster {
                 layout: self.layout(found).map(Into::into),
                 formulas: found.formulas.clone(),
                 ranges: found.ranges.clone(),
+                definition: definition.clone(),
             });
             layouts.put(device, known.clone(), version, Instant::now());
             known
         };
         let (layout, formulas) = (known.layout.as_deref(), known.formulas.as_deref());
-        if layout.is_none() && formulas.is_none() && known.ranges.is_none() {
+        let of_texts =
+            known.definition.as_ref().filter(|_| has_texts).and_then(|it| it.device_type());
+        if layout.is_none() && formulas.is_none() && known.ranges.is_none() && of_texts.is_none() {
             return Ok(());
         }
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
@@ -138,6 +145,11 @@ impl Cluster {
                 for problem in problems {
                     note(&problem);
                 }
+            }
+            if let Some(found) = of_texts {
+                let samples = content.samples(now, Source::Telemetry);
+                let names = error_texts::check(found.numeric_readings(), &samples);
+                content.system.extend(names.map(|it| (error_texts::PROPERTY.to_owned(), Some(it))));
             }
             **message = content.encode();
         }

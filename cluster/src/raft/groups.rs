@@ -239,7 +239,12 @@ impl Groups {
         self.inner.definitions.get().is_some_and(Definitions::has_layouts)
     }
 
-    /// The same for schemas of settings or commands.
+    /// See [`Definitions::may_have_error_text`].
+    pub(crate) fn may_have_error_text(&self, message: &[u8]) -> bool {
+        self.inner.definitions.get().is_some_and(|it| it.may_have_error_text(message))
+    }
+
+    /// Whether a type has schemas of settings or commands.
     pub(crate) fn has_schemas(&self) -> bool {
         self.inner.definitions.get().is_some_and(Definitions::has_schemas)
     }

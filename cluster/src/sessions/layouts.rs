@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drover_core::definitions::Definition;
 use drover_core::ids::DeviceId;
 use drover_core::query::formula::Formulas;
 use drover_core::readings::ranges::Ranges;
@@ -32,6 +33,7 @@ pub(crate) struct Known {
     pub(crate) layout: Option<Arc<str>>,
     pub(crate) formulas: Option<Arc<Formulas>>,
     pub(crate) ranges: Option<Arc<Ranges>>,
+    pub(crate) definition: Option<Arc<Definition>>,
 }
 
 /// It changes whenever the type of a device may have changed. Take it before the type is read.

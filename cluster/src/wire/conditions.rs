@@ -5,6 +5,7 @@ use drover_core::message::StoredMessage;
 use drover_core::query::fleet::{AnyCase, Attribute, Row};
 use drover_core::query::routing::{Message, System};
 use drover_core::query::{Datum, Scope};
+use drover_core::readings::error_texts;
 use drover_core::rules::Item;
 
 use super::json::parse_value;
@@ -35,6 +36,9 @@ pub(crate) fn with_item<T>(
     let is_read = body != Body::Unread && content.has_readings();
     let mut samples =
         if is_read { content.samples_with_repeats(stored.at, stored.source) } else { Vec::new() };
+    if let Some(names) = content.system_property(error_texts::PROPERTY) {
+        error_texts::apply(names, &mut samples);
+    }
     samples.sort_by_key(|sample| sample.time);
     let whole = (is_read && samples.is_empty()).then(|| utf8_body(&content)).flatten();
     let has_none = body != Body::Unread && samples.is_empty();

@@ -87,6 +87,14 @@ pub struct ReadingType {
 impl DeviceType {
     /// The tag in which a device names its type.
     pub const TAG: &'static str = "deviceType";
+
+    /// The readings with a unit or a range.
+    pub fn numeric_readings(&self) -> impl Iterator<Item = &str> {
+        let numeric = self.readings.iter().filter(|(_, it)| {
+            it.unit.is_some() || it.range.minimum.is_some() || it.range.maximum.is_some()
+        });
+        numeric.map(|(name, _)| name.as_str())
+    }
     /// The type of a device that names none with topics.
     pub const GENERIC: &'static str = "generic";
 

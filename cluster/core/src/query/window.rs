@@ -16,6 +16,7 @@ use super::{Datum, Expression};
 use crate::duration;
 use crate::ids::LogTime;
 use crate::outages::{DeviceOutages, WATERMARK_MS};
+use crate::readings::TEXT_CHARACTERS_MAX;
 
 /// Parts of a window. With more, a rule would need more than 200 bytes for each device.
 pub const PARTS: usize = 8;
@@ -279,7 +280,12 @@ impl<N> Window<N> {
             }
             State::Held(Some(_)) | State::Lasted(_) if given.as_bool() == Some(true) => {}
             State::Held(Some(_)) | State::Lasted(_) => *state = State::Held(None),
-            State::Seen(_) | State::Silent(_) => *state = State::Seen(moment.received),
+            State::Seen(_) | State::Silent(_) => {
+                // A longer text is no reading. Gateways send their errors in place of a value.
+                if given.as_text().is_none_or(|it| it.chars().nth(TEXT_CHARACTERS_MAX).is_none()) {
+                    *state = State::Seen(moment.received);
+                }
+            }
             State::Rate(rate) => {
                 if let Some(number) = given.as_number() {
                     rate.add(self.part_ms(), at, number);

@@ -4,6 +4,7 @@ pub mod clock;
 pub mod computed;
 pub mod consumption;
 pub mod corrections;
+pub mod error_texts;
 pub mod horizons;
 pub mod import;
 pub mod layout;
