@@ -2,6 +2,7 @@
 //!
 //! The hub's own trouble must cause no will and no alarm (P12). One device stops meanwhile, and must get both. The other runs
 //! cannot show this, because their devices take each other's connections over and their networks fail for long.
+//! A shift changes meanwhile: two rules that follow their hours must switch each device exactly once (P9).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use drover_mqtt as mqtt;
 use futures::future::join_all;
 use rand::Rng;
 use rand::rngs::StdRng;
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 use turmoil::Sim;
 use turmoil::net::TcpStream;
@@ -51,6 +53,9 @@ const DEVICES: u32 = 12;
 const STOPPED: u32 = 0;
 const WILL: &str = "gone";
 const RULE: &str = r#"{"when": "missing(n, '10s')", "alarm": "medium"}"#;
+/// The clocks begin at 22:13:20. The disturbance begins shortly before the first of these ends, and the second begins.
+const SHIFTS: [(&str, &str, &str); 2] = [("early", "22:00", "22:14"), ("late", "22:14", "23:00")];
+const SHIFT_CHANGE: Duration = Duration::from_secs(40);
 /// The default of `presence.reconnect_grace`.
 const GRACE: Duration = Duration::from_secs(30);
 /// A device gives up a connection that does not answer for this long.
@@ -92,7 +97,9 @@ pub fn run(seed: u64, disturbance: Disturbance) -> anyhow::Result<u32> {
 
     step(&mut sim, Duration::from_mins(1), || site.phase.get() == Phase::Calm)?;
     ensure!(site.phase.get() == Phase::Calm, "the cluster has not started");
-    step(&mut sim, Duration::from_secs(5), || false)?;
+    let early = Duration::from_millis(stream(seed, "shift", 0).random_range(0..2_000));
+    let calm = SHIFT_CHANGE.saturating_sub(sim.elapsed() + early);
+    step(&mut sim, calm, || false)?;
     site.phase.set(Phase::Disturbed);
     site.disturb(&mut sim, disturbance)?;
     step(&mut sim, GRACE * 2, || false)?;
@@ -106,7 +113,20 @@ pub fn run(seed: u64, disturbance: Disturbance) -> anyhow::Result<u32> {
     let (wills, alarms) = (count(&stored, is_will), count(&stored, is_alarm));
     ensure!(wills == expected, "wills: {wills:?}");
     ensure!(alarms == expected, "alarms: {alarms:?}");
+    for device in (0..DEVICES).map(name) {
+        let mut found: Vec<_> =
+            stored.iter().filter(|it| it.device.as_str() == device).filter_map(switch).collect();
+        found.sort();
+        ensure!(found == ["early begins", "early ends", "late begins"], "{device}: {found:?}");
+    }
     Ok(site.closed.get())
+}
+
+fn switch(stored: &StoredMessage) -> Option<String> {
+    let event =
+        (stored.source != Source::Telemetry).then(|| record::decode(stored.message.0.clone()));
+    let Ok(Event::RuleActed(action)) = event? else { return None };
+    Some(format!("{} {}", action.rule, if action.is_on_clear { "ends" } else { "begins" }))
 }
 
 fn step(sim: &mut Sim<'_>, time: Duration, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
@@ -271,7 +291,7 @@ impl Site {
     }
 }
 
-/// Creates the cluster, its rule and its devices.
+/// Creates the cluster, its rules and its devices.
 async fn found(cluster: &Cluster) -> anyhow::Result<()> {
     let initialization = Initialization {
         members: (1..=NODES).map(|it| (NodeId::new(it, 0), member(it))).collect(),
@@ -287,6 +307,17 @@ async fn found(cluster: &Cluster) -> anyhow::Result<()> {
     }
     let rule = parse_object(RULE.as_bytes()).map_err(|error| anyhow!("{error:?}"))?;
     cluster.define(Kind::Rule, "silent", Condition::Any, rule).await?;
+    for (name, from, until) in SHIFTS {
+        let rule = json!({
+            "alarm": "none",
+            "schedule": { "from": from, "until": until },
+            "desired": { name: true },
+            "onClear": { "desired": { name: false } },
+        });
+        let rule =
+            parse_object(rule.to_string().as_bytes()).map_err(|error| anyhow!("{error:?}"))?;
+        cluster.define(Kind::Rule, name, Condition::Any, rule).await?;
+    }
     for device in 0..DEVICES {
         cluster.create_device(name(device).parse()?, spec()).await?;
     }

@@ -128,6 +128,9 @@ pub fn alarm(alarm: &Alarm) -> Object {
         ("causeOffset", Value::Integer(i64::try_from(alarm.cause.get()).unwrap_or(i64::MAX))),
     ]);
     let mut add = |name: &str, value: Value| shown.insert(name.to_owned(), value);
+    if let Some(count) = alarm.count {
+        add("count", Value::Integer(count.into()));
+    }
     if alarm.is_late() {
         add("late", Value::Bool(true));
     }

@@ -51,6 +51,7 @@ fn run_of_rules(device: DeviceRef, desired: Object) -> Run {
         plan: None,
         is_at_start: None,
         is_hidden: None,
+        is_event: None,
         is_for_scopes: None,
         group: None,
     };

@@ -143,6 +143,7 @@ fn list(alarms: &[Alarm], out: &mut Output<'_>) -> Result<(), Failure> {
         let (device, raised) =
             (json::name(&alarm.device_id, &alarm.module_id), json::time_cell(alarm.raised));
         let state = format!("{}{}", state(alarm), late(alarm));
+        let text = if alarm.count > 1 { &format!("{text} ({} times)", alarm.count) } else { text };
         table.row([&severity(alarm), &device, rule, &raised, &state, assignee, text]);
     })
 }

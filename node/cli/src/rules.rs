@@ -5,6 +5,7 @@ mod dropped;
 
 use clap::{Args, Subcommand};
 use drover_core::definitions::Scope;
+use drover_core::firmware::window::DAYS;
 use drover_proto::admin::{CheckRuleRequest, Definition};
 use serde_json::{Value, json};
 use tonic::Code;
@@ -73,15 +74,19 @@ pub(super) struct Put {
     #[arg(long, value_name = "EVENTS")]
     source: Option<String>,
     /// The trigger condition, such as "temperature > 8 for '5m'", "missing(temperature, '10m')" or "unusual(temperature)".
-    #[arg(long, value_name = "CONDITION")]
-    when: String,
+    /// A rule with --alarm none and --days or --hours needs none.
+    #[arg(long, value_name = "CONDITION", required_unless_present_any = ["days", "hours"])]
+    when: Option<String>,
     /// The condition that clears the alarm [default: --when no longer holds].
     #[arg(long, value_name = "CONDITION")]
     until: Option<String>,
     /// The severity of the alarm: low, medium, high or critical. With none, the rule only acts.
     #[arg(long, value_name = "SEVERITY", default_value = "medium")]
     alarm: String,
-    /// The alarm's description.
+    /// Raise one alarm for each different text, such as each alert of a lift. Acknowledging clears it.
+    #[arg(long)]
+    per_event: bool,
+    /// The alarm's description. It may name four readings or tags, as in "Lift: {alert.msg}".
     #[arg(long, value_name = "TEXT")]
     text: Option<String>,
     /// Instructions for the person who handles the alarm.
@@ -123,10 +128,10 @@ pub(super) struct Put {
     /// How long the latest value of a reading counts, such as 10m [default: 1h].
     #[arg(long, value_name = "DURATION", value_parser = times::for_document)]
     stale_after: Option<String>,
-    /// Raise alarms only on these days, such as mon,tue,wed [default: all].
-    #[arg(long, value_name = "DAY,…", value_delimiter = ',')]
-    days: Vec<String>,
-    /// Raise alarms only between these local times, such as 08:00-18:00 or 22:00-06:00.
+    /// Raise alarms or act only on these days, such as mon-fri or sat,sun [default: all].
+    #[arg(long, value_name = "DAY,…", value_parser = days)]
+    days: Vec<Days>,
+    /// Raise alarms or act only between these local times, such as 08:00-18:00 or 22:00-06:00. A rule with --alarm none ends with them.
     #[arg(long, value_name = "FROM-UNTIL", value_parser = hours)]
     hours: Option<(String, String)>,
     /// The time zone of --days and --hours, such as Europe/Berlin [default: UTC].
@@ -162,6 +167,23 @@ fn escalation(text: &str) -> Result<(String, String), String> {
     Ok((times::for_document(parts.0)?, parts.1.to_owned()))
 }
 
+/// Names of days. The alias keeps clap from taking each for a value of its own.
+type Days = Vec<&'static str>;
+
+fn days(text: &str) -> Result<Days, String> {
+    let place = |day: &str| {
+        let found = DAYS.iter().position(|known| known.eq_ignore_ascii_case(day.trim()));
+        found.ok_or_else(|| format!("use {}, or a range such as mon-fri", DAYS.join(", ")))
+    };
+    let mut days = Vec::new();
+    for part in text.split(',') {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        let (first, last) = (place(first)?, place(last)?);
+        days.extend(DAYS.iter().cycle().skip(first).take((last + 7 - first) % 7 + 1));
+    }
+    Ok(days)
+}
+
 fn hours(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('-').ok_or("write two times, such as 08:00-18:00")?;
     Ok((parts.0.to_owned(), parts.1.to_owned()))
@@ -176,8 +198,10 @@ fn given<const N: usize>(members: [(&str, Value); N]) -> Option<Value> {
 impl Put {
     fn schedule(&self) -> Option<Value> {
         let (from, until) = self.hours.clone().unzip();
+        let chosen = self.days.concat();
+        let days: Vec<_> = DAYS.into_iter().filter(|day| chosen.contains(day)).collect();
         given([
-            ("days", json!(Some(&self.days).filter(|days| !days.is_empty()))),
+            ("days", json!(Some(days).filter(|days| !days.is_empty()))),
             ("from", json!(from)),
             ("until", json!(until)),
             ("zone", json!(self.zone)),
@@ -206,8 +230,9 @@ impl Put {
 
     /// `former`: the rule that is replaced. The new one is on for the same devices.
     fn document(&self, former: Option<&Definition>) -> Result<Printed, Failure> {
-        let mut document = Printed::from(json!({ "when": self.when, "alarm": self.alarm }));
+        let mut document = Printed::from(json!({ "alarm": self.alarm }));
         let texts = [
+            ("when", &self.when),
             ("devices", &self.devices),
             ("source", &self.source),
             ("until", &self.until),
@@ -222,8 +247,10 @@ impl Put {
                 document.set(key, json!(text));
             }
         }
-        if self.shared {
-            document.set("shared", json!(true));
+        for (key, is_set) in [("shared", self.shared), ("perEvent", self.per_event)] {
+            if is_set {
+                document.set(key, json!(true));
+            }
         }
         self.set_actions(&mut document)?;
         if let Some((after, to)) = &self.escalate {
@@ -428,6 +455,7 @@ fn show(rule: &Definition, out: &mut Output<'_>) -> Result<(), Failure> {
         ("STALE AFTER", "staleAfter"),
         ("SCHEDULE", "schedule"),
         ("ALARM", "alarm"),
+        ("PER EVENT", "perEvent"),
         ("TEXT", "text"),
         ("ADVICE", "advice"),
         ("COMMAND", "command"),

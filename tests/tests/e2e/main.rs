@@ -33,6 +33,7 @@ mod console_firmware;
 mod console_maps;
 mod console_station;
 mod consumption;
+mod control;
 mod corrections;
 mod credentials;
 mod dead_letters;

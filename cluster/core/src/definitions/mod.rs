@@ -38,6 +38,7 @@ mod model;
 mod mqtt_user;
 mod notification;
 pub mod owner;
+pub(crate) mod placeholders;
 mod policy;
 mod properties;
 mod receiver;

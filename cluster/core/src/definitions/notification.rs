@@ -15,7 +15,6 @@ use crate::alarm::{Alarm, Severity, hub};
 use crate::document::{Object, Value, Violation};
 use crate::ids::LogTime;
 use crate::meta::MetaRefusal;
-use crate::operations::FAILED_ACTION;
 use crate::outages::Outages;
 use crate::query::fleet::Row;
 use crate::query::{Target, window};
@@ -125,7 +124,7 @@ impl Notification {
     ///
     /// A notification without rules, devices and a scope leaves out the rules of scopes, so that no scope can page the hub's operator.
     pub fn reports(&self, rule: &str) -> bool {
-        let rule = rule.strip_suffix(FAILED_ACTION).unwrap_or(rule);
+        let rule = crate::alarm::rule_of(rule);
         let names_it = |name: &String| match hub::check_of(rule) {
             None => name == rule,
             Some(check) => name == hub::ID || name.split_once(':') == Some((hub::ID, check)),

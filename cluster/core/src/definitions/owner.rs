@@ -15,7 +15,6 @@ use crate::alarm::Alarm;
 use crate::document::{Object, Value, Violation};
 use crate::ids::stable_hash;
 use crate::meta::{MetaRefusal, is_legal_name, split_key};
-use crate::operations::FAILED_ACTION;
 
 /// The member that lets all scopes read a definition.
 pub const SHARED: &str = "shared";
@@ -95,7 +94,7 @@ impl Scope {
 impl Alarm {
     /// Whether it comes from a rule that no scope may read. `rule`: the one that has its name now.
     pub fn is_private(&self, rule: Option<&Definition>) -> bool {
-        is_legal_name(&self.rule)
+        is_legal_name(self.raising_rule())
             && (self.stays_private.is_some()
                 || rule.is_none_or(|it| it.origin != self.origin || !it.is_shared()))
     }
@@ -103,7 +102,7 @@ impl Alarm {
 
 /// The name of the rule behind an alarm or an action, if a scope owns that rule.
 pub fn scoped_rule(name: &str) -> Option<&str> {
-    let rule = name.strip_suffix(FAILED_ACTION).unwrap_or(name);
+    let rule = crate::alarm::rule_of(name);
     // The name of a hub's alarm has a colon, and can end in any name.
     let (plain, key) = split_key(rule);
     (key.is_some() && is_legal_name(plain)).then_some(rule)
@@ -242,7 +241,8 @@ mod tests {
         assert_eq!([found(2, &own), found(3, "warm"), found(1, "private")], [None, None, None]);
         assert_eq!(found(1, "common").as_deref(), Some("common"));
         assert_eq!(found(2, "common"), Some(scope(2).qualified("common")));
-        assert!(scope(2).is_foreign(&format!("{own}{FAILED_ACTION}")));
+        assert!(scope(2).is_foreign(&format!("{own}:@action")));
+        assert!(scope(2).is_foreign(&format!("{own}:@1")));
         assert!(!scope(1).is_foreign(&own) && !scope(1).is_foreign("private"));
         let command = format!("{own}.17.1792886400000.clear");
         assert_eq!([1, 2].map(|it| scope(it).is_foreign_command(&command)), [false, true]);

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::owner::{self, Usage};
+use super::placeholders;
 use super::{
     Define, Existing, GroupBy, Kind, Members, Properties, Schedule, Scope, WrittenBy, violation,
 };
@@ -56,12 +57,16 @@ pub struct Rule {
     pub devices: Option<String>,
     /// The kind of items that the conditions look at.
     pub source: Source,
+    /// It also has the names in the placeholders of `text`.
     pub when: Condition,
     /// `None`: as soon as `when` does not hold any more.
     pub until: Option<Condition>,
     /// False: it only acts. The record of its alarm is hidden, and `severity` has no meaning.
     pub has_alarm: bool,
+    /// Each sample for which `when` holds is an event. Each different text is an alarm of its own.
+    pub is_per_event: bool,
     pub severity: Severity,
+    /// With placeholders.
     pub text: String,
     /// The recommended response.
     pub advice: String,
@@ -135,7 +140,7 @@ impl Define for Rule {
 
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::of(document);
-        let when = members.text("when")?.ok_or_else(|| violation("when", "give a condition"))?;
+        let (when, text) = (members.text("when")?, short(&mut members, "text")?);
         let severity = alarm(members.text("alarm")?.unwrap_or("medium"))?;
         let desired = members.take("desired").map(patch).transpose()?;
         let group = members.object("group")?.map(GroupBy::read).transpose();
@@ -143,15 +148,19 @@ impl Define for Rule {
         let schedule = members.object("schedule")?.map(Schedule::read).transpose();
         let on_clear = members.object("onClear")?.map(on_clear).transpose();
         let stale_ms = window::length(members.text("staleAfter")?.unwrap_or("1h"));
+        let until = members.text("until")?;
+        let needs_no_when = severity.is_none() && !matches!(schedule, Ok(None)) && until.is_none();
+        let when = when.or(needs_no_when.then_some("true"));
         let mut rule = Self {
             scope: owner::take(&mut members)?,
             devices: members.text("devices")?.map(devices).transpose()?,
             source: source(members.text("source")?.unwrap_or("telemetry"))?,
-            when: condition("when", when)?,
-            until: members.text("until")?.map(|text| condition("until", text)).transpose()?,
+            when: when_showing(when, &text)?,
+            until: until.map(|text| condition("until", text)).transpose()?,
             has_alarm: severity.is_some(),
+            is_per_event: members.flag("perEvent", false)?,
             severity: severity.unwrap_or(Severity::Low),
-            text: short(&mut members, "text")?,
+            text,
             advice: short(&mut members, "advice")?,
             command: members.take("command").map(command).transpose()?,
             desired,
@@ -173,6 +182,9 @@ impl Define for Rule {
         }
         if rule.to_input.is_some() && !rule.to.is_empty() {
             return Err(violation("toInput", "give either to or toInput"));
+        }
+        if rule.is_per_event {
+            rule.check_per_event()?;
         }
         if !rule.has_alarm {
             rule.check_without_alarm()?;
@@ -218,6 +230,36 @@ impl Rule {
         self.escalation.is_some() || self.conditions().any(Condition::has_timers)
     }
 
+    /// Whether the end of its hours ends it, too. An alarm stays open until its condition ends.
+    pub fn follows_hours(&self) -> bool {
+        !self.has_alarm && self.schedule.is_some()
+    }
+
+    /// Whether it can decide about a device that sends nothing.
+    pub fn watches_silent_devices(&self) -> bool {
+        self.follows_hours() || self.conditions().any(Condition::notices_silence)
+    }
+
+    fn check_per_event(&self) -> Result<(), Violation> {
+        let (key, problem) = if self.until.is_some() {
+            ("until", "acknowledging clears the alarm of an event: remove it")
+        } else if self.group.is_some() {
+            ("group", "the alarms of events have no groups: remove it")
+        } else if self.escalation.is_some() {
+            (
+                "escalation",
+                "the alarms of events do not escalate: give a notification several steps",
+            )
+        } else if self.acts() || !self.has_alarm {
+            ("perEvent", "such a rule only raises alarms: use a second rule for actions")
+        } else if self.when.has_timers() {
+            ("when", "an event is one sample: remove for, missing, changed and count")
+        } else {
+            return Ok(());
+        };
+        Err(violation(key, problem))
+    }
+
     fn check_without_alarm(&self) -> Result<(), Violation> {
         if !self.acts() {
             Err(violation("alarm", "a rule without an alarm needs a command or desired properties"))
@@ -232,14 +274,20 @@ impl Rule {
 
     /// Only readings have latest values. Each event stands for itself.
     fn with_latest_values(self) -> Self {
+        // A timer raises an alarm without a sample.
+        let shows_later = self.when.placeholders() > 0 && self.when.states() > 0;
         if !self.reads_samples() {
-            return self;
+            return if shows_later {
+                Self { when: self.when.keeping_twin(), ..self }
+            } else {
+                self
+            };
         }
         let signals = self.conditions().flat_map(Condition::signals);
         let names: BTreeSet<_> = signals.filter(|it| !it.is_of_twin()).map(|it| it.key).collect();
         let (stale_ms, has_others) = (self.stale_ms, names.len() > 1);
         Self {
-            when: self.when.keeping(stale_ms, has_others, self.schedule.is_some()),
+            when: self.when.keeping(stale_ms, has_others, self.schedule.is_some() || shows_later),
             until: self.until.map(|until| until.keeping(stale_ms, has_others, false)),
             ..self
         }
@@ -291,7 +339,18 @@ impl Rule {
     /// The most bytes that an alarm adds to a log entry if it is raised and cleared there, without actions.
     pub(crate) fn ended_alarm_bytes(&self) -> usize {
         let parts = 2 + usize::from(self.group.is_some()) + self.when.explaining();
-        parts * PART_BYTES + self.text.len() + self.advice.len()
+        parts * PART_BYTES + self.text_bytes()
+    }
+
+    /// The most bytes of its text and advice, with the values of placeholders.
+    fn text_bytes(&self) -> usize {
+        let values = self.when.placeholders() * placeholders::VALUE_BYTES_MAX;
+        self.text.len() + values + self.advice.len()
+    }
+
+    /// Its text for an alarm that has no single value for each placeholder.
+    pub fn general_text(&self) -> String {
+        placeholders::fill(&self.text, std::iter::repeat_with(|| "…".to_owned()))
     }
 
     /// The most bytes that the rule adds to a log entry when it raises an alarm.
@@ -300,7 +359,7 @@ impl Rule {
         let desired = 3 * self.patches().map(document::json_size).sum::<usize>();
         let parts = 1 + usize::from(self.command.is_some()) + usize::from(self.group.is_some());
         let fixed = (parts + self.when.explaining()) * PART_BYTES + self.plan_bytes();
-        fixed + self.text.len() + self.advice.len() + self.command_bytes() + desired
+        fixed + self.text_bytes() + self.command_bytes() + desired
     }
 
     /// The memory of the copy that a shard runs.
@@ -481,6 +540,20 @@ fn condition(key: &str, text: &str) -> Result<Condition, Violation> {
     Condition::parse(text).map_err(|wrong| violation(key, wrong.to_string()))
 }
 
+/// The condition `when`, with the names in the placeholders of the rule's text.
+fn when_showing(when: Option<&str>, text: &str) -> Result<Condition, Violation> {
+    let when = when.ok_or_else(|| violation("when", "give a condition"))?;
+    let plain = condition("when", when)?;
+    let names = placeholders::names(text).map_err(|problem| violation("text", problem))?;
+    if names.is_empty() {
+        return Ok(plain);
+    }
+    Condition::parse_showing(when, &names).map_err(|wrong| {
+        let advice = "put a reading or tags.NAME in braces, or write {{ for a brace";
+        violation("text", format!("{advice}: {}", wrong.problem))
+    })
+}
+
 /// The text is kept, because definitions can be compared and expressions cannot.
 fn devices(text: &str) -> Result<String, Violation> {
     let parsed = Expression::<Attribute>::condition(text);
@@ -658,6 +731,7 @@ mod tests {
             ("to", text("pump"), "to: give the rule a command"),
             ("onClear", Value::Object(Object::new()), "onClear.command: give a command"),
             ("onClear", Value::Object(object("{command:go}")), "onClear: give the rule a"),
+            ("text", text("at {two words}"), "text: put a reading or tags.NAME in braces"),
             ("wen", text("x"), "wen: unknown key"),
         ] {
             let members = [("when", text("x > 1")), (key, value)];
@@ -755,6 +829,34 @@ mod tests {
             (r#""command":1,"group":{"by":"tags.site"}"#, "group: a rule"),
         ] {
             let document = json(&format!(r#"{{"when":"x","alarm":"none",{members}}}"#));
+            let members: Vec<_> =
+                document.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
+            let refused = put(&mut All::new(), "r", &members).expect_err(problem).to_string();
+            assert!(refused.starts_with(problem), "{refused}");
+        }
+    }
+
+    #[test]
+    fn only_a_rule_that_follows_its_hours_needs_no_condition() {
+        let day = r#""desired":{"a":1},"schedule":{"from":"06:00","until":"18:00"}"#;
+        let rule = read(&format!(r#""alarm":"none",{day}"#));
+        assert!(rule.follows_hours() && rule.watches_silent_devices());
+        for members in [day, r#""alarm":"none","command":1"#] {
+            let refused = Rule::parse(&json(&format!("{{{members}}}")));
+            assert_eq!(refused, Err(violation("when", "give a condition")));
+        }
+    }
+
+    #[test]
+    fn a_rule_for_events_only_raises_alarms() {
+        for (members, problem) in [
+            (r#""when":"x","until":"y""#, "until: "),
+            (r#""when":"x","group":{"by":"tags.site"}"#, "group: "),
+            (r#""when":"x","escalation":{"after":"1m","to":"high"}"#, "escalation: "),
+            (r#""when":"x","command":1"#, "perEvent: "),
+            (r#""when":"x for '1s'""#, "when: an event is one sample"),
+        ] {
+            let document = json(&format!(r#"{{"perEvent":true,{members}}}"#));
             let members: Vec<_> =
                 document.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
             let refused = put(&mut All::new(), "r", &members).expect_err(problem).to_string();

@@ -113,6 +113,7 @@ impl Story {
             plan: None,
             is_at_start: None,
             is_hidden: None,
+            is_event: None,
             is_for_scopes: None,
         })));
     }

@@ -328,6 +328,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         plan: None,
         is_at_start: None,
         is_hidden: None,
+        is_event: None,
         is_for_scopes: None,
         group: None,
     };

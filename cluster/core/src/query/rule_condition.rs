@@ -17,7 +17,7 @@ use super::signal::Signal;
 use super::window::{Function, Moment, State, Window};
 use super::{Datum, Expression, Name as _, ParseError, Scope, Segment};
 use super::{Path, parser};
-use crate::definitions::Geofences;
+use crate::definitions::{Geofences, placeholders};
 use crate::geometry::Shape;
 use crate::ids::LogTime;
 use crate::readings::TEXT_CHARACTERS_MAX;
@@ -44,6 +44,10 @@ struct Parsed {
     windows: Vec<Window<Signal>>,
     /// Each name once, sorted by their keys.
     signals: Vec<Signal>,
+    /// The names in the placeholders of its rule's text, in their order. They are among `signals`, so that their values are read and kept.
+    shown: Vec<Signal>,
+    /// The `signals` that decide whether it holds.
+    tested: Vec<Signal>,
     /// Whether a sample without any of its readings can matter, too.
     reads_all: bool,
     /// The names of the geofences that it tests.
@@ -153,6 +157,11 @@ impl Parsed {
 
 impl Condition {
     pub fn parse(text: &str) -> Result<Self, ParseError> {
+        Self::parse_showing(text, &[])
+    }
+
+    /// `shown`: further names, for [`Condition::shown`].
+    pub(crate) fn parse_showing(text: &str, shown: &[&str]) -> Result<Self, ParseError> {
         let (expression, windows) = parser::expression_over_time(text)?;
         let found = RefCell::new(BTreeMap::new());
         let resolve = |path: &Path| {
@@ -165,13 +174,25 @@ impl Condition {
             Ok(Window { function, argument: argument.resolved(&resolve)?, text, length_ms })
         });
         let windows = windows.collect::<Result<_, ParseError>>()?;
-        let (text, signals) = (text.to_owned(), found.into_inner().into_values().collect());
-        let geofences = BTreeSet::new();
-        let mut parsed = Parsed { text, expression, windows, signals, reads_all: false, geofences };
+        let tested = found.borrow().values().cloned().collect();
+        let name = |name: &&str| {
+            resolve(&Path::parse(name)?).map_err(|problem| ParseError { at: 1, problem })
+        };
+        let shown = shown.iter().map(name).collect::<Result<_, _>>()?;
+        let mut parsed = Parsed {
+            text: text.to_owned(),
+            expression,
+            windows,
+            signals: found.into_inner().into_values().collect(),
+            shown,
+            tested,
+            reads_all: false,
+            geofences: BTreeSet::new(),
+        };
         parsed.geofences = parsed.find_geofences();
         let tests_presence = |part: &Expression<Signal>| matches!(part, Expression::Call(call) if call.function.tests_presence());
-        let reads_all = !parsed.signals.iter().any(Signal::is_of_body)
-            || parsed.signals.iter().any(|signal| !signal.is_of_body() && !signal.is_of_twin())
+        let reads_all = !parsed.tested.iter().any(Signal::is_of_body)
+            || parsed.tested.iter().any(|signal| !signal.is_of_body() && !signal.is_of_twin())
             || parsed.expressions().any(|expression| expression.any(&tests_presence));
         parsed.reads_all = reads_all;
         Ok(Self { parsed: Arc::new(parsed), kept: Arc::default(), stale_ms: 0, bound: None })
@@ -189,16 +210,52 @@ impl Condition {
     /// The same condition with a memory for latest values, if it can be evaluated without one of them. That costs memory and
     /// time, so a threshold on one reading has none.
     ///
-    /// `has_others`: its rule has several names. `is_scheduled`: its rule also evaluates it at the start of a schedule.
-    pub(crate) fn keeping(self, stale_ms: u64, has_others: bool, is_scheduled: bool) -> Self {
+    /// `has_others`: its rule has several names. `is_timed`: its rule also needs the values at a timer, such as the start of a schedule.
+    pub(crate) fn keeping(self, stale_ms: u64, has_others: bool, is_timed: bool) -> Self {
         let mixed = || self.parsed.expressions().filter(|expression| has_window(expression));
-        let has_timers = is_scheduled || mixed().any(|expression| expression.names(&|_| true));
+        let has_timers = is_timed || mixed().any(|expression| expression.names(&|_| true));
         let has_others = has_others || self.parsed.reads_all;
         let is_kept = |signal: &&Signal| {
             signal.is_of_body() && (has_others || has_timers) || signal.is_of_twin() && has_timers
         };
         let kept = self.parsed.signals.iter().filter(is_kept).cloned().collect();
         Self { kept, stale_ms, ..self }
+    }
+
+    /// The same for a condition on events, which have no latest values.
+    pub(crate) fn keeping_twin(self) -> Self {
+        let kept = self.parsed.signals.iter().filter(|it| it.is_of_twin()).cloned().collect();
+        Self { kept, ..self }
+    }
+
+    /// How many placeholders the text of its rule has.
+    pub(crate) fn placeholders(&self) -> usize {
+        self.parsed.shown.len()
+    }
+
+    /// The values of those placeholders.
+    pub(crate) fn shown(
+        &self,
+        memory: &[State],
+        message: Given<'_>,
+        moment: Moment<'_>,
+    ) -> Vec<String> {
+        let view = self.view(memory, message, moment);
+        self.parsed.shown.iter().map(|signal| placeholders::shown(&view.get(signal))).collect()
+    }
+
+    /// The names that decide whether it holds, sorted by their keys.
+    pub(crate) fn tested(&self) -> &[Signal] {
+        &self.parsed.tested
+    }
+
+    /// Whether a sample has one of those.
+    pub(crate) fn tests(&self, sample: &dyn Scope<Signal>) -> bool {
+        let mut readings = self.tested().iter().filter(|it| it.is_of_body()).peekable();
+        readings.peek().is_none()
+            || readings.any(|signal| sample.has(signal))
+            // Without latest values, it can only hold because of this sample.
+            || self.kept.is_empty()
     }
 
     pub fn text(&self) -> &str {
@@ -241,7 +298,9 @@ impl Condition {
         let ignores = |window: &Window<Signal>| {
             window.argument.ignores_other_types(window.function.takes_numbers())
         };
-        self.parsed.expression.ignores_other_types(true) && self.parsed.windows.iter().all(ignores)
+        self.parsed.shown.is_empty()
+            && self.parsed.expression.ignores_other_types(true)
+            && self.parsed.windows.iter().all(ignores)
     }
 
     /// How many functions over time it has.
@@ -452,16 +511,13 @@ impl Condition {
         message: Given<'_>,
         moment: impl Into<Moment<'m>>,
     ) -> Result<Option<bool>, OverBudget> {
+        self.view(memory, message, moment.into()).truth(&self.parsed.expression)
+    }
+
+    #[inline]
+    fn view<'a>(&'a self, memory: &'a [State], message: Given<'a>, moment: Moment<'a>) -> View<'a> {
         let (windows, latest) = memory.split_at(self.states().min(memory.len()));
-        let view = View {
-            condition: self,
-            message,
-            windows,
-            latest,
-            moment: moment.into(),
-            assumes_lost_samples: false,
-        };
-        view.truth(&self.parsed.expression)
+        View { condition: self, message, windows, latest, moment, assumes_lost_samples: false }
     }
 
     /// When to evaluate it again, even if no sample comes. The time is that of the device, so `missing` does not count.
@@ -627,6 +683,14 @@ mod tests {
                 (names, ignores),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn a_long_text_is_no_value_for_missing() {
+        for (characters, expected) in [(128, "---"), (129, "--+")] {
+            let events = format!("0 {{x:1}}, 19 {{x:{}}}, 20", "e".repeat(characters));
+            assert_eq!(values("missing(x, '10s')", &events), expected);
         }
     }
 

@@ -425,11 +425,11 @@ impl Backtester {
             *(if acts { &mut report.actions } else { &mut report.held_back }) += 1;
         }
         report.alarm_count += 1;
-        device.active = Some(at);
+        device.active = (!rule.is_per_event).then_some(at);
         if self.named < ALARMS_MAX {
             self.named += 1;
-            let device = device.id.clone();
-            report.alarms.push(PastAlarm { device, raised: at, cleared: None, text });
+            let (device, cleared) = (device.id.clone(), rule.is_per_event.then_some(at));
+            report.alarms.push(PastAlarm { device, raised: at, cleared, text });
         }
     }
 }

@@ -199,7 +199,7 @@ impl Group {
         (count >= by.at_least.into()).then(|| {
             Box::new(Gather {
                 severity: rule.severity,
-                text: format!("{count} devices{separator}{}", rule.text),
+                text: format!("{count} devices{separator}{}", rule.general_text()),
                 advice: rule.advice.clone(),
                 common: Common { revision, count, devices, unnamed },
             })

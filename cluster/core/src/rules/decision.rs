@@ -62,6 +62,8 @@ pub enum Transition {
         rule: Arc<Rule>,
         first: Offset,
         periods: Vec<(LogTime, LogTime)>,
+        /// One for each period. Empty: the rule's text has no placeholders.
+        texts: Vec<String>,
     },
 }
 
@@ -140,8 +142,16 @@ impl Steps {
             self.on_clear = Some(what);
             return;
         }
-        if let Transition::Raise { .. } = what {
+        if let Transition::Raise { rule, .. } = &what {
             self.on_clear = None;
+            // No clear follows an event, so each further one needs room now.
+            if rule.is_per_event
+                && !self.list.is_empty()
+                && !spend(&mut self.spare_bytes, rule.action_bytes())
+            {
+                self.omitted += 1;
+                return;
+            }
         }
         if let Transition::Clear(_) = what
             && let Some(start) = self.open_alarm()

@@ -11,7 +11,7 @@ use super::decision::{Steps, Timing, Transition};
 use super::timeline::{Disorder, Timeline, Wait, is_late, lag_s};
 use super::version::Version;
 use crate::alarm::{Alarm, Escalation, Response};
-use crate::definitions::Rule;
+use crate::definitions::{Rule, placeholders};
 use crate::ids::{Etag, FamilyHash, LogTime, Offset};
 use crate::operations::Trigger;
 use crate::query::rule_condition::{Condition, Given, Memory};
@@ -364,6 +364,21 @@ impl Instance {
         }
     }
 
+    /// Whether a schedule can change its phase at the next minute.
+    fn awaits_minute(&self, rule: &Rule) -> bool {
+        self.phase == Phase::Muted || self.is_raised() && rule.follows_hours()
+    }
+
+    /// Moves an overdue timer of a rule that follows its hours to the present minute, so that it sends only the present state after
+    /// an outage. Returns whether it has moved.
+    pub(super) fn skip_minutes(&mut self, rule: &Rule, now: LogTime) -> bool {
+        let is_moved = rule.follows_hours() && self.due().is_some_and(|due| due < minute_of(now));
+        if is_moved {
+            self.due = PackedTime::new(minute_of(now));
+        }
+        is_moved
+    }
+
     /// Its timer is due.
     pub(super) fn wake(
         &mut self,
@@ -502,18 +517,31 @@ impl Instance {
             (is_late(moment.measured, now) && !(is_by_silence && was_silent))
                 .then_some(moment.measured)
         };
+        let is_outside = || {
+            let schedule = rule.schedule.as_ref();
+            schedule.is_some_and(|it| !it.is_open(version.zones, self.zone(), moment.time))
+        };
         let (phase, what) = match (self.phase, when) {
+            (Phase::Normal | Phase::Muted, Some(true)) if rule.is_per_event => {
+                if message.is_some_and(|sample| rule.when.tests(sample)) && !is_outside() {
+                    steps.push(self.raise(rule, message, moment, late(false)));
+                }
+                self.phase = Phase::Normal;
+                return;
+            }
             (Phase::Normal | Phase::Muted, Some(true)) => {
-                let schedule = rule.schedule.as_ref();
-                if schedule.is_some_and(|it| !it.is_open(version.zones, self.zone(), moment.time)) {
+                if is_outside() {
                     self.phase = Phase::Muted;
                     return;
                 }
-                (Phase::Raised, self.raise(rule, late(message.is_none()), now))
+                (Phase::Raised, self.raise(rule, message, moment, late(message.is_none())))
             }
             (Phase::Normal | Phase::Muted, _) => {
                 self.phase = Phase::Normal;
                 return;
+            }
+            _ if rule.follows_hours() && is_outside() => {
+                (Phase::Muted, Transition::Clear(late(true)))
             }
             _ if has_ended => (Phase::Normal, Transition::Clear(late(true))),
             (Phase::Escalated, Some(false)) => (Phase::Deescalated, Transition::Deescalate),
@@ -568,12 +596,20 @@ impl Instance {
         }
     }
 
-    fn raise(&mut self, rule: &Arc<Rule>, late: Option<LogTime>, now: LogTime) -> Transition {
+    fn raise(
+        &mut self,
+        rule: &Arc<Rule>,
+        message: Given<'_>,
+        moment: Moment<'_>,
+        late: Option<LogTime>,
+    ) -> Transition {
+        let now = moment.received;
         if let Some(time) = late.filter(|_| rule.acts()) {
             self.rare().wait = Some(Wait::new(now.since_ms(time), now));
         }
         let findings = rule.when.findings(&self.states);
-        let parts = [rule.text.as_str(), &findings];
+        let filled = placeholders::fill(&rule.text, rule.when.shown(&self.states, message, moment));
+        let parts = [filled.as_str(), &findings];
         let text = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ");
         let timing = late.map_or(Timing::Now, Timing::Late);
         Transition::Raise { rule: Arc::clone(rule), text, timing }
@@ -583,7 +619,7 @@ impl Instance {
         self.phase = phase;
         if self.is_raised() && rule.escalation.is_some() {
             self.rare().since = Some(now);
-        } else if let (Phase::Normal, Some(rare)) = (phase, &mut self.rare) {
+        } else if let (Phase::Normal | Phase::Muted, Some(rare)) = (phase, &mut self.rare) {
             (rare.since, rare.wait, rare.trigger) = (None, None, None);
         }
     }
@@ -600,15 +636,15 @@ impl Instance {
     fn due_by_device(&self, rule: &Rule, moment: Moment<'_>, is_replay: bool) -> Option<LogTime> {
         let (of_when, of_until) = self.states.split_at(rule.when.memory_len());
         let until = rule.until.as_ref().and_then(|until| until.due(of_until, moment));
-        let minute = (self.phase == Phase::Muted && !is_replay)
-            .then(|| LogTime::new(moment.time.get() / MINUTE_MS * MINUTE_MS).plus_ms(MINUTE_MS));
+        let minute = (self.awaits_minute(rule) && !is_replay)
+            .then(|| minute_of(moment.time).plus_ms(MINUTE_MS));
         earlier(earlier(rule.when.due(of_when, moment), until), minute)
     }
 
     /// Sets [`Instance::due`] to a time after `now`.
     #[inline]
     pub(super) fn schedule(&mut self, version: &Version, now: LogTime, is_replay: bool) {
-        if self.remembers() || self.rare.is_some() || self.phase == Phase::Muted {
+        if self.remembers() || self.rare.is_some() || self.awaits_minute(&version.rule) {
             let due = self.next_due(version, now, is_replay).map(|due| due.max(now.next()));
             self.due = due.map(PackedTime::new).unwrap_or_default();
             self.rare.take_if(|rare| **rare == Rare::default());
@@ -638,6 +674,10 @@ impl Instance {
 fn lacks_holds(rule: &Rule, alarm: &Alarm) -> bool {
     let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
     rule.holds_targets() && held.is_none_or(|held| rule.to.iter().any(|id| !held.has(id)))
+}
+
+fn minute_of(time: LogTime) -> LogTime {
+    LogTime::new(time.get() / MINUTE_MS * MINUTE_MS)
 }
 
 fn shifted(time: LogTime, seconds: i64) -> LogTime {

@@ -337,10 +337,9 @@ impl Engine {
         conditions.map(Condition::reach_ms).max().unwrap_or_default()
     }
 
-    /// Whether a rule notices the silence of devices. Then the engine must know all devices from the beginning.
-    pub fn notices_silence(&self) -> bool {
-        let mut conditions = self.rules.iter().flat_map(|active| active.rule().conditions());
-        conditions.any(Condition::notices_silence)
+    /// Whether a rule decides about devices that send nothing. Then the engine must know all devices from the beginning.
+    pub fn watches_silent_devices(&self) -> bool {
+        self.rules.iter().any(|active| active.rule().watches_silent_devices())
     }
 
     /// The time of the newest item, or the time to which the engine was advanced.
@@ -636,7 +635,7 @@ impl Engine {
             let is_replay = self.is_replay;
             let wake = |instance: &mut Instance, version: &Version, _, steps: &mut Steps| {
                 let is_due = instance.due().is_some_and(|at| at <= due);
-                if is_due {
+                if is_due && (is_replay || !instance.skip_minutes(&version.rule, until)) {
                     instance.wake(version, due, is_replay, steps);
                 }
                 is_due

@@ -86,18 +86,22 @@ impl<'e> Review<'e> {
         for (decision, version, start, stretch) in self.backlogs {
             let is_shown = |it: &&Arrived| !start.hides_stated(it.stated, (it.offset, it.received));
             let shown: Vec<_> = self.samples.iter().filter(is_shown).collect();
-            let mut periods = alarms(version, &stretch, &shown, row);
-            let found = periods.len();
+            let all = alarms(version, &stretch, &shown, row);
+            let found = all.len();
             // A period is small in the entry, but it becomes two events.
             let alarm_bytes = version.rule.ended_alarm_bytes();
-            periods.truncate(self.spare_bytes / alarm_bytes);
+            let (periods, mut texts): (Vec<_>, Vec<_>) =
+                all.into_iter().take(self.spare_bytes / alarm_bytes).unzip();
+            if version.rule.when.placeholders() == 0 {
+                texts.clear();
+            }
             omitted += (found - periods.len()) as u64;
             if !periods.is_empty() {
                 self.spare_bytes -= periods.len() * alarm_bytes;
                 let (rule, (first, _)) = (Arc::clone(&version.rule), stretch.first);
                 decisions.push(Decision {
                     trigger: None,
-                    what: Transition::Record { rule, first, periods },
+                    what: Transition::Record { rule, first, periods, texts },
                     ..decision
                 });
             }
@@ -106,13 +110,13 @@ impl<'e> Review<'e> {
     }
 }
 
-/// When each new alarm of a backlog was raised and cleared. `all` are in the order of the stream.
+/// When each new alarm of a backlog was raised and cleared, and its text. `all` are in the order of the stream.
 fn alarms(
     version: &Version,
     stretch: &Stretch,
     all: &[&Arrived],
     row: Row<'_>,
-) -> Vec<(LogTime, LogTime)> {
+) -> Vec<((LogTime, LogTime), String)> {
     let (backlog, known) = split(version, stretch, all);
     let Some((oldest, newest)) = backlog.first().zip(backlog.last()) else { return Vec::new() };
     let rule = &version.rule;
@@ -129,12 +133,12 @@ fn alarms(
     let new = together.without(&test(version, context, row)).unwrap_or_default();
     // The live rule has noticed silence already, by the time of the hub.
     let is_of_sample = |time| backlog.binary_search_by_key(&time, |sample| sample.time).is_ok();
-    let periods = new.into_iter().filter_map(|alarm| Some((alarm.raised, alarm.cleared?)));
+    let periods = new.into_iter().filter_map(|it| Some(((it.raised, it.cleared?), it.text)));
     periods
-        .filter(|(raised, cleared)| {
+        .filter(|((raised, cleared), _)| {
             present.is_none_or(|it| *raised < it) && *cleared >= oldest.time
         })
-        .filter(|(raised, _)| !rule.when.notices_silence() || is_of_sample(*raised))
+        .filter(|((raised, _), _)| !rule.when.notices_silence() || is_of_sample(*raised))
         .collect()
 }
 

@@ -5,6 +5,8 @@ mod clean_past;
 mod decisions;
 mod device_time;
 mod engine;
+mod events;
+mod hours;
 mod latest_values;
 mod on_clear;
 mod outages;

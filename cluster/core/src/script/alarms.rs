@@ -61,6 +61,7 @@ impl Command<'_> {
             plan: None,
             is_at_start: None,
             is_hidden: None,
+            is_event: None,
             is_for_scopes: None,
             group: None,
         }

@@ -2,7 +2,7 @@
 //!
 //! A device has at most one alarm for each rule. It is open from the moment when the rule's condition holds until the rule or a
 //! person clears it. A rule that has raised an alarm does nothing more until its condition has ended, even if a person has cleared
-//! the alarm before.
+//! the alarm before. A rule for events has one for each text instead (`operations/events.rs`).
 
 pub mod hub;
 pub mod notices;
@@ -29,6 +29,14 @@ pub const COMMENTS_MAX: usize = 20;
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
 /// How long each action of a rule with `onClear` waits beyond its budget. A late alarm waits as long.
 pub const BUDGET_DELAY_MS: u64 = 10_000;
+
+/// Follows the name of a rule in the names of its further alarms: `RULE:@action`, and `RULE:@1` for an event.
+pub const AFTER_RULE: &str = ":@";
+
+/// The rule behind the name of an alarm.
+pub fn rule_of(name: &str) -> &str {
+    name.split_once(AFTER_RULE).map_or(name, |(rule, _)| rule)
+}
 
 /// The alarms of one device, by the names of their rules.
 pub type Alarms = BTreeMap<String, Alarm>;
@@ -103,6 +111,9 @@ pub struct Alarm {
     /// `Some`: its rule only acts. The record serves the budget and `onClear`. It has no events, and no view shows it.
     #[n(25)]
     pub is_hidden: Option<bool>,
+    /// `Some`: it stands for this many events. No condition keeps it, and acknowledging clears it.
+    #[n(26)]
+    pub count: Option<u32>,
 }
 
 /// A raise has acted or holds its targets, and `onClear` has not followed yet.
@@ -380,7 +391,13 @@ impl Alarm {
             stays_private: None,
             delayed_until: None,
             is_hidden: None,
+            count: None,
         }
+    }
+
+    /// The name of the rule whose condition has raised it. The alarm of a failed action keeps its own name.
+    pub fn raising_rule(&self) -> &str {
+        if self.count.is_some() { rule_of(&self.rule) } else { &self.rule }
     }
 
     /// Whether people may learn of it.
@@ -516,6 +533,11 @@ impl Alarm {
         }
         let note = |text: &str| Note { at, by: by.to_owned(), text: text.to_owned() };
         Ok(match handling {
+            Handling::Acknowledge if self.count.is_some() => {
+                self.acknowledged = Some(note(""));
+                self.clear(by, at);
+                Step::Cleared
+            }
             Handling::Acknowledge => {
                 self.acknowledged = Some(note(""));
                 Step::Acknowledged

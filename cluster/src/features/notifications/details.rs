@@ -86,7 +86,7 @@ impl Subjects {
         let tags = tags.filter_map(|(name, value)| Some((name.clone(), shown(value)?)));
         let tags = tags.filter(|(name, value)| name.len() + value.len() <= TAG_BYTES_MAX);
         let mut details = Details { values: Vec::new(), tags: tags.take(TAGS_MAX).collect() };
-        let rule = cluster.definition(Kind::Rule, &alarm.rule).ok();
+        let rule = cluster.definition(Kind::Rule, alarm.raising_rule()).ok();
         let rule = rule.as_deref().and_then(Definition::rule).filter(|rule| rule.reads_samples());
         if let Some(rule) = rule.filter(|_| alarm.common().is_none() && !alarm.is_recorded()) {
             // A missing file of history must not hold up a page.

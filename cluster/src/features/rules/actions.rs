@@ -40,6 +40,7 @@ pub(super) fn decide(
         plan: None,
         is_at_start: decision.is_at_start.then_some(true),
         is_hidden: (!rule.has_alarm).then_some(true),
+        is_event: rule.is_per_event.then_some(true),
         is_for_scopes: decision.is_for_scopes.then_some(true),
     };
     let acting = |rule: &Rule, text: &str, body: Option<&Value>, desired: Option<&Object>| {
@@ -73,11 +74,12 @@ pub(super) fn decide(
             Verdict::ActOnClear(acting(rule, "", body, desired)?)
         }
         Transition::Record { rule, .. } if !rule.has_alarm => return None,
-        Transition::Record { rule, first, periods } => {
+        Transition::Record { rule, first, periods, texts } => {
             cause = *first;
             Verdict::Record(Box::new(Recorded {
                 severity: rule.severity,
-                text: rule.text.clone(),
+                text: rule.general_text(),
+                texts: (!texts.is_empty()).then(|| texts.clone()),
                 advice: rule.advice.clone(),
                 has_actions: rule.acts(),
                 periods: periods.clone(),

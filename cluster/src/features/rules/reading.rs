@@ -239,7 +239,7 @@ impl<'s> Reading<'s> {
                 Among::Alarmed => {
                     let page = rules::alarms_after(*storage, *shard, after, DEVICES_AT_ONCE)?;
                     let last = self.meet_stored(page.into_iter().map(|(device, _)| device), at)?;
-                    (last, self.engine.notices_silence().then_some(Among::All))
+                    (last, self.engine.watches_silent_devices().then_some(Among::All))
                 }
                 Among::All => (self.meet_others(after, at)?, None),
             };

@@ -131,6 +131,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             stays_private: None,
             delayed_until: None,
             is_hidden: None,
+            count: None,
         }
     })
 }
@@ -166,6 +167,7 @@ fn raise() -> impl Strategy<Value = Raise> {
             )| Raise {
                 plan,
                 is_at_start: None,
+                is_event: None,
                 is_hidden: None,
                 is_for_scopes: None,
                 refusal,
@@ -202,6 +204,7 @@ fn late_verdict() -> impl Strategy<Value = Verdict> {
                 advice,
                 has_actions,
                 periods,
+                texts: None,
                 is_for_scopes,
             }))
         }),

@@ -122,7 +122,7 @@
   const place = $derived(
     Object.entries(tags ?? {}).find(([tag]) => /^(area|site|building|location|line)$/i.test(tag))?.[1],
   );
-  const isFailure = $derived(ruleOf(alarm) !== alarm.rule);
+  const isFailure = $derived(alarm.rule.endsWith(':@action'));
   const did = $derived.by(() => {
     if (isFailure && alarm.text.includes('switches too often'))
       return 'It still acts, ten seconds later. This alarm stays until a person clears it.';

@@ -57,12 +57,12 @@ export const isShelved = ({ shelvedUntil }: Alarm, now: number): boolean => (she
 export const isWaiting = (alarm: Alarm, now: number): boolean =>
   !alarm.cleared && !alarm.acknowledged && !isShelved(alarm, now);
 
-/** The name of its rule. The alarm `RULE:@action` reports a failed action of that rule. */
-export const ruleOf = ({ rule }: Pick<Alarm, 'rule'>): string => rule.replace(/:@action$/, '');
+/** The name of its rule. The alarm `RULE:@action` reports a failed action of that rule, and `RULE:@1` an event. */
+export const ruleOf = ({ rule }: Pick<Alarm, 'rule'>): string => rule.replace(/:@\w+$/, '');
 
 /** What is wrong, in the words of the rule, or else its name. */
-export const title = ({ text, rule }: Pick<Alarm, 'text' | 'rule'>): string =>
-  capital(text || rule.replace(/[-_.]+/g, ' '));
+export const title = ({ text, rule, count = 0 }: Pick<Alarm, 'text' | 'rule'> & { count?: number }): string =>
+  capital(text || ruleOf({ rule }).replace(/[-_.]+/g, ' ')) + (count > 1 ? ` (${count} times)` : '');
 
 /** What needs somebody most comes first, then what is newest. */
 export const byUrgency = (one: Alarm, other: Alarm): number =>

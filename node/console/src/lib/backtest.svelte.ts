@@ -5,7 +5,7 @@ import type { CheckRuleResponse, PastAlarm, TestRuleResponse } from '../gen/drov
 import { hub, reason } from './hub.svelte';
 import { loaded } from './loaded.svelte';
 import { plain, type Plain } from './plain';
-import { document, isSame, type Draft, type Rule } from './rules.svelte';
+import { document, hasTrigger, isSame, type Draft, type Rule } from './rules.svelte';
 import { clock, MINUTE, range, SECOND, stamp } from './time.svelte';
 
 export type Interval = Plain<PastAlarm> & { raised: number };
@@ -38,7 +38,7 @@ export class Backtest {
   /** `present`: the version that the hub has. */
   constructor(draft: () => Draft, present: () => Rule | undefined) {
     // The text, so that only a change of the rule asks again.
-    const asked = $derived(draft().when.trim() ? document(draft(), true, 100) : '');
+    const asked = $derived(hasTrigger(draft()) ? document(draft(), true, 100) : '');
     const compared = $derived.by(() => {
       const rule = present();
       return rule && !isSame(rule, draft()) ? document(rule, true, 100) : '';

@@ -2,6 +2,7 @@
 import { severityOf, type Severity } from './alarm';
 import type { Definition } from '../gen/drover/admin/v1/definitions_pb';
 import { hub, NO_SECRETS } from './hub.svelte';
+import { capital } from './text';
 import { clock, ms } from './time.svelte';
 
 /** The members of a rule. All are texts, as somebody types them: `command` and `desired` are JSON. */
@@ -12,6 +13,8 @@ export interface Draft {
   devices: string;
   source: string;
   alarm: string;
+  /** `true` if each different text is an alarm of its own; else empty. */
+  perEvent: string;
   text: string;
   advice: string;
   command: string;
@@ -65,6 +68,7 @@ export const NEW: Draft = {
   devices: '',
   source: 'telemetry',
   alarm: 'medium',
+  perEvent: '',
   text: '',
   advice: '',
   command: '',
@@ -138,6 +142,7 @@ export function rule({
     devices: text('devices'),
     source: text('source', 'telemetry'),
     alarm: text('alarm', 'medium'),
+    perEvent: read('perEvent') ? 'true' : '',
     text: text('text'),
     advice: text('advice'),
     command: raw.get('command') ?? '',
@@ -178,9 +183,10 @@ export const document = (draft: Draft, isOn: boolean, share: number, stable?: Dr
 function version(draft: Draft, more: string[][]): string {
   const { when, until, devices, source, alarm, text, advice, atMost, staleAfter, escalateAfter, escalateTo } = draft;
   const texts = Object.entries({ when, until, devices, source, alarm, text, advice, atMost, staleAfter }).filter(
-    ([key, value]) => value.trim() || key === 'when',
+    ([key, value]) => value.trim(),
   );
   const written = texts.map(([key, value]) => [key, JSON.stringify(value.trim())]);
+  if (draft.perEvent && alarm !== 'none') written.push(['perEvent', draft.perEvent]);
   written.push(...action(draft.command, draft.desired));
   const targets = draft.to.split('\n'),
     onClear = action(draft.clearCommand, draft.clearDesired);
@@ -211,6 +217,19 @@ const action = (command: string, desired: string): string[][] =>
 
 export const isScheduled = ({ days, hoursFrom, hoursUntil }: Draft): boolean =>
   Boolean(days || hoursFrom.trim() || hoursUntil.trim());
+
+/** Whether it says when to act: by a condition, or by its hours alone. */
+export const hasTrigger = (draft: Draft): boolean =>
+  Boolean(draft.when.trim()) || (draft.alarm === 'none' && isScheduled(draft));
+
+/** Such as `Mon, Tue 06:00–18:00`. Empty without a schedule. */
+export const hoursOf = ({ days, hoursFrom, hoursUntil }: Draft): string =>
+  [
+    days.split(',').map(capital).join(', '),
+    (hoursFrom || hoursUntil) && `${hoursFrom || '00:00'}–${hoursUntil || '24:00'}`,
+  ]
+    .filter(Boolean)
+    .join(' ');
 
 function schedule({ days, hoursFrom, hoursUntil, zone, zoneTag }: Draft): string {
   const place = { zone: zone.trim() || clock.zone, zoneTag: zoneTag.trim() || undefined };

@@ -18,6 +18,7 @@
     isWaiting,
     keyOf,
     lifeOf,
+    ruleOf,
     SEVERITIES,
     title,
     type Alarm,
@@ -304,7 +305,7 @@
     {#if chosen}<Why
         alarm={chosen}
         isEarlier={range.isLive && !alarms.all.includes(chosen)}
-        rule={rules.get(chosen.rule)}
+        rule={rules.get(chosen.count ? ruleOf(chosen) : chosen.rule)}
         tags={devices.tags(chosen.deviceId)}
       />{/if}
   </div>

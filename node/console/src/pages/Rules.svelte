@@ -5,7 +5,7 @@
   import { alarms } from '../lib/alarms.svelte';
   import { reason } from '../lib/hub.svelte';
   import { route } from '../lib/route.svelte';
-  import { drafts, rules, type Rule } from '../lib/rules.svelte';
+  import { drafts, hoursOf, rules, type Rule } from '../lib/rules.svelte';
   import { session } from '../lib/session.svelte';
   import { count, counted, short, verb } from '../lib/text';
   import { time } from '../lib/time.svelte';
@@ -95,7 +95,9 @@
                 ><a href="/rules/{encodeURIComponent(rule.name)}">{title({ text: rule.text, rule: rule.name })}</a>
                 <p class="mono mid cut">{rule.name}</p></td
               >
-              <td class="mono cut" title={rule.when}>{short(rule.when, 200)}</td>
+              <td class="mono cut" title={rule.when}
+                >{[short(rule.when, 200), hoursOf(rule)].filter(Boolean).join(' · ')}</td
+              >
               <td class="mono cut mid" title={rule.devices}
                 >{short(named(rule.devices)?.join(', ') ?? rule.devices, 200) || 'all'}</td
               >

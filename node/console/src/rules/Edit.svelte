@@ -12,7 +12,7 @@
   import { Newest } from '../lib/newest.svelte';
   import { both, statement } from '../lib/query';
   import { device as deviceLink, route } from '../lib/route.svelte';
-  import { document, draftOf, drafts, isSame, NEW, rules, type Rule } from '../lib/rules.svelte';
+  import { document, draftOf, drafts, hasTrigger, isSame, NEW, rules, type Rule } from '../lib/rules.svelte';
   import { Series } from '../lib/series.svelte';
   import { session } from '../lib/session.svelte';
   import { capital, count, counted, short, verb } from '../lib/text';
@@ -49,7 +49,7 @@
       else if (!basis || isSame(basis, draft)) [draft, basis] = [draftOf(present), present];
     });
   });
-  const isChanged = $derived(basis ? !isSame(basis, draft) : Boolean(draft.when.trim()));
+  const isChanged = $derived(basis ? !isSame(basis, draft) : hasTrigger(draft));
   const isStale = $derived(Boolean(basis && present && basis.etag !== present.etag && isChanged));
   $effect(() => {
     if (!name || !basis) return;
@@ -66,7 +66,7 @@
     void JSON.stringify(draft);
     untrack(() => (refused = lastWarnings = undefined));
   });
-  const conflicts = $derived(lastWarnings ?? (draft.when.trim() ? test.conflicts : []));
+  const conflicts = $derived(lastWarnings ?? (hasTrigger(draft) ? test.conflicts : []));
 
   const devices = loaded(async (signal) => {
     const where = both(draft.devices.trim(), session.scope ? '' : draft.scope);
@@ -120,10 +120,11 @@
   );
   const answer = $derived.by(() => {
     if (name && rules.all && !present) return `There is no rule ${short(name, 64)}.`;
-    if (!draft.when.trim()) return name ? '' : 'New rule: enter a condition.';
+    if (!hasTrigger(draft)) return name ? '' : 'New rule: enter a condition.';
     if (test.error) return test.mistake ? 'This rule has an error.' : 'This rule cannot be tested.';
     if (!test.draft) return '';
     const { dataFrom } = test.draft;
+    if (draft.alarm === 'none') return `${span} this would have acted ${counted(test.draft.actions, 'time')}.`;
     if (dataFrom === undefined && !test.draft.alarmCount) return `${span} there was no data to test this rule on.`;
     // Days without data say nothing about a rule.
     const period =
@@ -182,7 +183,7 @@
       said = reason(error);
     }
   }
-  const off = $derived(!draft.when.trim() ? 'Enter a condition.' : !name && !draft.name.trim() ? 'Enter a name.' : '');
+  const off = $derived(!hasTrigger(draft) ? 'Enter a condition.' : !name && !draft.name.trim() ? 'Enter a name.' : '');
   const notOn = $derived(off || (isFlawed ? 'Correct the fields of the actions.' : ''));
   const versions = $derived(
     [
@@ -321,7 +322,7 @@
           height={268}
         />
       {/if}
-      {#if !draft.when.trim() && numbers.length && device}
+      {#if !hasTrigger(draft) && numbers.length && device}
         <h2>Latest readings of {short(device, 60)}</h2>
         <p class="mid">Choose a reading to begin with.</p>
         <ul>

@@ -4,7 +4,7 @@
   import { SEVERITIES } from '../lib/alarm';
   import type { Mistake } from '../lib/backtest.svelte';
   import { inRule } from '../lib/condition';
-  import { isScheduled, SOURCES, type Draft } from '../lib/rules.svelte';
+  import { hasTrigger, hoursOf, isScheduled, SOURCES, type Draft } from '../lib/rules.svelte';
   import { capital, short } from '../lib/text';
   import { clock } from '../lib/time.svelte';
   import Editor from '../parts/Editor.svelte';
@@ -35,6 +35,7 @@
   let isMore = $state(false);
   const hasMore = $derived(
     isMore ||
+      draft.alarm === 'none' ||
       Boolean(
         draft.escalateAfter || draft.groupBy || draft.staleAfter || isScheduled(draft) || draft.source !== 'telemetry',
       ),
@@ -138,7 +139,20 @@
         <input id="text" class="input" bind:value={draft.text} maxlength="512" placeholder="Cargo is warming up" />
       {:else}<span class="dim">The rule only acts. A failed action still raises an alarm.</span>{/if}
     </div>
-    {@render wrong('alarm')}
+    {@render wrong('alarm')}{@render wrong('text')}
+    {#if hasAlarm}
+      <p class="dim help">The text can show readings and tags, as in <code>{'Lift: {alert.msg}'}</code>.</p>
+      <label class="help"
+        ><input
+          type="checkbox"
+          bind:checked={() => Boolean(draft.perEvent), (isOn) => (draft.perEvent = isOn ? 'true' : '')}
+        />
+        One alarm for each different text, until it is acknowledged</label
+      >{@render wrong('perEvent')}
+    {:else}<p class="dim help">
+        To switch by the clock alone, leave the condition empty, and choose days and hours below.
+      </p>
+    {/if}
   </div>
   {#if hasAlarm}
     <label for="advice">Advice</label>
@@ -227,7 +241,7 @@
       <p class="dim help">Beyond that, each action waits ten seconds, and an alarm reports it.</p>
     {/if}
   {/if}
-  {#if hasMore}
+  {#if hasMore && (hasAlarm || draft.escalateAfter || draft.groupBy)}
     <label for="after">After</label>
     <div class="row">
       <input id="after" class="input figure" bind:value={draft.escalateAfter} placeholder="30m" spellcheck="false" />
@@ -256,6 +270,8 @@
         <input id="wait" class="input figure" bind:value={draft.groupWait} placeholder="30s" spellcheck="false" />
       </div>
     {/if}
+  {/if}
+  {#if hasMore}
     <span>Only on</span>
     <div class="days" role="group" aria-label="Days of the schedule. None: every day">
       {#each WEEK as day (day)}<button
@@ -310,11 +326,11 @@
     </div>
   {/if}
 </div>
-{#if hasAction(draft) && draft.when.trim()}
+{#if hasAction(draft) && hasTrigger(draft)}
   <p class="note words">
-    When {short(draft.when.trim(), 160)}{watched?.length ? ` on ${short(watched.join(' or '), 120)}` : ''}, the rule {acts(
-      draft,
-    )}.
+    {draft.when.trim() ? `When ${short(draft.when.trim(), 160)}` : `At the start of ${hoursOf(draft)}`}{watched?.length
+      ? ` on ${short(watched.join(' or '), 120)}`
+      : ''}, the rule {acts(draft)}.
     {#if draft.until.trim()}It ends when {short(draft.until.trim(), 160)}.{/if}
   </p>
 {/if}

@@ -25,6 +25,7 @@ pub(crate) fn alarm(device: &DeviceId, alarm: Alarm) -> admin::Alarm {
         devices: named.map(DeviceId::to_string).collect(),
         told: alarm.told().iter().map(told).collect(),
         pending: alarm.pending(),
+        count: alarm.count.unwrap_or_default(),
         rule: alarm.rule,
         severity: severity(alarm.severity).into(),
         text: alarm.text,

@@ -74,6 +74,7 @@ impl Site {
             plan: None,
             is_at_start: None,
             is_hidden: None,
+            is_event: None,
             is_for_scopes: None,
             group: Some(id(NORTH)),
         };

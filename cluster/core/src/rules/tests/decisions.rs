@@ -50,7 +50,7 @@ fn a_decision_knows_the_size_of_its_actions() {
     let [raise, clear] = ["1 {t:9}", "2 {t:1}"].map(|event| test.decide(event).remove(0));
     let (rule, periods) = (Arc::new(parsed(WARM)), vec![(second(1), second(2)); 3]);
     let record = Decision {
-        what: Transition::Record { rule, first: raise.cause, periods },
+        what: Transition::Record { rule, first: raise.cause, periods, texts: Vec::new() },
         ..raise.clone()
     };
     assert_eq!([raise, clear, record].map(|it| it.action_bytes()), [400, 0, 2_400]);

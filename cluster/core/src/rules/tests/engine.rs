@@ -26,7 +26,7 @@ fn an_engine_says_what_its_rules_need() {
         let has = |flag| flags.contains(flag);
         assert_eq!([engine.reach_ms(&[]), engine.reach_ms(FIRST)], [reach_ms, 0], "{rule}");
         assert_eq!(engine.remembering(), FIRST[..has("memory").into()], "{rule}");
-        let found = [engine.notices_silence(), engine.has_scopes(), engine.needs_starts()];
+        let found = [engine.watches_silent_devices(), engine.has_scopes(), engine.needs_starts()];
         assert_eq!(found, ["silence", "scopes", "starts"].map(has), "{rule}");
         let sources = [Source::Telemetry, Source::Commands];
         assert_eq!(sources.map(|it| engine.sources().has(it)), [true, false]);

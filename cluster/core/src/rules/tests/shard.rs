@@ -3,10 +3,10 @@
 use std::mem;
 
 use super::*;
-use crate::alarm::{Response, Step};
+use crate::alarm::{Handling, Response, Step};
 use crate::event::Event;
 use crate::firmware::window::LocalTime;
-use crate::operations::{Decide, DeviceChange, Raise, Recorded, Verdict};
+use crate::operations::{Decide, DeviceChange, HandleAlarm, Raise, Recorded, Verdict};
 use crate::readings::repeats::marks;
 use crate::readings::samples::{self, Envelope};
 use crate::rules::backtest::Sorted;
@@ -62,10 +62,13 @@ pub(super) struct Shard {
 }
 
 impl Shard {
-    /// The rule changes the twin when it acts.
+    /// The rule changes the twin when it acts, unless it is one for events.
     pub(super) fn new(rule: &str, tags: &str) -> Self {
         let mut document = parse_object(rule.as_bytes()).expect(rule);
         document.insert("desired".to_owned(), Value::Object(object("{cooling:true}")));
+        if document.contains_key("perEvent") {
+            document.remove("desired");
+        }
         let (kind, name, document) = (Kind::Rule, "warm".to_owned(), Some(document));
         let change = Change { kind, name, if_match: Condition::Any, document };
         let made = admit_and_apply(&All::new(), &change, Etag::new(1), LogTime::new(0));
@@ -266,6 +269,24 @@ impl Shard {
         self.records[&self.id].alarms.as_ref()?.get("warm")
     }
 
+    /// The open alarms, each as its name, text and count.
+    pub(super) fn open(&self) -> Vec<String> {
+        let all = self.records[&self.id].alarms.as_ref().into_iter().flat_map(Alarms::values);
+        let shown = |it: &Alarm| format!("{} {} {}", it.rule, it.text, it.count.unwrap_or(1));
+        all.filter(|it| it.is_open()).map(shown).collect()
+    }
+
+    pub(super) fn acknowledge(&mut self, alarm: &str, at: i64) {
+        let (rule, by, handling) = (alarm.to_owned(), "ann".to_owned(), Handling::Acknowledge);
+        let change = DeviceChange::HandleAlarm(HandleAlarm { rule, by, handling });
+        apply_all(&mut self.records, &mut Stream::default(), &self.id, &change, time(at));
+    }
+
+    /// Whether the rule's last action was that of a raise.
+    pub(super) fn is_cooling(&self) -> bool {
+        self.row().twin.desired.properties.get("cooling") == Some(&Value::Bool(true))
+    }
+
     pub(super) fn backtest(&self, since: i64, until: i64) -> Backtest {
         let (rule, row) = (self.definition.rule().expect("a rule"), self.row());
         let mut tester = Backtester::new(rule, Share::ALL, time(since), zones);
@@ -312,6 +333,7 @@ fn verdict(what: Transition) -> Verdict {
             is_halted: false,
             is_at_start: None,
             is_hidden: (!rule.has_alarm).then_some(true),
+            is_event: rule.is_per_event.then_some(true),
             is_for_scopes: None,
             plan: rule.on_clear.is_some().then(|| {
                 Box::new(crate::operations::ActionPlan {
@@ -325,11 +347,11 @@ fn verdict(what: Transition) -> Verdict {
         })
     };
     match what {
-        Transition::Raise { rule, timing: Timing::Late(at), .. } => {
-            Verdict::RaiseLate(raise(&rule, false), at, true)
+        Transition::Raise { rule, text, timing: Timing::Late(at) } => {
+            Verdict::RaiseLate(Box::new(Raise { text, ..*raise(&rule, false) }), at, rule.acts())
         }
-        Transition::Raise { rule, timing, .. } => {
-            Verdict::Raise(raise(&rule, timing == Timing::Now))
+        Transition::Raise { rule, text, timing } => {
+            Verdict::Raise(Box::new(Raise { text, ..*raise(&rule, timing == Timing::Now) }))
         }
         Transition::Act(rule) => Verdict::Act(raise(&rule, true)),
         Transition::ActOnClear(rule) => {
@@ -340,7 +362,7 @@ fn verdict(what: Transition) -> Verdict {
         Transition::Deescalate => Verdict::Deescalate,
         Transition::Clear(late) => late.map_or(Verdict::Clear, Verdict::ClearLate),
         Transition::Withdraw => Verdict::Withdraw("rule disabled".to_owned()),
-        Transition::Record { rule, periods, .. } => {
+        Transition::Record { rule, periods, texts, .. } => {
             let (severity, text, advice) = (rule.severity, String::new(), String::new());
             Verdict::Record(Box::new(Recorded {
                 severity,
@@ -348,6 +370,7 @@ fn verdict(what: Transition) -> Verdict {
                 advice,
                 has_actions: true,
                 periods,
+                texts: Some(texts),
                 is_for_scopes: None,
             }))
         }

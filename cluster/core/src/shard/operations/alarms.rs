@@ -107,6 +107,9 @@ pub struct Recorded {
     /// As in [`Raise`].
     #[n(5)]
     pub is_for_scopes: Option<bool>,
+    /// One for each period, in place of `text`.
+    #[n(6)]
+    pub texts: Option<Vec<String>>,
 }
 
 /// The content of a group's alarm.
@@ -160,6 +163,9 @@ pub struct Raise {
     /// As in [`Alarm`].
     #[n(12)]
     pub is_hidden: Option<bool>,
+    /// `Some`: it is an event. Its text chooses the alarm.
+    #[n(13)]
+    pub is_event: Option<bool>,
 }
 
 /// A person does something with an alarm.
@@ -196,6 +202,10 @@ impl Operation for Decide {
             self.gather(gather, known, subject.at)
         } else if let Verdict::Report(trouble) = &self.verdict {
             Some(self.report(trouble, known, subject.at))
+        } else if let Verdict::Raise(raise) | Verdict::RaiseLate(raise, ..) = &self.verdict
+            && raise.is_event.is_some()
+        {
+            self.take_event(raise, subject)
         } else {
             subject.check_known(&self.rule)?;
             // The alarm of a former rule with this name says nothing about this one.
@@ -312,7 +322,7 @@ impl Decide {
     }
 
     /// `former`: the rule's last alarm, which has ended.
-    fn raise(&self, former: Option<&Alarm>, subject: &mut Subject<'_>) -> Changed {
+    pub(super) fn raise(&self, former: Option<&Alarm>, subject: &mut Subject<'_>) -> Changed {
         let (Verdict::Raise(raise) | Verdict::RaiseLate(raise, ..)) = &self.verdict else {
             return None;
         };
@@ -358,9 +368,10 @@ impl Decide {
             return None;
         }
         let (start, mut last) = (subject.start(), None);
+        let mut texts = found.texts.iter().flatten();
         for (raised, cleared) in &found.periods {
             let mut alarm = Alarm {
-                text: found.text.clone(),
+                text: texts.next().unwrap_or(&found.text).clone(),
                 advice: found.advice.clone(),
                 response: if found.has_actions { Response::Skipped } else { Response::None },
                 late: Some(Late { noticed: subject.at, is_recorded: true, acted: None }),

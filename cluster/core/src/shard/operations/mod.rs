@@ -11,6 +11,7 @@ mod configure;
 mod connection;
 mod dialects;
 mod end_connection;
+mod events;
 mod firmware;
 mod import;
 mod notices;

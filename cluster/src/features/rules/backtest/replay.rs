@@ -94,7 +94,7 @@ impl<'a> Replay<'a> {
     pub(super) async fn run(mut self) -> Result<(), Error> {
         self.former = self.cluster.unscoped().former(self.shard).await?;
         let (looks_back_to, until) = (self.tester.looks_back_to(), self.until);
-        if self.rule.conditions().any(Condition::notices_silence) {
+        if self.rule.watches_silent_devices() {
             let kept_from = self.kept_from(until).await?;
             self.meet_all(looks_back_to.max(kept_from)).await?;
         }

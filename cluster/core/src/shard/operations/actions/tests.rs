@@ -167,6 +167,7 @@ impl Station {
             plan: Some(Box::new(plan)),
             is_at_start: None,
             is_hidden: None,
+            is_event: None,
             is_for_scopes: None,
         }
     }
@@ -350,8 +351,15 @@ fn the_alarms_of_modules_and_children_follow_the_clean_past_above_them() {
     for name in ["truck~door", "truck~door/lock", "truck/probe", "truck~fan"] {
         let periods = vec![(station.at, station.at)];
         let (severity, text, advice) = (Severity::Low, String::new(), String::new());
-        let recorded =
-            Recorded { severity, text, advice, has_actions: false, periods, is_for_scopes: None };
+        let recorded = Recorded {
+            severity,
+            text,
+            advice,
+            has_actions: false,
+            periods,
+            is_for_scopes: None,
+            texts: None,
+        };
         let backlog = Recorded { is_for_scopes: Some(true), ..recorded.clone() };
         let private = Raise { plan: None, command: None, ..station.action() };
         let shared = Raise { is_for_scopes: Some(true), ..private.clone() };

@@ -130,8 +130,15 @@ fn a_backlog_is_recorded_once_and_replaces_neither_an_active_nor_a_newer_alarm()
     let mut shard = Shard::with(&["pump"]);
     let record = |cause, raised: LogTime| {
         let (Raise { severity, text, advice, .. }, periods) = (raise(), vec![(raised, raised)]);
-        let recorded =
-            Recorded { severity, text, advice, has_actions: true, periods, is_for_scopes: None };
+        let recorded = Recorded {
+            severity,
+            text,
+            advice,
+            has_actions: true,
+            periods,
+            is_for_scopes: None,
+            texts: None,
+        };
         decide(cause, Verdict::Record(Box::new(recorded)))
     };
     assert_eq!(shard.steps(record(0, NOW)), [Step::Raised, Step::Cleared]);

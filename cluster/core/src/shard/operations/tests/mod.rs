@@ -149,6 +149,7 @@ fn raise() -> Raise {
         plan: None,
         is_at_start: None,
         is_hidden: None,
+        is_event: None,
         is_for_scopes: None,
     }
 }

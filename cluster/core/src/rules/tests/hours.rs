@@ -1,0 +1,71 @@
+//! Tests of rules that follow their hours. Second 0 is 02:00 in Berlin, an hour before summer time ends.
+
+use super::shard::{Shard, sample};
+
+const HOUR: i64 = 3_600;
+
+/// `members` come first.
+fn following(members: &str, from: &str, until: &str) -> Shard {
+    let schedule =
+        format!(r#""schedule":{{"from":"{from}","until":"{until}","zone":"Europe/Berlin"}}"#);
+    let control = r#""alarm":"none","onClear":{"desired":{"cooling":false}}"#;
+    Shard::new(&format!("{{{members}{control},{schedule}}}"), "{}")
+}
+
+/// Time passes as in a running hub, and the result is the seconds at which the rule has acted.
+fn run(shard: &mut Shard, from: i64, until: i64) -> Vec<i64> {
+    let acts = |at: &i64| {
+        let before = shard.actions();
+        shard.pass(*at);
+        shard.actions() > before
+    };
+    (from..=until).step_by(60).filter(acts).collect()
+}
+
+#[test]
+fn a_silent_device_is_switched_at_both_ends_of_the_hours_as_the_back_test_says() {
+    let mut shard = following("", "06:00", "18:00");
+    shard.send(0, &sample(0, 1));
+    assert_eq!(run(&mut shard, 0, 30 * HOUR), [5 * HOUR, 17 * HOUR, 29 * HOUR]);
+    assert!(shard.is_cooling() && shard.events.is_empty());
+    let test = shard.backtest(0, 30 * HOUR);
+    assert_eq!((test.actions, test.clear_actions), (2, 1));
+}
+
+#[test]
+fn hours_follow_the_local_clock_across_midnight_and_the_end_of_summer_time() {
+    let mut night = following("", "22:00", "06:00");
+    assert_eq!(run(&mut night, 0, 30 * HOUR), [60, 5 * HOUR, 21 * HOUR, 29 * HOUR]);
+    let mut twice = following("", "02:15", "02:45");
+    assert_eq!(run(&mut twice, 0, 3 * HOUR), [900, 2_700, 4_500, 6_300]);
+}
+
+#[test]
+fn a_failover_neither_repeats_nor_loses_a_switch() {
+    let mut shard = following("", "06:00", "18:00");
+    run(&mut shard, 0, 17 * HOUR - 60);
+    shard.fail_over_at(17 * HOUR + 5);
+    assert_eq!(shard.actions(), 1);
+    shard.pass(17 * HOUR + 5);
+    shard.fail_over();
+    run(&mut shard, 17 * HOUR + 60, 18 * HOUR);
+    assert_eq!((shard.actions(), shard.is_cooling()), (2, false));
+}
+
+#[test]
+fn after_an_outage_only_the_present_state_is_sent() {
+    for (back, actions, is_cooling) in [(54 * HOUR, 1, true), (66 * HOUR, 2, false)] {
+        let mut shard = following("", "06:00", "18:00");
+        run(&mut shard, 0, 6 * HOUR);
+        shard.fail_over_at(back);
+        shard.pass(back);
+        assert_eq!((shard.actions(), shard.is_cooling()), (actions, is_cooling));
+    }
+}
+
+#[test]
+fn with_a_condition_it_ends_with_its_hours_and_returns_with_them() {
+    let mut shard = following(r#""when":"t > 8","staleAfter":"2d","#, "06:00", "18:00");
+    shard.send(HOUR, &sample(HOUR, 9));
+    assert_eq!(run(&mut shard, HOUR, 30 * HOUR), [5 * HOUR, 17 * HOUR, 29 * HOUR]);
+}
