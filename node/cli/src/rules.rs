@@ -2,6 +2,7 @@
 
 mod backtest;
 mod dropped;
+pub(crate) mod explain;
 
 use clap::{Args, Subcommand};
 use drover_core::definitions::Scope;
@@ -325,6 +326,7 @@ pub(super) async fn call(
         Command::Common(Common::Get { name }) => {
             show(&definitions::get(client, KIND, &name).await?, out)?;
             definitions::warn_of_skips(client, KIND, &name).await;
+            warn_of_names(client, name, String::new()).await;
             Ok(())
         }
         Command::Common(Common::Delete { name, if_match }) => {
@@ -367,11 +369,14 @@ fn warn_of_dropped(former: &Definition, rule: &Definition) {
     }
 }
 
-/// Warns of readings that the devices of a rule have not sent, and of problems with its targets. Prints nothing if the caller may not ask, or a shard is down.
+/// Warns of readings that the devices of a rule have not sent, of devices for which it cannot fire, and of problems with its targets. Prints nothing if the caller may not ask, or a shard is down.
 async fn warn_of_names(client: &Client, name: String, document: String) {
     let checked = client.call(CheckRuleRequest { name, document }).await.unwrap_or_default();
     for unknown in checked.unknown_names {
         eprintln!("warning: {}", unknown.warning);
+    }
+    if let Some(readiness) = checked.readiness.filter(|it| !it.warning.is_empty()) {
+        eprintln!("warning: {}", printable(&readiness.warning));
     }
     for warning in checked.warnings {
         eprintln!("warning: {warning}");

@@ -55,7 +55,9 @@ pub(super) async fn call(
         return explain(&device.unwrap_or_default(), &module, client, out).await;
     };
     let (shard, offset) = parse(&place)?;
-    print(&client.call(TraceMessageRequest { shard, offset }).await?, out)
+    let trace = client.call(TraceMessageRequest { shard, offset }).await?;
+    print(&trace, out)?;
+    super::rules::explain::message(&trace, client, out).await
 }
 
 fn parse(place: &str) -> Result<(u32, u64), Failure> {

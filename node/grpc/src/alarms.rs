@@ -14,16 +14,16 @@ use drover_edge::service::stream_guard::Guard;
 use drover_proto::admin::alarms_server::Alarms;
 use drover_proto::admin::{
     CheckRuleRequest, CheckRuleResponse, CompareRuleRequest, CompareRuleResponse,
-    HandleAlarmRequest, HandleAlarmResponse, ListAlarmsRequest, ListAlarmsResponse,
-    TestContactRequest, TestContactResponse, TestRuleRequest, TestRuleResponse, WatchAlarmsRequest,
-    WatchAlarmsResponse,
+    ExplainRuleRequest, ExplainRuleResponse, HandleAlarmRequest, HandleAlarmResponse,
+    ListAlarmsRequest, ListAlarmsResponse, TestContactRequest, TestContactResponse,
+    TestRuleRequest, TestRuleResponse, WatchAlarmsRequest, WatchAlarmsResponse,
 };
 use futures::StreamExt as _;
 use futures::stream;
 use tonic::{Request, Response, Status};
 
 use super::auth::caller;
-use super::convert::{self, alarms, devices, documents};
+use super::convert::{self, alarms, devices, documents, explanations};
 use super::service::{Reply, Responses, Service, shard_count};
 use super::status;
 
@@ -142,7 +142,23 @@ impl Alarms for Service {
         let document = self.given_rule(&name, &document)?;
         let checked = self.cluster.check_rule(&document).await.map_err(status::of)?;
         let warnings = self.cluster.target_warnings(&name, &document).await.map_err(status::of)?;
-        Ok(Response::new(CheckRuleResponse { warnings, ..alarms::name_check(checked) }))
+        let readiness = self.cluster.rule_readiness(&document).await.map_err(status::of)?;
+        let readiness = Some(explanations::readiness(&readiness));
+        Ok(Response::new(CheckRuleResponse { warnings, readiness, ..alarms::name_check(checked) }))
+    }
+
+    async fn explain_rule(
+        &self,
+        request: Request<ExplainRuleRequest>,
+    ) -> Reply<ExplainRuleResponse> {
+        let request = request.into_inner();
+        let _memory = self.lease_json(&[&request.document]).await?;
+        let id = convert::identity(&request.device_id, &request.module_id).map_err(status::of)?;
+        let part = explanations::part(&request).map_err(status::of)?;
+        let document = self.given_rule(&request.name, &request.document)?;
+        let _turn = test_turn().await;
+        let found = Box::pin(self.cluster.explain_rule(&document, &id, part)).await;
+        Ok(Response::new(explanations::explanation(found.map_err(status::of)?)))
     }
 }
 

@@ -23,6 +23,7 @@ use super::status;
 const FILTERED: &[&str] = &[
     "Alarms/CheckRule",
     "Alarms/CompareRule",
+    "Alarms/ExplainRule",
     "Alarms/HandleAlarm",
     "Alarms/ListAlarms",
     "Alarms/TestRule",

@@ -88,6 +88,7 @@ module.exports = {
     await page.locator(`a[href="/messages/${shard}:${body.causeOffset}"]`).click();
     await page.answer('^This message from pump-1 is stored on 1 disk. The rule too-warm raised an alarm.');
     await page.getByText('Received by node 1').waitFor();
+    await page.getByText(/With today's rule and tags: temperature \d.* True/s).waitFor();
     await page.link('The pump is too warm').click();
     await page.getByText('Open the valve.').waitFor();
     await page.at('/messages/0:999999');

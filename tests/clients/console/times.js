@@ -61,6 +61,10 @@ module.exports = {
     await when.fill('temperature > temprature');
     await page.getByText(/Unknown name.*temperature/).waitFor();
     await page.getByText(/Tested on data from .* undefined for 100 %/s).waitFor();
+    await when.fill('[[Tank Level]] > tags.limit');
+    await page.getByText(/\d+ of \d+ cannot fire/).waitFor();
+    await page.getByRole('listitem').filter({ hasText: 'has no tags.limit' }).getByRole('button').click();
+    await page.getByRole('row', { name: /tags.limit absent False/ }).waitFor();
     await when.fill('[[Tank Level]] > 40');
     await page.answer('^With data only since .* this would have raised 1 alarm');
     await chart(/^Tank level: 42/);

@@ -21,6 +21,7 @@ def by_id(**more):
 
 # The request for one device, in the order of the calls.
 OF_A_DEVICE = {
+    "Alarms/ExplainRule": of(name="hot", since=HOUR["from"]),
     "Alarms/HandleAlarm": of(rule="hot", comment="seen"),
     "Alarms/ListAlarms": of(),
     "Commands/SendCommand": of(message_id="second"),

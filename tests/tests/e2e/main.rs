@@ -44,6 +44,7 @@ mod device_types;
 mod disk;
 mod emulator;
 mod encryption;
+mod explanations;
 mod failover;
 mod firmware_agents;
 mod firmware_devices;

@@ -131,6 +131,14 @@ impl Attribute {
         last.unwrap_or_else(root).to_owned()
     }
 
+    /// The whole name, as a query writes it.
+    pub(super) fn full_name(&self) -> String {
+        let is_section = SECTIONS.iter().any(|(_, fact)| *fact == self.fact);
+        let above = is_section.then(|| "properties".to_owned());
+        let root = above.into_iter().chain([Self::from(self.fact).name()]).map(Segment::Member);
+        crate::readings::written(&root.chain(self.rest.iter().cloned()).collect::<Vec<_>>())
+    }
+
     /// Its value in a row of `SELECT *`.
     pub(crate) fn find_in<'a>(&self, row: &'a Object) -> Option<&'a Value> {
         let member = |names: &[(&str, Fact)], of: &'a Object| {

@@ -3,6 +3,9 @@
 //! A condition looks at a device again at each sample with one of its names, and when time alone changes the value of a function.
 //! A name that the sample lacks has its latest value, if the condition [keeps](Condition::keeping) those.
 
+mod inputs;
+mod requirements;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,6 +13,8 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
+pub use self::inputs::Input;
+pub use self::requirements::Requirements;
 use super::budget::OverBudget;
 use super::latest::{Kept, Latest};
 use super::routing::Part;

@@ -6,9 +6,12 @@
 //! The time at which a sample was received only decides which outages and holds postpone `for` and `changed`, as in the live rule.
 //! Those that began later postpone nothing in the pause before that sample.
 
+pub mod explanation;
+
 use std::collections::BTreeMap;
 use std::mem;
 
+use self::explanation::Recorder;
 use super::decision::{Steps, spend};
 use super::instance::Instance;
 use super::version::{Version, signals};
@@ -43,6 +46,8 @@ pub struct Backtester {
     defined_ms_max: u64,
     /// A device for which a condition was over its budget.
     over_budget: Option<DeviceId>,
+    /// Only a test that explains one device has it.
+    recorder: Option<Box<Recorder>>,
 }
 
 /// A device during a back-test.
@@ -186,6 +191,7 @@ impl Backtester {
             named: 0,
             defined_ms_max: if has_no_gaps { u64::MAX } else { rule.stale_ms },
             over_budget: None,
+            recorder: None,
         }
     }
 
@@ -374,6 +380,7 @@ impl Backtester {
             let mut steps = Steps::default();
             device.instance.go_live(&self.version, self.since, true, &mut steps);
             self.note(device, &mut steps, self.since);
+            self.record(device, None, self.since);
         }
         self.run_timers(device, until);
     }
@@ -393,6 +400,7 @@ impl Backtester {
         if !steps.is_empty() || steps.is_over_budget {
             self.note(device, &mut steps, at);
         }
+        self.record(device, sample, at);
         steps.is_defined
     }
 

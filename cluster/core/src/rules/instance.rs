@@ -3,6 +3,7 @@
 //! Windows run on the time of the device, and timers on that of the log. The lag of the latest sample converts one into the other.
 
 mod arrival;
+mod verdict;
 
 use std::sync::Arc;
 

@@ -7,6 +7,7 @@ mod device_time;
 mod engine;
 mod events;
 mod hours;
+mod explanations;
 mod latest_values;
 mod on_clear;
 mod outages;

@@ -4,7 +4,9 @@
 //! The rule of a scope is tested through a handle with that scope, so it reads only what the scope may read.
 
 mod columns;
+mod explain;
 mod names;
+mod readiness;
 mod replay;
 
 use drover_core::definitions::{Definition, Geofences, Kind, Rule, Scope, Share, owner};
@@ -12,7 +14,9 @@ use drover_core::document::Object;
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::rules::backtest::{Backtest, Backtester};
 
+pub use self::explain::Explain;
 pub use self::names::NameCheck;
+pub use self::readiness::Readiness;
 use self::replay::Replay;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;

@@ -15,7 +15,7 @@ mod state;
 mod targets;
 mod tasks;
 
-pub use backtest::{Comparison, NameCheck};
+pub use backtest::{Comparison, Explain, NameCheck, Readiness};
 
 use crate::hub::cluster::Cluster;
 

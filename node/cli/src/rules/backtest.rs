@@ -7,7 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use drover_base::clock;
 use drover_proto::admin::{
-    CompareRuleRequest, CompareRuleResponse, PastAlarm, TestRuleRequest, TestRuleResponse,
+    CompareRuleRequest, CompareRuleResponse, ExplainRuleRequest, PastAlarm, TestRuleRequest,
+    TestRuleResponse,
 };
 use humantime::format_duration;
 use prost_types::Timestamp;
@@ -35,6 +36,12 @@ pub(crate) struct Test {
     /// Start with the messages of this time (2026-11-22T10:00:00Z), or this long ago (90d).
     #[arg(long, value_name = "TIME", default_value = "7d")]
     since: String,
+    /// Show why the rule fires for this device or asset, or does not: its values and verdicts.
+    #[arg(long, value_name = "ID")]
+    device: Option<String>,
+    /// A module of the device.
+    #[arg(long, value_name = "ID", requires = "device")]
+    module: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -49,6 +56,17 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
     let now_ms = clock::unix_ms();
     let (since, until) = (time(&test.since, now_ms)?, time("0s", now_ms)?);
     let document = test.document.as_deref().map(object_argument).transpose()?.unwrap_or_default();
+    if let Some(device_id) = test.device {
+        let request = ExplainRuleRequest {
+            name: test.name,
+            document,
+            device_id,
+            module_id: test.module.unwrap_or_default(),
+            since: Some(since),
+            ..ExplainRuleRequest::default()
+        };
+        return super::explain::device(request, client, out).await;
+    }
     super::warn_of_names(client, test.name.clone(), document.clone()).await;
     let (name, began) = (test.name, Instant::now());
     // A version that is not defined yet is compared with the one that is.

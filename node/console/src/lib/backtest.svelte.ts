@@ -1,7 +1,7 @@
 // What a rule would have done with the stored messages. Nothing is done.
 import { ConnectError } from '@connectrpc/connect';
 
-import type { CheckRuleResponse, PastAlarm, TestRuleResponse } from '../gen/drover/admin/v1/alarms_pb';
+import type { CheckRuleResponse, PastAlarm, RuleReadiness, TestRuleResponse } from '../gen/drover/admin/v1/alarms_pb';
 import { hub, reason } from './hub.svelte';
 import { loaded } from './loaded.svelte';
 import { plain, type Plain } from './plain';
@@ -63,6 +63,10 @@ export class Backtest {
   /** About names that none of the rule's devices has sent. */
   get warnings(): string[] {
     return this.#names.error ? [] : (this.#names.value?.unknownNames.map(({ warning }) => warning) ?? []);
+  }
+  /** The devices for which it cannot fire. */
+  get readiness(): RuleReadiness | undefined {
+    return this.#names.error ? undefined : this.#names.value?.readiness;
   }
   /** About targets that do not exist, and other rules that act on them. */
   get conflicts(): string[] {

@@ -10,6 +10,7 @@
   import { session } from '../lib/session.svelte';
   import { capital, counted, list, short, verb } from '../lib/text';
   import { length, ms, SECOND, time } from '../lib/time.svelte';
+  import Verdict from '../rules/Verdict.svelte';
 
   let { trace }: { trace: MessageTrace } = $props();
   const KINDS: Partial<Record<Kind, string>> = {
@@ -44,7 +45,19 @@
       ({ kind, name }) => kind !== Kind.RULE || !trace.decisions.some(({ alarm }) => alarm?.rule === name),
     ),
   );
+  /** Each verdict costs a back-test. */
+  const EXPLAINED = 10;
+  const explained = $derived(
+    trace.readers
+      .filter(({ kind }) => kind === Kind.RULE)
+      .slice(0, EXPLAINED)
+      .map(({ name }) => name),
+  );
 </script>
+
+{#snippet verdict(rule: string)}
+  {#if trace.message && explained.includes(rule)}<Verdict {rule} message={trace.message} />{/if}
+{/snippet}
 
 <ol aria-label="Message trace">
   {#if trace.message?.source === 'telemetry'}
@@ -73,6 +86,7 @@
           The rule {decision.step} the alarm <a href={address(made)}>{short(title(made))}</a>.{made.response &&
             ` Command: ${made.response}.`}
         </p>
+        {@render verdict(made.rule)}
       </li>
     {/if}
   {/each}
@@ -82,6 +96,7 @@
           >at most {later(stored + Number(reader.withinMs))}</span
         >{/if}
       <p>{did(reader)} {capital(short(reader.problem))}</p>
+      {#if reader.kind === Kind.RULE}{@render verdict(reader.name)}{/if}
     </li>
   {/each}
 </ol>

@@ -23,8 +23,10 @@
   import Problem from '../parts/Problem.svelte';
   import Shared from '../parts/Shared.svelte';
   import Canary from './Canary.svelte';
+  import Explain from './Explain.svelte';
   import Sentence from './Sentence.svelte';
   import Tested from './Tested.svelte';
+  import Unable from './Unable.svelte';
 
   let { name }: { name: string } = $props();
   const present = $derived(name ? rules.get(name) : undefined);
@@ -269,6 +271,7 @@
             <b>Unknown name.</b>
             {short(capital(warning), 400)}
           </div>{/each}
+        <Unable readiness={test.readiness} />
       {/if}
       {#if test.draft && !wrong}
         {@const { items, dataFrom, dataUntil, undefinedShare, took } = test.draft}
@@ -397,6 +400,7 @@
           </p>
         {/if}
       {/if}
+      {#if test.draft && !wrong}<Explain document={document(draft, true, 100)} />{/if}
     </section>
   </div>
 {/if}

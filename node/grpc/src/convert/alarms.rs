@@ -146,7 +146,7 @@ pub(crate) fn name_check(NameCheck { unknown, checked }: NameCheck) -> admin::Ch
         admin::UnknownName { name, nearest, warning }
     };
     let unknown_names = unknown.into_iter().map(name).collect();
-    admin::CheckRuleResponse { unknown_names, warnings: Vec::new() }
+    admin::CheckRuleResponse { unknown_names, warnings: Vec::new(), readiness: None }
 }
 
 fn past_alarm(PastAlarm { device, raised, cleared, text }: PastAlarm) -> admin::PastAlarm {

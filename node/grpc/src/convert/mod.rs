@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 pub(crate) mod commands;
 pub(crate) mod devices;
 pub(crate) mod documents;
+pub(crate) mod explanations;
 pub(crate) mod firmware;
 pub(crate) mod members;
 pub(crate) mod messages;

@@ -35,7 +35,7 @@ pub(super) fn array(samples: impl IntoIterator<Item = (i64, i64)>) -> String {
     format!("[{}]", samples.join(","))
 }
 
-fn zones(zone: &str, at: LogTime) -> Option<LocalTime> {
+pub(super) fn zones(zone: &str, at: LogTime) -> Option<LocalTime> {
     let hours = match zone {
         "UTC" => 0,
         "Asia/Tokyo" => 9,

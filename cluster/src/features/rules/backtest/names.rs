@@ -1,13 +1,13 @@
 //! Checks the names of a rule against the latest readings of its devices.
 
 use drover_core::definitions::Rule;
-use drover_core::document::{Object, Value};
+use drover_core::document::Object;
 use drover_core::ids::DeviceId;
-use drover_core::json::parse_object;
 use drover_core::rules::names::{NameSearch, UnknownName};
 use futures::{StreamExt as _, stream};
 
 use super::parse_rule;
+use super::readiness::identified;
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
 
@@ -59,12 +59,7 @@ impl Cluster {
             "SELECT deviceId, moduleId FROM {collection} WHERE ({condition}) AND IS_DEFINED(isAsset)"
         );
         let found = self.within(rule.scope.as_ref()).query(&query, None, DEVICES_MAX).await?;
-        let id = |row: &String| {
-            let row = parse_object(row.as_bytes()).ok()?;
-            let names = ["deviceId", "moduleId"].map(|key| row.get(key).and_then(Value::as_text));
-            let names: Vec<_> = names.into_iter().flatten().filter(|it| !it.is_empty()).collect();
-            DeviceId::from_key(&names.join("/")).ok()
-        };
+        let id = |row: &String| identified(row).map(|(id, _)| id);
         Ok((found.rows.iter().filter_map(id).collect(), found.next.is_some()))
     }
 }

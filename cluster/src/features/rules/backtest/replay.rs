@@ -60,7 +60,7 @@ fn row((device, twin): &(Device, Twin)) -> Row<'_> {
 }
 
 /// Shows the samples of an item from a time on, or the item itself if the rule reads no samples.
-fn with_samples(
+pub(super) fn with_samples(
     rule: &Rule,
     stored: &StoredMessage,
     twin: Option<Row<'_>>,
@@ -110,6 +110,26 @@ impl<'a> Replay<'a> {
             self.tester.leave(device, until);
         }
         Ok(self.tester.check()?)
+    }
+
+    /// Tests one device from its own history. Returns whether the rule concerns it.
+    pub(super) async fn run_one(mut self, row: Row<'_>) -> Result<bool, Error> {
+        self.former = self.cluster.unscoped().former(self.shard).await?;
+        let from = self.tester.looks_back_to();
+        // Neither deleted messages nor a hidden past are silence.
+        let at = from.max(self.kept_from(self.until).await?).max(row.device.status_updated);
+        let at = self.cluster.scope().map_or(at, |_| at.max(row.device.own_start().at));
+        let Some(mut device) = self.tester.meet(row, at) else {
+            self.tester.check()?;
+            return Ok(false);
+        };
+        let sorted = self.sorted(&row.device.id, from).await?;
+        at_length(|| {
+            self.tester.retake(&mut device, sorted, Some(row));
+            self.tester.leave(device, self.until);
+        });
+        self.tester.check()?;
+        Ok(true)
     }
 
     fn sources(&self) -> Sources {
@@ -167,9 +187,8 @@ impl<'a> Replay<'a> {
                 }
             });
             if !has_room {
-                let problem = format!(
-                    "{id} has too many samples out of order to sort them: test a shorter time"
-                );
+                let problem =
+                    format!("{id} has too many samples to sort them: test a shorter time");
                 return Err(Error::Invalid { field: "since".to_owned(), problem });
             }
             metrics::tested_messages(page.len());

@@ -1,0 +1,93 @@
+//! The values that a condition has read in one evaluation, as text for people.
+
+use super::{Condition, Given, View};
+use crate::documents::iso_time;
+use crate::query::routing::Part;
+use crate::query::signal::{Key, POSITION, Signal};
+use crate::query::window::{Function, Moment, State, Window};
+use crate::query::{Datum, Scope as _};
+use crate::{duration, readings};
+
+/// The names that are shown of one condition, and the characters of a text.
+const NAMES_MAX: usize = 16;
+const CHARACTERS_MAX: usize = 64;
+
+/// A name or a function over time, with its value: `cargo_c` and `15`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Input {
+    pub name: String,
+    pub value: String,
+}
+
+impl Condition {
+    /// Readings come first, and functions last. A timer has no sample, so some names keep their `former` values.
+    pub(crate) fn inputs(
+        &self,
+        memory: &[State],
+        message: Given<'_>,
+        moment: Moment<'_>,
+        former: &[Input],
+    ) -> Vec<Input> {
+        let (windows, latest) = memory.split_at(self.states().min(memory.len()));
+        let view =
+            View { condition: self, message, windows, latest, moment, assumes_lost_samples: false };
+        let mut names: Vec<_> = self.signals().iter().map(|it| (written(it), it)).collect();
+        names.sort_by_cached_key(|(name, signal)| (!signal.is_of_body(), name.clone()));
+        let mut inputs = Vec::new();
+        for (name, signal) in names.into_iter().take(NAMES_MAX) {
+            let is_kept = signal.is_of_body() && self.kept.iter().any(|it| it.key == signal.key);
+            if message.is_some() || is_kept {
+                inputs.push(Input { name, value: shown(&view.get(signal)) });
+            } else {
+                inputs.extend(former.iter().find(|it| it.name == name).cloned());
+            }
+        }
+        for (place, window) in self.parsed.windows.iter().enumerate() {
+            if window.function != Function::For {
+                let value = view.window(place);
+                let value =
+                    if value == Datum::Undefined { "undefined".to_owned() } else { shown(&value) };
+                inputs.push(Input { name: call(window), value });
+            }
+        }
+        inputs
+    }
+}
+
+/// A name as a rule writes it. That of a twin property also works in a query.
+pub(super) fn written(signal: &Signal) -> String {
+    match &signal.part {
+        Part::Body(path) if !path.is_empty() => readings::written(path),
+        Part::Body(_) if signal.key == Key::of("") => "$body".to_owned(),
+        Part::Body(_) => POSITION.to_owned(),
+        Part::Twin(attribute) => attribute.full_name(),
+        Part::Property(name) => format!("$properties.{name}"),
+        Part::System(system) => system.name().to_owned(),
+    }
+}
+
+fn call(window: &Window<Signal>) -> String {
+    let (function, argument) = (window.function.name().to_lowercase(), cut(window.text.trim()));
+    if matches!(window.function, Function::Unusual { .. }) {
+        return format!("{function}({argument})");
+    }
+    format!("{function}({argument}, '{}')", duration::text(window.length_ms / 1_000))
+}
+
+pub(super) fn shown(value: &Datum<'_>) -> String {
+    match value {
+        Datum::Undefined => "absent".to_owned(),
+        Datum::Null => "null".to_owned(),
+        Datum::Bool(flag) => flag.to_string(),
+        Datum::Number(number) => format!("{number:?}").trim_end_matches(".0").to_owned(),
+        Datum::Text(text) | Datum::Numeral(_, text) => format!("'{}'", cut(text)),
+        Datum::Time(at) => iso_time(*at),
+        Datum::Array(_) | Datum::List(_) => "an array".to_owned(),
+        Datum::Object => "an object".to_owned(),
+    }
+}
+
+fn cut(text: &str) -> String {
+    let end = text.char_indices().nth(CHARACTERS_MAX);
+    end.map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
