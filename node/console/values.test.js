@@ -34,6 +34,20 @@ const anyJson = (depth) =>
     ...(depth ? [() => anyObject(depth), () => [anyJson(depth - 1)]] : []),
   ])();
 
+test('a number without decimals has two, or three significant digits below 1, and a position keeps all', async () => {
+  const { meaningOf, written } = await load('readings');
+  for (const [name, json, shown] of [
+    ['power', '7.174405055381637', '7.17'],
+    ['power', '-0.0123456', '-0.0123'],
+    ['power', '1.23456e-7', '0.000000123'],
+    ['power', '21.5', '21.5'],
+    ['serial', '12345678901234567890', '12345678901234567890'],
+    ['gps.lat', '47.3768871', '47.3768871'],
+  ])
+    assert.equal(written(json, meaningOf(name, new Map())), shown);
+  for (let i = 0; i < CASES; i++) assert.equal(typeof written(String(anyNumber()), {}), 'string');
+});
+
 test('any two readings get an axis that contains them, with a few distinct grid lines', () => {
   for (let i = 0, scale; i < CASES; i++) {
     const one = anyNumber(),

@@ -14,6 +14,7 @@ use drover_core::document::Object;
 use drover_core::ids::{DeviceId, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
+use drover_core::query::AssetUse;
 use drover_core::readings::repeats::Bounds;
 use drover_core::shard_operations::ShardOperation;
 use futures::future::BoxFuture;
@@ -68,6 +69,8 @@ pub struct Cluster {
     node: Opaque<Running>,
     /// The part of the fleet that this handle reaches: see `scopes`.
     pub(super) scope: Option<Scope>,
+    /// When its fleet queries find assets.
+    pub(super) asset_use: AssetUse,
 }
 
 /// Actors and tasks that run until the node stops.
@@ -82,7 +85,12 @@ impl Cluster {
     pub(crate) fn new(shared: Arc<Shared>, supervisor: ActorRef<NodeMsg>) -> Self {
         let running =
             Running { supervisor, tasks: Mutex::default(), is_stopping: AtomicBool::new(false) };
-        Self { shared: Opaque::new(shared), node: Opaque::new(Arc::new(running)), scope: None }
+        Self {
+            shared: Opaque::new(shared),
+            node: Opaque::new(Arc::new(running)),
+            scope: None,
+            asset_use: AssetUse::IfNamed,
+        }
     }
 
     /// Watches the long-lived tasks of this node. If one has failed, the process must end and be restarted.

@@ -8,7 +8,7 @@ use drover_core::change::Refusal;
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Live, Sources};
 use drover_core::query::fleet::Row;
-use drover_core::query::{Found, Groups, JobQuery, Page, Query};
+use drover_core::query::{AssetUse, Found, Groups, JobQuery, Page, Query};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::sleep;
@@ -63,6 +63,13 @@ pub struct Rows {
 }
 
 impl Cluster {
+    /// A handle whose fleet queries find assets in this way. Others find them only if a condition names `isAsset`.
+    pub fn with_assets(&self, assets: AssetUse) -> Self {
+        let mut handle = self.clone();
+        handle.asset_use = assets;
+        handle
+    }
+
     /// Devices or modules that match a statement of the query language (Azure IoT Hub: query language). Linearizable: sees every change
     /// that was acknowledged before the call. `limit`: 1 to 1000. A query that aggregates has one page, with all of its groups.
     pub async fn query(
@@ -191,6 +198,7 @@ impl Cluster {
             after,
             limit,
             scope: self.scope.clone(),
+            assets: self.asset_use,
         };
         let mut page = self.read_unscoped(shard, read(after)).await?;
         // A page token must not name a device outside the scope. Groups have no tokens.
@@ -207,7 +215,7 @@ impl Cluster {
 
     /// Follows which devices match a statement. The first changes name those that match now.
     pub async fn watch_query(&self, text: &str) -> Result<LiveQuery, Error> {
-        let query = parse(text)?;
+        let query = Query { assets: self.asset_use, ..parse(text)? };
         if query.aggregates() || query.top.is_some() {
             let problem = "a live query has neither TOP nor groups: it tells which devices match";
             return Err(invalid(problem));

@@ -130,6 +130,8 @@ pub(crate) struct QueryDevices {
     pub(crate) limit: u32,
     #[n(3)]
     pub(crate) scope: Option<Scope>,
+    #[n(4)]
+    pub(crate) assets: query::AssetUse,
 }
 
 impl Read for QueryDevices {
@@ -139,6 +141,7 @@ impl Read for QueryDevices {
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let query =
             Query::parse(&self.query).map_err(|wrong| ReadError::invalid("query", wrong))?;
+        let query = Query { assets: self.assets, ..query };
         let (after, limit) = (self.after.as_ref(), self.limit as usize);
         let scope = self.scope.as_ref();
         match at_length(|| fleet::query(view.store, view.shard, &query, scope, after, limit))? {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use drover_core::definitions::Scope;
 use drover_core::ids::DeviceId;
-use drover_core::query::Target;
 use drover_core::query::budget::OverBudget;
+use drover_core::query::{AssetUse, Target};
 use drover_core::readings::position::{Coordinates, Search};
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ impl Read for ListPositions {
     const COST: Cost = Cost::Scan;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
-        let target = Target::parse(&self.devices);
+        let target = Target::parse_with(&self.devices, AssetUse::IfFiltered);
         let target = target.map_err(|wrong| ReadError::invalid("devices", wrong))?;
         let (after, limit) = (self.after.as_ref(), self.limit as usize);
         at_length(|| {

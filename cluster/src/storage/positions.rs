@@ -67,7 +67,7 @@ pub fn of(
         let (point, _) = documents.iter().find_map(|document| search.in_document(document))?;
         Some((point, None))
     });
-    let is_connected = device.presence.connected_since.is_some();
+    let is_connected = device.presence.connected_since.is_some() || device.asset.is_some();
     Ok(found.map(|(point, measured)| Position {
         device: device.id,
         name,

@@ -5,6 +5,7 @@ use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{FamilyHash, GroupId, LogTime};
 use drover_core::json::{parse_object, render_value};
 use drover_core::operations::Delete;
+use drover_core::query::AssetUse;
 use drover_core::readings::corrections::Selection;
 
 use super::history::paused_clock;
@@ -218,11 +219,15 @@ async fn an_asset_is_no_device_and_respects_scopes_and_erasure() {
     assert_eq!(cluster.ask(&hall, Delete::new(Condition::Any)).await.err(), is_asset);
     assert_eq!(tag(cluster, "hall", r#"{"deviceType":"other"}"#).await.err(), is_asset);
     assert!(cluster.check_assets(Kind::Asset, "a", &Object::new()).await.is_err());
-    for (condition, count) in [("true", 2), ("isAsset", 2), ("IS_DEFINED(isAsset)", 4)] {
-        let found = cluster
-            .query(&format!("SELECT deviceId FROM devices WHERE {condition}"), None, 9)
-            .await;
-        assert_eq!(found.expect("rows").rows.len(), count, "{condition}");
+    let view = cluster.with_assets(AssetUse::IfFiltered);
+    for (condition, counts) in
+        [("true", [2, 2]), ("isAsset", [2, 2]), ("tags.deviceType = 'sum'", [0, 2])]
+    {
+        let query = format!("SELECT deviceId FROM devices WHERE {condition}");
+        for (handle, count) in [cluster, &view].into_iter().zip(counts) {
+            let found = handle.query(&query, None, 9).await;
+            assert_eq!(found.expect("rows").rows.len(), count, "{condition}");
+        }
     }
 
     for name in ["hall", "a"] {

@@ -8,7 +8,6 @@ mod api;
 mod check;
 mod keys;
 pub mod load;
-mod map;
 mod memory;
 mod public_url;
 mod settings;

@@ -47,6 +47,7 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
         page_size: PAGE_SIZE,
         page_token: String::new(),
         time: times::optional(arguments.at.as_deref())?,
+        assets: true,
     };
     let (mut columns, mut rows, mut count, mut scanned) = (Vec::new(), Vec::new(), 0, 0);
     let (mut pages, mut is_first) = (client.pages(request), true);
@@ -101,7 +102,7 @@ async fn watch(query: String, client: &Client, out: &mut Output<'_>) -> Result<(
     let is_new = Cell::new(false);
     let open = async || {
         is_new.set(true);
-        let request = WatchQueryRequest { query: query.clone() };
+        let request = WatchQueryRequest { query: query.clone(), assets: true };
         client.stream(request).await
     };
     let (mut shown, mut named) = (BTreeSet::new(), BTreeSet::new());

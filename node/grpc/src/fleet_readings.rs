@@ -11,7 +11,7 @@ use drover_cluster::{Cluster, Error};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::parse_object;
 use drover_core::query::fleet::Attribute;
-use drover_core::query::{Expression, Path};
+use drover_core::query::{AssetUse, Expression, Path};
 use drover_core::readings::{self, Bucket};
 use drover_proto::admin::{
     FleetBucket, LatestReadings, ListLatestReadingsRequest, ListLatestReadingsResponse, Reading,
@@ -194,9 +194,7 @@ pub(super) async fn find(
     Expression::<Attribute>::condition(condition)
         .map_err(|wrong| status::of(Invalid::new("devices", wrong.to_string())))?;
     let condition = if matches!(condition.trim(), "" | "*") { "true" } else { condition };
-    // A widget for a type also shows its assets. One for all devices would count their members twice.
-    let with_assets = format!("({condition}) AND IS_DEFINED(isAsset)");
-    let condition = if condition == "true" { condition } else { with_assets.as_str() };
+    let cluster = cluster.with_assets(AssetUse::IfFiltered);
     let statement = format!("SELECT {columns} FROM devices WHERE {condition}");
     let (mut rows, mut from) = (Vec::new(), None);
     loop {

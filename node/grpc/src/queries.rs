@@ -1,10 +1,10 @@
 //! The gRPC service `drover.admin.v1.Queries`: fleet queries.
 
-use drover_cluster::Error;
 use drover_cluster::hub::queries::{Change, LiveQuery};
+use drover_cluster::{Cluster, Error};
 use drover_core::definitions::Kind;
 use drover_core::ids::DeviceId;
-use drover_core::query::Found;
+use drover_core::query::{AssetUse, Found};
 use drover_edge::service::pages::{place, token};
 use drover_proto::admin::queries_server::Queries;
 use drover_proto::admin::watch_query_response::Change as Told;
@@ -33,7 +33,7 @@ impl Queries for Service {
         &self,
         request: Request<QueryDevicesRequest>,
     ) -> Reply<QueryDevicesResponse> {
-        let QueryDevicesRequest { query, page_size, page_token, saved_query, time } =
+        let QueryDevicesRequest { query, page_size, page_token, saved_query, time, assets } =
             request.into_inner();
         let query = if saved_query.is_empty() { query } else { self.saved_query(&saved_query)? };
         let limit = convert::page_size(page_size).map_err(status::of)?;
@@ -43,7 +43,7 @@ impl Queries for Service {
             let moment = self.fleet_cache.at(at).await.map_err(status::of)?;
             (moment.query(&query, from, limit).await, moment.incomplete)
         } else {
-            (self.cluster.query(&query, from, limit).await, 0)
+            (self.finding(assets).query(&query, from, limit).await, 0)
         };
         let found = found.map_err(status::of)?;
         Ok(Response::new(QueryDevicesResponse {
@@ -61,7 +61,8 @@ impl Queries for Service {
         request: Request<WatchQueryRequest>,
     ) -> Reply<Self::WatchQueryStream> {
         let guard = self.readers.guard(caller(&request))?;
-        let query = self.cluster.watch_query(&request.get_ref().query).await;
+        let WatchQueryRequest { query, assets } = request.into_inner();
+        let query = self.finding(assets).watch_query(&query).await;
         let (sender, changes) = mpsc::channel(CHANGES_MAX);
         let task = tokio::spawn(follow(query.map_err(status::of)?, sender));
         let state = (changes, guard, AbortOnDropHandle::new(task));
@@ -75,6 +76,11 @@ impl Queries for Service {
 }
 
 impl Service {
+    /// `assets`: the field of a request.
+    fn finding(&self, assets: bool) -> Cluster {
+        self.cluster.with_assets(if assets { AssetUse::IfFiltered } else { AssetUse::IfNamed })
+    }
+
     fn saved_query(&self, name: &str) -> Result<String, Status> {
         let saved = self.cluster.definition(Kind::SavedQuery, name).map_err(status::of)?;
         Ok(saved.saved_query().map(|saved| saved.text.clone()).unwrap_or_default())

@@ -9,6 +9,7 @@ use std::time::Duration;
 use drover_cluster::Error;
 use drover_cluster::hub::queries::LiveQuery;
 use drover_core::message::{Live, Source, Sources};
+use drover_core::query::AssetUse;
 use drover_edge::service::stream_guard::Guard;
 use drover_edge::service::volume::Buckets;
 use drover_proto::admin::views_server::Views;
@@ -159,7 +160,8 @@ impl Service {
             news.push(changes.map(News::Alarms).boxed());
         }
         if !query.is_empty() {
-            news.push(matches(self.cluster.watch_query(&query).await));
+            let with_assets = self.cluster.with_assets(AssetUse::IfFiltered);
+            news.push(matches(with_assets.watch_query(&query).await));
         }
         if campaigns {
             let changes = self.cluster.campaign_changes().map(|changed| definition(&changed));

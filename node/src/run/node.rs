@@ -93,7 +93,6 @@ impl RunningNode {
             host_names: host_names.clone().into(),
             clients: certificates.clients.clone(),
             time_zone: config.node.time_zone.as_str().into(),
-            map: config.map.clone().into(),
         };
         let back_ends =
             service::Server::start(&cluster, &host_names, config, &stop).map_err(Error::Failed)?;
@@ -129,8 +128,8 @@ impl RunningNode {
         };
         serve(sockets.ws, None, plain);
         serve(sockets.firmware, None, firmware);
-        let (tls, all) = (Some(certificates.server.clone()), all.merge(landing_page(config)));
-        let https = serve(sockets.https, tls, all);
+        let all = all.merge(landing_page(config, cluster.clone()));
+        let https = serve(sockets.https, Some(certificates.server.clone()), all);
         let tls = admin_tls(config, &certificates, &cluster)?;
         let proxies = proxies(config);
         let serving = grpc::serve(sockets.grpc, tls, proxies, services, limits, stop.clone());
@@ -351,13 +350,13 @@ fn api_routes(
     (console::routes(sessions, web), cors::allow(&config.api.origins, json))
 }
 
-fn landing_page(config: &Config) -> Router {
-    server::landing_page(server::Endpoints {
+fn landing_page(config: &Config, cluster: Cluster) -> Router {
+    let endpoints = server::Endpoints {
         mqtts: other_ports(config).mqtts,
         amqps: other_ports(config).amqps,
         grpc: config.listen.grpc.port(),
-        page: console::page(&config.map),
-    })
+    };
+    server::landing_page(endpoints, move || console::page(&cluster))
 }
 
 fn serve_http(

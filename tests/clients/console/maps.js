@@ -10,6 +10,7 @@ const path = require('node:path');
 const { drover, inspect, inspectAt, say, signedIn, WALL } = require('./person');
 
 const TILES = 'https://tiles.example/';
+const OPEN_TILES = 'https://tile.openstreetmap.org/';
 const TILE = '<svg xmlns="http://www.w3.org/2000/svg" width="256" height="256"><path d="M0 0h256v256H0z" fill="#eee"/><path d="M0 90h256M70 0v256" stroke="#fff" stroke-width="5"/></svg>';
 
 /** The lower left part of this drawing has the colour of lines in draw.io. It must stand out from the empty rest. */
@@ -47,6 +48,51 @@ function photo(side) {
   header.write('BM');
   for (const [at, value] of [[2, 54 + 3 * side * side], [10, 54], [14, 40], [18, side], [22, side], [26, (24 << 16) | 1]]) header.writeUInt32LE(value, at);
   return Buffer.concat([header, randomBytes(3 * side * side)]);
+}
+
+/** Streets are off at first. Each choice reloads the page, which then has another policy. */
+async function chooseStreets(page, given) {
+  const hosts = async () => (await page.evaluate(() => fetch('/', { headers: { accept: 'text/html' } }).then(({ headers }) => headers.get('content-security-policy')))).split('data:')[1];
+  const open = () => page.getByRole('button', { name: 'Streets', exact: true }).first().click();
+  assert.equal(await hosts(), '');
+  await page.context().route(`${OPEN_TILES}**`, (route) => route.fulfill({ contentType: 'image/svg+xml', body: TILE }));
+  await open();
+  await page.getByText(/Browsers will contact that server.*light use/s).waitFor();
+  assert.deepEqual(await inspect(page, 'streets'), []);
+  const asked = page.waitForRequest(`${OPEN_TILES}**`);
+  await page.button('Save and reload').click();
+  assert.equal((await asked).headers().referer, `${new URL(page.url()).origin}/`);
+  await page.getByRole('link', { name: '© OpenStreetMap contributors' }).first().waitFor();
+  assert.equal(await hosts(), ' https://tile.openstreetmap.org');
+
+  await open();
+  await page.getByLabel('Streets from').selectOption('other');
+  await page.getByLabel('Tile URL').fill('https://tiles.example; script-src *;/{z}/{x}/{y}.png');
+  await page.button('Save and reload').click();
+  await page.getByText('give an https:// URL with one host').waitFor();
+  drover(given, 'branding', 'set', '--tiles', `${TILES}{z}/{x}/{y}.png`, '--attribution', '© Example <b>maps</b>');
+  await page.reload();
+}
+
+/** Each view finds the asset `depot` by a condition, calls it by its name, and rounds its reading. */
+async function findAsset(page, given) {
+  const devices = "tags.deviceType = 'station'";
+  drover(given, 'types', 'put', 'station', { every: '1s', readings: { power: { formula: 'truck.load / 7', unit: 'kW' } } });
+  drover(given, 'assets', 'put', 'depot', { type: 'station', inputs: { truck: 'truck' } });
+  drover(given, 'twins', 'patch', 'depot', '--tags', { name: 'North yard', location: { type: 'Point', coordinates: [8.5, 47.4] } });
+  drover(given, 'rules', 'put', 'busy', '--devices', devices, '--when', 'power > 1', '--text', 'High demand', '--enable');
+  assert.deepEqual(drover(given, 'query', `SELECT deviceId FROM devices WHERE ${devices}`), [{ deviceId: 'depot' }]);
+  assert.deepEqual(drover(given, 'query', 'SELECT COUNT() AS n FROM devices'), [{ n: 602 }]);
+  const widgets = [{ show: 'alarms', devices }, { show: 'map', devices }, { show: 'figure', reading: 'power' }];
+  drover(given, 'definitions', 'put', 'dashboard', 'stations', { deviceType: 'station', widgets });
+  await page.at('/dashboards/stations?span=1h');
+  await page.getByRole('link', { name: /^High demand\s+North yard/ }).waitFor();
+  await page.getByRole('application', { name: /^Map: 1 device/ }).waitFor();
+  await page.locator('main li').filter({ hasText: /Power, North yard.*3\.21 kW/s }).waitFor();
+  await page.at('/alarms?q=north+y');
+  await page.getByRole('link', { name: 'High demand' }).first().waitFor();
+  await page.at('/rules/busy');
+  await page.getByText('1 device matches now.').waitFor();
 }
 
 async function placeValues(page, svg) {
@@ -94,6 +140,7 @@ module.exports = {
     const moving = { show: 'map', label: 'Moving', devices: 'NOT IS_DEFINED(tags.site)', tracks: true };
     drover(given, 'definitions', 'put', 'dashboard', 'site', { title: 'Site', widgets: [moving, { show: 'map', label: 'All' }] });
     await page.at('/dashboards/site?span=1h');
+    await chooseStreets(page, given);
     await placeValues(page, svg);
     const [dragged, pressed] = drover(given, 'definitions', 'get', 'dashboard', 'site')[0].document.widgets[2].points;
     assert.ok(Math.abs(dragged.x - 25) < 1 && Math.abs(dragged.y - 50) < 1, JSON.stringify(dragged));
@@ -161,6 +208,7 @@ module.exports = {
     await direct.goto(`file://${file}`, { waitUntil: 'commit' });
     await reached;
     await showsInTheDark(page, given);
+    await findAsset(page, given);
     say('contained');
   },
 };

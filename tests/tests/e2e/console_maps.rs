@@ -9,10 +9,6 @@ use serde_json::json;
 
 use crate::console::{given, person};
 
-const MAP: [(&str, &str); 2] = [
-    ("map.tiles", "https://tiles.example/{z}/{x}/{y}.png"),
-    ("map.attribution", "© Example <b>maps</b>"),
-];
 /// More than one page of positions, and than the Overview reads before it lets the hub count.
 const MASTS: u32 = 600;
 
@@ -23,7 +19,7 @@ async fn connected(nodes: &Nodes, id: &str) -> Result<Device> {
 #[needs("chromium", "npm")]
 #[tokio::test]
 async fn drawings_and_maps_show_live_values_and_load_only_from_the_tile_server() -> Result<()> {
-    let nodes = Nodes::start_with(1, &MAP).await?;
+    let nodes = Nodes::start(1).await?;
     let masts = (0..MASTS).map(|number| {
         let place = [7.0 + f64::from(number % 30) / 10.0, 46.0 + f64::from(number / 30) / 10.0];
         let site = ["north", "south"][number as usize % 2];

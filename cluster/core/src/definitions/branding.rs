@@ -1,8 +1,9 @@
-//! The name and the logo that the console shows in place of Drover's, also before a sign-in.
+//! The name and the logo that the console shows in place of Drover's, also before a sign-in. And the streets of its maps.
 //!
 //! ```json
 //! {"name": "Polar Freight", "svg": "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 24 24\">…</svg>"}
 //! {"base64": "iVBORw0KGgo…"}
+//! {"tiles": "https://tiles.example.com/{z}/{x}/{y}.png", "attribution": "© Example"}
 //! ```
 //!
 //! The core checks only format and size. A logo is never sanitized: nodes serve it in a sandbox (decision 112).
@@ -11,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::drawing::is_svg;
+use super::streets::Streets;
 use super::{Define, Definition, Members, Properties, Spec, WrittenBy, violation};
 use crate::access::Permission;
 use crate::document::{Object, Violation};
@@ -28,6 +30,7 @@ pub struct Branding {
     /// Empty if the hub has none.
     pub name: String,
     pub logo: Option<Logo>,
+    pub streets: Option<Streets>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,8 +74,9 @@ impl Define for Branding {
                 return Err(violation("", "give the logo in either svg or base64"));
             }
         };
+        let streets = Streets::read(&mut members)?;
         members.end()?;
-        Ok(Self { name, logo })
+        Ok(Self { name, logo, streets })
     }
 
     fn check_name(name: &str) -> Result<(), MetaRefusal> {
@@ -154,6 +158,6 @@ mod tests {
         let document = members([("name", text(&name)), ("svg", text("<svg/>"))]);
         let logo = Some(Logo { media_type: "image/svg+xml", bytes: b"<svg/>".to_vec() });
         let definition = stored(Kind::Branding, Branding::NAME, &document);
-        assert_eq!(definition.branding(), Some(&Branding { name, logo }));
+        assert_eq!(definition.branding(), Some(&Branding { name, logo, streets: None }));
     }
 }

@@ -54,6 +54,7 @@ pub mod secrets;
 mod session;
 mod signing_key;
 mod statement;
+mod streets;
 mod text;
 mod transfer;
 mod user;
@@ -110,6 +111,7 @@ pub use secrets::PASSWORD_IN_URL;
 pub use session::Session;
 pub use signing_key::{SIGNING_KEYS_MAX, SigningKey};
 pub use statement::Statement;
+pub use streets::Streets;
 pub use transfer::{Transfer, TransferStatus};
 pub use user::{Rights, User, UserRole};
 

@@ -38,7 +38,7 @@ pub use parser::{NESTING_MAX, TEXT_CHARACTERS_MAX};
 pub use partial::Partial;
 pub use path::{Path, Segment};
 pub use rows::{Found, Group, Groups, Page};
-pub use statement::{Collection, Column, Item, Query, Select, Selectable};
+pub use statement::{AssetUse, Collection, Column, Item, Query, Select, Selectable};
 pub use target::Target;
 
 /// An error in a text of the query language.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use minicbor::{Decode, Encode};
+
 use super::budget::OverBudget;
 use super::fleet::{Attribute, Row};
 use super::parser::Parser;
@@ -49,6 +51,22 @@ pub struct Query {
     pub collection: Collection,
     pub condition: Expression<Attribute>,
     pub group_by: Vec<Attribute>,
+    /// The caller sets it: no statement does.
+    pub assets: AssetUse,
+}
+
+/// When a query finds assets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum AssetUse {
+    /// Only if the condition names `isAsset`. For work on devices, such as jobs, and for Azure's API.
+    #[n(0)]
+    IfNamed,
+    /// If the condition has any name. For views: one of all devices would count an asset's members twice.
+    #[n(1)]
+    IfFiltered,
+    #[n(2)]
+    Always,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -157,7 +175,7 @@ impl Query {
             None => Select::Documents,
             Some(written) => Select::Items(items(written, &group_by, resolved)?),
         };
-        Ok(Self { top, select, collection, condition, group_by })
+        Ok(Self { top, select, collection, condition, group_by, assets: AssetUse::IfNamed })
     }
 
     /// The statement that counts the devices which a statement finds.
@@ -192,8 +210,16 @@ impl Query {
     /// Whether the result has a row for this device or module.
     pub fn takes(&self, row: &impl Selectable) -> Result<bool, OverBudget> {
         Ok(row.is_module() == (self.collection == Collection::Modules)
-            && (!row.is_asset() || self.condition.names(&Attribute::is_asset))
+            && (!row.is_asset() || self.finds_assets())
             && self.condition.holds(row)?)
+    }
+
+    fn finds_assets(&self) -> bool {
+        match self.assets {
+            AssetUse::IfNamed => self.condition.names(&Attribute::is_asset),
+            AssetUse::IfFiltered => self.condition.names(&|_| true),
+            AssetUse::Always => true,
+        }
     }
 
     /// Whether the condition asks for the last activity, which costs a look into the stream.
@@ -516,6 +542,21 @@ mod tests {
         ] {
             let query = query(&format!("SELECT * FROM {from}"));
             assert_eq!(rows.map(|row| query.takes(&row)), expected.map(Ok), "{from}");
+        }
+        for (assets, condition, expected) in [
+            (AssetUse::IfNamed, "tags.a = 1", [true, false, false]),
+            (AssetUse::IfFiltered, "tags.a = 1", [true, false, true]),
+            (AssetUse::IfFiltered, "tags.a = 1 AND NOT isAsset", [true, false, false]),
+            (AssetUse::IfFiltered, "true", [true, false, false]),
+            (AssetUse::Always, "true", [true, false, true]),
+        ] {
+            let query =
+                Query { assets, ..query(&format!("SELECT * FROM devices WHERE {condition}")) };
+            assert_eq!(
+                rows.map(|row| query.takes(&row)),
+                expected.map(Ok),
+                "{assets:?} {condition}"
+            );
         }
         let columns = query("SELECT tags.a AS z, tags.none, deviceId FROM devices");
         assert_eq!(columns.project(&rows[0]), r#"{"deviceId":"pump","z":1}"#);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Collection, Expression, ParseError, Query, Select};
+use super::{AssetUse, Collection, Expression, ParseError, Query, Select};
 
 /// A condition on devices, `*` for all of them, or `FROM devices.modules WHERE …`. A whole `SELECT` is accepted, too.
 #[derive(Debug, Clone)]
@@ -13,6 +13,10 @@ pub struct Target {
 
 impl Target {
     pub fn parse(text: &str) -> Result<Self, ParseError> {
+        Self::parse_with(text, AssetUse::IfNamed)
+    }
+
+    pub fn parse_with(text: &str, assets: AssetUse) -> Result<Self, ParseError> {
         const SELECT: &str = "SELECT * ";
         let first = text.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
         let (collection, condition) = if matches!(first.as_str(), "SELECT" | "FROM") {
@@ -30,7 +34,7 @@ impl Target {
             (Collection::Devices, Expression::condition(text)?)
         };
         let (select, group_by) = (Select::Items(Vec::new()), Vec::new());
-        let query = Query { top: None, select, collection, condition, group_by };
+        let query = Query { top: None, select, collection, condition, group_by, assets };
         Ok(Self { text: text.to_owned(), query: Arc::new(query) })
     }
 

@@ -70,6 +70,12 @@ impl Point {
     }
 }
 
+/// Whether this is a usual name of a latitude or a longitude.
+pub fn is_coordinate(name: &str) -> bool {
+    let mut ends = PAIRS.iter().flat_map(|(latitude, others)| others.iter().chain([latitude]));
+    ends.any(|end| stem(name, end).is_some())
+}
+
 /// Searches for positions: under the given names, or else under the usual ones.
 #[derive(Debug, Clone, Copy)]
 pub struct Search<'a>(pub Option<&'a Coordinates>);
@@ -80,8 +86,7 @@ impl Search<'_> {
         if let Some(given) = self.0 {
             return name == given.latitude || name == given.longitude;
         }
-        let pairs = PAIRS.iter().flat_map(|(latitude, others)| others.iter().chain([latitude]));
-        pairs.chain(&BOTH).any(|end| stem(name, end).is_some())
+        is_coordinate(name) || BOTH.iter().any(|end| stem(name, end).is_some())
     }
 
     /// The position in a document, such as a sample or the tags of a twin.

@@ -14,6 +14,7 @@ use drover_core::message::{Sources, StoredMessage};
 use drover_core::past_start::Visible;
 use drover_core::query::fleet::Row;
 use drover_core::readings;
+use drover_core::readings::position::is_coordinate;
 
 use crate::consumers::twins::{Records, Twins};
 use crate::error::Error;
@@ -85,7 +86,11 @@ impl Subjects {
         let tags = twin.tags.iter().filter(|(name, value)| is_shared(name, value));
         let tags = tags.filter_map(|(name, value)| Some((name.clone(), shown(value)?)));
         let tags = tags.filter(|(name, value)| name.len() + value.len() <= TAG_BYTES_MAX);
-        let mut details = Details { values: Vec::new(), tags: tags.take(TAGS_MAX).collect() };
+        let mut tags: Vec<_> = tags.collect();
+        // Messages call the device by this tag, so the limit must not drop it.
+        tags.sort_by_key(|(name, _)| name != "name");
+        tags.truncate(TAGS_MAX);
+        let mut details = Details { values: Vec::new(), tags };
         let rule = cluster.definition(Kind::Rule, alarm.raising_rule()).ok();
         let rule = rule.as_deref().and_then(Definition::rule).filter(|rule| rule.reads_samples());
         if let Some(rule) = rule.filter(|_| alarm.common().is_none() && !alarm.is_recorded()) {
@@ -142,11 +147,24 @@ fn values(
         }
     }
     let with_unit = |(name, (_, value)): (String, (bool, String))| {
-        let unit = of_type.and_then(|it| it.readings.get(&name)?.unit.as_deref());
+        let reading = of_type.and_then(|it| it.readings.get(&name));
+        let value = rounded(&name, &value, reading.and_then(|it| it.decimals)).unwrap_or(value);
+        let unit = reading.and_then(|it| it.unit.as_deref());
         let value = unit.map_or_else(|| value.clone(), |unit| format!("{value} {unit}"));
         (name, value)
     };
     found.into_iter().take(VALUES_MAX).map(with_unit).collect()
+}
+
+/// A number as the console shows it. Without `decimals`, it has at most two, or three significant digits below 1.
+/// `None`: the text stays as it is.
+fn rounded(name: &str, text: &str, decimals: Option<u32>) -> Option<String> {
+    let number = text.parse::<f64>().ok().filter(|_| !text.contains(char::is_alphabetic))?;
+    let zeros = (0..20).take_while(|power| number.abs() * 10_f64.powi(*power) < 1.0).count();
+    let is_long = text.split_once('.').is_some_and(|(_, fraction)| fraction.len() > 2 + zeros);
+    let usual = (is_long && !is_coordinate(name)).then_some(2 + zeros);
+    let places = decimals.map(|places| places as usize).or(usual)?;
+    Some(format!("{number:.places$}"))
 }
 
 fn shown(value: &Value) -> Option<String> {
@@ -154,5 +172,26 @@ fn shown(value: &Value) -> Option<String> {
         Value::Text(text) => Some(text.clone()),
         Value::Bool(_) | Value::Integer(_) | Value::Decimal(_) => Some(render_value(value)),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_number_is_rounded_unless_it_is_a_position() {
+        for (name, text, decimals, expected) in [
+            ("power", "7.174405055381637", None, "7.17"),
+            ("power", "7.174405055381637", Some(1), "7.2"),
+            ("power", "-0.0123456", None, "-0.0123"),
+            ("power", "0.51234", None, "0.512"),
+            ("power", "21.5", None, "21.5"),
+            ("power", "1.2345e-30", None, "1.2345e-30"),
+            ("state", "true", Some(1), "true"),
+            ("gps.lat", "47.376887", None, "47.376887"),
+        ] {
+            assert_eq!(rounded(name, text, decimals).as_deref().unwrap_or(text), expected);
+        }
     }
 }

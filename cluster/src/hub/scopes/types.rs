@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use drover_core::definitions::DeviceType;
 use drover_core::document::Value;
 use drover_core::json::parse_object;
+use drover_core::query::AssetUse;
 
 use crate::error::Error;
 use crate::hub::cluster::Cluster;
@@ -40,12 +41,13 @@ impl Cluster {
 
     async fn types_where(&self, condition: &str) -> Result<BTreeSet<String>, Error> {
         let (mut names, models) = (BTreeSet::new(), self.shared.groups.definitions().models());
+        let cluster = self.with_assets(AssetUse::Always);
         for collection in ["devices", "devices.modules"] {
             let query = format!(
                 "SELECT tags.deviceType AS type, modelId AS model, COUNT() AS n FROM {collection} \
-                 WHERE {condition} AND IS_DEFINED(isAsset) GROUP BY tags.deviceType, modelId"
+                 WHERE {condition} GROUP BY tags.deviceType, modelId"
             );
-            for row in Box::pin(self.query(&query, None, 1)).await?.rows {
+            for row in Box::pin(cluster.query(&query, None, 1)).await?.rows {
                 let row = parse_object(row.as_bytes()).unwrap_or_default();
                 let [named, id] =
                     ["type", "model"].map(|key| row.get(key).and_then(Value::as_text));

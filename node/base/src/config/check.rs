@@ -67,7 +67,7 @@ impl Config {
         problems.extend(self.sql_problems());
         problems
             .extend(self.acme.problem(self.listen.https).into_iter().chain(self.backup.problem()));
-        problems.extend(self.map.problem().into_iter().chain(self.monitoring.problem()));
+        problems.extend(self.monitoring.problem());
         problems.extend(self.command_problems().into_iter().chain(self.api.problem()));
         if !(60_000..=Span::days(1).as_millis()).contains(&self.uploads.time.as_millis()) {
             problems.push("uploads.time must be between 1m and 1d".to_owned());

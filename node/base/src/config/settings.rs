@@ -347,15 +347,6 @@ settings! {
         origins: Vec<String> = Vec::new(),
     }
 
-    /// The background of the console's [maps](../guides/maps-and-drawings.md#the-tile-server).
-    map: Map {
-        /// URL of a server of raster tiles, such as `https://tile.openstreetmap.org/{z}/{x}/{y}.png`. Browsers load the
-        /// tiles directly, so the server learns which areas people look at. If empty, maps show positions on a grid.
-        tiles: String = String::new(),
-        /// The credit that the tile server requires, as plain text, such as `© OpenStreetMap contributors`.
-        attribution: String = String::new(),
-    }
-
     /// The budget of queries.
     sql: Sql {
         /// Clients of `listen.sql` that can be connected at once. One policy can have half of them.

@@ -1,4 +1,4 @@
-//! The hub's own name and logo. The sign-in page shows them, so they need no session.
+//! The hub's own name and logo. The sign-in page shows them, so they need no session. Only a session gets the URL of map tiles.
 
 use axum::Router;
 use axum::extract::State;
@@ -10,7 +10,7 @@ use axum::http::header::{
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use drover_cluster::Cluster;
-use drover_core::definitions::{Branding, Definition, Kind};
+use drover_core::definitions::{Branding, Definition, Kind, Streets};
 use serde_json::{Value, json};
 
 const LOGO: &str = "/console/logo";
@@ -29,6 +29,19 @@ pub(super) fn describe(cluster: &Cluster) -> Value {
     let logo = stored.as_ref().filter(|_| has_logo).map(|it| format!("{LOGO}?{}", it.etag));
     let name = branding.map(|branding| branding.name.as_str());
     json!({ "name": name.unwrap_or_default(), "logo": logo.unwrap_or_default() })
+}
+
+/// `None`: maps have no streets.
+pub(super) fn streets(cluster: &Cluster) -> Option<Streets> {
+    let stored = cluster.definition(Kind::Branding, Branding::NAME).ok()?;
+    stored.branding()?.streets.clone()
+}
+
+/// The URL of the tiles, and their credit. Both are empty without streets.
+pub(super) fn describe_map(cluster: &Cluster) -> Value {
+    let (tiles, attribution) =
+        streets(cluster).map(|it| (it.tiles, it.attribution)).unwrap_or_default();
+    json!({ "tiles": tiles, "attribution": attribution })
 }
 
 async fn logo(State(cluster): State<Cluster>) -> Response {

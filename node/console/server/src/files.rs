@@ -10,7 +10,9 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use drover_base::config::Map;
+use drover_cluster::Cluster;
+
+use super::branding;
 
 /// A file as it is, and compressed with Brotli.
 struct File {
@@ -37,7 +39,7 @@ const KINDS: [(&str, &str); 6] = [
 ];
 
 /// The headers and the body of the page. `None` if this build has no console.
-pub fn page(map: &Map) -> Option<(HeaderMap, &'static [u8])> {
+pub fn page(cluster: &Cluster) -> Option<(HeaderMap, &'static [u8])> {
     let page = FILES.iter().find(|file| file.name == PAGE)?;
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
@@ -47,7 +49,8 @@ pub fn page(map: &Map) -> Option<(HeaderMap, &'static [u8])> {
         (VARY, "Accept"),
     ];
     let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
-    let policy = map.origin().map_or_else(|| POLICY.to_owned(), |it| format!("{POLICY} {it}"));
+    let streets = branding::streets(cluster);
+    let policy = streets.map_or_else(|| POLICY.to_owned(), |it| format!("{POLICY} {}", it.origin));
     let policy = (CONTENT_SECURITY_POLICY, policy.parse().expect("an origin is ASCII"));
     Some((headers.into_iter().chain([policy]).collect(), page.plain))
 }

@@ -16,7 +16,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use drover_base::config::Map;
+use drover_cluster::Cluster;
 use tower::ServiceExt as _;
 use tower::util::MapResponseLayer;
 
@@ -49,7 +49,7 @@ pub fn routes(sessions: Sessions, api: Router) -> Router {
 
 async fn answer(State(console): State<Console>, mut request: Request) -> Response {
     if !request.uri().path().starts_with(API) {
-        return page_of(&request, &console.sessions.map);
+        return page_of(&request, &console.sessions.cluster);
     }
     if let Err(problem) = console.sessions.authorize(&mut request) {
         return session::refuse(StatusCode::FORBIDDEN, problem);
@@ -70,8 +70,8 @@ pub fn with_api_headers(api: Router, node: u32) -> Router {
 }
 
 /// The console reads the address by itself. Programs that ask for something that does not exist are told so.
-fn page_of(request: &Request, map: &Map) -> Response {
-    let shown = files::is_browser(request.headers()).then(|| page(map)).flatten();
+fn page_of(request: &Request, cluster: &Cluster) -> Response {
+    let shown = files::is_browser(request.headers()).then(|| page(cluster)).flatten();
     let shown = shown.map(IntoResponse::into_response);
     shown.unwrap_or_else(|| {
         (

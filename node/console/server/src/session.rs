@@ -22,7 +22,6 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use drover_base::client_log::{self, Who};
-use drover_base::config::Map;
 use drover_base::credentials::console::{Claims, Purpose};
 use drover_base::credentials::session::SCHEME;
 use drover_base::tls::ClientAuthority;
@@ -63,8 +62,6 @@ pub struct Sessions {
     pub clients: Option<ClientAuthority>,
     /// The time zone of the plant, by its IANA name.
     pub time_zone: Arc<str>,
-    /// The tile server of maps.
-    pub map: Arc<Map>,
 }
 
 #[derive(Deserialize)]
@@ -296,7 +293,7 @@ impl Sessions {
             "zone": &*self.time_zone,
             "timeZone": caller.time_zone,
             "startDashboard": caller.start_dashboard,
-            "map": { "tiles": self.map.tiles, "attribution": self.map.attribution },
+            "map": branding::describe_map(&self.cluster),
             "now": self.cluster.now().get(),
         });
         let headers = [SESSION.set(&self.cluster, cookie), (CACHE_CONTROL, "no-store".to_owned())];

@@ -4,7 +4,7 @@
   import { ask } from '../lib/ask';
   import { nameOf } from '../lib/fleet';
   import { loaded } from '../lib/loaded.svelte';
-  import { condition, matching, quoted, segment, statement } from '../lib/query';
+  import { condition, containing, matching, segment, statement } from '../lib/query';
   import { count, counted } from '../lib/text';
   import Problem from '../parts/Problem.svelte';
   import Devices from '../rules/Devices.svelte';
@@ -35,7 +35,7 @@
   }
   const devices = loaded((signal) => {
     const part = open === 'swap' ? swap.id.trim().toLowerCase() : '',
-      query = statement('TOP 200 deviceId, tags', part && `CONTAINS(LOWER(deviceId), ${quoted(part)})`);
+      query = statement('TOP 200 deviceId, tags', containing(part));
     return open ? paused(signal, async () => (await ask(query, signal)).rows) : undefined;
   });
   const conditions = $derived(
@@ -148,6 +148,7 @@
             label="Add a device"
             from="the input"
             hint="The id of a device or an asset"
+            assets
           />
         </div>
       {/if}

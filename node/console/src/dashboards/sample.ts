@@ -1,5 +1,5 @@
 // One device of many, whose readings and type stand for those of all.
-import { ask } from '../lib/ask';
+import { askWithAssets } from '../lib/ask';
 import { loaded, type Loaded } from '../lib/loaded.svelte';
 import { statement } from '../lib/query';
 
@@ -9,5 +9,5 @@ export const sampleOf = (where: () => string | undefined): Loaded<string> =>
     const condition = where();
     return condition === undefined
       ? undefined
-      : ask(statement('TOP 1 deviceId', condition), signal).then(({ rows }) => rows[0]?.deviceId ?? '');
+      : askWithAssets(statement('TOP 1 deviceId', condition), signal).then(({ rows }) => rows[0]?.deviceId ?? '');
   });

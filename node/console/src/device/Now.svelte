@@ -83,7 +83,7 @@
 {#if numbers.length}
   <div class="readings">
     {#each others.slice(0, SHOWN) as each (each.name)}
-      {@const { label, unit, decimals, ...span } = subject.newest.meaning(each.name)}
+      {@const { label, unit, ...span } = subject.newest.meaning(each.name)}
       {@const beyond = excess(numberOf(each.value), span)}
       <button
         type="button"
@@ -91,7 +91,10 @@
         aria-pressed={each.name === name}
         onclick={() => route.set({ reading: each.name })}
         >{label}{#if range.isLive}{' '}<b
-            >{written(each.value, { decimals: decimals ?? digits([Number(numeral(each.value))]) })}</b
+            >{written(each.value, {
+              ...span,
+              decimals: span.decimals ?? digits([Number(numeral(each.value))], span.isExact),
+            })}</b
           > <span>{unit}</span>{#if beyond}{' '}<b>({beyond})</b>{/if}{/if}</button
       >
     {/each}

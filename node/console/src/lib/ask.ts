@@ -10,12 +10,17 @@ import { transport } from './transport.svelte';
 /** A client of its own, because the first query goes out before the other services are loaded. */
 const queries = createClient(Queries, transport);
 
-/** One page of a query, with its rows parsed. */
-export async function ask<T = Row>(query: string, signal: AbortSignal, pageSize = 0, pageToken = '') {
-  const page = await queries.queryDevices({ query, pageSize, pageToken, time: range.moment }, { signal });
-  return { ...page, rows: page.rows.map((row) => JSON.parse(row) as T) };
-}
+const asking =
+  (assets: boolean) =>
+  async <T = Row>(query: string, signal: AbortSignal, pageSize = 0, pageToken = '') => {
+    const page = await queries.queryDevices({ query, pageSize, pageToken, time: range.moment, assets }, { signal });
+    return { ...page, rows: page.rows.map((row) => JSON.parse(row) as T) };
+  };
+/** One page of a query, with its rows parsed. It skips assets, as jobs, commands and counts of devices do. */
+export const ask = asking(false);
+/** The same for a view, whose condition also matches assets. */
+export const askWithAssets = asking(true);
 
-export async function countOf(where: string, signal: AbortSignal): Promise<number> {
-  return (await ask<{ n: number }>(statement('COUNT() AS n', where), signal)).rows[0]?.n ?? 0;
+export async function countOf(where: string, signal: AbortSignal, by = ask): Promise<number> {
+  return (await by<{ n: number }>(statement('COUNT() AS n', where), signal)).rows[0]?.n ?? 0;
 }

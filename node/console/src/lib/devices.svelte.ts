@@ -1,7 +1,7 @@
 // What people call the devices of a list, and which of them match a search.
 import { untrack } from 'svelte';
 
-import { ask } from './ask';
+import { askWithAssets } from './ask';
 import type { Tags } from './fleet';
 import { loaded } from './loaded.svelte';
 import { both, condition, quoted, statement } from './query';
@@ -32,7 +32,7 @@ export class Devices {
             where,
           ),
         );
-        const { rows } = await ask(query, signal, CHUNK);
+        const { rows } = await askWithAssets(query, signal, CHUNK);
         for (const { deviceId, tags } of rows) found.set(deviceId, tags ?? {});
       }
       return found;

@@ -32,7 +32,7 @@ export class Limits {
           const devices = both(rule.devices, session.scope ? '' : rule.scope);
           const { rows } = devices
             ? await hub.queries.queryDevices(
-                { query: statement('deviceId', both(`deviceId = ${quoted(of?.device ?? '')}`, devices)) },
+                { query: statement('deviceId', both(`deviceId = ${quoted(of?.device ?? '')}`, devices)), assets: true },
                 { signal },
               )
             : { rows: [''] };

@@ -41,6 +41,7 @@ export interface Line {
   label: string;
   unit?: string;
   decimals?: number;
+  isExact?: boolean;
   buckets: Bucket[];
   every: number;
   pace?: number;
@@ -319,7 +320,7 @@ export class Plot {
     for (let x = left; x < right; x += 1.75 * dash) context.fillRect(x, Math.round(y), Math.min(dash, right - x), 1);
     context.textAlign = 'left';
     if (present === undefined || Math.abs(this.#y(present) - y) > 12)
-      context.fillText(number(value, digits([value])), right + 8, y);
+      context.fillText(number(value, digits([Number(value.toPrecision(7))], true)), right + 8, y);
     const isRoom = above ? y - 12 > top : y + 12 < bottom;
     context.fillText(label, left + 6, above === isRoom ? y - 9 : y + 10);
   }

@@ -38,14 +38,19 @@ export const quoted = (text: string): string => `'${text.replace(/[\\']/g, '\\$&
 /** A part of a path: quoted if it has other characters than names have. */
 export const segment = (name: string): string => (/^[A-Za-z_$][\w$-]*$/.test(name) ? name : `[[${name}]]`);
 
+/** The condition for a part of an id, or of the tag `name`. Empty for an empty text. */
+export const containing = (part: string): string =>
+  part &&
+  ['deviceId', 'tags.name'].map((name) => `CONTAINS(LOWER(${name}), ${quoted(part.toLowerCase())})`).join(' OR ');
+
 /**
- * The condition for what somebody typed into a search: a part of an id, or a condition such as `area = 'Tank farm'`, in which a plain
+ * The condition for what somebody typed into a search: a part of an id or name, or a condition such as `area = 'Tank farm'`, in which a plain
  * name is a tag. Empty: all devices.
  */
 export function condition(search: string): string {
   const text = search.trim();
   if (!text) return '';
-  if (!CONDITION.test(text)) return `CONTAINS(LOWER(deviceId), ${quoted(text.toLowerCase())})`;
+  if (!CONDITION.test(text)) return containing(text);
   return text.replace(TOKENS, (token, at: number) => {
     if (!/^[A-Za-z_$]/.test(token) || WORDS.has(token.toLowerCase()) || /^\s*\(/.test(text.slice(at + token.length)))
       return token;

@@ -1,6 +1,6 @@
 // Readings as the hub lists them, and how people read them. Only the hub finds samples and their times in the bodies of messages.
 import type { DeviceClock, Reading } from '../gen/drover/admin/v1/readings_pb';
-import { capital, number, short } from './text';
+import { capital, digits, number, short } from './text';
 
 export type Value = number | boolean | string;
 
@@ -8,8 +8,10 @@ export type Value = number | boolean | string;
 export interface Meaning {
   label: string;
   unit: string;
-  /** Absent: the digits that the device sends. */
+  /** Absent: those that the device sends, up to the limit of `digits`. */
   decimals?: number;
+  /** A coordinate, which is not rounded. */
+  isExact?: boolean;
   /** It only grows, until it is reset. */
   counter: boolean;
   /** The range of plausible values. */
@@ -37,6 +39,8 @@ const UNIT_MAX = 10,
 /** The hub lists no more readings of a device, either. */
 const NAMES_MAX = 1000;
 
+const isCoordinate = (name: string) => COORDINATE.test(title(name)) || /coordinates\[\d\]$/i.test(name);
+
 /** The digits of a JSON value that is a number, or a text with a number such as `"42.0"`. */
 export const numeral = (json: string): string | undefined => NUMBER.exec(json)?.[1];
 
@@ -47,9 +51,15 @@ export function numberOf(json: string): number | undefined {
 }
 
 /** A JSON value for people. */
-export function written(json: string, { decimals }: Pick<Meaning, 'decimals'>): string {
-  const digits = numeral(json);
-  return digits === undefined ? json : decimals === undefined ? digits : number(Number(digits), decimals);
+export function written(json: string, { decimals, isExact }: Pick<Meaning, 'decimals' | 'isExact'>): string {
+  const sent = numeral(json);
+  if (sent === undefined) return json;
+  const value = Number(sent),
+    places = decimals ?? digits([value], isExact);
+  // A number that needs no rounding stays as it was sent, such as a long serial number.
+  return decimals === undefined && Number(value.toFixed(Math.min(places, 100))) === value
+    ? sent
+    : number(value, places);
 }
 
 /** Keeps the reading of each name that was measured last. The clock is that of the last message with such a reading. */
@@ -76,6 +86,7 @@ export function meaningOf(name: string, values: Map<string, Value>, meanings?: M
     label: label ? short(label, LABEL_MAX) : title(name),
     unit: unit ?? unitOf(name, values),
     decimals: decimals ?? undefined,
+    isExact: isCoordinate(name),
     counter: counter ?? false,
     minimum,
     maximum,
@@ -93,7 +104,7 @@ export function excess(value: number | undefined, { minimum, maximum }: Pick<Mea
 /** The reading that stands for a device: the `main` of its type, or else the first number that is no coordinate, or else a boolean. */
 export function mainOf(readings: Reading[], main: string | undefined): Reading | undefined {
   const drawable = readings.filter(({ value }) => numberOf(value) !== undefined),
-    others = drawable.filter(({ name }) => !COORDINATE.test(title(name)) && !/coordinates\[\d\]$/i.test(name));
+    others = drawable.filter(({ name }) => !isCoordinate(name));
   return drawable.find(({ name }) => name === main) ?? others.find(({ value }) => numeral(value)) ?? others[0];
 }
 

@@ -21,9 +21,21 @@ export function bytes(value: number | bigint): string {
   return `${left < 10 ? left.toFixed(1) : Math.round(left)} TB`;
 }
 
-/** As many digits after the point as the signal has, at most three: always the same for one signal. */
-export const digits = (values: number[]): number =>
-  Math.min(3, Math.max(0, ...values.map((value) => String(value).split('.')[1]?.length ?? 0)));
+/** The digits after the point in the shortest form of a number. */
+function decimalsOf(value: number): number {
+  const [mantissa = '', exponent = 0] = value.toExponential().split('e');
+  return Math.max(0, (mantissa.split('.')[1]?.length ?? 0) - Number(exponent));
+}
+
+/**
+ * As many digits after the point as a signal has, but at most two, or three significant ones if it stays below 1.
+ * `isExact`: all of them, as for a position.
+ */
+export function digits(values: number[], isExact = false): number {
+  const largest = Math.max(0, ...values.map(Math.abs)),
+    most = isExact ? 15 : largest > 0 && largest < 1 ? 2 - Math.floor(Math.log10(largest)) : 2;
+  return Math.min(most, Math.max(0, ...values.map(decimalsOf)));
+}
 
 export function number(value: number, places: number): string {
   if (Math.abs(value) >= 1e15 || places > 15) return value.toExponential(2);

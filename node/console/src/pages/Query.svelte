@@ -64,7 +64,10 @@
     const begun = performance.now(),
       { signal } = (running = new AbortController());
     try {
-      const page = await hub.queries.queryDevices({ query, pageSize: PAGE, pageToken, time: range.moment }, { signal });
+      const page = await hub.queries.queryDevices(
+        { query, pageSize: PAGE, pageToken, time: range.moment, assets: true },
+        { signal },
+      );
       const found = page.rows.map((row, i) => ({ key: `${pageToken}/${i}`, row: JSON.parse(row) as Document }));
       rows = pageToken ? [...rows, ...found] : found;
       columns = page.columns.length ? page.columns : [...new Set(rows.flatMap(({ row }) => Object.keys(row)))];

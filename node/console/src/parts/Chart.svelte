@@ -47,6 +47,7 @@
     label: name,
     unit = '',
     decimals,
+    isExact,
     increase,
     pace,
     buckets,
@@ -72,15 +73,20 @@
   let plot: Plot | undefined;
 
   // The picture changes when it moves by a pixel, and not on a timer. A new reading does not wait for the next tick of the clock.
-  const lines = $derived<Line[]>([{ label: name, unit, decimals, buckets, every }, ...(others ?? [])]);
+  const lines = $derived<Line[]>([{ label: name, unit, decimals, isExact, buckets, every }, ...(others ?? [])]);
   const until = $derived(
     Math.max(edge(times, width), ...lines.map((line) => (times.isLive ? (line.buckets.at(-1)?.start ?? 0) : 0))),
   );
   const from = $derived(until - times.span);
   const left = $derived(summary && width > 560 ? 116 : lanes.length ? 68 : 0);
   $effect(() => void (inset = left));
-  const placesOf = (line: Line) => line.decimals ?? digits(line.buckets.slice(-200).map(({ last }) => last));
-  const places = $derived(placesOf({ label: name, decimals, buckets, every }));
+  const placesOf = (line: Line) =>
+    line.decimals ??
+    digits(
+      line.buckets.slice(-200).map(({ last }) => last),
+      line.isExact,
+    );
+  const places = $derived(placesOf({ label: name, decimals, isExact, buckets, every }));
   const said = $derived(figures(buckets, from, until));
   const grown = $derived(increase && number(increase.value, places));
   const picture = $derived({

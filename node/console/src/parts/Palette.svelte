@@ -1,11 +1,12 @@
 <!-- Find anything: devices, pages and actions. -->
 <script lang="ts">
-  import { isOffline, type Row } from '../lib/fleet';
+  import { isOffline, nameOf, type Row } from '../lib/fleet';
   import { hub } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
   import { condition, statement } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
   import { session } from '../lib/session.svelte';
+  import { short } from '../lib/text';
   import { isOpenTo, PAGES } from '../pages';
 
   interface Item {
@@ -48,20 +49,21 @@
     if (!isOpen || !session.may('service-read')) return;
     const stop = new AbortController();
     const item = (json: string): Item => {
-      const row = JSON.parse(json) as Row;
+      const row = JSON.parse(json) as Row & { isAsset?: boolean },
+        name = nameOf(row.tags);
       return {
-        text: row.deviceId,
-        hint: isOffline(row) ? 'device, offline' : 'device',
+        text: name ? `${short(name, 80)} (${row.deviceId})` : row.deviceId,
+        hint: row.isAsset ? 'asset' : isOffline(row) ? 'device, offline' : 'device',
         run: () => route.go(device(row.deviceId)),
       };
     };
     // While somebody types, only the last text is looked for.
     const wait = setTimeout(() => {
       const query = statement(
-        `TOP ${DEVICES} deviceId, connectionState, wasConnected`,
+        `TOP ${DEVICES} deviceId, connectionState, wasConnected, isAsset, tags`,
         condition(/\btags\./.test(search) ? search : search.replace(/[=<>()]/g, '')),
       );
-      hub.queries.queryDevices({ query }, { signal: stop.signal }).then(
+      hub.queries.queryDevices({ query, assets: true }, { signal: stop.signal }).then(
         ({ rows }) => (devices = rows.map(item)),
         () => stop.signal.aborted || (devices = []),
       );

@@ -50,7 +50,7 @@
 
 <section>
   <div class="row head">
-    <h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || device}`)}</a></h2>
+    <h2 class="grow cut"><a {href}>{short(heading || `${meaning.label}, ${label || newest.name || device}`)}</a></h2>
     {#if beyond}<span class="pill" title="The last value is {beyond}">Out of range</span>{/if}
     {#if !figure}<span class="dim">{meaning.unit}</span>{/if}
   </div>
@@ -66,7 +66,14 @@
       {:else if last}
         <p>
           <b class:dim={isOld}
-            >{number(last.last, meaning.decimals ?? digits(series.buckets.map((bucket) => bucket.last)))}</b
+            >{number(
+              last.last,
+              meaning.decimals ??
+                digits(
+                  series.buckets.map((bucket) => bucket.last),
+                  meaning.isExact,
+                ),
+            )}</b
           > <span class="dim">{meaning.unit}{isOld && sentAt ? ` at ${time(sentAt)}` : ''}</span>
         </p>
         <Spark

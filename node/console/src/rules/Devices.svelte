@@ -1,9 +1,9 @@
 <!-- Picks devices by their ids. Leaving the field also adds what was typed, so that no id is lost. -->
 <script lang="ts">
-  import { ask } from '../lib/ask';
+  import { ask, askWithAssets } from '../lib/ask';
   import { nameOf, type Row } from '../lib/fleet';
   import { loaded } from '../lib/loaded.svelte';
-  import { quoted, statement } from '../lib/query';
+  import { containing, statement } from '../lib/query';
   import { short } from '../lib/text';
 
   interface Props {
@@ -13,8 +13,10 @@
     /** Follows the id in the label of the button that removes it. */
     from: string;
     hint: string;
+    /** It also suggests assets, once something is typed. */
+    assets?: boolean;
   }
-  let { ids, change, label, from, hint }: Props = $props();
+  let { ids, change, label, from, hint, assets = false }: Props = $props();
   const list = $props.id();
   const LISTED = 20,
     PAUSE = 200;
@@ -22,12 +24,12 @@
   let isActive = $state(false);
   let input = $state<HTMLInputElement>();
 
-  const found = loaded((signal) => (isActive ? search(typed.trim().toLowerCase(), signal) : undefined));
+  const found = loaded((signal) => (isActive ? search(typed.trim(), signal) : undefined));
   async function search(part: string, signal: AbortSignal): Promise<Row[]> {
     await new Promise((done) => setTimeout(done, PAUSE));
     signal.throwIfAborted();
-    const where = part && `CONTAINS(LOWER(deviceId), ${quoted(part)})`;
-    return (await ask(statement(`TOP ${LISTED} deviceId, tags`, where), signal)).rows;
+    return (await (assets ? askWithAssets : ask)(statement(`TOP ${LISTED} deviceId, tags`, containing(part)), signal))
+      .rows;
   }
 
   function add() {

@@ -75,9 +75,9 @@
     await new Promise((done) => setTimeout(done, 300));
     signal.throwIfAborted();
     const [{ rows }, some] = await Promise.all([
-      hub.queries.queryDevices({ query: statement('COUNT() AS n', where) }, { signal }),
+      hub.queries.queryDevices({ query: statement('COUNT() AS n', where), assets: true }, { signal }),
       hub.queries.queryDevices(
-        { query: statement('TOP 1 deviceId', both(where, "connectionState = 'Connected'")) },
+        { query: statement('TOP 1 deviceId', both(where, `connectionState = 'Connected'${where && ' OR isAsset'}`)) },
         { signal },
       ),
     ]);

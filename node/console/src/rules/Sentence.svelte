@@ -99,6 +99,7 @@
           label="Watch a device"
           from="the watched devices"
           hint="Pick a device to watch"
+          assets
         />
       </div>{/if}
     <Editor

@@ -1,6 +1,6 @@
 // What the editor knows about the devices that a draft acts on: the inputs of a watched asset, and the models of the targets.
 import { naming, offersOf, targetsOf, type Model, type Offer } from '../lib/actions';
-import { ask } from '../lib/ask';
+import { ask, askWithAssets } from '../lib/ask';
 import { hub, NO_SECRETS } from '../lib/hub.svelte';
 import { loaded } from '../lib/loaded.svelte';
 import { statement } from '../lib/query';
@@ -53,7 +53,7 @@ async function inputsOf(where: string, signal: AbortSignal): Promise<Inputs> {
   // A scope cannot read the definitions of assets.
   if (!where || session.scope) return {};
   await pause(signal);
-  const name = (await ask(statement('TOP 1 deviceId', where), signal)).rows[0]?.deviceId;
+  const name = (await askWithAssets(statement('TOP 1 deviceId', where), signal)).rows[0]?.deviceId;
   if (!name) return {};
   const { document } = await hub.definitions.getDefinition({ kind: 'asset', name }, { signal, headers: NO_SECRETS });
   return (JSON.parse(document) as { inputs?: Inputs }).inputs ?? {};

@@ -60,7 +60,7 @@
       bind:value={search}
       use:completeTags
       spellcheck="false"
-      placeholder="A part of an id, or tags.site = 'north'"
+      placeholder="A part of a name or id, or tags.site = 'north'"
     /></label
   >
   <Problem error={search.trim() ? found.error : undefined} />

@@ -3,9 +3,9 @@
 //! The page loads nothing else and contains no secrets. Terminals get the same text without HTML.
 
 use std::fmt::Write as _;
+use std::future::ready;
 
 use axum::Router;
-use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, VARY};
 use axum::response::{IntoResponse, Response};
@@ -27,23 +27,28 @@ pub struct Endpoints {
     /// AMQP over TLS, if it is on.
     pub amqps: Option<u16>,
     pub grpc: u16,
-    /// The headers and the body of the console, for browsers. `None`: this build has none.
-    pub page: Option<(HeaderMap, &'static [u8])>,
 }
 
-/// Serves `/` only.
-pub fn landing_page(endpoints: Endpoints) -> Router {
-    Router::new().route("/", get(answer)).with_state(endpoints)
+/// The headers and the body of the console, for browsers. `None`: this build has none.
+type Console = Option<(HeaderMap, &'static [u8])>;
+
+/// Serves `/` only. It asks for the console in each request, because the console's headers depend on the branding.
+pub fn landing_page(
+    endpoints: Endpoints,
+    console: impl Fn() -> Console + Clone + Send + Sync + 'static,
+) -> Router {
+    let handler = move |headers: HeaderMap| ready(answer(&endpoints, console(), &headers));
+    Router::new().route("/", get(handler))
 }
 
-async fn answer(State(endpoints): State<Endpoints>, headers: HeaderMap) -> Response {
-    let (host, port) = called(&headers);
+fn answer(endpoints: &Endpoints, console: Console, headers: &HeaderMap) -> Response {
+    let (host, port) = called(headers);
     let answer = format!("{host} is a hub for devices, and it is running.");
-    let parts = parts(&endpoints, host, port);
+    let parts = parts(endpoints, host, port);
     // Terminals accept anything (`*/*`) and get text. Browsers ask for HTML.
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok());
     if accepted.is_some_and(|accepted| accepted.contains("text/html")) {
-        if let Some(console) = endpoints.page {
+        if let Some(console) = console {
             return console.into_response();
         }
         let headers = [
@@ -54,7 +59,7 @@ async fn answer(State(endpoints): State<Endpoints>, headers: HeaderMap) -> Respo
         return (headers, html(&answer, &parts)).into_response();
     }
     let headers = [(CONTENT_TYPE, "text/plain; charset=utf-8"), (VARY, "Accept, Host")];
-    let about = if endpoints.page.is_some() { ABOUT } else { ABOUT_WITHOUT_CONSOLE };
+    let about = if console.is_some() { ABOUT } else { ABOUT_WITHOUT_CONSOLE };
     (headers, text(&answer, about, &parts)).into_response()
 }
 
@@ -204,8 +209,8 @@ mod tests {
     async fn page(headers: &[(HeaderName, &'static str)]) -> (String, String) {
         let headers =
             headers.iter().map(|(name, value)| (name.clone(), value.parse().expect("a value")));
-        let endpoints = Endpoints { mqtts: Some(8883), amqps: Some(5671), grpc: 7443, page: None };
-        let response = answer(State(endpoints), headers.collect()).await;
+        let endpoints = Endpoints { mqtts: Some(8883), amqps: Some(5671), grpc: 7443 };
+        let response = answer(&endpoints, None, &headers.collect::<HeaderMap>());
         let kind = response.headers()[CONTENT_TYPE].to_str().expect("text").to_owned();
         let body = to_bytes(response.into_body(), 1 << 20).await.expect("a small page");
         (kind, String::from_utf8(body.into()).expect("text"))

@@ -40,6 +40,8 @@ pub(super) struct Shown {
     status: &'static str,
     severity: &'static str,
     device: String,
+    /// The tag `name` of the device, or else its id.
+    name: String,
     rule: String,
     pub(super) text: String,
     pub(super) advice: String,
@@ -99,21 +101,30 @@ impl Shown {
             News::Acknowledged | News::Cleared | News::Test => news.name().to_owned(),
         };
         let (id, module) = device.names();
+        let tags = lines(details.tags);
+        // The tags of a module are those of its device, and those of a group are what its devices share.
+        let name = tags.get("name").filter(|name| !name.is_empty() && alarm.common().is_none());
+        let name = match (name, module) {
+            (Some(name), Some(module)) => format!("{name}/{module}"),
+            (Some(name), None) => name.clone(),
+            (None, _) => device.to_string(),
+        };
         let [id, rule] = [id, &alarm.rule].map(|part| utf8_percent_encode(part, IN_PATH));
         let module = module.map(|it| format!("?module={}", utf8_percent_encode(it, IN_PATH)));
         Self {
             id: notice.id(),
-            title: cut(&format!("[{label}] {device}: {text}"), TITLE_BYTES_MAX),
+            title: cut(&format!("[{label}] {name}: {text}"), TITLE_BYTES_MAX),
             news: news.name(),
             status: status(notice),
             severity,
             device: device.to_string(),
+            name,
             rule: alarm.rule.clone(),
             text,
             advice: alarm.advice.lines().map(one_line).collect::<Vec<_>>().join("\n"),
             value: value.join(", "),
             values,
-            tags: lines(details.tags),
+            tags,
             raised: iso_time(alarm.raised),
             cleared: alarm.cleared.as_ref().map(|note| iso_time(note.at)).unwrap_or_default(),
             acknowledged_by: alarm
@@ -140,9 +151,11 @@ impl Shown {
             .map(DeviceId::as_str)
             .collect::<Vec<_>>();
         let value = if alarm.is_open() { "Value" } else { "Value when raised" };
+        let Self { name, device, .. } = self;
+        let device = if name == device { device.clone() } else { format!("{name} ({device})") };
         let rows = [
             ("Alarm", self.text.clone()),
-            ("Device", self.device.clone()),
+            ("Device", device),
             ("Includes", group.join(", ")),
             (value, self.value.clone()),
             ("Severity", self.severity.to_owned()),
@@ -253,6 +266,17 @@ mod tests {
              Raised: 2023-11-14 22:13:20 UTC\nWhat to do: Close the door.\nCall Ann."
         );
         assert_eq!(message.text, expected);
+    }
+
+    #[test]
+    fn a_message_calls_a_device_by_its_name_and_keeps_the_id() {
+        let mut notice = notices(1).remove(0);
+        let details = &mut notice.alarm.notices.as_mut().expect("details").details;
+        details.tags = vec![("name".to_owned(), "Feed\npump".to_owned())];
+        let message = Message::of([&notice], "https://hub");
+        assert!(message.title.starts_with("[low] Feed pump: too warm"), "{}", message.title);
+        assert!(message.text.contains("\nDevice: Feed pump (pump-0)\n"), "{}", message.text);
+        assert_eq!(message.link, "https://hub/alarms/pump-0/test");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use drover_core::definitions::Rule;
 use drover_core::document::Object;
 use drover_core::ids::DeviceId;
+use drover_core::query::AssetUse;
 use drover_core::rules::names::{NameSearch, UnknownName};
 use futures::{StreamExt as _, stream};
 
@@ -55,10 +56,9 @@ impl Cluster {
     ) -> Result<(Vec<DeviceId>, bool), Error> {
         let condition = rule.devices.as_deref().filter(|text| !matches!(text.trim(), "" | "*"));
         let condition = condition.unwrap_or("true");
-        let query = format!(
-            "SELECT deviceId, moduleId FROM {collection} WHERE ({condition}) AND IS_DEFINED(isAsset)"
-        );
-        let found = self.within(rule.scope.as_ref()).query(&query, None, DEVICES_MAX).await?;
+        let query = format!("SELECT deviceId, moduleId FROM {collection} WHERE ({condition})");
+        let cluster = self.within(rule.scope.as_ref()).with_assets(AssetUse::Always);
+        let found = cluster.query(&query, None, DEVICES_MAX).await?;
         let id = |row: &String| identified(row).map(|(id, _)| id);
         Ok((found.rows.iter().filter_map(id).collect(), found.next.is_some()))
     }

@@ -1,6 +1,6 @@
 <!-- The condition for the devices of a widget, typed as in the search of the Devices page, and how many match it. -->
 <script lang="ts">
-  import { countOf } from '../../lib/ask';
+  import { askWithAssets, countOf } from '../../lib/ask';
   import { completeTags } from '../../lib/completion';
   import { reason } from '../../lib/hub.svelte';
   import { loaded } from '../../lib/loaded.svelte';
@@ -9,7 +9,9 @@
 
   /** `usual`: what an empty field means. */
   let { devices = $bindable(), usual = 'all devices' }: { devices?: string; usual?: string } = $props();
-  const matching = loaded((signal) => (devices && devices !== '*' ? countOf(devices, signal) : undefined));
+  const matching = loaded((signal) =>
+    devices && devices !== '*' ? countOf(devices, signal, askWithAssets) : undefined,
+  );
   const take = (typed: string) => (devices = typed.trim() === '*' ? '*' : condition(typed));
 </script>
 
@@ -25,7 +27,7 @@
   /></label
 >
 <p class="dim" role="status">
-  {#if !devices || devices === '*'}A condition such as <code>tags.site = 'north'</code>, a part of an id, or
+  {#if !devices || devices === '*'}A condition such as <code>tags.site = 'north'</code>, a part of a name or id, or
     <code>*</code> for all.
   {:else if matching.error}{reason(matching.error)}
   {:else if matching.value !== undefined}{counted(matching.value, 'device')}

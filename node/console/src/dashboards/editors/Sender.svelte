@@ -1,8 +1,9 @@
 <!-- A device, and one of its modules. On a dashboard for a type, an empty field means the chosen device. -->
 <script lang="ts">
-  import { ask } from '../../lib/ask';
+  import { askWithAssets } from '../../lib/ask';
+  import { nameOf } from '../../lib/fleet';
   import { loaded } from '../../lib/loaded.svelte';
-  import { quoted, statement } from '../../lib/query';
+  import { containing, statement } from '../../lib/query';
 
   let {
     device = $bindable(),
@@ -13,7 +14,7 @@
   // Only the field that is being typed in asks for suggestions.
   let isFocused = $state(false);
   const devices = loaded((signal) =>
-    isFocused ? ask(statement('TOP 12 deviceId', `CONTAINS(deviceId, ${quoted(device ?? '')})`), signal) : undefined,
+    isFocused ? askWithAssets(statement('TOP 12 deviceId, tags', containing(device ?? '')), signal) : undefined,
   );
 </script>
 
@@ -34,5 +35,6 @@
   >Module <input class="mono" bind:value={module} placeholder="none" spellcheck="false" autocomplete="off" /></label
 >
 <datalist {id}
-  >{#each devices.value?.rows ?? [] as { deviceId } (deviceId)}<option value={deviceId}></option>{/each}</datalist
+  >{#each devices.value?.rows ?? [] as { deviceId, tags } (deviceId)}<option value={deviceId}>{nameOf(tags)}</option
+    >{/each}</datalist
 >

@@ -3,8 +3,10 @@
   import Acknowledge from '../../alarms/Acknowledge.svelte';
   import { address, isShelved, isWaiting, severityOf, stateOf, title } from '../../lib/alarm';
   import { Open } from '../../lib/alarms.svelte';
-  import { ask } from '../../lib/ask';
+  import { askWithAssets } from '../../lib/ask';
   import type { AlarmsWidget, WidgetProps } from '../../lib/dashboards';
+  import { Devices } from '../../lib/devices.svelte';
+  import { nameOf } from '../../lib/fleet';
   import { statement } from '../../lib/query';
   import { count, short } from '../../lib/text';
   import { length, range, SECOND } from '../../lib/time.svelte';
@@ -30,7 +32,7 @@
             const ids = new Set<string>();
             let pageToken = '';
             do {
-              const page = await ask(query, signal, 1_000, pageToken);
+              const page = await askWithAssets(query, signal, 1_000, pageToken);
               for (const { deviceId } of page.rows) ids.add(deviceId);
               pageToken = page.nextPageToken;
             } while (pageToken && ids.size < DEVICES_MAX);
@@ -56,6 +58,10 @@
   const waits = $derived(new Set(open.waiting));
   const waiting = $derived(matching.filter((alarm) => waits.has(alarm)));
   const shown = $derived([...waiting, ...matching.filter((alarm) => !waits.has(alarm))].slice(0, SHOWN));
+  const named = new Devices(
+    () => shown.map(({ deviceId }) => deviceId),
+    () => '',
+  );
 </script>
 
 <section>
@@ -72,14 +78,15 @@
   {#if shown.length}
     <ul style:max-height="{height}px">
       {#each shown as alarm (alarm.key)}
+        {@const name = nameOf(named.tags(alarm.deviceId))}
         <li class:solid={alarm.severity === 1 && waits.has(alarm)}>
           <Mark severity={alarm.severity} state={stateOf(alarm)} />
           <a class="grow" href={address(alarm)}>
             <b class="cut">{short(title(alarm))}</b>
             <span class="cut"
-              ><span class="mono">{short(alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</span>&ensp;for {length(
-                range.end - alarm.raised,
-              )}</span
+              ><span class:mono={!name}
+                >{short(name || alarm.deviceId, 60)}{alarm.moduleId && `/${alarm.moduleId}`}</span
+              >&ensp;for {length(range.end - alarm.raised)}</span
             >
           </a>
           {#if isWaiting(alarm, range.end)}<Acknowledge all={[alarm]} failed={(why) => (failure = why)} />

@@ -3,6 +3,8 @@
   import type { ConsumptionWidget, WidgetProps } from '../../lib/dashboards';
   import { hub } from '../../lib/hub.svelte';
   import { tables } from '../../lib/keys.svelte';
+  import { Devices } from '../../lib/devices.svelte';
+  import { nameOf } from '../../lib/fleet';
   import { Newest } from '../../lib/newest.svelte';
   import { counted, number } from '../../lib/text';
   import { clock, DAY, HOUR, MINUTE, ms, range, stamp, time } from '../../lib/time.svelte';
@@ -44,6 +46,10 @@
   const known = (values: (number | undefined)[]) =>
     values.some((value) => value !== undefined) ? sum(values) : undefined;
   const per = $derived(summary.value?.per ?? widget.per);
+  const meters = new Devices(
+    () => (widget.by === 'deviceId' && !owners ? (summary.value?.groups.map(({ name }) => name) ?? []) : []),
+    () => '',
+  );
   const groups = $derived.by(() => {
     const merged = new Map<string, { increase?: number; resets: number; incompleteDevices: number }[]>();
     for (const group of summary.value?.groups ?? []) {
@@ -60,7 +66,7 @@
       );
     }
     return [...merged].map(([name, bars]) => ({
-      name: name || (widget.by ? 'Without the tag' : label),
+      name: nameOf(meters.tags(name)) || name || (widget.by ? 'Without the tag' : label),
       bars,
       total: sum(bars.map(({ increase }) => increase)),
     }));

@@ -32,7 +32,8 @@
   let selected = $state(''),
     typed = $state(''),
     isFailing = $state(false),
-    isEditing = $state(false);
+    isEditing = $state(false),
+    isChoosing = $state(false);
 
   const found = polled(
     (signal) => {
@@ -72,6 +73,7 @@
   // Leaflet is evaluated in one task and started in the next, while the hub finds the positions.
   const library = loaded(() => import('../map/viewport').then(inNextTask));
   const geofences = loaded(() => viewport && import('../map/Geofences.svelte'));
+  const streets = loaded(() => (isChoosing ? import('../map/Streets.svelte') : undefined));
   $effect(() => {
     if (!element || !library.value) return;
     const made = (viewport = new library.value.Viewport(element, session.map.tiles, {
@@ -98,7 +100,7 @@
           : counted(shown.length, 'device')}</span
       >{/if}
   </Heading>
-  <Problem error={found.error ?? tracks.error ?? library.error ?? geofences.error ?? alarms.error} />
+  <Problem error={found.error ?? tracks.error ?? library.error ?? geofences.error ?? streets.error ?? alarms.error} />
   <div class="frame" style:--height="{height - 34}px" bind:clientWidth={width}>
     <div
       class="map"
@@ -115,7 +117,12 @@
         <None>{found.value.length ? 'No positions in this range.' : 'No matching device has a position.'}</None>
       </p>{/if}
     {#if isFailing || (session.map.tiles && session.map.attribution)}<p class="credit">
-        {isFailing ? 'The tile server does not answer.' : session.map.attribution}
+        {#if isFailing}The tile server does not answer.{/if}
+        {#if session.map.attribution.includes('OpenStreetMap')}<a
+            href="https://www.openstreetmap.org/copyright"
+            target="_blank"
+            rel="noreferrer">{session.map.attribution}</a
+          >{:else}{session.map.attribution}{/if}
       </p>{/if}
   </div>
   <div class="row below">
@@ -133,6 +140,12 @@
       {:else if widget.tracks && moving.length > TRACKS_MAX}<span class="dim">Select a device to see its track.</span
         >{/if}
     </p>
+    {#if session.may('cluster-admin')}<button
+        type="button"
+        class="btn choose"
+        aria-expanded={isChoosing}
+        onclick={() => (isChoosing = !isChoosing)}>Streets</button
+      >{/if}
     <button type="button" class="btn" aria-expanded={isEditing} onclick={() => (isEditing = !isEditing)}
       >Geofences</button
     >
@@ -152,6 +165,7 @@
       >{#each suggested as marker (marker.id)}<option value={marker.id}>{marker.name}</option>{/each}</datalist
     >
   </div>
+  {#if isChoosing && streets.value}<div class="choose"><streets.value.default /></div>{/if}
   {#if viewport && geofences.value}<geofences.value.default {viewport} isOpen={isEditing} />{/if}
 </section>
 
@@ -238,6 +252,13 @@
     color: var(--ink2);
     font-size: 11px;
     line-height: 18px;
+  }
+  .credit a {
+    text-decoration: underline;
+  }
+  /* Saving the streets reloads the page, which would lose the draft of a dashboard. */
+  :global(.edited) .choose {
+    display: none;
   }
   .below {
     flex-wrap: wrap;

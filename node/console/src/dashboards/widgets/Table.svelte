@@ -7,7 +7,7 @@
   import { hub } from '../../lib/hub.svelte';
   import { modelOf } from '../../lib/model';
   import { listed } from '../../lib/condition';
-  import { excess, meaningOf, numberOf, numeral, written } from '../../lib/readings';
+  import { excess, meaningOf, numberOf, numeral, written, type Meaning } from '../../lib/readings';
   import { device } from '../../lib/route.svelte';
   import { counted, digits, display, short } from '../../lib/text';
   import { clock, HOUR, length, ms, range, SECOND, time } from '../../lib/time.svelte';
@@ -61,11 +61,11 @@
   const heading = $derived(widget.label || 'Latest values');
   const plain = (json: string) => (numeral(json) ? Number(numeral(json)) : display(JSON.parse(json)));
   /** A number with many digits is rounded, because a cut would hide its exponent. */
-  function shown(json: string, decimals: number | undefined): string {
+  function shown({ json, decimals, isExact }: Meaning & { json: string }): string {
     const value = plain(json);
     return typeof value === 'string'
       ? short(value, 20)
-      : written(json, { decimals: decimals ?? (json.length > 12 ? digits([value]) : undefined) });
+      : written(json, { isExact, decimals: decimals ?? (json.length > 12 ? digits([value], isExact) : undefined) });
   }
   const exported = () => [
     ['Device', 'Name', 'Time', ...columns.flatMap(({ label }) => [label, 'Unit'])],
@@ -123,8 +123,8 @@
                   {#if cell}{@const beyond = excess(numberOf(cell.json), cell)}{#if beyond}<span
                         class="pill"
                         title={beyond}>out of range</span
-                      >{' '}{/if}<b>{shown(cell.json, cell.decimals)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span
-                        class="dim">{short(cell.unit, 10)}</span
+                      >{' '}{/if}<b>{shown(cell)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span class="dim"
+                        >{short(cell.unit, 10)}</span
                       >{/if}{:else}<span aria-hidden="true">–</span><span class="hide">no value</span>{/if}
                 </td>
               {/each}
