@@ -7,10 +7,10 @@ use drover_core::broker::OwnTopics;
 use drover_core::change::Message;
 use drover_core::definitions::{Definition, DeviceType, Kind};
 use drover_core::device::{Authentication, Device};
-use drover_core::document::Value;
+use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::message::Source;
-use drover_core::query::formula::Formulas;
+use drover_core::query::formula::{Formulas, TagValues};
 use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::rollup::DAY_MS;
@@ -115,9 +115,14 @@ impl Cluster {
             let definition =
                 name.and_then(|it| self.shared.groups.definitions().get(Kind::DeviceType, &it));
             let found = definition.as_ref().and_then(|it| it.device_type());
+            let tags = match found.and_then(|it| it.formulas.as_deref()) {
+                Some(formulas) => self.formula_tags(shard, device, formulas).await?,
+                None => None,
+            };
             let known = found.map_or_else(Known::default, |found| Known {
                 layout: self.layout(found).map(Into::into),
                 formulas: found.formulas.clone(),
+                tags,
                 ranges: found.ranges.clone(),
                 definition: definition.clone(),
             });
@@ -130,6 +135,7 @@ impl Cluster {
         if layout.is_none() && formulas.is_none() && known.ranges.is_none() && of_texts.is_none() {
             return Ok(());
         }
+        let formulas = formulas.map(|it| (it, known.tags.as_deref().unwrap_or_default()));
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
         let note = |problem: &str| self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), problem);
         for message in messages {
@@ -156,14 +162,44 @@ impl Cluster {
         Ok(())
     }
 
-    /// What the formulas of a type would give for a message that arrives now: an object for each sample.
-    pub fn try_formulas(&self, kind: &DeviceType, mut content: Content) -> Vec<Value> {
+    /// The tags of a device that these formulas read. If they read none, the twin is not read.
+    async fn formula_tags(
+        &self,
+        shard: ShardId,
+        device: &DeviceId,
+        formulas: &Formulas,
+    ) -> Result<Option<Arc<TagValues>>, Error> {
+        if formulas.tags().is_empty() {
+            return Ok(None);
+        }
+        match self.with_permit(shard, device, || self.twin(device)).await {
+            Ok(twin) => Ok(Some(formulas.tags_in(&twin.tags).into())),
+            // The device was deleted meanwhile, so its shard refuses the message.
+            Err(Error::Refused(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// What the formulas of a type would give for a message that arrives now from a device with these tags: an object for each sample.
+    pub fn try_formulas(
+        &self,
+        kind: &DeviceType,
+        tags: &Object,
+        mut content: Content,
+    ) -> Vec<Value> {
         let Some(formulas) = kind.formulas.as_deref() else { return Vec::new() };
         // A stored message has the properties of its former type.
         let added = [Layout::PROPERTY, computed::PROPERTY, ranges::PROPERTY, repeats::PROPERTY];
         content.system.retain(|(name, _)| !added.contains(&name.as_str()));
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
-        add_type(&mut content, self.layout(kind).as_deref(), Some(formulas), now, &mut room_bytes);
+        let (layout, tags) = (self.layout(kind), formulas.tags_in(tags));
+        add_type(
+            &mut content,
+            layout.as_deref(),
+            Some((formulas, tags.as_slice())),
+            now,
+            &mut room_bytes,
+        );
         let mut all = Vec::new();
         for sample in content.samples(now, Source::Telemetry) {
             let Value::Object(mut values) = sample.values else { continue };
@@ -187,14 +223,14 @@ impl Cluster {
 fn add_type(
     content: &mut Content,
     layout: Option<&str>,
-    formulas: Option<&Formulas>,
+    formulas: Option<(&Formulas, &TagValues)>,
     now: LogTime,
     room_bytes: &mut usize,
 ) -> usize {
     if let Some(layout) = layout {
         content.system.push((Layout::PROPERTY.to_owned(), Some(layout.to_owned())));
     }
-    formulas.map_or(0, |formulas| content.add_results(formulas, now, room_bytes))
+    formulas.map_or(0, |(formulas, tags)| content.add_results(formulas, tags, now, room_bytes))
 }
 
 /// The offsets of a zone for all times that are plausible now. The first holds from 1970 on, so that the text rarely changes and

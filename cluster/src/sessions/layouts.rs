@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drover_core::definitions::Definition;
 use drover_core::ids::DeviceId;
-use drover_core::query::formula::Formulas;
+use drover_core::query::formula::{Formulas, TagValues};
 use drover_core::readings::ranges::Ranges;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -32,6 +32,8 @@ pub(crate) struct Known {
     /// Encoded.
     pub(crate) layout: Option<Arc<str>>,
     pub(crate) formulas: Option<Arc<Formulas>>,
+    /// `None`: the formulas read no tags.
+    pub(crate) tags: Option<Arc<TagValues>>,
     pub(crate) ranges: Option<Arc<Ranges>>,
     pub(crate) definition: Option<Arc<Definition>>,
 }

@@ -88,6 +88,39 @@ async fn has_sums(cluster: &Cluster, asset: &str, times: std::ops::Range<LogTime
 }
 
 #[tokio::test(start_paused = true)]
+async fn formulas_follow_the_tags_of_a_device_and_of_an_asset_and_the_past_waits_for_them() {
+    let clock = paused_clock();
+    let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
+    let cluster = &nodes[0].cluster;
+    for (name, document) in [
+        ("probe", r#"{"readings":{"q":{"formula":"p + tags.offset"}}}"#),
+        ("room", r#"{"every":"2s","readings":{"r":{"formula":"m.q * tags.factor"}}}"#),
+    ] {
+        cluster.define(Kind::DeviceType, name, Condition::Any, json(document)).await.expect(name);
+    }
+    let changes = async |name: &str, reading: &str| {
+        let mut values: Vec<_> = series(cluster, name, reading).await.into_values().collect();
+        values.dedup();
+        values
+    };
+    create(cluster, &id("a")).await;
+    for tags in [r#"{"deviceType":"probe"}"#, r#"{"offset":1}"#, r#"{"offset":"3"}"#] {
+        tag(cluster, "a", tags).await.expect("tagged");
+        send_each_second(cluster, &["a"], 4).await;
+    }
+    assert_eq!(changes("a", "q").await, ["3", "5"]);
+
+    put(cluster, "room", r#"{"type":"room","since":"1m","inputs":{"m":"a"}}"#).await;
+    send_each_second(cluster, &["a"], 10).await;
+    let status = cluster.asset_statuses(vec![id("room")], false).await.expect("a status").remove(0);
+    assert_eq!(status.problems, ["a formula reads tags.factor, which it lacks: set that tag"]);
+    tag(cluster, "room", r#"{"factor":10}"#).await.expect("tagged");
+    until("the past is computed", async || changes("room", "r").await == ["30", "50"]).await;
+    tag(cluster, "room", r#"{"factor":2}"#).await.expect("tagged");
+    until("the new tag counts", async || changes("room", "r").await == ["30", "50", "10"]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backlog_fills_the_gaps_of_an_asset_and_of_its_parent_and_changes_no_value() {
     let nodes = site(1).await;
     let cluster = &nodes[0].cluster;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_core::change::Message;
 use drover_core::ids::LogTime;
 use drover_core::message::{Source, StoredMessage};
-use drover_core::query::formula::Formulas;
+use drover_core::query::formula::{Formulas, TagValues};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope, Sample};
 use drover_core::readings::{computed, corrections, ranges, repeats};
@@ -106,12 +106,13 @@ impl Content {
     pub(crate) fn add_results(
         &mut self,
         formulas: &Formulas,
+        tags: &TagValues,
         now: LogTime,
         room_bytes: &mut usize,
     ) -> usize {
         let Some(body) = self.json().filter(|_| self.has_readings()) else { return 0 };
         let envelope = self.envelope(now, Source::Telemetry);
-        let (results, without_room) = computed::encode(formulas, body, &envelope, room_bytes);
+        let (results, without_room) = computed::encode(formulas, tags, body, &envelope, room_bytes);
         self.system.extend(results.map(|text| (computed::PROPERTY.to_owned(), Some(text))));
         without_room
     }

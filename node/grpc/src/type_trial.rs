@@ -1,5 +1,6 @@
 //! Decodes stored or given messages with a type, and changes nothing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use drover_cluster::wire::message::Content;
 use drover_cluster::wire::publication::{self, Publication};
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::{self, DeviceType, Kind, Spec};
-use drover_core::document::Value;
+use drover_core::document::{Object, Value};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json;
 use drover_core::message::{Sources, StoredMessage};
@@ -21,6 +22,8 @@ use tonic::Status;
 use super::convert::{self, timestamp};
 use super::status::{self, Invalid};
 
+/// The tag that has the variables of a codec.
+const VARIABLES: &str = "codec";
 const GIVEN_MAX: usize = 100;
 const DEVICES_MAX: u32 = 20;
 const SINCE_MS: u64 = 3_600_000;
@@ -97,20 +100,20 @@ impl Trial<'_> {
         messages: Vec<GivenMessage>,
         results: &mut Results,
     ) -> Result<(), Error> {
-        let variables = match &device {
-            Some(device) => self.variables(device).await?,
-            None => None,
+        let tags = match &device {
+            Some(device) => self.tags(device).await?,
+            None => Arc::default(),
         };
         let device_id = device.as_ref().map(ToString::to_string).unwrap_or_default();
         let (device, now) = (device.unwrap_or_else(DeviceId::smallest), self.cluster.now());
-        let context = Context { device: &device, now, variables: variables.as_ref() };
+        let context = Context { device: &device, now, variables: tags.get(VARIABLES) };
         for GivenMessage { topic, payload, port } in messages {
             let (payload, port) = (Bytes::from(payload), port.and_then(|it| u8::try_from(it).ok()));
             let input = Input { topic: &topic, payload: &payload, port };
             let up = self.decoders.interpret(self.kind, context, input).await;
             let sent = Publication::new(device.clone(), &topic, payload.clone());
             let content = Content::decode(sent.message(&up.meaning, true)).unwrap_or_default();
-            let (device_id, computed) = (device_id.clone(), self.computed(content));
+            let (device_id, computed) = (device_id.clone(), self.computed(content, &tags));
             if !results.add(TriedMessage { device_id, computed, ..tried(input, up) }) {
                 break;
             }
@@ -132,12 +135,12 @@ impl Trial<'_> {
         };
         let share = limit / (devices.len() as u32).max(1);
         for device in &devices {
-            let (variables, times) = (self.variables(device).await?, from..LogTime::new(u64::MAX));
+            let (tags, times) = (self.tags(device).await?, from..LogTime::new(u64::MAX));
             let page =
                 self.cluster.history(device, times.into(), share, Sources::TELEMETRY).await?;
             results.response.truncated |= page.len() >= share as usize;
             for stored in page {
-                let Some(tried) = self.again(stored, variables.as_ref()).await else { continue };
+                let Some(tried) = self.again(stored, &tags).await else { continue };
                 if !results.add(tried) {
                     return Ok(());
                 }
@@ -147,16 +150,12 @@ impl Trial<'_> {
     }
 
     /// `None`: the message was denied, or has neither a topic nor samples for formulas.
-    async fn again(
-        &self,
-        stored: StoredMessage,
-        variables: Option<&Value>,
-    ) -> Option<TriedMessage> {
+    async fn again(&self, stored: StoredMessage, tags: &Object) -> Option<TriedMessage> {
         let StoredMessage { device, at, message, .. } = stored;
         let content = Content::decode(message).ok().filter(|it| !publication::is_denied(it))?;
         let Some(sent) = Publication::read_any(&content, &device) else {
             let payload = content.body.to_vec();
-            let computed = Some(self.computed(content)).filter(|text| !text.is_empty())?;
+            let computed = Some(self.computed(content, tags)).filter(|text| !text.is_empty())?;
             return Some(TriedMessage {
                 device_id: device.to_string(),
                 enqueued: Some(timestamp(at)),
@@ -166,6 +165,7 @@ impl Trial<'_> {
                 ..TriedMessage::default()
             });
         };
+        let variables = tags.get(VARIABLES);
         let (input, context) = (Input::of(&sent), Context { device: &device, now: at, variables });
         let up = self.decoders.interpret(self.kind, context, input).await;
         let now = Content::decode(sent.message(&up.meaning, true)).ok()?;
@@ -177,13 +177,13 @@ impl Trial<'_> {
             device_id,
             enqueued,
             changed,
-            computed: self.computed(now),
+            computed: self.computed(now, tags),
             ..tried(input, up)
         })
     }
 
-    fn computed(&self, content: Content) -> String {
-        let all = self.model.as_ref().map(|model| self.cluster.try_formulas(model, content));
+    fn computed(&self, content: Content, tags: &Object) -> String {
+        let all = self.model.as_ref().map(|model| self.cluster.try_formulas(model, tags, content));
         let all = all.filter(|all| !all.is_empty());
         all.map(|all| json::render_value(&Value::Array(all))).unwrap_or_default()
     }
@@ -198,8 +198,8 @@ impl Trial<'_> {
         Ok(self.cluster.query(&query, None, limit).await?.rows.iter().filter_map(id).collect())
     }
 
-    async fn variables(&self, device: &DeviceId) -> Result<Option<Value>, Error> {
-        Ok(self.cluster.twin(device).await?.tags.get("codec").cloned())
+    async fn tags(&self, device: &DeviceId) -> Result<Arc<Object>, Error> {
+        Ok(self.cluster.twin(device).await?.tags)
     }
 }
 

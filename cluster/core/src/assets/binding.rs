@@ -11,7 +11,7 @@ use super::progress::AssetProgress;
 use crate::definitions::AssetType;
 use crate::document::{Object, Value};
 use crate::ids::{DeviceId, LogTime, ShardId, stable_hash};
-use crate::json::render_object;
+use crate::json::{render_object, render_value};
 use crate::outages::Outages;
 use crate::readings::clock::LATE_MS;
 
@@ -24,6 +24,8 @@ pub(super) struct Binding {
     pub(super) model: AssetType,
     /// The members of each need of the formulas. Empty if there is a problem.
     pub(super) members: Vec<Vec<(ShardId, DeviceId)>>,
+    /// The asset's own tags that the formulas read.
+    pub(super) tags: Vec<Option<Value>>,
     pub(super) problem: Option<String>,
     pub(super) digest: u64,
 }
@@ -87,6 +89,7 @@ impl Binding {
     pub(super) fn new(
         model: AssetType,
         members: Result<Vec<Vec<(ShardId, DeviceId)>>, String>,
+        tags: Vec<Option<Value>>,
     ) -> Self {
         let (problem, members) = (members.as_ref().err().cloned(), members.unwrap_or_default());
         let formulas = model.formulas.written().iter().flat_map(|it| {
@@ -97,8 +100,11 @@ impl Binding {
             all.iter().flat_map(|(_, id)| id.as_str().bytes().chain([0])).chain([1])
         });
         let times = [model.every_ms, model.stale_after_ms].into_iter().flat_map(u64::to_le_bytes);
-        let digest = stable_hash(formulas.chain(ids).chain(times));
-        Self { model, members, problem, digest }
+        let values = tags.iter().flat_map(|it| {
+            it.as_ref().map(render_value).unwrap_or_default().into_bytes().into_iter().chain([0])
+        });
+        let digest = stable_hash(formulas.chain(ids).chain(times).chain(values));
+        Self { model, members, tags, problem, digest }
     }
 
     /// `None`: a member is not loaded.
@@ -130,7 +136,8 @@ impl Binding {
             all.push(values);
             unknown.push(is_unknown);
         }
-        let (mut values, is_unknown) = (formulas.of_members(&all), unknown.contains(&true));
+        let (mut values, is_unknown) =
+            (formulas.of_members(&all, &self.tags), unknown.contains(&true));
         if is_unknown {
             for (value, depends) in values.iter_mut().zip(formulas.dependents(&unknown)) {
                 value.take_if(|_| depends);

@@ -4,6 +4,7 @@ mod fills;
 mod members;
 mod readers;
 mod runs;
+mod tags;
 mod tails;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::binding::{Binding, Filled};
 use super::progress::{AssetProgress, QUIET_MS, tick};
 use crate::definitions::{AssetType, Definition};
+use crate::document::Value;
 use crate::ids::LogTime;
 
 /// An asset with gaps notes its late samples at least this often.
@@ -22,6 +23,8 @@ pub(super) struct Running {
     /// Its outlook when its shard was last read to the end.
     pub(super) published: Option<Outlook>,
     pub(super) binding: Option<Arc<Binding>>,
+    /// Its own tags that its formulas read. `None`: they must be looked up.
+    pub(super) tags: Option<Vec<Option<Value>>>,
     pub(super) has_selector: bool,
     pub(super) filled: Option<Filled>,
     pub(super) excused_until: LogTime,
@@ -39,6 +42,7 @@ impl Running {
             is_taken: false,
             published: None,
             binding: None,
+            tags: None,
             has_selector: false,
             filled: None,
             excused_until: LogTime::default(),

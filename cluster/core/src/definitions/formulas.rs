@@ -14,6 +14,8 @@ use crate::query::{Path, Segment};
 /// Each sample runs all formulas, and each message carries their names.
 const FORMULAS_MAX: usize = 32;
 const FORMULA_BYTES_MAX: usize = 512;
+/// Nodes keep their values in memory for each device.
+const FORMULA_TAGS_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
 const STALE_AFTER_S: u32 = 300;
 const DAY_S: u32 = 86_400;
@@ -52,6 +54,10 @@ pub(super) fn read(
     }
     let formulas = Formulas::parse(all, every > 0);
     let formulas = Arc::new(formulas.map_err(|(place, it)| violation(&keys[place], it))?);
+    if formulas.tags().len() > FORMULA_TAGS_MAX {
+        let problem = format!("use at most {FORMULA_TAGS_MAX} tags in all formulas");
+        return Err(violation("readings", problem));
+    }
     if every == 0 {
         return Ok(((!keys.is_empty()).then_some(formulas), None));
     }
@@ -111,7 +117,8 @@ mod tests {
         let found = typed(&json!({ "readings": readings })).expect("it is valid");
         let (formulas, mut room_bytes) = (found.formulas.expect("it has some"), 1_000);
         let at_node = Envelope { received: NOW, ..Envelope::default() };
-        let (property, _) = computed::encode(&formulas, body.as_bytes(), &at_node, &mut room_bytes);
+        let (property, _) =
+            computed::encode(&formulas, &[], body.as_bytes(), &at_node, &mut room_bytes);
         let property = property.unwrap_or_default();
         let envelope = Envelope { received, divided: computed::divided(&property), ..at_node };
         let mut all = samples::of(body.as_bytes(), &envelope);
@@ -177,8 +184,13 @@ mod tests {
             (r#"[{"x":1}, {"x":2,"b":9}]"#, r#"[0,["a","b"],[1,1]]"#, 1),
             (r#"[{"x":1}, {"x":2,"b":9}]"#, r#"[["b"]]"#, 2),
         ] {
-            let found =
-                computed::encode(&formulas, body.as_bytes(), &Envelope::default(), &mut room_bytes);
+            let found = computed::encode(
+                &formulas,
+                &[],
+                body.as_bytes(),
+                &Envelope::default(),
+                &mut room_bytes,
+            );
             assert_eq!(found, (Some(property.to_owned()), left));
         }
     }
@@ -226,7 +238,7 @@ mod tests {
             all.iter().map(|it| it.map(Value::Integer)).collect()
         };
         let check = |members: &[Option<i64>], expected: &[Option<i64>]| {
-            assert_eq!(asset.formulas.of_members(&[values(members)]), values(expected));
+            assert_eq!(asset.formulas.of_members(&[values(members)], &[]), values(expected));
         };
         check(&[Some(2), Some(4)], &[Some(6), Some(3), Some(2), None]);
         check(&[Some(2), None], &[None, Some(2), Some(1), None]);
@@ -243,6 +255,10 @@ mod tests {
             let all = (0..count).map(|it| (format!("r{it}"), json!({"formula": "x"})));
             json!({"readings": all.collect::<serde_json::Map<_, _>>()})
         };
+        let tagged = |count: usize| {
+            let names: Vec<_> = (0..count).map(|it| format!("tags.t{it}")).collect();
+            json!({"readings": {"a": {"formula": names.join(" + ")}}})
+        };
         let long = "n".repeat(65);
         assert_paths(
             Kind::DeviceType,
@@ -253,6 +269,8 @@ mod tests {
                 (one("a", 513), "readings.a.formula"),
                 (many(32), LEGAL),
                 (many(33), "readings"),
+                (tagged(16), LEGAL),
+                (tagged(17), "readings"),
                 (json!({"staleAfter": "1s"}), "staleAfter"),
                 (json!({"every": "1s", "staleAfter": "604801s"}), "staleAfter"),
             ],

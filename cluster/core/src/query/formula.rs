@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 
 use super::{Datum, Expression, Path, Scope, Segment};
-use crate::document::Value;
+use crate::document::{Object, Value};
 use crate::named::named;
 use crate::readings::samples::is_time_key;
 use crate::readings::{self, TEXT_CHARACTERS_MAX, shortest, written};
@@ -52,6 +52,9 @@ pub(crate) enum Sent<'a> {
     Flat(&'a [(&'a str, &'a str)]),
 }
 
+/// The tags that the formulas of a type read, from [`Formulas::tags_in`]. `None`: the device or asset lacks that one.
+pub type TagValues = [Option<Value>];
+
 /// The formulas of a type.
 #[derive(Debug)]
 pub struct Formulas {
@@ -59,6 +62,8 @@ pub struct Formulas {
     /// Each with its place in `written`, and after those that it reads.
     steps: Vec<(usize, Expression<Operand>)>,
     needs: Vec<Need>,
+    /// The paths after `tags.`, each once.
+    tags: Vec<Vec<Segment>>,
     names_json: String,
     reads_time: bool,
 }
@@ -76,6 +81,8 @@ enum Operand {
     /// The result of the formula at this place.
     Own(usize),
     Measured(Vec<Segment>),
+    /// By its place in [`Formulas::tags`].
+    Tag(usize),
     /// By the place of its need.
     Members(usize, Option<Aggregate>),
 }
@@ -84,8 +91,12 @@ impl Formulas {
     /// An error has the place of the wrong formula.
     pub fn parse(written: Vec<Written>, is_of_asset: bool) -> Result<Self, (usize, String)> {
         let (needs, mut steps) = (RefCell::new(Vec::new()), Vec::new());
+        let tags = RefCell::new(Vec::new());
         for (place, formula) in written.iter().enumerate() {
             let resolve = |path: &Path| {
+                if let Some(found) = tag(&path.segments, &mut tags.borrow_mut()) {
+                    return Ok(found);
+                }
                 operand(&path.segments, &written, is_of_asset.then_some(&mut *needs.borrow_mut()))
             };
             let parsed = Expression::formula(&formula.text).and_then(|it| it.resolved(&resolve));
@@ -104,7 +115,7 @@ impl Formulas {
         };
         let reads_time = steps.iter().any(|(_, expression)| expression.names(&is_time));
         let (needs, names_json) = (needs.into_inner(), names_json.to_string());
-        Ok(Self { written, steps, needs, names_json, reads_time })
+        Ok(Self { written, steps, needs, tags: tags.into_inner(), names_json, reads_time })
     }
 
     /// The keys of the readings, in the order of the results.
@@ -137,15 +148,30 @@ impl Formulas {
         &self.needs
     }
 
+    /// The tags that the formulas read, as paths after `tags.`.
+    pub fn tags(&self) -> &[Vec<Segment>] {
+        &self.tags
+    }
+
+    /// The values of [`Self::tags`] among all tags of a device or an asset. A tag counts only if it could be a reading.
+    pub fn tags_in(&self, all: &Object) -> Vec<Option<Value>> {
+        let found = self.tags.iter().map(|path| Segment::find(all, path));
+        found.map(|value| value.filter(|it| readings::is_reading(it)).cloned()).collect()
+    }
+
     /// The results for one sample. A gap is undefined.
-    pub(crate) fn of_sample(&self, sample: Sent<'_>) -> Vec<Datum<'static>> {
-        self.evaluate(sample, &[])
+    pub(crate) fn of_sample(&self, sample: Sent<'_>, tags: &TagValues) -> Vec<Datum<'static>> {
+        self.evaluate(sample, &[], tags)
     }
 
     /// The results for an asset at one time. For each of [`Self::needs`], `members` has one item for each member of the input:
     /// its value, or `None` if it is missing.
-    pub fn of_members(&self, members: &[Vec<Option<Value>>]) -> Vec<Option<Value>> {
-        self.evaluate(Sent::Flat(&[]), members).into_iter().map(value_of).collect()
+    pub fn of_members(
+        &self,
+        members: &[Vec<Option<Value>>],
+        tags: &TagValues,
+    ) -> Vec<Option<Value>> {
+        self.evaluate(Sent::Flat(&[]), members, tags).into_iter().map(value_of).collect()
     }
 
     /// For each formula, whether it reads one of the marked [`Self::needs`], directly or through other formulas.
@@ -155,23 +181,41 @@ impl Formulas {
             let depends = expression.names(&|name: &Operand| match name {
                 Operand::Own(other) => found[*other],
                 Operand::Members(need, _) => needs.get(*need) == Some(&true),
-                Operand::Measured(_) => false,
+                Operand::Measured(_) | Operand::Tag(_) => false,
             });
             found[*place] = depends;
         }
         found
     }
 
-    fn evaluate(&self, sample: Sent<'_>, members: &[Vec<Option<Value>>]) -> Vec<Datum<'static>> {
+    fn evaluate(
+        &self,
+        sample: Sent<'_>,
+        members: &[Vec<Option<Value>>],
+        tags: &TagValues,
+    ) -> Vec<Datum<'static>> {
         let mut results: Vec<Datum<'static>> = vec![Datum::Undefined; self.written.len()];
         for (place, expression) in &self.steps {
             let at_least = self.written[*place].at_least.unwrap_or(100);
-            let scope = Operands { sample, members, results: &results, at_least };
+            let scope = Operands { sample, members, tags, results: &results, at_least };
             let result = expression.evaluate(&scope).map_or(Datum::Undefined, reading);
             results[*place] = result;
         }
         results
     }
+}
+
+/// `None`: the name is no tag. `known`: the tags so far.
+fn tag(path: &[Segment], known: &mut Vec<Vec<Segment>>) -> Option<Operand> {
+    let (first, rest) = path.split_first()?;
+    if first.member() != Some("tags") || rest.first().and_then(Segment::member).is_none() {
+        return None;
+    }
+    let place = known.iter().position(|other| other == rest).unwrap_or(known.len());
+    if place == known.len() {
+        known.push(rest.to_vec());
+    }
+    Some(Operand::Tag(place))
 }
 
 /// `needs`: those so far, if the type is that of an asset.
@@ -193,6 +237,8 @@ fn operand(
         return match (aggregate, own) {
             (Some(_), _) => Err("only an asset has aggregates: give the type the key every".into()),
             (None, Some(_)) => Err(format!("{first} is computed, so it has no members")),
+            // As in a rule, `$body.tags.host` is a member of the sample.
+            (None, None) if first == "$body" => Ok(Operand::Measured(path[1..].to_vec())),
             (None, None) => Ok(Operand::Measured(path.to_vec())),
         };
     };
@@ -302,6 +348,7 @@ fn flat_reading(json: &str) -> Option<Datum<'_>> {
 struct Operands<'a> {
     sample: Sent<'a>,
     members: &'a [Vec<Option<Value>>],
+    tags: &'a TagValues,
     results: &'a [Datum<'static>],
     at_least: u8,
 }
@@ -311,6 +358,9 @@ impl Scope<Operand> for Operands<'_> {
         let value = match name {
             Operand::Own(place) => self.results[*place].borrowed(),
             Operand::Measured(path) => self.sample.get(path),
+            Operand::Tag(place) => {
+                self.tags.get(*place).and_then(Option::as_ref).map_or(Datum::Undefined, Datum::from)
+            }
             Operand::Members(need, aggregate) => {
                 match (self.members.get(*need).map(Vec::as_slice), aggregate) {
                     (Some(all), Some(aggregate)) => {
@@ -398,15 +448,37 @@ mod tests {
             ("t", "\"warm\""),
         ];
         for sample in [Sent::Parsed(&parsed), Sent::Flat(&flat)] {
-            let results: Vec<_> = formulas.of_sample(sample).into_iter().map(value_of).collect();
+            let results: Vec<_> =
+                formulas.of_sample(sample, &[]).into_iter().map(value_of).collect();
             assert_eq!(results, values("[14,7,true,false,warm,null,7,true]"), "{sample:?}");
             assert!(sample.has("on") && !sample.has("none"), "{sample:?}");
         }
     }
 
     #[test]
+    fn a_formula_reads_tags_and_has_a_gap_without_them() {
+        let texts = [
+            "t + tags.offset",
+            "tags.at.floor * tags.offset",
+            "tags.no",
+            "tags.at",
+            "$body.tags.offset",
+        ];
+        let formulas = of_device(&texts);
+        let tags = formulas.tags_in(&object("{offset:2,at:{floor:3},other:1}"));
+        assert_eq!(tags, values("[2,3,null,null]"));
+        let sample = Value::Object(object("{t:20,tags:{offset:9}}"));
+        let results = formulas.of_sample(Sent::Parsed(&sample), &tags).into_iter().map(value_of);
+        assert_eq!(results.collect::<Vec<_>>(), values("[22,6,null,null,9]"));
+
+        let asset = parse(&["a.x + tags.offset"], None, true).expect("legal");
+        assert_eq!((asset.needs().len(), asset.tags().len()), (1, 1));
+        assert_eq!(asset.of_members(&[values("[5]")], &values("[2]")), values("[7]"));
+    }
+
+    #[test]
     fn a_result_is_no_minus_zero_and_no_text_over_128_characters() {
-        let result = |text: &str| of_device(&[text]).of_sample(Sent::Flat(&[])).remove(0);
+        let result = |text: &str| of_device(&[text]).of_sample(Sent::Flat(&[]), &[]).remove(0);
         assert_eq!(result("-0").as_number().map(f64::to_bits), Some(0));
         for letter in ["a", "é"] {
             let text = letter.repeat(128);
@@ -436,7 +508,7 @@ mod tests {
         assert_eq!(needs, ["a.x true [Sum, Max]", "a.y false [Avg]", "b.x true []"]);
         assert_eq!(formulas.dependents(&[false, true, false]), [false, true, false, true]);
         let members = ["[2]", "[3,7]", "[1,2]"].map(values);
-        assert_eq!(formulas.of_members(&members), values("[8,5,null,6]"));
+        assert_eq!(formulas.of_members(&members, &[]), values("[8,5,null,6]"));
     }
 
     #[test]
@@ -450,7 +522,7 @@ mod tests {
             (None, "[]", "[null,null,null,null,0]"),
         ] {
             let formulas = parse(&texts, at_least, true).expect("legal");
-            assert_eq!(formulas.of_members(&[values(members)]), values(expected), "{members}");
+            assert_eq!(formulas.of_members(&[values(members)], &[]), values(expected), "{members}");
         }
     }
 

@@ -5,7 +5,7 @@ use crate::document::Value;
 use crate::ids::LogTime;
 use crate::json::{Rendered, flat_members, parse_value};
 use crate::query::Datum;
-use crate::query::formula::{Formulas, Sent, value_of};
+use crate::query::formula::{Formulas, Sent, TagValues, value_of};
 
 /// The system property: a JSON array of the names and a row of results for each sample. No device can set it.
 ///
@@ -28,6 +28,7 @@ const SYMBOLS: &[u8] = b"0123456789,-.[]";
 /// The value of [`PROPERTY`], or `None` if it would change no sample. Also returns how many samples had no room for their results.
 pub fn encode(
     formulas: &Formulas,
+    tags: &TagValues,
     body: &[u8],
     envelope: &Envelope<'_>,
     room_bytes: &mut usize,
@@ -38,15 +39,16 @@ pub fn encode(
         && !formulas.reads_time()
         && let Some(members) = flat_members(body)
     {
-        return encode_rows(formulas, None, &[Sent::Flat(&members)], room_bytes);
+        return encode_rows(formulas, tags, None, &[Sent::Flat(&members)], room_bytes);
     }
     let all = samples::of(body, envelope);
     let sent: Vec<_> = all.iter().map(|sample| Sent::Parsed(&sample.values)).collect();
-    encode_rows(formulas, Some(envelope.received), &sent, room_bytes)
+    encode_rows(formulas, tags, Some(envelope.received), &sent, room_bytes)
 }
 
 fn encode_rows(
     formulas: &Formulas,
+    tags: &TagValues,
     divided: Option<LogTime>,
     samples: &[Sent<'_>],
     room_bytes: &mut usize,
@@ -65,7 +67,7 @@ fn encode_rows(
             break;
         }
         text.extend_from_slice(b",[");
-        for (column, result) in formulas.of_sample(*sample).into_iter().enumerate() {
+        for (column, result) in formulas.of_sample(*sample, tags).into_iter().enumerate() {
             if column > 0 {
                 text.push(b',');
             }
@@ -215,7 +217,8 @@ mod tests {
         let formulas = Formulas::parse(vec![written], false).expect("it is valid");
         for (sent, result) in [("2.0", "2"), ("0.00010", "0.0001"), ("0.00001", "1e-5")] {
             let (body, mut room_bytes) = (format!(r#"{{"x":{sent}}}"#), BATCH_BYTES_MAX);
-            let found = encode(&formulas, body.as_bytes(), &Envelope::default(), &mut room_bytes);
+            let found =
+                encode(&formulas, &[], body.as_bytes(), &Envelope::default(), &mut room_bytes);
             let expected = format!(r#"[["a"],[{result}]]"#);
             assert_eq!(room_bytes, 393_216 - expected.len());
             assert_eq!(found, (Some(expected), 0));

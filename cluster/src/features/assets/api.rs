@@ -12,6 +12,7 @@ use drover_core::definitions::{
 use drover_core::document::{Object, merged};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::query::Found;
+use drover_core::readings::written;
 use tokio::time::{sleep, timeout};
 
 use super::reads::{IDENTITIES_MAX, LookUp};
@@ -65,6 +66,13 @@ pub struct OpenAlarms {
 
 fn invalid(field: &str, problem: String) -> Error {
     Error::Invalid { field: field.to_owned(), problem }
+}
+
+/// The problem of an asset that lacks a tag which its formulas read.
+fn lacking_tag(model: &AssetType, tags: &Object) -> Option<String> {
+    let place = model.formulas.tags_in(tags).iter().position(Option::is_none)?;
+    let name = written(&model.formulas.tags()[place]);
+    Some(format!("a formula reads tags.{name}, which it lacks: set that tag"))
 }
 
 /// For each id, the assets that name it.
@@ -359,6 +367,7 @@ impl Cluster {
         let (tags, progress) =
             found.ok().flatten().map(|it| (it.tags, it.progress)).unwrap_or_default();
         let model = self.asset_type(asset).filter(|it| it.formulas.names().next().is_some());
+        let problem = problem.or_else(|| lacking_tag(model.as_ref()?, &tags));
         let computed = progress.as_ref().zip(model);
         let children = asset.ids().filter(|id| self.definition(Kind::Asset, id.as_str()).is_ok());
         AssetStatus {

@@ -159,6 +159,7 @@ impl Runner {
         }
         has_more |= self.resolve(shard).await?;
         has_more |= self.find_readers(shard).await?;
+        has_more |= self.find_tags(shard).await?;
         Ok(self.load_members(shard).await? || has_more)
     }
 
@@ -229,6 +230,16 @@ impl Runner {
         }
         let (_, found) = self.cluster.identities_in(shard, &ids).await?;
         at_length(|| self.engine.lock().add_readers(shard, found));
+        Ok(true)
+    }
+
+    async fn find_tags(&self, shard: ShardId) -> Result<bool, Error> {
+        let ids = self.engine.lock().unknown_tags(shard);
+        if ids.is_empty() {
+            return Ok(false);
+        }
+        let (_, found) = self.cluster.identities_in(shard, &ids).await?;
+        self.engine.lock().add_tags(shard, found);
         Ok(true)
     }
 

@@ -115,7 +115,7 @@
       </p>
       <p class="dim">
         {asset.inputs.length ? '' : 'Add an input first. '}Write an input, a dot and a reading. For several members, use
-        SUM, AVG, MIN, MAX or COUNT.
+        SUM, AVG, MIN, MAX or COUNT. <code>tags.limit</code> is a tag of the asset.
       </p>
       <label class="field">Unit <input bind:value={draft.unit} /></label>
       <div class="row">

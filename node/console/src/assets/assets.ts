@@ -101,7 +101,7 @@ export async function setType(document: AssetDocument, type: string): Promise<vo
   if (!type) return;
   for (const { formula = '' } of Object.values((await read<TypeDocument>(TYPE, type)).document.readings ?? {}))
     for (const [, input = ''] of formula.replace(/'[^']*'/g, '').matchAll(/(?<![\w.\]])([A-Za-z_]\w*)\./g))
-      (document.inputs ??= {})[input] ??= [];
+      if (input !== 'tags') (document.inputs ??= {})[input] ??= [];
 }
 
 export const assetTypes = async (): Promise<string[]> =>

@@ -43,7 +43,9 @@ impl Engine {
         let is_pending =
             |it: &Outlook| it.1.iter().any(|pending| overlap(pending, &times).is_some());
         let waits = self.children(binding).any(|it| it.published.as_ref().is_none_or(is_pending));
-        if waits || progress.digest != binding.digest {
+        // The past is stored only once, so it waits for the tags, which are set after the asset is created.
+        let lacks_tag = refill.is_none() && binding.tags.contains(&None);
+        if waits || lacks_tag || progress.digest != binding.digest {
             return None;
         }
         let mut loads = BTreeMap::new();

@@ -38,7 +38,9 @@ impl Engine {
             let own = || needs.iter().filter_map(|it| asset.inputs.get(&it.input)?.selector());
             selectors.extend(own().map(|it| (it.text().to_owned(), it.clone())));
             let members = self.members(asset, model, SLOTS_MAX - slots);
-            let binding = members.map(|it| Arc::new(Binding::new(model.clone(), it)));
+            let both = members.zip(running.known_tags());
+            let binding =
+                both.map(|(it, tags)| Arc::new(Binding::new(model.clone(), it, tags.to_vec())));
             for (need, members) in needs.iter().zip(binding.iter().flat_map(|it| &it.members)) {
                 slots += members.len() * slots_per_reading(model);
                 for (shard, id) in members {

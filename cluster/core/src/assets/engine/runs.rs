@@ -37,6 +37,12 @@ impl Engine {
             // A change of the asset's own tags must be known before a later time is computed.
             known = known.min(home.followed.known);
         }
+        if running.reads_tags() {
+            if running.tags.as_ref() != Some(&binding.tags) {
+                return None;
+            }
+            known = known.min(home.followed.known);
+        }
         for child in self.children(binding) {
             if child.progress.as_ref().is_some_and(|it| it.is_ahead(now)) {
                 return None;

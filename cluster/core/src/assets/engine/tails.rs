@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use super::{AT_ONCE, Engine, Followed, Shard};
 use crate::assets::member::{Identity, Load, MARGIN_MS, Member};
 use crate::assets::progress::DELAY_MS;
+use crate::assets::running::Running;
 use crate::definitions::{DeviceType, Scope, Selector};
 use crate::encoding::Input;
 use crate::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
@@ -90,7 +91,7 @@ impl Engine {
         }
     }
 
-    /// If a shard must be read: from where, for which members, and whether conditions or scopes need the changes of other devices.
+    /// If a shard must be read: from where, for which members, and whether conditions, scopes or tags need the changes of other devices.
     pub fn unread(
         &mut self,
         shard: ShardId,
@@ -98,7 +99,9 @@ impl Engine {
     ) -> Option<(Option<Offset>, BTreeSet<DeviceId>, bool)> {
         let horizon = now.minus_ms(DELAY_MS).get();
         let due = self.grids.iter().map(|every_ms| horizon / every_ms * every_ms).max();
-        let has_selectors = !self.selectors.is_empty() || !self.scopes.is_empty();
+        let has_selectors = !self.selectors.is_empty()
+            || !self.scopes.is_empty()
+            || self.shard(shard).assets.values().any(Running::reads_tags);
         let Shard { assets, wanted, followed, .. } = &mut self.shards[shard.number() as usize];
         let is_needed = has_selectors || !wanted.is_empty();
         let is_outdated = followed.known > now || now.since_ms(followed.read_at) > UNREAD_MS_MAX;
@@ -125,6 +128,12 @@ impl Engine {
             (*followed, self.is_bound) = (Followed::default(), false);
         }
         self.is_bound &= !followed.retry(now);
+        if followed.next.is_none() {
+            // Changes before this tail are unknown.
+            for running in assets.values_mut() {
+                running.tags = None;
+            }
+        }
         if !tail.touched.is_empty() {
             let is_touched = |id: &DeviceId| tail.touched.contains_key(id);
             followed
@@ -132,6 +141,9 @@ impl Engine {
                 .retain(|id| !is_touched(id) && !Scope::above(id).iter().any(is_touched));
         }
         for (id, identity) in &tail.touched {
+            if let Some(running) = assets.get_mut(id) {
+                self.is_bound &= !running.retag(identity.as_ref());
+            }
             let kind = identity.as_ref().map_or("", |it| DeviceType::named_in(&it.tags));
             let start = identity.as_ref().map(|it| it.start).unwrap_or_default();
             let new = (identity.as_ref().map(|it| it.generation), start, kind);

@@ -11,7 +11,7 @@ fn value_at(member: &Member, ms: u64) -> Result<Value, bool> {
 fn binding() -> Binding {
     let kind = kind("10s", r#"{"n":{"formula":"COUNT(m.p)"}}"#);
     let model = kind.device_type().and_then(|it| it.asset.clone()).expect("it has every");
-    Binding::new(model, Ok(vec![vec![(ShardId::FIRST, id("meter"))]]))
+    Binding::new(model, Ok(vec![vec![(ShardId::FIRST, id("meter"))]]), Vec::new())
 }
 
 /// It is computed until the second 100, and all of that is a gap.
