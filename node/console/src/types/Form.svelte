@@ -8,6 +8,7 @@
   import { title } from '../lib/readings';
   import { counted, display, rowwise, short } from '../lib/text';
   import { get, type Json } from '../lib/twin';
+  import { apart } from './apart';
   import { draftOf, mistakeOf, problemAt, schemaRow, textOf, type ReadingRow } from './draft';
   import Fill from './Fill.svelte';
   import { onLatest } from './preview';
@@ -78,13 +79,18 @@
   const latest = loaded((signal) =>
     isAsset || stored.length ? undefined : onLatest(device.trim(), draft.readings, signal),
   );
-  const samples = $derived(stored.length ? stored : latest.error ? [] : (latest.value ?? []));
+  const samples = $derived(stored.length ? stored : latest.error ? [] : (latest.value?.results ?? []));
+  const bodies = $derived(stored.length ? tried.map(({ readings }) => readings) : (latest.value?.bodies ?? []));
 
   function preview({ name, keys }: ReadingRow): string {
     if (isAsset) return '';
     if (!samples.length) return loading.isOn ? '' : 'No message to try it on. Enter an example device.';
     const key = name.trim().replace(/^\[\[(.*)\]\]$/, '$1');
     const values = samples.map((sample) => get(sample, [key]) ?? undefined).filter((value) => value !== undefined);
+    // The latest readings count as one sample here, so they can give a value that no message gives.
+    const computed = draft.readings.filter((row) => row.keys.formula).map((row) => listed(row.name.trim())),
+      advice = stored.length && values.length ? '' : apart(keys.formula ?? '', computed, bodies);
+    if (advice) return `Gives no value: ${advice}`;
     const shown = values
       .slice(-PREVIEWS)
       .map((value) =>
@@ -92,7 +98,7 @@
       );
     return values.length
       ? `Gives ${[...new Set(shown)].join(', ')}. ${stored.length ? `It has a value for ${values.length} of ${counted(samples.length, 'sample')}` : 'This uses the latest readings'}.`
-      : 'Gives no value for the tried messages. Check the names in it.';
+      : 'Gives no value for the tried messages. Check the names in it, and that the device has its tags.';
   }
   const general = $derived(
     ['main', 'every', 'staleAfter', 'modelIds', 'description'].some((key) => problemAt(error, key)),

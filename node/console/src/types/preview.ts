@@ -1,7 +1,7 @@
 // The results of formulas for the latest readings of a device.
 import { hub } from '../lib/hub.svelte';
 import { valuesOf } from '../lib/readings';
-import { SECOND } from '../lib/time.svelte';
+import { ms, SECOND } from '../lib/time.svelte';
 import type { Json } from '../lib/twin';
 import type { ReadingRow } from './draft';
 
@@ -28,21 +28,32 @@ function bodyOf(values: Map<string, unknown>): string {
   return JSON.stringify(root);
 }
 
-/** An object with the results for each sample. The hub computes them, and stores nothing. */
-export async function onLatest(deviceId: string, rows: ReadingRow[], signal: AbortSignal): Promise<Json[]> {
+export interface Latest {
+  /** An object with the results for each sample. */
+  results: Json[];
+  /** The readings as JSON, one object for each time. */
+  bodies: string[];
+}
+
+/** The hub computes the results, and stores nothing. */
+export async function onLatest(deviceId: string, rows: ReadingRow[], signal: AbortSignal): Promise<Latest | undefined> {
   const formulas = rows.flatMap(({ name, keys: { formula } }) =>
     formula && name.trim() ? [[name.trim(), { formula }]] : [],
   );
-  if (!deviceId || !formulas.length) return [];
+  if (!deviceId || !formulas.length) return undefined;
   // While somebody types, only the last draft is tried.
   await new Promise((done) => setTimeout(done, PAUSE));
   const { readings } = await hub.readings.getNewestReadings({ deviceId }, { signal });
-  if (!readings.length) return [];
+  if (!readings.length) return undefined;
   const document = JSON.stringify({ up: [{ decode: 'json' }], readings: Object.fromEntries(formulas) }),
     payload = new TextEncoder().encode(bodyOf(valuesOf(readings)));
   const { messages } = await hub.types.tryType(
-    { name: 'draft', document, messages: [{ topic: 'latest', payload }] },
+    { name: 'draft', document, deviceId, messages: [{ topic: 'latest', payload }] },
     { signal },
   );
-  return JSON.parse(messages[0]?.computed || '[]') as Json[];
+  const times = new Set(readings.map(({ time }) => ms(time)));
+  return {
+    results: JSON.parse(messages[0]?.computed || '[]') as Json[],
+    bodies: [...times].map((at) => bodyOf(valuesOf(readings.filter(({ time }) => ms(time) === at)))),
+  };
 }
