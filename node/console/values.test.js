@@ -270,6 +270,39 @@ test('each line of a file of devices is a device or has a problem, and no unknow
   );
 });
 
+test('each line of a file of assets is an asset or has a problem, and an empty cell names nothing', async () => {
+  const { assetsOf } = await load('../files/assets');
+  const [first, ...rest] = assetsOf(
+    'ID;label;type;parent;inputs.pumps;inputs.spare;tags.limit\nst-2;;station;north;p-1 p-2;[];3.5\nst-2;;;;;;\nb;;;;[x;;\nc',
+  );
+  assert.deepEqual(JSON.parse(JSON.stringify(first)), {
+    number: 2,
+    id: 'st-2',
+    type: 'station',
+    parent: 'north',
+    inputs: { pumps: ['p-1', 'p-2'], spare: [] },
+    tags: '{"limit":3.5}',
+  });
+  assert.deepEqual(
+    rest.map(({ problem }) => problem),
+    [
+      'line 2 has the same id',
+      'inputs.pumps: give ids with spaces between them, or JSON',
+      'it has 1 fields, and the header has 7',
+    ],
+  );
+  assert.throws(() => assetsOf('id,pump\na,b'), /the column "pump" is unknown/);
+});
+
+test('a formula gets advice only if its readings arrive in separate messages', async () => {
+  const { apart } = await load('../types/apart');
+  const bodies = ['{"volts":230}', '{"ac":{"amps":2},"Power Factor":1}'];
+  for (const formula of ['volts * ac.amps', 'ROUND(volts * [[Power Factor]]) + tags.offset + own'])
+    assert.match(apart(formula, ['own'], bodies), /separate messages.*plug\.volts/, formula);
+  for (const formula of ['volts * 2', 'volts * typo', 'ac.amps * [[Power Factor]]', 'tags.offset'])
+    assert.equal(apart(formula, [], bodies), '', formula);
+});
+
 test('a state lasts until the next reading, and a step with several states says so', async () => {
   const { spells, withState } = await load('states');
   const readings = [

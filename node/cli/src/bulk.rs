@@ -1,6 +1,6 @@
 //! `drover devices bulk-create`: many devices from a file.
 
-mod csv;
+pub(crate) mod csv;
 mod line;
 
 use clap::Args;

@@ -37,7 +37,7 @@ pub enum Command {
     Drawings(With<drawings::Command>),
     /// Manage the JavaScript codecs and protobuf schemas of device types.
     Codecs(With<codecs::Command>),
-    /// Import devices from another hub, logins from mosquitto, or readings from a file.
+    /// Import devices from another hub, logins from mosquitto, or assets or readings from a file.
     Import(With<import::Command>),
     /// Find devices with Azure IoT Hub's query language.
     Query(query::Arguments),

@@ -1,5 +1,6 @@
 //! `drover import`. This file has `azure`, which brings the registry in line with a file that Azure IoT Hub has exported.
 
+mod assets;
 mod mosquitto;
 mod parquet_file;
 mod readings;
@@ -31,6 +32,14 @@ pub(super) enum Command {
         /// Accept a file without keys. New devices get new keys, and cannot connect with their old ones.
         #[arg(long)]
         new_keys: bool,
+    },
+    /// Create or change up to 1,000 assets from a CSV file.
+    ///
+    /// The header names the columns: `id`, and any of `label`, `type`, `parent`, `inputs.NAME` and `tags.NAME`. The cell of an input
+    /// has the ids of its members, separated by spaces. An empty cell changes nothing, and you can repeat the command.
+    Assets {
+        /// The file, or - for standard input.
+        file: String,
     },
     /// Read mosquitto's configuration: its users with their password hashes, and their ACL.
     ///
@@ -66,6 +75,7 @@ pub(super) async fn call(
 ) -> Result<(), Failure> {
     let (file, new_keys) = match command {
         Command::Azure { file, new_keys } => (file, new_keys),
+        Command::Assets { file } => return assets::call(&file, connection, out).await,
         Command::Mosquitto(given) => return mosquitto::call(*given, connection, out).await,
         Command::Readings(given) => return readings::call(*given, connection, out).await,
     };

@@ -151,6 +151,7 @@ mod tests {
         "drover devices watch pump* --json --limit 3",
         "drover devices bulk-create -",
         "drover import azure devices.txt --new-keys",
+        "drover import assets stations.csv",
         "drover policies connection-string service --https",
         "drover devices connection-string pump --module ai",
         "drover devices sas-token pump --module ai",

@@ -392,6 +392,26 @@ const STEPS = {
     await page.answer('The tanker has left the depot');
   },
 
+  async 'duplicate an asset, and add more from a file'({ page }) {
+    await page.at('/assets/pump-set?span=10m');
+    await page.button('Duplicate').click();
+    const form = named(page, 'form', 'Duplicate Pump set');
+    await field(form, 'Label').fill('Pump set 2');
+    await pick(form, 'Members of transmitter', 'pt-1');
+    await page.button('Create asset').click();
+    await named(page, 'article', 'Pump set 2').waitFor();
+
+    await page.button('Add many').click();
+    const text = 'id,label,type,parent,inputs.transmitter\nset-3,Pump set 3,asset-pump-set,line-1,pt-2\nset-4,,asset-pump-set,line-1,pt-44\n';
+    await field(page, 'CSV file of assets').setInputFiles({ name: 'sets.csv', mimeType: 'text/csv', buffer: Buffer.from(text) });
+    await page.button('Save 2 assets').click();
+    await page.getByText('inputs.transmitter: there is no device pt-44').waitFor();
+    await lineOf(page, 'Pump set 2').getByText('Pressure 5 bar').waitFor();
+    await lineOf(page, 'Pump set 3').waitFor();
+    await eventually(async () =>
+      assert.deepEqual(await tree(page).locator('li li li a').allInnerTexts(), ['Pump set', 'Pump set 2', 'Pump set 3', 'Storage']));
+  },
+
   async 'find the gap filled, and no action repeated'({ page, given, devices: { pump }, kept }) {
     await eventually(async () => assert.deepEqual(await valuesOf(given, ...kept.gap), [100]));
     assert.deepEqual(pump.heard, { setpoint: ['250'], flush: ['30'], running: ['off', 'on'] });

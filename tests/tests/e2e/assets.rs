@@ -1,11 +1,14 @@
 //! Formulas, assets and consumption equal those of pandas (`tests/clients/assets.py`), and the command line explains mistakes.
 
+use std::fs;
+
 use anyhow::{Context as _, Result};
 use drover_tests::clients::HOST;
-use drover_tests::needs;
+use drover_tests::clients::broker::{self, Client};
 use drover_tests::nodes::{Nodes, program};
 use drover_tests::programs::{self, Running};
-use serde_json::json;
+use drover_tests::{needs, until};
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 /// The index of the node that computes assets.
@@ -74,5 +77,45 @@ async fn the_command_line_names_a_mistyped_type_a_cycle_and_a_deleted_member() -
     nodes.drover(0, &["devices", "delete", "c"]).await?;
     let line = nodes.drover(0, &["assets", "get", "line"]).await?;
     assert!(line.contains("its member c does not exist"), "{line}");
+    Ok(())
+}
+
+/// Follows "Fifty stations" in `docs/guides/assets.md`, and "An offset for each sensor" in `docs/guides/readings.md`.
+#[tokio::test]
+async fn stations_come_from_a_file_and_their_formulas_read_tags() -> Result<()> {
+    let nodes = Nodes::start(1).await?;
+    let pump = json!({"readings": {"level": {"formula": "raw + tags.offset"}}});
+    let station =
+        json!({"every": "1s", "readings": {"reserve": {"formula": "tags.limit - pump.level"}}});
+    nodes.drover(0, &["types", "put", "pump", &pump.to_string()]).await?;
+    nodes.drover(0, &["types", "put", "station", &station.to_string()]).await?;
+    let file = |name: &str, lines: &[String]| -> Result<String> {
+        let path = nodes.folder().join(name);
+        fs::write(&path, lines.join("\n"))?;
+        Ok(path.display().to_string())
+    };
+    let mut pumps = vec!["id,type".to_owned()];
+    pumps.extend((2..=49).map(|n| format!("pump-{n},pump")));
+    nodes.drover(0, &["devices", "bulk-create", &file("pumps.csv", &pumps)?]).await?;
+    let mut lines = vec!["id,label,type,parent,inputs.pump,tags.limit\nnorth,North,,,,".to_owned()];
+    lines.extend((2..=50).map(|n| format!("st-{n},Station {n},station,north,pump-{n},{n}")));
+    let stations = file("stations.csv", &lines)?;
+
+    let refused = nodes.drover(0, &["import", "assets", &stations]).await;
+    let error = refused.expect_err("a pump is unknown").to_string();
+    assert!(error.contains("49 imported, 1 refused of 50"), "{error}");
+    assert!(error.contains("line 51, st-50: inputs.pump: there is no device pump-50"), "{error}");
+    let login = broker::create_device(&nodes, "pump-50", "pump").await?;
+    let said = nodes.drover(0, &["import", "assets", &stations]).await?;
+    assert_eq!(said.trim(), "50 imported, 0 refused of 50");
+    let north = nodes.drover(0, &["assets", "get", "north", "--json"]).await?;
+    let north: Value = serde_json::from_str(&north)?;
+    assert_eq!(north["asset"]["inputs"]["parts"].as_array().map(Vec::len), Some(49), "{north}");
+
+    nodes.drover(0, &["twins", "patch", "pump-50", "--tags", r#"{"offset":-0.5}"#]).await?;
+    let mut device = Client::connect(nodes.mqtt(0), &login).await?;
+    device.publish("pump-50/telemetry", r#"{"raw":3}"#).await?;
+    let tree = async || nodes.drover(0, &["assets", "tree"]).await.unwrap_or_default();
+    until("the reserve of st-50", tree, |tree| tree.contains("reserve=47.5")).await;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Parses the CSV file that the console's *Add many* takes: a header such as `id,password,type,tags.site`, then one
-//! device per line.
+//! Parses the CSV files that the console's *Add many* takes: a header such as `id,password,type,tags.site`, then one
+//! device or asset per line.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,18 +16,36 @@ use crate::Failure;
 use crate::output::counted;
 
 #[derive(Debug, PartialEq, Eq)]
-enum Column {
+pub(crate) enum Column {
     Id,
     Password,
     Type,
     /// A dot in the name leads into a group of tags.
     Tag(String),
+    Label,
+    Parent,
+    Input(String),
 }
+
+/// The columns that a kind of file may have.
+pub(crate) struct Columns {
+    pub(crate) has: fn(&Column) -> bool,
+    /// The same for an error message.
+    pub(crate) titles: &'static str,
+}
+
+const OF_DEVICES: Columns = Columns {
+    has: |column| matches!(column, Column::Id | Column::Password | Column::Type | Column::Tag(_)),
+    titles: "id, password, type or tags.NAME",
+};
 
 impl Column {
     fn titled(title: &str) -> Option<Self> {
         let title = trimmed(title);
         if let Some((prefix, name)) = title.split_once('.') {
+            if prefix.eq_ignore_ascii_case("inputs") && !name.is_empty() {
+                return Some(Self::Input(name.to_owned()));
+            }
             let is_tag = prefix.eq_ignore_ascii_case("tags") && !name.split('.').any(str::is_empty);
             return is_tag.then(|| Self::Tag(name.to_owned()));
         }
@@ -35,13 +53,15 @@ impl Column {
             "id" | "device" | "deviceid" => Some(Self::Id),
             "password" => Some(Self::Password),
             "type" | "devicetype" => Some(Self::Type),
+            "label" => Some(Self::Label),
+            "parent" => Some(Self::Parent),
             _ => None,
         }
     }
 }
 
 /// The separator, if the text begins with a header. Ids may contain `,` and `;`, so only a known title marks a header.
-pub(super) fn separator(text: &str) -> Option<u8> {
+pub(crate) fn separator(text: &str) -> Option<u8> {
     let first = text.split(['\r', '\n']).map(trimmed).find(|line| !line.is_empty())?;
     // The last of equal counts wins, which is the comma.
     let separator =
@@ -56,12 +76,24 @@ pub(super) fn separator(text: &str) -> Option<u8> {
     (is_header && !first.starts_with(['{', '['])).then_some(separator)
 }
 
-/// Errors name the line. No cell has a line break, so a stray quote is found on its own line.
 pub(super) fn parse(text: &str, separator: u8) -> Result<Vec<CreateDeviceRequest>, Failure> {
+    let all = records(text, separator, &OF_DEVICES, request)?;
+    Ok(all.into_iter().map(|(_, device)| device).collect())
+}
+
+/// What `read` makes of each line, with the line's number. Each line has an id of its own, and a cell for each column.
+///
+/// Errors name the line. No cell has a line break, so a stray quote is found on its own line.
+pub(crate) fn records<T>(
+    text: &str,
+    separator: u8,
+    allowed: &Columns,
+    read: impl Fn(&[Column], &[Cow<'_, str>]) -> Result<T, String>,
+) -> Result<Vec<(usize, T)>, Failure> {
     let text = text.replace("\r\n", "\n");
     let mut parser = Parser::new(separator);
     let mut columns = Vec::new();
-    let mut devices = Vec::new();
+    let mut all = Vec::new();
     let mut lines_by_id = BTreeMap::new();
     for (number, line) in (1_usize..).zip(text.split(['\r', '\n'])) {
         if trimmed(line).is_empty() {
@@ -71,25 +103,25 @@ pub(super) fn parse(text: &str, separator: u8) -> Result<Vec<CreateDeviceRequest
         let line = format!("{line}\n");
         let cells = parser.fields(&line).map_err(refused)?;
         if columns.is_empty() {
-            columns = header(&cells).map_err(|problem| refused(&problem))?;
+            columns = header(&cells, allowed).map_err(|problem| refused(&problem))?;
         } else if cells.iter().any(|cell| !trimmed(cell).is_empty()) {
-            let device = request(&columns, &cells).map_err(|problem| refused(&problem))?;
-            if let Some(earlier) = lines_by_id.insert(device.id.clone(), number) {
+            let id = id_of(&columns, &cells).map_err(|problem| refused(&problem))?;
+            if let Some(earlier) = lines_by_id.insert(id, number) {
                 return Err(refused(&format!("line {earlier} has the same id")));
             }
-            devices.push(device);
+            all.push((number, read(&columns, &cells).map_err(|problem| refused(&problem))?));
         }
     }
-    Ok(devices)
+    Ok(all)
 }
 
 /// Refuses an unknown column. As a tag, a column of passwords would be shown to every viewer.
-fn header(titles: &[Cow<'_, str>]) -> Result<Vec<Column>, String> {
+fn header(titles: &[Cow<'_, str>], allowed: &Columns) -> Result<Vec<Column>, String> {
     let mut columns = Vec::new();
     for title in titles {
-        let column = Column::titled(title).ok_or_else(|| {
-            format!("the column {title:?} is unknown: use id, password, type or tags.NAME")
-        })?;
+        let column = Column::titled(title)
+            .filter(allowed.has)
+            .ok_or_else(|| format!("the column {title:?} is unknown: use {}", allowed.titles))?;
         if columns.contains(&column) {
             return Err(format!("the column {title:?} repeats an earlier one"));
         }
@@ -101,11 +133,17 @@ fn header(titles: &[Cow<'_, str>]) -> Result<Vec<Column>, String> {
     Ok(columns)
 }
 
-fn request(columns: &[Column], cells: &[Cow<'_, str>]) -> Result<CreateDeviceRequest, String> {
+fn id_of(columns: &[Column], cells: &[Cow<'_, str>]) -> Result<String, String> {
     if cells.len() != columns.len() {
         let fields = counted(cells.len() as u64, "field");
         return Err(format!("it has {fields}, and the header has {}", columns.len()));
     }
+    let place = columns.iter().position(|column| *column == Column::Id);
+    let id = place.map(|place| trimmed(&cells[place])).filter(|id| !id.is_empty());
+    id.map(str::to_owned).ok_or_else(|| "it has no id".to_owned())
+}
+
+fn request(columns: &[Column], cells: &[Cow<'_, str>]) -> Result<CreateDeviceRequest, String> {
     let mut device = CreateDeviceRequest::default();
     let mut tags = Object::new();
     for (column, cell) in columns.iter().zip(cells) {
@@ -115,14 +153,11 @@ fn request(columns: &[Column], cells: &[Cow<'_, str>]) -> Result<CreateDeviceReq
             Column::Password => device.authentication = Some(password(cell)),
             Column::Type | Column::Tag(_) if text.is_empty() => {}
             Column::Type => set_tag(&mut tags, DeviceType::TAG, Value::Text(text.to_owned()))?,
-            Column::Tag(name) => {
-                let value = json::parse_value(text.as_bytes());
-                set_tag(&mut tags, name, value.unwrap_or_else(|_| Value::Text(text.to_owned())))?;
+            Column::Tag(name) => add_tag(&mut tags, name, text)?,
+            Column::Label | Column::Parent | Column::Input(_) => {
+                return Err("it has a column that only assets have".to_owned());
             }
         }
-    }
-    if device.id.is_empty() {
-        return Err("it has no id".to_owned());
     }
     if !tags.is_empty() {
         device.tags = json::render_object(&tags);
@@ -134,6 +169,12 @@ fn request(columns: &[Column], cells: &[Cow<'_, str>]) -> Result<CreateDeviceReq
 fn password(cell: &str) -> Authentication {
     let secret = Secret { secret: cell.to_owned(), generate: cell.is_empty(), keep_former: None };
     Authentication { kind: Some(Kind::Password(secret)) }
+}
+
+/// The text of a cell is JSON if it can be read as that, such as a number.
+pub(crate) fn add_tag(tags: &mut Object, name: &str, text: &str) -> Result<(), String> {
+    let value = json::parse_value(text.as_bytes());
+    set_tag(tags, name, value.unwrap_or_else(|_| Value::Text(text.to_owned())))
 }
 
 fn set_tag(tags: &mut Object, name: &str, value: Value) -> Result<(), String> {
@@ -189,6 +230,7 @@ mod tests {
     fn a_mistake_is_reported_by_its_line() {
         for (text, expected) in [
             ("id,secret\na,b", "line 1: the column \"secret\" is unknown"),
+            ("id,parent\na,b", "line 1: the column \"parent\" is unknown"),
             ("type,password\na,b", "line 1: the header has no column id"),
             ("id,device\na,b", "line 1: the column \"device\" repeats"),
             ("id,password\n\na", "line 3: it has 1 field, and the header has 2"),

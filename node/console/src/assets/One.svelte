@@ -22,6 +22,7 @@
   import Problem from '../parts/Problem.svelte';
   import Trend from '../parts/Trend.svelte';
   import * as assets from './assets';
+  import Duplicate from './Duplicate.svelte';
   import Formulas from './Formulas.svelte';
   import Inputs from './Inputs.svelte';
   import Place from './Place.svelte';
@@ -33,14 +34,15 @@
     /** When the tree was read. */
     at: number;
     changed: () => void;
+    copied: (name: string) => void;
   }
-  let { listed, all, at, changed }: Props = $props();
+  let { listed, all, at, changed, copied }: Props = $props();
   // Another asset gets another instance of this part.
   const name = untrack(() => listed.name);
   const CHARTS = 6,
     ALARMS = 20,
     LATE_S = 10;
-  let open = $state<'' | 'edit' | 'past' | 'delete'>('');
+  let open = $state<'' | 'edit' | 'copy' | 'past' | 'delete'>('');
   let said = $state(''),
     since = $state('7d'),
     edits = $state(0);
@@ -121,11 +123,13 @@
       {#if mayEdit}
         <a class="btn bare" href="/rules?{rule}">Create rule</a>
         <button type="button" class="btn" onclick={() => (open = 'edit')}>Rename or move</button>
+        {#if detail.value}<button type="button" class="btn" onclick={() => (open = 'copy')}>Duplicate</button>{/if}
         {#if names.length}<button type="button" class="btn" onclick={openPast}>Fill the past</button>{/if}
         <button type="button" class="btn" onclick={() => (open = 'delete')}>Delete</button>
       {/if}
     </div>
     {#if open === 'edit'}<Place {all} {asset} done={(isSaved) => saved(isSaved ? 'The asset is saved.' : '')} />
+    {:else if open === 'copy'}<Duplicate {all} {asset} done={(copy) => (copy ? copied(copy) : (open = ''))} />
     {:else if open === 'past'}
       <Sheet label="Fill the past" action="Compute the past" save={fill} close={() => (open = '')}>
         <label class="field">How far back <input required placeholder="30d" bind:value={since} /></label>

@@ -1,5 +1,6 @@
 <!-- For whoever runs a plant: the tree of sites, lines and machines, and the chosen one. Its parts are in assets/. -->
 <script lang="ts">
+  import AddMany from '../assets/AddMany.svelte';
   import { address, labelOf, listAssets } from '../assets/assets';
   import Consumption from '../assets/Consumption.svelte';
   import One from '../assets/One.svelte';
@@ -21,6 +22,7 @@
   /** The asset that was just created. The list may not have it yet. */
   let created = $state('');
   let isSumming = $state(false);
+  let isAdding = $state(false);
   /** Without a chosen asset, the address has it: only then does the page need the ribbon. */
   const showsConsumption = $derived(name ? isSumming : route.query.has('consumption'));
 
@@ -58,11 +60,13 @@
     {#if size}<button type="button" class="btn" aria-expanded={showsConsumption} onclick={toggleConsumption}
         >Consumption</button
       >{/if}
+    <Act needs="service-connect" fleet press={() => (isAdding = !isAdding)}>Add many</Act>
     <Act needs="service-connect" fleet go press={() => route.set({ new: '1' })}>New asset</Act>
   {/snippet}
 </Head>
 <Problem error={list.error} again={() => list.again()} />
 {#if all}
+  {#if isAdding}<AddMany {all} changed={() => list.again()} close={() => (isAdding = false)} />{/if}
   {#if route.get('new')}{#key name}<Place {all} under={chosen?.name} {done} />{/key}{/if}
   {#if size}
     {#if showsConsumption && (chosen || !name)}{#key name}<Consumption asset={name} />{/key}{/if}
@@ -71,7 +75,13 @@
         <Tree {all} chosen={name} at={list.at} />
         {#if list.value?.isIncomplete}<p class="note">There may be more open alarms than the tree shows.</p>{/if}
       </div>
-      {#if chosen}{#key name}<One listed={chosen} {all} at={list.at} changed={() => list.again()} />{/key}{/if}
+      {#if chosen}{#key name}<One
+            listed={chosen}
+            {all}
+            at={list.at}
+            changed={() => list.again()}
+            copied={done}
+          />{/key}{/if}
     </div>
   {:else if !route.get('new')}
     <p class="empty">
