@@ -26,6 +26,7 @@ pub mod past;
 pub mod query;
 pub mod readings;
 pub mod refusal;
+pub mod replacement;
 pub mod restore;
 pub mod rules;
 pub mod secret;

@@ -118,14 +118,26 @@ impl Calendar {
 }
 
 impl Cluster {
-    /// The increase of a device's counter in each bar of a calendar.
+    /// The increase of a device's counter in each bar of a calendar, with that of the devices that it has replaced.
+    /// A replaced device has no bars, so that it counts once.
     pub async fn consumption(
         &self,
         device: &DeviceId,
         name: &str,
         calendar: &Calendar,
     ) -> Result<Vec<Bar>, Error> {
-        self.bars(device, name, calendar.edges(), Some(calendar.slack_ms())).await
+        let Some(formers) = Box::pin(self.predecessors(device)).await? else {
+            return Ok(Vec::new());
+        };
+        let (edges, slack_ms) = (calendar.edges(), Some(calendar.slack_ms()));
+        let mut sums = self.bars(device, name, edges, slack_ms).await?;
+        for former in &formers {
+            let added = self.bars(former, name, edges, slack_ms).await?;
+            for (sum, bar) in sums.iter_mut().zip(added) {
+                *sum = sum.joined(bar);
+            }
+        }
+        Ok(sums)
     }
 
     /// The same for one bar with any edges, as beside a chart. It is incomplete only if its readings are in doubt.

@@ -32,6 +32,7 @@ pub mod queries;
 pub mod readings;
 pub mod registrations;
 pub mod registry;
+mod replacements;
 pub mod requests;
 mod scopes;
 pub mod session;

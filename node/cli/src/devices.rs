@@ -74,6 +74,11 @@ pub(super) enum Command {
     /// Readers no longer get them, and each node removes them from its disk within a day. This cannot be undone,
     /// and a deleted device can no longer be undeleted.
     Erase(Identity),
+    /// Let another device take the place of one in rules, assets, dashboards, notifications and consumption.
+    ///
+    /// The new device gets the tags and desired properties that it lacks, and the old one is disabled. The command shows
+    /// its plan first, and can be repeated.
+    Replace(super::replace::Arguments),
     /// Replace keys with new random ones, and end the device's connection.
     RotateKeys(RotateKeys),
     /// Register many devices from a file. Each one succeeds or fails on its own.
@@ -174,6 +179,7 @@ pub(super) async fn call(
         Command::Deleted(filter) => super::undelete::list(filter, &client()?, out).await,
         Command::Undelete(arguments) => super::undelete::call(arguments, &client()?, out).await,
         Command::Erase(identity) => super::erase::call(identity, &client()?, out).await,
+        Command::Replace(arguments) => super::replace::call(arguments, &client()?, out).await,
         Command::RotateKeys(arguments) => rotate(arguments, &client()?, out).await,
         Command::BulkCreate(arguments) => super::bulk::create(arguments, &client()?, out).await,
         Command::Watch(watch) => super::watch::call(watch, &client()?, out).await,

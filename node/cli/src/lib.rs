@@ -65,6 +65,7 @@ mod progress;
 mod query;
 mod readings;
 mod registrations;
+mod replace;
 mod replicas;
 mod reports;
 pub mod resume;

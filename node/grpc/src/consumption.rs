@@ -53,7 +53,8 @@ pub(super) async fn summarize(
     let mut counted = BTreeMap::<String, BTreeSet<DeviceId>>::new();
     while let Some((device, row, bars)) = devices.try_next().await.map_err(status::of)? {
         if bars.iter().all(|bar| bar.increase.is_none()) {
-            silent_devices += 1;
+            // A replaced device has no bars, and is not silent.
+            silent_devices += u32::from(!bars.is_empty());
             continue;
         }
         let group = group_of(&row, &by);

@@ -21,6 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::auth::{caller, device_keys};
 use super::convert::{self, devices};
+use super::replacement::replace;
 use super::service::{Reply, Responses, Service, shard_count};
 use super::status::{self, Invalid};
 use crate::bus::Senders;
@@ -148,6 +149,15 @@ impl Devices for Service {
         let device = shown_to(keys, devices::device(device));
         self.record_keys(&device.id, &device.authentication);
         Ok(Response::new(device))
+    }
+
+    async fn replace_device(
+        &self,
+        request: Request<admin::ReplaceDeviceRequest>,
+    ) -> Reply<admin::ReplaceDeviceResponse> {
+        let caller = caller(&request).clone();
+        let replaced = replace(&self.cluster, &self.writer, &caller, request.into_inner());
+        Ok(Response::new(Box::pin(replaced).await?))
     }
 
     async fn end_connection(

@@ -56,6 +56,7 @@ mod positions;
 mod queries;
 mod readings;
 mod registrations;
+mod replacement;
 mod scopes;
 mod sent_readings;
 mod service;

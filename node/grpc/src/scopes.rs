@@ -49,6 +49,7 @@ const FILTERED: &[&str] = &[
     "Devices/GetDevice",
     "Devices/ImportDevices",
     "Devices/ListDevices",
+    "Devices/ReplaceDevice",
     "Devices/RotateKeys",
     "Devices/UpdateDevice",
     "Devices/WatchDevices",

@@ -288,7 +288,11 @@ const STEPS = {
     Object.assign(devices.outflow, { backlog: [], values: { rate: 200 } });
 
     await page.button('Replace pt-1').click();
+    await page.button('Set a new password').waitFor();
+    await page.getByLabel('Use another device').check();
     await field(page, 'New device').fill('pt-2');
+    await page.button('Show plan').click();
+    await named(page, 'list', 'Plan').getByText('Use pt-2 in the asset pump-set').waitFor();
     await page.button('Replace device').click();
     await named(page, 'region', 'Values').locator('dd').getByText('7.5 bar').waitFor();
     assert.deepEqual(await valuesOf(given, 'pump-set', 'pressure', '--since', '10m'), [5, 7.5]);

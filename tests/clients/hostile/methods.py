@@ -63,6 +63,7 @@ OWN = {
     "Devices/CreateDevice": {"id": NEW},
     "Devices/DeleteDevice": {"id": "spare"},
     "Devices/ImportDevices": {"lines": ['{"id":"pump","importMode":"updateTwin","tags":{"a":1}}']},
+    "Devices/ReplaceDevice": {"new_id": "spare", "dry_run": True},
     "Devices/RotateKeys": {"secondary": True},
     "Devices/UpdateDevice": {"id": "spare", "status_reason": "checked"},
     "FirmwareImages": {"id": "pump:3", "name": "pump", "version": "3", "file_name": "pump.bin", "size": len(IMAGE), "from_version": "2"},

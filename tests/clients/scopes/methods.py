@@ -4,7 +4,7 @@ import base64
 import json
 
 from fleet import CANARY, KEY, NORTH, OTHERS, OWN, PACKAGE, REFUSAL, SCOPE, Caller, create, define, north, owner, pool, reflection, same, stamp, state_of_others
-from fleet import HTTPS, PATIENCE_SECONDS, web
+from fleet import HTTPS, PATIENCE_SECONDS, south, web
 
 HOUR = {"from": stamp(-1800), "until": stamp(1800)}
 NOW = stamp()
@@ -79,6 +79,7 @@ SPECIAL = """Assets/ListAssets Devices/CreateDevice Devices/BulkCreateDevices De
     Deletions/ListDeletedDevices Deletions/UndeleteDevices Alarms/WatchAlarms Devices/WatchDevices Messages/Tail Queries/WatchQuery Views/Follow""".split()
 # owners.py calls these.
 SPECIAL += "Alarms/CheckRule Definitions/CheckDefinitions Definitions/DeleteDefinition Definitions/PutDefinition".split()
+SPECIAL += ["Devices/ReplaceDevice"]
 # They concern no device.
 UNAFFECTED = {
     "Cluster": "GetHub",
@@ -294,8 +295,31 @@ def assets():
         owner.call("Definitions/DeleteDefinition", kind="asset", name=name)
 
 
+def replacements():
+    """Each scope names the old device in a dashboard, and so does the owner."""
+
+    def naming(device):
+        return sorted(it.name.split("@")[0] for it in owner.call("Definitions/ListDefinitions", kind="dashboard").definitions if device in it.document)
+
+    for device in ("n-worn", "n-fresh"):
+        create(north, device, NORTH)
+    looks_missing("Devices/ReplaceDevice", by_id(new_id="n-fresh"))
+    looks_missing("Devices/ReplaceDevice", lambda device: {"id": "n-worn", "new_id": device})
+    chart = {"widgets": [{"device": "n-worn", "reading": "temperature"}]}
+    stored = [define("dashboard", name, chart, caller).name for name, caller in [("own", north), ("south-guess", south), ("south-all", owner)]]
+    status, text = north.outcome("Devices/ReplaceDevice", {"id": "n-worn", "new_id": "n-fresh"})
+    assert status == "OK" and "south" not in text, (status, text)
+    same(naming("n-fresh"), ["own"])
+    owner.call("Devices/ReplaceDevice", id="n-worn", new_id="n-fresh")
+    same(naming("n-fresh"), ["own", "south-all"])
+    for name in stored:
+        owner.call("Definitions/DeleteDefinition", kind="dashboard", name=name)
+    for device in ("n-worn", "n-fresh"):
+        owner.call("Devices/DeleteDevice", id=device)
+
+
 before = state_of_others()
-for step in (all_are_known, refused_and_unaffected, of_the_fleet, by_json, every_kind, pages_and_counts, users, common_alarm, of_a_device, special, undeletes, assets):
+for step in (all_are_known, refused_and_unaffected, of_the_fleet, by_json, every_kind, pages_and_counts, users, common_alarm, of_a_device, special, undeletes, assets, replacements):
     print("step", step.__name__)
     step()
 same(state_of_others(), before)

@@ -90,6 +90,7 @@ mod queries;
 mod receivers;
 mod recover;
 mod repeats;
+mod replace;
 mod reports;
 mod restored;
 mod revocation;

@@ -19,6 +19,7 @@ use crate::past::PastRow;
 use crate::query::fleet::Attribute;
 use crate::query::formula::{Aggregate, Need};
 use crate::query::{Expression, Query, Target, index};
+use crate::replacement::REPLACED_BY;
 
 const ASSETS_MAX: usize = 10_000;
 pub const ASSET_MEMBERS_MAX: usize = 1_000;
@@ -43,7 +44,7 @@ pub enum AssetInput {
     Where(Selector),
 }
 
-/// A condition on tags and ids. It matches no asset.
+/// A condition on tags and ids. It matches no asset, and no device that was replaced.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selector(Target);
 
@@ -64,7 +65,8 @@ impl Selector {
 
     /// The fleet query that finds its devices.
     pub fn statement(&self) -> String {
-        format!("SELECT deviceId FROM devices WHERE {}", self.text())
+        let condition = format!("({}) AND NOT IS_DEFINED(tags.{REPLACED_BY})", self.text());
+        format!("SELECT deviceId FROM devices WHERE {condition}")
     }
 
     /// A device as [`Self::matches`] takes it.
@@ -75,12 +77,14 @@ impl Selector {
     }
 
     pub fn matches(&self, row: &PastRow) -> bool {
-        self.0.query().takes(row) == Ok(true)
+        let is_replaced = matches!(row.0.get("tags"), Some(Value::Object(tags)) if tags.contains_key(REPLACED_BY));
+        !is_replaced && self.0.query().takes(row) == Ok(true)
     }
 
-    /// Whether a tag that it names differs.
+    /// Whether a tag that it names differs, or a replacement changes the match.
     pub fn is_affected(&self, before: &PastRow, after: &PastRow) -> bool {
         self.0.query().condition.names(&|name| name.find_in(&before.0) != name.find_in(&after.0))
+            || self.matches(before) != self.matches(after)
     }
 }
 
@@ -337,7 +341,8 @@ mod tests {
     #[test]
     fn a_condition_follows_only_the_tags_that_it_names() {
         let selector = Selector::parse("tags.hall = 3").unwrap();
-        assert_eq!(selector.statement(), "SELECT deviceId FROM devices WHERE tags.hall = 3");
+        let condition = "(tags.hall = 3) AND NOT IS_DEFINED(tags.replacedBy)";
+        assert_eq!(selector.statement(), format!("SELECT deviceId FROM devices WHERE {condition}"));
         let row = |tags| Selector::row(&"pump".parse().unwrap(), &object(tags));
         let rows = ["{hall:3}", "{hall:3,floor:1}", "{hall:4}"].map(row);
         assert_eq!(rows.each_ref().map(|it| selector.matches(it)), [true, true, false]);
@@ -345,6 +350,8 @@ mod tests {
             rows.each_ref().map(|it| selector.is_affected(&rows[0], it)),
             [false, false, true]
         );
+        let replaced = row("{hall:3,replacedBy:spare}");
+        assert!(!selector.matches(&replaced) && selector.is_affected(&rows[0], &replaced));
     }
 
     #[test]

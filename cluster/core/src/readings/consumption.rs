@@ -47,6 +47,21 @@ pub struct Bar {
     pub is_incomplete: bool,
 }
 
+impl Bar {
+    /// The bar of two meters, one of which has replaced the other. Only a meter with readings in it can make it incomplete.
+    pub fn joined(self, other: Self) -> Self {
+        match (self.increase, other.increase) {
+            (Some(own), Some(added)) => Self {
+                increase: Some(own + added),
+                resets: self.resets + other.resets,
+                is_incomplete: self.is_incomplete || other.is_incomplete,
+            },
+            (None, Some(_)) => other,
+            (_, None) => self,
+        }
+    }
+}
+
 /// A single reading, or the first or last one of a stretch.
 #[derive(Debug, Clone, Copy)]
 struct Point {

@@ -1,14 +1,15 @@
 <!-- The inputs of an asset with their members. A person binds them here, and replaces a sensor. -->
 <script lang="ts">
+  import Replace from '../device/Replace.svelte';
   import type { Asset, AssetInput } from '../gen/drover/admin/v1/assets_pb';
   import { ask } from '../lib/ask';
-  import { nameOf } from '../lib/fleet';
   import { loaded } from '../lib/loaded.svelte';
-  import { condition, containing, matching, segment, statement } from '../lib/query';
+  import { condition, matching, segment, statement } from '../lib/query';
+  import { session } from '../lib/session.svelte';
   import { count, counted } from '../lib/text';
   import Problem from '../parts/Problem.svelte';
   import Devices from '../rules/Devices.svelte';
-  import { editAsset, idsOf } from './assets';
+  import { editAsset } from './assets';
   import Member from './Member.svelte';
   import Sheet from './Sheet.svelte';
 
@@ -23,7 +24,7 @@
     SHOWN = 8,
     PAUSE = 250;
   let draft = $state({ isNew: true, name: '', byTags: false, ids: [] as string[], where: '' });
-  let swap = $state({ input: '', old: '', id: '' });
+  let old = $state('');
   let open = $state<'' | 'input' | 'swap'>('');
   let shown = $state(SHOWN);
   let error = $state.raw<unknown>();
@@ -34,9 +35,8 @@
     return await then();
   }
   const devices = loaded((signal) => {
-    const part = open === 'swap' ? swap.id.trim().toLowerCase() : '',
-      query = statement('TOP 200 deviceId, tags', containing(part));
-    return open ? paused(signal, async () => (await ask(query, signal)).rows) : undefined;
+    const query = statement('TOP 200 deviceId, tags', '');
+    return open === 'input' ? paused(signal, async () => (await ask(query, signal)).rows) : undefined;
   });
   const conditions = $derived(
     new Set(
@@ -49,7 +49,9 @@
   );
   const matches = loaded((signal) => {
     const where = open === 'input' && draft.byTags ? condition(draft.where) : '';
-    const counting = async () => (await ask<{ n: number }>(statement('COUNT() AS n', where), signal)).rows[0]?.n ?? 0;
+    const counting = async () =>
+      (await ask<{ n: number }>(statement('COUNT() AS n', both(where, 'NOT IS_DEFINED(tags.replacedBy)')), signal))
+        .rows[0]?.n ?? 0;
     return where ? paused(signal, counting) : undefined;
   });
 
@@ -69,16 +71,6 @@
     });
     open = '';
     changed(`The input ${name} is saved.`);
-  }
-  async function replace() {
-    const { input, old } = swap,
-      next = swap.id.trim();
-    await editAsset(asset.name, ({ inputs = {} }) => {
-      if (!idsOf(inputs[input]).includes(old)) throw new Error(`${old} is no longer a member of ${input}`);
-      inputs[input] = idsOf(inputs[input]).map((member) => (member === old ? next : member));
-    });
-    open = '';
-    changed(`${next} has replaced ${old}. The asset keeps its history.`);
   }
   async function remove(name: string) {
     error = undefined;
@@ -154,14 +146,7 @@
       {/if}
     </Sheet>
   {:else if open === 'swap'}
-    <Sheet label="Replace {swap.old}" action="Replace device" save={replace} close={() => (open = '')}>
-      <label class="field">New device <input class="mono" required list="{id}-ids" bind:value={swap.id} /></label>
-      <datalist id="{id}-ids">
-        {#each devices.value ?? [] as { deviceId, tags } (deviceId)}<option value={deviceId}>{nameOf(tags)}</option
-          >{/each}
-      </datalist>
-      <p class="dim">The asset keeps its history, its rules and its dashboards.</p>
-    </Sheet>
+    {#key old}<Replace {old} close={() => (open = '')} replaced={(said) => ((open = ''), changed(said))} />{/key}
   {/if}
   {#each asset.inputs as input (input.name)}
     <div class="one" role="group" aria-label="Input {input.name}">
@@ -186,11 +171,11 @@
       <ul>
         {#each input.members.slice(0, shown) as member (member)}
           <Member id={member} asset={all.get(member)} isMissing={asset.missing.includes(member)}>
-            {#if mayEdit && !input.condition && !all.has(member)}<button
+            {#if mayEdit && session.may('registry-write') && !all.has(member) && !member.includes('/')}<button
                 type="button"
                 class="btn bare"
                 aria-label="Replace {member}"
-                onclick={() => ([swap, open] = [{ input: input.name, old: member, id: '' }, 'swap'])}>Replace</button
+                onclick={() => ([old, open] = [member, 'swap'])}>Replace</button
               >{/if}
           </Member>
         {/each}

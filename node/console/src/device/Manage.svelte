@@ -1,4 +1,4 @@
-<!-- Imports readings, changes the customer, and deletes, undeletes or erases a device. It stays on the page after a deletion. -->
+<!-- Imports readings, changes the customer, and replaces, deletes, undeletes or erases a device. It stays on the page after a deletion. -->
 <script lang="ts">
   import Sheet from '../assets/Sheet.svelte';
   import ImportReadings from '../files/ImportReadings.svelte';
@@ -12,13 +12,15 @@
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
   import CleanPast from './CleanPast.svelte';
+  import Replace from './Replace.svelte';
 
   let { subject, isGone }: { subject: Subject; isGone: boolean } = $props();
   const ids = $derived({ deviceId: subject.id, moduleId: subject.module });
   const name = $derived(subject.module ? `${subject.id}/${subject.module}` : subject.id);
   const noun = $derived(subject.module ? 'module' : 'device');
-  let open = $state<'' | 'import' | 'move' | 'delete' | 'erase'>('');
+  let open = $state<'' | 'import' | 'move' | 'replace' | 'delete' | 'erase'>('');
   let typed = $state('');
+  let said = $state('');
   let erased = $state.raw<EraseDeviceResponse>();
   let error = $state.raw<unknown>();
   const close = () => ([open, typed] = ['', '']);
@@ -37,6 +39,11 @@
     return found.findLast(({ superseded }) => !superseded);
   });
 
+  function replaced(text: string) {
+    said = text;
+    close();
+    subject.changed();
+  }
   async function remove() {
     try {
       if (subject.module) await hub.modules.deleteModule(ids);
@@ -75,6 +82,12 @@
       <p>Move the device to another customer, who does not see its past.</p>
       <div><Act needs="service-connect" press={() => (open = 'move')}>Change customer</Act></div>
       {#if open === 'move'}<CleanPast {subject} {close} />{/if}
+    {/if}
+    {#if !subject.module}
+      <p>Swap the hardware, and keep its rules, assets and consumption.</p>
+      <div><Act needs="service-connect" press={() => ([open, said] = ['replace', ''])}>Replace</Act></div>
+      {#if open === 'replace'}<Replace old={subject.id} {close} {replaced} />{/if}
+      {#if said}<div class="note" role="status">{said}</div>{/if}
     {/if}
     <p>Deleting removes the {noun} and its twin. Its messages stay until retention or an erasure removes them.</p>
     <div><Act needs="registry-write" press={() => (open = 'delete')}>Delete {noun}</Act></div>
