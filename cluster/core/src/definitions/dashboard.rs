@@ -33,6 +33,8 @@ const POINTS_MAX: usize = 64;
 const COLUMNS: u32 = 12;
 /// The height of a widget. A row has about 110 pixels.
 const WIDGET_ROWS_MAX: u32 = 8;
+/// A chart can be compared with the same time a year ago.
+const COMPARE_S_MAX: u32 = 366 * 86_400;
 
 /// A valid dashboard. Only the console uses its content, and reads it from the document.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +89,7 @@ impl<'a> Checker<'a> {
         match widget.text("show")?.unwrap_or("chart") {
             "chart" => self.chart(widget)?,
             "figure" => self.source(widget)?,
+            "gauge" => self.source(widget).and_then(|()| check_gauge(widget))?,
             "fleet" => check_condition(widget).and_then(|()| check_reading(widget))?,
             "consumption" => check_consumption(widget)?,
             "table" => check_table(widget)?,
@@ -97,7 +100,7 @@ impl<'a> Checker<'a> {
             "map" => check_map(widget)?,
             "sql" => check_sql(widget)?,
             _ => {
-                let all = "chart, figure, fleet, consumption, table, alarms, switch, setpoint, drawing, map or sql";
+                let all = "chart, figure, gauge, fleet, consumption, table, alarms, switch, setpoint, drawing, map or sql";
                 return Err(violation("show", format!("use {all}")));
             }
         }
@@ -140,6 +143,10 @@ impl<'a> Checker<'a> {
             let problem = format!("a chart has at most {WIDGET_READINGS_MAX} readings in all");
             return Err(violation("lines", problem));
         }
+        bounds(widget)?;
+        if widget.duration("compare", 0, 3_600..=COMPARE_S_MAX)? > 0 && !lines.is_empty() {
+            return Err(violation("compare", "it needs a chart of one reading: remove lines"));
+        }
         each("lines", lines, |line| self.source(line))
     }
 
@@ -176,10 +183,7 @@ impl<'a> Checker<'a> {
     fn setpoint(&mut self, widget: &mut Members<'a>) -> Result<(), Violation> {
         self.control(widget)?;
         widget.text("unit")?;
-        if decimal(widget, "min")?.zip(decimal(widget, "max")?).is_some_and(|(min, max)| min >= max)
-        {
-            return Err(violation("max", "use a number above min"));
-        }
+        bounds(widget)?;
         if decimal(widget, "step")?.is_some_and(|step| step <= 0.0) {
             return Err(violation("step", "use a number above 0"));
         }
@@ -227,6 +231,23 @@ fn check_reading(members: &mut Members<'_>) -> Result<(), Violation> {
         return Err(violation("reading", "give its name, such as temperature"));
     }
     Ok(())
+}
+
+/// `min` and `max`, each of which may be absent.
+fn bounds(widget: &mut Members<'_>) -> Result<(Option<f64>, Option<f64>), Violation> {
+    let (min, max) = (decimal(widget, "min")?, decimal(widget, "max")?);
+    if min.zip(max).is_some_and(|(min, max)| min >= max) {
+        return Err(violation("max", "use a number above min"));
+    }
+    Ok((min, max))
+}
+
+fn check_gauge(widget: &mut Members<'_>) -> Result<(), Violation> {
+    match bounds(widget)? {
+        (None, _) => Err(violation("min", "give the value at which the gauge is empty")),
+        (_, None) => Err(violation("max", "give the value at which the gauge is full")),
+        (Some(_), Some(_)) => widget.flag("bar", false).map(drop),
+    }
 }
 
 fn check_condition(widget: &mut Members<'_>) -> Result<(), Violation> {
@@ -362,6 +383,25 @@ mod tests {
     fn every_kind_of_widget_is_read() {
         for widget in OTHERS {
             assert_eq!(read(&[widget]), Ok(Dashboard), "{widget}");
+        }
+    }
+
+    #[test]
+    fn a_gauge_needs_both_ends_and_a_chart_compares_one_reading() {
+        for (members, wrong) in [
+            ("show:gauge,min:-0.5,max:5,bar:true", None),
+            ("show:gauge,min:5,max:0", Some("max")),
+            ("show:gauge,min:5,max:5", Some("max")),
+            ("show:gauge,max:5", Some("min")),
+            ("show:gauge,min:0", Some("max")),
+            ("show:gauge,min:0,max:5,bar:tank", Some("bar")),
+            ("min:0,compare:7d", None),
+            ("min:1,max:0", Some("max")),
+            ("compare:week", Some("compare")),
+            ("compare:7d,lines:[{device:b,reading:t}]", Some("compare")),
+        ] {
+            let expected = wrong.map_or(Ok(Dashboard), |key| Err(format!("widgets[0].{key}")));
+            assert_eq!(read(&[&format!("{{device:a,reading:t,{members}}}")]), expected);
         }
     }
 

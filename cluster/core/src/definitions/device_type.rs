@@ -34,6 +34,7 @@ const DEVICE_TYPES_MAX: usize = 1_000;
 /// Each message carries the paths of its type.
 const TYPE_PATH_BYTES_MAX: usize = 128;
 pub(super) const LABEL_CHARACTERS_MAX: usize = 64;
+const STATE_NAMES_MAX: usize = 64;
 /// The keys that the core stores without reading them.
 const BROKER_KEYS: [&str; 12] = [
     "children",
@@ -76,6 +77,8 @@ pub struct ReadingType {
     pub label: Option<String>,
     pub unit: Option<String>,
     pub decimals: Option<u32>,
+    /// The names of its values, such as `Open` for `true`. They are only for display.
+    pub states: BTreeMap<String, String>,
     /// Its plausible values. Others stay in their message, but are no readings.
     pub range: Range,
     /// It only grows, until it is reset.
@@ -237,6 +240,23 @@ fn reading(text: &str, value: &Value) -> Result<(String, ReadingType), Violation
     Ok((written(&name(&key, text)?), ReadingType::read(document).map_err(within)?))
 }
 
+fn state_names(states: &Object) -> Result<BTreeMap<String, String>, Violation> {
+    if states.len() > STATE_NAMES_MAX {
+        return Err(violation("states", format!("name at most {STATE_NAMES_MAX} values")));
+    }
+    let mut names = BTreeMap::new();
+    for (value, given) in states {
+        let given = given.as_text().unwrap_or_default();
+        if !(1..=LABEL_CHARACTERS_MAX).contains(&given.chars().count()) {
+            let problem =
+                format!("give this value a name of 1 to {LABEL_CHARACTERS_MAX} characters");
+            return Err(violation(&format!("states.{value}"), problem));
+        }
+        names.insert(value.clone(), given.to_owned());
+    }
+    Ok(names)
+}
+
 impl ReadingType {
     fn read(document: &Object) -> Result<Self, Violation> {
         let mut members = Members::given(document);
@@ -251,6 +271,7 @@ impl ReadingType {
         let (label, unit) = (short("label")?, short("unit")?);
         let has_decimals = document.get("decimals").is_some_and(|given| *given != Value::Null);
         let decimals = members.number("decimals", 0, 0..=15)?;
+        let states = members.object("states")?.map(state_names).transpose()?.unwrap_or_default();
         let range = Range::read(&mut members)?;
         let is_counter = members.flag("counter", false)?;
         // The areas within an hour must not depend on the hold.
@@ -263,7 +284,7 @@ impl ReadingType {
         members.end()?;
         let (decimals, hold_ms) =
             (has_decimals.then_some(decimals), hold_s.map(|it| u64::from(it) * 1_000));
-        Ok(Self { label, unit, decimals, range, is_counter, hold_ms })
+        Ok(Self { label, unit, decimals, states, range, is_counter, hold_ms })
     }
 }
 
@@ -294,6 +315,8 @@ mod tests {
             (r#"{"time":"received","timeUnit":"s"}"#, "time"),
             (r#"{"timeUnit":"min"}"#, "timeUnit"),
             (r#"{"readings":{"t":{"decimals":16}}}"#, "readings.t.decimals"),
+            (r#"{"readings":{"t":{"states":["Open"]}}}"#, "readings.t.states"),
+            (r#"{"readings":{"t":{"states":{"true":1}}}}"#, "readings.t.states.true"),
             (r#"{"readings":{"t":{"step":"59m"}}}"#, "readings.t.step"),
             (r#"{"readings":{"t":{"units":"K"}}}"#, "readings.t.units"),
             (r#"{"tagList":{"name":"id"}}"#, "tagList.value"),
@@ -302,6 +325,16 @@ mod tests {
         ] {
             assert_eq!(read(json).expect_err(json).path, key);
         }
+    }
+
+    #[test]
+    fn a_reading_names_at_most_64_states() {
+        let with = |count: usize| {
+            let states: BTreeMap<_, _> = (0..count).map(|it| (it.to_string(), "Open")).collect();
+            read(&json!({ "readings": { "door": { "states": states } } }).to_string())
+        };
+        assert_eq!(with(64).expect("it is valid").readings["door"].states["63"], "Open");
+        assert_eq!(with(65).expect_err("too many").path, "readings.door.states");
     }
 
     #[test]

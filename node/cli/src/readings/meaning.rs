@@ -19,6 +19,7 @@ pub(super) struct Meaning {
     pub(super) label: String,
     pub(super) unit: String,
     decimals: Option<u32>,
+    states: BTreeMap<String, String>,
     /// Those of the whole type.
     ranges: Option<Arc<Ranges>>,
     pub(super) counter: bool,
@@ -79,11 +80,12 @@ fn device_type(document: &str) -> Option<DeviceType> {
 
 impl Meaning {
     fn of(reading: &ReadingType, ranges: Option<Arc<Ranges>>) -> Self {
-        let ReadingType { label, unit, decimals, is_counter, .. } = reading.clone();
+        let ReadingType { label, unit, decimals, states, is_counter, .. } = reading.clone();
         Self {
             label: label.unwrap_or_default(),
             unit: unit.unwrap_or_default(),
             decimals,
+            states,
             ranges,
             counter: is_counter,
         }
@@ -102,6 +104,11 @@ impl Meaning {
 
     /// A JSON value. It keeps the digits that the device sent, unless the type gives decimals.
     pub(super) fn value(&self, json: &str) -> String {
+        let state = |value: &str| self.states.get(value).cloned();
+        let named = state(json.trim_matches('"')).or_else(|| state(&number_in(json)?.to_string()));
+        if let Some(name) = named {
+            return name;
+        }
         let number = number_in(json).filter(|_| self.decimals.is_some());
         number.map_or_else(|| json.to_owned(), |number| self.number(number))
     }
