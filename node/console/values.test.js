@@ -117,6 +117,53 @@ test('every name that the hub lists is found in a condition, with its limit', ()
   }
 });
 
+test('a limit comes from a tag only if that is a number and stands alone', () => {
+  const tags = { limit: 8, text: '3,5', cold: { 'low end': -2.5 } };
+  const labels = (condition) => limits(condition, 't', 1, false, tags).map(({ label }) => label);
+  assert.deepEqual(labels("t > tags.limit for '5m' OR t <= tags.cold.[[low end]]"), [
+    'above 8 for 5 min',
+    'below -2.5',
+  ]);
+  for (const limit of ['tags.text', 'tags.absent', 'tags.cold', 'tags.limit + 2', 'limit'])
+    assert.deepEqual(labels(`t > ${limit}`), [], limit);
+});
+
+test('a state has its name however the device writes it', async () => {
+  const { named } = await load('readings'),
+    states = { true: 'Open', 1: 'Slow', err: 'Fault' };
+  const values = ['true', '"true"', '1.0', '"1"', '"err"', 'false', '"toString"'];
+  assert.deepEqual(
+    values.map((json) => named(json, { states })),
+    ['Open', 'Open', 'Slow', 'Slow', 'Fault', undefined, undefined],
+  );
+});
+
+test('a fixed end of an axis holds, wherever the readings are', async () => {
+  const { fitWithin } = await load('scale');
+  assert.deepEqual(fitWithin({ min: 0, max: 5 }, -3, 90, undefined, false), [0, 5]);
+  assert.equal(fitWithin({ min: 10 }, 1, 2, undefined, false)[0], 10);
+  for (let i = 0; i < CASES; i++) {
+    const [[min, max], values] = [0, 1].map(() => [anyNumber(), anyNumber()].sort((a, b) => a - b));
+    const scale = fitWithin(pick([{ min }, { max }, { min, max }]), ...values, undefined, false);
+    assert.ok(scale[0] < scale[1] && grid(scale, 5).values.length < 12, `${[min, max, values, scale]}`);
+  }
+});
+
+test('days, weeks and months reach across the turn of the year', async () => {
+  const { period } = await load('calendar'),
+    sunday = Date.parse('2023-01-01T23:59Z');
+  for (const [name, ...days] of [
+    ['today', '2023-01-01'],
+    ['yesterday', '2022-12-31', '2023-01-01'],
+    ['this-week', '2022-12-26'],
+    ['last-week', '2022-12-19', '2022-12-26'],
+    ['this-month', '2023-01-01'],
+    ['last-month', '2022-12-01', '2023-01-01'],
+    ['7d'],
+  ])
+    assert.deepEqual(period(name, sunday), days.map(Date.parse), name);
+});
+
 test('no text of a CSV file becomes a formula, a row or a column', () => {
   const texts = ['=1+1', '+a', '-a', '@a', '\t=a', '\r\n=a', 'a;=b', 'a,"=b', '＝a', 'a-b'];
   const cells = [`"'=1+1"`, `"'+a"`, `"'-a"`, `"'@a"`, `"' =a"`, `"'  =a"`, `"a;'=b"`, `"a,'""=b"`, `"'＝a"`, '"a-b"'];

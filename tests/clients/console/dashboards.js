@@ -3,6 +3,7 @@
 
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
+const { gauges } = require('./gauges');
 const { drover, inspect, inspectAt, say, signedIn, STREAM, WALL } = require('./person');
 
 const WIDGETS = [
@@ -198,6 +199,8 @@ module.exports = {
     say('inspected');
     await edits(page, given);
     say('edited');
+    await gauges(page, given, { widgetOf, has });
+    say('gauged');
 
     const viewer = await signedIn(browser, { ...given, ...given.reader });
     await viewer.at('/dashboards/pumps');

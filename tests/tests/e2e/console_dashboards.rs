@@ -103,9 +103,11 @@ async fn every_widget_shows_hostile_values_and_a_control_waits_for_its_device() 
     let mut hostile = connect(&nodes, "pump-2", tags("<i>Second</i>")).await?;
     let _silent = connect(&nodes, "pump-3", tags("Third")).await?;
     let mut pump = connect(&nodes, "pump-1", tags("First")).await?;
+    let last_week_s = drover_base::clock::unix_s() - 7 * 86_400 - 60;
+    fan.send(&json!({ "ts": last_week_s, "level": 1.5 }).to_string()).await?;
     // A new rule begins within moments.
     while nodes.drover(0, &["alarms", "list", "--json"]).await?.lines().count() < 3 {
-        fan.send(r#"{"flow":1000}"#).await?;
+        fan.send(r#"{"flow":1000,"level":3.5,"door":true}"#).await?;
         pump.send(r#"{"flow":10,"pressure":2.5}"#).await?;
         hostile
             .send(&json!({ "flow": 20, "pressure": 1e308, "state": MARKUP }).to_string())
@@ -130,7 +132,9 @@ async fn every_widget_shows_hostile_values_and_a_control_waits_for_its_device() 
     person.says("refused").await?;
     pump.send(r#"{"flow":12,"pressure":2.5}"#).await?;
     drop(pump);
-    for step in ["exported", "accessible", "inspected", "added", "edited", "viewed", "done"] {
+    for step in
+        ["exported", "accessible", "inspected", "added", "edited", "gauged", "viewed", "done"]
+    {
         person.says(step).await?;
     }
     Ok(())

@@ -178,7 +178,7 @@
       times={near}
       height={150}
       bind:width
-      limits={rule ? limits(rule.when, name, alarm.severity) : []}
+      limits={rule ? limits(rule.when, name, alarm.severity, false, tags) : []}
     />
   {:else if measured.figures.length && range.isLive}
     <dl>

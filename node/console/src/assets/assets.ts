@@ -3,7 +3,7 @@ import type { Asset } from '../gen/drover/admin/v1/assets_pb';
 import type { Reading } from '../gen/drover/admin/v1/readings_pb';
 import { ABSENT, hub, NO_SECRETS } from '../lib/hub.svelte';
 import { forgetModels, type Model } from '../lib/model';
-import { meaningOf, written } from '../lib/readings';
+import { meaningOf, named, written } from '../lib/readings';
 import { definitions } from '../lib/rules.svelte';
 import { ms } from '../lib/time.svelte';
 
@@ -73,7 +73,10 @@ export function isGap(asset: Asset, reading: Reading, model: Model | undefined):
 export function amount({ name, value }: Reading, model: Model | undefined): string {
   const meaning = meaningOf(name, new Map(), model?.meanings),
     rounded = /^-?\d+\.\d{4,}$/.test(value) ? String(Number(Number(value).toPrecision(6))) : value;
-  return `${written(meaning.decimals === undefined ? rounded : value, meaning)} ${meaning.unit}`.trim();
+  return (
+    named(value, meaning) ??
+    `${written(meaning.decimals === undefined ? rounded : value, meaning)} ${meaning.unit}`.trim()
+  );
 }
 
 export async function read<T>(kind: string, name: string, signal?: AbortSignal) {

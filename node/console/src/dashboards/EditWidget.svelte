@@ -25,10 +25,10 @@
   function become(other: Show) {
     const groups: [Show[], string[]][] = [
       [
-        ['chart', 'figure', 'switch', 'setpoint'],
+        ['chart', 'figure', 'gauge', 'switch', 'setpoint'],
         ['device', 'module'],
       ],
-      [['chart', 'figure', 'fleet', 'consumption'], ['reading']],
+      [['chart', 'figure', 'gauge', 'fleet', 'consumption'], ['reading']],
       [['fleet', 'consumption', 'table', 'alarms', 'map'], ['devices']],
       [
         ['switch', 'setpoint'],

@@ -65,7 +65,7 @@
       <li
         style:--width={widthOf(widget)}
         style:--rows={rowsOf(widget)}
-        class:half={widget.show === 'figure'}
+        class:half={widget.show === 'figure' || widget.show === 'gauge'}
         class:edited={tools}
         class:dragged={dragged === i}
         ondragover={(event) => dragged !== undefined && event.preventDefault()}

@@ -28,6 +28,13 @@ const control = () => import('./widgets/Control.svelte'),
 export const KINDS: Record<Show, Kind> = {
   chart: { name: 'Chart', size: [6, 2], blank: { reading: '' }, widget: reading, editor: readingEditor },
   figure: { name: 'Figure', size: [3, 1], blank: { reading: '' }, widget: reading, editor: readingEditor },
+  gauge: {
+    name: 'Gauge',
+    size: [3, 2],
+    blank: { reading: '', min: 0, max: 100 },
+    widget: () => import('./widgets/Gauge.svelte'),
+    editor: () => import('./editors/Gauge.svelte'),
+  },
   fleet: {
     name: 'Mean and range',
     size: [6, 2],

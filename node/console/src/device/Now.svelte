@@ -7,7 +7,7 @@
   import type { Subject } from '../lib/device.svelte';
   import { lanes } from '../lib/events';
   import { Limits } from '../lib/limits.svelte';
-  import { excess, numberOf, numeral, written } from '../lib/readings';
+  import { excess, named, numberOf, numeral, written } from '../lib/readings';
   import { device, route } from '../lib/route.svelte';
   import { quoted } from '../lib/query';
   import { session } from '../lib/session.svelte';
@@ -91,7 +91,7 @@
         aria-pressed={each.name === name}
         onclick={() => route.set({ reading: each.name })}
         >{label}{#if range.isLive}{' '}<b
-            >{written(each.value, {
+            >{named(each.value, span) ?? written(each.value, {
               ...span,
               decimals: span.decimals ?? digits([Number(numeral(each.value))], span.isExact),
             })}</b
@@ -158,6 +158,7 @@
       module={subject.module}
       {name}
       label={subject.newest.meaning(name).label}
+      called={subject.newest.meaning(name).states}
       {inset}
     />{/each}
   {#if states.length > statesShown}<button type="button" class="btn bare" onclick={() => (statesShown += STATES)}

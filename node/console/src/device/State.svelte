@@ -9,8 +9,10 @@
     module,
     name,
     label,
+    called,
     inset,
-  }: Record<'device' | 'module' | 'name' | 'label', string> & { inset: number } = $props();
+  }: Record<'device' | 'module' | 'name' | 'label', string> & { called?: Record<string, string>; inset: number } =
+    $props();
   const POINTS = 300;
   const ids = $derived(JSON.stringify({ device, module, name }));
   /** Each new reading gives the props again. Only other ids ask the hub again. */
@@ -23,4 +25,4 @@
 </script>
 
 <Problem error={series.error} />
-<States {label} {source} {series} {inset} />
+<States {label} {called} {source} {series} {inset} />

@@ -13,7 +13,7 @@
   import { hub, NO_SECRETS, reason } from '../lib/hub.svelte';
   import { keys } from '../lib/keys.svelte';
   import { loaded, loading } from '../lib/loaded.svelte';
-  import { excess, mainOf, numberOf, numeral, written } from '../lib/readings';
+  import { excess, mainOf, named, numberOf, numeral, written } from '../lib/readings';
   import { device, route } from '../lib/route.svelte';
   import { course } from '../lib/series.svelte';
   import { session } from '../lib/session.svelte';
@@ -99,7 +99,7 @@
   const isImported = $derived(isMissing(subject.error) && earlier.value !== undefined && !range.isLive);
   const isGone = $derived(isMissing(subject.error) && range.isLive);
   const meaning = $derived(subject.newest.meaning(mainName ?? ''));
-  const amount = (json: string) => `${written(json, meaning)} ${meaning.unit}`.trim();
+  const amount = (json: string) => named(json, meaning) ?? `${written(json, meaning)} ${meaning.unit}`.trim();
   const then = $derived(
     earlier.value === undefined ? '' : amount(String(main && !numeral(main.value) ? earlier.value > 0 : earlier.value)),
   );

@@ -35,6 +35,18 @@ export type Scalar = boolean | number | string;
 export interface ChartWidget extends Placed, Named {
   show?: 'chart';
   lines?: Named[];
+  /** The ends of the vertical axis of the first reading. */
+  min?: number;
+  max?: number;
+  /** A duration. A second line shows the reading this much earlier. */
+  compare?: string;
+}
+export interface GaugeWidget extends Placed, Named {
+  show: 'gauge';
+  min: number;
+  max: number;
+  /** An upright bar in place of the arc. */
+  bar?: boolean;
 }
 export interface FigureWidget extends Placed, Named {
   show: 'figure';
@@ -96,6 +108,7 @@ export interface SqlWidget extends Placed {
 export type Widget =
   | ChartWidget
   | FigureWidget
+  | GaugeWidget
   | FleetWidget
   | ConsumptionWidget
   | TableWidget

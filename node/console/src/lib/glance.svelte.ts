@@ -6,7 +6,7 @@ import { SvelteMap } from 'svelte/reactivity';
 import { hub } from './hub.svelte';
 import { live } from './live.svelte';
 import { modelOf } from './model';
-import { excess, mainOf, meaningOf, numeral, valuesOf } from './readings';
+import { excess, mainOf, meaningOf, named, numeral, valuesOf } from './readings';
 import { course, type Bucket } from './series.svelte';
 import { digits, number } from './text';
 import { clock, range, SECOND, step } from './time.svelte';
@@ -105,7 +105,7 @@ async function glance(deviceId: string): Promise<Partial<Glance>> {
     last = values.at(-1);
   return {
     label,
-    value: last === undefined ? undefined : number(last, decimals ?? digits(values)),
+    value: last === undefined ? undefined : (named(String(last), meaning) ?? number(last, decimals ?? digits(values))),
     unit: excess(last, meaning) ? `${unit} (out of range)`.trim() : unit,
     course: buckets,
     notTaken: behind,

@@ -7,6 +7,7 @@ import { both, quoted, statement } from './query';
 import { rules } from './rules.svelte';
 import type { Source } from './series.svelte';
 import { session } from './session.svelte';
+import { parse } from './twin';
 
 /** More rules for one reading would hide its line. */
 const MOST = 4;
@@ -22,8 +23,13 @@ export class Limits {
       // A rule that is tried on a part of the devices may not concern this one.
       const found = (rules.all ?? [])
         .filter(
-          ({ isOn, share, source, when }) =>
-            of && isOn && share === 100 && source === 'telemetry' && namesIn(when).includes(of.name),
+          ({ isOn, alarm, share, source, when }) =>
+            of &&
+            isOn &&
+            alarm !== 'none' &&
+            share === 100 &&
+            source === 'telemetry' &&
+            namesIn(when).includes(of.name),
         )
         .slice(0, MOST);
       const concerns = await Promise.all(
@@ -39,9 +45,11 @@ export class Limits {
           return rows.length > 0;
         }),
       );
-      return found
-        .filter((_, i) => concerns[i])
-        .flatMap(({ when, severity }) => limits(when, of?.name ?? '', severity));
+      const own = found.filter((_, i) => concerns[i]);
+      const twin = own.some(({ when }) => when.includes('tags.'))
+        ? await hub.twins.getTwin({ deviceId: of?.device }, { signal })
+        : undefined;
+      return own.flatMap(({ when, severity }) => limits(when, of?.name ?? '', severity, false, parse(twin?.tags)));
     });
   }
 

@@ -2,7 +2,7 @@
 import { HUB, type Alarm } from './alarm';
 import { namesIn } from './condition';
 import { Newest } from './newest.svelte';
-import { numeral, written, type Meaning } from './readings';
+import { named, numeral, written, type Meaning } from './readings';
 import type { Rule } from './rules.svelte';
 
 export interface Figure extends Meaning {
@@ -22,13 +22,13 @@ export class Measured {
     $effect(() => this.#newest.follow());
   }
 
-  /** All numbers of the device. */
+  /** All numbers of the device, and its named states. */
   get figures(): Figure[] {
     return this.#newest.readings
-      .filter(({ value }) => numeral(value))
+      .filter(({ name, value }) => numeral(value) ?? named(value, this.#newest.meaning(name)))
       .map(({ name, value }) => {
         const meaning = this.#newest.meaning(name);
-        return { ...meaning, name, value: written(value, meaning) };
+        return { ...meaning, name, value: named(value, meaning) ?? written(value, meaning) };
       });
   }
 

@@ -8,14 +8,14 @@ import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
 import { modelOf, type Model } from './model';
 import { latest, meaningOf, valuesOf, type Latest, type Meaning, type Value } from './readings';
-import { parse } from './twin';
+import { parse, type Document } from './twin';
 
 const NONE: Latest = { readings: [] };
 
 export class Newest {
   #sender: () => Sender | undefined;
   #asked: Loaded<Latest & { of: Sender }>;
-  #tagged: Loaded<{ name?: string; model?: Model; isUnknown?: boolean }>;
+  #tagged: Loaded<{ name?: string; model?: Model; tags?: string; isUnknown?: boolean }>;
   /** What the stream has brought. An answer may be older. */
   #fresh = $state.raw(NONE);
   #latest = $derived.by(() =>
@@ -43,7 +43,11 @@ export class Newest {
       (signal) =>
         of &&
         hub.twins.getTwin(ids(of), { signal }).then(
-          async ({ tags }) => ({ name: nameOf(parse(tags)), model: await modelOf(module ? undefined : device, tags) }),
+          async ({ tags }) => ({
+            name: nameOf(parse(tags)),
+            model: await modelOf(module ? undefined : device, tags),
+            tags,
+          }),
           (error: unknown) => ({ isUnknown: codeOf(error) === Code.NotFound }),
         ),
     );
@@ -63,6 +67,9 @@ export class Newest {
   /** What people call the device; empty if it has only its id. */
   get name(): string {
     return this.#tagged.value?.name ?? '';
+  }
+  get tags(): Document {
+    return parse(this.#tagged.value?.tags);
   }
   get model(): Model | undefined {
     return this.#tagged.value?.model;

@@ -4,7 +4,7 @@ import uPlot from 'uplot';
 import 'uplot/dist/uPlot.min.css';
 
 import { never, soon } from './paint';
-import { drawable, fit, grid, type Scale } from './scale';
+import { drawable, fitWithin, grid, type Axis, type Scale } from './scale';
 import type { Bucket } from './series.svelte';
 import { STROKES } from './strokes';
 import { digits, number } from './text';
@@ -42,6 +42,7 @@ export interface Line {
   unit?: string;
   decimals?: number;
   isExact?: boolean;
+  states?: Record<string, string>;
   buckets: Bucket[];
   every: number;
   pace?: number;
@@ -63,6 +64,7 @@ export interface Picture {
   limits: Limit[];
   /** Times without a connection: a gap there says so. */
   away: Mark[];
+  axis: Axis;
   /** Amounts begin at zero. */
   zero: boolean;
   /** Space at the left, for figures. */
@@ -108,7 +110,8 @@ export class Plot {
         x: { time: false, range: () => [this.#picture.from, this.#picture.until] },
         y: {
           range: (_, least, greatest) =>
-            (this.#scale = fit(
+            (this.#scale = fitWithin(
+              this.#picture.axis,
               ...this.#withLimits(...this.#withOthers(least, greatest)),
               this.#scale,
               this.#picture.zero,
@@ -224,6 +227,16 @@ export class Plot {
     return this.#box().top + this.#chart.valToPos(drawable(value), 'y');
   }
 
+  /** A fixed axis may not reach a value. */
+  #isOnAxis(value: number): boolean {
+    return !this.#scale || drawable(value) === this.#nearest(value);
+  }
+
+  #nearest(value: number): number {
+    const [low, high] = this.#scale ?? [value, value];
+    return Math.max(low, Math.min(high, value));
+  }
+
   #drawGround(): void {
     const { from, until } = this.#picture,
       { left, top, right } = this.#box(),
@@ -319,7 +332,7 @@ export class Plot {
     const dash = isEnd ? 4 : right - left;
     for (let x = left; x < right; x += 1.75 * dash) context.fillRect(x, Math.round(y), Math.min(dash, right - x), 1);
     context.textAlign = 'left';
-    if (present === undefined || Math.abs(this.#y(present) - y) > 12)
+    if (present === undefined || Math.abs(this.#y(this.#nearest(present)) - y) > 12)
       context.fillText(number(value, digits([Number(value.toPrecision(7))], true)), right + 8, y);
     const isRoom = above ? y - 12 > top : y + 12 < bottom;
     context.fillText(label, left + 6, above === isRoom ? y - 9 : y + 10);
@@ -336,7 +349,10 @@ export class Plot {
       context.fillStyle = colour('line');
       context.fillRect(left, Math.round(y), right - left, 1);
       context.fillStyle = colour('ink3');
-      const taken = [present, ...this.#picture.limits.map((limit) => limit.value)];
+      const taken = [
+        present === undefined ? present : this.#nearest(present),
+        ...this.#picture.limits.map((limit) => limit.value),
+      ];
       if (taken.every((other) => other === undefined || Math.abs(y - this.#y(other)) > 13))
         context.fillText(number(value, places), right + 8, y, RIGHT - 8);
     }
@@ -403,7 +419,7 @@ export class Plot {
       context = this.#chart.ctx;
     context.fillStyle = colour('accent');
     means.forEach((mean, i) => {
-      if (mean === null || (means[i - 1] ?? means[i + 1] ?? null) !== null) return;
+      if (mean === null || !this.#isOnAxis(mean) || (means[i - 1] ?? means[i + 1] ?? null) !== null) return;
       context.beginPath();
       context.arc(this.#x(times[i] ?? 0), this.#y(mean), 2.5, 0, 7);
       context.fill();
@@ -422,7 +438,7 @@ export class Plot {
       for (let i = means.length - 1; i >= 0; i--) {
         const mean = means[i] ?? null,
           x = this.#x(times[i] ?? 0);
-        if (mean === null || x < left || x > right) continue;
+        if (mean === null || !this.#isOnAxis(mean) || x < left || x > right) continue;
         // A short line has one, too.
         if (next === Infinity) next = Math.max(this.#x(times[0] ?? 0), x - (place * MARKERS_APART) / all.length);
         if (x > next) continue;
@@ -446,7 +462,7 @@ export class Plot {
     this.#drawLone();
     if (this.#others.length) this.#drawMarkers();
     if (present !== undefined) {
-      const y = this.#y(present),
+      const y = this.#y(this.#nearest(present)),
         passed = this.#picture.limits.filter(
           ({ value, above, isEnd }) => !isEnd && (above ? present > value : present < value),
         );

@@ -12,6 +12,8 @@ export interface Meaning {
   decimals?: number;
   /** A coordinate, which is not rounded. */
   isExact?: boolean;
+  /** The names of its values, such as `Open` for `true`. */
+  states?: Record<string, string>;
   /** It only grows, until it is reset. */
   counter: boolean;
   /** The range of plausible values. */
@@ -43,6 +45,14 @@ const isCoordinate = (name: string) => COORDINATE.test(title(name)) || /coordina
 
 /** The digits of a JSON value that is a number, or a text with a number such as `"42.0"`. */
 export const numeral = (json: string): string | undefined => NUMBER.exec(json)?.[1];
+
+/** The name that the type gives a JSON value, if any. */
+export function named(json: string, { states }: Pick<Meaning, 'states'>): string | undefined {
+  if (!states) return undefined;
+  const digits = numeral(json),
+    keys = [json.startsWith('"') ? (JSON.parse(json) as string) : json, ...(digits ? [String(Number(digits))] : [])];
+  return keys.filter((key) => Object.hasOwn(states, key)).map((key) => states[key])[0];
+}
 
 /** A JSON value as a chart draws it: a boolean is 0 or 1. */
 export function numberOf(json: string): number | undefined {
@@ -88,6 +98,7 @@ export function meaningOf(name: string, values: Map<string, Value>, meanings?: M
     decimals: decimals ?? undefined,
     isExact: isCoordinate(name),
     counter: counter ?? false,
+    states: meanings?.get(name)?.states ?? undefined,
     minimum,
     maximum,
     pace,

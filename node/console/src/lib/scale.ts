@@ -35,6 +35,27 @@ export function fit(least: number, greatest: number, present: Scale | undefined,
   return [bottom, Math.ceil((high + length * 0.05) / step) * step];
 }
 
+/** The ends that somebody has fixed. */
+export interface Axis {
+  min?: number;
+  max?: number;
+}
+
+/** As `fit`, with fixed ends. An axis that is too short to draw is fitted around them. */
+export function fitWithin(
+  { min, max }: Axis,
+  least: number,
+  greatest: number,
+  present: Scale | undefined,
+  zero: boolean,
+): Scale {
+  const within = (value: number) => Math.max(min ?? -Infinity, Math.min(max ?? Infinity, value));
+  const fitted = fit(within(least), within(greatest), present, zero);
+  if ((min ?? max) === undefined) return fitted;
+  const [low, high] = [drawable(min ?? fitted[0]), drawable(max ?? fitted[1])];
+  return high - low > Math.max(SMALLEST, Math.abs(high) * NOISE) ? [low, high] : fitted;
+}
+
 /** The grid lines that divide a scale into at most `most` steps, and the decimal places that their labels need. */
 export function grid([low, high]: Scale, most: number): { values: number[]; places: number } {
   const step = roundStep(high - low, most),

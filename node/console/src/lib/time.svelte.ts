@@ -1,6 +1,7 @@
 // One time for everything: the hub's clock, the range that every chart and list shows, and how times are written.
 import { timestampFromMs, type Timestamp } from '@bufbuild/protobuf/wkt';
 
+import { isPeriod, period } from './calendar';
 import { route } from './route.svelte';
 
 export const SECOND = 1_000,
@@ -25,6 +26,13 @@ export const SPANS: [name: string, label: string, length: number][] = [
   ['90d', '90 days', 90 * DAY],
   ['1y', '1 year', 365 * DAY],
   ['5y', '5 years', 1_826 * DAY],
+  // The calendar decides their lengths. They come last, so that a search by length finds a range above.
+  ['today', 'Today', DAY],
+  ['yesterday', 'Yesterday', DAY],
+  ['this-week', 'This week', 7 * DAY],
+  ['last-week', 'Last week', 7 * DAY],
+  ['this-month', 'This month', 30 * DAY],
+  ['last-month', 'Last month', 30 * DAY],
 ];
 
 const DAYS = ['Sun', 'Mon', 'Tue', 'Wed', 'Thu', 'Fri', 'Sat'];
@@ -102,8 +110,18 @@ class Range implements Times {
   applies = $state(() => true as boolean);
   /** A page sets this while its content does not follow the range, if its address cannot tell. It then has no ribbon. */
   isIgnored = $state(false);
+  #minute = $derived(Math.floor(clock.now / MINUTE) * MINUTE);
+  #period = $derived(
+    isPeriod(route.get('span')) && !route.get('to')
+      ? period(route.get('span'), this.#minute + clock.offset(this.#minute)).map((local) => clock.moment(local))
+      : [],
+  );
+  /** The start of a day, week or month; 0 for any other range. */
+  midnight = $derived(this.#period[0] ?? 0);
+  /** The end that the address gives, or that of a period which has passed. 0 if there is none. */
+  #to = $derived(this.#period[1] ?? (Date.parse(route.get('to')) || 0));
   /** The moment of the past that lists and twins show; 0 while the range is live. It does not follow the clock. */
-  at = $derived(this.isLive ? 0 : Date.parse(route.get('to')));
+  at = $derived(this.isLive ? 0 : this.#to);
   /** The same for a request. */
   moment = $derived(this.at ? stamp(this.at) : undefined);
 
@@ -116,21 +134,23 @@ class Range implements Times {
   }
 
   get isLive(): boolean {
-    return !(Date.parse(route.get('to')) > 0 && this.applies());
+    return !(this.#to > 0 && this.applies());
   }
 
   get span(): number {
     if (this.isFixed) return Math.max(MINUTE, parse(route.get('to')) - parse(route.get('from')));
+    // A new length makes the page ask again, so the present period grows only once a minute.
+    if (this.midnight) return Math.max(MINUTE, (this.#to || this.#minute) - this.midnight);
     return SPANS.find(([name]) => name === this.name)?.[2] ?? DAY;
   }
 
   /** The end of the range. It follows the clock while the range is live. */
   get end(): number {
-    return this.isLive ? clock.now : parse(route.get('to'));
+    return this.isLive ? clock.now : this.#to;
   }
 
   get start(): number {
-    return this.end - this.span;
+    return (this.applies() && this.midnight) || this.end - this.span;
   }
 
   /** Begins with the shortest range that shows everything, until somebody chooses one. A new hub has only minutes of data. */
@@ -151,6 +171,7 @@ class Range implements Times {
   }
 
   choose(name: string): void {
+    if (isPeriod(name)) return route.set({ span: name, from: '', to: '' }, true);
     this.usual = name;
     localStorage.setItem('span', name);
     route.set({ span: name, from: '' }, true);
@@ -174,7 +195,7 @@ class Range implements Times {
   }
 
   live(): void {
-    route.set({ from: '', to: '' }, true);
+    route.set({ from: '', to: '', ...(this.#period.length > 1 && { span: '' }) }, true);
   }
 }
 

@@ -4,7 +4,8 @@
 
   import type { Cell } from '../lib/csv';
   import { figures, Plot, type Lane, type Limit, type Line, type Mark } from '../lib/plot';
-  import type { Meaning } from '../lib/readings';
+  import { named, type Meaning } from '../lib/readings';
+  import type { Axis } from '../lib/scale';
   import type { Bucket, Increase } from '../lib/series.svelte';
   import { tables } from '../lib/keys.svelte';
   import { loading } from '../lib/loaded.svelte';
@@ -34,6 +35,7 @@
     limits?: Limit[];
     away?: Mark[];
     zero?: boolean;
+    axis?: Axis;
     /** Shows the greatest, mean and least value beside the chart. */
     summary?: boolean;
     /** Other times than those of the page. */
@@ -48,6 +50,7 @@
     unit = '',
     decimals,
     isExact,
+    states,
     increase,
     pace,
     buckets,
@@ -60,6 +63,7 @@
     limits = [],
     away = [],
     zero = false,
+    axis = {},
     summary = false,
     times = range,
     width = $bindable(0),
@@ -73,7 +77,7 @@
   let plot: Plot | undefined;
 
   // The picture changes when it moves by a pixel, and not on a timer. A new reading does not wait for the next tick of the clock.
-  const lines = $derived<Line[]>([{ label: name, unit, decimals, isExact, buckets, every }, ...(others ?? [])]);
+  const lines = $derived<Line[]>([{ label: name, unit, decimals, isExact, states, buckets, every }, ...(others ?? [])]);
   const until = $derived(
     Math.max(edge(times, width), ...lines.map((line) => (times.isLive ? (line.buckets.at(-1)?.start ?? 0) : 0))),
   );
@@ -102,6 +106,7 @@
     limits,
     away,
     zero,
+    axis,
     left,
     isLoading: loading.isOn,
   });
@@ -184,7 +189,7 @@
         >
         <span class="cut">{line.label}</span>
         {#if value === undefined}<span class="dim"><None>no data</None></span>{:else}<b
-            >{number(value, placesOf(line))}</b
+            >{named(String(value), line) ?? number(value, placesOf(line))}</b
           ><span class="dim"
             >{line.unit}{at === null && last && last.start + line.every + MINUTE < times.end
               ? ` at ${time(last.start)}`
@@ -222,9 +227,9 @@
   {/if}
   {#if at !== null && width}
     <output class="says" class:end={(at - from) / (until - from) > 0.6}>
-      {time(at, 'full')}{#if !others}{' '}&nbsp;{#if pointed}{number(pointed.mean, places)} {unit}{:else}<None
-            >no data</None
-          >{/if}{/if}
+      {time(at, 'full')}{#if !others}{' '}&nbsp;{#if pointed}{named(String(pointed.mean), { states }) ??
+            number(pointed.mean, places)}
+          {unit}{:else}<None>no data</None>{/if}{/if}
     </output>
   {/if}
   {#if (exported ?? lines).some((line) => line.buckets.length)}<Csv {name} {rows} />{/if}

@@ -4,6 +4,7 @@
 
   import { tables } from '../lib/keys.svelte';
   import { loaded, loading } from '../lib/loaded.svelte';
+  import { named } from '../lib/readings';
   import { course, type Series, type Source } from '../lib/series.svelte';
   import { spells, stateName, type Spell } from '../lib/states';
   import { list, short } from '../lib/text';
@@ -12,12 +13,14 @@
 
   interface Props {
     label: string;
+    /** What the type calls the states. */
+    called?: Record<string, string>;
     source: Source;
     series: Series;
     /** The space at the left, in px, so that the bar has the time axis of a chart above it. */
     inset?: number;
   }
-  let { label, source, series, inset = 0 }: Props = $props();
+  let { label, called, source, series, inset = 0 }: Props = $props();
   const FILLS = 8,
     ROWS = 100;
   /** How far the state at the start of the range is looked for. */
@@ -48,6 +51,7 @@
   const isCoarse = $derived(states.some(({ count, last }) => count > 2 && last.startsWith('"')));
   const last = $derived(states.findLast(({ start }) => start <= until)?.last ?? all.at(-1)?.state);
 
+  const nameOf = (state: string) => named(state, { states: called }) ?? stateName(state);
   const fill = (state?: string) =>
     state === undefined
       ? 'mixed'
@@ -57,7 +61,7 @@
           ? 'f0'
           : `f${names.indexOf(state) % FILLS}`;
   const say = ({ state, isAssumed }: Spell) =>
-    state === undefined ? 'several states' : `${stateName(state)}${isAssumed ? ' (no reading since)' : ''}`;
+    state === undefined ? 'several states' : `${nameOf(state)}${isAssumed ? ' (no reading since)' : ''}`;
   const share = (duration: number) => (100 * duration) / (until - from);
 </script>
 
@@ -65,10 +69,10 @@
   <div class="row head">
     <span
       >{short(label, 80)}
-      {#if last !== undefined}<b>{short(stateName(last), 40)}</b>{/if}</span
+      {#if last !== undefined}<b>{short(nameOf(last), 40)}</b>{/if}</span
     >
     {#each names.slice(0, FILLS) as name (name)}<span class="dim"
-        ><i class={fill(name)}></i> {short(stateName(name), 24)}</span
+        ><i class={fill(name)}></i> {short(nameOf(name), 24)}</span
       >{/each}
     {#if all.some(({ state }) => state === undefined)}<span class="dim"
         ><i class="mixed"></i> several within {length(every)}</span
@@ -87,7 +91,7 @@
     bind:clientWidth={width}
     role="img"
     aria-label="{label}: {names.length
-      ? `states ${list(names.map(stateName), FILLS)}`
+      ? `states ${list(names.map(nameOf), FILLS)}`
       : all.length
         ? 'several states'
         : series.isLoaded && !loading.isOn
@@ -102,8 +106,7 @@
         style:left="{share(spell.from - from)}%"
         style:width="{part}%"
         title="{say(spell)}, {time(spell.from)} to {time(spell.until)}"
-        >{#if spell.state !== undefined && part * width > 4_000}<span class="cut">{stateName(spell.state)}</span
-          >{/if}</i
+        >{#if spell.state !== undefined && part * width > 4_000}<span class="cut">{nameOf(spell.state)}</span>{/if}</i
       >
     {/each}
     {#each ticks(from, until, width / 66) as [at, text] (at)}

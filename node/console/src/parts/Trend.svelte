@@ -1,14 +1,17 @@
 <!-- One watched reading of one device, live: as a chart, or as a figure. -->
 <script lang="ts">
+  import { stateOf, type Alarm } from '../lib/alarm';
   import { Limits } from '../lib/limits.svelte';
   import { Newest } from '../lib/newest.svelte';
-  import { excess, numeral, written } from '../lib/readings';
+  import { excess, named, numeral, written } from '../lib/readings';
   import { device as address } from '../lib/route.svelte';
+  import type { Axis } from '../lib/scale';
   import { hasStates, Series } from '../lib/series.svelte';
   import { stateName } from '../lib/states';
   import { digits, number, short } from '../lib/text';
   import { edge, MINUTE, ms, range, time } from '../lib/time.svelte';
   import Chart from './Chart.svelte';
+  import Mark from './Mark.svelte';
   import None from './None.svelte';
   import Problem from './Problem.svelte';
   import Spark from './Spark.svelte';
@@ -22,10 +25,23 @@
     /** In place of the names of reading and device. */
     heading?: string;
     figure?: boolean;
+    /** It colours the figure. */
+    alarm?: Alarm;
+    axis?: Axis;
     /** Of the chart, in px. */
     height?: number;
   }
-  let { device, module = '', name, label = '', heading = '', figure = false, height = 220 }: Props = $props();
+  let {
+    device,
+    module = '',
+    name,
+    label = '',
+    heading = '',
+    figure = false,
+    alarm,
+    axis,
+    height = 220,
+  }: Props = $props();
   let width = $state(0);
   const series = new Series(
     () => ({ device, module, name }),
@@ -56,17 +72,18 @@
   </div>
   <Problem error={series.error} />
   {#if figure}
-    <div class="row figure">
+    <div class="row figure" style:color={alarm && `var(--t${alarm.severity})`}>
+      {#if alarm}<Mark severity={alarm.severity} state={stateOf(alarm)} size={20} />{/if}
       {#if isState && lastState}
         {@const isStale = lastState.start + series.every + MINUTE < range.end}
         <p class="cut">
-          <b class:dim={isStale}>{stateName(lastState.last)}</b>
+          <b class:dim={isStale}>{named(lastState.last, meaning) ?? stateName(lastState.last)}</b>
           {#if isStale}<span class="dim">at {time(lastState.start)}</span>{/if}
         </p>
       {:else if last}
         <p>
           <b class:dim={isOld}
-            >{number(
+            >{named(String(last.last), meaning) ?? number(
               last.last,
               meaning.decimals ??
                 digits(
@@ -83,7 +100,10 @@
         />
       {:else if series.isLoaded && earlier && sentAt}
         <p class="cut">
-          <b class="dim">{numeral(earlier.value) ? written(earlier.value, meaning) : stateName(earlier.value)}</b>
+          <b class="dim"
+            >{named(earlier.value, meaning) ??
+              (numeral(earlier.value) ? written(earlier.value, meaning) : stateName(earlier.value))}</b
+          >
           <span class="dim">{meaning.unit} at {time(sentAt)}</span>
         </p>
       {:else if series.isLoaded}<p class="dim"><None>No readings in this range</None></p>{/if}
@@ -91,6 +111,7 @@
   {:else if isState}
     {#await import('./States.svelte') then { default: States }}<States
         label={meaning.label}
+        called={meaning.states}
         source={{ device, module, name }}
         {series}
       />{/await}
@@ -101,6 +122,7 @@
       every={series.every}
       keptFrom={series.keptFrom}
       limits={limits.all}
+      {axis}
       {height}
       bind:width
     />
@@ -116,9 +138,11 @@
   }
   .figure {
     flex-wrap: wrap;
-    justify-content: space-between;
     row-gap: 0;
     min-height: 34px;
+  }
+  p {
+    margin-right: auto;
   }
   b {
     font-size: 26px;

@@ -111,12 +111,17 @@
   $effect(() => (range.isLive && source ? series.follow(source) : undefined));
   const severity = $derived(severityOf(draft.alarm));
   const lines = $derived(
-    reading ? [...limits(draft.when, reading, severity), ...limits(draft.until, reading, severity, true)] : [],
+    reading
+      ? [
+          ...limits(draft.when, reading, severity, false, newest.tags),
+          ...limits(draft.until, reading, severity, true, newest.tags),
+        ]
+      : [],
   );
 
   const until = $derived(edge(range, width));
   const span = $derived(
-    range.isFixed
+    range.isFixed || range.midnight
       ? `Between ${time(range.start)} and ${time(range.end)}`
       : `In the last ${(SPANS.find(([name]) => name === range.name)?.[1] ?? '').replace(/^1 /, '')}`,
   );

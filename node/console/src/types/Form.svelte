@@ -14,6 +14,7 @@
   import { onLatest } from './preview';
   import Row from './Row.svelte';
   import SchemaFields from './SchemaFields.svelte';
+  import StateNames from './StateNames.svelte';
 
   interface Props {
     text: string;
@@ -143,6 +144,7 @@
         <label class="row"
           ><input type="checkbox" bind:checked={() => row.keys.counter ?? false, (on) => (row.keys.counter = on)} /> Counter</label
         >
+        <StateNames bind:states={row.keys.states} />
         {#if isAsset || row.keys.formula !== undefined}
           <div class="field whole">
             <label for="{id}-{i}">Formula</label>

@@ -2,16 +2,16 @@
 <script lang="ts">
   import { stateOf, type Alarm } from '../../lib/alarm';
   import type { Point } from '../../lib/dashboards';
-  import { listed, namesIn } from '../../lib/condition';
+  import { listed } from '../../lib/condition';
   import { hub } from '../../lib/hub.svelte';
   import { loaded } from '../../lib/loaded.svelte';
   import { Newest } from '../../lib/newest.svelte';
-  import { excess, numberOf, numeral, written } from '../../lib/readings';
+  import { excess, named, numberOf, numeral, written } from '../../lib/readings';
   import { device as address } from '../../lib/route.svelte';
-  import { rules } from '../../lib/rules.svelte';
   import { display, short } from '../../lib/text';
   import { clock, length, MINUTE, ms, range, SECOND, stamp } from '../../lib/time.svelte';
   import Mark from '../../parts/Mark.svelte';
+  import { alarmOn } from '../alarmed.svelte';
 
   interface Props {
     device: string;
@@ -40,12 +40,6 @@
     return at ? Promise.all(points.map(last)).then((values) => ({ at, values })) : undefined;
   });
 
-  const own = $derived(alarms.filter(({ deviceId, moduleId }) => deviceId === device && moduleId === module));
-  /** An alarm whose rule is not known marks all values of its device. */
-  const concerns = ({ rule }: Alarm, name: string) => {
-    const names = namesIn(rules.get(rule)?.when ?? '');
-    return !names.length || names.includes(name);
-  };
   const values = $derived(
     points.map((point, i) => {
       const name = listed(point.reading),
@@ -58,8 +52,10 @@
         label: point.label || meaning.label,
         unit: json && (excess(numberOf(json), meaning) ? `${meaning.unit} (out of range)` : meaning.unit),
         age: age > OLD ? length(age) : '',
-        alarm: own.find((alarm) => concerns(alarm, name)),
-        text: json && short(numeral(json) ? written(json, meaning) : display(JSON.parse(json)), 20),
+        alarm: alarmOn(alarms, { device, module, name }),
+        text:
+          json &&
+          short(named(json, meaning) ?? (numeral(json) ? written(json, meaning) : display(JSON.parse(json))), 20),
         href: `${address(device)}?${new URLSearchParams({ reading: name, ...(module && { module }) })}`,
       };
     }),

@@ -29,10 +29,14 @@
       const per = widget.per ?? (span <= 3 * DAY ? 'hour' : span <= 92 * DAY ? 'day' : 'month'),
         length = Math.min(Math.max(span, PERIODS[per][0]), PERIODS[per][1]),
         asked = { devices: where, name: widget.reading, per, by: widget.by, zone: clock.utc ? 'UTC' : clock.zone },
-        { at } = range;
+        { at, midnight } = range;
       return async () => {
         const until = at || clock.read(),
-          request = { ...asked, from: stamp(until - length), until: stamp(until) };
+          request = {
+            ...asked,
+            from: stamp(midnight && span <= length ? midnight : until - length),
+            until: stamp(until),
+          };
         return { per, ...(await hub.readings.summarizeConsumption(request, { signal })) };
       };
     },

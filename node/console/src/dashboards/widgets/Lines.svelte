@@ -4,25 +4,35 @@
 
   import { Limits } from '../../lib/limits.svelte';
   import { Newest } from '../../lib/newest.svelte';
+  import type { Axis } from '../../lib/scale';
   import { hasStates, Series, type Source } from '../../lib/series.svelte';
   import { STROKES } from '../../lib/strokes';
   import { list, short } from '../../lib/text';
   import Chart from '../../parts/Chart.svelte';
   import Problem from '../../parts/Problem.svelte';
   import States from '../../parts/States.svelte';
+  import { earlier } from '../earlier.svelte';
   import Heading from '../Heading.svelte';
 
-  let { sources, heading, height }: { sources: Source[]; heading?: string; height: number } = $props();
+  interface Props {
+    sources: Source[];
+    heading?: string;
+    height: number;
+    /** Of the first plot. */
+    axis?: Axis;
+    /** A duration. A further line shows the only reading this much earlier. */
+    compare?: string;
+  }
+  let { sources, heading, height, axis, compare }: Props = $props();
   /** In px. A widget with too many units for its height grows. */
   const PLOT_LEAST = 108,
     BAR = 66;
   let width = $state(0);
+  const points = () => Math.max(120, Math.round(width / 3));
+  const before = untrack(() => (compare && sources[0] ? earlier(sources[0], compare, points) : undefined));
   const all = untrack(() => sources).map((source) => ({
     source,
-    series: new Series(
-      () => source,
-      () => Math.max(120, Math.round(width / 3)),
-    ),
+    series: new Series(() => source, points),
     newest: new Newest(() => source),
     limits: new Limits(() => (source.module ? undefined : source)),
   }));
@@ -59,17 +69,19 @@
 
 <section bind:clientWidth={width}>
   <Heading text={heading || list([...new Set(lines.map(({ name }) => name))])} />
-  <Problem error={all.find(({ series }) => series.error)?.series.error} />
+  <Problem error={all.find(({ series }) => series.error)?.series.error ?? before?.error} />
   {#each plots as [first, ...others], i (i)}
     {#if first}
       {@const limits = first.limits.filter(({ label }) =>
         others.every((other) => other.limits.some((limit) => limit.label === label)),
       )}
+      {@const compared = before ? [{ ...first, ...before.line }] : []}
       <Chart
         {...first}
-        {others}
+        others={[...others, ...compared]}
+        axis={i ? undefined : axis}
         {limits}
-        exported={i === plots.length - 1 ? numeric : []}
+        exported={i === plots.length - 1 ? [...numeric, ...compared] : []}
         height={Math.max(
           Math.min(height, PLOT_LEAST),
           Math.floor((height - BAR * (lines.length - numeric.length)) / plots.length),
@@ -79,6 +91,7 @@
   {/each}
   {#each all as { source, series }, i (i)}{#if isState[i]}<States
         label={lines[i]?.label ?? ''}
+        called={lines[i]?.states}
         {source}
         {series}
       />{/if}{/each}

@@ -2,6 +2,7 @@
 <script lang="ts">
   import type { ChartWidget, FigureWidget, WidgetProps } from '../../lib/dashboards';
   import Trend from '../../parts/Trend.svelte';
+  import Figure from './Figure.svelte';
   import Lines from './Lines.svelte';
 
   let { widget, chosen, height }: WidgetProps<ChartWidget | FigureWidget> = $props();
@@ -14,5 +15,12 @@
   );
 </script>
 
-{#if sources.length > 1}<Lines {sources} heading={widget.label} {height} />
-{:else if sources[0]}<Trend {...sources[0]} heading={widget.label} figure={widget.show === 'figure'} {height} />{/if}
+{#if widget.show === 'figure'}{#if sources[0]}<Figure source={sources[0]} heading={widget.label} />{/if}
+{:else if sources.length > 1 || widget.compare}<Lines
+    {sources}
+    heading={widget.label}
+    {height}
+    axis={widget}
+    compare={widget.compare}
+  />
+{:else if sources[0]}<Trend {...sources[0]} heading={widget.label} {height} axis={widget} />{/if}

@@ -7,7 +7,7 @@
   import { hub } from '../../lib/hub.svelte';
   import { modelOf } from '../../lib/model';
   import { listed } from '../../lib/condition';
-  import { excess, meaningOf, numberOf, numeral, written, type Meaning } from '../../lib/readings';
+  import { excess, meaningOf, named, numberOf, numeral, written, type Meaning } from '../../lib/readings';
   import { device } from '../../lib/route.svelte';
   import { counted, digits, display, short } from '../../lib/text';
   import { clock, HOUR, length, ms, range, SECOND, time } from '../../lib/time.svelte';
@@ -123,7 +123,7 @@
                   {#if cell}{@const beyond = excess(numberOf(cell.json), cell)}{#if beyond}<span
                         class="pill"
                         title={beyond}>out of range</span
-                      >{' '}{/if}<b>{shown(cell)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span class="dim"
+                      >{' '}{/if}<b>{named(cell.json, cell) ?? shown(cell)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span class="dim"
                         >{short(cell.unit, 10)}</span
                       >{/if}{:else}<span aria-hidden="true">–</span><span class="hide">no value</span>{/if}
                 </td>
