@@ -14,17 +14,17 @@ pub fn dashboards() -> [(&'static str, &'static str, Value); 5] {
 }
 
 fn night_shift() -> Value {
-    let widget = |show, width, device, reading, label| json!({ "show": show, "width": width, "device": device, "reading": reading, "label": label });
+    let figure = |device, reading, label| json!({ "show": "figure", "device": device, "reading": reading, "label": label });
     let widgets = [
-        widget("figure", 3, "cold-room-1", "temperature", "Dairy"),
-        widget("figure", 3, "cold-room-4", "temperature", "Meat"),
-        widget("figure", 3, "truck-7", "temperature", "Truck 7"),
-        widget("figure", 3, "labeller-1", "bottles", "Bottles"),
-        widget("chart", 8, "cold-room-3", "temperature", "Fish, where the compressor stops"),
-        widget("chart", 4, "meter-1", "power", "Power of the cold store"),
-        widget("chart", 4, "tank-17", "level", "Syrup"),
-        widget("chart", 4, "pump-31", "flow", "Flow to the filler"),
-        widget("chart", 4, "boiler-1", "steam", "Steam"),
+        figure("cold-room-1", "temperature", "Dairy"),
+        figure("cold-room-3", "temperature", "Fish"),
+        figure("cold-room-3", "door", "Door of the fish room"),
+        figure("labeller-1", "bottles", "Bottles"),
+        json!({ "device": "cold-room-3", "reading": "temperature", "min": 0, "max": 10, "label": "Fish, where the compressor stops" }),
+        json!({ "show": "gauge", "device": "cold-room-4", "reading": "temperature", "min": 0, "max": 10, "label": "Meat" }),
+        json!({ "show": "gauge", "device": "tank-17", "reading": "level", "min": 0, "max": 100, "bar": true, "label": "Syrup" }),
+        json!({ "device": "meter-1", "reading": "power", "compare": "7d", "label": "Power of the cold store" }),
+        json!({ "device": "pump-31", "reading": "flow", "label": "Flow to the filler" }),
     ];
     json!({ "title": "Keep the goods below 7 °C, and the filler running.", "widgets": widgets })
 }
@@ -66,7 +66,7 @@ fn cold_chain() -> Value {
     );
     let widgets = [
         json!({ "show": "map", "devices": trucks, "latitude": "trip.latitude", "longitude": "trip.longitude", "tracks": true, "label": "Trucks" }),
-        json!({ "show": "table", "devices": cooled, "readings": ["temperature", "compressor"], "height": 3 }),
+        json!({ "show": "table", "devices": cooled, "readings": ["temperature", "compressor", "door"], "height": 3 }),
         json!({ "device": "truck-7", "reading": "temperature", "lines": [line("truck-8"), line("truck-9")], "width": 9 }),
         temperature_setpoint("truck-7", "Setpoint, truck 7"),
         temperature_setpoint("truck-8", "Setpoint, truck 8"),

@@ -106,6 +106,10 @@ impl Part {
         if let Some(main) = self.main {
             document["main"] = json!(main);
         }
+        if matches!(self.habit, Habit::Cooled | Habit::Trips) {
+            document["readings"]["door"] =
+                json!({ "states": { "true": "Open", "false": "Closed" } });
+        }
         if self.has_motor() {
             document["desired"]["running"] = json!({ "type": "boolean" });
         }
@@ -342,7 +346,7 @@ impl Machine {
                 // The room begins on its way down.
                 let left_s = (self.temperature - limits[0]) / rates[1];
                 let (temperature, _) = sawtooth(-left_s - seconds, limits, rates);
-                json!({ "temperature": rounded(temperature), "compressor": "on" })
+                self.room(temperature, "on")
             }
             Habit::Station(role) => with_pressure(role.before(seconds)),
             Habit::Plain | Habit::Pumps | Habit::Drifts | Habit::Travels => {
@@ -393,7 +397,14 @@ impl Machine {
         let target = if self.is_on && self.is_cooling { COOLANT } else { OUTSIDE };
         self.temperature += (target - self.temperature) * (WARMING * seconds).min(1.0);
         let compressor = if self.is_on { "on" } else { "off" };
-        json!({ "temperature": rounded(self.temperature), "compressor": compressor })
+        self.room(self.temperature, compressor)
+    }
+
+    /// The readings of a cold room. The room whose compressor stops has its door open while it is warm.
+    fn room(&self, temperature: f64, compressor: &str) -> Value {
+        let is_warm = temperature > self.setpoint.unwrap_or_default() + BAND / 2.0;
+        let door = self.part.habit == Habit::Trips && is_warm;
+        json!({ "temperature": rounded(temperature), "compressor": compressor, "door": door })
     }
 
     /// Takes a desired interval between a second and an hour, and a setpoint within its limits. It ignores other values.
