@@ -239,6 +239,76 @@ test('the main reading is that of the type, and otherwise never a coordinate', a
   assert.equal(main(['lat', 'lon'], 'fuel'), undefined);
 });
 
+test('widgets keep their places, never overlap, and follow each other without one', async () => {
+  const { layout } = await load('../dashboards/layout');
+  const corners = (...wishes) =>
+    layout(wishes.map(([width, height, column, row]) => ({ width, height, column, row })))
+      .map(({ column, row }) => `${column},${row}`)
+      .join(' ');
+  assert.equal(corners([8, 4], [4, 2], [4, 2], [3, 1], [12, 1]), '1,1 9,1 9,3 1,5 1,6');
+  assert.equal(corners([3, 1], [3, 2, 7, 9], [3, 1, 7, 9], [6, 1, 12, 20]), '1,1 7,1 7,3 7,4');
+  const upTo = (most) => 1 + Math.floor(Math.random() * most);
+  for (let run = 0; run < 200; run++) {
+    const wish = () => ({ width: upTo(12), height: upTo(8), ...(upTo(2) > 1 && { column: upTo(12), row: upTo(20) }) }),
+      wishes = Array.from({ length: upTo(48) }, wish),
+      places = layout(wishes);
+    const cells = places.flatMap(({ column, row, width, height }) =>
+      Array.from({ length: width * height }, (_, i) => [column + (i % width), row + Math.floor(i / width)]),
+    );
+    assert.ok(
+      cells.every(([column]) => column >= 1 && column <= 12) && new Set(cells.map(String)).size === cells.length,
+      JSON.stringify(wishes),
+    );
+    assert.deepEqual(layout(places), places);
+  }
+});
+
+test('an input stands for its one member, and never for the asset', async () => {
+  const { resolve } = await load('../dashboards/inputs');
+  const inputs = new Map(Object.entries({ pump: ['gate/p1'], fans: ['a', 'b'], spare: [] }));
+  const on = (widget) => resolve(widget, 'st-1', inputs),
+    pump = { input: 'pump', device: 'gate', module: 'p1' };
+  assert.deepEqual(on({ input: 'pump' }), { widget: pump, problems: [] });
+  for (const [input, problem] of [
+    ['fans', /has 2 members/],
+    ['spare', /has no members/],
+    ['gone', /no input gone/],
+  ]) {
+    assert.equal(on({ input }).widget, undefined);
+    assert.match(on({ input }).problems[0], problem);
+    for (const list of ['lines', 'points'])
+      assert.deepEqual(on({ [list]: [{ input }, { input: 'pump' }, {}] }).widget, { [list]: [pump, {}] });
+  }
+});
+
+test('the first column of a SQL chart is a time, a number or a category, and other results say what to change', async () => {
+  const { chartOf } = await load('../sql/chart');
+  const chart = (types, ...rows) =>
+    chartOf(
+      types.split(' ').map((type, i) => ({ name: `c${i}`, type })),
+      rows,
+      (local) => local - 1,
+    );
+  const points = (...given) => chart(...given).points.map(({ x, values }) => [x, ...values]);
+  assert.deepEqual(points('text int8', '["b",1]', '["a",null]', '[null,"NaN"]'), [
+    [0, 1],
+    [1, undefined],
+    [2, undefined],
+  ]);
+  assert.deepEqual(points('int4 numeric', '[5,1.50]', '[-2,2]'), [
+    [-2, 2],
+    [5, 1.5],
+  ]);
+  assert.deepEqual(points('timestamptz int4', '["1970-01-02T01:00:00+01:00",1]'), [[86_400_000, 1]]);
+  assert.deepEqual(points('date int4', '["1970-01-02",1]'), [[86_399_999, 1]]);
+  assert.deepEqual(points('timestamp int4', '["1970-01-02T00:00:00",1]'), [[86_399_999, 1]]);
+  assert.match(chart('text'), /1 to 4 columns/);
+  assert.match(chart('text int4 int4 int4 int4 int4'), /1 to 4 columns/);
+  assert.match(chart('date text'), /c1 has the type text/);
+  assert.match(chart('date int4', '["infinity",1]'), /no place for infinity/);
+  assert.match(chart('text int4', '["a",1]', '["a",2]'), /Several rows have a/);
+});
+
 test('the form of a type keeps what it does not show', async () => {
   const { draftOf, mistakeOf, textOf } = await load('../types/draft');
   const input = {

@@ -5,17 +5,18 @@ use drover_proto::engine::{
     Column, Failure, Health, Input, Load, Output, Rows, Statement, engine_server,
 };
 use futures::FutureExt as _;
+use sqlparser::ast;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::binder::Parameters;
-use crate::engine::Engine;
+use crate::engine::{Engine, Session};
 use crate::error::{Error, Result, SYNTAX};
 use crate::plan::Plan;
 use crate::settings::Scope;
 use crate::store::Store;
-use crate::values::{Type, json};
+use crate::values::{Datum, Type, json};
 use crate::{postgres, watchdog};
 
 /// A response is sent once its rows have this size.
@@ -90,12 +91,18 @@ async fn query(engine: &Engine, statement: Statement, sender: &Sender<Rows>) -> 
         session.settings.set("timezone", Some(&statement.zone), Scope::Session)?;
     }
     let mut statements = session.parse(statement.text).await?.into_iter();
-    let (Some(statement), None) = (statements.next(), statements.next()) else {
+    let (Some(parsed), None) = (statements.next(), statements.next()) else {
         return Err(Error::new(SYNTAX, "write one statement, such as SELECT * FROM devices"));
     };
-    let plan = session.plan(statement, Parameters::Values(Vec::new())).await?;
-    if !plan.parameters.is_empty() {
-        return Err(Error::new("42P02", "this statement has parameters: write their values"));
+    let values = Box::pin(typed(&session, &parsed, &statement.parameters)).await?;
+    let plan = session.plan(parsed, Parameters::Values(values)).await?;
+    if plan.parameters.len() > statement.parameters.len() {
+        let text = format!(
+            "this statement has parameters, and ${} has no value: show it as a chart, \
+             pass the values with --parameter, or write them into the statement",
+            plan.parameters.len()
+        );
+        return Err(Error::new("42P02", text));
     }
     let mut answer = session.run(plan.clone());
     let column = |(name, of): &(String, Type)| Column {
@@ -110,6 +117,23 @@ async fn query(engine: &Engine, statement: Statement, sender: &Sender<Rows>) -> 
         }
     }
     Ok(())
+}
+
+/// Reads the values of parameters. As at the PostgreSQL port, a first plan finds their types.
+async fn typed(
+    session: &Session,
+    statement: &ast::Statement,
+    texts: &[String],
+) -> Result<Vec<(Type, Datum)>> {
+    if texts.is_empty() {
+        return Ok(Vec::new());
+    }
+    let described = session.plan(statement.clone(), Parameters::Types(Vec::new())).await?;
+    let mut values = Vec::new();
+    for (of, text) in described.parameters.iter().zip(texts) {
+        values.push((*of, of.parse(text, &described.context)?));
+    }
+    Ok(values)
 }
 
 /// Returns a JSON array for each row, grouped into responses. Values are written as `to_json` writes them.

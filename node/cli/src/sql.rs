@@ -28,6 +28,9 @@ pub(super) struct Arguments {
     /// The time zone of the statement, such as Europe/Berlin [default: UTC].
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
+    /// The value of $1. Repeat it for $2 and so on.
+    #[arg(long = "parameter", value_name = "VALUE", allow_negative_numbers = true)]
+    parameters: Vec<String>,
     /// Print comma-separated values (RFC 4180) with a header. A text that a spreadsheet would run as a formula gets a leading apostrophe.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
@@ -39,6 +42,7 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
         statement: text_argument(&arguments.statement.unwrap_or_default())?,
         saved_statement: arguments.saved.unwrap_or_default(),
         zone: arguments.zone.unwrap_or_default(),
+        parameters: arguments.parameters,
     };
     let mut answers = client.stream(request).await?;
     let mut rows = Printer::new(out, arguments.csv);

@@ -148,18 +148,20 @@ impl SqlEngine {
         })
     }
 
-    /// Runs a text with one statement for a caller, in its scope.
+    /// Runs a text with one statement for a caller, in its scope. `parameters` has the values of `$1`, `$2` and so on.
     pub async fn query(
         &self,
         caller: &Caller,
         text: String,
+        parameters: Vec<String>,
         moment: Moment,
     ) -> Result<Rows, Problem> {
         let (mut process, claim) = self.engine(&EngineKey::of(caller)).await?;
         let (user, may_audit) = (caller.name().to_owned(), caller.may(Permission::ClusterAdmin));
         let (zone, now) =
             (moment.zone, moment.now.map(|it| it.get().saturating_mul(1_000).cast_signed()));
-        let response = process.client.query(Statement { user, text, may_audit, zone, now }).await;
+        let statement = Statement { user, text, may_audit, zone, now, parameters };
+        let response = process.client.query(statement).await;
         let stream = process.explain(response).await?.into_inner();
         Ok(Rows { process, _claim: claim, stream, broken: None })
     }

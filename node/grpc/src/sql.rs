@@ -30,7 +30,7 @@ impl Sql for Service {
     async fn query_sql(&self, request: Request<QuerySqlRequest>) -> Reply<Self::QuerySqlStream> {
         let caller = caller(&request).clone();
         let guard = self.readers.guard(&caller)?;
-        let QuerySqlRequest { statement, saved_statement, zone } = request.into_inner();
+        let QuerySqlRequest { statement, saved_statement, zone, parameters } = request.into_inner();
         let (statement, title) = match (statement.is_empty(), saved_statement.is_empty()) {
             (_, true) => (statement, None),
             (true, false) => self.saved_statement(&caller, &saved_statement).map_err(status::of)?,
@@ -40,7 +40,7 @@ impl Sql for Service {
             }
         };
         let moment = Moment { zone, now: None };
-        let starting = Box::pin(self.sql_engine.query(&caller, statement, moment));
+        let starting = Box::pin(self.sql_engine.query(&caller, statement, parameters, moment));
         let mut rows = guard.unless_stopped(guard.wait(starting)).await??;
         let first = guard.unless_stopped(next(&mut rows, &guard)).await?;
         let first = first.map(|first| QuerySqlResponse { title, ..first });

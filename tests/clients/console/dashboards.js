@@ -3,6 +3,7 @@
 
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
+const path = require('node:path');
 const { gauges } = require('./gauges');
 const { drover, inspect, inspectAt, say, signedIn, STREAM, WALL } = require('./person');
 
@@ -98,7 +99,7 @@ async function edits(page, given) {
   assert.deepEqual(await inspect(page, 'dashboard-form'), []);
   await page.button('Apply').click();
   await tools(6).getByRole('button', { name: 'Move up' }).click();
-  await tools(2).locator('[draggable]').dragTo(tools(1));
+  await tools(1).getByRole('button', { name: 'Move down' }).click();
   await page.button('Save').click();
   await page.button('Edit').waitFor();
   const { deviceType, widgets } = drover(given, 'definitions', 'list', 'dashboard').find(({ name }) => name === 'made').document;
@@ -111,6 +112,84 @@ async function edits(page, given) {
     { show: 'setpoint', property: 'rate', max: 50, unit: 'Hz', width: 4, height: 2 },
     { show: 'switch', property: 'mode', on: 'run', off: 0 },
   ]);
+}
+
+/** Drags, resizes and copies, under the page's content security policy. Only editing loads gridstack. */
+async function arranges(page, given) {
+  const figure = (label) => ({ show: 'figure', device: 'pump-1', reading: 'flow', label });
+  const box = (label) => page.locator('main li').filter({ has: page.getByRole('heading', { name: label, exact: true }) }).first().boundingBox();
+  const isLoaded = () => page.evaluate(() => performance.getEntriesByType('resource').some(({ name }) => name.includes('Arrange')));
+  async function drag([x, y], right, down) {
+    await page.mouse.move(x, y);
+    await page.mouse.down();
+    await page.mouse.move(x + right, y + down, { steps: 8 });
+    await page.mouse.up();
+  }
+  drover(given, 'definitions', 'put', 'dashboard', 'dragged', { widgets: [figure('One'), figure('Two')] });
+  await page.at('/dashboards/dragged');
+  await page.settled();
+  assert.equal(await isLoaded(), false);
+  await page.button('Edit').click();
+  await page.locator('.ui-resizable-se').first().waitFor();
+  await page.settled();
+  const one = await box('One');
+  await drag([one.x + 40, one.y + 20], 3 * one.width, 0);
+  const two = await box('Two');
+  await drag([two.x + two.width - 12, two.y + two.height - 12], two.width / 3, two.height);
+  await page.getByRole('group', { name: 'Widget 2' }).getByRole('button', { name: 'Duplicate' }).click();
+  await page.button('Save').click();
+  await page.button('Edit').waitFor();
+  await page.button('Duplicate').click();
+  await page.getByLabel('New dashboard name').fill('Copy');
+  await page.button('Create dashboard').click();
+  await page.answer('^Copy$');
+  const right = { ...figure('One'), column: 10, row: 1 };
+  assert.deepEqual(drover(given, 'definitions', 'get', 'dashboard', 'copy')[0].document.widgets, [{ ...figure('Two'), column: 4, row: 1, width: 4, height: 2 }, right, right]);
+  const [left, shown] = [await box('Two'), await box('One')];
+  assert.ok(shown.y === left.y && shown.x > left.x + 1.3 * left.width, JSON.stringify([left, shown]));
+  assert.equal(await isLoaded(), true);
+}
+
+/** Runs the commands of a section of the guide. Returns the output of each. */
+function follow(given, heading) {
+  const section = fs.readFileSync(path.join(__dirname, '../../../docs/guides/dashboards.md'), 'utf8').split(`### ${heading}\n`)[1].split('\n##')[0];
+  const sql = /```sql\n(.*?)```/s.exec(section)?.[1];
+  return [...section.matchAll(/^\$ drover (.*)/gm)].map(([, line]) => drover(given, ...line.match(/'.*?'|\S+/g).map((word) => (word[0] === '@' ? sql : word.replaceAll("'", '')))));
+}
+
+/** The recipes of the guide: run hours as bars, and one setpoint for the pumps of all stations. */
+async function recipes(page, given) {
+  const file = path.join(given.shots, 'running.csv'), samples = [['01T06:00', 1], ['01T07:00', 1], ['01T07:30', 0], ['03T12:00', 1], ['09T12:00', 1]];
+  fs.writeFileSync(file, `time,device,running\n${samples.map(([time, value]) => `2026-03-${time}:00Z,pump-1,${value > 0}\n`).join('')}`);
+  drover(given, 'import', 'readings', file);
+  assert.deepEqual(follow(given, 'SQL charts')[1].map(({ hours }) => hours), [1.5, 1]);
+  await page.at('/dashboards/hours?device=pump-1&from=2026-03-01T00:00:00Z&to=2026-03-08T00:00:00Z');
+  const hours = widgetOf(page, 'Run hours');
+  await hours.getByRole('img', { name: 'hours as bars, between 1.0 and 1.5' }).waitFor();
+  await has(hours, /1 Mar.*3 Mar/s);
+  await page.getByLabel('Device shown').selectOption('pump-2');
+  await has(hours, 'no rows');
+
+  follow(given, 'One dashboard for all stations');
+  drover(given, 'assets', 'put', 'st-3', { type: 'station', inputs: { pump: [] } });
+  await page.at('/dashboards/stations?device=st-1');
+  await page.getByRole('heading', { name: /First/ }).waitFor();
+  await page.getByLabel('Device shown').selectOption('st-2');
+  await page.getByRole('spinbutton', { name: /Second/ }).fill('42');
+  await page.button('Set').click();
+  await page.getByText(/42/).waitFor();
+  const speeds = drover(given, 'query', 'SELECT deviceId, properties.desired.speed FROM devices WHERE IS_DEFINED(properties.desired.speed)');
+  assert.deepEqual(speeds, [{ deviceId: 'pump-2', speed: 42 }]);
+  await page.getByLabel('Device shown').selectOption('st-3');
+  await page.getByText('The input pump of st-3 has no members').waitFor();
+  assert.equal(await page.getByRole('spinbutton').count(), 0);
+  await page.button('Edit').click();
+  await page.getByLabel('Input of the asset').selectOption('pump');
+  await page.getByLabel('Reading', { exact: true }).fill('flow');
+  await page.button('Add widget').click();
+  await page.button('Save').click();
+  await page.button('Edit').waitFor();
+  assert.deepEqual(drover(given, 'definitions', 'get', 'dashboard', 'stations')[0].document.widgets[1], { show: 'chart', input: 'pump', reading: 'flow' });
 }
 
 /** Widgets say when they lack the alarms or have only old values. In the past, they share one list of alarms. */
@@ -214,6 +293,11 @@ module.exports = {
     say('viewed');
     await page.close();
     await rests(viewer, given);
-    assert.deepEqual([...page.errors, ...viewer.errors], []);
+    say('rested');
+    const strict = await signedIn(browser, given);
+    await arranges(strict, given);
+    say('arranged');
+    await recipes(strict, given);
+    assert.deepEqual([...page.errors, ...viewer.errors, ...strict.errors], []);
   },
 };

@@ -132,9 +132,10 @@ async fn every_widget_shows_hostile_values_and_a_control_waits_for_its_device() 
     person.says("refused").await?;
     pump.send(r#"{"flow":12,"pressure":2.5}"#).await?;
     drop(pump);
-    for step in
-        ["exported", "accessible", "inspected", "added", "edited", "gauged", "viewed", "done"]
-    {
+    for step in ["exported", "accessible", "inspected", "added", "edited", "gauged", "viewed"] {
+        person.says(step).await?;
+    }
+    for step in ["rested", "arranged", "done"] {
         person.says(step).await?;
     }
     Ok(())

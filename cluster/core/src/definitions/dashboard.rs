@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A dashboard with `deviceType` serves all devices of that type. Its widgets may leave out `device`, and then show the one that the
-//! viewer has chosen. `docs/guides/dashboards.md` lists the members of each widget.
+//! viewer has chosen, or name an `input` of the chosen asset. `docs/guides/dashboards.md` lists the members of each widget.
 
 use std::collections::BTreeSet;
 
@@ -35,6 +35,8 @@ const COLUMNS: u32 = 12;
 const WIDGET_ROWS_MAX: u32 = 8;
 /// A chart can be compared with the same time a year ago.
 const COMPARE_S_MAX: u32 = 366 * 86_400;
+/// All widgets fit below each other.
+const ROWS_MAX: u32 = 48 * WIDGET_ROWS_MAX;
 
 /// A valid dashboard. Only the console uses its content, and reads it from the document.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,8 +82,8 @@ impl Define for Dashboard {
 /// Checks the widgets of one dashboard.
 struct Checker<'a> {
     has_type: bool,
-    /// The devices and modules that the widgets name. A device of `None` is the chosen one.
-    named: BTreeSet<(Option<&'a str>, Option<&'a str>)>,
+    /// Each device, module and input that the widgets name. A device of `None` is the chosen one.
+    named: BTreeSet<[Option<&'a str>; 3]>,
 }
 
 impl<'a> Checker<'a> {
@@ -105,13 +107,18 @@ impl<'a> Checker<'a> {
             }
         }
         widget.text("label")?;
-        widget.number("width", COLUMNS, 1..=COLUMNS)?;
-        widget.number("height", 2, 1..=WIDGET_ROWS_MAX)?;
-        Ok(())
+        check_place(widget)
     }
 
     fn sender(&mut self, members: &mut Members<'a>) -> Result<(), Violation> {
         let (device, module) = (members.text("device")?, members.text("module")?);
+        let input = members.text("input")?;
+        if input.is_some() && !self.has_type {
+            return Err(violation("input", "give the dashboard the deviceType of an asset"));
+        }
+        if input.is_some_and(|name| name.is_empty() || device.or(module).is_some()) {
+            return Err(violation("input", "give its name, and no device or module"));
+        }
         if let Some(device) = device {
             device.parse::<DeviceId>().map_err(|wrong| violation("device", wrong.to_string()))?;
         } else if !self.has_type {
@@ -120,7 +127,7 @@ impl<'a> Checker<'a> {
         if let Some(module) = module {
             module.parse::<ModuleId>().map_err(|wrong| violation("module", wrong.to_string()))?;
         }
-        self.named.insert((device, module));
+        self.named.insert([device, module, input]);
         if self.named.len() > NAMED_DEVICES_MAX {
             let problem =
                 format!("a dashboard names at most {NAMED_DEVICES_MAX} devices: use a table");
@@ -226,6 +233,19 @@ fn each<'a>(
     Ok(())
 }
 
+/// The console knows the usual size of each widget, and moves widgets that overlap.
+fn check_place(widget: &mut Members<'_>) -> Result<(), Violation> {
+    let width = widget.number("width", 1, 1..=COLUMNS)?;
+    widget.number("height", 2, 1..=WIDGET_ROWS_MAX)?;
+    let has_column = widget.number("column", 0, 1..=COLUMNS + 1 - width)? > 0;
+    let has_row = widget.number("row", 0, 1..=ROWS_MAX)? > 0;
+    if has_column != has_row {
+        let missing = if has_row { "column" } else { "row" };
+        return Err(violation(missing, "give both column and row, or neither"));
+    }
+    Ok(())
+}
+
 fn check_reading(members: &mut Members<'_>) -> Result<(), Violation> {
     if members.text("reading")?.is_none_or(str::is_empty) {
         return Err(violation("reading", "give its name, such as temperature"));
@@ -299,6 +319,9 @@ fn check_map(widget: &mut Members<'_>) -> Result<(), Violation> {
 }
 
 fn check_sql(widget: &mut Members<'_>) -> Result<(), Violation> {
+    if widget.text("draw")?.is_some_and(|draw| !["bars", "lines"].contains(&draw)) {
+        return Err(violation("draw", "use bars or lines, or leave it out for a table"));
+    }
     let name = definition_name(widget, "statement")?;
     name.map(drop).ok_or_else(|| violation("statement", "give the name of a saved statement"))
 }
@@ -366,6 +389,12 @@ mod tests {
             ("{show:table,readings:[a b]}", "readings"),
             ("{show:map,latitude:a b}", "latitude"),
             ("{show:sql}", "statement"),
+            ("{show:sql,statement:a,draw:pie}", "draw"),
+            ("{show:alarms,column:10,row:1,width:4}", "column"),
+            ("{show:alarms,column:1,row:0}", "row"),
+            ("{show:alarms,column:1}", "row"),
+            ("{show:alarms,row:1}", "column"),
+            ("{input:pump,reading:flow}", "input"),
             ("{show:sql,statement:a/b}", "statement"),
             ("{show:alarms,severity:dire}", "severity"),
             ("{show:switch,device:pump}", "property"),
@@ -410,6 +439,32 @@ mod tests {
         let document =
             object("{deviceType:pump,widgets:[{reading:flow},{show:switch,property:run}]}");
         assert_eq!(Dashboard::read(&document), Ok(Dashboard));
+    }
+
+    #[test]
+    fn a_widget_has_a_place_and_a_statement_is_drawn() {
+        assert_eq!(
+            read(&["{show:sql,statement:a,draw:bars,column:9,row:3,width:4}"]),
+            Ok(Dashboard)
+        );
+    }
+
+    #[test]
+    fn an_input_stands_in_place_of_a_device() {
+        let of_type = |widget: &str| {
+            let document = object(&format!("{{deviceType:station,widgets:[{widget}]}}"));
+            Dashboard::read(&document).map_err(|wrong| wrong.path)
+        };
+        for widget in [
+            "{show:setpoint,input:pump,property:speed}",
+            "{input:pump,reading:flow,lines:[{input:tank,reading:level}]}",
+            "{show:drawing,drawing:a,points:[{input:pump,reading:flow,x:1,y:1}]}",
+        ] {
+            assert_eq!(of_type(widget), Ok(Dashboard), "{widget}");
+        }
+        for widget in ["{input:pump,device:a,reading:t}", "{input:pump,module:a,reading:t}"] {
+            assert_eq!(of_type(widget), Err("widgets[0].input".to_owned()));
+        }
     }
 
     #[test]

@@ -16,6 +16,15 @@ const RISE: f64 = 0.001;
 const FIRST_LEVEL: f64 = 80.0;
 /// The levels at which the rule starts and stops the pump.
 const LEVELS: [f64; 2] = [70.0, 90.0];
+/// The pump counts as running above half of its usual flow. Two weeks end with the range, because a new hub shows only minutes.
+const RUN_HOURS: &str = "WITH spans AS (
+  SELECT time, value, coalesce(lead(time) OVER (ORDER BY time), $2) - time AS lasts FROM readings
+  WHERE device = 'oil-pump' AND name = 'flow'
+    AND time < $2 AND time >= date_trunc('day', $2::timestamptz) - interval '13 days'
+)
+SELECT date_trunc('day', time) AS day,
+  sum(CASE WHEN value > 150 THEN least(extract(epoch FROM lasts), 3600) ELSE 0 END) / 3600 AS hours
+FROM spans GROUP BY 1 ORDER BY 1";
 
 /// What a device measures at the station.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,6 +141,7 @@ pub fn station() -> Vec<(&'static str, &'static str, Value)> {
         ("geofence", "oil-depot", depot),
         ("rule", "tanker-away", away),
         ("rule", "oil-tank-full", full),
+        ("statement", "run-hours", json!({ "title": "Run hours of the pump", "sql": RUN_HOURS })),
         ("dashboard", "pumping-station", dashboard()),
     ];
     tree().into_iter().chain(others).collect()
@@ -180,6 +190,7 @@ fn dashboard() -> Value {
         json!({ "device": "oil-line", "reading": "balance", "label": "Inflow minus outflow" }),
         json!({ "show": "consumption", "devices": meters, "reading": "total", "per": "day", "by": "tags.area", "height": 3 }),
         json!({ "show": "map", "devices": "tags.deviceType = 'tanker'", "latitude": "trip.latitude", "longitude": "trip.longitude", "label": "Tanker" }),
+        json!({ "show": "sql", "statement": "run-hours", "draw": "bars", "width": 12 }),
     ];
     json!({ "title": "The tank stops and starts the pump.", "widgets": widgets })
 }

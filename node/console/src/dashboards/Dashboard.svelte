@@ -1,8 +1,9 @@
 <!-- One dashboard. Changes are made on a draft and saved with the ETag, so that nobody overwrites those of others unawares. -->
 <script lang="ts">
   import { Code } from '@connectrpc/connect';
+  import { MediaQuery } from 'svelte/reactivity';
 
-  import { dashboards, documentOf, type Dashboard, type Widget } from '../lib/dashboards';
+  import { address, dashboards, documentOf, type Dashboard, type Widget } from '../lib/dashboards';
   import { ABSENT, codeOf, hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { shell } from '../lib/query';
@@ -17,7 +18,10 @@
   import Shared from '../parts/Shared.svelte';
   import EditWidget from './EditWidget.svelte';
   import Grid from './Grid.svelte';
-  import { kindOf, rowsOf, widthOf } from './kinds';
+  import { provideInputs } from './inputs.svelte';
+  import { followsRange, rowsOf, widthOf } from './kinds';
+  import { COLUMNS, HEIGHT_MAX } from './layout';
+  import New from './New.svelte';
   import Picker from './Picker.svelte';
 
   let { name }: { name: string } = $props();
@@ -27,7 +31,9 @@
   /** The widget of the draft that is in the form. */
   let edited = $state.raw<Widget>();
   let chosen = $state('');
-  let isDeleted = $state(false);
+  let isDeleted = $state(false),
+    isCopying = $state(false);
+  const hasColumns = new MediaQuery('min-width: 901px');
   const isEditing = $derived(draft !== undefined);
   const types = loaded((signal) => (isEditing ? hub.types.listTypes({}, { signal }) : undefined));
   let failure = $state('');
@@ -43,8 +49,10 @@
         : '';
   });
 
+  provideInputs(() => (draft ? chosen : ''));
+
   // A draft keeps the ribbon, because its next widget may follow it.
-  const ignoresRange = $derived(!draft && Boolean(shown?.widgets.every((widget) => kindOf(widget).ignoresRange)));
+  const ignoresRange = $derived(!draft && shown?.widgets.some(followsRange) === false);
   $effect(() => {
     range.isIgnored = ignoresRange;
     return () => void (range.isIgnored = false);
@@ -82,13 +90,27 @@
   const save = (dashboard: Dashboard) =>
     change(async () => ([saved.value, isDeleted] = [await dashboards.put(dashboard), false]));
   const remove = (dashboard: Dashboard) => change(() => dashboards.remove(dashboard).then(() => (isDeleted = true)));
-  const move = (from: number, to: number) =>
-    draft?.widgets.splice(Math.max(0, to), 0, ...draft.widgets.splice(from, 1));
+
+  /** Changes the order. The widgets from there on give up their places, and follow in the new order. */
+  function move(from: number, to: number) {
+    if (!draft?.widgets[to]) return;
+    draft.widgets.splice(to, 0, ...draft.widgets.splice(from, 1));
+    for (const widget of draft.widgets.slice(Math.min(from, to))) widget.column = widget.row = undefined;
+  }
+  function widen(widget: Widget, width: number) {
+    widget.width = width;
+    widget.column &&= Math.min(widget.column, COLUMNS + 1 - width);
+  }
+  function duplicate(widget: Widget, i: number) {
+    const copy = $state.snapshot(widget) as Widget;
+    // With the same place, the copy stands right below the original.
+    draft?.widgets.splice(i + 1, 0, copy);
+  }
 
   function take(widget: Widget) {
     const place = edited && draft ? draft.widgets.indexOf(edited) : -1;
-    if (edited && place >= 0)
-      draft?.widgets.splice(place, 1, { ...widget, width: edited.width, height: edited.height });
+    const { width, height, column, row } = edited ?? {};
+    if (place >= 0) draft?.widgets.splice(place, 1, { ...widget, width, height, column, row });
     else draft?.widgets.push(widget);
     edited = undefined;
   }
@@ -109,6 +131,7 @@
       <button type="button" class="btn bare large" onclick={() => print()}>Print</button>
       {#if !session.scope}<a class="btn bare" href="/versions/dashboard/{encodeURIComponent(name)}">Versions</a>{/if}
       <Paste line label="Copy as command" text="drover definitions put dashboard {name} {shell(documentOf(shown))}" />
+      <Act needs="service-connect" bare press={() => (isCopying = !isCopying)}>Duplicate</Act>
       <Act
         needs="service-connect"
         fleet={shown.shared}
@@ -122,6 +145,11 @@
 <p class="paper dim">{printed}, {clock.utc ? 'UTC' : clock.zone}</p>
 {#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
+{#if isCopying && shown && !draft}
+  <div class="copy">
+    <New widgets={shown.widgets} deviceType={shown.deviceType} made={(copy) => route.go(address(copy.name, chosen))} />
+  </div>
+{/if}
 {#if draft}
   <div class="row settings">
     <label class="field grow">Title <input bind:value={draft.title} maxlength="200" /></label>
@@ -155,30 +183,38 @@
 {:else if shown && !shown.widgets.length}<p class="empty">
     This dashboard is empty. Choose Edit to add widgets, or Watch on a device page.
   </p>{/if}
-{#if shown && (chosen || !shown.deviceType)}<Grid dashboard={shown} {chosen} tools={draft && tools} {move} />{/if}
+{#if shown && (chosen || !shown.deviceType)}
+  {#if isEditing && hasColumns.current}
+    {#await import('./Arrange.svelte') then { default: Arrange }}
+      {#if draft?.widgets.length}<Arrange bind:draft {chosen} {tools} />{/if}
+    {:catch}<Grid dashboard={shown} {chosen} {tools} />{/await}
+  {:else}<Grid dashboard={shown} {chosen} tools={draft && tools} />{/if}
+{/if}
 
 {#snippet tools(i: number)}
   {@const widget = draft?.widgets[i]}
   {#if widget}
-    <select class="input" aria-label="Width" bind:value={() => widthOf(widget), (width) => (widget.width = width)}
-      >{#each upTo(12) as width (width)}<option value={width}>{width} of 12</option>{/each}</select
+    <select class="input" aria-label="Width" bind:value={() => widthOf(widget), (width) => widen(widget, width)}
+      >{#each upTo(COLUMNS) as width (width)}<option value={width}>{width} of 12</option>{/each}</select
     >
     <select class="input" aria-label="Height" bind:value={() => rowsOf(widget), (rows) => (widget.height = rows)}
-      >{#each upTo(8) as rows (rows)}<option value={rows}>{counted(rows, 'row')}</option>{/each}</select
+      >{#each upTo(HEIGHT_MAX) as rows (rows)}<option value={rows}>{counted(rows, 'row')}</option>{/each}</select
     >
     <span>
       <button type="button" class="btn bare" aria-pressed={edited === widget} onclick={() => (edited = widget)}
         >Change</button
       >
+      <button type="button" class="btn bare" onclick={() => duplicate(widget, i)}>Duplicate</button>
+      <button type="button" class="btn bare" onclick={() => draft?.widgets.splice(i, 1)}>Remove</button>
       <button type="button" class="btn bare" onclick={() => move(i, i - 1)}>Move up</button>
       <button type="button" class="btn bare" onclick={() => move(i, i + 1)}>Move down</button>
-      <button type="button" class="btn bare" onclick={() => draft?.widgets.splice(i, 1)}>Remove</button>
     </span>
   {/if}
 {/snippet}
 
 <style>
-  .note {
+  .note,
+  .copy {
     margin-bottom: 16px;
   }
   .settings {

@@ -36,6 +36,7 @@
       ],
     ];
     const kept = ['label', ...groups.flatMap(([kinds, members]) => (kinds.includes(other) ? members : []))];
+    if (kept.includes('device')) kept.push('input');
     widget = { ...blank(other), ...Object.fromEntries(Object.entries(widget).filter(([key]) => kept.includes(key))) };
   }
 

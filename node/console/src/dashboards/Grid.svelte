@@ -4,22 +4,23 @@
 
   import type { Dashboard } from '../lib/dashboards';
   import { route } from '../lib/route.svelte';
-  import { rowsOf, widthOf } from './kinds';
+  import { namesInput } from './inputs';
+  import { provideInputs } from './inputs.svelte';
+  import { placesOf, rowsOf, widthOf } from './kinds';
+  import { GAP, HEADING, ROW } from './layout';
   import Widget from './Widget.svelte';
 
   interface Props {
     dashboard: Dashboard;
     chosen: string;
-    /** While the dashboard is edited: the tools of the widget at a place, and what a drag does. */
+    /** While the dashboard is edited without dragging, as on a phone: the tools of the widget at an index. */
     tools?: Snippet<[number]>;
-    move?: (from: number, to: number) => void;
   }
-  let { dashboard, chosen, tools, move }: Props = $props();
-  /** In px. A chart of two rows is 220 px high, below its heading. */
-  const ROW = 112,
-    GAP = 24,
-    HEADING = 28,
-    ROW_LEAST = 88,
+  let { dashboard, chosen, tools }: Props = $props();
+  provideInputs(() => (dashboard.widgets.some(namesInput) ? chosen : ''));
+  const places = $derived(placesOf(dashboard.widgets));
+  /** In px. */
+  const ROW_LEAST = 88,
     WIDTH_LEAST = 1_280,
     /** The width between the margins of Letter in landscape. A4 has more. */
     PAPER = 960;
@@ -28,8 +29,7 @@
     screenHeight = $state(0),
     screenWidth = $state(0),
     row = $state(ROW),
-    zoom = $state(1),
-    dragged = $state<number>();
+    zoom = $state(1);
 
   $effect(() => {
     (void screenHeight, void dashboard);
@@ -43,11 +43,6 @@
     const larger = Math.max(1, Math.min(width / WIDTH_LEAST, pitch / (ROW_LEAST + GAP)));
     [row, zoom] = [Math.max(ROW_LEAST, Math.min(2 * ROW, Math.floor((pitch + GAP / rows) / larger - GAP))), larger];
   });
-
-  function drop(event: DragEvent, place: number) {
-    event.preventDefault();
-    if (dragged !== undefined) move?.(dragged, place);
-  }
 </script>
 
 <svelte:window bind:innerHeight={screenHeight} bind:innerWidth={screenWidth} />
@@ -63,13 +58,12 @@
   <ul style:--row="{row}px" style:zoom={zoom > 1 ? zoom : undefined}>
     {#each dashboard.widgets as widget, i (widget)}
       <li
+        style:--at-column={places[i]?.column}
+        style:--at-row={places[i]?.row}
         style:--width={widthOf(widget)}
         style:--rows={rowsOf(widget)}
         class:half={widget.show === 'figure' || widget.show === 'gauge'}
         class:edited={tools}
-        class:dragged={dragged === i}
-        ondragover={(event) => dragged !== undefined && event.preventDefault()}
-        ondrop={(event) => drop(event, i)}
       >
         <div class="grow">
           <Widget
@@ -81,14 +75,6 @@
         </div>
         {#if tools}
           <div class="row tools" role="group" aria-label="Widget {i + 1}">
-            <span
-              class="grip"
-              aria-hidden="true"
-              title="Drag onto another widget to move it there"
-              draggable="true"
-              ondragstart={(event) => ((dragged = i), event.dataTransfer?.setData('text/plain', ''))}
-              ondragend={() => (dragged = undefined)}
-            ></span>
             {@render tools(i)}
           </div>
         {/if}
@@ -105,7 +91,7 @@
     gap: 24px 32px;
   }
   li {
-    grid-area: span var(--rows) / span var(--width);
+    grid-area: var(--at-row) / var(--at-column) / span var(--rows) / span var(--width);
     min-width: 0;
     display: flex;
     flex-direction: column;
@@ -117,20 +103,10 @@
     outline: 1px dashed var(--edge);
     outline-offset: 6px;
   }
-  .dragged {
-    opacity: 0.4;
-  }
   .tools {
     flex-wrap: wrap;
     gap: 4px;
     margin-top: 8px;
-  }
-  .grip {
-    width: 15px;
-    height: 20px;
-    margin-right: 4px;
-    background: radial-gradient(var(--edge) 1.2px, #0000 1.6px) 0 0 / 5px 5px;
-    cursor: grab;
   }
   :global(.wall main:has(.dashboard) h1) {
     font-size: max(22px, 1.15vw);
@@ -172,9 +148,6 @@
     }
     .half {
       grid-column: span 1;
-    }
-    .grip {
-      display: none;
     }
   }
 </style>

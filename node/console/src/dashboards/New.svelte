@@ -4,13 +4,18 @@
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
 
-  let { widgets = [], made }: { widgets?: Widget[]; made: (dashboard: Dashboard) => void } = $props();
+  interface Props {
+    widgets?: Widget[];
+    deviceType?: string;
+    made: (dashboard: Dashboard) => void;
+  }
+  let { widgets = [], deviceType = '', made }: Props = $props();
   let title = $state('');
   let error = $state.raw<unknown>();
 
   async function make() {
     try {
-      made(await dashboards.put({ ...named(title), widgets }));
+      made(await dashboards.put({ ...named(title), deviceType, widgets }));
       [title, error] = ['', undefined];
     } catch (failure) {
       error = failure;

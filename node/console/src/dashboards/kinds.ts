@@ -3,6 +3,7 @@ import type { Component } from 'svelte';
 
 import type { EditorProps, Widget, WidgetProps } from '../lib/dashboards';
 import { inNextTask } from '../lib/paint';
+import { layout, type Place } from './layout';
 
 export type Show = NonNullable<Widget['show']>;
 type Lazy = () => Promise<{ default: unknown }>;
@@ -93,6 +94,9 @@ export const KINDS: Record<Show, Kind> = {
 export const kindOf = (widget: Widget): Kind => KINDS[widget.show ?? 'chart'];
 export const widthOf = (widget: Widget): number => widget.width ?? kindOf(widget).size[0];
 export const rowsOf = (widget: Widget): number => widget.height ?? kindOf(widget).size[1];
+export const placesOf = (widgets: Widget[]): Place[] =>
+  layout(widgets.map((each) => ({ column: each.column, row: each.row, width: widthOf(each), height: rowsOf(each) })));
+export const followsRange = (widget: Widget): boolean => 'draw' in widget || !kindOf(widget).ignoresRange;
 
 export const componentOf = async (show: Show) => (await KINDS[show].widget()).default as Component<WidgetProps<Widget>>;
 export const editorOf = async (show: Show) =>

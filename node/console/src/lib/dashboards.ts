@@ -9,6 +9,8 @@ import { ms } from './time.svelte';
 export interface Named {
   device?: string;
   module?: string;
+  /** An input of the chosen asset, in place of `device`. `dashboards/inputs.ts` resolves it before a widget sees it. */
+  input?: string;
   reading: string;
 }
 
@@ -18,6 +20,9 @@ interface Placed {
   width?: number;
   /** Rows of 110 px. */
   height?: number;
+  /** Its top left corner, counted from 1. Without them, it follows the other widgets. */
+  column?: number;
+  row?: number;
 }
 
 /** A widget for several devices. `devices` is a condition of the query language. */
@@ -104,6 +109,8 @@ export interface SqlWidget extends Placed {
   show: 'sql';
   /** The name of a saved statement. */
   statement: string;
+  /** Without it, the rows are a table. */
+  draw?: 'bars' | 'lines';
 }
 export type Widget =
   | ChartWidget

@@ -9,10 +9,12 @@
   import { device, route } from '../lib/route.svelte';
   import { session } from '../lib/session.svelte';
   import { count, counted, short } from '../lib/text';
+  import { clock, length, range } from '../lib/time.svelte';
   import Editor from '../parts/Editor.svelte';
   import Head from '../parts/Head.svelte';
   import Paste from '../parts/Paste.svelte';
   import Problem from '../parts/Problem.svelte';
+  import { parametersOf } from '../sql/chart';
   import { Run, sql } from '../sql/run.svelte';
   import { cells, exported, isNumeric, placeOf } from '../sql/statement';
   import Tables, { type Table } from '../sql/Tables.svelte';
@@ -26,6 +28,11 @@
   let text = $state(EXAMPLE),
     shown = $state(PAGE),
     run = $state.raw<Run>();
+  /** The statement of a chart can be tried here. This is its $3. */
+  let chosen = $state('');
+  const hasParameters = (statement: string) => /\$[123]\b/.test(statement);
+  const parameters = (statement: string) =>
+    hasParameters(statement) ? parametersOf(clock.read() - range.span, clock.read(), chosen.trim()) : [];
 
   const tables = loaded(async (signal) => {
     const found = new Map<string, Table>();
@@ -42,7 +49,7 @@
 
   function start() {
     run?.cancel();
-    [text, shown, run] = [asked || EXAMPLE, PAGE, asked ? new Run(asked) : undefined];
+    [text, shown, run] = [asked || EXAMPLE, PAGE, asked ? new Run(asked, parameters(asked)) : undefined];
   }
   const ask = (statement = text) => (statement === asked ? start() : route.set({ q: statement }, true));
   $effect(() => {
@@ -106,9 +113,15 @@
       <span class="grow dim">Ctrl Enter runs the statement.</span><Paste
         line
         label="Copy as command"
-        text="drover sql {shell(text.trim())}"
+        text={['drover sql ' + shell(text.trim()), ...parameters(text).map(shell)].join(' --parameter ')}
       />
     </p>
+    {#if hasParameters(text)}
+      <label class="row hint"
+        ><span class="dim">$1 and $2 span the last {length(range.span)}. $3 is the device</span>
+        <input class="input mono" style:width="200px" bind:value={chosen} spellcheck="false" /></label
+      >
+    {/if}
     {#if failure}<p class="note" role="alert">{failure}</p>
     {:else if run?.columns.length}
       <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->

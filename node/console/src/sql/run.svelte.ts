@@ -23,10 +23,10 @@ export class Run {
   readonly statement: string;
   #stop = new AbortController();
 
-  constructor(statement: string) {
+  constructor(statement: string, parameters: string[]) {
     this.statement = statement;
     const begun = performance.now();
-    this.#read()
+    this.#read(parameters)
       .catch((error: unknown) => {
         if (this.state === 'running') [this.state, this.error] = ['failed', error];
       })
@@ -38,9 +38,9 @@ export class Run {
     this.#stop.abort();
   }
 
-  async #read(): Promise<void> {
+  async #read(parameters: string[]): Promise<void> {
     let characters = 0;
-    const request = { statement: this.statement, zone: clock.label };
+    const request = { statement: this.statement, zone: clock.label, parameters };
     for await (const { columns, rows } of sql.querySql(request, { signal: this.#stop.signal })) {
       if (columns.length) this.columns = columns;
       for (const row of rows) {

@@ -49,7 +49,7 @@ async fn query(engine: &SqlEngine, mailing: &Mailing) -> Result<Table, String> {
     let user = SignedIn::without_session(&mailing.user).ok_or("the recipient is not a user")?;
     let caller = Caller::User(Arc::new(user));
     let moment = Moment { zone: mailing.zone.clone(), now: Some(mailing.at) };
-    let starting = Box::pin(engine.query(&caller, mailing.sql.clone(), moment));
+    let starting = Box::pin(engine.query(&caller, mailing.sql.clone(), Vec::new(), moment));
     let (mut rows, mut table) = (starting.await.map_err(failed)?, Table::default());
     while let Some(batch) = rows.next().await.map_err(failed)? {
         if !batch.columns.is_empty() {

@@ -11,7 +11,7 @@
 </script>
 
 <div class="fields">
-  <Sender bind:device={widget.device} bind:module={widget.module} {chosen} />
+  <Sender bind:device={widget.device} bind:module={widget.module} bind:input={widget.input} {chosen} />
   <label class="field"
     >Desired property <input
       class="mono"

@@ -61,7 +61,10 @@
   function add() {
     if (!isComplete()) return;
     const step = (points.length % 8) * 4;
-    widget.points = [...points, { device: point?.device, reading: '', x: 36 + step, y: 36 + step }];
+    widget.points = [
+      ...points,
+      { device: point?.device, input: point?.input, reading: '', x: 36 + step, y: 36 + step },
+    ];
     selected = widget.points.length - 1;
   }
   function remove() {

@@ -24,4 +24,16 @@
   <datalist {id}
     >{#each saved.value ?? [] as { name } (name)}<option value={name}></option>{/each}</datalist
   >
+  <label class="field"
+    >Drawn as
+    <select bind:value={() => widget.draw ?? '', (draw) => (widget.draw = draw || undefined)}>
+      <option value="">Table</option>
+      <option value="bars">Bars</option>
+      <option value="lines">Lines</option>
+    </select>
+  </label>
 </div>
+{#if widget.draw}<p class="dim">
+    The first column is the x axis, and up to four columns of numbers follow. In the statement, $1 and $2 are the start
+    and the end of the time range, and $3 is the chosen device.
+  </p>{/if}

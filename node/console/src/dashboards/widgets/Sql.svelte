@@ -1,4 +1,4 @@
-<!-- The rows of a saved statement, in the scope and the zone of the viewer. -->
+<!-- The rows of a saved statement as a table or a chart, in the scope and the zone of the viewer. -->
 <script lang="ts" module>
   import { rota } from '../rota.svelte';
 
@@ -9,10 +9,14 @@
 <script lang="ts">
   import type { SqlColumn } from '../../gen/drover/admin/v1/sql_pb';
   import type { SqlWidget, WidgetProps } from '../../lib/dashboards';
+  import { tables } from '../../lib/keys.svelte';
   import { counted, short } from '../../lib/text';
-  import { clock, MINUTE, time } from '../../lib/time.svelte';
+  import { clock, DAY, MINUTE, range, time } from '../../lib/time.svelte';
   import Csv from '../../parts/Csv.svelte';
+  import None from '../../parts/None.svelte';
   import Problem from '../../parts/Problem.svelte';
+  import { chartOf, parametersOf } from '../../sql/chart';
+  import Chart from '../../sql/Chart.svelte';
   import { sql } from '../../sql/run.svelte';
   import { cells, exported, isNumeric } from '../../sql/statement';
   import Heading from '../Heading.svelte';
@@ -22,11 +26,15 @@
     CELLS_MAX = 20_000,
     CHARACTERS_MAX = 2_000_000;
 
-  let { widget, height }: WidgetProps<SqlWidget> = $props();
+  let { widget, chosen, height }: WidgetProps<SqlWidget> = $props();
+  const span = $derived(range.span);
   const result = polled(
     (signal) => {
-      const request = { savedStatement: widget.statement, zone: clock.zone };
+      const asked = { savedStatement: widget.statement, zone: widget.draw ? clock.label : clock.zone },
+        times = widget.draw && { at: range.at, span };
       return async () => {
+        const until = times?.at || clock.read(),
+          request = { ...asked, parameters: times ? parametersOf(until - times.span, until, chosen) : [] };
         const found = { title: '', columns: [] as SqlColumn[], rows: [] as string[], isCut: false },
           stop = new AbortController();
         let characters = 0;
@@ -49,10 +57,13 @@
         return found;
       };
     },
-    () => 5 * MINUTE,
+    () => (widget.draw && span < DAY ? MINUTE : 5 * MINUTE),
   );
   const heading = $derived(widget.label || result.value?.title || widget.statement);
   const numeric = $derived(result.value?.columns.map(isNumeric) ?? []);
+  const chart = $derived(
+    widget.draw && result.value && chartOf(result.value.columns, result.value.rows, (local) => clock.moment(local)),
+  );
 </script>
 
 <section>
@@ -66,7 +77,12 @@
     {/if}
   </Heading>
   <Problem error={result.error} />
-  {#if result.value}
+  {#if typeof chart === 'string'}<p class="note" role="alert">{short(chart, 300)}</p>
+  {:else if widget.draw && chart?.points.length}<Chart {chart} draw={widget.draw} {height} />
+  {:else if chart}<p class="dim" style:height="{height}px">
+      <None>The statement returns no rows for this range.</None>
+    </p>{/if}
+  {#if result.value && (!chart || tables.shown)}
     <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
     <div class="scroll" style:max-height="{height}px" tabindex="0">
       <table>
