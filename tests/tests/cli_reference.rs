@@ -76,17 +76,21 @@ fn sections(page: &mut String, parent: &Command, level: &str) -> fmt::Result {
     Ok(())
 }
 
+fn help_with_all_commands() -> String {
+    Arguments::try_parse_from(["drover", "help", "--all"]).expect_err("a help text").to_string()
+}
+
 #[test]
 fn the_reference_of_the_command_line_is_current() -> anyhow::Result<()> {
     let mut root = Arguments::command();
     root.build();
     let mut page = format!(
         "# Command line\n\n<!-- Generated. To update it, run: {UPDATE} -->\n\n\
-         Use this page to look up a command or an option. `drover COMMAND --help` prints the same text.\n\n\
+         Use this page to look up a command or an option. `drover help --all` and `drover COMMAND --help` print the same text.\n\n\
          ```text\n{}```\n\n\
          A value may start with a hyphen, such as `-18`. If it looks like an option, write `--name=-value`, or put `--` before it.\n\n\
          ## Connection options\n\nEvery command that calls a hub accepts these options.\n",
-        root.render_help()
+        help_with_all_commands()
     );
     let devices = root.find_subcommand("devices").expect("a command that calls a hub");
     table(&mut page, devices.get_arguments())?;
@@ -130,13 +134,21 @@ fn assert_current(path: &str, page: &str) -> anyhow::Result<()> {
 
 #[test]
 fn the_help_lists_every_command_under_one_heading() {
-    let mut root = Arguments::command();
-    let help = root.render_help().to_string();
+    let (root, help) = (Arguments::command(), help_with_all_commands());
     assert!(!help.contains("Commands:"), "{help}");
     for name in subcommands(&root).map(Command::get_name) {
         let count = help.matches(&format!("\n  {name} ")).count();
         assert_eq!(count, 1, "list {name} once in GROUPS, in node/src/commands/parser.rs");
     }
+}
+
+#[test]
+fn the_short_help_lists_fifteen_commands_and_names_the_long_one() {
+    let mut root = Arguments::command();
+    let help = root.render_help().to_string();
+    let listed = subcommands(&root).filter(|it| help.contains(&format!("\n  {} ", it.get_name())));
+    assert_eq!(listed.count(), 15, "{help}");
+    assert!(help.contains("drover help --all") && !help.contains("Azure"), "{help}");
 }
 
 /// Words that the help no longer shows, each with its replacement.

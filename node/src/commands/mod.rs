@@ -34,9 +34,9 @@ Exit codes:
                                                             14  the encryption key is missing
                                                             15  a task failed: start the node again";
 
-/// A self-hosted IoT hub, compatible with Azure IoT Hub.
+/// A self-hosted IoT hub.
 #[derive(Debug, Args)]
-#[command(version = crate::version::VERSION, propagate_version = true, after_help = EXIT_CODES)]
+#[command(version = crate::version::VERSION, propagate_version = true)]
 pub struct Arguments {
     #[command(subcommand)]
     command: Command,

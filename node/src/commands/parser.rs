@@ -1,4 +1,4 @@
-//! Extends clap's parser: `--help` groups the commands, and values may start with a hyphen.
+//! Extends clap's parser: `--help` lists the common commands, `help --all` groups all of them, and values may start with a hyphen.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
@@ -6,9 +6,28 @@ use std::fmt::Write as _;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args as _, Command, CommandFactory, FromArgMatches as _, Parser};
 
-use super::Arguments;
+use super::{Arguments, EXIT_CODES};
 
-/// The headings of `drover --help`. A test fails if a command is missing here.
+/// The commands of `drover --help`, in the order in which a new user needs them.
+const COMMON: [&str; 15] = [
+    "dev",
+    "console",
+    "login",
+    "devices",
+    "types",
+    "assets",
+    "readings",
+    "sql",
+    "rules",
+    "alarms",
+    "contacts",
+    "notifications",
+    "users",
+    "import",
+    "apply",
+];
+
+/// The headings of `drover help --all`. A test fails if a command is missing here.
 const GROUPS: [(&str, &[&str]); 10] = [
     ("Run a hub", &["dev", "node", "config", "console", "branding"]),
     ("Manage devices", &["devices", "modules", "twins", "query", "authorities", "import"]),
@@ -42,20 +61,26 @@ const GROUPS: [(&str, &[&str]); 10] = [
     ),
 ];
 
+/// The command line, with a help that lists these commands under these headings.
+fn listing(groups: &[(&str, &[&str])]) -> Command {
+    let root = Arguments::augment_args(Command::new("drover"));
+    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let mut help = String::from("{about}\n\n{usage-heading} {usage}\n");
+    for (heading, names) in groups {
+        writeln!(help, "\n{header}{heading}:{header:#}").ok();
+        for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
+            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            writeln!(help, "  {literal}{name:16}{literal:#}{about}").ok();
+        }
+    }
+    write!(help, "\n{header}Options:{header:#}\n{{options}}{{after-help}}").ok();
+    root.help_template(help)
+}
+
 impl CommandFactory for Arguments {
     fn command() -> Command {
-        let root = Self::augment_args(Command::new("drover"));
-        let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
-        let mut help = String::from("{about}\n\n{usage-heading} {usage}\n");
-        for (heading, names) in GROUPS {
-            writeln!(help, "\n{header}{heading}:{header:#}").ok();
-            for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-                let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
-                writeln!(help, "  {literal}{name:16}{literal:#}{about}").ok();
-            }
-        }
-        write!(help, "\n{header}Options:{header:#}\n{{options}}{{after-help}}").ok();
-        root.help_template(help)
+        listing(&[("Common commands", COMMON.as_slice())])
+            .after_help("For all commands and the exit codes, run: drover help --all")
     }
 
     fn command_for_update() -> Command {
@@ -75,6 +100,10 @@ impl Parser for Arguments {
         T: Into<OsString> + Clone,
     {
         let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        // clap's own command `help` takes no options. clap returns a help text as an error.
+        if words.iter().skip(1).map(|word| word.to_str()).eq([Some("help"), Some("--all")]) {
+            listing(&GROUPS).after_help(EXIT_CODES).try_get_matches_from(["drover", "--help"])?;
+        }
         let is_hyphen_value = |word: &OsString| {
             word.len() > 1 && word.as_encoded_bytes().starts_with(b"-") && !is_option(word)
         };
