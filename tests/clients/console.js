@@ -6,7 +6,7 @@
 'use strict';
 
 const assert = require('node:assert/strict');
-const { drover, launch, PATIENCE, person, say, signIn, within } = require('./console/person');
+const { drover, launch, PATIENCE, person, say, signIn, TABS, within } = require('./console/person');
 
 const scenarios = {
   ...require('./console/any-device'),
@@ -84,7 +84,7 @@ const scenarios = {
     await page.getByText('Raised: above 20').waitFor();
     await page.getByText('Open the valve.').waitFor();
     await page.keyboard.press('a');
-    for (const window of [page, other]) await window.getByRole('heading', { name: 'No alarm needs attention. 1 open alarm is acknowledged.' }).waitFor();
+    for (const window of [page, other]) await window.locator('main header').getByText('No alarm needs attention. 1 open alarm is acknowledged.').waitFor();
     await other.close();
 
     await page.getByRole('button', { name: 'Assign' }).click();
@@ -179,7 +179,9 @@ const scenarios = {
     await page.answer('^1 rule is enabled.');
     await page.getByRole('link', { name: 'Too warm' }).click();
     await when.fill('temperature > 90');
-    await page.getByRole('button', { name: 'Canary on 10 %' }).click();
+    assert.equal(await page.button('Canary on 10 %').count(), 0, 'it is under More');
+    await page.button('Show more actions').click();
+    await page.button('Canary on 10 %').click();
     await page.getByText('The stable version would have raised').waitFor();
     await page.getByRole('button', { name: 'Roll back' }).click();
     await page.getByRole('status').filter({ hasText: 'Enabled.' }).waitFor();
@@ -236,14 +238,15 @@ const scenarios = {
     await page.keyboard.press('j');
     await page.keyboard.press('j');
     await page.keyboard.press('Enter');
-    await page.getByRole('heading', { level: 1, name: /It has never connected|has never connected/ }).waitFor();
+    await page.answer('has never connected');
     await page.keyboard.press('Control+k');
     await page.keyboard.type('pump-27');
     await page.getByRole('option', { name: /pump-27/ }).waitFor();
     await page.keyboard.press('Enter');
-    await page.answer('pump-27');
-    await page.keyboard.press('g');
-    await page.keyboard.press('k');
+    await page.getByRole('heading', { level: 1, name: 'pump-27', exact: true }).waitFor();
+    await page.keyboard.press('Control+k');
+    await page.keyboard.type('cluster');
+    await page.keyboard.press('Enter');
     await page.answer('Every shard has a leader');
     assert.deepEqual(page.errors, []);
   },
@@ -331,21 +334,40 @@ const scenarios = {
     await page.getByRole('heading', { name: /Sign in to/ }).waitFor();
   },
 
-  /** An empty hub shows the first step, and the first device appears by itself. */
+  /** An empty hub leads to a first device without jargon, and the device appears by itself. Rare pages are under More until they are used. */
   async first(browser, given) {
     const page = await person(browser, given);
-    await signIn(page, given);
+    const isPlain = async () => assert.doesNotMatch(await page.locator('body').innerText(), /shard|cluster|\bnode\b|azure|iothubowner/i);
+    await signIn(page, { key: given.key });
     await page.answer('No device has sent anything yet');
-    let line = await page.locator('pre').innerText();
+    await page.getByRole('heading', { name: 'Connect a device' }).waitFor();
+    await page.picture('first-step');
+    await isPlain();
     assert.deepEqual(drover(given, 'devices', 'list'), [], 'looking creates no device');
-    if (given.byButton) {
-      await page.button('Add the first device').click();
-      line = await page.locator('pre').filter({ hasText: 'SharedAccessSignature' }).innerText();
-    }
+    await page.button('Add device').click();
+    const setting = (name) => page.getByRole('row', { name }).getByRole('cell').first().innerText();
+    const [id, password, topic] = [await setting(/^User name/), await setting(/^Password/), await setting(/^Topic/)];
+    assert.deepEqual([id, topic], ['sensor-1', 'sensor-1/temperature']);
+    const line = await page.locator('pre').innerText();
+    assert.ok(line.replaceAll("'", '').includes(`-u ${id} -P ${password} -t ${topic} `), line);
+    await page.picture('first-settings');
+    await isPlain();
     say(`paste ${JSON.stringify(line)}`);
     await page.answer('1 device is (connected|offline)');
     await page.getByRole('img', { name: /^Temperature: 21.5/ }).waitFor();
     await page.picture('first-device');
+    await isPlain();
+
+    const tabs = () => page.locator(`${TABS} li:visible`).allInnerTexts();
+    await page.open('Devices');
+    await page.settled();
+    assert.deepEqual(await tabs(), ['Devices', 'Assets', 'Device types', 'More']);
+    drover(given, 'enrollments', 'put', 'line-1', '--group');
+    await page.open('Assets');
+    await page.link('Enrollments').waitFor();
+    await page.button('Show more pages').click();
+    assert.deepEqual(await tabs(), ['Devices', 'Assets', 'Device types', 'Enrollments', 'Deleted']);
+    assert.deepEqual(page.errors, []);
   },
 };
 

@@ -26,7 +26,7 @@ async function capture(browser, link, file) {
   await page.settled();
   console.log('Waiting for an alarm of the demo');
   await page.at('/?span=10m');
-  await page.getByRole('heading', { name: /^Goods/ }).waitFor({ timeout: ALARM_MS });
+  await page.locator('main header').getByText(/^Goods/).first().waitFor({ timeout: ALARM_MS });
   await page.settled();
   await page.screenshot({ path: file });
 }

@@ -1,6 +1,6 @@
-<!-- The shell that all pages share: navigation, the ribbon of time, the palette, and the page itself. -->
+<!-- The shell that all pages share: navigation, the menu of ranges, the palette, and the page itself. -->
 <script lang="ts">
-  import { untrack, type Component } from 'svelte';
+  import { setContext, untrack, type Component } from 'svelte';
 
   import { ALL_SEVERITIES, SEVERITIES } from './lib/alarm';
   import { alarms } from './lib/alarms.svelte';
@@ -11,13 +11,13 @@
   import { session } from './lib/session.svelte';
   import { theme } from './lib/theme.svelte';
   import { clock, MINUTE, range, time } from './lib/time.svelte';
-  import { isOpenTo, pageOf, PAGES, SECTIONS, WITH_PAST } from './pages';
+  import { isOpenTo, pageOf, SECTIONS, WITH_PAST } from './pages';
   import Hold from './parts/Hold.svelte';
   import Keys from './parts/Keys.svelte';
   import Logo from './parts/Logo.svelte';
   import Mark from './parts/Mark.svelte';
   import Palette from './parts/Palette.svelte';
-  import Ribbon from './parts/Ribbon.svelte';
+  import RangeMenu from './parts/RangeMenu.svelte';
   import SignIn from './parts/SignIn.svelte';
   import Tabs from './parts/Tabs.svelte';
 
@@ -33,11 +33,12 @@
   let isMenuOpen = $state(false);
   const isAdding = $derived(route.path === '/devices' && route.query.has('new'));
   const here = $derived(pageOf(route.parts, isAdding));
+  setContext('page', () => here.page?.name);
   const sections = $derived(
     SECTIONS.map(({ name, pages }) => ({ name, pages: pages.filter(isOpenTo) })).filter(({ pages }) => pages.length),
   );
-  const hasRibbon = $derived(Boolean(here.page && isOpenTo(here.page) && here.page.ribbon?.()) && !range.isIgnored);
-  range.applies = () => hasRibbon;
+  const hasRange = $derived(Boolean(here.page && isOpenTo(here.page) && here.page.hasRange?.()) && !range.isIgnored);
+  range.applies = () => hasRange;
   const isWall = $derived(route.query.has('wall'));
   /** How many alarms need somebody: of the three most urgent severities, because there is no room for more. */
   const waiting = $derived(
@@ -80,29 +81,14 @@
     return () => clearTimeout(timer);
   });
 
-  // After G, a letter opens a page.
-  let chosen = 0;
-  const go = (letter: string) => {
-    const page = PAGES.find((page) => page.letter === letter.toUpperCase());
-    if (page) route.go(page.path);
-  };
   function press(event: KeyboardEvent) {
     if ((event.ctrlKey || event.metaKey) && event.key.toLowerCase() === 'k') {
       event.preventDefault();
       palette?.open();
-    } else if (chosen && event.timeStamp - chosen < 1_200 && /^[a-z]$/i.test(event.key)) {
-      chosen = 0;
-      event.preventDefault();
-      go(event.key);
     } else keys.press(event);
   }
   $effect(() =>
     keys.add(
-      {
-        key: 'g',
-        does: `then one of ${PAGES.flatMap(({ letter }) => letter || []).join(' ')}: open a page`,
-        press: () => (chosen = performance.now()),
-      },
       { key: 'u', does: 'switch between UTC and your time zone', press: () => clock.toggleUtc() },
       { key: 'y', does: 'copy a link to this view', press: () => void navigator.clipboard.writeText(range.link) },
       { key: 't', does: 'show charts as tables', press: () => (tables.shown = !tables.shown) },
@@ -120,7 +106,7 @@
   <SignIn problem={failure} />
 {:else if session.state === 'in'}
   <a class="skip" href="#page">Skip to content</a>
-  <div class="shell" class:wall={isWall}>
+  <div class="shell" class:wall={isWall} class:viewer={session.isViewer}>
     <aside>
       <a class="brand" href={session.start}
         ><Logo /><span><b class="cut">{session.title}</b><small class="cut">{session.hub}</small></span></a
@@ -151,15 +137,9 @@
             class="cut who"
             href="/account"
             aria-current={route.path === '/account' ? 'page' : undefined}
-            onclick={() => (isMenuOpen = false)}>{session.fullName || session.name}</a
+            onclick={() => (isMenuOpen = false)}>{session.label}</a
           >
           <p class="cut">Times in {clock.label}</p>
-          <p class="cut">
-            {#if answered.node && !session.isViewer}Node {answered.node} responded in {Math.max(
-                1,
-                Math.round(answered.ms),
-              )} ms{/if}
-          </p>
           <button onclick={() => theme.toggle()}>{theme.name === 'dark' ? 'Light' : 'Dark'}</button>
           <button onclick={() => help?.open()}>Shortcuts</button>
           <button onclick={() => void session.leave()} title="Signed in as {session.name}">Sign out</button>
@@ -168,7 +148,7 @@
     </aside>
     <div class="top">
       {#if !isWall}<Tabs {sections} here={here.page} />{/if}
-      {#if hasRibbon}<Ribbon />{/if}
+      {#if hasRange}<RangeMenu />{/if}
     </div>
     <p class="hide" aria-live="assertive">
       {#if alarms.waiting[0]?.severity === 1}Critical alarm at {alarms.waiting[0].deviceId}.{/if}
@@ -248,6 +228,8 @@
     min-height: 0;
   }
   .top {
+    display: flex;
+    flex-wrap: wrap;
     min-width: 0;
   }
   .side {
@@ -378,6 +360,10 @@
   .broken {
     margin-bottom: 14px;
   }
+  /* Switches and the buttons of forms. `Act` leaves itself out. */
+  .viewer :global(button:is(:disabled, [aria-disabled='true'])) {
+    display: none;
+  }
   .menu {
     display: none;
   }
@@ -387,12 +373,8 @@
     grid-template-columns: minmax(0, 1fr);
   }
   .wall aside,
-  .wall :global(header .actions),
-  .wall :global(.ribbon select) {
+  .wall :global(header .actions) {
     display: none;
-  }
-  .wall :global(.ribbon) {
-    padding-left: 24px;
   }
   @media (max-width: 760px) {
     .shell {

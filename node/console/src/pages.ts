@@ -3,22 +3,23 @@ import type { Component } from 'svelte';
 
 import { route } from './lib/route.svelte';
 import { session, type Right } from './lib/session.svelte';
+import { hasConfigurations, hasDeletions, hasEnrollments, hasFirmware } from './lib/used';
 // Most visits begin here, so its code is loaded with the shell.
 import Overview from './pages/Overview.svelte';
 
 export interface Page {
   name: string;
   path: string;
-  /** After G, this letter opens the page. It may be empty. */
-  letter: string;
   /** Without this right the page has nothing to show. */
   needs: Right;
   /** It works for a person who is limited to a part of the fleet. Other pages are hidden from them. */
   scoped?: true;
   /** It is about nodes, logins or upkeep, and is hidden from viewers. */
   technical?: true;
-  /** Whether the time range has an effect at the present address. Elsewhere there is no ribbon, and the page is live. */
-  ribbon?: () => boolean;
+  /** Whether the time range has an effect at the present address. Elsewhere there is no menu of ranges, and the page is live. */
+  hasRange?: () => boolean;
+  /** The page is under More, unless this finds that the hub uses it. Such pages come last in their section. */
+  isUsed?: () => Promise<boolean>;
   /** Its page of the manual, below /console/manual/. */
   manual: string;
   load: () => Promise<{ default: Component }>;
@@ -31,6 +32,7 @@ export interface Section {
 }
 
 const always = () => true;
+const never = async () => false;
 /** Whether the address names one thing, such as a rule. */
 const hasName = () => route.parts.length > 1;
 /** These parts of a device have no past. */
@@ -44,10 +46,9 @@ export const SECTIONS: Section[] = [
       {
         name: 'Overview',
         path: '/',
-        letter: 'O',
         needs: 'service-read',
         scoped: true,
-        ribbon: always,
+        hasRange: always,
         manual: 'guides/console.html',
         load: async () => ({ default: Overview }),
       },
@@ -59,27 +60,24 @@ export const SECTIONS: Section[] = [
       {
         name: 'Alarms',
         path: '/alarms',
-        letter: 'A',
         needs: 'service-read',
         scoped: true,
-        ribbon: always,
+        hasRange: always,
         manual: 'guides/console.html#alarms',
         load: () => import('./pages/Alarms.svelte'),
       },
       {
         name: 'Rules',
         path: '/rules',
-        letter: 'R',
         needs: 'service-read',
         scoped: true,
-        ribbon: () => hasName() || route.query.has('new'),
+        hasRange: () => hasName() || route.query.has('new'),
         manual: 'guides/rules.html',
         load: () => import('./pages/Rules.svelte'),
       },
       {
         name: 'Notifications',
         path: '/notifications',
-        letter: 'N',
         needs: 'cluster-admin',
         manual: 'guides/notifications.html',
         load: () => import('./pages/Notifications.svelte'),
@@ -92,17 +90,15 @@ export const SECTIONS: Section[] = [
       {
         name: 'Dashboards',
         path: '/dashboards',
-        letter: 'B',
         needs: 'service-read',
         scoped: true,
-        ribbon: hasName,
+        hasRange: hasName,
         manual: 'guides/dashboards.html',
         load: () => import('./pages/Dashboards.svelte'),
       },
       {
         name: 'Reports',
         path: '/reports',
-        letter: 'H',
         needs: 'service-read',
         manual: 'guides/reports.html',
         load: () => import('./pages/Reports.svelte'),
@@ -115,47 +111,44 @@ export const SECTIONS: Section[] = [
       {
         name: 'Devices',
         path: '/devices',
-        letter: 'D',
         needs: 'service-read',
         scoped: true,
-        ribbon: () => (hasName() ? !PRESENT_PARTS.includes(route.parts[2] ?? '') : !route.query.has('new')),
+        hasRange: () => (hasName() ? !PRESENT_PARTS.includes(route.parts[2] ?? '') : !route.query.has('new')),
         manual: 'guides/console.html#searches',
         load: () => import('./pages/Devices.svelte'),
       },
       {
         name: 'Assets',
         path: '/assets',
-        letter: 'I',
         needs: 'service-read',
         scoped: true,
-        ribbon: () => hasName() || route.query.has('consumption'),
+        hasRange: () => hasName() || route.query.has('consumption'),
         manual: 'guides/assets.html',
         load: () => import('./pages/Assets.svelte'),
       },
       {
         name: 'Device types',
         path: '/types',
-        letter: 'T',
         needs: 'service-read',
-        ribbon: () => hasName() || route.query.has('new') || route.query.has('codec'),
+        hasRange: () => hasName() || route.query.has('new') || route.query.has('codec'),
         manual: 'guides/console.html#device-types',
         load: () => import('./pages/Types.svelte'),
       },
       {
         name: 'Enrollments',
         path: '/enrollments',
-        letter: 'E',
         needs: 'cluster-admin',
+        isUsed: hasEnrollments,
         manual: 'guides/provisioning.html',
         load: () => import('./pages/Enrollments.svelte'),
       },
       {
         name: 'Deleted',
         path: '/deleted',
-        letter: 'Z',
         needs: 'service-read',
         scoped: true,
         technical: true,
+        isUsed: hasDeletions,
         manual: 'guides/undelete.html',
         load: () => import('./pages/Deleted.svelte'),
       },
@@ -167,17 +160,15 @@ export const SECTIONS: Section[] = [
       {
         name: 'Commands',
         path: '/commands',
-        letter: 'C',
         needs: 'service-read',
         scoped: true,
-        ribbon: always,
+        hasRange: always,
         manual: 'reference/api.html#commands',
         load: () => import('./pages/Commands.svelte'),
       },
       {
         name: 'Jobs',
         path: '/jobs',
-        letter: 'J',
         needs: 'service-read',
         manual: 'guides/jobs.html',
         load: () => import('./pages/Jobs.svelte'),
@@ -185,17 +176,17 @@ export const SECTIONS: Section[] = [
       {
         name: 'Configurations',
         path: '/configurations',
-        letter: 'F',
         needs: 'service-read',
+        isUsed: hasConfigurations,
         manual: 'guides/jobs.html#configurations',
         load: () => import('./pages/Configurations.svelte'),
       },
       {
         name: 'Firmware',
         path: '/firmware',
-        letter: 'U',
         needs: 'service-read',
-        ribbon: () => !hasName() && !route.query.has('new'),
+        hasRange: () => !hasName() && !route.query.has('new'),
+        isUsed: hasFirmware,
         manual: 'guides/firmware.html',
         load: () => import('./pages/Firmware.svelte'),
       },
@@ -205,19 +196,8 @@ export const SECTIONS: Section[] = [
     name: 'Explore',
     pages: [
       {
-        name: 'Query',
-        path: '/query',
-        letter: 'Q',
-        needs: 'service-read',
-        scoped: true,
-        ribbon: always,
-        manual: 'reference/api.html#queries',
-        load: () => import('./pages/Query.svelte'),
-      },
-      {
         name: 'SQL',
         path: '/sql',
-        letter: 'Y',
         needs: 'service-read',
         scoped: true,
         manual: 'guides/sql.html',
@@ -226,12 +206,21 @@ export const SECTIONS: Section[] = [
       {
         name: 'Messages',
         path: '/messages',
-        letter: 'M',
         needs: 'service-read',
         scoped: true,
-        ribbon: () => !hasName(),
+        hasRange: () => !hasName(),
         manual: 'guides/console.html#messages',
         load: () => import('./pages/Messages.svelte'),
+      },
+      {
+        name: 'Query',
+        path: '/query',
+        needs: 'service-read',
+        scoped: true,
+        hasRange: always,
+        isUsed: never,
+        manual: 'reference/api.html#queries',
+        load: () => import('./pages/Query.svelte'),
       },
     ],
   },
@@ -241,7 +230,6 @@ export const SECTIONS: Section[] = [
       {
         name: 'Routes',
         path: '/routes',
-        letter: 'X',
         needs: 'cluster-admin',
         manual: 'guides/routes.html',
         load: () => import('./pages/Routes.svelte'),
@@ -249,7 +237,6 @@ export const SECTIONS: Section[] = [
       {
         name: 'Broker',
         path: '/broker',
-        letter: 'P',
         needs: 'service-read',
         technical: true,
         manual: 'guides/broker.html',
@@ -258,7 +245,6 @@ export const SECTIONS: Section[] = [
       {
         name: 'API',
         path: '/api',
-        letter: 'G',
         needs: 'service-read',
         technical: true,
         manual: 'guides/json-api.html',
@@ -272,7 +258,6 @@ export const SECTIONS: Section[] = [
       {
         name: 'Users',
         path: '/users',
-        letter: 'W',
         needs: 'cluster-admin',
         manual: 'guides/users.html',
         load: () => import('./pages/Users.svelte'),
@@ -280,7 +265,6 @@ export const SECTIONS: Section[] = [
       {
         name: 'Access',
         path: '/access',
-        letter: 'S',
         needs: 'cluster-admin',
         manual: 'guides/policies.html',
         load: () => import('./pages/Access.svelte'),
@@ -288,9 +272,8 @@ export const SECTIONS: Section[] = [
       {
         name: 'Audit log',
         path: '/audit',
-        letter: 'L',
         needs: 'cluster-admin',
-        ribbon: always,
+        hasRange: always,
         manual: 'operate/audit.html',
         load: () => import('./pages/Audit.svelte'),
       },
@@ -302,17 +285,15 @@ export const SECTIONS: Section[] = [
       {
         name: 'Cluster',
         path: '/cluster',
-        letter: 'K',
         needs: 'service-read',
         technical: true,
-        ribbon: always,
+        hasRange: always,
         manual: 'operate/nodes.html',
         load: () => import('./pages/Cluster.svelte'),
       },
       {
         name: 'Versions',
         path: '/versions',
-        letter: 'V',
         needs: 'service-read',
         technical: true,
         manual: 'operate/audit.html#go-back-to-an-earlier-version',
@@ -321,7 +302,6 @@ export const SECTIONS: Section[] = [
       {
         name: 'Branding',
         path: '/branding',
-        letter: '',
         needs: 'cluster-admin',
         manual: 'guides/console.html#your-own-name-and-logo',
         load: () => import('./pages/Branding.svelte'),
@@ -336,14 +316,13 @@ export const PAGES = SECTIONS.flatMap(({ pages }) => pages);
 export const isOpenTo = ({ needs, scoped, technical }: Page): boolean =>
   session.may(needs) && Boolean(scoped || !session.scope) && !(technical && session.isViewer);
 
-/** The pages that the ribbon moves into the past. On the others it moves only charts and tests, and they say so. */
+/** The pages that the range moves into the past. On the others it moves only charts and tests, and they say so. */
 export const WITH_PAST = ['/', '/alarms', '/devices', '/dashboards', '/commands', '/query', '/messages', '/audit'];
 
 /** The footer links to it. */
 export const ACCOUNT: Page = {
   name: 'Account',
   path: '/account',
-  letter: '',
   needs: 'service-read',
   scoped: true,
   manual: 'guides/users.html#start-dashboard-and-time-zone',

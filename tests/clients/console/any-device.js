@@ -9,8 +9,9 @@ module.exports = {
   async anyDevice(browser, given) {
     const page = await signedIn(browser, given, { bypassCSP: true });
     say('signed in');
-    await page.link('Connect a device that you have').click();
+    await page.link('Another kind of device').click();
     await page.getByRole('radio', { name: 'Any MQTT device', checked: true }).waitFor();
+    assert.match(await page.locator('fieldset label').nth(1).innerText(), /^Azure SDK/);
     await page.getByLabel('Device id').fill('boiler');
     await page.button('Add device').click();
     await page.answer('Waiting for its first message');

@@ -36,7 +36,7 @@ function observe() {
 /** Runs in the page: whether the Overview has its answer, and has drawn areas that add up to this many devices. */
 function showsFleet(devices) {
   const drawn = [...document.querySelectorAll('.plant [role=img]')].filter((area) => area.querySelector('canvas').width !== 300);
-  return /\d/.test(document.querySelector('h1')?.textContent) && drawn.reduce((sum, { ariaLabel }) => sum + Number(/: (\d+) devices/.exec(ariaLabel)[1]), 0) === devices;
+  return /\d/.test(document.querySelector('main header .answer')?.textContent) && drawn.reduce((sum, { ariaLabel }) => sum + Number(/: (\d+) devices/.exec(ariaLabel)[1]), 0) === devices;
 }
 
 /** The cookie of a session, for browsers that have nothing in their cache. */

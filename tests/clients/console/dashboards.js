@@ -226,8 +226,8 @@ async function prints(page, given) {
   await widgetOf(page, 'Gone').getByRole('alert').waitFor();
   assert.equal((await exported(page, widget))[60], `60,"'=<b>UTC"`);
   assert.ok((await hidden()) > 1_000);
-  // No widget follows the time range, so the dashboard has no ribbon, and its paper names one time.
-  await page.getByRole('slider').waitFor({ state: 'detached' });
+  // No widget follows the time range, so the dashboard has no menu of ranges, and its paper names one time.
+  await page.getByRole('region', { name: 'Time', exact: true }).waitFor({ state: 'detached' });
   await page.emulateMedia({ media: 'print' });
   assert.ok((await hidden()) < 2);
   assert.match(await page.locator('.paper').innerText(), /^\d+ \w+ \d{4} [\d:]+, /);
@@ -235,7 +235,7 @@ async function prints(page, given) {
   await page.emulateMedia({ media: 'screen' });
   await page.visit('/dashboards/pumps');
   await has(widgetOf(page, 'Motor'), 'Read-only');
-  await page.getByRole('slider').waitFor();
+  await page.getByRole('region', { name: 'Time', exact: true }).waitFor();
   assert.match(await page.locator('.paper').textContent(), /^\d+ \w+ \d{4} [\d:]+ to \d+ \w+ \d{4} [\d:]+, /);
 }
 

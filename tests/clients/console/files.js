@@ -63,7 +63,7 @@ module.exports = {
     await page.getByLabel(named('Keep the present one valid, too')).check();
     await page.button('Replace').click();
     await says('Copy the new one now');
-    assert.equal(await page.getByRole('slider').count(), 0, 'keys have no past, so there is no ribbon');
+    assert.equal(await page.getByRole('region', { name: 'Time', exact: true }).count(), 0, 'keys have no past, so there is no menu of ranges');
     await page.button('Revoke the former password').click();
     await says('The former password is no longer valid.');
 

@@ -80,6 +80,7 @@ module.exports = {
     await page.answer('It has been offline');
     say(`key ${await key.filter({ hasNotText: old }).innerText()}`);
     await page.answer('^Temperature is');
+    await page.button('Show more sections').click();
     await page.link('Modules').click();
     await page.getByLabel('New module name').fill('filter');
     await page.button('Add module').click();

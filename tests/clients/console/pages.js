@@ -86,10 +86,10 @@ module.exports = {
       await page.picture(`${name}-empty`);
     });
     // The id of a device cannot add a command to the line that a person pastes.
-    drover(given, 'devices', 'create', "a'$(b)");
     await page.at('/');
-    await page.button('Show how to send a reading').click();
-    await page.getByText("-i 'a'\\''$(b)' -q").waitFor();
+    await page.getByLabel('Device id').fill("a'$(b)");
+    await page.button('Add device').click();
+    await page.getByText("-u 'a'\\''$(b)' -P").waitFor();
     const headers = { 'content-type': 'application/grpc-web+proto', 'grpc-status': '14', 'grpc-message': 'shard 1 has no leader' };
     await page.route('**/drover.admin.v1.*/*', (route) => route.fulfill({ headers }));
     await page.reload();

@@ -5,7 +5,7 @@ const assert = require('node:assert/strict');
 const { drover, say, signedIn } = require('./person');
 
 module.exports = {
-  /** Devices, twins, readings and alarms change. The ribbon brings all of them back, and the twin is restored. */
+  /** Devices, twins, readings and alarms change. An earlier time brings all of them back, and the twin is restored. */
   async past(browser, given) {
     drover(given, 'devices', 'create', 'gone');
     drover(given, 'definitions', 'put', 'dashboard', 'shift', { widgets: [{ device: 'pump-1', reading: 'temperature', show: 'figure' }] });
@@ -35,8 +35,8 @@ module.exports = {
     ]) {
       await (name === 'shift' ? page.link(name).click() : page.open(name));
       await page.answer(answer);
-      // The time stays in the address, also on the pages that have no ribbon.
-      assert.equal(await page.getByRole('slider').count(), ['Rules', 'Access', 'Dashboards'].includes(name) ? 0 : 1, name);
+      // The time stays in the address, also on the pages that have no menu of ranges.
+      assert.equal(await page.getByRole('region', { name: 'Time', exact: true }).count(), ['Rules', 'Access', 'Dashboards'].includes(name) ? 0 : 1, name);
       await page.locator('main').getByText(shown).first().waitFor();
       await page.picture(`${name.toLowerCase()}-past`);
     }
@@ -53,6 +53,7 @@ module.exports = {
     await page.getByText(`area: ${twin.tags.area}`).waitFor();
     assert.match(await page.button('Send command').getAttribute('title'), /History is read-only/);
 
+    await page.button('Show more sections').click();
     await page.link('Compare').click();
     await page.getByRole('row', { name: 'desired.rate 1 2' }).waitFor();
     await page.link('Then').click();
@@ -68,9 +69,9 @@ module.exports = {
     say('restored');
 
     // By pointer, by keyboard and by typing.
-    await page.getByRole('slider').click({ position: { x: 100, y: 20 } });
+    await page.button('Earlier').click();
     await page.answer('^There was no device pump-1');
-    await page.getByRole('slider').press('End');
+    await page.keyboard.press('l');
     await page.answer('^Temperature is 17');
     await page.getByLabel('Range').selectOption('typed');
     await page.getByLabel('From', { exact: true }).fill('2020-03-01T08:00');

@@ -106,8 +106,9 @@ async function person(browser, { url, shots }, options = {}) {
   page.on('console', (message) => message.text().includes('Content Security Policy') && page.errors.push(message.text()));
   page.on('request', (request) => /^http/.test(request.url()) && !request.url().startsWith(url) && page.errors.push(request.url()));
   page.at = (address) => page.goto(url + address);
+  /** Waits for the sentence below the heading. On a page without one, such as a dashboard or a form, it waits for the heading. */
   page.answer = async (wanted) => {
-    await page.waitForFunction((text) => new RegExp(text).test(document.querySelector('h1')?.textContent ?? ''), wanted).catch(async () => {
+    await page.waitForFunction((text) => new RegExp(text).test((document.querySelector('main header .answer') ?? document.querySelector('h1'))?.textContent.trim() ?? ''), wanted).catch(async () => {
       assert.fail(`${page.url()} does not answer ${wanted}, but: ${await page.locator('body').innerText()} ${page.errors}`);
     });
   };
@@ -123,11 +124,13 @@ async function person(browser, { url, shots }, options = {}) {
   page.settled = () => page.answer('\\w').then(() => within(awaited, untilQuiet()));
   page.button = (name) => page.getByRole('button', { name, exact: true });
   page.link = (name) => page.getByRole('link', { name, exact: true });
-  /** Opens a page as a person does: its entry of the menu, then its tab. The tabs of other entries exist, but are hidden. */
+  /** Opens a page as a person does: its entry of the menu, More if it is there, then its tab. The tabs of other entries exist, but are hidden. */
   page.open = async (name) => {
     const tab = page.locator(`${TABS} li`).getByText(name, { exact: true });
     const first = await tab.evaluate((link) => link.closest('ul').querySelector('a').pathname);
-    if (!(await tab.isVisible())) await page.locator(`${MENU} a[href="${first}"]`).click();
+    if (await tab.evaluate((link) => link.closest('ul').hidden)) await page.locator(`${MENU} a[href="${first}"]`).click();
+    // In one step, because More disappears when the page learns that the hub uses what is under it.
+    await tab.evaluate((link) => link.parentElement.hidden && link.closest('ul').querySelector('button').click());
     await tab.click();
   };
   // As the button Back does it: much faster than a load of the whole console.

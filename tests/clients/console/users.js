@@ -117,7 +117,8 @@ async function welcomesAViewer(owner, page, given) {
   for (const address of [...(await addresses(page)), '/devices/pump-1/log', '/devices/pump-1/commands']) {
     await page.visit(address);
     await page.settled();
-    assert.doesNotMatch(await page.locator('body').innerText(), /\bnodes? \d/i, address);
+    assert.doesNotMatch(await page.locator('body').innerText(), /\bnodes? \d|Copy as command/i, address);
+    assert.deepEqual(await page.locator('button:is(:disabled, [aria-disabled=true]):visible').allInnerTexts(), [], address);
     say(`seen ${address}`);
   }
   await page.visit('/devices/pump-1');

@@ -373,29 +373,13 @@ async fn a_link_to_the_console_signs_in_once() -> Result<()> {
 
 #[needs("chromium", "mosquitto_pub", "npm")]
 #[tokio::test]
-async fn the_console_of_an_empty_hub_shows_a_line_that_works() -> Result<()> {
-    paste_the_first_line(false).await
-}
-
-#[needs("chromium", "mosquitto_pub", "npm")]
-#[tokio::test]
 async fn the_console_of_an_empty_hub_adds_a_device_and_shows_its_line() -> Result<()> {
-    paste_the_first_line(true).await
-}
-
-async fn paste_the_first_line(by_button: bool) -> Result<()> {
     let nodes = Nodes::start(1).await?;
-    let mut given = given(&nodes)?;
-    given["byButton"] = json!(by_button);
-    let mut person = person("first", &given)?;
+    let mut person = person("first", &given(&nodes)?)?;
     let line = person.says_json("paste").await?;
     let line =
         line.as_str().context("a text")?.replace("ca.pem", &nodes.ca().display().to_string());
-    // In this shell, `drover` is the built program with the arguments for this hub.
-    let script = format!(r#"hub=("$@"); drover() {{ "$0" "$@" "${{hub[@]}}"; }}; {line}"#);
-    let mut shell = Command::new("bash");
-    shell.args(["-c", &script]).arg(program()?).args(nodes.cli_arguments(0)?);
-    programs::run(&mut shell).await?;
+    programs::run(Command::new("bash").args(["-c", &line])).await?;
     person.says("done").await?;
     Ok(())
 }

@@ -40,7 +40,7 @@
   const shown = $derived(isDeleted ? undefined : (draft ?? saved.value));
   const isMissing = $derived(codeOf(saved.error) === Code.NotFound);
   const answer = $derived.by(() => {
-    if (shown) return short(shown.title || name);
+    if (shown) return undefined;
     if (isDeleted) return `The dashboard ${name} was deleted.`;
     return isMissing
       ? `There is no dashboard ${short(name, 64)}.`
@@ -51,7 +51,7 @@
 
   provideInputs(() => (draft ? chosen : ''));
 
-  // A draft keeps the ribbon, because its next widget may follow it.
+  // A draft keeps the menu of ranges, because its next widget may follow it.
   const ignoresRange = $derived(!draft && shown?.widgets.some(followsRange) === false);
   $effect(() => {
     range.isIgnored = ignoresRange;
@@ -116,7 +116,7 @@
   }
 </script>
 
-<Head {answer}>
+<Head name={shown?.title || name} {answer}>
   {#snippet detail()}{#if shown && !isWall}<span class="mono">{name}</span>&ensp;has {counted(
         shown.widgets.length,
         'widget',

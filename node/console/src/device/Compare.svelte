@@ -13,7 +13,7 @@
   let { subject }: { subject: Subject } = $props();
   const opened = clock.read();
   const created = $derived(subject.log?.findLast(({ kind }) => kind.startsWith('create'))?.at ?? 0);
-  // Unless the address says otherwise: the time of the ribbon, or the beginning of a live range, against now.
+  // Unless the address says otherwise: the chosen time, or the beginning of a live range, against now.
   const first = $derived(Date.parse(route.get('first')) || range.at || Math.max(opened - range.span, created));
   const second = $derived(Date.parse(route.get('second')) || 0);
   const compared = loaded(

@@ -29,7 +29,7 @@
     </div>
   </section>
 {/if}
-{#if commands.length && range.isLive}
+{#if commands.length && range.isLive && !session.isViewer}
   <section aria-label="Actions">
     <h2>Actions</h2>
     <div>

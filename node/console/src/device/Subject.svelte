@@ -152,12 +152,15 @@
     ['messages', 'Messages', ''],
     ['commands', 'Commands', waiting ? `${waiting} pending` : ''],
     ['log', 'Log', ''],
-    ['compare', 'Compare', ''],
     ['keys', 'Keys', ''],
     ...(isGateway.value ? [['children', 'Children', '']] : []),
-    ...(module ? [] : [['modules', 'Modules', String((range.isLive && modules.value?.modules.length) || '')]]),
     ...(session.may('registry-write') ? [['manage', 'Manage', '']] : []),
+    ...(module ? [] : [['modules', 'Modules', String((range.isLive && modules.value?.modules.length) || '')]]),
+    ['compare', 'Compare', ''],
   ]);
+  let showsMore = $state(false);
+  const isFolded = (path = '') =>
+    !showsMore && path !== part && (path === 'compare' || (path === 'modules' && !modules.value?.modules.length));
   const query = $derived(module && `?module=${encodeURIComponent(module)}`);
 
   let failure = $state('');
@@ -180,7 +183,7 @@
   );
 </script>
 
-<Head {answer}>
+<Head {name} {answer}>
   {#snippet detail()}
     {#if subject.identity && isKindKnown && !isGone}
       <span class="mono">{short(module ? `${id}/${module}` : id, 130)}</span>&nbsp;
@@ -233,11 +236,16 @@
       close={() => (open = '')}
     />{/if}
   <nav class="tabs" aria-label="Device sections">
-    {#each parts.filter(([path]) => hasPart(path)) as [path, label, note] (path)}
+    {#each parts.filter(([path]) => hasPart(path) && !isFolded(path)) as [path, label, note] (path)}
       <a href={device(id, path) + query} aria-current={path === part ? 'page' : undefined}
         >{label}{#if note}<span>{note}</span>{/if}</a
       >
     {/each}
+    {#if parts.some(([path]) => hasPart(path) && isFolded(path))}<button
+        type="button"
+        aria-label="Show more sections"
+        onclick={() => (showsMore = true)}>More</button
+      >{/if}
   </nav>
   {#if part === ''}<Now {subject} reading={main} {numbers} isAsset={Boolean(asset)} />
   {:else if part === 'messages'}<Log {subject} sources={['telemetry']} />

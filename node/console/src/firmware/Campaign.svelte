@@ -37,13 +37,13 @@
   );
 </script>
 
-<Controls {answer} {campaign} changed={(definition) => campaigns.take(definition)}>
+<Controls {name} {answer} {campaign} changed={(definition) => campaigns.take(definition)}>
   {#if campaign}
     {@const {
       plan,
       counts: { current, incompatible, example },
     } = campaign}
-    <b>{name}</b>
+    It
     {campaign.hasEnded || campaign.isWithdrawing ? 'offered' : 'offers'} <span class="mono">{plan.firmware}</span> to {#if plan.devices === '*'}all
       devices{:else}devices where <span class="mono">{short(plan.devices)}</span>{/if}.
     {#if current}{counted(current, 'device')} had this version already.{/if}
@@ -75,10 +75,6 @@
 {/if}
 
 <style>
-  b {
-    font-weight: 600;
-    color: var(--ink);
-  }
   .two {
     display: grid;
     grid-template-columns: minmax(0, 1fr) 380px;

@@ -14,6 +14,7 @@
   import Problem from '../parts/Problem.svelte';
 
   interface Props {
+    name: string;
     answer: string;
     campaign: Campaign | undefined;
     changed: (definition: Definition | undefined) => void;
@@ -27,7 +28,7 @@
     /** The effect, and the label of the button that confirms it. */
     asks?: [string, string];
   }
-  let { answer, campaign, changed, children }: Props = $props();
+  let { name: heading, answer, campaign, changed, children }: Props = $props();
   const { APPROVE, NEXT, PAUSE, RESUME, RETRY, CANCEL, ROLLBACK } = CampaignControl;
   let asking = $state(''),
     error = $state.raw<unknown>();
@@ -115,7 +116,7 @@
 </script>
 
 <div class="head">
-  <Head {answer} detail={children}>
+  <Head name={heading} {answer} detail={children}>
     {#snippet actions()}
       {#each allowed as action (action.label)}<Act
           needs="service-connect"

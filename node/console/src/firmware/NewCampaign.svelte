@@ -98,7 +98,7 @@
   }
 </script>
 
-<Head answer="New campaign"
+<Head name="New campaign"
   >{#snippet detail()}Each phase begins only if the updated devices do as well as the others.{/snippet}</Head
 >
 <Problem error={images.error} again={() => images.again()} />

@@ -54,7 +54,7 @@
   });
 
   const answer = $derived.by(() => {
-    if (!found.value) return !name ? 'New configuration' : found.error ? 'The configuration could not be loaded.' : '';
+    if (!found.value) return !name ? undefined : found.error ? 'The configuration could not be loaded.' : '';
     const { targeted, applied } = found.value;
     return targeted
       ? `${name} is applied to ${count(applied)} of ${counted(Number(targeted), 'matching twin')}.`
@@ -87,7 +87,7 @@
   }
 </script>
 
-<Head {answer}>
+<Head name={name || 'New configuration'} {answer}>
   {#snippet detail()}If several configurations set the same property, the highest priority wins.{/snippet}
   {#snippet actions()}{#if found.value}<button class="btn" onclick={() => found.again()}>Refresh</button>{/if}{/snippet}
 </Head>

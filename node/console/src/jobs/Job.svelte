@@ -74,7 +74,7 @@
   }
 </script>
 
-<Head {answer}>
+<Head {name} {answer}>
   {#snippet detail()}{#if it}This job {short(does(it))} for {it.plan.devices === '*'
         ? 'all devices'
         : short(it.plan.devices)}.{/if}{/snippet}

@@ -49,7 +49,7 @@
   }
 </script>
 
-<Head answer="New job">{#snippet detail()}A job runs once on each device that matches when it starts.{/snippet}</Head>
+<Head name="New job">{#snippet detail()}A job runs once on each device that matches when it starts.{/snippet}</Head>
 <section aria-label="The job">
   <label class="field">Name <input class="mono" bind:value={name} spellcheck="false" /></label>
   <Target bind:typed />

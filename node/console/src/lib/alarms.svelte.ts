@@ -128,7 +128,7 @@ $effect.root(() => {
   });
 });
 
-/** The alarms that are open at the time that the ribbon shows. */
+/** The alarms that are open at the chosen time. */
 export class Open {
   isRead = $derived(range.at ? earlier.value?.at === range.at : alarms.isRead);
   error = $derived(range.at ? earlier.error : alarms.error);

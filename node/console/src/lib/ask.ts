@@ -1,4 +1,4 @@
-// Queries about the fleet at the time that the ribbon shows. A caller in an effect asks again when that time changes.
+// Queries about the fleet at the chosen time. A caller in an effect asks again when that time changes.
 import { createClient } from '@connectrpc/connect';
 
 import { Queries } from '../gen/drover/admin/v1/queries_pb';

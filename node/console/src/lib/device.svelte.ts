@@ -1,4 +1,4 @@
-// One device, or one of its modules, live or at the time of the ribbon: identity, twin, newest readings, commands, and what happened to it.
+// One device, or one of its modules, live or at the chosen time: identity, twin, newest readings, commands, and what happened to it.
 import type { CallOptions } from '@connectrpc/connect';
 import { untrack } from 'svelte';
 
@@ -101,7 +101,7 @@ export class Subject {
       return (this.earlier?.alarms ?? []).flatMap((open) => (open.alarm ? [alarm(open.alarm)] : [])).sort(byUrgency);
     return alarms.open.filter(({ deviceId, moduleId }) => deviceId === this.id && moduleId === this.module);
   }
-  /** How it was, while the ribbon shows the past. */
+  /** How it was, while the page shows the past. */
   get earlier(): DeviceThen | undefined {
     return range.at && !this.#earlier.error ? this.#earlier.value : undefined;
   }

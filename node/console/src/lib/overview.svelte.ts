@@ -108,7 +108,7 @@ export class Overview {
     $effect(() => () => clearTimeout(this.#planned));
   }
 
-  /** Never that of another time than the ribbon shows. */
+  /** Never that of another time than the chosen one. */
   get census(): Census | undefined {
     return this.#withOffline;
   }

@@ -34,6 +34,9 @@ interface Signed {
 export type Right =
   'registry-read' | 'registry-write' | 'service-read' | 'service-operate' | 'service-connect' | 'cluster-admin';
 
+/** The access policy that every hub begins with. It has the name that Azure's tools expect. */
+export const OWNER = 'iothubowner';
+
 /** The first role that has a permission. */
 const ROLE_WITH: Record<Right, string> = {
   'service-read': 'viewer',
@@ -89,6 +92,11 @@ class Session {
     return this.role ? this.name : this.person || this.name;
   }
 
+  /** What the menu calls the person. */
+  get label(): string {
+    return this.fullName || (!this.role && this.name === OWNER ? 'Owner' : this.name);
+  }
+
   get title(): string {
     return this.brand.name || 'Drover';
   }
@@ -98,7 +106,7 @@ class Session {
     return this.startDashboard ? `/dashboards/${encodeURIComponent(this.startDashboard)}` : '/';
   }
 
-  /** A viewer comes for readings and alarms, and is shown no keys, modules or nodes. */
+  /** A viewer comes for readings and alarms, and is shown no keys, modules, nodes, commands to paste or disabled buttons. */
   get isViewer(): boolean {
     return this.role === 'viewer';
   }

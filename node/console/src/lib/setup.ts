@@ -52,14 +52,17 @@ const OTHER = {
   settings: password,
 } as const;
 
+export const GENERIC = {
+  ...OTHER,
+  title: 'Any MQTT device',
+  settings: (login) => [...password(login), ['Topic', `${login.id}/temperature`]],
+  paste: ({ host, port, isPlain, id, secret }) =>
+    `mosquitto_pub -h ${host} -p ${port}${isPlain ? '' : ' --cafile ca.pem'} -u ${shell(id)} -P ${shell(secret)} -t ${shell(`${id}/temperature`)} -m 21.5`,
+} satisfies Setup;
+
 const KNOWN = new Map(
   Object.entries<Setup>({
-    generic: {
-      ...OTHER,
-      title: 'Any MQTT device',
-      paste: ({ host, port, isPlain, id, secret }) =>
-        `mosquitto_pub -h ${host} -p ${port}${isPlain ? '' : ' --cafile ca.pem'} -u ${shell(id)} -P ${shell(secret)} -t ${shell(`${id}/temperature`)} -m 21.5`,
-    },
+    generic: GENERIC,
     aws: {
       title: 'AWS IoT thing',
       credential: 'selfSigned',

@@ -106,9 +106,9 @@ export interface Times {
 class Range implements Times {
   /** The length that is used if the address has none. */
   usual = $state(localStorage.getItem('span') ?? '24h');
-  /** Whether the page has the ribbon. Without it the range is live, and the address keeps the times for the next page. */
+  /** Whether the page has the menu of ranges. Without it the range is live, and the address keeps the times for the next page. */
   applies = $state(() => true as boolean);
-  /** A page sets this while its content does not follow the range, if its address cannot tell. It then has no ribbon. */
+  /** A page sets this while its content does not follow the range, if its address cannot tell. It then has no such menu. */
   isIgnored = $state(false);
   #minute = $derived(Math.floor(clock.now / MINUTE) * MINUTE);
   #period = $derived(

@@ -2,10 +2,7 @@
 import { Code, ConnectError, type Interceptor } from '@connectrpc/connect';
 import { createGrpcWebTransport } from '@connectrpc/connect-web';
 
-/** The node that has answered last, and how long that took. */
 class Answered {
-  node = $state('');
-  ms = $state(0);
   /** Since when calls fail because no node answers; 0 if the last one was answered. */
   silentSince = $state(0);
 }
@@ -17,12 +14,9 @@ const ended: (() => void)[] = [];
 export const onSignedOut = (then: () => void): void => void ended.push(then);
 
 const observe: Interceptor = (next) => async (request) => {
-  const begun = performance.now();
   try {
     const response = await next(request);
-    answered.node = response.header.get('drover-node') ?? answered.node;
     answered.silentSince = 0;
-    if (!request.stream) answered.ms = performance.now() - begun;
     return response;
   } catch (error) {
     const { code } = ConnectError.from(error);

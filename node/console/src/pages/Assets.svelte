@@ -23,7 +23,7 @@
   let created = $state('');
   let isSumming = $state(false);
   let isAdding = $state(false);
-  /** Without a chosen asset, the address has it: only then does the page need the ribbon. */
+  /** Without a chosen asset, the address has it: only then does the page need a time range. */
   const showsConsumption = $derived(name ? isSumming : route.query.has('consumption'));
 
   $effect(() => {
@@ -55,7 +55,7 @@
   }
 </script>
 
-<Head {answer}>
+<Head name={chosen ? labelOf(chosen) : name} {answer}>
   {#snippet actions()}
     {#if size}<button type="button" class="btn" aria-expanded={showsConsumption} onclick={toggleConsumption}
         >Consumption</button

@@ -1,4 +1,4 @@
-<!-- Who changed what, when and from where. The filters are in the address, and the ribbon sets the time. -->
+<!-- Who changed what, when and from where. The filters are in the address, and the menu of ranges sets the time. -->
 <script lang="ts">
   import { audit, CATEGORIES } from '../audit/audit';
   import Records from '../audit/Records.svelte';

@@ -111,12 +111,13 @@
           aria-expanded={open === 'readings'}
           onclick={() => (open = open === 'readings' ? '' : 'readings')}>Import readings</button
         >{/if}
-      <button
-        type="button"
-        class="btn"
-        aria-expanded={open === 'ids' || open === 'file'}
-        onclick={() => (open = open === 'ids' || open === 'file' ? '' : 'ids')}>Add many</button
-      >
+      {#if !session.isViewer}
+        <button
+          type="button"
+          class="btn"
+          aria-expanded={open === 'ids' || open === 'file'}
+          onclick={() => (open = open === 'ids' || open === 'file' ? '' : 'ids')}>Add many</button
+        >{/if}
       {#if session.may('registry-write')}<a class="btn go" href="/devices?new=1">Add a device</a>{/if}
     {/snippet}
   </Head>

@@ -12,7 +12,7 @@
   import { device } from '../lib/route.svelte';
   import { rules } from '../lib/rules.svelte';
   import { session } from '../lib/session.svelte';
-  import { bytes, count, counted, short, verb } from '../lib/text';
+  import { count, counted, short, verb } from '../lib/text';
   import { be, range, time } from '../lib/time.svelte';
   import { watched } from '../lib/watched.svelte';
   import Age from '../parts/Age.svelte';
@@ -87,13 +87,6 @@
         : `NOT IS_DEFINED(tags.${segment(fleet.tag)})`;
   const on = $derived((rules.all ?? []).filter(({ isOn }) => isOn));
   const tried = $derived(on.filter(({ share }) => share < 100).length);
-  const free = $derived(
-    Math.min(
-      ...(view.status?.nodes ?? [])
-        .filter(({ reachable }) => reachable)
-        .map(({ diskFreeBytes }) => Number(diskFreeBytes)),
-    ),
-  );
 </script>
 
 {#snippet unloaded()}<p class="note">
@@ -106,9 +99,7 @@
         ? `${counted(alarms.waiting.length - 1, 'more alarm')} ${range.isLive ? verb(alarms.waiting.length - 1, 'needs', 'need') : 'needed'} attention. `
         : ''}{#if fleet.connected || fleet.offline}{count(fleet.connected)} of {counted(fleet.total, 'device')}
         {be(fleet.connected)} connected.{' '}{/if}{connectionless && `${connectionless} `}{/if}{cluster?.isWell
-      ? alarms.waiting.length
-        ? 'The cluster is healthy.'
-        : cluster.answer
+      ? ''
       : (cluster?.detail ?? '')}
   {/snippet}
 </Head>
@@ -116,7 +107,7 @@
 
 {#if isNew}
   {#await import('../parts/FirstStep.svelte') then { default: FirstStep }}<FirstStep
-      device={fleet?.rows[0]?.deviceId}
+      devices={fleet?.total ?? 0}
       heard={() => view.changed()}
     />{:catch}{@render unloaded()}{/await}
 {:else if fleet || alarms.waiting.length}
@@ -226,12 +217,6 @@
               {rules.halt
                 ? 'automatic commands are stopped'
                 : `${count(on.length)} enabled${tried ? `, ${count(tried)} as canary` : ''}`}
-            </dd>{/if}
-          {#if !session.scope && !session.isViewer}<dt>Cluster</dt>
-            <dd>
-              {#if view.status}{counted(view.status.nodes.length, 'node')}{Number.isFinite(free)
-                  ? `, ${bytes(free)} free`
-                  : ''}{/if}
             </dd>{/if}
         {/if}
       </dl>

@@ -1,4 +1,4 @@
-<!-- A button that does something at the hub. It is never off without a reason: the right that is missing, or that the past is shown. -->
+<!-- A button that does something at the hub. It is never off without a reason: the right that is missing, or that the past is shown. A viewer does not see it then. -->
 <script lang="ts">
   import type { Snippet } from 'svelte';
 
@@ -42,21 +42,23 @@
   }
 </script>
 
-<button
-  type="button"
-  class="btn"
-  class:go
-  class:bare
-  class:lacks
-  aria-disabled={Boolean(lacks)}
-  aria-describedby={lacks ? id : undefined}
-  aria-busy={isBusy}
-  title={lacks || undefined}
-  onclick={run}
->
-  {@render children()}
-</button>
-{#if lacks}<span class="hide" {id}>{lacks}</span>{/if}
+{#if !(lacks && session.isViewer)}
+  <button
+    type="button"
+    class="btn"
+    class:go
+    class:bare
+    class:lacks
+    aria-disabled={Boolean(lacks)}
+    aria-describedby={lacks ? id : undefined}
+    aria-busy={isBusy}
+    title={lacks || undefined}
+    onclick={run}
+  >
+    {@render children()}
+  </button>
+  {#if lacks}<span class="hide" {id}>{lacks}</span>{/if}
+{/if}
 
 <style>
   .lacks {

@@ -1,29 +1,36 @@
-<!-- How each page begins: with its answer, in a sentence. It is also the title of the tab, and what screen readers say. -->
+<!-- How each page begins: with the name of its subject, and below it with its answer, in a sentence. -->
 <script lang="ts">
-  import type { Snippet } from 'svelte';
+  import { getContext, type Snippet } from 'svelte';
 
   import { session } from '../lib/session.svelte';
+  import { short } from '../lib/text';
 
   interface Props {
-    answer: string;
+    /** The name of the page is the default. */
+    name?: string;
+    /** Empty while the page loads. A form has none. */
+    answer?: string;
     detail?: Snippet;
     actions?: Snippet;
   }
-  let { answer, detail, actions }: Props = $props();
+  let { name, answer, detail, actions }: Props = $props();
+  const page = getContext<() => string | undefined>('page');
+  const heading = $derived(short(name || page() || '', 130));
   let hasAnswered = false;
   /** The detail explains the answer, so it waits for the first one. */
-  const showsDetail = $derived((hasAnswered ||= Boolean(answer)));
+  const showsDetail = $derived((hasAnswered ||= answer !== ''));
 </script>
 
-<svelte:head><title>{answer ? `${answer}, ${session.brand.name || session.hub}` : session.title}</title></svelte:head>
+<svelte:head><title>{heading}, {session.brand.name || session.hub}</title></svelte:head>
 
 <header>
   <div class="grow">
-    <h1 aria-live="polite">
-      {#if answer}{#each answer.split(/(?<=\.) /) as sentence, i (i)}{i ? ' ' : ''}<span class="sentence"
-            >{sentence}</span
-          >{/each}{:else}<span class="wait"></span>{/if}
-    </h1>
+    <h1>{heading}</h1>
+    {#if answer !== undefined}<p class="answer" aria-live="polite">
+        {#if answer}{#each answer.split(/(?<=\.) /) as sentence, i (i)}{i ? ' ' : ''}<span class="sentence"
+              >{sentence}</span
+            >{/each}{:else}<span class="wait"></span>{/if}
+      </p>{/if}
     {#if detail}<p class="sub">
         {#if showsDetail}{@render detail()}{:else}&nbsp;{/if}
       </p>{/if}
@@ -38,9 +45,18 @@
     gap: 12px;
     margin-bottom: 16px;
   }
+  .answer {
+    margin-top: 2px;
+    font-size: 16px;
+    line-height: 22px;
+    overflow-wrap: anywhere;
+  }
+  :global(.wall) .answer {
+    font-size: 22px;
+    line-height: 28px;
+  }
   .sub {
     color: var(--ink2);
-    font-size: 14px;
     margin-top: 2px;
     overflow-wrap: anywhere;
   }

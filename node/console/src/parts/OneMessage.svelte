@@ -45,7 +45,7 @@
   const properties = $derived(item ? [...item.message.systemProperties, ...item.message.applicationProperties] : []);
 </script>
 
-<Head {answer}>
+<Head name="Message" {answer}>
   {#snippet detail()}
     {#if item}Received at {time(item.at, 'exact')}{#if topic}{' '}on <code>{short(topic)}</code>{/if}, {bytes(
         item.message.body.length,

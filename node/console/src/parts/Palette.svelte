@@ -30,14 +30,12 @@
   const pages = $derived(
     PAGES.filter(isOpenTo).map((page): Item => ({
       text: page.name,
-      hint: page.letter && `G ${page.letter}`,
+      hint: 'page',
       run: () => route.go(page.path),
     })),
   );
   const actions = $derived(
-    keys.all
-      .filter(({ key }) => key !== 'g')
-      .map((key): Item => ({ text: key.does, hint: key.key.toUpperCase(), run: key.press })),
+    keys.all.map((key): Item => ({ text: key.does, hint: key.key.toUpperCase(), run: key.press })),
   );
   const words = $derived(typed.toLowerCase().split(/\s+/).filter(Boolean));
   const matches = ({ text }: Item) => words.every((word) => text.toLowerCase().includes(word));

@@ -1,5 +1,6 @@
 <!-- Text to paste elsewhere, with a button that copies it. -->
 <script lang="ts">
+  import { session } from '../lib/session.svelte';
   import { SECOND } from '../lib/time.svelte';
 
   let { text, label = 'Copy', line = false }: { text: string; label?: string; line?: boolean } = $props();
@@ -13,7 +14,9 @@
 </script>
 
 {#if line}
-  <button type="button" class="btn bare" title={text} onclick={copy}>{isCopied ? 'Copied' : label}</button>
+  {#if !(session.isViewer && label === 'Copy as command')}
+    <button type="button" class="btn bare" title={text} onclick={copy}>{isCopied ? 'Copied' : label}</button>
+  {/if}
 {:else}
   <div class="paste">
     <!-- It scrolls, so the keyboard must reach it. -->

@@ -1,13 +1,13 @@
 <!-- Sign-in: as a user, at an identity provider, or with an access policy. The address stays, so its page opens afterwards. -->
 <script lang="ts">
   import { reason } from '../lib/hub.svelte';
-  import { session } from '../lib/session.svelte';
+  import { OWNER, session } from '../lib/session.svelte';
   import Logo from './Logo.svelte';
 
   let { problem }: { problem: string } = $props();
   let isPolicy = $state(!session.choices.hasUsers);
   let user = $state('');
-  let policy = $state('iothubowner');
+  let policy = $state('');
   let secret = $state('');
   let failure = $state('');
   let isBusy = $state(false);
@@ -20,7 +20,7 @@
     try {
       await session.enter(
         isPolicy
-          ? (fromConnectionString(secret) ?? { policy: policy.trim(), key: secret.trim() })
+          ? (fromConnectionString(secret) ?? { policy: policy.trim() || OWNER, key: secret.trim() })
           : { user, password: secret },
       );
     } catch (error) {
@@ -56,7 +56,12 @@
     {#if providers.length}<hr />{/if}
     {#if isPolicy}
       <label class="field"
-        >Access policy <input bind:value={policy} autocomplete="username" spellcheck="false" required /></label
+        >Access policy <input
+          bind:value={policy}
+          autocomplete="username"
+          spellcheck="false"
+          placeholder="The owner of the hub"
+        /></label
       >
       <label class="field"
         >Key, or a whole connection string <input

@@ -42,7 +42,7 @@
     error = $state.raw<unknown>();
 
   const answer = $derived.by(() => {
-    if (!name) return 'New route';
+    if (!name) return undefined;
     if (codeOf(found.error) === Code.NotFound) return `There is no route ${short(name, 64)}.`;
     if (!found.value || !(now || shards.error)) return found.error ? 'The route could not be loaded.' : '';
     const state = stateOf(found.value.members, now).toLowerCase() || 'in an unknown state';
@@ -72,7 +72,7 @@
   });
 </script>
 
-<Head {answer}>
+<Head name={name || 'New route'} {answer}>
   {#snippet detail()}
     {#if found.value}
       {@const { members } = found.value}

@@ -127,7 +127,7 @@
   );
   const answer = $derived.by(() => {
     if (name && rules.all && !present) return `There is no rule ${short(name, 64)}.`;
-    if (!hasTrigger(draft)) return name ? '' : 'New rule: enter a condition.';
+    if (!hasTrigger(draft)) return name ? '' : 'Enter a condition.';
     if (test.error) return test.mistake ? 'This rule has an error.' : 'This rule cannot be tested.';
     if (!test.draft) return '';
     const { dataFrom } = test.draft;
@@ -198,9 +198,20 @@
       [present?.isOn ? 'Active version' : 'Saved version', isChanged ? test.present : undefined],
     ].filter((row): row is [string, Result] => Boolean(row[1])),
   );
+  let showsCanary = $state(false);
 </script>
 
-<Head {answer}>
+{#snippet canary()}
+  {#if showsCanary}<Act needs="service-connect" {fleet} press={() => put(true, 10)} off={notOn}>Canary on 10 %</Act>
+  {:else if session.may('service-connect')}<button
+      type="button"
+      class="btn bare"
+      aria-label="Show more actions"
+      onclick={() => (showsCanary = true)}>More</button
+    >{/if}
+{/snippet}
+
+<Head name={name || 'New rule'} {answer}>
   {#snippet detail()}{#if present}{present.text
         ? `${capital(short(present.text, 100))} · `
         : ''}{/if}{status}{#if present && isChanged}{' '}Your changes are a draft until you save them.{/if}{/snippet}
@@ -211,9 +222,7 @@
       {#if present.share < 100}<Act needs="service-connect" {fleet} go press={() => put(true, 100)} off={notOn}
           >Enable for all</Act
         >
-      {:else if isChanged}<Act needs="service-connect" {fleet} press={() => put(true, 10)} off={notOn}
-          >Canary on 10 %</Act
-        >{/if}
+      {:else if isChanged}{@render canary()}{/if}
       {#if isChanged}<Act
           needs="service-connect"
           {fleet}
@@ -226,7 +235,7 @@
       {#if isChanged || !name}<Act needs="service-connect" {fleet} press={() => put(false, share)} {off}
           >Save disabled</Act
         >{/if}
-      <Act needs="service-connect" {fleet} press={() => put(true, 10)} off={notOn}>Canary on 10 %</Act>
+      {@render canary()}
       <Act needs="service-connect" {fleet} go press={() => put(true, share)} off={notOn}>Enable</Act>
     {/if}
   {/snippet}

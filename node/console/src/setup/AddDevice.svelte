@@ -26,22 +26,26 @@
       .filter(({ topics }) => topics.length)
       .sort((a, b) => Number(b.name === 'generic') - Number(a.name === 'generic')),
   );
-  const type = $derived(usable.find(({ name }) => name === route.get('type')));
+  /** A device with Azure's SDK has no type. */
+  const isSdk = $derived(route.query.has('sdk'));
+  const type = $derived(isSdk ? undefined : usable.find(({ name }) => name === (route.get('type') || 'generic')));
   const setup = $derived(type ? setupOf(type) : AZURE);
   const id = $derived(type?.owner || typed.trim());
   const missing = $derived(
     !names.value
       ? 'The address of the hub is not loaded.'
-      : !id
-        ? 'Enter an id first.'
-        : setup.credential === 'selfSigned' && !proof.trim()
-          ? 'Enter the thumbprint first.'
-          : '',
+      : !type && !isSdk
+        ? 'Choose the kind of device first.'
+        : !id
+          ? 'Enter an id first.'
+          : setup.credential === 'selfSigned' && !proof.trim()
+            ? 'Enter the thumbprint first.'
+            : '',
   );
 
   function choose(name: string) {
     [proof, failure] = ['', ''];
-    route.set({ type: name });
+    route.set({ type: name, sdk: name ? '' : '1' });
   }
   async function add() {
     const { credential } = setup,
@@ -78,7 +82,7 @@
 {#if made && names.value}
   <Waiting {...made} {setup} {type} names={names.value} another={() => (made = undefined)} />
 {:else}
-  <Head answer="What kind of device is it?">
+  <Head name="Connect a device" answer="What kind of device is it?">
     {#snippet detail()}The device keeps its firmware. Its type tells the hub what its topics and bytes mean.{/snippet}
     {#snippet actions()}<a class="btn" href="/types?new=1">New type</a><a class="btn" href="/devices">Cancel</a
       >{/snippet}
@@ -88,13 +92,21 @@
     <legend class="hide">Kind of device</legend>
     {#snippet choice(name: string, title: string, description: string)}
       <label
-        ><input type="radio" name="type" checked={name === (type?.name ?? '')} onchange={() => choose(name)} /><span
-          ><b>{title}</b> <span class="mid">{short(description, 120)}</span></span
-        ></label
+        ><input
+          type="radio"
+          name="type"
+          checked={name ? name === type?.name : isSdk}
+          onchange={() => choose(name)}
+        /><span><b>{title}</b> <span class="mid">{short(description, 120)}</span></span></label
       >
     {/snippet}
+    {#each usable.slice(0, 1) as each (each.name)}{@render choice(
+        each.name,
+        setupOf(each).title,
+        each.description,
+      )}{/each}
     {@render choice('', AZURE.title, 'Devices made for Azure IoT Hub')}
-    {#each usable as each (each.name)}{@render choice(each.name, setupOf(each).title, each.description)}{/each}
+    {#each usable.slice(1) as each (each.name)}{@render choice(each.name, setupOf(each).title, each.description)}{/each}
   </fieldset>
   <section aria-label="Identity">
     {#if type?.owner}<p>The id is <code>{type.owner}</code>, because the topics of this type contain no id.</p>

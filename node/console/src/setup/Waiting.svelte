@@ -73,7 +73,7 @@
   });
 </script>
 
-<Head {answer}>
+<Head name={id} {answer}>
   {#snippet detail()}{setup.advice}{/snippet}
   {#snippet actions()}<button type="button" class="btn" onclick={another}>Add another</button><a
       class="btn"

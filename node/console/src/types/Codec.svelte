@@ -41,7 +41,7 @@
   const format = $derived(`${form?.language === 'protobuf' ? 'protobuf' : 'js'}:${tried}`);
   const isUsed = $derived(['"', ':'].some((end) => chosen.value?.document.includes(`"${format}${end}`)));
   const answer = $derived.by(() => {
-    if (!name) return 'A new codec.';
+    if (!name) return undefined;
     if (!found.value) return whyAbsent(found.error, 'codec', name);
     return `The codec ${name} is saved.${draft ? ' Your changes are a draft.' : ''}`;
   });
@@ -96,7 +96,7 @@
     });
 </script>
 
-<Head {answer}>
+<Head name={name || 'New codec'} {answer}>
   {#snippet detail()}A row of a type uses it with <code>"decode": "{short(format, 80)}"</code>.{/snippet}
   {#snippet actions()}
     {#if found.value && name}<Act needs="cluster-admin" press={() => (isAsked ? remove() : (isAsked = true))}

@@ -58,7 +58,7 @@
                 : '',
   );
   const answer = $derived.by(() => {
-    if (!name) return 'A new device type.';
+    if (!name) return undefined;
     if (!found.value) return whyAbsent(found.error, 'type', name);
     return `${name} is ${found.value.problem ? 'not in effect' : found.value.etag ? 'in effect' : 'built in'}.${draft ? ' Your changes are a draft.' : ''}`;
   });
@@ -95,7 +95,7 @@
     });
 </script>
 
-<Head {answer}>
+<Head name={name || 'New device type'} {answer}>
   {#snippet detail()}{short(
       found.value?.problem || 'A saved change applies to later messages. Stored messages never change.',
       400,

@@ -1,4 +1,4 @@
-// The tracks of a few devices in the range of the ribbon. Each is loaded once, and then grows by the positions that the map polls.
+// The tracks of a few devices in the chosen range. Each is loaded once, and then grows by the positions that the map polls.
 import { untrack } from 'svelte';
 
 import { loaded } from '../../lib/loaded.svelte';
