@@ -101,6 +101,18 @@ const scenarios = {
     await page.getByRole('heading', { name: 'Shelved 1' }).waitFor();
     await page.getByRole('button', { name: 'Unshelve' }).click();
     await page.getByRole('heading', { name: 'Acknowledged 1', exact: true }).waitFor();
+    await page.getByRole('button', { name: 'Plan maintenance' }).click();
+    await page.getByLabel('Device or asset').fill('nowhere');
+    await page.getByLabel('Reason').fill('New seal');
+    await page.getByRole('button', { name: 'Save shelf' }).click();
+    await page.getByRole('alert').getByText('nowhere').waitFor();
+    await page.getByLabel('Applies to').selectOption('devices');
+    await page.getByRole('form', { name: 'Plan maintenance' }).getByPlaceholder('tags.site').fill("tags.site = 'west'");
+    await page.getByRole('button', { name: 'Save shelf' }).click();
+    const maintenance = page.getByRole('region', { name: 'Maintenance' });
+    await maintenance.getByText("tags.site = 'west': New seal").waitFor();
+    await maintenance.getByRole('button', { name: 'End now' }).click();
+    await maintenance.waitFor({ state: 'detached' });
     say('handled');
 
     await page.getByRole('heading', { name: /^Cleared 1/ }).waitFor();

@@ -217,6 +217,8 @@ counters! {
         deliveries,
         /// Alarms that a rule has raised, compared with the messages that caused them (P9).
         alarms,
+        /// Those of them that were raised during a shelf.
+        shelved_alarms,
         /// Actions of a rule at their target, compared with the records of their source (P9).
         actions,
         /// Results of an asset, compared with the samples of its members.

@@ -30,6 +30,7 @@ pub mod plan;
 pub mod restarts;
 mod samples;
 pub mod seeds;
+mod shelves;
 mod sockets;
 pub mod verdict;
 mod workload;

@@ -37,7 +37,7 @@ use super::plan::{Plan, REPLICATION_FACTOR, stream};
 use super::sockets::{self, DEVICE_KEY, HUB};
 use super::workload::Workload;
 use super::workload::content::{rule, tags};
-use super::{actions, assets, broker};
+use super::{actions, assets, broker, shelves};
 use crate::promises::Violation;
 use crate::rollouts;
 
@@ -248,6 +248,12 @@ impl Machine {
     }
 
     async fn create_devices(&self, cluster: &Cluster) {
+        while let Err(error) =
+            Box::pin(shelves::define(cluster, &self.plan, &self.devices[0])).await
+        {
+            self.history.note(format_args!("the shelves are not defined: {error}"));
+            sleep(POLL).await;
+        }
         while let Err(error) = cluster.define(Kind::Rule, "level", Condition::Any, rule()).await {
             self.history.note(format_args!("the rule is not defined: {error}"));
             sleep(POLL).await;

@@ -27,7 +27,7 @@ use super::observe::{self, Observer};
 use super::plan::Plan;
 use super::sockets::speaks_mqtt;
 use super::workload::content::is_high;
-use super::{actions, assets, batches, panics, samples};
+use super::{actions, assets, batches, panics, samples, shelves};
 use crate::history::{DeviceHistory, GUEST, StoredCopy, Transmission};
 use crate::promises::Violation;
 use crate::promises::linearizable::{Judgement, Timed, check};
@@ -90,6 +90,9 @@ pub(super) fn judge(mut evidence: Evidence<'_>, simulated_ms: u64) -> Verdict {
     problems.extend(check_epochs(&streams));
     problems.extend(check_times(history, &streams, simulated_ms));
     problems.extend(check_rules(plan, history, machines, &streams));
+    let (shelved, wrongly) = shelves::check(plan, ("level", &devices[0]), &streams);
+    history.counts.checks.shelved_alarms += shelved;
+    problems.extend(wrongly);
     if plan.has_plant() {
         problems.extend(check_plant(plan, history, &devices[0], &streams));
     }

@@ -517,7 +517,7 @@ impl LogTime {
 
 /// FNV-1a, finished with the mixer of `MurmurHash3`, because FNV-1a alone spreads short, similar texts unevenly. It may never
 /// change: stored keys depend on it.
-pub(crate) fn stable_hash(bytes: impl IntoIterator<Item = u8>) -> u64 {
+pub fn stable_hash(bytes: impl IntoIterator<Item = u8>) -> u64 {
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     for byte in bytes {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

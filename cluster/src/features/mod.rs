@@ -17,6 +17,7 @@ pub mod reports;
 pub mod restores;
 mod routes;
 pub mod rules;
+mod shelves;
 
 use bytes::Bytes;
 use drover_core::ids::{DeviceId, ShardId};
@@ -35,6 +36,7 @@ use crate::wire::request::Failure;
 pub(crate) fn start(cluster: &Cluster) {
     health::start(cluster);
     rules::start(cluster);
+    shelves::start(cluster);
     restores::start(cluster);
     jobs::start(cluster);
     broker::start(cluster);

@@ -7,7 +7,7 @@
 //! | a read or a back end's operation on one identity | not found, unless the scope covers the identity |
 //! | lists, queries, streams and live readers | filtered |
 //! | any other read of a shard, operations on shards, changes of the meta state | refused |
-//! | rules, dashboards, drawings and geofences | only the scope's own and shared ones (decision 108) |
+//! | rules, dashboards, drawings, geofences and shelves | only the scope's own and shared ones (decision 108) |
 //!
 //! Each of them leaves out the past that a device hides from scopes (decision 109). Other definitions are read from memory, and are not filtered.
 

@@ -48,6 +48,7 @@ fn run_of_rules(device: DeviceRef, desired: Object) -> Run {
         desired: Some(desired),
         at_most: Budget { count: 1, per_ms: 1_000 },
         is_halted: false,
+        shelved_until: None,
         plan: None,
         is_at_start: None,
         is_hidden: None,

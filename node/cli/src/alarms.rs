@@ -15,7 +15,7 @@ use super::client::Client;
 use super::follow::{follow, wanted};
 use super::output::{Form, Output};
 use super::times;
-use super::{Failure, json};
+use super::{Failure, json, shelves};
 
 const PAGE_SIZE: u32 = 1000;
 
@@ -57,14 +57,10 @@ pub(super) enum Command {
     Deescalate(Which),
     /// Clear an alarm. The rule raises it again only after its condition has ended.
     Clear(Which),
-    /// Shelve an alarm for a limited time.
-    Shelve {
-        #[command(flatten)]
-        which: Which,
-        /// How long to shelve the alarm, such as 2h. Use 0s to unshelve it.
-        #[arg(long = "for", value_name = "DURATION", value_parser = times::length)]
-        length: Duration,
-    },
+    /// Shelve an open alarm, or the new alarms of devices during maintenance. No contact is paged meanwhile.
+    Shelve(Box<shelves::Shelve>),
+    /// List the shelves for maintenance that are planned or in effect.
+    Shelves,
     /// Assign an alarm to a person.
     Assign {
         #[command(flatten)]
@@ -123,9 +119,8 @@ pub(super) async fn call(
         Command::Ack(which) => (which, Handling::Acknowledge(true)),
         Command::Deescalate(which) => (which, Handling::Deescalate(true)),
         Command::Clear(which) => (which, Handling::Clear(true)),
-        Command::Shelve { which, length } => {
-            (which, Handling::ShelveUntil(times::after(length, clock::unix_ms())))
-        }
+        Command::Shelve(given) => return shelves::shelve(*given, client, out).await,
+        Command::Shelves => return shelves::list(client, out).await,
         Command::Assign { which, to } => (which, Handling::Assign(to)),
         Command::Comment { which, text } => (which, Handling::Comment(text)),
     };

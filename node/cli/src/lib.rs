@@ -73,6 +73,7 @@ mod routes;
 mod rules;
 mod saved_login;
 mod send_many;
+mod shelves;
 mod sql;
 mod statements;
 mod times;

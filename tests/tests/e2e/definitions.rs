@@ -59,6 +59,7 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
         | Kind::SavedQuery
         | Kind::Dashboard
         | Kind::Halt
+        | Kind::Shelf
         | Kind::SigningKey
         | Kind::Drawing
         | Kind::Geofence
@@ -190,7 +191,7 @@ async fn an_engineer_writes_the_kinds_of_daily_work_and_no_others() -> Result<()
     }
     assert_eq!(
         written.join(" "),
-        "authority dashboard rule job configuration halt device-type drawing geofence asset statement"
+        "authority dashboard rule job configuration halt shelf device-type drawing geofence asset statement"
     );
     assert_eq!(read.join(" "), "transfer firmware campaign");
     let service = Caller::new(&nodes, "back-end", &["service-connect"]).await?;

@@ -104,6 +104,7 @@ mod sdks;
 mod sealed;
 mod service_sdks;
 mod shares;
+mod shelves;
 mod sql;
 mod sql_answers;
 mod sql_clients;

@@ -52,6 +52,7 @@ mod schema;
 mod scope;
 pub mod secrets;
 mod session;
+mod shelf;
 mod signing_key;
 mod statement;
 mod streets;
@@ -109,6 +110,7 @@ pub use schema::Range;
 pub use scope::{Scope, TagsAbove};
 pub use secrets::PASSWORD_IN_URL;
 pub use session::Session;
+pub use shelf::{SHELF_MEMBERS_MAX, Shelf};
 pub use signing_key::{SIGNING_KEYS_MAX, SigningKey};
 pub use statement::Statement;
 pub use streets::Streets;
@@ -232,6 +234,7 @@ kinds! {
     Job = "job",
     Configuration = "configuration",
     Halt = "halt",
+    Shelf = "shelf",
     Revocations = "revocations",
     LinkedHub = "linked-hub",
     Issuer = "issuer",

@@ -1,4 +1,4 @@
-//! The owner of a rule, a dashboard, a drawing or a geofence: a scope, or the callers without one (decision 108).
+//! The owner of a rule, a dashboard, a drawing, a geofence or a shelf: a scope, or the callers without one (decision 108).
 //!
 //! ```json
 //! {"scope": "tags.customer = 'acme'", "when": "temperature > 8"}
@@ -38,7 +38,7 @@ pub(super) struct Usage {
 impl Kind {
     /// Whether a scope can own definitions of this kind.
     pub fn can_have_scope(self) -> bool {
-        matches!(self, Self::Rule | Self::Dashboard | Self::Drawing | Self::Geofence)
+        matches!(self, Self::Rule | Self::Dashboard | Self::Drawing | Self::Geofence | Self::Shelf)
     }
 }
 
@@ -180,6 +180,9 @@ fn usage(content: &Content) -> Vec<Usage> {
         drawing.usage()
     } else if let Spec::Geofence(geofence) = content.spec() {
         geofence.usage()
+    } else if let Spec::Shelf(_) = content.spec() {
+        // A fiftieth would be two, so shelves have a quota of their own.
+        Vec::new()
     } else {
         vec![Usage { of: "saved dashboards", amount: 1, limit: super::dashboard::DASHBOARDS_MAX }]
     };

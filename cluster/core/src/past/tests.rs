@@ -110,6 +110,7 @@ impl Story {
             at_most: crate::alarm::Budget { count: 1, per_ms: 1 },
             group: None,
             is_halted: false,
+            shelved_until: None,
             plan: None,
             is_at_start: None,
             is_hidden: None,

@@ -325,6 +325,7 @@ fn decide() -> impl Strategy<Value = Decide> {
         desired: None,
         at_most: Budget { count: 1, per_ms: 10 },
         is_halted: false,
+        shelved_until: None,
         plan: None,
         is_at_start: None,
         is_hidden: None,

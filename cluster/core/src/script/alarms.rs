@@ -58,6 +58,7 @@ impl Command<'_> {
             desired: self.document("desired"),
             at_most: Budget { count: self.field("most").unwrap_or(9) as u32, per_ms: 1000 },
             is_halted: self.says("halted"),
+            shelved_until: None,
             plan: None,
             is_at_start: None,
             is_hidden: None,

@@ -6,6 +6,7 @@
 
 pub mod hub;
 pub mod notices;
+pub mod shelving;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,6 +71,9 @@ pub struct Alarm {
     /// Notifications are suppressed until then.
     #[n(10)]
     pub shelved_until: Option<LogTime>,
+    /// True: a shelf has set that time. False: a person has overruled the shelf.
+    #[n(28)]
+    pub follows_shelves: Option<bool>,
     /// The person who looks after it. Empty: it is not assigned.
     #[n(11)]
     pub assignee: String,
@@ -376,6 +380,7 @@ impl Alarm {
             cleared: None,
             acknowledged: None,
             shelved_until: None,
+            follows_shelves: None,
             assignee: String::new(),
             comments: Vec::new(),
             response: Response::None,
@@ -555,6 +560,7 @@ impl Alarm {
             }
             Handling::Shelve { until } => {
                 self.shelved_until = *until;
+                self.follows_shelves = self.follows_shelves.and(Some(false));
                 if until.is_some() {
                     self.lapse_calls();
                 }

@@ -20,6 +20,7 @@ use tracing::debug;
 use super::details::Subjects;
 use super::groups::{Need, Needs};
 use crate::error::Error;
+use crate::features::shelves;
 use crate::hub::cluster::Cluster;
 use crate::leader_tasks::supervisor::{ACTIVE_INTERVAL, LeaderTask, Plan};
 use crate::raft::timer_coalescing::sleep_aligned;
@@ -195,6 +196,11 @@ impl Caller {
                 }
             }
             if due.is_empty() || self.has_left_scope(device, alarm)? {
+                continue;
+            }
+            // Another task is about to shelve it.
+            if self.leader.read(|_, _| shelves::due(&self.leader, device, alarm))?.is_some() {
+                timers.push(now.plus_ms(RETRY_MS));
                 continue;
             }
             let subjects = Subjects::read(&self.cluster, &self.leader, device, alarm).await?;

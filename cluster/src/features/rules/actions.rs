@@ -36,6 +36,7 @@ pub(super) fn decide(
         desired: None,
         at_most: rule.at_most,
         is_halted: rules.is_halted,
+        shelved_until: None,
         group: group.clone(),
         plan: None,
         is_at_start: decision.is_at_start.then_some(true),

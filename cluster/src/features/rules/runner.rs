@@ -26,6 +26,7 @@ use crate::backoff::Backoff;
 use crate::clock::Clock as _;
 use crate::consumers::metrics;
 use crate::error::Error;
+use crate::features::shelves;
 use crate::hub::models::ActionCheck;
 use crate::raft::timer_coalescing::sleep_aligned;
 use crate::reads::gaps::Readers;
@@ -309,6 +310,7 @@ impl Runner {
                 actions::decide(decision, group, commands, &self.rules)
             {
                 self.leader.check_verdict(&device.id, &mut decide.verdict, &mut check)?;
+                shelves::shelve_raise(&self.leader, &device.id, &mut decide)?;
                 changes.push((decision, (device, decide)));
             }
         }

@@ -116,6 +116,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
             cleared,
             acknowledged,
             shelved_until,
+            follows_shelves: None,
             assignee,
             comments,
             response,
@@ -178,6 +179,7 @@ fn raise() -> impl Strategy<Value = Raise> {
                 desired,
                 at_most: Budget { count, per_ms },
                 is_halted,
+                shelved_until: None,
                 group,
             },
         )
@@ -193,6 +195,7 @@ fn late_verdict() -> impl Strategy<Value = Verdict> {
             waits
         )),
         time().prop_map(Verdict::ClearLate),
+        (time(), time()).prop_map(|(raised, until)| Verdict::Shelve(raised, until)),
         ".{0,3}".prop_map(Verdict::Withdraw),
         raise().prop_map(|raise| Verdict::Act(Box::new(raise))),
         raise().prop_map(|raise| Verdict::ActOnClear(Box::new(raise))).boxed(),

@@ -3,7 +3,7 @@
 use drover_base::clock;
 use drover_base::tls::issuer;
 use drover_core::definitions::secrets::MASK;
-use drover_core::definitions::{Authority, Kind, User};
+use drover_core::definitions::{Authority, Kind, Shelf, User};
 use drover_core::document::{Object, Value};
 use drover_core::documents::{members, text};
 
@@ -23,6 +23,11 @@ pub(super) fn chosen(only: &[Kind]) -> Vec<Kind> {
 /// The hub writes the users of identity providers when they sign in.
 pub(super) fn has_file(kind: Kind, document: &Object) -> bool {
     kind != Kind::User || document.get("provider").and_then(Value::as_text).is_none()
+}
+
+/// The hub deletes a shelf after its end, and its file must not bring it back.
+pub(super) fn has_ended(kind: Kind, document: &Object) -> bool {
+    kind == Kind::Shelf && Shelf::parse(document).is_ok_and(|it| it.end.get() <= clock::unix_ms())
 }
 
 pub(super) fn parse(name: &str) -> Result<Kind, String> {

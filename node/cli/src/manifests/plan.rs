@@ -60,7 +60,7 @@ impl Plan {
                 fill(id, &mut after, before, environment, &mut used);
             plan.missing.extend(missing.iter().map(|it| file.blame(it)));
             plan.problems.extend(problems.iter().chain(&incomplete).map(|it| file.blame(it)));
-            if before == Some(&after) {
+            if before.map_or_else(|| kinds::has_ended(id.0, &after), |it| *it == after) {
                 plan.unchanged += 1;
             } else {
                 plan.steps.push(Step {

@@ -5,6 +5,7 @@
   import Acknowledge from '../alarms/Acknowledge.svelte';
   import Flow from '../alarms/Flow.svelte';
   import Row from '../alarms/Row.svelte';
+  import Shelves from '../alarms/Shelves.svelte';
   import Value from '../alarms/Value.svelte';
   import Why from '../alarms/Why.svelte';
   import {
@@ -34,6 +35,7 @@
   import { session } from '../lib/session.svelte';
   import { count, counted, verb } from '../lib/text';
   import { clock, edge, length, MINUTE, range, ticks, time } from '../lib/time.svelte';
+  import Act from '../parts/Act.svelte';
   import Head from '../parts/Head.svelte';
   import Mark from '../parts/Mark.svelte';
   import Paste from '../parts/Paste.svelte';
@@ -52,6 +54,7 @@
   let width = $state(0);
   let input = $state<HTMLInputElement>();
   let isFiltering = $state(route.query.has('q') || route.query.has('severity'));
+  let shelves = $state<Shelves>();
   let more = $state(1);
   let failure = $state('');
   let search = $state(route.get('q'));
@@ -208,7 +211,9 @@
 
 <Head {answer}>
   {#snippet detail()}{#if past.isRead}{pace}{/if}{/snippet}
-  {#snippet actions()}{#if known.length}<button
+  {#snippet actions()}{#if session.may('service-operate')}<Act needs="service-operate" press={() => shelves?.plan()}
+        >Plan maintenance</Act
+      >{/if}{#if known.length}<button
         type="button"
         class="btn"
         aria-expanded={isFiltering}
@@ -217,6 +222,7 @@
 </Head>
 <Problem error={past.error ?? devices.error} again={() => (void alarms.read(), past.again())} />
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
+{#if range.isLive}<Shelves bind:this={shelves} />{/if}
 
 {#if range.isLive && alarms.isRead && !known.length}
   <div class="empty">

@@ -80,12 +80,13 @@ impl Writer {
     }
 }
 
-/// Counts a change that restarts the rules, if the caller has a scope.
+/// Counts a change that restarts the rules or reads all alarms, if the caller has a scope.
 pub(super) fn count_change(caller: &Caller, kind: Kind) -> Result<(), Error> {
-    if caller.scope().is_none() || !matches!(kind, Kind::Rule | Kind::Geofence) {
+    if caller.scope().is_none() || !matches!(kind, Kind::Rule | Kind::Geofence | Kind::Shelf) {
         return Ok(());
     }
-    let what = "your share of the changes of rules and geofences (two a minute)".to_owned();
+    let what =
+        "your share of the changes of rules, geofences and shelves (two a minute)".to_owned();
     RULE_CHANGES.try_spend(&caller.holder(), 1).map_err(|_| Error::Busy { what })
 }
 

@@ -50,6 +50,10 @@ impl Writer {
             Kind::Campaign => self.cluster.prepare_campaign(self.with_url(document)?)?,
             Kind::Route => self.cluster.check_contact(&document).map(|()| document)?,
             Kind::Report => self.cluster.prepare_report(document, known)?,
+            // A rehearsal has not stored the assets of its earlier changes.
+            Kind::Shelf if self.rehearsed.is_none() => {
+                Box::pin(self.cluster.prepare_shelf(document, known)).await?
+            }
             Kind::Rule => {
                 check_rule(&document)?;
                 Box::pin(self.check_targets(caller, &document)).await?;
@@ -66,6 +70,7 @@ impl Writer {
             | Kind::Geofence
             | Kind::Configuration
             | Kind::Halt
+            | Kind::Shelf
             | Kind::SigningKey
             | Kind::IdentityProvider
             | Kind::Notification

@@ -71,6 +71,7 @@ impl Site {
             desired: None,
             at_most: Budget { count: 1, per_ms: 1 },
             is_halted: false,
+            shelved_until: None,
             plan: None,
             is_at_start: None,
             is_hidden: None,

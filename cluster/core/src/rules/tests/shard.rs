@@ -331,6 +331,7 @@ fn verdict(what: Transition) -> Verdict {
             desired: rule.desired.clone().filter(|_| acts),
             at_most: rule.at_most,
             is_halted: false,
+            shelved_until: None,
             is_at_start: None,
             is_hidden: (!rule.has_alarm).then_some(true),
             is_event: rule.is_per_event.then_some(true),

@@ -52,6 +52,9 @@ pub enum Verdict {
     /// The held alarm with this cause is not part of a common one, so people are told of it.
     #[n(4)]
     Release,
+    /// A shelf has changed, or covers an alarm that is not shelved yet. The times: when the alarm was raised, and the shelf's end.
+    #[n(250)]
+    Shelve(#[n(0)] LogTime, #[n(1)] LogTime),
     /// Raises or updates the alarm of a group. Without devices, clears it, and a text is the reason as in `Withdraw`.
     #[n(5)]
     Gather(#[n(0)] Box<Gather>),
@@ -148,6 +151,9 @@ pub struct Raise {
     /// The group that holds the alarm. The rule acts on the device all the same.
     #[n(7)]
     pub group: Option<DeviceId>,
+    /// The end of the shelf that covers the alarm. The rule acts all the same.
+    #[n(15)]
+    pub shelved_until: Option<LogTime>,
     /// Why the type of the device refuses the command or the patch, or why the targets are unknown. Then neither is sent.
     #[n(8)]
     pub refusal: Option<String>,
@@ -206,6 +212,8 @@ impl Operation for Decide {
             && raise.is_event.is_some()
         {
             self.take_event(raise, subject)
+        } else if let Verdict::Shelve(raised, until) = self.verdict {
+            known.and_then(|known| known.follow_shelves(raised, until))
         } else {
             subject.check_known(&self.rule)?;
             // The alarm of a former rule with this name says nothing about this one.
@@ -272,6 +280,7 @@ impl Decide {
             | Verdict::Raise(_)
             | Verdict::Gather(_)
             | Verdict::Report(_)
+            | Verdict::Shelve(..)
             | Verdict::RaiseLate(..)
             | Verdict::ActOnClear(_)
             | Verdict::Record(_) => return None,
@@ -337,6 +346,8 @@ impl Decide {
             text: raise.text.clone(),
             advice: raise.advice.clone(),
             grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),
+            shelved_until: raise.shelved_until,
+            follows_shelves: raise.shelved_until.map(|_| true),
             ..self.successor(former, raise.severity, subject.at)
         };
         if let Verdict::RaiseLate(_, at, waits) = self.verdict {

@@ -162,6 +162,7 @@ impl Station {
             desired: None,
             at_most: Budget { count: 2, per_ms: 60_000 },
             is_halted: false,
+            shelved_until: None,
             group: None,
             refusal: None,
             plan: Some(Box::new(plan)),

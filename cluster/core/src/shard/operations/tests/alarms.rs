@@ -65,6 +65,17 @@ fn a_held_alarm_is_announced_only_for_called_contacts_or_at_its_release() {
 }
 
 #[test]
+fn an_alarm_is_raised_as_shelved_and_calls_no_contact_before_its_release() {
+    let mut shard = Shard::with(&["pump"]);
+    let shelved = Raise { shelved_until: Some(NOW.next()), ..raise() };
+    assert_eq!(shard.steps(raised(7, shelved)), [Step::Raised]);
+    assert_eq!(shard.steps(notify(NOW)), []);
+    assert_eq!(shard.steps(decide(7, Verdict::Shelve(NOW, NOW))), [Step::Shelved]);
+    assert_eq!(shard.steps(notify(NOW)), [Step::Notifying]);
+    assert_eq!(shard.steps(decide(7, Verdict::Shelve(NOW, NOW.next()))), [], "it comes too late");
+}
+
+#[test]
 fn a_late_sample_clears_an_alarm_at_its_own_time_unless_that_is_before_the_raise() {
     let later = NOW.plus_ms(9);
     for (sample, cleared) in [(NOW.minus_ms(1), later), (NOW, NOW), (NOW.next(), NOW.next())] {

@@ -144,6 +144,7 @@ fn raise() -> Raise {
         desired: None,
         at_most: Budget { count: 9, per_ms: 9_000 },
         is_halted: false,
+        shelved_until: None,
         group: None,
         refusal: None,
         plan: None,

@@ -1,0 +1,240 @@
+<!-- Planned maintenance: the shelves that have not ended, and the form that plans or changes one. -->
+<script lang="ts">
+  import { acts } from '../lib/actions';
+  import { completeTags } from '../lib/completion';
+  import { hub, reason } from '../lib/hub.svelte';
+  import { loaded } from '../lib/loaded.svelte';
+  import { definitions, rules } from '../lib/rules.svelte';
+  import { session } from '../lib/session.svelte';
+  import { count, counted } from '../lib/text';
+  import { clock, HOUR, MINUTE, time } from '../lib/time.svelte';
+  import Act from '../parts/Act.svelte';
+  import Problem from '../parts/Problem.svelte';
+  import TimeField from '../parts/TimeField.svelte';
+
+  interface Shelf {
+    name: string;
+    etag: string;
+    /** The member of the document that has `target`. */
+    by: 'device' | 'devices';
+    target: string;
+    members: number;
+    rule: string;
+    start: number;
+    end: number;
+    reason: string;
+  }
+  type Stored = Partial<Record<'device' | 'devices' | 'rule' | 'reason', string>> & {
+    start: string;
+    end: string;
+    members?: string[];
+  };
+  const kind = 'shelf';
+  const id = $props.id();
+
+  const stored = loaded(async () =>
+    (await definitions(kind)).map(({ name, etag, document }): Shelf => {
+      const { device, devices, members = [], rule = '', start, end, reason = '' } = JSON.parse(document) as Stored;
+      return {
+        name,
+        etag,
+        by: device ? 'device' : 'devices',
+        target: device ?? devices ?? '',
+        members: members.length,
+        rule,
+        start: Date.parse(start),
+        end: Date.parse(end),
+        reason,
+      };
+    }),
+  );
+  // Other people plan maintenance, too.
+  $effect(() => {
+    const timer = setInterval(() => document.hidden || stored.again(), MINUTE);
+    return () => clearInterval(timer);
+  });
+  const shelves = $derived((stored.value ?? []).filter(({ end }) => end > clock.now).sort((a, b) => a.start - b.start));
+  const acting = $derived((rules.all ?? []).filter((rule) => rule.isOn && acts(rule)));
+
+  let draft = $state<Shelf>();
+  let failure = $state('');
+
+  /** Opens the form for a new shelf. */
+  export function plan(): void {
+    const start = Math.floor(clock.read() / MINUTE) * MINUTE;
+    edit({
+      name: '',
+      etag: '0',
+      by: 'device',
+      target: '',
+      members: 0,
+      rule: '',
+      start,
+      end: start + 4 * HOUR,
+      reason: '',
+    });
+  }
+  function edit(shelf: Shelf | undefined) {
+    [draft, failure] = [shelf && { ...shelf }, ''];
+  }
+
+  async function change(call: Promise<unknown>) {
+    try {
+      await call;
+      edit(undefined);
+    } catch (error) {
+      failure = reason(error);
+    }
+    stored.again();
+  }
+  function save(event: SubmitEvent) {
+    event.preventDefault();
+    if (!draft) return;
+    const { by, target, rule, start, end, etag } = draft;
+    const prefix = by === 'device' ? target.trim().replace(/\W/g, '-').slice(0, 32) : by;
+    // A second click must not plan a second shelf.
+    draft.name ||= `${prefix}-${Math.round(clock.read()).toString(36)}`;
+    const document = JSON.stringify({
+      [by]: target.trim(),
+      rule: rule.trim() || undefined,
+      start: new Date(start).toISOString(),
+      end: new Date(end).toISOString(),
+      reason: draft.reason.trim() || undefined,
+    });
+    void change(hub.definitions.putDefinition({ kind, name: draft.name, document, ifMatch: etag }));
+  }
+  const finish = ({ name, etag }: Shelf) => change(hub.definitions.deleteDefinition({ kind, name, ifMatch: etag }));
+</script>
+
+<Problem error={stored.error} again={() => stored.again()} />
+{#if draft}
+  <form class="panel" aria-label="Plan maintenance" onsubmit={save}>
+    <p>
+      New alarms are shelved during this time, and no contact is paged. Those still open at the end are notified. Alarms
+      that are open before the start stay as they are.
+    </p>
+    <div class="fields">
+      <label class="field"
+        >Applies to <select bind:value={draft.by}
+          ><option value="device">A device, or an asset with all below it</option><option value="devices"
+            >Devices that match a condition</option
+          ></select
+        ></label
+      >
+      {#if draft.by === 'device'}
+        <!-- svelte-ignore a11y_autofocus: the person has just asked for these fields -->
+        <label class="field"
+          >Device or asset <input bind:value={draft.target} required spellcheck="false" autofocus /></label
+        >
+      {:else}
+        <label class="field"
+          >Condition <input
+            class="mono"
+            bind:value={draft.target}
+            required
+            spellcheck="false"
+            autocomplete="off"
+            placeholder="tags.site = 'north'"
+            use:completeTags
+          /></label
+        >
+      {/if}
+      <label class="field">Rule <input bind:value={draft.rule} list={id} placeholder="All rules" /></label>
+      <datalist {id}
+        >{#each rules.all ?? [] as { name } (name)}<option value={name}></option>{/each}</datalist
+      >
+      <TimeField label="Start ({clock.zone})" at={draft.start} set={(at) => draft && (draft.start = at)} />
+      <TimeField label="End ({clock.zone})" at={draft.end} set={(at) => draft && (draft.end = at)} />
+      <label class="field">Reason <input bind:value={draft.reason} maxlength="200" /></label>
+    </div>
+    <div>
+      <p><b>Rules still send commands and change setpoints.</b> A shelf is no lockout.</p>
+      {#if acting.length}<ul class="acting" aria-label="Rules that act">
+          {#each acting as rule (rule.name)}<li>
+              <a href="/rules/{encodeURIComponent(rule.name)}">{rule.name}</a>: {acts(rule)}
+              <span class="dim">({rule.devices || 'all devices'})</span>
+            </li>{/each}
+        </ul>{/if}
+    </div>
+    {#if failure}<p class="note" role="alert">{failure}</p>{/if}
+    <div class="row">
+      <button class="btn go">Save shelf</button>
+      <button type="button" class="btn" onclick={() => edit(undefined)}>Close</button>
+    </div>
+  </form>
+{:else if failure}<p class="note" role="alert">{failure}</p>{/if}
+{#if shelves.length}
+  <section aria-label="Maintenance">
+    <h2>Maintenance <span>{count(shelves.length)}</span></h2>
+    <ul>
+      {#each shelves as shelf (shelf.name)}
+        {@const hasBegun = shelf.start <= clock.now}
+        <li class="row">
+          <div class="grow">
+            <b class:mono={shelf.by === 'devices'}>{shelf.target}</b>{shelf.members
+              ? ` and ${counted(shelf.members, 'member')}`
+              : ''}{shelf.reason && `: ${shelf.reason}`}
+            <p>
+              {hasBegun ? 'In effect' : `From ${time(shelf.start)}`} until {time(shelf.end)} · {shelf.rule ||
+                'All rules'}
+            </p>
+          </div>
+          {#if session.may('service-operate')}
+            <Act needs="service-operate" press={() => edit(shelf)}>Change</Act>
+            <Act needs="service-operate" press={() => finish(shelf)}>{hasBegun ? 'End now' : 'Cancel'}</Act>
+          {/if}
+        </li>
+      {/each}
+    </ul>
+  </section>
+{/if}
+
+<style>
+  form {
+    display: grid;
+    max-width: 900px;
+    gap: 12px;
+    margin-bottom: 18px;
+    padding: 12px;
+  }
+  .fields {
+    display: grid;
+    grid-template-columns: repeat(auto-fill, minmax(240px, 1fr));
+    gap: 12px;
+  }
+  .acting {
+    max-height: 120px;
+    overflow-y: auto;
+    overflow-wrap: anywhere;
+    font-size: 12px;
+  }
+  .acting a {
+    color: var(--accent);
+    line-height: 24px;
+  }
+  section {
+    max-width: 900px;
+    margin-bottom: 18px;
+  }
+  h2 {
+    margin-bottom: 6px;
+  }
+  h2 span {
+    margin-left: 2px;
+    color: var(--ink3);
+    font-weight: 400;
+  }
+  section li {
+    min-height: 50px;
+    padding: 6px 0;
+    border-top: 1px solid var(--line);
+    overflow-wrap: anywhere;
+  }
+  section li p {
+    font-size: 12px;
+    color: var(--ink2);
+  }
+  b {
+    font-weight: 600;
+  }
+</style>
