@@ -136,7 +136,7 @@ impl Shelf {
 
     /// Whether it is for alarms with this name. The alarms `RULE:…` belong to their rule.
     pub fn covers_alarm(&self, alarm: &str) -> bool {
-        let own = alarm.split_once(':').map_or(alarm, |(rule, _)| rule);
+        let own = crate::alarm::rule_of(alarm);
         let scope = self.scope.as_ref();
         let names_it =
             |rule: &String| rule == own || scope.is_some_and(|it| it.qualified(rule) == own);

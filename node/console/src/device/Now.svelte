@@ -91,10 +91,11 @@
         aria-pressed={each.name === name}
         onclick={() => route.set({ reading: each.name })}
         >{label}{#if range.isLive}{' '}<b
-            >{named(each.value, span) ?? written(each.value, {
-              ...span,
-              decimals: span.decimals ?? digits([Number(numeral(each.value))], span.isExact),
-            })}</b
+            >{named(each.value, span) ??
+              written(each.value, {
+                ...span,
+                decimals: span.decimals ?? digits([Number(numeral(each.value))], span.isExact),
+              })}</b
           > <span>{unit}</span>{#if beyond}{' '}<b>({beyond})</b>{/if}{/if}</button
       >
     {/each}

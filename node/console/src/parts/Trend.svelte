@@ -83,14 +83,15 @@
       {:else if last}
         <p>
           <b class:dim={isOld}
-            >{named(String(last.last), meaning) ?? number(
-              last.last,
-              meaning.decimals ??
-                digits(
-                  series.buckets.map((bucket) => bucket.last),
-                  meaning.isExact,
-                ),
-            )}</b
+            >{named(String(last.last), meaning) ??
+              number(
+                last.last,
+                meaning.decimals ??
+                  digits(
+                    series.buckets.map((bucket) => bucket.last),
+                    meaning.isExact,
+                  ),
+              )}</b
           > <span class="dim">{meaning.unit}{isOld && sentAt ? ` at ${time(sentAt)}` : ''}</span>
         </p>
         <Spark

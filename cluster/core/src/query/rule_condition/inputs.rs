@@ -28,10 +28,8 @@ impl Condition {
         moment: Moment<'_>,
         former: &[Input],
     ) -> Vec<Input> {
-        let (windows, latest) = memory.split_at(self.states().min(memory.len()));
-        let view =
-            View { condition: self, message, windows, latest, moment, assumes_lost_samples: false };
-        let mut names: Vec<_> = self.signals().iter().map(|it| (written(it), it)).collect();
+        let view = self.view(memory, message, moment);
+        let mut names: Vec<_> = self.tested().iter().map(|it| (written(it), it)).collect();
         names.sort_by_cached_key(|(name, signal)| (!signal.is_of_body(), name.clone()));
         let mut inputs = Vec::new();
         for (name, signal) in names.into_iter().take(NAMES_MAX) {

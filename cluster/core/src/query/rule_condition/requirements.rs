@@ -53,7 +53,7 @@ impl Requirements {
             Search { windows: &condition.parsed.windows, is_text: &|_| false, fails: &note };
         search.never_true(&condition.parsed.expression);
         let (mut properties, mut readings) = (Vec::new(), BTreeMap::new());
-        for signal in condition.signals() {
+        for signal in condition.tested() {
             let Some(need) = needs.borrow().get(&signal.key).copied() else { continue };
             if signal.is_of_twin() && properties.len() < PROPERTIES_MAX {
                 properties.push((signal.clone(), need));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drover_core::document::{Object, Value};
 use drover_core::ids::DeviceId;
 use drover_core::json::parse_object;
+use drover_core::query::AssetUse;
 use drover_core::query::rule_condition::Requirements;
 use futures::{StreamExt as _, stream};
 
@@ -32,15 +33,13 @@ pub struct Readiness {
 impl Cluster {
     pub async fn rule_readiness(&self, document: &Object) -> Result<Readiness, Error> {
         let rule = parse_rule(document, self.scope())?;
-        let cluster = self.within(rule.scope.as_ref());
+        let cluster = self.within(rule.scope.as_ref()).with_assets(AssetUse::Always);
         let required = Requirements::new(&rule.when, rule.reads_samples());
         let condition = rule.devices.as_deref().filter(|text| !matches!(text.trim(), "" | "*"));
         let condition = condition.unwrap_or("true");
         let mut readiness = Readiness::default();
         for collection in ["devices", "devices.modules"] {
-            let from = format!(
-                "FROM {collection} WHERE ({condition}) AND status = 'enabled' AND IS_DEFINED(isAsset)"
-            );
+            let from = format!("FROM {collection} WHERE ({condition}) AND status = 'enabled'");
             let counted = cluster.query(&format!("SELECT COUNT() AS n {from}"), None, 1).await?;
             let row = counted.rows.first().and_then(|row| parse_object(row.as_bytes()).ok());
             if let Some(Value::Integer(count @ 1..)) = row.as_ref().and_then(|row| row.get("n")) {

@@ -123,8 +123,8 @@
                   {#if cell}{@const beyond = excess(numberOf(cell.json), cell)}{#if beyond}<span
                         class="pill"
                         title={beyond}>out of range</span
-                      >{' '}{/if}<b>{named(cell.json, cell) ?? shown(cell)}</b>{#if cell.unit !== columns[i]?.unit}{' '}<span class="dim"
-                        >{short(cell.unit, 10)}</span
+                      >{' '}{/if}<b>{named(cell.json, cell) ?? shown(cell)}</b
+                    >{#if cell.unit !== columns[i]?.unit}{' '}<span class="dim">{short(cell.unit, 10)}</span
                       >{/if}{:else}<span aria-hidden="true">–</span><span class="hide">no value</span>{/if}
                 </td>
               {/each}
