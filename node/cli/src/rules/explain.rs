@@ -55,7 +55,10 @@ fn print_changes(
         table.row([json::time_cell(change.time).as_str(), &values(change), &change.verdict, alarm]);
     }
     out.table(&table)?;
-    let Some(latest) = &found.latest else { return Ok(()) };
+    // A rule that only follows its hours reads no message.
+    let Some(latest) = found.latest.as_ref().filter(|it| !it.inputs.is_empty()) else {
+        return Ok(());
+    };
     let time = json::time_cell(latest.time);
     out.line(&format!("last evaluated message, at {time}: {}: {}", values(latest), latest.verdict))
 }

@@ -285,7 +285,6 @@
             <b>Unknown name.</b>
             {short(capital(warning), 400)}
           </div>{/each}
-        <Unable readiness={test.readiness} />
       {/if}
       {#if test.draft && !wrong}
         {@const { items, dataFrom, dataUntil, undefinedShare, took } = test.draft}
@@ -320,6 +319,7 @@
       {/if}
     </section>
     <section aria-label="Test results" bind:clientWidth={width}>
+      {#if test.draft && !wrong}<Unable readiness={test.readiness} />{/if}
       {#if present?.isOn && present.share < 100}<Canary
           rule={present}
           back={(stable) => (

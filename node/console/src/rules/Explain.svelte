@@ -43,6 +43,13 @@
   const shown = $derived(!found.error && found.value?.of === device ? found.value : undefined);
   const changes = $derived([...(shown?.changes ?? [])].reverse());
 
+  // The list of devices that cannot fire also chooses one, and may be far from here.
+  let section = $state<HTMLElement>();
+  const explained = $derived(shown?.of);
+  $effect(() => {
+    if (explained) section?.scrollIntoView({ block: 'nearest' });
+  });
+
   function explain(event: SubmitEvent) {
     event.preventDefault();
     route.set({ device: typed.trim() });
@@ -50,7 +57,7 @@
   }
 </script>
 
-<section aria-labelledby={id}>
+<section aria-labelledby={id} bind:this={section}>
   <h2 {id}>Why it fired, or did not</h2>
   <form class="row" onsubmit={explain}>
     <input
@@ -74,7 +81,7 @@
   {:else if shown && !changes.length}
     <p>{short(device, 60)} has sent nothing that the rule reads in this range.</p>
   {:else if shown}
-    {#if shown.latest}<p>
+    {#if shown.latest?.inputs.length}<p>
         Last evaluated message, at {time(ms(shown.latest.time) ?? 0, 'exact')}: <code>{values(shown.latest)}</code>.
         <b>{capital(shown.latest.verdict)}.</b>
       </p>{/if}

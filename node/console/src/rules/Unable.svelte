@@ -33,7 +33,7 @@
 <style>
   .note {
     overflow-wrap: anywhere;
-    margin-top: 12px;
+    margin-bottom: 14px;
     font-size: 12px;
     line-height: 18px;
   }

@@ -16,7 +16,8 @@
 {#if found.value?.watched && !found.error}
   {@const { latest } = found.value}
   <p>
-    {#if latest}With today's rule and tags: <code>{values(latest)}</code>. {capital(latest.verdict)}.
+    {#if latest}With today's rule and tags: {#if latest.inputs.length}<code>{values(latest)}</code>.{/if}
+      {capital(latest.verdict)}.
     {:else}The rule is not evaluated for this message.{/if}
   </p>
 {/if}
