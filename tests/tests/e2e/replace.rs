@@ -34,11 +34,7 @@ async fn define_tank(nodes: &Nodes) -> Result<()> {
     let prefix = json!({ "devices": "STARTS_WITH(deviceId, 'gauge-1')", "when": "level > 9" });
     let chart = json!({ "widgets": [{ "device": "gauge-1", "reading": "level" }] });
     let page = json!({ "devices": "deviceId = 'gauge-1'", "steps": [{ "contacts": ["shift"] }] });
-    nodes
-        .drover(
-            0,
-            &["contacts", "put", "shift", "--type", "webhook", "--url", "http://127.0.0.1:9/"],
-        )
+    run(nodes, 0, "contacts put shift --type webhook --url http://127.0.0.1:9/ --template {}")
         .await?;
     for (kind, name, document) in [
         ("rule", "tank-full", stop),

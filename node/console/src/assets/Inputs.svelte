@@ -4,7 +4,7 @@
   import type { Asset, AssetInput } from '../gen/drover/admin/v1/assets_pb';
   import { ask } from '../lib/ask';
   import { loaded } from '../lib/loaded.svelte';
-  import { condition, matching, segment, statement } from '../lib/query';
+  import { both, condition, matching, segment, statement } from '../lib/query';
   import { session } from '../lib/session.svelte';
   import { count, counted } from '../lib/text';
   import Problem from '../parts/Problem.svelte';
