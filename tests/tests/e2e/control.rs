@@ -1,6 +1,6 @@
 //! Follows the recipes of the guide on rules with mosquitto's clients: weekly setpoints, alerts, and a sensor that sends its error.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use drover_tests::nodes::Nodes;
 use drover_tests::programs::{self, Running};
 use drover_tests::{needs, until};
@@ -9,24 +9,25 @@ use tokio::process::Command;
 
 use crate::rules::run;
 
+const PASSWORD: &str = "a-chosen-password";
+
+/// A device of the type `generic`.
 struct Plain<'a> {
     nodes: &'a Nodes,
     id: &'a str,
-    password: String,
 }
 
 impl<'a> Plain<'a> {
     async fn create(nodes: &'a Nodes, id: &'a str, tags: &str) -> Result<Self> {
-        let created = run(nodes, 0, &format!("devices create {id} --password")).await?;
-        let password = created[0]["password"].as_str().context("a password")?.to_owned();
+        nodes.drover(0, &["devices", "create", id, "--password", PASSWORD]).await?;
         run(nodes, 0, &format!("twins patch {id} --tags {tags}")).await?;
-        Ok(Self { nodes, id, password })
+        Ok(Self { nodes, id })
     }
 
     fn client(&self, program: &str, topic: &str) -> Command {
         let (address, mut command) = (self.nodes.mqtt(0), Command::new(program));
         command.args(["-h", &address.ip().to_string(), "-p", &address.port().to_string()]);
-        command.args(["-u", self.id, "-P", &self.password, "-q", "1"]);
+        command.args(["-u", self.id, "-P", PASSWORD, "-q", "1"]);
         command.args(["-t", &format!("{}/{topic}", self.id)]);
         command
     }
