@@ -92,12 +92,12 @@ async fn a_new_gauge_stops_the_pump_and_each_caller_changes_only_what_it_may() -
         new.send(r#"{"level":4.5}"#).await?;
         nodes.drover(0, &["alarms", "list"]).await
     };
-    until("the alarm", overflow, |it| it.as_ref().is_ok_and(|it| it.contains("gauge-2"))).await;
+    until("the alarm", overflow, |it| it.as_ref().is_ok_and(|it| it.contains("gauge-2"))).await?;
     assert_eq!(pump.desired().await?.1["on"], false);
     let audit = async || nodes.drover(0, &["audit", "--actor", "fitter"]).await;
     let changed = ["gauge-1", "gauge-2", "tank-full", "plant"];
     let has_all = |text: &String| changed.iter().all(|it| text.contains(it));
-    until("the audit records", audit, |it| it.as_ref().is_ok_and(has_all)).await;
+    until("the audit records", audit, |it| it.as_ref().is_ok_and(has_all)).await?;
 
     for (ids, problem) in [
         ("pump pump", "give another id"),
