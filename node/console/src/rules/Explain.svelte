@@ -46,8 +46,12 @@
   // The list of devices that cannot fire also chooses one, and may be far from here.
   let section = $state<HTMLElement>();
   const explained = $derived(shown?.of);
+  // An error in the draft removes this part for a moment. Its return must not move the page.
+  let revealed = route.get('device');
   $effect(() => {
-    if (explained) section?.scrollIntoView({ block: 'nearest' });
+    if (!explained || explained === revealed) return;
+    revealed = explained;
+    section?.scrollIntoView({ block: 'nearest' });
   });
 
   function explain(event: SubmitEvent) {
