@@ -65,9 +65,9 @@
   /** From 0 to 1. A value beyond an end stays at that end. */
   const share = (of: number) =>
     Math.max(0, Math.min(1, (drawable(of) - drawable(min)) / (drawable(max) - drawable(min)))) || 0;
-  const radius = $derived(Math.max(24, Math.min(width / 2 - SIDE, (height - 2 * EDGE) / 1.5, 140)));
+  const radius = $derived(Math.max(38, Math.min(width / 2 - SIDE, (height - 2 * EDGE) / 1.5, 140)));
   const thick = $derived(bar ? Math.max(24, Math.min(88, width / 4)) : Math.max(6, radius / 5));
-  const tall = $derived(bar ? Math.min(height, Math.max(120, width)) : Math.min(height, 1.5 * radius + 2 * EDGE));
+  const tall = $derived(bar ? Math.min(height, Math.max(120, width)) : 1.5 * radius + 2 * EDGE);
   const left = $derived(Math.max(SIDE + 8, width / 2 - thick - 8));
   /** A point of the scale, `out` px from its outer edge. */
   function point(part: number, out: number): [x: number, y: number] {
@@ -89,6 +89,11 @@
     [min, max].filter((end) => !bar || marks.every(({ part }) => Math.abs(part - share(end)) * tall > 14)),
   );
   const label = (of: number) => number(of, digits([of]));
+  /** In px: the type size at which the value fits beside the bar or into the arc. If that is too small, it stands below. */
+  const size = $derived(
+    Math.min(32, (bar ? width - left - thick - 12 : 1.8 * (radius - thick)) / (0.68 * Math.max(5, text?.length ?? 0))),
+  );
+  const isBelow = $derived(size < 13);
 </script>
 
 <section style:--fill={alarm && `var(--s${alarm.severity})`} style:--text={alarm && `var(--t${alarm.severity})`}>
@@ -132,18 +137,16 @@
       style:left="{bar ? left + thick + 12 : width / 2 - radius + thick}px"
       style:right="{bar ? 0 : width / 2 - radius + thick}px"
       style:top="{bar ? tall / 2 : EDGE + radius}px"
-      style:--size="{Math.max(15, Math.min(32, bar ? width / 8 : radius / 2.8))}px"
+      style:--size="{isBelow ? 15 : size}px"
+      class:below={isBelow}
     >
-      {#if text !== undefined}
-        <span class="row">
-          {#if alarm}<Mark severity={alarm.severity} state={stateOf(alarm)} />{/if}
-          <b class="cut" class:dim={isOld}>{short(text, 40)}</b>
-        </span>
-        <span class="dim">{meaning.unit}{isOld && latest ? ` at ${time(latest.at)}` : ''}</span>
-      {:else}
+      {#if text !== undefined}<b class="cut" class:dim={isOld}>{short(text, 40)}</b>{/if}
+      <span class="row dim">
         {#if alarm}<Mark severity={alarm.severity} state={stateOf(alarm)} />{/if}
-        <span class="dim"><None>{newest.problem || 'no value'}</None></span>
-      {/if}
+        {#if latest}{meaning.unit}{isOld ? ` at ${time(latest.at)}` : ''}{:else}<None
+            >{newest.problem || 'no value'}</None
+          >{/if}
+      </span>
     </p>
   </div>
 </section>
@@ -192,11 +195,16 @@
     align-items: start;
     text-align: left;
   }
+  .gauge .below {
+    position: static;
+    translate: none;
+    align-items: center;
+  }
   .row {
     gap: 5px;
-    max-width: 100%;
   }
   b {
+    max-width: 100%;
     font-size: var(--size);
     line-height: 1.2;
     font-weight: 600;
