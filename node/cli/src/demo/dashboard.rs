@@ -18,7 +18,7 @@ fn night_shift() -> Value {
     let widgets = [
         figure("cold-room-1", "temperature", "Dairy"),
         figure("cold-room-3", "temperature", "Fish"),
-        figure("cold-room-3", "door", "Door of the fish room"),
+        figure("cold-room-3", "door", "Fish room door"),
         figure("labeller-1", "bottles", "Bottles"),
         json!({ "device": "cold-room-3", "reading": "temperature", "min": 0, "max": 10, "label": "Fish, where the compressor stops" }),
         json!({ "show": "gauge", "device": "cold-room-4", "reading": "temperature", "min": 0, "max": 10, "label": "Meat" }),

@@ -24,9 +24,17 @@ const MINUTES_S: u32 = 10 * 60;
 /// The station's assets begin with this much of a past. For that, a member needs a sample in each minute.
 const HOURS_S: u32 = 6 * 3_600;
 const WEEKS_S: u32 = 14 * 24 * 3_600;
+/// The hour around this time last week, so that a chart with `compare` has a line in the shortest range.
+const LAST_WEEK_S: Range<u32> = WEEKS_S / 2 - 1_800..WEEKS_S / 2 + 1_800;
 /// The ages of samples, and the seconds between two of them. Each range of the console gets over a hundred.
-const PACES: [(Range<u32>, usize); 4] =
-    [(0..MINUTES_S, 5), (MINUTES_S..3_600, 20), (3_600..HOURS_S, 50), (HOURS_S..WEEKS_S, 1_800)];
+const PACES: [(Range<u32>, usize); 6] = [
+    (0..MINUTES_S, 5),
+    (MINUTES_S..3_600, 20),
+    (3_600..HOURS_S, 50),
+    (HOURS_S..LAST_WEEK_S.start, 1_800),
+    (LAST_WEEK_S, 30),
+    (LAST_WEEK_S.end..WEEKS_S, 1_800),
+];
 /// Calls that are sent at the same time, so that they share an fsync.
 const AT_ONCE: usize = 16;
 
