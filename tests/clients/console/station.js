@@ -401,7 +401,7 @@ const STEPS = {
     await page.button('Duplicate').click();
     const form = named(page, 'form', 'Duplicate Pump set');
     await field(form, 'Label').fill('Pump set 2');
-    await pick(form, 'Members of transmitter', 'pt-1');
+    await pick(form, 'Members of transmitter', 'pt-2');
     await page.button('Create asset').click();
     await named(page, 'article', 'Pump set 2').waitFor();
 
@@ -410,7 +410,7 @@ const STEPS = {
     await field(page, 'CSV file of assets').setInputFiles({ name: 'sets.csv', mimeType: 'text/csv', buffer: Buffer.from(text) });
     await page.button('Save 2 assets').click();
     await page.getByText('inputs.transmitter: there is no device pt-44').waitFor();
-    await lineOf(page, 'Pump set 2').getByText('Pressure 5 bar').waitFor();
+    await lineOf(page, 'Pump set 2').getByText('Pressure 7.5 bar').waitFor();
     await lineOf(page, 'Pump set 3').waitFor();
     await eventually(async () =>
       assert.deepEqual(await tree(page).locator('li li li a').allInnerTexts(), ['Pump set', 'Pump set 2', 'Pump set 3', 'Storage']));

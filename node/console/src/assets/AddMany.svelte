@@ -7,7 +7,6 @@
   import { decoded } from '../files/devices';
   import '../files/panel.css';
   import type { Asset } from '../gen/drover/admin/v1/assets_pb';
-  import { reason } from '../lib/hub.svelte';
   import { definitions } from '../lib/rules.svelte';
   import { count, counted, short } from '../lib/text';
   import Act from '../parts/Act.svelte';
@@ -36,6 +35,8 @@
       .map(([name, input]) => `${name}: ${idsOf(input).join(' ') || JSON.stringify(input)}`)
       .join(', ');
 
+  /** A browser reports no change if the same file is chosen again after a correction. */
+  const forget = ({ currentTarget }: { currentTarget: HTMLInputElement }) => (currentTarget.value = '');
   async function choose(file: File | undefined) {
     [lines, error] = [[], undefined];
     answers.clear();
@@ -50,7 +51,7 @@
   /** A failure that does not concern only some lines ends the work. */
   function refusal(failure: unknown): string {
     if (!(failure instanceof ConnectError)) return (failure as Error).message;
-    if (REFUSALS.includes(failure.code)) return reason(failure);
+    if (REFUSALS.includes(failure.code)) return failure.rawMessage;
     throw failure;
   }
   async function send(sent: AssetLine[]) {
@@ -99,6 +100,7 @@
       type="file"
       accept=".csv,.tsv,.txt"
       disabled={isBusy}
+      onclick={forget}
       onchange={(event) => choose(event.currentTarget.files?.[0])}
     /></label
   >
@@ -110,16 +112,16 @@
     <!-- svelte-ignore a11y_no_noninteractive_tabindex: it scrolls, so the keyboard must reach it -->
     <div class="scroll" tabindex="0">
       <table>
-        <thead><tr><th>Line</th><th>Id</th><th>Part of</th><th>Inputs</th><th>Tags</th><th>Result</th></tr></thead>
+        <thead><tr><th>Line</th><th>Id</th><th>Result</th><th>Part of</th><th>Inputs</th><th>Tags</th></tr></thead>
         <tbody>
           {#each [...broken, ...lines.filter((it) => !problemOf(it))] as it (it.number)}
             <tr>
               <td>{it.number}</td>
               <td class="mono">{short(it.id, 40)}</td>
+              <td>{resultOf(it)}</td>
               <td class="mono">{short(it.parent ?? '', 40)}</td>
               <td class="mono">{short(inputsOf(it), 80)}</td>
               <td class="mono">{it.tags === '{}' ? '' : short(it.tags, 80)}</td>
-              <td>{resultOf(it)}</td>
             </tr>
           {/each}
         </tbody>
@@ -138,7 +140,7 @@
       go
       press={add}
       off={left.length ? '' : lines.length ? 'No asset is left to save.' : 'Choose a file with a header and assets.'}
-      >Save {counted(left.length, 'asset')}</Act
+      >{answers.size && left.length && !isBusy ? 'Retry' : 'Save'} {counted(left.length, 'asset')}</Act
     >
     <button type="button" class="btn" disabled={isBusy} onclick={close}>Close</button>
   </div>

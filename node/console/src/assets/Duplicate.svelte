@@ -92,7 +92,7 @@
       </div>
     {/if}
   {/each}
-  <TagFields bind:rows={tags} />
+  <div class="field" role="group" aria-label="Tags">Tags <TagFields bind:rows={tags} /></div>
   <Problem {error} />
   {#if original.deviceType}<p class="dim">
       The copy shares the type <b>{original.deviceType}</b>, and so its formulas and its dashboard.

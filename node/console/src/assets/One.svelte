@@ -226,6 +226,9 @@
   .tools {
     flex-wrap: wrap;
   }
+  .tools > .grow {
+    flex-basis: auto;
+  }
   .note {
     margin-top: 8px;
     overflow-wrap: anywhere;

@@ -14,6 +14,6 @@ export function apart(formula: string, computed: string[], bodies: string[]): st
   if (bodies.some((body) => names.every((name) => has(body, name)))) return '';
   return (
     `${list(names, 8)} arrive in separate messages, and this formula reads one message at a time. ` +
-    `Put it into an asset instead: make the device its input plug, and write plug.${names[0]} for ${names[0]}.`
+    `Compute it in an asset instead: add the device as an input, such as plug, and write plug.${names[0]}.`
   );
 }
