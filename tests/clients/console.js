@@ -109,7 +109,7 @@ const scenarios = {
     await page.getByLabel('Applies to').selectOption('devices');
     await page.getByRole('form', { name: 'Plan maintenance' }).getByPlaceholder('tags.site').fill("tags.site = 'west'");
     await page.getByRole('button', { name: 'Save shelf' }).click();
-    const maintenance = page.getByRole('region', { name: 'Maintenance' });
+    const maintenance = page.getByRole('group', { name: 'Maintenance' });
     await maintenance.getByText("tags.site = 'west': New seal").waitFor();
     await maintenance.getByRole('button', { name: 'End now' }).click();
     await maintenance.waitFor({ state: 'detached' });

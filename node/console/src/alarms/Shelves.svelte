@@ -58,6 +58,9 @@
 
   let draft = $state<Shelf>();
   let failure = $state('');
+  /** The list starts folded, so that it does not push alarms off the screen. */
+  let isOpen = $state(false);
+  const begun = $derived(shelves.filter(({ start }) => start <= clock.now).length);
 
   /** Opens the form for a new shelf. */
   export function plan(): void {
@@ -78,10 +81,16 @@
     [draft, failure] = [shelf && { ...shelf }, ''];
   }
 
+  /** Another start keeps the length. */
+  function move(start: number) {
+    if (draft) [draft.start, draft.end] = [start, start + draft.end - draft.start];
+  }
+
   async function change(call: Promise<unknown>) {
     try {
       await call;
       edit(undefined);
+      isOpen = true;
     } catch (error) {
       failure = reason(error);
     }
@@ -143,7 +152,7 @@
       <datalist {id}
         >{#each rules.all ?? [] as { name } (name)}<option value={name}></option>{/each}</datalist
       >
-      <TimeField label="Start ({clock.zone})" at={draft.start} set={(at) => draft && (draft.start = at)} />
+      <TimeField label="Start ({clock.zone})" at={draft.start} set={move} />
       <TimeField label="End ({clock.zone})" at={draft.end} set={(at) => draft && (draft.end = at)} />
       <label class="field">Reason <input bind:value={draft.reason} maxlength="200" /></label>
     </div>
@@ -164,8 +173,11 @@
   </form>
 {:else if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if shelves.length}
-  <section aria-label="Maintenance">
-    <h2>Maintenance <span>{count(shelves.length)}</span></h2>
+  <details aria-label="Maintenance" bind:open={isOpen}>
+    <summary
+      ><b>Maintenance</b>
+      <span class="dim">{count(begun)} in effect, {count(shelves.length - begun)} planned</span></summary
+    >
     <ul>
       {#each shelves as shelf (shelf.name)}
         {@const hasBegun = shelf.start <= clock.now}
@@ -186,7 +198,7 @@
         </li>
       {/each}
     </ul>
-  </section>
+  </details>
 {/if}
 
 <style>
@@ -212,25 +224,25 @@
     color: var(--accent);
     line-height: 24px;
   }
-  section {
+  details {
     max-width: 900px;
     margin-bottom: 18px;
   }
-  h2 {
-    margin-bottom: 6px;
+  summary {
+    padding: 4px 0;
+    cursor: pointer;
   }
-  h2 span {
-    margin-left: 2px;
-    color: var(--ink3);
-    font-weight: 400;
+  .grow {
+    flex-basis: 220px;
   }
-  section li {
+  details li {
+    flex-wrap: wrap;
     min-height: 50px;
     padding: 6px 0;
     border-top: 1px solid var(--line);
     overflow-wrap: anywhere;
   }
-  section li p {
+  details li p {
     font-size: 12px;
     color: var(--ink2);
   }
