@@ -183,7 +183,7 @@ export const document = (draft: Draft, isOn: boolean, share: number, stable?: Dr
 function version(draft: Draft, more: string[][]): string {
   const { when, until, devices, source, alarm, text, advice, atMost, staleAfter, escalateAfter, escalateTo } = draft;
   const texts = Object.entries({ when, until, devices, source, alarm, text, advice, atMost, staleAfter }).filter(
-    ([key, value]) => value.trim(),
+    ([, value]) => value.trim(),
   );
   const written = texts.map(([key, value]) => [key, JSON.stringify(value.trim())]);
   if (draft.perEvent && alarm !== 'none') written.push(['perEvent', draft.perEvent]);
