@@ -122,7 +122,9 @@ async function arranges(page, given) {
   async function drag([x, y], right, down) {
     await page.mouse.move(x, y);
     await page.mouse.down();
-    await page.mouse.move(x + right, y + down, { steps: 8 });
+    // The first move only begins the drag. The second one jumps, because a widget on the way would give way.
+    await page.mouse.move(x + 5, y + 5);
+    await page.mouse.move(x + right, y + down);
     await page.mouse.up();
   }
   drover(given, 'definitions', 'put', 'dashboard', 'dragged', { widgets: [figure('One'), figure('Two')] });
@@ -172,7 +174,9 @@ async function recipes(page, given) {
 
   follow(given, 'One dashboard for all stations');
   drover(given, 'assets', 'put', 'st-3', { type: 'station', inputs: { pump: [] } });
-  await page.at('/dashboards/stations?device=st-1');
+  await page.at('/dashboards/stations?device=st-1&span=yesterday');
+  await page.getByRole('heading', { name: /pump-1/ }).waitFor();
+  await page.at('/dashboards/stations?device=st-1&span=1h');
   await page.getByRole('heading', { name: /First/ }).waitFor();
   await page.getByLabel('Device shown').selectOption('st-2');
   await page.getByRole('spinbutton', { name: /Second/ }).fill('42');

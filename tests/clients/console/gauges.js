@@ -10,7 +10,7 @@ async function nameStates(page, given) {
   await page.at('/types/vent?view=form');
   await page.button('Add states').click();
   await page.getByLabel('States, one on each line').fill('true = Open\nfalse = Closed');
-  await Promise.all([page.waitForResponse(/PutDefinition$/), page.button('Save').click()]);
+  await Promise.all([page.waitForResponse(/PutType$/), page.button('Save').click()]);
   drover(given, 'twins', 'patch', 'fan', '--tags', { deviceType: 'vent', limit: 4.5 });
 }
 

@@ -125,12 +125,12 @@
   }
   .tools {
     position: absolute;
-    top: 28px;
+    top: 24px;
     left: 4px;
     flex-wrap: wrap;
-    gap: 4px;
+    gap: 0 4px;
     width: 236px;
-    padding: 4px;
+    padding: 3px 4px 0;
     border: 1px solid var(--line);
     border-radius: 6px;
     background: var(--panel);
@@ -138,7 +138,7 @@
   }
   .right {
     left: auto;
-    right: 4px;
+    right: 22px;
   }
   li:is(:hover, :focus-within):not(:global(.ui-draggable-dragging, .ui-resizable-resizing)) .tools {
     opacity: 1;

@@ -131,7 +131,8 @@
       <button type="button" class="btn bare large" onclick={() => print()}>Print</button>
       {#if !session.scope}<a class="btn bare" href="/versions/dashboard/{encodeURIComponent(name)}">Versions</a>{/if}
       <Paste line label="Copy as command" text="drover definitions put dashboard {name} {shell(documentOf(shown))}" />
-      <Act needs="service-connect" bare press={() => (isCopying = !isCopying)}>Duplicate</Act>
+      <span class="large"><Act needs="service-connect" bare press={() => (isCopying = !isCopying)}>Duplicate</Act></span
+      >
       <Act
         needs="service-connect"
         fleet={shown.shared}
@@ -146,7 +147,7 @@
 {#if !isMissing}<Problem error={saved.error} again={() => saved.again()} />{/if}
 {#if failure}<p class="note" role="alert">{failure}</p>{/if}
 {#if isCopying && shown && !draft}
-  <div class="copy">
+  <div class="spaced">
     <New widgets={shown.widgets} deviceType={shown.deviceType} made={(copy) => route.go(address(copy.name, chosen))} />
   </div>
 {/if}
@@ -169,7 +170,12 @@
       >{#each types.value?.types ?? [] as type (type.name)}<option value={type.name}></option>{/each}</datalist
     >
   </div>
-  <Shared scope={draft.scope} bind:isShared={() => draft?.shared ?? false, (isOn) => draft && (draft.shared = isOn)} />
+  <div class="spaced">
+    <Shared
+      scope={draft.scope}
+      bind:isShared={() => draft?.shared ?? false, (isOn) => draft && (draft.shared = isOn)}
+    />
+  </div>
 {/if}
 {#if shown?.deviceType}<Picker deviceType={shown.deviceType} bind:chosen />{/if}
 {#if draft}
@@ -214,7 +220,7 @@
 
 <style>
   .note,
-  .copy {
+  .spaced {
     margin-bottom: 16px;
   }
   .settings {

@@ -1,6 +1,6 @@
 <!-- Chooses the device that a dashboard for a type shows. The choice is in the address. -->
 <script lang="ts">
-  import { askWithAssets } from '../lib/ask';
+  import { askNow } from '../lib/ask';
   import { ofType } from '../lib/dashboards';
   import { completeTags } from '../lib/completion';
   import { nameOf, type Row } from '../lib/fleet';
@@ -15,7 +15,7 @@
   const LISTED = 100;
   let search = $state('');
   const listed = loaded((signal) =>
-    askWithAssets<Row>(statement('deviceId, tags', both(ofType(deviceType), condition(search))), signal, LISTED),
+    askNow<Row>(statement('deviceId, tags', both(ofType(deviceType), condition(search))), signal, LISTED),
   );
   const rows = $derived(
     listed.value?.rows.toSorted((a, b) => a.deviceId.localeCompare(b.deviceId, 'en', { numeric: true })) ?? [],
@@ -24,13 +24,11 @@
   const checked = loaded((signal) => {
     const [id, type] = [wanted, deviceType];
     return id
-      ? askWithAssets(statement('TOP 1 deviceId', both(ofType(type), matching('deviceId', id))), signal).then(
-          (page) => ({
-            id,
-            type,
-            fits: page.rows.length > 0,
-          }),
-        )
+      ? askNow(statement('TOP 1 deviceId', both(ofType(type), matching('deviceId', id))), signal).then((page) => ({
+          id,
+          type,
+          fits: page.rows.length > 0,
+        }))
       : undefined;
   });
   const fits = $derived(

@@ -13,6 +13,9 @@
     BAR_MAX = 64;
   /** Lines with more points have markers only on some. */
   const MARKERS = 24;
+  /** As in the widget for consumption. The colours of lines are too loud for areas. */
+  const FILLS = ['accent', 'heard', 'ink', 's4'];
+  const tokenOf = (series: number) => (draw === 'bars' ? FILLS[series] : STROKES[series]?.token);
   let width = $state(0),
     tall = $state(0),
     pointer = $state<number>();
@@ -21,7 +24,7 @@
   const values = $derived(points.flatMap((point) => point.values).filter((value) => value !== undefined));
   const [least, greatest] = $derived(values.length ? [Math.min(...values), Math.max(...values)] : [0, 0]);
   const scale = $derived(fit(least, draw === 'bars' ? Math.max(0, greatest) : greatest, undefined, draw === 'bars'));
-  const rules = $derived(grid(scale, Math.max(2, tall / 34)));
+  const rules = $derived(grid(scale, Math.max(2, tall / 26)));
   const places = $derived(Math.min(digits(values), rules.places + 2));
   const y = (value: number) => tall * (1 - (drawable(value) - scale[0]) / (scale[1] - scale[0]));
 
@@ -39,6 +42,8 @@
   const areDays = $derived(axis === 'time' && points.every((point) => (point.x + clock.offset(point.x)) % DAY === 0));
   const named = (point: Point) => (axis === 'time' ? time(point.x, areDays ? 'day' : 'exact') : short(point.text, 60));
   const every = $derived(Math.ceil((axis === 'category' ? CATEGORY : LABEL) / (slot || 1)));
+  const brief = (point: Point) =>
+    axis === 'time' && until - from < 365 * DAY ? named(point).replace(/ \d{4}/, '') : named(point);
   const labels = $derived.by((): [at: number, label: string][] => {
     if (axis === 'time' && !areDays && points.length > 1) return ticks(from, until, width / LABEL);
     if (axis === 'number' && slot < LABEL && until > from) {
@@ -48,7 +53,7 @@
     let free = -Infinity;
     return points
       .filter((point) => x(point.x) >= free && ((free = x(point.x) + (every - 0.5) * slot), true))
-      .map((point) => [point.x, named(point)]);
+      .map((point) => [point.x, brief(point)]);
   });
 
   /** A null interrupts a line. */
@@ -77,7 +82,7 @@
   <ul class="key">
     {#each names as name, i (i)}
       <li>
-        <svg viewBox="-5 -5 10 10" fill="var(--{STROKES[i]?.token})" aria-hidden="true"
+        <svg viewBox="-5 -5 10 10" fill="var(--{tokenOf(i)})" aria-hidden="true"
           ><path d={draw === 'bars' ? 'M-5-5h10v10h-10z' : STROKES[i]?.marker} /></svg
         ><span class="cut">{name}</span>
       </li>
@@ -108,7 +113,7 @@
           <text x={width + 6} y={y(value) + 4}>{number(value, rules.places)}</text>
         {/each}
         {#each STROKES.slice(0, names.length) as { token, dash, marker }, series (series)}
-          <g fill="var(--{token})">
+          <g fill="var(--{tokenOf(series)})">
             {#if draw === 'lines'}<path
                 class="line"
                 d={line(series)}
@@ -132,7 +137,7 @@
         {/each}
       </svg>
       {#each labels as [at, label], i (i)}
-        <span class="cut label" style:left="{x(at)}px" style:max-width="{every * slot - 4}px">{label}</span>
+        <span class="cut label" style:--x="{x(at)}px" style:max-width="{every * slot - 4}px"><bdi>{label}</bdi></span>
       {/each}
     {/if}
     {#if pointed}
@@ -191,7 +196,10 @@
   .label {
     position: absolute;
     top: calc(100% + 3px);
-    translate: -50%;
+    left: var(--x);
+    /* A long label loses its start, because names mostly differ at their end. */
+    direction: rtl;
+    translate: max(-50%, -1 * var(--x));
   }
   output {
     position: absolute;

@@ -31,10 +31,13 @@
   const result = polled(
     (signal) => {
       const asked = { savedStatement: widget.statement, zone: widget.draw ? clock.label : clock.zone },
-        times = widget.draw && { at: range.at, span };
+        times = widget.draw && { at: range.at, midnight: range.midnight, span };
       return async () => {
         const until = times?.at || clock.read(),
-          request = { ...asked, parameters: times ? parametersOf(until - times.span, until, chosen) : [] };
+          request = {
+            ...asked,
+            parameters: times ? parametersOf(times.midnight || until - times.span, until, chosen) : [],
+          };
         const found = { title: '', columns: [] as SqlColumn[], rows: [] as string[], isCut: false },
           stop = new AbortController();
         let characters = 0;
