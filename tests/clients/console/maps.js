@@ -72,6 +72,8 @@ async function chooseStreets(page, given) {
   await page.getByText('give an https:// URL with one host').waitFor();
   drover(given, 'branding', 'set', '--tiles', `${TILES}{z}/{x}/{y}.png`, '--attribution', '© Example <b>maps</b>');
   await page.reload();
+  // Requests to other hosts count as errors. From here on, there must be none to the former server.
+  assert.deepEqual(page.errors.splice(0).filter((error) => ![OPEN_TILES, TILES].some((tiles) => error.startsWith(tiles))), []);
 }
 
 /** Each view finds the asset `depot` by a condition, calls it by its name, and rounds its reading. */
@@ -105,6 +107,7 @@ async function placeValues(page, svg) {
   await page.getByRole('img', { name: 'The drawing yard' }).waitFor();
   await choose('Hall 1.svg', 'image/svg+xml', Buffer.from(svg));
   await page.getByRole('img', { name: 'The drawing hall-1' }).waitFor();
+  assert.equal(await page.getByRole('button', { name: 'Streets', exact: true }).count(), 0, 'its reload would lose the draft');
   say('uploaded');
 
   const sheet = page.locator('.surface'), at = async (x, y) => sheet.boundingBox().then((box) => [box.x + box.width * x, box.y + box.height * y]);

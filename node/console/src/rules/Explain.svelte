@@ -1,10 +1,11 @@
 <!-- Why a rule fires for one device, or does not: each change of its verdict, with the values that the rule has read. -->
 <script lang="ts">
-  import { ask } from '../lib/ask';
+  import { askWithAssets } from '../lib/ask';
   import { values } from '../lib/explanation';
+  import { nameOf } from '../lib/fleet';
   import { hub } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
-  import { quoted, statement } from '../lib/query';
+  import { containing, statement } from '../lib/query';
   import { route } from '../lib/route.svelte';
   import { capital, counted, short } from '../lib/text';
   import { clock, ms, range, SECOND, stamp, time } from '../lib/time.svelte';
@@ -27,8 +28,8 @@
   }
   const suggested = loaded((signal) => {
     if (!isActive) return undefined;
-    const where = `CONTAINS(LOWER(deviceId), ${quoted(typed.trim().toLowerCase())})`;
-    return pause(signal).then(() => ask(statement(`TOP ${LISTED} deviceId`, where), signal));
+    const where = containing(typed.trim());
+    return pause(signal).then(() => askWithAssets(statement(`TOP ${LISTED} deviceId, tags`, where), signal));
   });
   const found = loaded((signal) => {
     if (!device) return undefined;
@@ -75,7 +76,8 @@
       onfocus={() => (isActive = true)}
     />
     <datalist id="{id}-ids"
-      >{#each suggested.value?.rows ?? [] as { deviceId }, i (i)}<option value={deviceId}></option>{/each}</datalist
+      >{#each suggested.value?.rows ?? [] as { deviceId, tags }, i (i)}<option value={deviceId}>{nameOf(tags)}</option
+        >{/each}</datalist
     >
     <button class="btn">Explain</button>
   </form>

@@ -257,11 +257,12 @@
     text-decoration: underline;
   }
   /* Saving the streets reloads the page, which would lose the draft of a dashboard. */
-  :global(.edited) .choose {
+  :global(:is(.edited, .grid-stack)) .choose {
     display: none;
   }
   .below {
     flex-wrap: wrap;
+    justify-content: end;
     margin-top: 6px;
   }
   .below p {
