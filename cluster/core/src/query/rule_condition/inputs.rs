@@ -1,6 +1,6 @@
 //! The values that a condition has read in one evaluation, as text for people.
 
-use super::{Condition, Given, View};
+use super::{Condition, Given};
 use crate::documents::iso_time;
 use crate::query::routing::Part;
 use crate::query::signal::{Key, POSITION, Signal};
