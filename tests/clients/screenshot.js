@@ -21,12 +21,12 @@ async function signInLink(output) {
 }
 
 async function capture(browser, link, file) {
-  const page = await person(browser, { url: new URL(link).origin }, { viewport: { width: 1520, height: 740 } });
+  const page = await person(browser, { url: new URL(link).origin }, { viewport: { width: 1520, height: 820 } });
   await page.goto(link);
   await page.settled();
   console.log('Waiting for an alarm of the demo');
-  await page.at('/?span=10m');
-  await page.locator('main header').getByText(/^Goods/).first().waitFor({ timeout: ALARM_MS });
+  await page.at('/dashboards/night-shift?span=10m');
+  await page.locator('main').getByRole('img', { name: /^high/ }).first().waitFor({ timeout: ALARM_MS });
   await page.settled();
   await page.screenshot({ path: file });
 }

@@ -65,6 +65,8 @@ def a_reused_id_brings_no_history():
     create(owner, "reused", SOUTH)
     send("reused", south=1)
     then = stamp()
+    while stamp() == then:
+        pass
     owner.call("Devices/DeleteDevice", id="reused")
     create(north, "reused", NORTH)
     assert "south" in owner.outcome("Past/GetDeviceThen", {"device_id": "reused", "time": then})[1]

@@ -1,6 +1,7 @@
 //! Placeholders in the text of a rule, as in `Lift: {alert.msg}`. The rule fills them in when it raises an alarm.
 
 use crate::query::Datum;
+use crate::readings::position::is_coordinate;
 
 /// Placeholders in one text.
 const PLACEHOLDERS_MAX: usize = 4;
@@ -49,10 +50,11 @@ pub(crate) fn fill(text: &str, values: impl IntoIterator<Item = String>) -> Stri
     replace(text, |_| values.next().unwrap_or_default()).unwrap_or_else(|| text.to_owned())
 }
 
-/// A value as people read it.
-pub(crate) fn shown(value: &Datum<'_>) -> String {
+/// The value of a name as people read it. A coordinate keeps all digits.
+pub(crate) fn shown(name: &str, value: &Datum<'_>) -> String {
     match value {
         Datum::Bool(flag) => flag.to_string(),
+        Datum::Number(number) if is_coordinate(name) => number.to_string(),
         Datum::Number(number) => rounded(*number),
         Datum::Text(text) | Datum::Numeral(_, text) if text.len() > VALUE_BYTES_MAX => {
             format!("{}…", &text[..text.floor_char_boundary(VALUE_BYTES_MAX - "…".len())])
@@ -92,10 +94,11 @@ mod tests {
     #[test]
     fn values_are_short() {
         let numbers =
-            [7.174_405, 21.0, 0.001_234_5, 0.0, 1e300].map(|it| shown(&Datum::Number(it)));
+            [7.174_405, 21.0, 0.001_234_5, 0.0, 1e300].map(|it| shown("t", &Datum::Number(it)));
         assert_eq!(numbers, ["7.17", "21", "0.00123", "0", "1.00e300"]);
-        let long = shown(&Datum::Text("ä".repeat(200).into()));
+        let long = shown("t", &Datum::Text("ä".repeat(200).into()));
         assert!(long.len() <= VALUE_BYTES_MAX && long.ends_with("ä…"));
-        assert_eq!(shown(&Datum::Undefined), "?");
+        assert_eq!(shown("t", &Datum::Undefined), "?");
+        assert_eq!(shown("gps.lat", &Datum::Number(47.575_12)), "47.57512");
     }
 }

@@ -134,7 +134,7 @@ impl Shelf {
         Err(violation(key, problem))
     }
 
-    /// Whether it is for alarms with this name. The alarms `RULE:…` belong to their rule.
+    /// Whether it is for alarms with this name. The alarms `RULE:@…` belong to their rule.
     pub fn covers_alarm(&self, alarm: &str) -> bool {
         let own = crate::alarm::rule_of(alarm);
         let scope = self.scope.as_ref();
@@ -200,7 +200,7 @@ mod tests {
         let names = |key| station.names(&DeviceId::from_key(key).expect("an id"));
         let ids = ["st-2", "pump", "pump/filter", "plc/io", "plc", "st-3"];
         assert_eq!(ids.map(names), [true, true, true, true, false, false]);
-        let alarms = ["warm", "warm:3", "warm:@action", "warmer"];
+        let alarms = ["warm", "warm:@3", "warm:@action", "warmer"];
         assert_eq!(alarms.map(|it| station.covers_alarm(it)), [true, true, true, false]);
 
         let [own, foreign] = [NORTH, "tags.site = 'south'"]

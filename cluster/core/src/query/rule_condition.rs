@@ -246,7 +246,10 @@ impl Condition {
         moment: Moment<'_>,
     ) -> Vec<String> {
         let view = self.view(memory, message, moment);
-        self.parsed.shown.iter().map(|signal| placeholders::shown(&view.get(signal))).collect()
+        let shown = |signal: &Signal| {
+            placeholders::shown(&signal.reading().unwrap_or_default(), &view.get(signal))
+        };
+        self.parsed.shown.iter().map(shown).collect()
     }
 
     /// The names that decide whether it holds, sorted by their keys.

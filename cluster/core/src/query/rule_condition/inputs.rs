@@ -77,7 +77,11 @@ pub(super) fn shown(value: &Datum<'_>) -> String {
         Datum::Undefined => "absent".to_owned(),
         Datum::Null => "null".to_owned(),
         Datum::Bool(flag) => flag.to_string(),
-        Datum::Number(number) => format!("{number:?}").trim_end_matches(".0").to_owned(),
+        Datum::Number(number) => {
+            // Twelve digits hide the noise of an average, and still tell a value from its limit.
+            let short = format!("{number:.11e}").parse().unwrap_or(*number);
+            format!("{short:?}").trim_end_matches(".0").to_owned()
+        }
         Datum::Text(text) | Datum::Numeral(_, text) => format!("'{}'", cut(text)),
         Datum::Time(at) => iso_time(*at),
         Datum::Array(_) | Datum::List(_) => "an array".to_owned(),
