@@ -76,6 +76,7 @@ fn words() -> Vec<String> {
             "gate" => Kind::Campaign.name(),
             "device_type" => Kind::DeviceType.name(),
             "identity_provider" => Kind::IdentityProvider.name(),
+            "modbus_host" => Kind::ModbusHost.name(),
             "mqtt_user" => Kind::MqttUser.name(),
             "signing_key" => Kind::SigningKey.name(),
             other => other,

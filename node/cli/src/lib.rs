@@ -51,6 +51,7 @@ mod manifests;
 pub mod members;
 mod messages;
 mod methods;
+mod modbus;
 mod modules;
 mod mqtt;
 mod mqtt_users;

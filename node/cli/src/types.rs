@@ -38,8 +38,10 @@ pub(super) enum Command {
     },
     /// Create types from DTDL v2 or v3, and list what they leave out.
     Import(Import),
-    /// Decode stored messages, or a given one, and change nothing.
+    /// Decode stored messages or a given one, or poll a Modbus unit, and change nothing.
     Test(Box<Test>),
+    /// List the Modbus hosts, with the state of their units.
+    Hosts,
     /// Delete a type. If it has replaced a built-in one, that is in effect again.
     Delete {
         name: String,
@@ -101,6 +103,12 @@ pub(super) struct Test {
     /// The fPort of that payload, for a JavaScript codec.
     #[arg(long, value_name = "NUMBER", requires = "given")]
     port: Option<u8>,
+    /// Poll this Modbus unit once, and show its registers in all byte orders.
+    #[arg(long, value_name = "HOST~UNIT", conflicts_with_all = ["given", "codecs"])]
+    live: Option<String>,
+    /// Poll this Modbus id. Then --live needs only the host.
+    #[arg(long, value_name = "NUMBER", requires = "live")]
+    unit_id: Option<u32>,
 }
 
 pub(super) async fn call(
@@ -125,6 +133,7 @@ pub(super) async fn call(
         }
         Command::Import(arguments) => import(arguments, client, out).await,
         Command::Test(arguments) => test(*arguments, client, out).await,
+        Command::Hosts => super::modbus::hosts(client, out).await,
         Command::Delete { name, terms: Terms { if_match, force } } => {
             client.call(DeleteTypeRequest { name, if_match, force }).await?;
             Ok(())
@@ -195,6 +204,13 @@ fn list(types: &[DeviceType], out: &mut Output<'_>) -> Result<(), Failure> {
 }
 
 async fn test(arguments: Test, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+    if let Some(device_id) = arguments.live.clone() {
+        let unit_id = arguments.unit_id;
+        let TryTypeRequest { name, document, .. } = arguments.request()?;
+        let request =
+            drover_proto::admin::PreviewRegistersRequest { name, document, device_id, unit_id };
+        return super::modbus::preview(request, client, out).await;
+    }
     let response = client.call(arguments.request()?).await?;
     for tried in &response.messages {
         out.either(&json::of(tried), &line(tried))?;

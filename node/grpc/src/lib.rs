@@ -48,6 +48,7 @@ mod members;
 mod messages;
 mod methods;
 pub mod metrics;
+mod modbus;
 mod modules;
 mod mqtt;
 mod past;

@@ -11,7 +11,8 @@ use drover_edge::service::authorization::{Caller, denied};
 use drover_proto::admin::types_server::Types;
 use drover_proto::admin::{
     ConvertDtdlRequest, ConvertDtdlResponse, ConvertedType, DeleteTypeRequest, DeleteTypeResponse,
-    DeviceType, GetTypeRequest, ListTypesRequest, ListTypesResponse, PutTypeRequest,
+    DeviceType, GetTypeRequest, ListModbusHostsRequest, ListModbusHostsResponse, ListTypesRequest,
+    ListTypesResponse, PreviewRegistersRequest, PreviewRegistersResponse, PutTypeRequest,
     TryTypeRequest, TryTypeResponse,
 };
 use drover_types::dtdl::{self, Converted};
@@ -21,8 +22,8 @@ use tonic::{Request, Response, Status};
 use super::auth::{caller, wanted_secrets};
 use super::convert::{condition, documents};
 use super::service::{Reply, Service};
-use super::status;
 use super::type_trial::{Trial, not_found};
+use super::{modbus, status};
 
 /// Each draft builds the catalog again, and runs its examples.
 const CODEC_DRAFTS_MAX: usize = 16;
@@ -134,6 +135,24 @@ impl Types for Service {
         let worded = failed.iter().map(|(name, it)| format!("{name}: {}: {}", it.path, it.problem));
         response.failed_examples = worded.collect();
         Ok(Response::new(response))
+    }
+
+    async fn preview_registers(
+        &self,
+        request: Request<PreviewRegistersRequest>,
+    ) -> Reply<PreviewRegistersResponse> {
+        let request = request.into_inner();
+        let _memory = self.lease_json(&[&request.document]).await?;
+        let values = modbus::preview(&self.cluster, request).await.map_err(status::of)?;
+        Ok(Response::new(PreviewRegistersResponse { values }))
+    }
+
+    async fn list_modbus_hosts(
+        &self,
+        _: Request<ListModbusHostsRequest>,
+    ) -> Reply<ListModbusHostsResponse> {
+        let hosts = modbus::hosts(&self.cluster).await.map_err(status::of)?;
+        Ok(Response::new(ListModbusHostsResponse { hosts }))
     }
 }
 

@@ -1,9 +1,10 @@
-//! Sends the events of routes to other systems, in the protocol of the receiver, and downlinks to The Things Stack.
+//! Sends the events of routes to other systems, in the protocol of the receiver, and downlinks to The Things Stack. Polls Modbus hosts.
 
 mod cloud_event;
 mod contacts;
 pub mod heartbeat;
 mod kafka;
+pub mod modbus;
 mod mqtt;
 mod postgres;
 mod storage;

@@ -8,6 +8,7 @@
 //! | [`cluster`] | read what other nodes and the disk deliver |
 //! | [`ports`] | send the input to a port of a hub in this process |
 //! | [`receivers`] | play the receiver of a route |
+//! | [`modbus`] | play a Modbus host |
 //! | [`servers`] | play the other servers that the hub calls |
 //! | [`types`] | read device types, and decode payloads with them |
 //!
@@ -17,6 +18,7 @@ mod amqp;
 mod broker;
 mod cluster;
 mod memory;
+mod modbus;
 mod parsers;
 mod ports;
 mod receivers;
@@ -48,6 +50,7 @@ pub fn targets() -> impl Iterator<Item = &'static Target> {
         .into_iter()
         .flatten()
         .chain(types::TARGETS)
+        .chain(modbus::TARGETS)
 }
 
 /// What targets with sockets need.

@@ -139,3 +139,8 @@ fn no_mutation_of_an_answer_makes_a_route_panic() {
 fn no_mutation_of_a_response_makes_a_client_panic() {
     try_all(servers::TARGETS, 60);
 }
+
+#[test]
+fn no_mutation_of_a_modbus_response_makes_a_poll_panic() {
+    try_all(modbus::TARGETS, 600);
+}

@@ -238,7 +238,7 @@ fn serve_mqtt(
     }
 }
 
-/// Starts what calls other systems: routes, notifications, reports, the heartbeat, and the downlinks for The Things Stack.
+/// Starts what calls other systems: routes, notifications, reports, the heartbeat, the downlinks for The Things Stack, and Modbus.
 fn start_sinks(
     cluster: &Cluster,
     config: &Config,
@@ -258,6 +258,10 @@ fn start_sinks(
     let pushing = drover_sinks::ttn::push_downlinks(cluster.clone(), mqtt.authenticator());
     let pushing = cluster.critical_tasks().watch(Endless("downlinks"), pushing);
     tokio::spawn(stop.clone().run_until_cancelled_owned(pushing));
+    let networks = config.modbus.networks.as_slice().into();
+    let polling = drover_sinks::modbus::poll_hosts(cluster.clone(), networks);
+    let polling = cluster.critical_tasks().watch(Endless("Modbus hosts"), polling);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(polling));
 }
 
 /// AMQP shares the connection limits and the count of failed logins with MQTT.

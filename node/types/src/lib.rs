@@ -21,6 +21,7 @@ mod javascript;
 pub mod keys;
 mod member;
 pub mod metrics;
+pub mod modbus;
 mod naming;
 mod posts;
 mod push_target;

@@ -13,4 +13,16 @@ drover_cluster::declare_metrics! {
     pub const QUEUE_CONFLICTS: Counter = "drover_types_queue_conflicts_total";
     /// Starts of the process that runs JavaScript codecs.
     pub const DECODER_STARTS: Counter = "drover_types_decoder_starts_total";
+    /// Polls of Modbus units. A partial one lacks some readings, and a skipped one was due while an earlier one was late.
+    const MODBUS_POLLS: Counter = "drover_modbus_polls_total" by "outcome" in ["complete", "partial", "failed", "skipped"];
+    /// Writes that were sent to Modbus units.
+    const MODBUS_WRITES: Counter = "drover_modbus_writes_total" by "outcome" in ["accepted", "refused", "unconfirmed"];
+}
+
+pub fn count_modbus_polls(outcome: &'static str, count: u64) {
+    metrics::counter!(MODBUS_POLLS, "outcome" => outcome).increment(count);
+}
+
+pub fn count_modbus_write(outcome: &'static str) {
+    metrics::counter!(MODBUS_WRITES, "outcome" => outcome).increment(1);
 }

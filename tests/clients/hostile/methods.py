@@ -89,6 +89,7 @@ OWN = {
     "Sql": {"statement": "SELECT 1"},
     "Types/PutType": {"document": '{"own":["other/{device}/#"]}'},
     "Types/ConvertDtdl": {"files": [compact({"@id": "dtmi:acme:Pump;1", "@type": "Interface", "contents": [{"@type": "Telemetry", "name": "t", "schema": "double"}]})]},
+    "Types/PreviewRegisters": {"document": compact({"modbus": {"base": 0, "registers": {"run": {"coil": 0}}}}), "unit_id": 1},
     "Types/TryType": {"name": "acme", "document": compact({**TYPE, "examples": [EXAMPLE]}), "messages": [{"topic": "acme/pump/t", "payload": "MQ=="}]},
 }
 # These methods and fields wait for news. The test hangs up instead.

@@ -108,7 +108,7 @@ REFUSED = {
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",
     "Sql": "SendReport",
     "Twins": "CleanPast",
-    "Types": "ConvertDtdl DeleteType PutType TryType",
+    "Types": "ConvertDtdl DeleteType ListModbusHosts PreviewRegisters PutType TryType",
     "Views": "CountMessages",
 }
 

@@ -68,6 +68,7 @@ fn mistakes(kind: Kind) -> Result<Vec<(Value, &'static str)>> {
         | Kind::IdentityProvider
         | Kind::Statement
         | Kind::Report
+        | Kind::ModbusHost
         | Kind::Notification => vec![(json!({ "typo": 1 }), "typo")],
         Kind::DeletedRoute
         | Kind::Acme

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::formulas::{self, AssetType};
 use super::guard::Existing;
 use super::model::Model;
+use super::register_map::RegisterMap;
 use super::schema::Range;
 use super::secrets::Secret;
 use super::{
@@ -67,6 +68,8 @@ pub struct DeviceType {
     /// The name of the zone of times that have none.
     pub zone: Option<String>,
     pub model: Model,
+    /// The member `modbus`.
+    pub registers: Option<Arc<RegisterMap>>,
     /// By name, as [`written`] gives it.
     pub readings: BTreeMap<String, ReadingType>,
 }
@@ -143,6 +146,8 @@ impl Define for DeviceType {
         for key in BROKER_KEYS {
             members.take(key);
         }
+        members.take(RegisterMap::KEY);
+        let registers = RegisterMap::of(document)?.map(Arc::new);
         let array = members.text("samples")?.map(|text| path("samples", text)).transpose()?;
         if array.iter().flatten().any(|segment| matches!(segment, Segment::Item(_))) {
             return Err(violation("samples", "name the array itself, without an index"));
@@ -180,6 +185,7 @@ impl Define for DeviceType {
             asset,
             zone,
             model,
+            registers,
             readings,
         })
     }
@@ -187,10 +193,14 @@ impl Define for DeviceType {
     fn admit(&self, name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
         self.model.admit(name, all)?;
         check_room(all, Kind::DeviceType, name, DEVICE_TYPES_MAX)?;
+        if self.registers.is_none() {
+            all.check_unpolled(name)?;
+        }
         all.check_assets_of(name, Some(self))
     }
 
     fn dismiss(name: &str, all: &Existing<'_>) -> Result<(), MetaRefusal> {
+        all.check_unpolled(name)?;
         all.check_assets_of(name, None)
     }
 }

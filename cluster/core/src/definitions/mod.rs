@@ -34,6 +34,7 @@ mod health;
 mod identity_provider;
 mod issuer;
 mod job;
+mod modbus_host;
 mod model;
 mod mqtt_user;
 mod notification;
@@ -42,6 +43,7 @@ pub(crate) mod placeholders;
 mod policy;
 mod properties;
 mod receiver;
+mod register_map;
 mod report;
 mod revocations;
 mod route;
@@ -91,6 +93,7 @@ pub use health::{Delivery, Health};
 pub use identity_provider::IdentityProvider;
 pub use issuer::Issuer;
 pub use job::{Action, Job, JobCall, JobEnd, JobStatus};
+pub use modbus_host::{Framing, ModbusHost, ModbusUnit};
 pub use model::{Model, Models};
 pub use mqtt_user::{
     Access, BackEnd, ClientNames, Fleet, MQTT_USERS_MAX, MqttUser, Role, TopicAction, TopicGrants,
@@ -99,6 +102,9 @@ pub use notification::Notification;
 pub use policy::{OWNER, POLICIES_MAX, Policy};
 pub use properties::{Properties, WrittenBy};
 pub use receiver::{BUILT_IN_URL, Receiver};
+pub use register_map::{
+    ByteOrder, MappedValue, NumberEncoding, RegisterMap, RegisterTable, WriteFunction,
+};
 pub use report::{Report, ReportState, Timetable};
 pub use revocations::Revocations;
 pub use route::{Format, Password, Route, Start};
@@ -257,6 +263,7 @@ kinds! {
     Asset = "asset",
     Statement = "statement",
     Report = "report",
+    ModbusHost = "modbus-host",
 }
 
 impl Kind {

@@ -37,9 +37,21 @@ pub enum InvalidMethodName {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MethodName(Arc<str>);
 
-encoded_as!(MethodName, &str, Self::as_str, |text| text.parse().ok());
+encoded_as!(MethodName, &str, Self::as_str, Self::decoded);
+
+/// No client can send this name, because it has a `$`.
+const MODBUS_PREVIEW: &str = "$modbus-preview";
 
 impl MethodName {
+    /// The call that lets the poller of a Modbus host read registers.
+    pub fn modbus_preview() -> Self {
+        Self(MODBUS_PREVIEW.into())
+    }
+
+    fn decoded(text: &str) -> Option<Self> {
+        if text == MODBUS_PREVIEW { Some(Self::modbus_preview()) } else { text.parse().ok() }
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -217,6 +217,12 @@ settings! {
         idle_timeout: Span = Span::seconds(240),
     }
 
+    modbus: Modbus {
+        /// Addresses and networks of the [Modbus hosts](modbus.md) that the hub may dial, such as `10.0.0.0/24`. If
+        /// empty, it dials none. Link-local addresses are always refused. All nodes need the same list.
+        networks: Vec<Network> = Vec::new(),
+    }
+
     commands: Commands {
         /// How long a command waits for its device if the sender sets no time.
         time_to_live: Span = Span::seconds(3_600),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use drover_cluster::wire::{Invalid, zones};
 use drover_core::access::Permission;
 use drover_core::change::Condition;
-use drover_core::definitions::{Change, Definition, Kind, Rule, secrets};
+use drover_core::definitions::{Change, Definition, Kind, RegisterMap, Rule, secrets};
 use drover_core::document::{Object, Value};
 use drover_types::{PushTarget, changes};
 
@@ -73,6 +73,7 @@ impl Writer {
             | Kind::Shelf
             | Kind::SigningKey
             | Kind::IdentityProvider
+            | Kind::ModbusHost
             | Kind::Notification
             | Kind::Acme
             | Kind::Firmware
@@ -133,17 +134,21 @@ fn check_rule(document: &Object) -> Result<(), Invalid> {
 }
 
 /// Only administrators may make the hub call another host. Only they may end that, too: the hub can then withdraw no downlink.
-pub(super) fn check_downlinks(caller: &Caller, device_type: &Object) -> Result<(), Problem> {
+pub(super) fn check_outbound(caller: &Caller, device_type: &Object) -> Result<(), Problem> {
     if PushTarget::is_in(device_type) && !caller.may(Permission::ClusterAdmin) {
         return Err(denied("a type with settings.downlinks needs ClusterAdmin"));
+    }
+    let has_registers = device_type.get(RegisterMap::KEY).is_some_and(|it| *it != Value::Null);
+    if has_registers && !caller.may(Permission::ClusterAdmin) {
+        return Err(denied("a type with modbus needs ClusterAdmin"));
     }
     Ok(())
 }
 
 fn check_type(caller: &Caller, document: &Object, stored: Option<&Object>) -> Result<(), Problem> {
-    check_downlinks(caller, document)?;
+    check_outbound(caller, document)?;
     if let Some(stored) = stored {
-        check_downlinks(caller, stored)?;
+        check_outbound(caller, stored)?;
     }
     let problem = document.get("timeZone").and_then(Value::as_text).and_then(zones::problem);
     problem.map_or(Ok(()), |problem| Err(Invalid::new("timeZone", problem).into()))

@@ -12,7 +12,7 @@ use drover_types::{Catalog, Catalogs, Decoders};
 use parking_lot::Mutex;
 
 use super::owners::count_change;
-use super::prepare::check_downlinks;
+use super::prepare::check_outbound;
 use crate::service::authorization::Caller;
 use crate::service::problem::Problem;
 
@@ -181,7 +181,7 @@ impl Writer {
         if kind == Kind::DeviceType
             && let Ok(stored) = self.cluster.definition(kind, name)
         {
-            check_downlinks(caller, stored.content.document())?;
+            check_outbound(caller, stored.content.document())?;
         }
         self.check_catalog((kind, name), None).await
     }

@@ -18,7 +18,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
 use drover_base::clock;
-use drover_base::config::{Config, Listeners, Log, Node, Peer, Sources, Storage, Tls, Uploads};
+use drover_base::config::{
+    Config, Listeners, Log, Modbus, Node, Peer, Sources, Storage, Tls, Uploads,
+};
 use drover_base::encryption::DEV_FILE;
 use drover_base::tls::KeyPair;
 use drover_base::tls::authority::{Authority, make_private_folder};
@@ -33,6 +35,9 @@ use crate::run;
 
 /// rustls warns of each SDK that sends the address 127.0.0.1 as its server name.
 const LOG_FILTER: &str = "warn,openraft=error,rumqttd=off,rustls=error";
+/// Loopback and the private ranges.
+const PRIVATE: [&str; 6] =
+    ["127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "::1", "fc00::/7"];
 
 /// The time zone of this machine, by its IANA name.
 fn time_zone_here() -> String {
@@ -113,6 +118,9 @@ impl Layout {
                 limits: limits.clone(),
                 storage: Storage { key_file: folder.join(DEV_FILE), ..Storage::default() },
                 uploads: Uploads { url: files.to_string(), ..Uploads::default() },
+                modbus: Modbus {
+                    networks: PRIVATE.iter().filter_map(|it| it.parse().ok()).collect(),
+                },
                 ..Config::default()
             };
             if let Some(host) = public_host {

@@ -1,0 +1,38 @@
+//! `drover types test --live` and `drover types hosts`: the registers of a Modbus unit, and the state of all hosts.
+
+use drover_proto::admin::{ListModbusHostsRequest, PreviewRegistersRequest};
+
+use super::client::Client;
+use super::output::Output;
+use super::{Failure, json};
+
+pub(super) async fn preview(
+    request: PreviewRegistersRequest,
+    client: &Client,
+    out: &mut Output<'_>,
+) -> Result<(), Failure> {
+    let values = client.call(request).await?.values;
+    let header = ["NAME", "ADDRESS", "REGISTERS", "VALUE", "ABCD", "CDAB", "BADC", "DCBA"];
+    out.list(&values, json::of, &header, |it, table| {
+        let address = format!("{} {}", it.table, it.address);
+        let registers: Vec<_> = it.registers.iter().map(|it| format!("{it:04X}")).collect();
+        let registers = registers.join(" ");
+        let value = if it.problem.is_empty() { &it.value } else { &it.problem };
+        let orders = it.orders.iter().map(|it| &it.value);
+        table.row([&it.name, &address, &registers, value].into_iter().chain(orders));
+    })
+}
+
+pub(super) async fn hosts(client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
+    let hosts = client.call(ListModbusHostsRequest {}).await?.hosts;
+    let header = ["DEVICE", "ADDRESS", "TYPE", "STATE", "PROBLEM"];
+    out.list(&hosts, json::of, &header, |host, table| {
+        let state = if host.polling { "polling" } else { "stopped" };
+        table.row([host.name.as_str(), &host.address, "", state, &host.problem]);
+        for unit in &host.units {
+            let state = if unit.connected { "connected" } else { "disconnected" };
+            let id = format!("unit {}", unit.unit_id);
+            table.row([unit.device_id.as_str(), &id, &unit.device_type, state, &unit.problem]);
+        }
+    })
+}

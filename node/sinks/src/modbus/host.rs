@@ -1,0 +1,177 @@
+//! The poller of one host: the session of its gateway, the queue for its connection, and previews.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_base::config::Network;
+use drover_cluster::hub::session::{OpenSession, Session};
+use drover_cluster::sessions::DELIVERIES_MAX;
+use drover_cluster::{Cluster, Error};
+use drover_core::access::ProvenDevice;
+use drover_core::change::DeviceSpec;
+use drover_core::definitions::{Kind, ModbusHost, RegisterMap};
+use drover_core::delivery::{Delivery, EndReason};
+use drover_core::device::{Authentication, Channel, Qos, Status};
+use drover_core::document::{Object, Value};
+use drover_core::ids::DeviceId;
+use drover_core::json::parse_object;
+use drover_core::method::{Call, CallReport, MethodName, MethodResponse};
+use drover_types::modbus::Poll;
+use futures::FutureExt as _;
+use futures::future::join_all;
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::line::Line;
+use super::unit::Unit;
+use super::{CHECK_PERIOD, Setup};
+
+pub(super) type Deliveries = mpsc::Receiver<Box<Delivery>>;
+
+pub(super) struct Poller {
+    pub(super) cluster: Cluster,
+    pub(super) networks: Arc<[Network]>,
+    pub(super) setup: Arc<Setup>,
+    pub(super) stop: CancellationToken,
+}
+
+/// What the units share during one session of the gateway. Both locks are granted in the order of arrival.
+pub(super) struct Host {
+    pub(super) cluster: Cluster,
+    pub(super) gateway: Session,
+    /// Held for a whole poll. A write does not need it, and so waits for one read at most.
+    pub(super) turn: Mutex<()>,
+    /// Held for one request, and for the commit before a write.
+    pub(super) line: Mutex<Line>,
+}
+
+impl Poller {
+    pub(super) async fn run(self) {
+        let Some(settings) = self.setup.host.modbus_host() else { return };
+        while !self.stop.is_cancelled() {
+            match self.stop.run_until_cancelled(self.open().boxed()).await {
+                Some(Ok(Some(opened))) => self.serve(settings, opened).boxed().await,
+                Some(Err(error)) => debug!(device = %self.setup.gateway, %error, "no poller yet"),
+                Some(Ok(None)) | None => {}
+            }
+            self.stop.run_until_cancelled(sleep(CHECK_PERIOD)).await;
+        }
+    }
+
+    /// Creates the gateway if necessary, and opens its session. `None`: this node must not poll now.
+    async fn open(&self) -> Result<Option<(Session, Deliveries)>, Error> {
+        let (cluster, device) = (&self.cluster, self.setup.gateway.clone());
+        let found = match cluster.credentials(&device).await? {
+            Some(found) => found,
+            None => cluster.create_device(device.clone(), spec(Object::new())).await?,
+        };
+        if found.authentication != Authentication::None || found.asset.is_some() {
+            note(cluster, &device, "another device has the name of this Modbus host");
+            return Ok(None);
+        }
+        if found.status != Status::Enabled {
+            note(cluster, &device, "the gateway is disabled, so its Modbus host is not polled");
+            return Ok(None);
+        }
+        if !cluster.leads(&device) {
+            return Ok(None);
+        }
+        let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
+        let proven = ProvenDevice { device, credentials: found.etag };
+        let (model_id, will, terms) = (None, None, None);
+        let open = OpenSession { proven, clean_session: true, model_id, will, terms, deliveries };
+        let session = cluster.open_session(open).await?;
+        session.subscribe([(Channel::Methods, Qos::AtLeastOnce)].into()).await?;
+        Ok(Some((session, delivered)))
+    }
+
+    /// Serves one session of the gateway to its end.
+    async fn serve(&self, settings: &ModbusHost, (gateway, mut delivered): (Session, Deliveries)) {
+        let line = Mutex::new(Line::new(settings, Arc::clone(&self.networks)));
+        let host = Host { cluster: self.cluster.clone(), gateway, turn: Mutex::new(()), line };
+        let mut units = Vec::new();
+        for (name, unit) in &settings.units {
+            let kind = self.setup.types.get(&unit.device_type).and_then(|it| it.device_type());
+            units.extend(kind.and_then(|kind| Unit::new(&host, name, unit, kind)));
+        }
+        let polls: Vec<_> = units.iter_mut().map(|unit| unit.run().boxed()).collect();
+        let has_units = !polls.is_empty();
+        let end = tokio::select! {
+            end = host.answer_calls(&mut delivered) => end,
+            _ = join_all(polls), if has_units => None,
+            () = self.stop.cancelled() => None,
+        };
+        let closes: Vec<_> = units.into_iter().map(|unit| unit.close().boxed()).collect();
+        // Many hosts admit one connection, and the next poller needs it.
+        host.line.lock().await.close();
+        let exists = self.cluster.definition(Kind::ModbusHost, &self.setup.host.name).is_ok();
+        if exists && end != Some(EndReason::Revoked) {
+            host.gateway.interrupt();
+        }
+        join_all(closes).await;
+        // If this fails, the session's end is announced.
+        host.gateway.close(None).await.ok();
+    }
+}
+
+impl Host {
+    /// Returns when the gateway's session has ended.
+    async fn answer_calls(&self, delivered: &mut Deliveries) -> Option<EndReason> {
+        loop {
+            let call = match *delivered.recv().await? {
+                Delivery::End(reason) => return Some(reason),
+                Delivery::Call(call) => call,
+                Delivery::Desired { .. } | Delivery::Command(_) => continue,
+            };
+            let Some(left_ms) = call.left_ms(self.cluster.now()) else { continue };
+            let preview = timeout(Duration::from_millis(left_ms), self.preview(&call).boxed());
+            let Ok(preview) = preview.await else { continue };
+            let (status, payload) = match preview {
+                Some(values) => (200, values),
+                None => (501, r#"{"error":"a Modbus host has no methods"}"#.to_owned()),
+            };
+            let report = CallReport::Answered(MethodResponse { status, payload: payload.into() });
+            // If this fails, the caller times out.
+            self.gateway.report_call(call.id, report).boxed().await.ok();
+        }
+    }
+
+    /// Polls once with the `unit` and the `map` of the call. `None`: the call is no preview.
+    async fn preview(&self, call: &Call) -> Option<String> {
+        if call.name != MethodName::modbus_preview() {
+            return None;
+        }
+        let asked = parse_object(&call.payload).ok()?;
+        let (Value::Integer(unit), Value::Object(map)) = (asked.get("unit")?, asked.get("map")?)
+        else {
+            return None;
+        };
+        let (unit, map) = (u8::try_from(*unit).ok()?, RegisterMap::read(map).ok()?);
+        let _turn = self.turn.lock().await;
+        let mut poll = Poll::new(&map);
+        while let Some(span) = poll.request() {
+            let result = self.line.lock().await.read(unit, span).await;
+            poll.take(result);
+        }
+        serde_json::to_string(&poll.finish().values).ok()
+    }
+}
+
+/// A device that only the hub can speak for.
+pub(super) fn spec(tags: Object) -> DeviceSpec {
+    DeviceSpec {
+        status: Status::Enabled,
+        status_reason: None,
+        authentication: Authentication::None,
+        tags,
+        desired: Object::new(),
+    }
+}
+
+/// The problem has no address, because scoped callers read it.
+pub(super) fn note(cluster: &Cluster, device: &DeviceId, problem: &str) {
+    cluster.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), problem);
+}

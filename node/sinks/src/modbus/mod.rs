@@ -1,0 +1,104 @@
+//! Polls Modbus hosts and writes to their units (decision 123).
+//!
+//! The leader of a gateway's shard opens a session in the gateway's place, and one for each unit that responds. Those sessions
+//! fence the pollers of former leaders (P4).
+//!
+//! | file | part |
+//! |---|---|
+//! | `host` | the gateway's session, the queue for the connection, and previews |
+//! | `unit` | the polls and the session of one unit |
+//! | `writes` | its setpoints and commands |
+//! | `line` | the connection |
+
+mod host;
+mod line;
+mod unit;
+mod writes;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_base::config::Network;
+use drover_cluster::Cluster;
+use drover_cluster::critical_tasks::Task::Finite;
+use drover_core::definitions::{Definition, Kind};
+use drover_core::ids::{DeviceId, Etag};
+use tokio::time::sleep;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use self::host::Poller;
+pub use self::line::Line;
+
+/// How soon a new leader is noticed, and a failed step is repeated.
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
+
+/// The definitions that a poller works with. If one of them changes, another poller takes over.
+struct Setup {
+    gateway: DeviceId,
+    host: Arc<Definition>,
+    /// The types of its units, by name.
+    types: BTreeMap<String, Arc<Definition>>,
+}
+
+/// Runs a task for each host whose gateway this node leads. Dropping the future ends them.
+pub async fn poll_hosts(cluster: Cluster, networks: Arc<[Network]>) {
+    let (mut version, mut setups) = (None, Vec::new());
+    let mut running: BTreeMap<DeviceId, (Arc<Setup>, DropGuard)> = BTreeMap::new();
+    loop {
+        let mut definitions = cluster.watch_definitions();
+        let current = Some(cluster.definitions_version());
+        if version != current {
+            (version, setups) = (current, Setup::all(&cluster));
+        }
+        let mut former = std::mem::take(&mut running);
+        for setup in setups.iter().filter(|it| cluster.leads(&it.gateway)) {
+            let same = former.remove(&setup.gateway).filter(|it| it.0.etags().eq(setup.etags()));
+            let poller = same.unwrap_or_else(|| {
+                let stop = CancellationToken::new();
+                let poller = Poller {
+                    cluster: cluster.clone(),
+                    networks: Arc::clone(&networks),
+                    setup: Arc::clone(setup),
+                    stop: stop.clone(),
+                };
+                cluster.critical_tasks().spawn(Finite("Modbus poller"), poller.run());
+                (Arc::clone(setup), stop.drop_guard())
+            });
+            running.insert(setup.gateway.clone(), poller);
+        }
+        drop(former);
+        tokio::select! {
+            changed = definitions.changed() => {
+                // The channel is closed until this node has opened the definitions.
+                if changed.is_err() {
+                    version = None;
+                    sleep(CHECK_PERIOD).await;
+                }
+            }
+            () = sleep(CHECK_PERIOD), if !setups.is_empty() => {}
+        }
+    }
+}
+
+impl Setup {
+    fn all(cluster: &Cluster) -> Vec<Arc<Self>> {
+        let hosts = cluster.all_definitions(Kind::ModbusHost);
+        if hosts.is_empty() {
+            return Vec::new();
+        }
+        let types = cluster.all_definitions(Kind::DeviceType).into_iter();
+        let types = types.map(|it| (it.name.clone(), it)).collect();
+        hosts.into_iter().filter_map(|host| Self::of(host, &types).map(Arc::new)).collect()
+    }
+
+    fn of(host: Arc<Definition>, all: &BTreeMap<String, Arc<Definition>>) -> Option<Self> {
+        let used = host.modbus_host()?.units.values().filter_map(|it| all.get(&it.device_type));
+        let types = used.map(|it| (it.name.clone(), Arc::clone(it))).collect();
+        Some(Self { gateway: host.name.parse().ok()?, host, types })
+    }
+
+    fn etags(&self) -> impl Iterator<Item = Etag> {
+        self.types.values().chain([&self.host]).map(|it| it.etag)
+    }
+}

@@ -1,0 +1,305 @@
+//! One unit of a host: when it is polled, what a poll stores, and the session of its device. `writes` has the rest.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drover_cluster::Error;
+use drover_cluster::hub::session::Session;
+use drover_cluster::sessions::DELIVERIES_MAX;
+use drover_cluster::sessions::commands::Unsent;
+use drover_cluster::wire::message::Content;
+use drover_core::change::{Refusal, Sender};
+use drover_core::definitions::{DeviceType, ModbusUnit, Model, RegisterMap};
+use drover_core::delivery::Delivery;
+use drover_core::device::{Channel, Qos};
+use drover_core::document::Object;
+use drover_core::documents::{iso_time, members, text};
+use drover_core::ids::{DeviceId, LogTime};
+use drover_core::json::render_object;
+use drover_core::operations::UpdateTwin;
+use drover_types::metrics::count_modbus_polls;
+use drover_types::modbus::{Poll, Polled, Setpoint};
+use futures::FutureExt as _;
+use tokio::sync::{MutexGuard, mpsc};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::CHECK_PERIOD;
+use super::host::{Deliveries, Host, note, spec};
+
+/// After this many polls without a response, a unit is disconnected.
+const MISSES_MAX: u32 = 3;
+const DISCONNECTED_PERIOD: Duration = Duration::from_secs(30);
+/// How soon a unit is polled while a write waits for it to respond.
+const STALLED_PERIOD: Duration = Duration::from_secs(1);
+/// A node remembers four problems of a device. One is left for writes.
+const PROBLEMS_MAX: usize = 3;
+
+pub(super) struct Unit<'a> {
+    pub(super) host: &'a Host,
+    pub(super) device: DeviceId,
+    pub(super) settings: &'a ModbusUnit,
+    pub(super) map: &'a RegisterMap,
+    pub(super) model: &'a Model,
+    /// One for each writable value, with its index in the map.
+    pub(super) setpoints: Vec<(usize, Setpoint)>,
+    /// `None`: the unit is disconnected.
+    pub(super) link: Option<Link>,
+    /// A write has met silence. Further ones wait until a poll gets a response.
+    pub(super) is_stalled: bool,
+    /// A write may have outdated the registers that the current poll has read.
+    pub(super) has_written: bool,
+    due: Instant,
+    misses: u32,
+}
+
+pub(super) struct Link {
+    pub(super) session: Arc<Session>,
+    pub(super) commands: Unsent,
+    /// The session has ended, or its state is unknown. A new one must replace it.
+    pub(super) is_spent: bool,
+    deliveries: Deliveries,
+    needs_twin: bool,
+}
+
+impl Link {
+    /// Waits until there is work.
+    async fn wait(link: Option<&mut Self>) {
+        match link {
+            None => pending().await,
+            Some(link) if link.is_spent => sleep(CHECK_PERIOD).await,
+            Some(link) => {
+                let delivery = link.deliveries.recv().await;
+                link.take(delivery);
+            }
+        }
+    }
+
+    fn take(&mut self, delivery: Option<Box<Delivery>>) {
+        match delivery.map(|it| *it) {
+            None | Some(Delivery::End(_)) => self.is_spent = true,
+            // Only the twin has the version of each value.
+            Some(Delivery::Desired { .. }) => self.needs_twin = true,
+            Some(Delivery::Command(sent)) => self.is_spent |= self.commands.push(sent).is_err(),
+            // It has not subscribed to methods.
+            Some(Delivery::Call(_)) => {}
+        }
+    }
+}
+
+impl<'a> Unit<'a> {
+    pub(super) fn new(
+        host: &'a Host,
+        name: &str,
+        settings: &'a ModbusUnit,
+        kind: &'a DeviceType,
+    ) -> Option<Self> {
+        let map = kind.registers.as_deref()?;
+        let writable = map.values.iter().enumerate().filter(|(_, it)| it.write.is_some());
+        Some(Self {
+            host,
+            device: host.gateway.device().child(name).ok()?,
+            settings,
+            map,
+            model: &kind.model,
+            setpoints: writable.map(|(index, _)| (index, Setpoint::default())).collect(),
+            link: None,
+            is_stalled: false,
+            has_written: false,
+            due: Instant::now(),
+            misses: 0,
+        })
+    }
+
+    /// Never returns.
+    pub(super) async fn run(&mut self) {
+        while let Err(error) = self.register().boxed().await {
+            self.note(&format!("the hub cannot create this unit: {error}"));
+            sleep(CHECK_PERIOD).await;
+        }
+        self.due = Instant::now();
+        loop {
+            let (host, due) = (self.host, self.due);
+            let turn = async move {
+                sleep_until(due).await;
+                host.turn.lock().await
+            };
+            let turn = tokio::select! {
+                turn = turn => Some(turn),
+                () = Link::wait(self.link.as_mut()) => None,
+            };
+            if let Some(turn) = turn {
+                self.poll(turn).await;
+            }
+            self.attend().await;
+            if self.is_stalled && self.misses < MISSES_MAX {
+                self.due = self.due.min(Instant::now() + STALLED_PERIOD);
+            }
+        }
+    }
+
+    pub(super) async fn close(mut self) {
+        self.disconnect().await;
+    }
+
+    pub(super) fn note(&self, problem: &str) {
+        note(&self.host.cluster, &self.device, problem);
+    }
+
+    async fn poll(&mut self, turn: MutexGuard<'a, ()>) {
+        let every_s = self.settings.every_s;
+        let skipped = self.due.elapsed().as_secs() / u64::from(every_s);
+        self.due += Duration::from_secs(u64::from(every_s) * (skipped + 1));
+        if skipped > 0 {
+            count_modbus_polls("skipped", skipped);
+        }
+        let (host, start, mut poll) = (self.host, self.host.cluster.now(), Poll::new(self.map));
+        self.has_written = false;
+        while let Some(span) = poll.request() {
+            self.attend().await;
+            let result = host.line.lock().await.read(self.settings.id, span).await;
+            poll.take(result);
+        }
+        drop(turn);
+        let polled = poll.finish();
+        let (readings, problems) = polled.sample(self.map);
+        for problem in problems.iter().take(PROBLEMS_MAX) {
+            self.note(problem);
+        }
+        let outcome = match (readings.is_empty(), problems.is_empty()) {
+            (true, _) => "failed",
+            (false, false) => "partial",
+            (false, true) => "complete",
+        };
+        count_modbus_polls(outcome, 1);
+        if polled.has_response {
+            (self.misses, self.is_stalled) = (0, false);
+            if let Err(error) = self.store(start, &readings, &polled).boxed().await {
+                self.note(&format!("the hub could not store a poll: {error}"));
+                if let Some(link) = &mut self.link {
+                    link.is_spent |= matches!(error, Error::Refused(Refusal::StaleSession { .. }));
+                }
+            }
+            return;
+        }
+        self.misses = self.misses.saturating_add(1);
+        if self.misses >= MISSES_MAX {
+            self.disconnect().boxed().await;
+            self.due = Instant::now() + DISCONNECTED_PERIOD;
+        }
+    }
+
+    async fn store(
+        &mut self,
+        start: LogTime,
+        readings: &Object,
+        polled: &Polled,
+    ) -> Result<(), Error> {
+        let session = self.session().await?;
+        if !readings.is_empty() {
+            let system = vec![
+                ("content-type".to_owned(), Some("application/json".to_owned())),
+                ("content-encoding".to_owned(), Some("utf-8".to_owned())),
+                ("iothub-creation-time-utc".to_owned(), Some(iso_time(start))),
+            ];
+            let body = render_object(readings).into();
+            let message = Content { body, system, application: Vec::new() }.encode();
+            session.append(vec![message]).await?;
+        }
+        if self.has_written {
+            return Ok(());
+        }
+        let reported = self.report_polled(&session, polled).await;
+        // The patch may have been committed.
+        if let Some(link) = self.link.as_mut().filter(|_| reported.is_err()) {
+            link.needs_twin = true;
+        }
+        reported
+    }
+
+    /// Does what the cluster has delivered. It costs nothing if there is no work.
+    async fn attend(&mut self) {
+        let Some(link) = &mut self.link else { return };
+        while let Ok(delivery) = link.deliveries.try_recv() {
+            link.take(Some(delivery));
+        }
+        let has_work = link.is_spent
+            || link.needs_twin
+            || link.commands.next(self.host.cluster.now().get()).is_some()
+            || self.setpoints.iter().any(|(_, it)| it.due().is_some());
+        if !has_work {
+            return;
+        }
+        if let Err(error) = self.work().boxed().await {
+            self.note(&format!("the hub could not write to this unit: {error}"));
+            // A new session ends a command that was handed over. It does not help a twin that is full.
+            if let Some(link) = &mut self.link {
+                link.is_spent |= !matches!(error, Error::Refused(Refusal::InvalidTwin { .. }));
+            }
+        }
+    }
+
+    async fn work(&mut self) -> Result<(), Error> {
+        let session = self.session().await?;
+        self.write_all(&session).await
+    }
+
+    /// The unit's session, which is opened if necessary. Afterwards the setpoints are as in the twin.
+    async fn session(&mut self) -> Result<Arc<Session>, Error> {
+        let session = match self.link.as_ref().filter(|it| !it.is_spent) {
+            Some(link) => Arc::clone(&link.session),
+            None => self.connect().boxed().await?,
+        };
+        if let Some(link) = self.link.as_mut().filter(|it| it.needs_twin) {
+            let twin = session.twin().boxed().await?;
+            for (index, setpoint) in &mut self.setpoints {
+                setpoint.load(&self.map.values[*index].name, &twin);
+            }
+            link.needs_twin = false;
+        }
+        Ok(session)
+    }
+
+    async fn connect(&mut self) -> Result<Arc<Session>, Error> {
+        self.register().await?;
+        let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
+        let opened = self.host.gateway.open_child(&self.device, sender).await;
+        // A disabled unit is tried again after its next poll.
+        if matches!(opened, Err(Error::Refused(_))) {
+            self.link = None;
+        }
+        let session = Arc::new(opened?);
+        let channels = [Channel::Commands, Channel::DesiredPatches];
+        session.subscribe(channels.map(|it| (it, Qos::AtLeastOnce)).into()).await?;
+        self.link = Some(Link {
+            session: Arc::clone(&session),
+            commands: Unsent::default(),
+            is_spent: false,
+            deliveries,
+            needs_twin: true,
+        });
+        Ok(session)
+    }
+
+    async fn disconnect(&mut self) {
+        if let Some(session) = self.link.take().and_then(|link| Arc::into_inner(link.session)) {
+            // If this fails, the session's end is announced.
+            session.close(None).await.ok();
+        }
+    }
+
+    /// Creates the unit's device, or corrects its type.
+    async fn register(&mut self) -> Result<(), Error> {
+        let Host { cluster, gateway, .. } = self.host;
+        let (device, name) = (&self.device, self.settings.device_type.as_str());
+        let tags = members([(DeviceType::TAG, text(name))]);
+        match cluster.twin(device).await {
+            Ok(twin) if DeviceType::named_in(&twin.tags) == name => Ok(()),
+            Ok(_) => cluster.ask(device, UpdateTwin::merge(Some(tags), None)).await.map(drop),
+            Err(Error::Refused(Refusal::DeviceNotFound { .. })) => {
+                cluster.create_child(Sender::Session(gateway.epoch()), device, spec(tags)).await
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Writes the setpoints and the commands of a unit.
+//!
+//! Modbus has no fencing. So each write follows a commit that only the live session can make, within [`FENCE_AGE_MAX`].
+
+use std::time::Duration;
+
+use drover_cluster::Error;
+use drover_cluster::hub::session::Session;
+use drover_cluster::sessions::commands::is_settled;
+use drover_cluster::wire::message::Content;
+use drover_core::definitions::MappedValue;
+use drover_core::document::{Object, Value};
+use drover_core::ids::CommandSequence;
+use drover_core::mailbox::{Handover, Remark, Settlement};
+use drover_core::operations::{ConcludeCommand, HandOverCommand};
+use drover_types::command_value;
+use drover_types::metrics::count_modbus_write;
+use drover_types::modbus::{Fault, Polled, Raw, Report, Span, Step};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::unit::Unit;
+
+/// From the start of the commit to the write.
+const FENCE_AGE_MAX: Duration = Duration::from_secs(1);
+const FENCE_TRIES: usize = 3;
+const TOO_LATE: &str = "the hub was too slow to write safely: nothing was written";
+
+/// What has become of a write, or of the read before it.
+enum Outcome {
+    Accepted,
+    /// The value was not written, for this reason.
+    Refused(String),
+    /// The unit could not be reached before the write.
+    Unsent,
+    Unconfirmed,
+}
+
+impl<'a> Unit<'a> {
+    /// Writes what is due, until the unit fails to respond.
+    pub(super) async fn write_all(&mut self, session: &Session) -> Result<(), Error> {
+        if self.host.cluster.is_held() {
+            return Ok(());
+        }
+        for place in 0..self.setpoints.len() {
+            if !self.is_stalled && self.setpoints[place].1.due().is_some() {
+                self.write_setpoint(session, place).boxed().await?;
+            }
+        }
+        while !self.is_stalled
+            && let Some(link) = &mut self.link
+            && let Some(sent) = link.commands.next(self.host.cluster.now().get())
+        {
+            let (sequence, message) = (sent.command.sequence, sent.message.clone());
+            let content = Content::decode(message).unwrap_or_default();
+            let sent = self.send_command(session, sequence, &content).boxed().await;
+            if !is_settled(&sent) {
+                return sent;
+            }
+            if let Some(link) = self.link.as_mut().filter(|_| !self.is_stalled) {
+                link.commands.pop();
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the writable values that a poll has found changed.
+    pub(super) async fn report_polled(
+        &mut self,
+        session: &Session,
+        polled: &Polled,
+    ) -> Result<(), Error> {
+        let mut reports = Vec::new();
+        for (place, (index, setpoint)) in self.setpoints.iter().enumerate() {
+            let Ok(raw) = &polled.values[*index] else { continue };
+            reports.extend(setpoint.observe(&self.map.values[*index], raw).map(|it| (place, it)));
+        }
+        if reports.is_empty() { Ok(()) } else { self.report(session, reports).boxed().await }
+    }
+
+    async fn report(
+        &mut self,
+        session: &Session,
+        reports: Vec<(usize, Report)>,
+    ) -> Result<(), Error> {
+        let mut patch = Object::new();
+        for (place, report) in &reports {
+            patch.insert(self.value_at(*place).name.clone(), report.patch());
+        }
+        session.patch_reported(None, patch).await?;
+        for (place, report) in reports {
+            self.setpoints[place].1.note_committed(report);
+        }
+        Ok(())
+    }
+
+    async fn write_setpoint(&mut self, session: &Session, place: usize) -> Result<(), Error> {
+        let (value, setpoint) = (self.value_at(place), &self.setpoints[place].1);
+        let wanted = setpoint.due().map(|it| (value.name.clone(), it.clone()));
+        if let Err(refusal) = self.model.check_desired(&wanted.into_iter().collect()) {
+            let report = setpoint.invalid(&refusal.to_string());
+            return self.report(session, vec![(place, report)]).await;
+        }
+        self.has_written = true;
+        // Terminates, because the setpoint limits its tries.
+        let report = loop {
+            let raw = match self.read(value).await {
+                Ok(raw) => raw,
+                Err(Outcome::Refused(why)) => break self.setpoints[place].1.failed(&why),
+                Err(_) => return Ok(()),
+            };
+            let (report, registers) = match self.setpoints[place].1.step(value, &raw) {
+                Step::Write(report, registers) => (report, registers),
+                Step::Finish(report) => break report,
+            };
+            let patch = Object::from([(value.name.clone(), report.patch())]);
+            let commit =
+                || session.patch_reported(None, patch.clone()).map(|it| it.map(drop)).boxed();
+            match self.write(value, &registers, commit).await? {
+                Outcome::Accepted => self.setpoints[place].1.note_accepted(),
+                Outcome::Refused(why) => break self.setpoints[place].1.failed(&why),
+                Outcome::Unsent | Outcome::Unconfirmed => return Ok(()),
+            }
+        };
+        self.report(session, vec![(place, report)]).await
+    }
+
+    async fn send_command(
+        &mut self,
+        session: &Session,
+        sequence: CommandSequence,
+        content: &Content,
+    ) -> Result<(), Error> {
+        let (cluster, epoch) = (&self.host.cluster, session.epoch());
+        let outcome = match self.encode(content).await {
+            Ok((value, registers)) => {
+                let request = HandOverCommand { epoch, sequence, handover: Handover::Once };
+                let commit = || cluster.ask(session.device(), request).boxed();
+                self.has_written = true;
+                self.write(value, &registers, commit).await?
+            }
+            Err(outcome) => outcome,
+        };
+        match outcome {
+            Outcome::Accepted => session.settle(sequence, Settlement::Complete).await,
+            Outcome::Refused(why) => {
+                let remark = Remark::Reason(why);
+                cluster.ask(session.device(), ConcludeCommand { epoch, sequence, remark }).await
+            }
+            Outcome::Unsent => Ok(()),
+            // A command that was handed over ends with its session, as dead and unconfirmed.
+            Outcome::Unconfirmed => {
+                if let Some(link) = &mut self.link {
+                    link.is_spent = true;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// The value that a command names, and its new registers.
+    async fn encode(&mut self, content: &Content) -> Result<(&'a MappedValue, Vec<u16>), Outcome> {
+        let named = content.application.iter().find(|(key, _)| key == "name");
+        let given = match (named.and_then(|(_, name)| name.clone()), command_value(&content.body)) {
+            (Some(name), wanted) => Some((name, wanted)),
+            (None, Value::Object(mut members)) if members.len() == 1 => members.pop_first(),
+            (None, _) => None,
+        };
+        let refused = |why: &str| Outcome::Refused(why.to_owned());
+        let (name, wanted) =
+            given.ok_or_else(|| refused(r#"send one value, as {"NAME": VALUE}"#))?;
+        let map = self.map;
+        let value = map.values.iter().find(|it| it.name == name && it.write.is_some());
+        let value =
+            value.ok_or_else(|| refused("the type has no value of this name with write"))?;
+        self.model.check_command(Some(&name), &wanted).map_err(|it| refused(&it.to_string()))?;
+        let raw =
+            if value.exponent_at.is_some() { self.read(value).await? } else { Raw::default() };
+        Ok((value, raw.registers_for(value, &wanted).map_err(Outcome::Refused)?))
+    }
+
+    async fn read(&mut self, value: &MappedValue) -> Result<Raw, Outcome> {
+        let span = Span::of(value);
+        let result = self.host.line.lock().await.read(self.settings.id, span).await;
+        match result {
+            Ok(registers) => Ok(Raw::within(value, span.start, &registers)),
+            Err(fault) => Err(self.failure(value, &fault, Outcome::Unsent)),
+        }
+    }
+
+    /// Makes the commit, and then the write. The connection is ready before, so that nothing comes between the two.
+    async fn write<'c>(
+        &mut self,
+        value: &MappedValue,
+        registers: &[u16],
+        commit: impl Fn() -> BoxFuture<'c, Result<(), Error>>,
+    ) -> Result<Outcome, Error> {
+        let host = self.host;
+        let mut line = host.line.lock().await;
+        for _ in 0..FENCE_TRIES {
+            if let Err(fault) = line.ready().await {
+                return Ok(self.failure(value, &fault, Outcome::Unsent));
+            }
+            let begun = Instant::now();
+            let committing = commit();
+            committing.await?;
+            if begun.elapsed() > FENCE_AGE_MAX || host.cluster.is_held() {
+                continue;
+            }
+            let written = line.write(self.settings.id, value, registers).await;
+            let (outcome, label) = match written {
+                Ok(()) => (Outcome::Accepted, "accepted"),
+                Err(fault) => {
+                    let label = if fault.is_silence() { "unconfirmed" } else { "refused" };
+                    (self.failure(value, &fault, Outcome::Unconfirmed), label)
+                }
+            };
+            count_modbus_write(label);
+            return Ok(outcome);
+        }
+        Ok(Outcome::Refused(TOO_LATE.to_owned()))
+    }
+
+    /// An exception refuses the write. Silence gives `otherwise`, and stalls all writes.
+    fn failure(&mut self, value: &MappedValue, fault: &Fault, otherwise: Outcome) -> Outcome {
+        let problem = fault.describe(self.map, Span::of(value));
+        if !fault.is_silence() {
+            return Outcome::Refused(problem);
+        }
+        self.note(&problem);
+        self.is_stalled = true;
+        otherwise
+    }
+
+    fn value_at(&self, place: usize) -> &'a MappedValue {
+        &self.map.values[self.setpoints[place].0]
+    }
+}

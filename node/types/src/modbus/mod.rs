@@ -1,0 +1,24 @@
+//! The pure part of Modbus: what to ask a unit, and what its registers mean. The package `drover-sinks` has the sockets.
+//!
+//! | file | part |
+//! |---|---|
+//! | `poll` | the requests of one poll, and its results |
+//! | `conversion`, `exact` | from registers to a reading and back, in decimal |
+//! | `setpoint` | when a desired value is written, and what is reported about it |
+
+mod conversion;
+mod exact;
+mod poll;
+mod setpoint;
+
+pub use conversion::Raw;
+pub use poll::{Fault, Poll, Polled, Span};
+pub use setpoint::{Report, Setpoint, Step};
+
+/// A map with `base` 1 and the order `ABCD`.
+#[cfg(test)]
+fn map_of(keys: &str) -> drover_core::definitions::RegisterMap {
+    let text = format!(r#"{{"base":1,"order":"ABCD",{keys}}}"#);
+    let document = drover_core::json::parse_object(text.as_bytes()).unwrap();
+    drover_core::definitions::RegisterMap::read(&document).unwrap()
+}

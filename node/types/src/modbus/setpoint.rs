@@ -1,0 +1,247 @@
+//! A writable value with its desired and its reported property. It decides on writes, and the caller makes them.
+//!
+//! The report that precedes a write acknowledges the desired version. So no later poller writes that version, whatever has become
+//! of the write, and a failover cannot undo a change at the machine.
+
+use drover_core::definitions::MappedValue;
+use drover_core::document::Value;
+use drover_core::documents::members;
+use drover_core::twin::Twin;
+
+use super::conversion::Raw;
+
+/// The status codes, as in IoT Plug and Play.
+const CONFIRMED: i64 = 200;
+const WRITING: i64 = 202;
+const UNSET: i64 = 203;
+const INVALID: i64 = 400;
+const DIFFERENT: i64 = 409;
+const FAILED: i64 = 500;
+const TRIES_MAX: u32 = 3;
+
+#[derive(Debug, Default)]
+pub struct Setpoint {
+    /// With the version of its last write.
+    desired: Option<(Value, i64)>,
+    reported: Option<Report>,
+    /// The unfinished write of the desired version, if this poller has begun it.
+    attempt: Option<Attempt>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    before: Vec<u16>,
+    tries: u32,
+    is_accepted: bool,
+}
+
+/// A reported property.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Report {
+    /// Null: the registers give no reading.
+    value: Value,
+    code: i64,
+    version: i64,
+    why: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Commit the report, write the registers, and read them again.
+    Write(Report, Vec<u16>),
+    Finish(Report),
+}
+
+impl Report {
+    /// As a merge patch of the property.
+    pub fn patch(&self) -> Value {
+        Value::Object(members([
+            ("value", self.value.clone()),
+            ("ac", Value::Integer(self.code)),
+            ("av", Value::Integer(self.version)),
+            ("ad", self.why.clone().map_or(Value::Null, Value::Text)),
+        ]))
+    }
+
+    fn read(property: &Value) -> Option<Self> {
+        let Value::Object(given) = property else { return None };
+        let (Value::Integer(code), Value::Integer(version)) = (given.get("ac")?, given.get("av")?)
+        else {
+            return None;
+        };
+        let value = given.get("value").cloned().unwrap_or(Value::Null);
+        let why = given.get("ad").and_then(Value::as_text).map(str::to_owned);
+        Some(Self { value, code: *code, version: *version, why })
+    }
+}
+
+impl Setpoint {
+    pub fn load(&mut self, name: &str, twin: &Twin) {
+        let written = twin.desired.metadata.members.get(name);
+        let version = written.map(|it| it.updated_version.get().cast_signed());
+        let desired = twin.desired.properties.get(name).cloned().zip(version);
+        if desired != self.desired {
+            (self.desired, self.attempt) = (desired, None);
+        }
+        self.reported = twin.reported.properties.get(name).and_then(Report::read);
+    }
+
+    /// The desired value, if it has to be written.
+    pub fn due(&self) -> Option<&Value> {
+        let (wanted, version) = self.desired.as_ref()?;
+        let is_new = self.reported.as_ref().is_none_or(|it| it.version < *version);
+        (is_new || self.attempt.is_some()).then_some(wanted)
+    }
+
+    /// What follows from the registers, which were just read for a value that is due.
+    pub fn step(&mut self, value: &MappedValue, raw: &Raw) -> Step {
+        let wanted = self.due().cloned().unwrap_or(Value::Null);
+        let actual = raw.reading(value).unwrap_or(Value::Null);
+        let registers = match raw.registers_for(value, &wanted) {
+            Ok(registers) => registers,
+            Err(why) => return Step::Finish(self.report(actual, INVALID, Some(&why))),
+        };
+        if registers == raw.registers {
+            return Step::Finish(self.report(wanted, CONFIRMED, None));
+        }
+        let first = || Attempt { before: raw.registers.clone(), tries: 0, is_accepted: false };
+        let attempt = self.attempt.get_or_insert_with(first);
+        let (code, why) = if attempt.is_accepted || attempt.before != raw.registers {
+            (DIFFERENT, "the unit kept another value")
+        } else if attempt.tries >= TRIES_MAX {
+            (FAILED, "no response to the write")
+        } else {
+            attempt.tries += 1;
+            return Step::Write(self.report(actual, WRITING, None), registers);
+        };
+        Step::Finish(self.report(actual, code, Some(why)))
+    }
+
+    /// The unit has echoed the write. It is not repeated.
+    pub fn note_accepted(&mut self) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.is_accepted = true;
+        }
+    }
+
+    /// The report for a desired value that breaks the schema.
+    pub fn invalid(&self, why: &str) -> Report {
+        self.report(self.last_value(), INVALID, Some(why))
+    }
+
+    /// The report for a read or a write that has failed for good.
+    pub fn failed(&self, why: &str) -> Report {
+        self.report(self.last_value(), FAILED, Some(why))
+    }
+
+    /// The report that a poll calls for, if it differs from the last one.
+    pub fn observe(&self, value: &MappedValue, raw: &Raw) -> Option<Report> {
+        if self.due().is_some() {
+            return None;
+        }
+        let actual = raw.reading(value).unwrap_or(Value::Null);
+        let report = match self.desired.as_ref().zip(self.reported.as_ref()) {
+            None => self.report(actual, UNSET, None),
+            Some(((wanted, _), _))
+                if raw.registers_for(value, wanted).is_ok_and(|it| it == raw.registers) =>
+            {
+                self.report(wanted.clone(), CONFIRMED, None)
+            }
+            Some((_, last)) => {
+                let (code, why) = match last.code {
+                    CONFIRMED => (DIFFERENT, Some("the value was changed at the unit")),
+                    WRITING => (FAILED, Some("the write was interrupted: set the value again")),
+                    code => (code, last.why.as_deref()),
+                };
+                self.report(actual, code, why)
+            }
+        };
+        (self.reported.as_ref() != Some(&report)).then_some(report)
+    }
+
+    pub fn note_committed(&mut self, report: Report) {
+        if report.code != WRITING {
+            self.attempt = None;
+        }
+        self.reported = Some(report);
+    }
+
+    fn last_value(&self) -> Value {
+        self.reported.as_ref().map_or(Value::Null, |it| it.value.clone())
+    }
+
+    fn report(&self, value: Value, code: i64, why: Option<&str>) -> Report {
+        let version = self.desired.as_ref().map_or(0, |(_, version)| *version);
+        Report { value, code, version, why: why.map(str::to_owned) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::modbus::map_of;
+
+    fn limit() -> MappedValue {
+        map_of(r#""registers":{"v":{"holding":1,"type":"uint16","write":6}}"#).values.remove(0)
+    }
+
+    fn raw(register: u16) -> Raw {
+        Raw { registers: vec![register], exponent: 0 }
+    }
+
+    fn desiring(value: i64) -> Setpoint {
+        Setpoint { desired: Some((Value::Integer(value), 4)), ..Setpoint::default() }
+    }
+
+    /// Commits the report of the next step, and returns its code.
+    fn step(setpoint: &mut Setpoint, register: u16) -> i64 {
+        let (Step::Write(report, _) | Step::Finish(report)) =
+            setpoint.step(&limit(), &raw(register));
+        setpoint.note_committed(report.clone());
+        report.code
+    }
+
+    fn poll(setpoint: &mut Setpoint, register: u16) -> Option<i64> {
+        let report = setpoint.observe(&limit(), &raw(register))?;
+        assert_eq!(report.value, Value::Integer(register.into()));
+        setpoint.note_committed(report.clone());
+        Some(report.code)
+    }
+
+    #[test]
+    fn a_value_is_written_once_and_polls_report_what_becomes_of_it() {
+        let mut setpoint = desiring(60);
+        assert_eq!(poll(&mut setpoint, 50), None);
+        assert_eq!([50, 60].map(|it| step(&mut setpoint, it)), [WRITING, CONFIRMED]);
+        let codes = [60, 55, 55, 60].map(|it| poll(&mut setpoint, it));
+        assert_eq!(codes, [None, Some(DIFFERENT), None, Some(CONFIRMED)]);
+        assert_eq!(setpoint.due(), None);
+        assert_eq!(step(&mut desiring(60), 60), CONFIRMED);
+        assert_eq!(step(&mut desiring(-1), 60), INVALID);
+        assert_eq!(poll(&mut Setpoint::default(), 50), Some(UNSET));
+    }
+
+    #[test]
+    fn only_a_write_without_a_response_and_without_an_effect_is_repeated() {
+        let mut lost = desiring(60);
+        assert_eq!([50; 4].map(|it| step(&mut lost, it)), [WRITING, WRITING, WRITING, FAILED]);
+        let mut changed = desiring(60);
+        assert_eq!([50, 55].map(|it| step(&mut changed, it)), [WRITING, DIFFERENT]);
+        let mut ignored = desiring(60);
+        step(&mut ignored, 50);
+        ignored.note_accepted();
+        assert_eq!((step(&mut ignored, 50), ignored.due()), (DIFFERENT, None));
+    }
+
+    #[test]
+    fn the_next_poller_does_not_repeat_a_write_that_may_have_been_made() {
+        let mut former = desiring(60);
+        step(&mut former, 50);
+        for (register, code) in [(50, FAILED), (60, CONFIRMED)] {
+            let reported = Report::read(&former.reported.as_ref().unwrap().patch());
+            let mut next = Setpoint { reported, ..desiring(60) };
+            assert_eq!(next.due(), None);
+            assert_eq!(poll(&mut next, register), Some(code));
+        }
+    }
+}
