@@ -1,5 +1,9 @@
 //! `drover types`: device types, which say what the topics and bytes of devices mean.
 
+mod register_map;
+
+use std::path::Path;
+
 use clap::{Args, Subcommand};
 use drover_core::definitions;
 use drover_core::json::parse_object;
@@ -36,7 +40,7 @@ pub(super) enum Command {
         #[command(flatten)]
         terms: Terms,
     },
-    /// Create types from DTDL v2 or v3, and list what they leave out.
+    /// Create types from DTDL v2 or v3, or one from a Modbus register map in CSV.
     Import(Import),
     /// Decode stored messages or a given one, or poll a Modbus unit, and change nothing.
     Test(Box<Test>),
@@ -62,15 +66,21 @@ pub(super) struct Terms {
 
 #[derive(Debug, Args)]
 pub(super) struct Import {
-    /// The files of the interfaces, with their components and parents.
+    /// The files of the interfaces, with their components and parents, or one CSV file.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<String>,
-    /// The name of the type, if the files give one. Without it, the name comes from the model id.
+    /// The name of the type, if the files give one. Without it, the name comes from the model id, or from the CSV file.
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
     /// Show the types, and create none.
     #[arg(long)]
     dry_run: bool,
+    /// The file is a register map, whose addresses start at this number.
+    #[arg(long, value_name = "0|1", value_parser = clap::value_parser!(u8).range(0..=1))]
+    base: Option<u8>,
+    /// The byte order of the map's values of more than 16 bits.
+    #[arg(long, requires = "base", value_parser = ["ABCD", "CDAB", "BADC", "DCBA"])]
+    order: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -141,10 +151,29 @@ pub(super) async fn call(
     }
 }
 
+impl Import {
+    async fn convert(&self, client: &Client) -> Result<Vec<ConvertedType>, Failure> {
+        let is_csv = |file: &String| {
+            Path::new(file).extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"))
+        };
+        if self.base.is_none() && !self.files.iter().any(is_csv) {
+            let texts = self.files.iter().map(|file| files::read_text(file.as_str()));
+            let files = texts.collect::<Result<_, _>>()?;
+            return Ok(client.call(ConvertDtdlRequest { files }).await?.types);
+        }
+        let (Some(base), [file]) = (self.base, self.files.as_slice()) else {
+            let advice = "a register map is one file, and needs --base 0 or --base 1: the number at which its addresses start";
+            return Err(Failure::Usage(advice.to_owned()));
+        };
+        let text = files::read_text(file)?;
+        let document = register_map::document(&text, base, self.order.as_deref())?.to_string();
+        let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        Ok(vec![ConvertedType { name, document, left_out: Vec::new() }])
+    }
+}
+
 async fn import(arguments: Import, client: &Client, out: &mut Output<'_>) -> Result<(), Failure> {
-    let texts = arguments.files.iter().map(|file| files::read_text(file.as_str()));
-    let files = texts.collect::<Result<_, _>>()?;
-    let types = client.call(ConvertDtdlRequest { files }).await?.types;
+    let types = arguments.convert(client).await?;
     if arguments.name.is_some() && types.len() > 1 {
         return Err(Failure::Usage(format!("the files give {} types: remove --as", types.len())));
     }
