@@ -4,9 +4,10 @@
 //! taken, sends readings at QoS 1, and answers commands and methods. If its connection is lost, it connects to the next
 //! node. [`factory`] says which devices there are and what they measure, [`rules`] when there is an alarm, and [`firmware`]
 //! how they are updated. [`history`] gives them their types and two weeks of earlier readings. [`mod@station`] has the oil
-//! pumping station.
+//! pumping station, whose [`DosingPump`] speaks Modbus.
 
 mod dashboard;
+mod dosing_pump;
 mod factory;
 mod firmware;
 mod history;
@@ -31,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 pub use self::dashboard::dashboards;
+pub use self::dosing_pump::DosingPump;
 use self::factory::Machine;
 pub use self::factory::{DEVICES, Part};
 use self::firmware::Offer;

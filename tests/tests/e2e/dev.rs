@@ -190,6 +190,14 @@ async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() 
     });
     let again = again.await;
     assert_demo_has_a_past(&again.said).await?;
+    let poll = "types test dosing-pump --live oil-plc~dosing-pump --json";
+    let poll = |line: &str| line.replace("twins get device-1", poll);
+    drover_tests::until(
+        "the Modbus pump to respond at its new port",
+        async || paste(&again.said, "twins get", poll).await,
+        |values| values.as_ref().is_ok_and(|it| it.contains("CDAB") && !it.contains("problem")),
+    )
+    .await?;
     assert_eq!(fs::read_to_string(data.join("device-1.connection"))?, device, "the same device");
     Ok(())
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::dosing_pump;
 use super::signals::{rounded, sawtooth};
 
 /// In m³/h.
@@ -137,7 +138,20 @@ pub fn station() -> Vec<(&'static str, &'static str, Value)> {
         "atMost": "60/h",
         "enabled": true,
     });
+    let dosing = json!({
+        "devices": "deviceId = 'oil-tank'",
+        "when": "level > 90",
+        "until": "level < 70",
+        "alarm": "none",
+        "to": dosing_pump::DEVICE,
+        "desired": { "running": false },
+        "onClear": { "desired": { "running": true } },
+        "atMost": "60/h",
+        "enabled": true,
+    });
     let others = [
+        ("device-type", "dosing-pump", dosing_pump::type_document()),
+        ("rule", "oil-dosing", dosing),
         ("geofence", "oil-depot", depot),
         ("rule", "tanker-away", away),
         ("rule", "oil-tank-full", full),
@@ -186,6 +200,9 @@ fn dashboard() -> Value {
         json!({ "show": "setpoint", "device": "oil-pump", "property": "setpoint", "unit": "m³/h", "min": 10, "max": 600, "label": "Flow" }),
         json!({ "show": "figure", "device": "oil-pump-set", "reading": "pressure", "label": "Pressure" }),
         json!({ "show": "figure", "device": "oil-station", "reading": "power", "label": "Power" }),
+        json!({ "show": "switch", "device": dosing_pump::DEVICE, "property": "running", "label": "Dosing pump, over Modbus", "width": 4 }),
+        json!({ "show": "setpoint", "device": dosing_pump::DEVICE, "property": "speed", "label": "Dosing speed", "width": 4 }),
+        json!({ "show": "figure", "device": dosing_pump::DEVICE, "reading": "flow", "label": "Dosing flow", "width": 4 }),
         json!({ "device": "oil-tank", "reading": "level", "label": "Level" }),
         json!({ "device": "oil-line", "reading": "balance", "label": "Inflow minus outflow" }),
         json!({ "show": "consumption", "devices": meters, "reading": "total", "per": "day", "by": "tags.area", "height": 3 }),

@@ -116,6 +116,25 @@ impl NewHub {
         Ok(())
     }
 
+    /// Starts the factory's Modbus pump, and gives its host the new address. The rest of the host stays as people have changed it.
+    pub(super) async fn dosing_pump(&self) -> Result<demo::DosingPump> {
+        let pump = demo::DosingPump::listen().await.context("the dosing pump has no port")?;
+        let token = policy_token(&self.admin)?;
+        let mut client = DefinitionsClient::new(self.channel.clone());
+        let (name, mut host) = pump.host();
+        let (kind, name) = ("modbus-host".to_owned(), name.to_owned());
+        let get = GetDefinitionRequest { kind: kind.clone(), name: name.clone() };
+        if let Ok(found) = client.get_definition(authorized(get, &token)?).await {
+            let address = host["address"].take();
+            host = drover_core::json::from_str(&found.into_inner().document)?;
+            host["address"] = address;
+        }
+        let (document, if_match) = (host.to_string(), String::new());
+        let put = PutDefinitionRequest { kind, name, document, if_match };
+        client.put_definition(authorized(put, &token)?).await?;
+        Ok(pump)
+    }
+
     /// A link that opens the console as the administrator, once.
     pub(super) fn console(&self, layout: &Layout) -> Result<Option<String>> {
         let first = layout.nodes.first().context("a hub has at least one node")?;

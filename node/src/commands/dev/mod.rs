@@ -211,7 +211,8 @@ async fn greet(
             let devices = hub.factory().await?;
             let past = Box::pin(demo::Past::import_recent(&layout.folder)).await;
             hub.definitions(&layout).await?;
-            Some(Factory { devices, past })
+            let pump = hub.dosing_pump().await?;
+            Some(Factory { devices, past, pump })
         } else {
             None
         };
@@ -241,6 +242,7 @@ async fn greet(
 struct Factory {
     devices: Vec<(&'static demo::Part, Key)>,
     past: Result<demo::Past, Failure>,
+    pump: demo::DosingPump,
 }
 
 async fn run_demo(
@@ -248,7 +250,7 @@ async fn run_demo(
     layout: &Layout,
     stop: &CancellationToken,
 ) -> Result<()> {
-    if let Some(Factory { devices, past }) = factory {
+    if let Some(Factory { devices, past, pump }) = factory {
         // The images and the earlier history are uploaded while the devices connect, so they do not delay the start.
         let images = stop.run_until_cancelled(async {
             if let Err(failure) = Box::pin(demo::upload_images(&layout.folder)).await {
@@ -260,7 +262,8 @@ async fn run_demo(
                 tracing::warn!("the demo has no history: {failure}");
             }
         });
-        tokio::join!(demo::run(devices, demo_hub(layout)?, stop.clone()), images, history);
+        let pump = stop.run_until_cancelled(pump.serve());
+        tokio::join!(demo::run(devices, demo_hub(layout)?, stop.clone()), images, history, pump);
     }
     Ok(())
 }
