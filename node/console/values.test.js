@@ -17,6 +17,8 @@ const [{ csv }, { setting, standing }, { soon }] = await Promise.all(
   ['csv', '../dashboards/control', 'paint'].map(load),
 );
 
+const { mapOf, rowsOf, textOf } = await load('../modbus/map');
+
 const CASES = 5_000;
 const EDGES = [0, -0, 0.3, 1, 2 ** 53, 1e21, Number.MIN_VALUE, Number.MAX_VALUE, Infinity];
 const KEYS = ['toString', 'valueOf', 'toJSON', 'constructor', '__proto__', 'length', ''];
@@ -481,4 +483,27 @@ test('the lines of a chart differ from each other and from the page, in both the
         }
     }
   }
+});
+
+test('the form of a register map keeps what it does not show, and a bad CSV line is named', () => {
+  const type = {
+    main: 'bar',
+    modbus: {
+      base: 1,
+      maxGap: 0,
+      registers: { raw: { input: 1, type: 'int16', bit: 0 }, mode: { holding: 2, type: 'uint16', write: 6 } },
+    },
+    readings: { bar: { formula: 'mode / 2' }, mode: { states: { 0: 'Off' } } },
+    desired: { mode: { enum: [0, 1] }, note: { type: 'string' } },
+  };
+  assert.deepEqual(JSON.parse(textOf(mapOf(JSON.stringify(type)))), type);
+  for (const [text, problem] of [
+    ['name,coil\n', /no line with a value/],
+    ['name,factor\na,1', /line 1: the column "factor" is unknown/],
+    ['name,coil\n\na', /line 3: it has 1 field/],
+    ['name,coil\na,1\na,2', /line 3: an earlier line has the name a/],
+    ['name,coil,input\na,1,1', /line 2: it needs an address in exactly one/],
+    ['name;input;scale\na;1;0,1', /line 2: scale: "0,1" is not a number/],
+  ])
+    assert.throws(() => rowsOf(text), problem);
 });

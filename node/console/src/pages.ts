@@ -3,7 +3,7 @@ import type { Component } from 'svelte';
 
 import { route } from './lib/route.svelte';
 import { session, type Right } from './lib/session.svelte';
-import { hasConfigurations, hasDeletions, hasEnrollments, hasFirmware } from './lib/used';
+import { hasConfigurations, hasDeletions, hasEnrollments, hasFirmware, hasModbusHosts } from './lib/used';
 // Most visits begin here, so its code is loaded with the shell.
 import Overview from './pages/Overview.svelte';
 
@@ -133,6 +133,14 @@ export const SECTIONS: Section[] = [
         hasRange: () => hasName() || route.query.has('new') || route.query.has('codec'),
         manual: 'guides/console.html#device-types',
         load: () => import('./pages/Types.svelte'),
+      },
+      {
+        name: 'Modbus',
+        path: '/modbus',
+        needs: 'cluster-admin',
+        isUsed: hasModbusHosts,
+        manual: 'guides/modbus.html',
+        load: () => import('./pages/Modbus.svelte'),
       },
       {
         name: 'Enrollments',

@@ -80,6 +80,9 @@
   $effect(() => source && series.follow(source));
 </script>
 
+{#if subject.newest.model?.isPolled && range.isLive}
+  {#await import('../modbus/Missing.svelte') then { default: Missing }}<Missing {subject} />{/await}
+{/if}
 {#if numbers.length}
   <div class="readings">
     {#each others.slice(0, SHOWN) as each (each.name)}

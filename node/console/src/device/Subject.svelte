@@ -80,7 +80,10 @@
       example = `device=${encodeURIComponent(id)}`;
     return type === 'generic'
       ? { text: 'Describe this kind of device', href: `/types?new=1&${example}` }
-      : { text: `Edit the type ${short(type, 30)}`, href: `/types/${encodeURIComponent(type)}?view=form&${example}` };
+      : {
+          text: `Edit the type ${short(type, 30)}`,
+          href: `/types/${encodeURIComponent(type)}?${subject.newest.model?.isPolled ? '' : 'view=form&'}${example}`,
+        };
   });
   const gateway = $derived(gatewayOf(id));
   const waiting = $derived(
@@ -221,7 +224,10 @@
           >{subject.identity.status === DeviceStatus.DISABLED ? 'Enable' : 'Disable'}</Act
         >{/if}
       {#if !subject.isNamedByTopics}
-        <Act needs="service-operate" press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act>
+        {#if !subject.newest.model?.isPolled}<Act
+            needs="service-operate"
+            press={() => (open = open === 'call' ? '' : 'call')}>Call method</Act
+          >{/if}
         <Act needs="service-operate" go press={() => (open = open === 'send' ? '' : 'send')}>Send command</Act>
       {/if}
     {/if}

@@ -15,12 +15,15 @@ export interface Model {
   meanings: Meanings;
   desired: Record<string, Schema>;
   commands: Record<string, Command>;
+  /** The hub polls such a device over Modbus. */
+  isPolled: boolean;
 }
 
 interface Written extends Partial<Pick<Model, 'main' | 'desired' | 'commands'>> {
   readings?: Record<string, Partial<Meaning>>;
   modelIds?: string[];
   every?: string;
+  modbus?: object;
 }
 
 const KIND = 'device-type',
@@ -42,7 +45,7 @@ export const forgetModels = (): void => kept.clear();
 export const modelOfType = (type: string): Promise<Model | undefined> =>
   recent(`type ${type}`, async () => {
     const { document } = await hub.definitions.getDefinition({ kind: KIND, name: type }, { headers: NO_SECRETS });
-    const { main, readings, desired, commands, every } = JSON.parse(document) as Written;
+    const { main, readings, desired, commands, every, modbus } = JSON.parse(document) as Written;
     const pace = parseDuration(every ?? '') || undefined;
     return {
       type,
@@ -50,6 +53,7 @@ export const modelOfType = (type: string): Promise<Model | undefined> =>
       meanings: new Map(Object.entries(readings ?? {}).map(([name, meaning]) => [listed(name), { ...meaning, pace }])),
       desired: desired ?? {},
       commands: commands ?? {},
+      isPolled: Boolean(modbus),
     };
   });
 

@@ -10,6 +10,8 @@ const hasDefinition = async (kind: string): Promise<boolean> =>
 export const hasEnrollments = async (): Promise<boolean> =>
   (await hasDefinition('enrollment-group')) || hasDefinition('enrollment');
 
+export const hasModbusHosts = (): Promise<boolean> => hasDefinition('modbus-host');
+
 export const hasConfigurations = async (): Promise<boolean> =>
   (await hub.configurations.listConfigurations({})).configurations.length > 0;
 

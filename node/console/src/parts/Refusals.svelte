@@ -6,8 +6,15 @@
   import { counted, short } from '../lib/text';
   import { ms, range, time } from '../lib/time.svelte';
 
-  // Another `version` asks again.
-  let { device, module = '', version }: { device: string; module?: string; version?: number } = $props();
+  interface Props {
+    device: string;
+    module?: string;
+    /** Another one asks again. */
+    version?: number;
+    /** The problems are those of the hub's own Modbus requests. */
+    isPolled?: boolean;
+  }
+  let { device, module = '', version, isPolled = false }: Props = $props();
   const found = loaded(
     (signal) => (void version, hub.past.listDeviceProblems({ deviceId: device, moduleId: module }, { signal })),
   );
@@ -20,8 +27,8 @@
 
 {#each problems as { node, reason, count, last, address }, i (i)}
   <p class="note">
-    <b>Refused{session.isViewer ? '' : ` by node ${node}`}: {short(reason, 400)}.</b>
-    {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}, from {address}.
+    <b>{isPolled ? 'Not read' : 'Refused'}{session.isViewer ? '' : ` by node ${node}`}: {short(reason, 400)}.</b>
+    {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}{isPolled ? '' : `, from ${address}`}.
   </p>
 {/each}
 

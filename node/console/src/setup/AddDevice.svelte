@@ -7,6 +7,7 @@
   import { loaded } from '../lib/loaded.svelte';
   import { route } from '../lib/route.svelte';
   import { scopeTags } from '../lib/scope';
+  import { session } from '../lib/session.svelte';
   import { AZURE, setupOf } from '../lib/setup';
   import { short } from '../lib/text';
   import Act from '../parts/Act.svelte';
@@ -107,6 +108,9 @@
       )}{/each}
     {@render choice('', AZURE.title, 'Devices made for Azure IoT Hub')}
     {#each usable.slice(1) as each (each.name)}{@render choice(each.name, setupOf(each).title, each.description)}{/each}
+    {#if session.may('cluster-admin')}<a href="/modbus?new=1"
+        ><b>Modbus device</b> <span class="mid">A pump, a meter or a PLC, which the hub polls</span></a
+      >{/if}
   </fieldset>
   <section aria-label="Identity">
     {#if type?.owner}<p>The id is <code>{type.owner}</code>, because the topics of this type contain no id.</p>
@@ -162,7 +166,14 @@
     cursor: pointer;
     overflow-wrap: anywhere;
   }
-  fieldset label:hover {
+  fieldset a {
+    padding: 8px 8px 8px 31px;
+    border-radius: 8px;
+  }
+  fieldset a b {
+    color: var(--accent);
+  }
+  fieldset :is(label, a):hover {
     background: var(--sunk);
   }
   fieldset label:has(:checked) {

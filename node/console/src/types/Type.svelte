@@ -24,6 +24,7 @@
   );
   /** Without topics, a type has those of `generic`. */
   const EMPTY = route.query.has('asset') ? '{"every":"10s"}' : '{}';
+  const BEGINS_WITH_REGISTERS = route.get('view') === 'registers';
   let typed = $state(route.get('name'));
   let device = $state(route.get('device'));
   let mistake = $state('');
@@ -37,7 +38,10 @@
   const found = loaded((signal) => (name ? hub.types.getType({ name }, { signal }) : undefined));
   const hasTopics = $derived(Boolean(name) && ['up', 'dialect'].some((key) => key in parse(found.value?.document)));
   const stored = $derived(name ? found.value && rowwise(found.value.document) : EMPTY);
-  const isForm = $derived(route.get('view') ? route.get('view') === 'form' : !hasTopics);
+  const isModbus = $derived(name ? 'modbus' in parse(found.value?.document) : BEGINS_WITH_REGISTERS);
+  const views = $derived([...(isModbus ? [['registers', 'Registers']] : []), ['form', 'Form'], ['json', 'JSON']]);
+  const view = $derived(route.get('view') || (isModbus ? 'registers' : hasTopics ? 'json' : 'form'));
+  const needs = $derived(isModbus ? 'cluster-admin' : 'service-connect');
   const text = $derived(draft?.text ?? stored ?? '');
   const wanted = $derived(name || typed.trim());
   const off = $derived(
@@ -85,6 +89,8 @@
       found.value = await hub.types.putType({ name: wanted, document: text, ifMatch: draft?.etag ?? '0', force });
       draft = undefined;
       if (name) return;
+      const [host, unit] = [route.get('host'), route.get('unit')];
+      if (host) return route.go(`/modbus/${encodeURIComponent(host)}?${new URLSearchParams({ type: wanted, unit })}`);
       const query = device.trim() && `?assign=1&device=${encodeURIComponent(device.trim())}`;
       route.go(`/types/${encodeURIComponent(wanted)}${query}`);
     });
@@ -103,14 +109,14 @@
   {#snippet actions()}
     {#if found.value && name}
       <a class="btn" href="/devices?q={encodeURIComponent(`deviceType = ${quoted(name)}`)}">Its devices</a>
-      {#if !parse(found.value.document).every}<button
+      {#if !parse(found.value.document).every && !isModbus}<button
           type="button"
           class="btn"
           aria-expanded={isAssigning}
           onclick={() => (isAssigning = !isAssigning)}>Assign devices</button
         >{/if}
       {#if found.value.etag}
-        <Act needs="service-connect" press={() => (isAsked ? remove() : (isAsked = true))}
+        <Act {needs} press={() => (isAsked ? remove() : (isAsked = true))}
           >{!isAsked
             ? 'Delete'
             : found.value.builtIn
@@ -119,7 +125,7 @@
         >
       {/if}
     {/if}
-    {#if stored !== undefined}<Act needs="service-connect" go press={save} {off}>Save</Act>{/if}
+    {#if stored !== undefined}<Act {needs} go press={save} {off}>Save</Act>{/if}
   {/snippet}
 </Head>
 <Problem error={found.error} again={() => found.again()} />
@@ -133,7 +139,26 @@
         >Move the topics</Act
       >{/if}
   </div>{/if}
-{#if stored !== undefined}
+{#snippet top()}
+  <div class="tabs">
+    {#each views as [each = '', label] (each)}
+      <button type="button" aria-current={each === view ? 'true' : undefined} onclick={() => route.set({ view: each })}
+        >{label}</button
+      >
+    {/each}
+  </div>
+  {#if !name}<label class="field name"
+      >Name of the type <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="boiler" /></label
+    >{/if}
+{/snippet}
+{#if stored !== undefined && view === 'registers'}
+  <div class="map">
+    {@render top()}
+    {#await import('../modbus/Registers.svelte') then { default: Registers }}
+      {#key draft?.etag ?? (found.value?.etag || '0')}<Registers {name} {text} {edit} bind:mistake />{/key}
+    {/await}
+  </div>
+{:else if stored !== undefined}
   <Trial
     name={wanted || 'draft'}
     document={draft || !name ? text : ''}
@@ -141,19 +166,8 @@
     bind:deviceId={device}
   >
     {#snippet children(error, tried)}
-      <div class="tabs">
-        {#each [['form', 'Form'], ['json', 'JSON']] as const as [view, label] (view)}
-          <button
-            type="button"
-            aria-current={isForm === (view === 'form') ? 'true' : undefined}
-            onclick={() => route.set({ view })}>{label}</button
-          >
-        {/each}
-      </div>
-      {#if !name}<label class="field"
-          >Name of the type <input bind:value={typed} maxlength="64" spellcheck="false" placeholder="boiler" /></label
-        >{/if}
-      {#if isForm}
+      {@render top()}
+      {#if view === 'form'}
         {#if found.value?.builtIn && !found.value.etag}<p class="note">
             Saving replaces the built-in type for all of its devices. The form keeps its topics.
           </p>{/if}
@@ -171,6 +185,14 @@
 {/if}
 
 <style>
+  .map {
+    display: grid;
+    grid-template-columns: minmax(0, 1fr);
+    gap: 10px;
+  }
+  .map .name {
+    max-width: 280px;
+  }
   .note {
     margin-bottom: 12px;
     overflow-wrap: anywhere;

@@ -79,7 +79,7 @@ export function draftOf(text: string): Draft | undefined {
 }
 
 /** Leaves out the keys of empty fields. */
-const filled = <T extends object>(keys: T): T =>
+export const filled = <T extends object>(keys: T): T =>
   Object.fromEntries(Object.entries(keys).filter(([, value]) => (value ?? '') !== '' && value !== false)) as T;
 
 function named<Row extends { name: string }, T>(rows: Row[], write: (row: Row) => T): Record<string, T> | undefined {

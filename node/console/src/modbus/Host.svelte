@@ -1,0 +1,217 @@
+<!-- Edits one Modbus host with its units, or a new one. -->
+<script lang="ts">
+  import { Code } from '@connectrpc/connect';
+  import { untrack } from 'svelte';
+
+  import type { ModbusHost } from '../gen/drover/admin/v1/types_pb';
+  import { ABSENT, codeOf, hub, NO_SECRETS, reason } from '../lib/hub.svelte';
+  import { loaded, whyAbsent } from '../lib/loaded.svelte';
+  import { route } from '../lib/route.svelte';
+  import { parse } from '../lib/twin';
+  import Act from '../parts/Act.svelte';
+  import Head from '../parts/Head.svelte';
+  import Problem from '../parts/Problem.svelte';
+  import { filled } from '../types/draft';
+  import Row from '../types/Row.svelte';
+  import Units from './Units.svelte';
+
+  interface Unit {
+    id?: number;
+    type?: string;
+    every?: string;
+  }
+  interface Form {
+    keys: { address?: string; framing?: string; timeout?: string; pause?: string; connectPause?: string };
+    units: (Unit & { name: string })[];
+    /** The version that the form was made from. */
+    etag: string;
+  }
+  interface Props {
+    name: string;
+    /** How its polls go. */
+    polled: ModbusHost | undefined;
+    summary: string;
+    changed: () => void;
+  }
+  let { name, polled, summary, changed }: Props = $props();
+  const kind = 'modbus-host';
+  let typed = $state('');
+  let form = $state<Form | undefined>(untrack(() => (name ? undefined : { keys: {}, units: [], etag: ABSENT })));
+  let saved = $state('');
+  let failure = $state('');
+  let isAsked = $state(false);
+  const found = loaded((signal) =>
+    name ? hub.definitions.getDefinition({ kind, name }, { signal, headers: NO_SECRETS }) : undefined,
+  );
+  const types = loaded(async (signal) => {
+    const names: string[] = [];
+    let pageToken = '';
+    do {
+      const request = { kind: 'device-type', pageToken },
+        page = await hub.definitions.listDefinitions(request, { signal, headers: NO_SECRETS });
+      names.push(...page.definitions.filter(({ document }) => 'modbus' in parse(document)).map(({ name }) => name));
+      pageToken = page.nextPageToken;
+    } while (pageToken);
+    return names;
+  });
+
+  const textOf = ({ keys, units }: Form) =>
+    JSON.stringify({
+      ...filled({ ...keys, address: keys.address?.trim() }),
+      units: Object.fromEntries(units.map(({ name, ...unit }) => [name.trim(), filled(unit)])),
+    });
+  // The form is filled once, so a reload does not touch what was typed.
+  $effect(() => {
+    if (form || !found.value) return;
+    const { units = {}, ...keys } = JSON.parse(found.value.document) as Form['keys'] & { units?: Record<string, Unit> };
+    const read = {
+      keys,
+      units: Object.entries(units).map(([name, unit]) => ({ name, ...unit })),
+      etag: found.value.etag,
+    };
+    saved = textOf(read);
+    // The form of a new register map returns here with its type.
+    const type = route.get('type');
+    if (type) read.units.push({ name: type, id: Number(route.get('unit') || 1), type });
+    route.set({ type: '', unit: '' });
+    form = read;
+  });
+
+  const wanted = $derived(name || typed.trim());
+  const isDraft = $derived(Boolean(form) && textOf(form as Form) !== saved);
+  const off = $derived.by(() => {
+    const names = form?.units.map(({ name }) => name.trim()) ?? [];
+    if (!wanted) return 'Enter a name first.';
+    if (!form?.keys.address?.trim()) return 'Enter the address first.';
+    if (names.includes('')) return 'A unit has no name.';
+    if (new Set(names).size < names.length) return 'Two units have the same name.';
+    return isDraft ? '' : 'Nothing has changed.';
+  });
+  const answer = $derived.by(() => {
+    if (!name) return undefined;
+    if (!form) return whyAbsent(found.error, 'Modbus host', name);
+    return summary && `${summary}${isDraft ? ' Your changes are a draft.' : ''}`;
+  });
+
+  async function act(run: () => Promise<void>) {
+    [failure, isAsked] = ['', false];
+    try {
+      await run();
+      changed();
+    } catch (error) {
+      failure = reason(error);
+      if (codeOf(error) !== Code.Aborted || !form) return;
+      if (!name) failure = 'A host has this name.';
+      else [failure, form.etag] = ['Another user has changed this host. Repeat this to replace their version.', ''];
+    }
+  }
+  const save = (now: Form) =>
+    act(async () => {
+      const document = textOf(now);
+      now.etag = (await hub.definitions.putDefinition({ kind, name: wanted, document, ifMatch: now.etag })).etag;
+      saved = document;
+      if (!name) route.go(`/modbus/${encodeURIComponent(wanted)}`);
+    });
+  const remove = () =>
+    act(async () => {
+      await hub.definitions.deleteDefinition({ kind, name, ifMatch: form?.etag ?? '' });
+      route.go('/modbus');
+    });
+  const addUnit = ({ units }: Form) =>
+    units.push({
+      name: '',
+      id: Math.max(0, ...units.map(({ id }) => id ?? 0)) + 1,
+      type: units.at(-1)?.type ?? types.value?.[0],
+    });
+</script>
+
+<Head name={name || 'New Modbus host'} {answer}>
+  {#snippet detail()}A host is a PLC, a meter or a serial gateway at one TCP address. Each of its units becomes a
+    device.{/snippet}
+  {#snippet actions()}
+    {#if form && name}<Act needs="cluster-admin" press={() => (isAsked ? remove() : (isAsked = true))}
+        >{isAsked ? 'Delete: polling stops, and its devices stay' : 'Delete'}</Act
+      >{/if}
+    {#if form}<Act needs="cluster-admin" go press={() => form && save(form)} {off}>Save</Act>{/if}
+  {/snippet}
+</Head>
+<Problem error={found.error ?? types.error} again={() => (found.again(), types.again())} />
+{#if failure}<p class="note" role="alert">{failure}</p>{/if}
+{#if form}
+  {#if polled && (polled.units.length || polled.problem)}<Units hosts={[polled]} />{/if}
+  <section aria-label="Connection">
+    <h2>Connection</h2>
+    <div class="row">
+      {#if !name}<label class="field wide"
+          >Name <input class="mono" bind:value={typed} maxlength="64" spellcheck="false" placeholder="station" /></label
+        >{/if}
+      <label class="field wide"
+        >Address and port <input
+          class="mono"
+          bind:value={form.keys.address}
+          spellcheck="false"
+          placeholder="192.0.2.7:502"
+        /></label
+      >
+      <label class="field wide"
+        >Framing <select bind:value={() => form?.keys.framing ?? 'tcp', (now) => form && (form.keys.framing = now)}
+          ><option value="tcp">Modbus TCP</option><option value="rtu">RTU over TCP</option></select
+        ></label
+      >
+      <label class="field">Timeout <input bind:value={form.keys.timeout} placeholder="3s" /></label>
+      <label class="field">Pause between requests <input bind:value={form.keys.pause} placeholder="0ms" /></label>
+      <label class="field">Pause after connecting <input bind:value={form.keys.connectPause} placeholder="0ms" /></label
+      >
+    </div>
+  </section>
+  {#if name || types.value?.length}
+    <section aria-label="Units">
+      <h2>Units</h2>
+      {#each form.units as unit, i (unit)}
+        <Row noun="Unit" bind:name={unit.name} remove={() => form?.units.splice(i, 1)}>
+          <label class="field narrow">Unit id <input type="number" min="0" max="255" bind:value={unit.id} /></label>
+          <label class="field"
+            >Type <select bind:value={unit.type}
+              >{#each new Set([...(types.value ?? []), unit.type ?? '']) as type (type)}<option>{type}</option
+                >{/each}</select
+            ></label
+          >
+          <label class="field narrow">Poll every <input bind:value={unit.every} placeholder="10s" /></label>
+        </Row>
+      {/each}
+      <p class="row">
+        {#if types.value?.length}<button type="button" class="btn" onclick={() => form && addUnit(form)}
+            >Add a unit</button
+          >{/if}
+        {#if name && !isDraft}<a
+            class="btn"
+            class:go={types.value?.length === 0}
+            href="/types?new=1&view=registers&host={encodeURIComponent(name)}">New register map</a
+          >{/if}
+        {#if types.value?.length === 0}<span class="mid">A unit needs a device type with a register map.</span>{/if}
+      </p>
+    </section>
+  {/if}
+{/if}
+
+<style>
+  section {
+    max-width: 1000px;
+    margin-top: 20px;
+  }
+  h2 {
+    margin-bottom: 6px;
+  }
+  .row {
+    flex-wrap: wrap;
+  }
+  .row > .field {
+    flex: 1 1 140px;
+  }
+  .row > .wide {
+    flex-basis: 170px;
+  }
+  .note {
+    overflow-wrap: anywhere;
+  }
+</style>

@@ -1,0 +1,140 @@
+<!-- One value in the form of a register map. The rarer keys are under More. -->
+<script lang="ts">
+  import { title } from '../lib/readings';
+  import { fit, isBit, isWide, ORDERS, rawValues, TABLES, TYPES, writesOf, type Row } from './map';
+
+  let { row = $bindable(), remove }: { row: Row; remove: () => void } = $props();
+  const label = $derived(`Value ${row.name.trim() || 'without a name'}`);
+  const isRegister = $derived(!isBit(row.table));
+  let isOpen = $state(false);
+
+  /** The setting follows the reading, unless it has a text of its own. */
+  function describe(key: 'label' | 'unit', text: string | undefined) {
+    if ((row.setting[key] ?? '') === (row.reading[key] ?? '')) row.setting[key] = text;
+    row.reading[key] = text;
+  }
+  function allow(write: number | undefined) {
+    if (!row.keys.write) row.setting = { label: row.reading.label, unit: row.reading.unit, ...row.setting };
+    row.keys.write = write;
+    isOpen ||= Boolean(write) && isRegister;
+  }
+  const focusIfNew = (field: HTMLInputElement) => void (row.name || field.focus());
+</script>
+
+<tbody aria-label={label}>
+  <tr>
+    <td><input class="input mono name" aria-label="Name" bind:value={row.name} spellcheck="false" use:focusIfNew /></td>
+    <td
+      ><select class="input" aria-label="Table" bind:value={() => row.table, (now) => ((row.table = now), fit(row))}
+        >{#each TABLES as table (table)}<option>{table}</option>{/each}</select
+      ></td
+    >
+    <td><input class="input" type="number" min="0" max="65536" aria-label="Address" bind:value={row.address} /></td>
+    <td
+      >{#if isRegister}<select
+          class="input"
+          aria-label="Type"
+          bind:value={() => row.keys.type, (now) => ((row.keys.type = now), fit(row))}
+          >{#each TYPES as type (type)}<option>{type}</option>{/each}</select
+        >{/if}</td
+    >
+    <td
+      >{#if isRegister}<input
+          class="input"
+          type="number"
+          step="any"
+          placeholder="1"
+          aria-label="Scale"
+          bind:value={row.keys.scale}
+        />{/if}</td
+    >
+    <td
+      >{#if isRegister}<input
+          class="input"
+          aria-label="Unit"
+          bind:value={() => row.reading.unit, (now) => describe('unit', now)}
+        />{/if}</td
+    >
+    <td
+      ><select
+        class="input access"
+        aria-label="Access"
+        bind:value={() => row.keys.write ?? 0, (now) => allow(now || undefined)}
+      >
+        <option value={0}>Read only</option>
+        {#each writesOf(row) as code (code)}<option value={code}>Write, function {code}</option>{/each}
+      </select></td
+    >
+    <td class="num">
+      <button type="button" class="btn bare" aria-expanded={isOpen} onclick={() => (isOpen = !isOpen)}>More</button>
+      <button type="button" class="btn bare" aria-label="Remove {label}" onclick={remove}>Remove</button>
+    </td>
+  </tr>
+  {#if isOpen}
+    <tr>
+      <td colspan="8" class="more">
+        <div class="row">
+          <label class="field"
+            >Label <input
+              placeholder={title(row.name)}
+              bind:value={() => row.reading.label, (now) => describe('label', now)}
+            /></label
+          >
+          {#if isRegister}
+            {#if row.keys.write}
+              <label class="field">Minimum <input type="number" step="any" bind:value={row.setting.minimum} /></label>
+              <label class="field">Maximum <input type="number" step="any" bind:value={row.setting.maximum} /></label>
+            {/if}
+            <label class="field">Offset <input type="number" step="any" bind:value={row.keys.offset} /></label>
+            <label class="field">Exponent at <input type="number" min="0" bind:value={row.keys.exponentAt} /></label>
+            <label class="field"
+              >Bit <input
+                type="number"
+                min="0"
+                max="63"
+                bind:value={() => row.keys.bit, (now) => ((row.keys.bit = now), fit(row))}
+              /></label
+            >
+            <label class="field"
+              >Invalid raw values <input
+                class="mono"
+                placeholder="0x8000 -1"
+                value={row.keys.invalid?.join(' ') ?? ''}
+                onchange={(event) => (row.keys.invalid = rawValues(event.currentTarget.value))}
+              /></label
+            >
+            {#if isWide(row)}<label class="field"
+                >Own byte order <select bind:value={() => row.keys.order ?? '', (now) => (row.keys.order = now)}
+                  ><option value="">As the map</option>{#each ORDERS as order (order)}<option>{order}</option
+                    >{/each}</select
+                ></label
+              >{/if}
+          {/if}
+        </div>
+      </td>
+    </tr>
+  {/if}
+</tbody>
+
+<style>
+  td {
+    padding: 2px 6px 2px 0;
+    border: 0;
+  }
+  .input {
+    min-width: 92px;
+  }
+  .name,
+  .access {
+    min-width: 150px;
+  }
+  .more {
+    padding: 4px 0 12px 16px;
+  }
+  .row {
+    flex-wrap: wrap;
+  }
+  .field {
+    flex: 0 1 116px;
+  }
+</style>

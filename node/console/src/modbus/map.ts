@@ -1,0 +1,197 @@
+// The register map of a type as its form holds it: a row for each value, with its reading and its setting.
+// Keys that the form does not show stay as they are. `drover types import` reads the same CSV files.
+import { linesOf } from '../files/devices';
+import type { Meaning } from '../lib/readings';
+import type { Schema } from '../lib/schema';
+import { counted } from '../lib/text';
+import { isObject, type Json } from '../lib/twin';
+import { filled } from '../types/draft';
+
+export const TABLES = ['holding', 'input', 'coil', 'discrete'] as const;
+export const ORDERS = ['ABCD', 'CDAB', 'BADC', 'DCBA'];
+export const TYPES = ['int16', 'uint16', 'int32', 'uint32', 'int64', 'uint64', 'float32', 'float64'];
+const TEXTS = ['name', 'label', 'unit', 'type', 'order', 'invalid'];
+const COLUMNS = [...TEXTS, ...TABLES, 'bit', 'scale', 'offset', 'exponentAt', 'write', 'minimum', 'maximum'];
+/** Those of a new map. */
+const FIRST = { base: 0, order: 'ABCD' };
+
+export type Table = (typeof TABLES)[number];
+
+interface Keys extends Partial<Record<Table, number>> {
+  type?: string;
+  order?: string;
+  bit?: number;
+  scale?: number;
+  offset?: number;
+  exponentAt?: number;
+  invalid?: (number | string)[];
+  write?: number;
+}
+
+export interface Row {
+  name: string;
+  table: Table;
+  address?: number;
+  keys: Keys;
+  reading: Partial<Meaning>;
+  /** It counts only if the value has `write`. */
+  setting: Schema;
+}
+
+interface Written {
+  modbus?: { registers?: Record<string, Keys> } & RegisterMap['keys'];
+  main?: string;
+  readings?: Record<string, Row['reading']>;
+  desired?: Record<string, Schema>;
+}
+
+export interface RegisterMap {
+  keys: { base?: number; order?: string; maxRegisters?: number; maxGap?: number };
+  rows: Row[];
+  /** The type without what the rows hold. */
+  rest: Written;
+}
+
+export const isBit = (table: Table): boolean => table === 'coil' || table === 'discrete';
+export const isWide = ({ keys }: Row): boolean => /32|64/.test(keys.type ?? '');
+
+function rowOf(name: string, all: Keys, reading: Row['reading'] = {}, setting: Schema = {}): Row {
+  const table = TABLES.find((each) => each in all) ?? 'holding',
+    { [table]: address, ...keys } = all;
+  return { name, table, address, keys, reading, setting };
+}
+
+export const newRow = (): Row => rowOf('', { type: 'uint16' });
+
+/** Nothing if the text is no type that the form can show. */
+export function mapOf(text: string): RegisterMap | undefined {
+  try {
+    if (!isObject(JSON.parse(text) as Json)) return undefined;
+    const { modbus = FIRST as Written['modbus'], ...rest } = JSON.parse(text) as Written,
+      { registers = {}, ...keys } = { ...modbus },
+      [readings, desired] = [new Map(Object.entries(rest.readings ?? {})), new Map(Object.entries(rest.desired ?? {}))];
+    const rows = Object.entries(registers).map(([name, all]) => {
+      const row = rowOf(name, all, readings.get(name), desired.get(name));
+      readings.delete(name);
+      if (all.write) desired.delete(name);
+      return row;
+    });
+    const place = ({ table, address = 0 }: Row) => TABLES.indexOf(table) * 1e6 + address;
+    return {
+      keys,
+      rows: rows.sort((a, b) => place(a) - place(b)),
+      rest: { ...rest, readings: Object.fromEntries(readings), desired: Object.fromEntries(desired) },
+    };
+  } catch {
+    return undefined;
+  }
+}
+
+/** The member `modbus` of the type. */
+export const modbusOf = ({ keys, rows }: RegisterMap): Written['modbus'] => ({
+  ...filled(keys),
+  registers: Object.fromEntries(
+    rows.map(({ name, table, address, keys }) => [name.trim(), filled({ [table]: address, ...keys })]),
+  ),
+});
+
+export function textOf(map: RegisterMap): string {
+  const members = (others: object | undefined, write: (row: Row) => object) => {
+    const own = map.rows.map((row) => [row.name.trim(), filled(write(row))] as const);
+    const all = [...Object.entries(others ?? {}), ...own.filter(([, keys]) => Object.keys(keys).length)];
+    return all.length ? Object.fromEntries(all) : undefined;
+  };
+  return JSON.stringify({
+    ...map.rest,
+    modbus: modbusOf(map),
+    readings: members(map.rest.readings, ({ reading }) => reading),
+    desired: members(map.rest.desired, ({ table, keys, setting }) =>
+      keys.write ? { type: setting.enum ? undefined : isBit(table) ? 'boolean' : 'number', ...setting } : {},
+    ),
+  });
+}
+
+/** Why the rows give no document; empty if they do. The hub finds all other mistakes. */
+export function mistakeOf({ rows }: RegisterMap): string {
+  const names = rows.map(({ name }) => name.trim()),
+    twice = names.find((name, i) => names.indexOf(name) !== i),
+    lost = rows.find(({ address }) => typeof address !== 'number');
+  if (!rows.length) return 'Add a value, or import a CSV file.';
+  if (names.includes('')) return 'A value has no name.';
+  return twice ? `Two values have the name ${twice}.` : lost ? `Enter the address of ${lost.name}.` : '';
+}
+
+/** The functions that can write a value. */
+export function writesOf(row: Row): number[] {
+  if (row.table === 'coil') return [5];
+  return row.table !== 'holding' || typeof row.keys.bit === 'number' ? [] : isWide(row) ? [16] : [6, 16];
+}
+
+/** Drops the keys that no longer fit, after a change of the table, the type or the bit. */
+export function fit(row: Row): void {
+  const { write } = row.keys,
+    wasBit = !row.keys.type;
+  if (isBit(row.table)) row.keys = {};
+  else row.keys.type ??= 'uint16';
+  if (wasBit !== isBit(row.table)) row.setting = {};
+  row.keys.write = write && (writesOf(row).includes(write) ? write : writesOf(row)[0]);
+}
+
+/** Raw values between spaces. An integer that is not exact here stays a text, which the hub refuses. */
+export function rawValues(text: string): Keys['invalid'] {
+  const all = text.split(/\s+/).filter(Boolean);
+  return all.length ? all.map((it) => (/^-?\d+$/.test(it) && Number.isSafeInteger(+it) ? +it : it)) : undefined;
+}
+
+function cellOf(column: string, text: string): unknown {
+  if (column === 'invalid') return rawValues(text);
+  if (column === 'type') return text.toLowerCase();
+  if (column === 'order') return text.toUpperCase();
+  if (TEXTS.includes(column)) return text;
+  if (Number.isFinite(Number(text))) return Number(text);
+  throw new Error(`${column}: "${text}" is not a number such as 100, 0x64 or 0.1`);
+}
+
+/** Refuses an unknown column, because a mistyped `scale` would give wrong readings. */
+function columnsOf(titles: string[]): string[] {
+  const columns: string[] = [];
+  for (const title of titles) {
+    const column = COLUMNS.find((each) => each.toLowerCase() === title.trim().toLowerCase());
+    if (!column) throw new Error(`the column "${title}" is unknown: use ${COLUMNS.join(', ')}`);
+    if (columns.includes(column)) throw new Error(`the column "${title}" repeats an earlier one`);
+    columns.push(column);
+  }
+  return columns;
+}
+
+function lineOf(columns: string[], cells: string[]): Row {
+  if (cells.length !== columns.length)
+    throw new Error(`it has ${counted(cells.length, 'field')}, and the header has ${columns.length}`);
+  const given = columns.flatMap((column, i) => (cells[i]?.trim() ? [[column, cellOf(column, cells[i].trim())]] : []));
+  const { name, label, unit, minimum, maximum, ...keys } = Object.fromEntries(given) as Keys &
+    Row['reading'] & { name?: string };
+  if (!name) throw new Error('it has no name');
+  if (TABLES.filter((table) => table in keys).length !== 1)
+    throw new Error(`it needs an address in exactly one of ${TABLES.join(', ')}`);
+  const all = { label, unit, minimum, maximum };
+  return keys.write ? rowOf(name, keys, { label, unit }, all) : rowOf(name, keys, all);
+}
+
+/** The values of a CSV file. One bad line fails the whole file, and the error names it. */
+export function rowsOf(text: string): Row[] {
+  const rows = new Map<string, Row>();
+  let columns: string[] | undefined;
+  for (const { number, cells, problem } of linesOf(text)) {
+    try {
+      if (problem) throw new Error(problem);
+      const row = columns && lineOf(columns, cells);
+      columns ??= columnsOf(cells);
+      if (row && rows.has(row.name)) throw new Error(`an earlier line has the name ${row.name}`);
+      if (row) rows.set(row.name, row);
+    } catch (error) {
+      throw new Error(`line ${number}: ${(error as Error).message}`);
+    }
+  }
+  if (!rows.size) throw new Error('the file has no line with a value');
+  return [...rows.values()];
+}
