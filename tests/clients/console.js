@@ -23,6 +23,7 @@ const scenarios = {
   ...require('./console/firmware'),
   ...require('./console/managing'),
   ...require('./console/maps'),
+  ...require('./console/modbus'),
   ...require('./console/pages'),
   ...require('./console/past'),
   ...require('./console/notifications'),
@@ -378,7 +379,7 @@ const scenarios = {
     await page.open('Assets');
     await page.link('Enrollments').waitFor();
     await page.button('Show more pages').click();
-    assert.deepEqual(await tabs(), ['Devices', 'Assets', 'Device types', 'Enrollments', 'Deleted']);
+    assert.deepEqual(await tabs(), ['Devices', 'Assets', 'Device types', 'Modbus', 'Enrollments', 'Deleted']);
     assert.deepEqual(page.errors, []);
   },
 };

@@ -207,6 +207,17 @@ async function inspectAt(page, name, size) {
   return found.map((problem) => `${name}, ${size.width} px: ${problem}`);
 }
 
+/** Takes a picture for a guide, if DROVER_GUIDE_PICTURES names a folder. `shown`: what the picture waits for. */
+async function guidePicture(page, name, shown) {
+  const folder = process.env.DROVER_GUIDE_PICTURES;
+  if (!folder) return;
+  fs.mkdirSync(folder, { recursive: true });
+  await shown?.waitFor();
+  await page.mouse.move(0, 0);
+  await page.settled();
+  await page.screenshot({ path: path.join(folder, `${name}.png`) });
+}
+
 /** Runs the command line, and returns its lines of JSON. */
 function drover({ program, hub }, ...words) {
   const texts = words.map((word) => (typeof word === 'string' ? word : JSON.stringify(word)));
@@ -216,4 +227,4 @@ function drover({ program, hub }, ...words) {
 /** The KB of all files that the page has loaded, as they were sent. */
 const loadedKb = (page) => page.evaluate(() => performance.getEntries().reduce((sum, { initiatorType, encodedBodySize = 0 }) => sum + (initiatorType === 'fetch' ? 0 : encodedBodySize), 0) / 1_000);
 
-module.exports = { addresses, DEADLINE, DESK, drover, eachPage, inspect, inspectAt, launch, loadedKb, MENU, overflow, PATIENCE, person, say, signedIn, signIn, signInWithPassword, STREAM, TABS, WALL, within };
+module.exports = { addresses, DEADLINE, DESK, drover, eachPage, guidePicture, inspect, inspectAt, launch, loadedKb, MENU, overflow, PATIENCE, person, say, signedIn, signIn, signInWithPassword, STREAM, TABS, WALL, within };

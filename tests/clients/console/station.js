@@ -5,12 +5,11 @@
 const assert = require('node:assert/strict');
 const { execFile } = require('node:child_process');
 const { once } = require('node:events');
-const fs = require('node:fs');
 const path = require('node:path');
 const { setTimeout: pause } = require('node:timers/promises');
 const { promisify } = require('node:util');
 const mqtt = require('mqtt');
-const { DEADLINE, PATIENCE, say, signedIn, within: inTime } = require('./person');
+const { DEADLINE, guidePicture: picture, PATIENCE, say, signedIn, within: inTime } = require('./person');
 
 const SECOND = 1_000, HOUR = 3_600 * SECOND;
 const STALE_S = 5;
@@ -95,17 +94,6 @@ async function fill(within, fields) {
 async function pick(within, label, id) {
   await field(within, label).fill(id);
   await field(within, label).press('Enter');
-}
-
-/** `shown`: what the picture waits for. */
-async function picture(page, name, shown) {
-  const folder = process.env.DROVER_GUIDE_PICTURES;
-  if (!folder) return;
-  fs.mkdirSync(folder, { recursive: true });
-  await shown?.waitFor();
-  await page.mouse.move(0, 0);
-  await page.settled();
-  await page.screenshot({ path: path.join(folder, `${name}.png`) });
 }
 
 /** Runs the command line, and returns its lines of JSON. The devices must go on measuring meanwhile, or they would count as missing. */

@@ -31,6 +31,7 @@ mod console;
 mod console_dashboards;
 mod console_firmware;
 mod console_maps;
+mod console_modbus;
 mod console_station;
 mod consumption;
 mod control;

@@ -1,0 +1,137 @@
+// Follows docs/guides/modbus.md on an empty hub. `given.address` is that of the guide's simulated pump.
+// If DROVER_GUIDE_PICTURES names a folder, the guide's pictures are written there.
+'use strict';
+
+const assert = require('node:assert/strict');
+const fs = require('node:fs');
+const path = require('node:path');
+const { drover, guidePicture, inspect, say, signedIn } = require('./person');
+
+const GUIDES = path.join(__dirname, '../../../docs/guides');
+const MAP = path.join(GUIDES, 'modbus/pump.csv');
+const SIZE = { width: 1280, height: 900 };
+
+const field = (within, label) => within.getByLabel(label, { exact: true });
+const named = (within, role, name) => within.getByRole(role, { name, exact: true });
+const liveValue = (page, name) => named(page, 'region', 'Live values').getByRole('row', { name: new RegExp(`^${name} `) });
+
+async function assertAccessible(page, name) {
+  assert.deepEqual(await inspect(page, name), []);
+  await page.setViewportSize(SIZE);
+}
+
+/** The words of the guide's command that begins like this. */
+function command(beginning, given) {
+  const line = fs.readFileSync(path.join(GUIDES, 'modbus.md'), 'utf8').split('\n').find((each) => each.startsWith(`$ drover ${beginning}`));
+  const words = line.replace('127.0.0.1:5020', given.address).match(/'[^']*'|\S+/g).slice(2);
+  return words.map((word) => (word === 'pump.csv' ? MAP : word.replaceAll("'", '')));
+}
+
+const STEPS = {
+  async 'add the host'(page, given) {
+    await page.at('/devices?new=1&span=10m');
+    await page.getByRole('link', { name: /^Modbus device/ }).click();
+    await field(page, 'Name').fill('station');
+    await field(page, 'Address and port').fill(given.address);
+    await page.button('Save').click();
+    await page.answer('^There are no units yet');
+  },
+
+  async 'import the map'(page, given) {
+    await page.link('New register map').click();
+    await field(page, 'Name of the type').fill('pump');
+    const broken = { name: 'map.csv', mimeType: 'text/csv', buffer: Buffer.from('name,coil\nrun,1\nstop,x\n') };
+    await field(page, 'Import a CSV file').setInputFiles(broken);
+    await page.getByText('Nothing was imported. Line 3: coil').waitFor();
+    await field(page, 'Import a CSV file').setInputFiles(MAP);
+    await page.getByText('Imported 6 values.').waitFor();
+    await page.getByLabel('Addresses start at').selectOption('1');
+    await page.getByText('Read 5 of 6 values').waitFor();
+    await liveValue(page, 'vibration').getByText('Illegal address').waitFor();
+    assert.deepEqual(drover(given, 'devices', 'list').filter(({ id }) => id?.includes('~')), [], 'a preview creates no unit');
+  },
+
+  async 'pick the byte order'(page) {
+    await liveValue(page, 'pressure').getByRole('button', { name: /^CDAB: 4\.[123]/, pressed: false }).click();
+    await liveValue(page, 'flow').getByRole('cell', { name: /^(29|30|31)\d(\.\d+)? m³\/h$/ }).waitFor();
+    await guidePicture(page, 'map');
+    await named(named(page, 'rowgroup', 'Value speed'), 'button', 'More').click();
+    assert.equal(await field(page, 'Maximum').inputValue(), '100');
+    await assertAccessible(page, 'modbus-map');
+    await page.button('Save').click();
+  },
+
+  async 'add the unit'(page, given) {
+    await field(named(page, 'group', 'Unit pump'), 'Poll every').fill('1s');
+    await page.button('Save').click();
+    await page.answer('^1 of 1 unit is connected.$');
+    await guidePicture(page, 'host');
+    await assertAccessible(page, 'modbus-host');
+
+    const stored = (kind, name) => drover(given, 'definitions', 'get', kind, name)[0].document;
+    assert.deepEqual(drover(given, ...command('types import', given), '--dry-run')[0].document, stored('device-type', 'pump'));
+    assert.deepEqual(JSON.parse(command('definitions put modbus-host', given).at(-1)), stored('modbus-host', 'station'));
+    assert.equal(drover(given, ...command('types test', given)).length, 6);
+  },
+
+  async 'see why a value is missing'(page) {
+    await page.link('station~pump').click();
+    const missing = named(page, 'list', 'Missing values');
+    await missing.getByText('vibration (input 20): illegal address').waitFor();
+    await page.getByRole('button', { name: /^Pressure 4\.[123]/ }).click();
+    await page.answer('^Pressure is 4\\.[123]\\d* bar');
+    await guidePicture(page, 'unit');
+    await page.link('Edit the type pump').click();
+    await page.button('Remove Value vibration').click();
+    await page.getByText('Read 5 of 5 values').waitFor();
+    await page.button('Save').click();
+    await page.answer('^pump is in effect.$');
+  },
+
+  async 'change the setpoint'(page, given) {
+    await page.at('/dashboards?span=10m');
+    await field(page, 'New dashboard name').fill('Pump');
+    await page.button('Create dashboard').click();
+    await page.button('Edit').click();
+    const form = named(page, 'form', 'New widget');
+    await form.getByLabel('Shown as').selectOption('setpoint');
+    await field(form, 'Device').fill('station~pump');
+    await field(form, 'Desired property').fill('speed');
+    await page.button('Add widget').click();
+    await page.button('Save').click();
+    await page.button('Edit').waitFor();
+
+    const set = (value) => page.getByLabel('Setpoint of Speed').fill(value).then(() => page.button('Set').click());
+    await set('60');
+    await page.getByText('Confirmed', { exact: true }).waitFor();
+    const speed = () => drover(given, ...command('types test', given)).find(({ name }) => name === 'speed').registers;
+    assert.deepEqual(speed(), [600]);
+    await set('95');
+    await page.getByText(/Refused\s+95 %: the unit kept another value/).waitFor();
+    await guidePicture(page, 'setpoint');
+    drover(given, ...command('twins patch', given));
+    await page.getByText('Confirmed', { exact: true }).waitFor();
+    assert.deepEqual(speed(), [700]);
+  },
+};
+
+module.exports = {
+  async modbus(browser, given) {
+    const page = await signedIn(browser, given, { viewport: SIZE, colorScheme: 'light', bypassCSP: true });
+    for (const [name, step] of Object.entries(STEPS)) {
+      await step(page, given).catch(async (cause) => {
+        await page.screenshot({ path: path.join(given.shots, 'modbus-failed.png') });
+        throw new Error(`The step "${name}" failed at ${page.url()}. The page says:\n${await page.locator('body').innerText()}`, { cause });
+      });
+      say(`step ${name}`);
+    }
+    await page.at('/devices/station~pump');
+    await page.answer(' is .* at station~pump');
+    say('step stop the pump');
+    await named(page, 'list', 'Missing values').getByText('no connection').waitFor();
+    await page.link('Modbus').click();
+    await page.answer('^1 host. 0 of 1 unit is connected');
+    await page.getByRole('cell', { name: /^No connection/ }).waitFor();
+    assert.deepEqual(page.errors, []);
+  },
+};
