@@ -8,7 +8,7 @@ import os
 import pathlib
 import re
 
-from hub import RECEIVER, TYPE, attempt, finish, fresh, https, populate, refused, source
+from hub import RECEIVER, REGISTERS, TYPE, attempt, finish, fresh, https, populate, refused, source
 from fleet import CHECKOUT, KEY, owner
 from values import KB, compact, documents, places
 
@@ -22,10 +22,12 @@ MORE = [
     ("device-type", {**TYPE, "will": "acme/{device}/on", "common": {"publish": ["all/+"]}, "private": ["p"], "children": {"createAtMost": 1, "types": {"a": "acme"}}}),
     ("device-type", {**TYPE, "up": [{"when": "$body.a > 1", "pick": "a", "omit": ["b"], "map": {"on": 1}, "join": "_", "to": ["reported", "reply"], "report": ["a"], "id": "id", "error": "true"}]}),
     ("device-type", {**TYPE, "down": {"a": {"topic": "acme/{device}/a", "encode": "text", "desired": "rate", "qos": 0}}, "samples": "tags", "tagList": {"name": "id", "value": "v"}}),
+    ("device-type", REGISTERS),
     ("enrollment", {"attestation": {"type": "symmetricKey", "symmetricKey": {"primaryKey": KEY, "secondaryKey": KEY}}, "initialTwin": {"properties": {"desired": {"a": 1}}}}),
     ("geofence", {"type": "Point", "coordinates": [8, 47], "radius": 500}),
     ("geofence", {"type": "Polygon", "coordinates": [[[8, 47], [9, 47], [9, 48], [8, 47]], [[8.7, 47.1], [8.9, 47.1], [8.9, 47.3], [8.7, 47.1]]]}),
     ("job", {"devices": NORTH, "method": "reboot", "payload": "{}"}),
+    ("modbus-host", {"address": "127.0.0.1:2", "framing": "rtu", "timeout": "1s", "pause": "1ms", "connectPause": "1ms", "units": {"a": {"id": 1, "type": "registers", "every": "1s"}}}),
     ("mqtt-user", {"sharedByDevices": {"types": ["tasmota"], "ids": ["tasmota_*"], "createAtMost": 2}}),
     ("route", {"url": RECEIVER, "condition": "$body.temperature > 1", "headers": {"a": "b"}, "enrich": {"a": "$twin.properties.desired"}}),
     ("branding", {"base64": "iVBORw0KGgo="}),

@@ -35,6 +35,8 @@ TYPE = {
     "up": [{"topic": "acme/{device}/{name...}", "decode": "text", "to": ["readings", "reported"]}],
     "down": {"*": {"topic": "acme/{device}/set", "body": ["{value}"]}},
 }
+VALUE = {"holding": 1, "type": "int32", "order": "CDAB", "scale": 0.1, "offset": 1, "exponentAt": 3, "invalid": ["0x8000", -1], "write": 16}
+REGISTERS = {"modbus": {"base": 0, "order": "ABCD", "maxRegisters": 9, "maxGap": 1, "registers": {"a": VALUE, "b": {"input": 1, "type": "uint16", "bit": 1}, "c": {"coil": 1}}}}
 recent, numbers = collections.deque(["the start"], maxlen=4), itertools.count()
 # The valid inputs that the hub has refused. Their variants test little.
 refused = []
@@ -135,6 +137,8 @@ def populate():
     define("route", "erp", {"url": RECEIVER, "condition": "NOT IS_DEFINED($body.skip)", "enrich": {"tags": "$twin.tags"}})
     define("configuration", "north", {"devices": "tags.site = 'north'", "desired": {"rate": 5}})
     define("device-type", "acme", TYPE)
+    define("device-type", "registers", REGISTERS)
+    define("modbus-host", "plc", {"address": "127.0.0.1:1"})
     define("enrollment", "fan", {"attestation": {"type": "symmetricKey", "symmetricKey": {"primaryKey": KEY, "secondaryKey": KEY}}})
     create(owner, "pump", {"site": "north"})
     owner.call("Modules/CreateModule", device_id="pump", module_id="ai", authentication=WITH_KEY)

@@ -13,7 +13,7 @@ import grpc
 from google.protobuf.json_format import ParseDict
 from google.protobuf.message_factory import GetMessageClass
 
-from hub import IMAGE, PARTS, SHA256, TYPE, attempt, create_large_twins, finish, fresh, populate, refused
+from hub import IMAGE, PARTS, REGISTERS, SHA256, TYPE, attempt, create_large_twins, finish, fresh, populate, refused
 from fleet import KEY, PACKAGE, PATIENCE_SECONDS, channel, create, owner, pool, reflection, stamp
 from values import KB, compact, delimited, documents, fat, texts, varint, wholes
 
@@ -87,6 +87,7 @@ OWN = {
     "Registrations": {"group": "line"},
     "Sessions": {"id": None, "digest": SHA256},
     "Sql": {"statement": "SELECT 1"},
+    "Types/PreviewRegisters": {"document": compact(REGISTERS), "device_id": "plc", "unit_id": 1},
     "Types/PutType": {"document": '{"own":["other/{device}/#"]}'},
     "Types/ConvertDtdl": {"files": [compact({"@id": "dtmi:acme:Pump;1", "@type": "Interface", "contents": [{"@type": "Telemetry", "name": "t", "schema": "double"}]})]},
     "Types/PreviewRegisters": {"document": compact({"modbus": {"base": 0, "registers": {"run": {"coil": 0}}}}), "unit_id": 1},

@@ -70,6 +70,7 @@ mod json_clients;
 mod manifests;
 mod methods;
 mod metrics;
+mod modbus;
 mod models;
 mod modules;
 mod mosquitto_import;
