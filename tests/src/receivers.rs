@@ -3,6 +3,7 @@
 //! Each asks for TLS and a password, and can be stopped and started again with what it had.
 
 use std::fs::{self, Permissions};
+use std::net::SocketAddr;
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -106,6 +107,15 @@ impl Postgres {
         let url = format!("postgres://{USER}:{ENCODED}@localhost:{port}/postgres?table={table}");
         let ca = self.fixture.file("ca.pem").display().to_string();
         ["--to".to_owned(), url, "--to-ca".to_owned(), ca]
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        drover_chaos::ports::loopback(self.fixture.port)
+    }
+
+    /// The certificate that clients must trust.
+    pub fn ca(&self) -> PathBuf {
+        self.fixture.file("ca.pem")
     }
 
     /// Kills the server in the middle of its work.

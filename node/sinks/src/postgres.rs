@@ -1,9 +1,10 @@
 //! Writes events into a table of PostgreSQL, or of a database that speaks its protocol.
 //!
-//! A batch is one statement, which leaves out the rows that the table has already. So each event is there exactly once, also
-//! when a consumer repeats it.
+//! Each statement leaves out the rows that the table has already. So each event is there exactly once, even if a consumer repeats
+//! its batch.
 
 mod error;
+mod samples;
 mod table;
 mod tls;
 
@@ -13,6 +14,7 @@ use drover_base::tls::trust;
 use drover_cluster::consumers::{Batch, Routed, Sink, SinkError};
 use drover_cluster::error::with_causes;
 use drover_core::definitions::Route;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio_postgres::config::SslMode;
@@ -23,8 +25,11 @@ use self::table::{Row, Table};
 use self::tls::Tls;
 use super::{ANSWER_TIMEOUT, in_time};
 
-/// Rows in one statement: more make it no faster.
+/// Rows in one batch: more make it no faster.
 const ROWS_MAX: usize = 2000;
+/// Each statement has its own timeout. After an outage, a slow line could never carry a whole batch within one.
+const STATEMENT_BYTES: usize = 128 * 1024;
+const LATE: &str = "the database has not answered";
 
 pub(super) struct Postgres {
     config: Config,
@@ -66,13 +71,26 @@ impl Postgres {
     }
 
     async fn write(&self, messages: &[Routed]) -> Result<(), SinkError> {
-        let rows: Vec<_> = messages.iter().map(Row::of).collect::<Result<_, _>>()?;
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for message in messages {
+            if bytes >= STATEMENT_BYTES {
+                in_time(self.insert(std::mem::take(&mut rows)), LATE).await?;
+                bytes = 0;
+            }
+            let row = Row::of(message)?;
+            bytes += row.bytes();
+            rows.push(row);
+        }
+        in_time(self.insert(rows), LATE).await
+    }
+
+    async fn insert(&self, rows: Vec<Row>) -> Result<(), SinkError> {
         let mut kept = self.connection.lock().await;
         let connection = match kept.take().filter(|kept| !kept.client.is_closed()) {
             Some(connection) => connection,
             None => self.connect().await?,
         };
-        self.table.insert(&connection.client, &rows).await?;
+        self.table.insert(&connection.client, rows).await?;
         // After a failure, the state of a connection is unknown, and it is closed.
         *kept = Some(connection);
         Ok(())
@@ -114,7 +132,7 @@ impl Sink for Postgres {
     }
 
     fn take<'a>(&'a self, messages: &'a [Routed]) -> BoxFuture<'a, Result<(), SinkError>> {
-        in_time(self.write(messages), "the database has not answered")
+        self.write(messages).boxed()
     }
 }
 

@@ -107,6 +107,7 @@ mod sealed;
 mod service_sdks;
 mod shares;
 mod shelves;
+mod sites;
 mod sql;
 mod sql_answers;
 mod sql_clients;

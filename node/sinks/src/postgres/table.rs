@@ -6,15 +6,16 @@ use serde_json::{Map, Value};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
-use super::error;
+use super::{error, samples};
 use crate::cloud_event;
 
 const DEFAULT_NAME: &str = "drover_messages";
 
 /// Names and types, as `format_type` writes them. The names are those of the hub's own SQL tables.
-const COLUMNS: [(&str, &str); 9] = [
+const COLUMNS: [(&str, &str); 11] = [
     ("time", "timestamp with time zone"),
     ("device", "text"),
+    ("generation", "bigint"),
     ("shard", "integer"),
     ("stream_offset", "bigint"),
     ("source", "text"),
@@ -22,11 +23,12 @@ const COLUMNS: [(&str, &str); 9] = [
     ("binary_body", "bytea"),
     ("properties", "jsonb"),
     ("system_properties", "jsonb"),
+    ("samples", "jsonb"),
 ];
 
-/// What tells an event from all others. The time and the device are in it for hubs that share a table, and for a hub that was made
-/// anew: their offsets are the same. It also serves questions about a device, and partitions by time.
-const KEY: &str = "device, time, shard, stream_offset";
+/// Identifies an event. Hubs that share a table have the same offsets, and may have the same device ids and times. The generation
+/// of a device is random, so it tells them apart. The key also serves questions about a device, and partitions by time.
+const KEY: &str = "device, time, generation, shard, stream_offset";
 
 /// The columns of a table, and whether it has a unique index on [`KEY`].
 const DESCRIBE: &str = "
@@ -34,7 +36,7 @@ const DESCRIBE: &str = "
         SELECT FROM pg_index i WHERE i.indrelid = a.attrelid AND i.indisunique AND i.indpred IS NULL AND (
             SELECT string_agg(k.attname::text, ', ' ORDER BY k.attname) FROM pg_attribute k
             WHERE k.attrelid = i.indrelid AND k.attnum = ANY (i.indkey::int2[])
-        ) = 'device, shard, stream_offset, time'
+        ) = 'device, generation, shard, stream_offset, time'
     )
     FROM pg_attribute a WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 AND NOT a.attisdropped";
 
@@ -45,10 +47,11 @@ pub(super) struct Table {
 }
 
 /// An event as the table has it.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Row {
     at_ms: i64,
     device: String,
+    generation: i64,
     shard: i32,
     offset: i64,
     source: &'static str,
@@ -57,6 +60,8 @@ pub(super) struct Row {
     binary_body: Option<Vec<u8>>,
     properties: String,
     system_properties: String,
+    /// JSON, or `None` if it would be too large.
+    samples: Option<String>,
 }
 
 impl Table {
@@ -104,7 +109,7 @@ impl Table {
     }
 
     fn definition(&self) -> String {
-        let optional = ["body", "binary_body"];
+        let optional = ["body", "binary_body", "samples"];
         let column = |(name, kind): &(&str, &str)| {
             let rule = if optional.contains(name) { "" } else { " NOT NULL" };
             format!("{name} {kind}{rule}, ")
@@ -115,8 +120,8 @@ impl Table {
 
     /// Adds the rows that are not there yet, in this order. The database judges which bodies are JSON to it: it refuses some that
     /// devices send, such as `"\u0000"`, and those are kept as bytes.
-    pub(super) async fn insert(&self, client: &Client, rows: &[Row]) -> Result<(), SinkError> {
-        let mut left = vec![rows.to_vec()];
+    pub(super) async fn insert(&self, client: &Client, rows: Vec<Row>) -> Result<(), SinkError> {
+        let mut left = vec![rows];
         while let Some(mut rows) = left.pop() {
             let Err(problem) = self.insert_all(client, &rows).await else { continue };
             if !error::is_about_a_value(&problem) {
@@ -139,10 +144,12 @@ impl Table {
         let names = COLUMNS.map(|(name, _)| name).join(", ");
         let statement = format!(
             "INSERT INTO {} ({names})
-             SELECT timestamptz 'epoch' + at_ms * interval '1 millisecond', device, shard, stream_offset, source,
-                 body::jsonb, binary_body, properties::jsonb, system_properties::jsonb
-             FROM unnest($1::int8[], $2::text[], $3::int4[], $4::int8[], $5::text[], $6::text[], $7::bytea[], $8::text[], $9::text[])
-                 AS event (at_ms, device, shard, stream_offset, source, body, binary_body, properties, system_properties)
+             SELECT timestamptz 'epoch' + at_ms * interval '1 millisecond', device, generation, shard, stream_offset, source,
+                 body::jsonb, binary_body, properties::jsonb, system_properties::jsonb, samples::jsonb
+             FROM unnest($1::int8[], $2::text[], $3::int8[], $4::int4[], $5::int8[], $6::text[], $7::text[], $8::bytea[], $9::text[],
+                     $10::text[], $11::text[])
+                 AS event (at_ms, device, generation, shard, stream_offset, source, body, binary_body, properties,
+                     system_properties, samples)
              ON CONFLICT DO NOTHING",
             self.name
         );
@@ -152,6 +159,7 @@ impl Table {
                 &[
                     (&column(rows, |row| row.at_ms), Type::INT8_ARRAY),
                     (&column(rows, |row| row.device.as_str()), Type::TEXT_ARRAY),
+                    (&column(rows, |row| row.generation), Type::INT8_ARRAY),
                     (&column(rows, |row| row.shard), Type::INT4_ARRAY),
                     (&column(rows, |row| row.offset), Type::INT8_ARRAY),
                     (&column(rows, |row| row.source), Type::TEXT_ARRAY),
@@ -159,6 +167,7 @@ impl Table {
                     (&column(rows, |row| row.binary_body.as_deref()), Type::BYTEA_ARRAY),
                     (&column(rows, |row| row.properties.as_str()), Type::TEXT_ARRAY),
                     (&column(rows, |row| row.system_properties.as_str()), Type::TEXT_ARRAY),
+                    (&column(rows, |row| row.samples.as_deref()), Type::TEXT_ARRAY),
                 ],
             )
             .await;
@@ -179,20 +188,29 @@ impl Row {
         Ok(Self {
             at_ms: stored.at.get().cast_signed(),
             device: stored.device.as_str().to_owned(),
+            generation: stored.generation.get().cast_signed(),
             shard: stored.shard.number().cast_signed(),
             offset: stored.offset.get().cast_signed(),
             source: stored.source.name(),
             binary_body: body.is_none().then(|| content.body.to_vec()),
             body,
+            samples: samples::json(&content.samples(stored.at, stored.source)),
             properties: object(content.application),
             system_properties: object(system),
         })
     }
+
+    /// The size of its large columns.
+    pub(super) fn bytes(&self) -> usize {
+        let json = [&self.body, &self.samples].into_iter().flatten();
+        let texts = json.chain([&self.properties, &self.system_properties]);
+        texts.map(String::len).sum::<usize>() + self.binary_body.as_ref().map_or(0, Vec::len)
+    }
 }
 
-/// A JSON object. PostgreSQL has no U+0000 in texts.
+/// A JSON object.
 fn object(properties: impl IntoIterator<Item = (String, Option<String>)>) -> String {
-    let clean = |text: String| text.replace('\0', "\u{fffd}");
+    let clean = |text: String| samples::without_zeros(&text);
     let property = |(name, value): (String, Option<String>)| {
         (clean(name), value.map_or(Value::Null, |value| Value::String(clean(value))))
     };
