@@ -12,12 +12,13 @@ use super::figures::System::{
 };
 use super::{
     actors, aged, amqp, analysis, console, control_room, day, expansion, firmware, https, hub,
-    jobs, plants, read_ahead, recovery, registrations, rules, scaling, sealing, soak, surge,
+    jobs, modbus, plants, read_ahead, recovery, registrations, rules, scaling, sealing, soak,
+    surge,
 };
 
 type Claims = fn(&Figures) -> Vec<Claim>;
 
-pub(super) const SUBJECTS: [(&str, Claims); 19] = [
+pub(super) const SUBJECTS: [(&str, Claims); 20] = [
     ("An ordinary day", ordinary_day),
     ("Beside NATS and etcd", comparison),
     ("Devices and nodes", costs),
@@ -33,6 +34,7 @@ pub(super) const SUBJECTS: [(&str, Claims); 19] = [
     ("Rules and assets", rules_and_assets),
     ("The console", control),
     ("HTTPS and AMQP", protocols),
+    ("Modbus", polling),
     ("Publishers at the broker", publishers),
     ("Subscribers at the broker", subscribers),
     ("Firmware", updates),
@@ -417,6 +419,17 @@ fn protocols(figures: &Figures) -> Vec<Claim> {
         at_most("acknowledgement to a waiting consumer, to the acknowledgement, p50", 1.0, waiting),
         at_most("idle AMQP device to MQTT", 1.5, idle(amqp::IDLE_ALONE)),
         at_most("idle device on a shared AMQP connection to MQTT", 0.5, idle(amqp::IDLE_SHARED)),
+    ]
+}
+
+fn polling(figures: &Figures) -> Vec<Claim> {
+    let claim = |metric, bound, unit| {
+        at_most(metric, bound, plain(figures.get(Row::Modbus, Drover1, metric), unit))
+    };
+    vec![
+        claim(modbus::SKIPPED, 0.0, ""),
+        claim(modbus::CPU, 2.0, TIMES),
+        claim(modbus::WRITTEN[1], 500.0, " ms"),
     ]
 }
 

@@ -27,6 +27,7 @@ mod incidents;
 mod input;
 mod jobs;
 mod members;
+mod modbus;
 mod noise;
 mod pages;
 mod plants;
@@ -178,6 +179,8 @@ pub enum Row {
     Formulas,
     /// Log entries and CPU of an idle hub: without assets, with one, and after its deletion.
     NoAssets,
+    /// 200 Modbus hosts with 50 values, polled every second: skipped polls, CPU beside MQTT, and the time until a setpoint is written.
+    Modbus,
     /// Time until the console shows a fleet of 100,000 devices, and its download size.
     Overview,
     /// The console in Chromium: 20 live charts, 50 consoles at rest.
@@ -489,6 +492,7 @@ impl Sitting {
         Box::pin(analysis::small::all(self)).await;
         rules::all(self).await;
         plants::all(self).await;
+        modbus::all(self).await;
         console::all(self).await;
         control_room::all(self).await;
         definitions::all(self).await;

@@ -99,7 +99,7 @@ impl Device {
 }
 
 /// Sends one message and waits for its acknowledgement.
-pub(super) async fn publish(link: &mut Link, topic: &str, body: &[u8]) -> anyhow::Result<()> {
+pub(crate) async fn publish(link: &mut Link, topic: &str, body: &[u8]) -> anyhow::Result<()> {
     codec::put_publish(&mut link.out, topic, Some(1), body);
     link.flush().await?;
     let acknowledged = async {
