@@ -199,7 +199,8 @@ async fn a_route_says_what_a_database_lacks_and_goes_on_when_it_is_there() -> Re
     let is_explained = |route: &Value| {
         let shards = route["shards"].as_array().into_iter().flatten();
         let problems: Vec<_> = shards.filter_map(|shard| shard["problem"].as_str()).collect();
-        let lacks = r#"the table "public"."small" has no column shard"#.replace("\"public\".", "");
+        let lacks =
+            r#"the table "public"."small" has no column generation"#.replace("\"public\".", "");
         route["state"] == "unhealthy" && problems.iter().any(|problem| problem.contains(&lacks))
     };
     until("the missing column to be named", refused, is_explained).await;
