@@ -254,6 +254,8 @@ impl Rule {
             ("perEvent", "such a rule only raises alarms: use a second rule for actions")
         } else if self.when.has_timers() {
             ("when", "an event is one sample: remove for, missing, changed and count")
+        } else if self.when.placeholders() == 0 {
+            ("text", "name the reading that tells the events apart, as in {alert.msg}")
         } else {
             return Ok(());
         };
@@ -855,6 +857,7 @@ mod tests {
             (r#""when":"x","escalation":{"after":"1m","to":"high"}"#, "escalation: "),
             (r#""when":"x","command":1"#, "perEvent: "),
             (r#""when":"x for '1s'""#, "when: an event is one sample"),
+            (r#""when":"x","text":"alert""#, "text: name the reading"),
         ] {
             let document = json(&format!(r#"{{"perEvent":true,{members}}}"#));
             let members: Vec<_> =

@@ -640,7 +640,12 @@ impl Engine {
                 }
                 is_due
             };
-            decisions.extend(self.look(&device, due, cause, Offset::default(), wake));
+            let mut decided = self.look(&device, due, cause, Offset::default(), wake);
+            // Where the hours of one rule end and those of another begin, the new setpoint must stay.
+            decided.sort_by_key(|it| {
+                !matches!(it.what, Transition::Clear(_) | Transition::ActOnClear(_))
+            });
+            decisions.extend(decided);
         }
         decisions
     }

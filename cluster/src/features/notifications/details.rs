@@ -91,7 +91,8 @@ impl Subjects {
         tags.sort_by_key(|(name, _)| name != "name");
         tags.truncate(TAGS_MAX);
         let mut details = Details { values: Vec::new(), tags };
-        let rule = cluster.definition(Kind::Rule, alarm.raising_rule()).ok();
+        // The alarm of an event finds no rule by its name. Its text has its values, and newer samples are other events.
+        let rule = cluster.definition(Kind::Rule, &alarm.rule).ok();
         let rule = rule.as_deref().and_then(Definition::rule).filter(|rule| rule.reads_samples());
         if let Some(rule) = rule.filter(|_| alarm.common().is_none() && !alarm.is_recorded()) {
             // A missing file of history must not hold up a page.

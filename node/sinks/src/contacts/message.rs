@@ -97,6 +97,10 @@ impl Shown {
         let label = match news {
             News::Raised => severity.to_owned(),
             News::Unacknowledged | News::Escalated => format!("{severity}, {}", news.name()),
+            // "Cleared" would say that a trapped person is free.
+            News::Cleared if alarm.count.is_some() && alarm.acknowledged.is_some() => {
+                News::Acknowledged.name().to_owned()
+            }
             News::Cleared if !reason(notice).is_empty() => format!("cleared, {}", reason(notice)),
             News::Acknowledged | News::Cleared | News::Test => news.name().to_owned(),
         };
@@ -203,13 +207,14 @@ fn digest_title(all: &[&Notice]) -> String {
 fn summary(all: &[&Notice], first: &[Shown]) -> String {
     let mut rules: BTreeMap<_, (usize, usize)> = BTreeMap::new();
     for (place, notice) in all.iter().enumerate() {
-        rules.entry((&notice.alarm.rule, status(notice))).or_insert((place, 0)).1 += 1;
+        rules.entry((notice.alarm.raising_rule(), status(notice))).or_insert((place, 0)).1 += 1;
     }
     let mut rules: Vec<_> = rules.into_values().collect();
     rules.sort_unstable();
     let mut text = String::new();
     for (place, count) in rules.iter().take(DETAILED_MAX) {
-        let Shown { status, rule, severity, advice, .. } = Shown::of(all[*place], "");
+        let Shown { status, severity, advice, .. } = Shown::of(all[*place], "");
+        let rule = all[*place].alarm.raising_rule();
         writeln!(text, "{count} {status}: {rule} ({severity})").ok();
         if all[*place].alarm.is_open() && !advice.is_empty() {
             writeln!(text, "What to do: {advice}").ok();

@@ -1,6 +1,8 @@
 //! Tests of rules that follow their hours. Second 0 is 02:00 in Berlin, an hour before summer time ends.
 
 use super::shard::{Shard, sample};
+use super::*;
+use crate::firmware::window::LocalTime;
 
 const HOUR: i64 = 3_600;
 
@@ -68,4 +70,19 @@ fn with_a_condition_it_ends_with_its_hours_and_returns_with_them() {
     let mut shard = following(r#""when":"t > 8","staleAfter":"2d","#, "06:00", "18:00");
     shard.send(HOUR, &sample(HOUR, 9));
     assert_eq!(run(&mut shard, HOUR, 30 * HOUR), [5 * HOUR, 17 * HOUR, 29 * HOUR]);
+}
+
+#[test]
+fn one_rule_ends_before_the_next_begins_whatever_their_names() {
+    let rule = |from, until| {
+        let actions = r#""alarm":"none","command":1,"onClear":{"command":2}"#;
+        format!(r#"{{{actions},"schedule":{{"from":"{from}","until":"{until}"}}}}"#)
+    };
+    let zones: Zones = |_, at| Some(LocalTime { day: 0, minute: (at.get() / 60_000) as u16 });
+    let rules = [defined(1, &rule("00:02", "00:03")), defined(2, &rule("00:01", "00:02"))];
+    let mut test = Test { engine: Engine::new(rules, false, zones), next: 0 };
+    test.choose("{}", NOTHING);
+    let [_, at_change] = [60, 120].map(|at| test.engine.advance(second(at), Offset::new(0)));
+    let order: Vec<_> = at_change.iter().map(|it| it.rule.as_str()).collect();
+    assert_eq!(order, ["r2", "r2", "r1"]);
 }

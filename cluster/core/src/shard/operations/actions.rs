@@ -629,6 +629,8 @@ impl Raise {
             Response::Done if !has_targets => ActionResult::Done,
             Response::Refused(reason) if !has_targets => refused(reason),
             Response::OverBudget => refused(OVER_BUDGET),
+            // The rule has no alarm that would show it. Targets report it themselves.
+            Response::Halted if !has_targets => refused(HALTED),
             Response::Halted => ActionResult::Skipped(HALTED.to_owned()),
             Response::None
             | Response::Done

@@ -270,7 +270,7 @@ fn a_rule_without_an_alarm_logs_each_raise_and_reports_a_failed_one() {
     type Change = fn(&mut Raise);
     let raises: [(Change, &str, bool); 4] = [
         (|_| {}, "stop", false),
-        (|raise| raise.is_halted = true, "stop skipped", false),
+        (|raise| raise.is_halted = true, "stop refused", true),
         (|raise| raise.refusal = Some("too low".to_owned()), "stop refused", true),
         (|raise| raise.at_most.count = 0, "stop refused", true),
     ];
