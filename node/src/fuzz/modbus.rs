@@ -59,7 +59,7 @@ fn poll(lab: &Lab, framing: &str, input: &[u8]) -> bool {
             socket.read_exact(&mut [0; 8]).await?;
             socket.write_all(response).await?;
             socket.shutdown().await?;
-            socket.read_to_end(&mut Vec::new())().await
+            socket.read_to_end(&mut Vec::new()).await
         };
         let both = async { tokio::join!(polling, responding).0 };
         timeout(lab.patience.get(), both).await.unwrap_or(false)

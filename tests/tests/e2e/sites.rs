@@ -73,7 +73,7 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 
 async fn until_answer(database: &Postgres, statement: &str, rows: &[&str]) {
     let answer = async || database.ask(statement).await.map_err(|error| error.to_string());
-    until(statement, answer, |answer| answer.as_ref().is_ok_and(|lines| lines == rows)).await;
+    drop(until(statement, answer, |answer| answer.as_ref().is_ok_and(|lines| lines == rows)).await);
 }
 
 #[needs("postgres", "psql")]

@@ -262,7 +262,7 @@ mod tests {
             units: BTreeMap::new(),
         };
         let span = Span { table: RegisterTable::Holding, start: 0, end: 1 };
-        let rows: [(&[u8], Result<Vec<u16>, Fault>); 7] = [
+        let rows: [(&[u8], _); 7] = [
             (b"\0\0\0\0\0\x05\x01\x03\x02\0\x07", Ok(vec![7])),
             (b"\0\0\0\0\0\x03\x01\x83\x02", Err(Fault::Exception(2))),
             (b"\0\x09\0\0\0\x05\x01\x03\x02\0\x07", Err(Fault::WrongResponse)),
