@@ -138,6 +138,9 @@ impl Cluster {
         let formulas = formulas.map(|it| (it, known.tags.as_deref().unwrap_or_default()));
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
         let note = |problem: &str| self.note_problem(device, Ipv4Addr::UNSPECIFIED.into(), problem);
+        if let Some(problem) = formulas.and_then(|(it, tags)| it.mistyped_tag(tags)) {
+            note(&problem);
+        }
         for message in messages {
             let Ok(mut content) = Content::decode(Message::clone(message)) else { continue };
             if add_type(&mut content, layout, formulas, now, &mut room_bytes) > 0 {

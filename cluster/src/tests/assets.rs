@@ -118,6 +118,10 @@ async fn formulas_follow_the_tags_of_a_device_and_of_an_asset_and_the_past_waits
     until("the past is computed", async || changes("room", "r").await == ["30", "50"]).await;
     tag(cluster, "room", r#"{"factor":2}"#).await.expect("tagged");
     until("the new tag counts", async || changes("room", "r").await == ["30", "50", "10"]).await;
+
+    tag(cluster, "room", r#"{"factor":"4,2"}"#).await.expect("tagged");
+    let status = cluster.asset_statuses(vec![id("room")], false).await.expect("a status").remove(0);
+    assert!(status.problems.concat().contains("tags.factor, but '4,2' is not"), "{status:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -64,6 +64,8 @@ pub struct Formulas {
     needs: Vec<Need>,
     /// The paths after `tags.`, each once.
     tags: Vec<Vec<Segment>>,
+    /// The places of those that are operands of arithmetic.
+    numeric_tags: Vec<usize>,
     names_json: String,
     reads_time: bool,
 }
@@ -115,7 +117,10 @@ impl Formulas {
         };
         let reads_time = steps.iter().any(|(_, expression)| expression.names(&is_time));
         let (needs, names_json) = (needs.into_inner(), names_json.to_string());
-        Ok(Self { written, steps, needs, tags: tags.into_inner(), names_json, reads_time })
+        let tags = tags.into_inner();
+        let is_numeric = |place: &usize| steps.iter().any(|(_, it)| calculates_with(it, *place));
+        let numeric_tags = (0..tags.len()).filter(is_numeric).collect();
+        Ok(Self { written, steps, needs, tags, numeric_tags, names_json, reads_time })
     }
 
     /// The keys of the readings, in the order of the results.
@@ -157,6 +162,18 @@ impl Formulas {
     pub fn tags_in(&self, all: &Object) -> Vec<Option<Value>> {
         let found = self.tags.iter().map(|path| Segment::find(all, path));
         found.map(|value| value.filter(|it| readings::is_reading(it)).cloned()).collect()
+    }
+
+    /// The problem of a device or an asset whose tag is an operand of arithmetic, and a text that is no number.
+    pub fn mistyped_tag(&self, tags: &TagValues) -> Option<String> {
+        self.numeric_tags.iter().find_map(|&place| {
+            let value = Datum::from(tags.get(place)?.as_ref()?).with_numeral();
+            let Datum::Text(text) = value else { return None };
+            let name = written(&self.tags[place]);
+            Some(format!(
+                "a formula calculates with tags.{name}, but '{text}' is not a number: set a number such as 4.2"
+            ))
+        })
     }
 
     /// The results for one sample. A gap is undefined.
@@ -203,6 +220,18 @@ impl Formulas {
         }
         results
     }
+}
+
+/// Whether the tag at this place is an operand of arithmetic.
+fn calculates_with(formula: &Expression<Operand>, place: usize) -> bool {
+    let is_tag =
+        |it: &Expression<Operand>| matches!(it, Expression::Name(Operand::Tag(at)) if *at == place);
+    formula.any(&|part| {
+        if let Expression::Arithmetic(first, rest) = part {
+            return is_tag(first) || rest.iter().any(|(_, operand)| is_tag(operand));
+        }
+        matches!(part, Expression::Negative(inner) if is_tag(inner))
+    })
 }
 
 /// `None`: the name is no tag. `known`: the tags so far.
@@ -474,6 +503,20 @@ mod tests {
         let asset = parse(&["a.x + tags.offset"], None, true).expect("legal");
         assert_eq!((asset.needs().len(), asset.tags().len()), (1, 1));
         assert_eq!(asset.of_members(&[values("[5]")], &values("[2]")), values("[7]"));
+    }
+
+    #[test]
+    fn a_text_in_a_tag_is_a_problem_only_if_a_formula_calculates_with_it() {
+        for (formula, tag, is_problem) in [
+            ("tags.a - t", "4,2", true),
+            ("ABS(t * 2 + tags.a)", "4,2", true),
+            ("-tags.a", "4,2", true),
+            ("tags.a - t", "4.2", false),
+            ("t + IF(tags.a = 'x', 1, LENGTH(tags.a))", "4,2", false),
+        ] {
+            let found = of_device(&[formula]).mistyped_tag(&[Some(Value::Text(tag.to_owned()))]);
+            assert_eq!(found.is_some(), is_problem, "{formula} with {tag}");
+        }
     }
 
     #[test]

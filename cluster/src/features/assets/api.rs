@@ -68,9 +68,12 @@ fn invalid(field: &str, problem: String) -> Error {
     Error::Invalid { field: field.to_owned(), problem }
 }
 
-/// The problem of an asset that lacks a tag which its formulas read.
-fn lacking_tag(model: &AssetType, tags: &Object) -> Option<String> {
-    let place = model.formulas.tags_in(tags).iter().position(Option::is_none)?;
+/// The problem of an asset that lacks a tag which its formulas read, or has a text where they need a number.
+fn tag_problem(model: &AssetType, tags: &Object) -> Option<String> {
+    let values = model.formulas.tags_in(tags);
+    let Some(place) = values.iter().position(Option::is_none) else {
+        return model.formulas.mistyped_tag(&values);
+    };
     let name = written(&model.formulas.tags()[place]);
     Some(format!("a formula reads tags.{name}, which it lacks: set that tag"))
 }
@@ -367,7 +370,7 @@ impl Cluster {
         let (tags, progress) =
             found.ok().flatten().map(|it| (it.tags, it.progress)).unwrap_or_default();
         let model = self.asset_type(asset).filter(|it| it.formulas.names().next().is_some());
-        let problem = problem.or_else(|| lacking_tag(model.as_ref()?, &tags));
+        let problem = problem.or_else(|| tag_problem(model.as_ref()?, &tags));
         let computed = progress.as_ref().zip(model);
         let children = asset.ids().filter(|id| self.definition(Kind::Asset, id.as_str()).is_ok());
         AssetStatus {
