@@ -210,7 +210,8 @@ refusals! {
         CommandEnded { ending: Ending }
             => Precondition, "COMMAND_ENDED", "the command has ended already: it is {ending}";
         AlarmNotFound { device: DeviceId, rule: String }
-            => NotFound, "ALARM_NOT_FOUND", "the rule {rule} has raised no alarm for {device}";
+            => NotFound, "ALARM_NOT_FOUND",
+            "{device} has no alarm named {rule}: `drover alarms list` shows the name of each alarm";
         AlarmCleared { rule: String }
             => Precondition, "ALARM_CLEARED",
             "the alarm of the rule {rule} is cleared: it can only be commented";

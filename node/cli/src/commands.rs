@@ -320,7 +320,9 @@ mod tests {
         let at = |text| later(text, 1_700_000_000_500).expect("it is a time");
         assert_eq!(at("10s"), Timestamp { seconds: 1_700_000_010, nanos: 500_000_000 });
         assert_eq!(at("2023-11-14T22:13:20Z"), Timestamp { seconds: 1_700_000_000, nanos: 0 });
-        assert!(matches!(later("soon", 0), Err(Failure::Usage(_))));
+        for wrong in ["soon", "2027-01-11T06:00"] {
+            assert!(matches!(later(wrong, 0), Err(Failure::Usage(it)) if it.contains(":00:00Z")));
+        }
     }
 
     #[test]

@@ -27,7 +27,11 @@ pub(crate) fn optional(text: Option<&str>) -> Result<Option<Timestamp>, Failure>
 
 /// Parses a time, or a delay from now.
 pub(crate) fn later(text: &str, now_ms: u64) -> Result<Timestamp, Failure> {
-    absolute(text).map_or_else(|| Ok(after(length(text).map_err(Failure::Usage)?, now_ms)), Ok)
+    absolute(text).or_else(|| Some(after(length(text).ok()?, now_ms))).ok_or_else(|| {
+        Failure::Usage(format!(
+            "{text:?} is not a time: write 2027-01-11T06:00:00Z, 2027-01-11T07:00:00+01:00, or a delay: 10m, 2h, 3d"
+        ))
+    })
 }
 
 /// Parses a duration. Every option with the value name `DURATION` goes through this function.

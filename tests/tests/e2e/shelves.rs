@@ -112,5 +112,7 @@ async fn an_operator_shelves_only_in_its_scope_and_a_failed_action_is_shelved_to
     send_until(&nodes, &mut trucks[..1], 21, 3).await?;
     let first = async || states(&nodes).await.into_iter().next().unwrap_or_default();
     until("the failed action", first, |it| it == "truck-0 stop:@action shelved").await;
+    let tested = nodes.drover(0, &["rules", "test", "stop", "--since", "1h"]).await?;
+    assert!(tested.contains("it would have acted 1 time on"), "{tested}");
     Ok(())
 }

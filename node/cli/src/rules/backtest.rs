@@ -69,9 +69,11 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
     }
     super::warn_of_names(client, test.name.clone(), document.clone()).await;
     let (name, began) = (test.name, Instant::now());
+    let stored = definitions::all(client, KIND).await?.into_iter().find(|rule| rule.name == name);
     // A version that is not defined yet is compared with the one that is.
-    let has_other = !document.is_empty()
-        && definitions::all(client, KIND).await?.iter().any(|rule| rule.name == name);
+    let has_other = !document.is_empty() && stored.is_some();
+    let stored = stored.map(|rule| rule.document).unwrap_or_default();
+    let tested = if document.is_empty() { stored.clone() } else { document.clone() };
     let compared = if has_other {
         client.call(CompareRuleRequest { name, document, since: Some(since) }).await?
     } else {
@@ -92,13 +94,13 @@ pub(super) async fn test(test: Test, client: &Client, out: &mut Output<'_>) -> R
         "{}, {} in {took:.1} s: {}",
         covered(&result, span),
         read(&result),
-        done(&result)
+        outcome(&result, &tested)
     ))?;
     if let Some(data) = data(&result) {
         out.line(&data)?;
     }
     let Some(present) = &compared.present else { return Ok(()) };
-    out.line(&format!("the present version: {}", done(present)))?;
+    out.line(&format!("the present version: {}", outcome(present, &stored)))?;
     print_difference(&compared, ["new", "present"], out)
 }
 
@@ -199,6 +201,31 @@ fn counts(alarms: &[PastAlarm], since: &Timestamp, until: &Timestamp) -> Vec<Opt
 
 fn read(result: &TestRuleResponse) -> String {
     format!("{} of {}", counted(result.items, "message"), counted(result.devices, "device"))
+}
+
+/// `rule`: the document that was tested.
+fn outcome(result: &TestRuleResponse, rule: &str) -> String {
+    let rule: serde_json::Value = drover_core::json::from_str(rule).unwrap_or_default();
+    if rule["alarm"] == "none" { acted(result) } else { done(result) }
+}
+
+fn acted(result: &TestRuleResponse) -> String {
+    if result.alarm_count == 0 {
+        return "it would not have acted".to_owned();
+    }
+    let mut text = format!("it would have acted {}", counted(result.actions, "time"));
+    if result.targets.is_empty() {
+        write!(text, " on {}", counted(result.alarmed_devices, "device")).expect(WRITTEN);
+    } else {
+        write!(text, " on {}", result.targets.join(", ")).expect(WRITTEN);
+    }
+    if result.clear_actions > 0 {
+        write!(text, ", and {} at the end", counted(result.clear_actions, "time")).expect(WRITTEN);
+    }
+    if result.held_back > 0 {
+        write!(text, ", with {} more over the budget", result.held_back).expect(WRITTEN);
+    }
+    text
 }
 
 fn done(result: &TestRuleResponse) -> String {
