@@ -84,6 +84,7 @@ const scenarios = {
     await page.getByRole('link', { name: /^Alarms\s*critical:\s*1$/ }).waitFor();
     await page.getByText('Raised: above 20').waitFor();
     await page.getByText('Open the valve.').waitFor();
+    assert.ok(await page.locator('li .act').evaluate((cell) => cell.scrollWidth <= cell.clientWidth), 'the button is cut off');
     await page.keyboard.press('a');
     for (const window of [page, other]) await window.locator('main header').getByText('No alarm needs attention. 1 open alarm is acknowledged.').waitFor();
     await other.close();

@@ -194,6 +194,14 @@ async function recipes(page, given) {
   await page.button('Save').click();
   await page.button('Edit').waitFor();
   assert.deepEqual(drover(given, 'definitions', 'get', 'dashboard', 'stations')[0].document.widgets[1], { show: 'chart', input: 'pump', reading: 'flow' });
+
+  drover(given, 'assets', 'put', 'st-3', { type: 'station', label: 'Station 3', inputs: { pump: 'pump-3', parts: 'st-2' } });
+  drover(given, 'definitions', 'put', 'dashboard', 'stations', { deviceType: 'station', widgets: [{ show: 'alarms' }, { show: 'figure', reading: 'flow' }] });
+  await page.at('/dashboards/stations?device=st-3&span=1h');
+  await has(page.getByLabel('Device shown'), 'Station 3 (st-3)');
+  await page.getByRole('heading', { name: 'Flow, Station 3' }).waitFor();
+  await has(widgetOf(page, 'Alarms'), 'Second');
+  assert.doesNotMatch(await widgetOf(page, 'Alarms').innerText(), /First|fan/);
 }
 
 /** Widgets say when they lack the alarms or have only old values. In the past, they share one list of alarms. */

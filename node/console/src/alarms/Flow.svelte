@@ -54,7 +54,7 @@
 <style>
   .flow {
     display: grid;
-    grid-template-columns: minmax(0, 360px) minmax(0, 1fr) 112px;
+    grid-template-columns: minmax(0, 360px) minmax(0, 1fr) 124px;
     gap: 12px;
     height: 76px;
     margin-top: -8px;

@@ -56,7 +56,7 @@
   li {
     position: relative;
     display: grid;
-    grid-template-columns: 20px minmax(0, 228px) 88px minmax(0, 1fr) 112px;
+    grid-template-columns: 20px minmax(0, 228px) 88px minmax(0, 1fr) 124px;
     gap: 12px;
     align-items: center;
     height: 50px;
@@ -138,7 +138,7 @@
   }
   @media (max-width: 900px) {
     li {
-      grid-template-columns: 20px minmax(0, 1fr) auto 112px;
+      grid-template-columns: 20px minmax(0, 1fr) auto 124px;
     }
     li > :global(.life) {
       display: none;

@@ -1,10 +1,10 @@
 <!-- Planned maintenance: the shelves that have not ended, and the form that plans or changes one. -->
 <script lang="ts">
-  import { acts } from '../lib/actions';
+  import { acts, named, targetsOf } from '../lib/actions';
   import { completeTags } from '../lib/completion';
   import { hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
-  import { definitions, rules } from '../lib/rules.svelte';
+  import { definitions, rules, type Rule } from '../lib/rules.svelte';
   import { session } from '../lib/session.svelte';
   import { count, counted } from '../lib/text';
   import { clock, HOUR, MINUTE, time } from '../lib/time.svelte';
@@ -54,9 +54,18 @@
     return () => clearInterval(timer);
   });
   const shelves = $derived((stored.value ?? []).filter(({ end }) => end > clock.now).sort((a, b) => a.start - b.start));
-  const acting = $derived((rules.all ?? []).filter((rule) => rule.isOn && acts(rule)));
 
   let draft = $state<Shelf>();
+  const ACTING = 5;
+  let showsAll = $state(false);
+  /** Whether the rule names the entered device as one that it switches. */
+  const switches = (rule: Rule) =>
+    ((rule.to ? targetsOf(rule) : named(rule.devices)) ?? []).some((id) => id.split('/')[0] === draft?.target.trim());
+  const acting = $derived(
+    (rules.all ?? [])
+      .filter((rule) => rule.isOn && acts(rule))
+      .sort((a, b) => Number(switches(b)) - Number(switches(a))),
+  );
   let failure = $state('');
   /** The list starts folded, so that it does not push alarms off the screen. */
   let isOpen = $state(false);
@@ -159,11 +168,14 @@
     <div>
       <p><b>Rules still send commands and change setpoints.</b> A shelf is no lockout.</p>
       {#if acting.length}<ul class="acting" aria-label="Rules that act">
-          {#each acting as rule (rule.name)}<li>
+          {#each showsAll ? acting : acting.slice(0, ACTING) as rule (rule.name)}<li>
               <a href="/rules/{encodeURIComponent(rule.name)}">{rule.name}</a>: {acts(rule)}
               <span class="dim">({rule.devices || 'all devices'})</span>
             </li>{/each}
         </ul>{/if}
+      {#if !showsAll && acting.length > ACTING}<button type="button" class="btn bare" onclick={() => (showsAll = true)}
+          >Show {counted(acting.length - ACTING, 'more rule')}</button
+        >{/if}
     </div>
     {#if failure}<p class="note" role="alert">{failure}</p>{/if}
     <div class="row">
@@ -215,8 +227,6 @@
     gap: 12px;
   }
   .acting {
-    max-height: 120px;
-    overflow-y: auto;
     overflow-wrap: anywhere;
     font-size: 12px;
   }

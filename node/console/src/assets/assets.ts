@@ -63,6 +63,18 @@ export function reach(all: Map<string, Asset>, name: string, way: 'parents' | 'c
   return found;
 }
 
+/** The ids of all assets and devices below an asset. A device has none. */
+export async function idsBelow(name: string, signal: AbortSignal): Promise<Set<string>> {
+  const parts = new Set([name]),
+    ids = new Set<string>();
+  for (const part of parts) {
+    const [asset] = (await hub.assets.listAssets({ name: part, withMembers: true }, { signal })).assets;
+    for (const child of asset?.children ?? []) parts.add(child);
+    for (const id of asset?.inputs.flatMap(({ members }) => members) ?? []) ids.add(id);
+  }
+  return ids;
+}
+
 /** Whether the last computation gave this reading no value. */
 export function isGap(asset: Asset, reading: Reading, model: Model | undefined): boolean {
   const age = (ms(asset.computedUntil) ?? 0) - (ms(reading.time) ?? 0),

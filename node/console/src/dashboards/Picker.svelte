@@ -1,9 +1,11 @@
 <!-- Chooses the device that a dashboard for a type shows. The choice is in the address. -->
 <script lang="ts">
+  import { listAssets } from '../assets/assets';
   import { askNow } from '../lib/ask';
   import { ofType } from '../lib/dashboards';
   import { completeTags } from '../lib/completion';
   import { nameOf, type Row } from '../lib/fleet';
+  import { labels } from '../lib/labels';
   import { loaded } from '../lib/loaded.svelte';
   import { both, condition, matching, statement } from '../lib/query';
   import { device, route } from '../lib/route.svelte';
@@ -15,11 +17,21 @@
   const LISTED = 100;
   let search = $state('');
   const listed = loaded((signal) =>
-    askNow<Row>(statement('deviceId, tags', both(ofType(deviceType), condition(search))), signal, LISTED),
+    askNow<Row & { isAsset?: boolean }>(
+      statement('deviceId, tags, isAsset', both(ofType(deviceType), condition(search))),
+      signal,
+      LISTED,
+    ),
   );
   const rows = $derived(
     listed.value?.rows.toSorted((a, b) => a.deviceId.localeCompare(b.deviceId, 'en', { numeric: true })) ?? [],
   );
+  const hasAssets = $derived(rows.some(({ isAsset }) => isAsset));
+  const assets = loaded((signal) => (hasAssets ? listAssets(signal) : undefined));
+  $effect(() => {
+    for (const { name, label } of assets.value?.all.values() ?? []) labels.set(name, label);
+    return () => labels.clear();
+  });
   const wanted = $derived(route.get('device'));
   const checked = loaded((signal) => {
     const [id, type] = [wanted, deviceType];
@@ -48,8 +60,8 @@
     onchange={(event) => route.set({ device: event.currentTarget.value }, true)}
   >
     {#if !rows.some(({ deviceId }) => deviceId === wanted)}<option value={wanted}>{short(wanted, 60)}</option>{/if}
-    {#each rows as { deviceId, tags } (deviceId)}<option value={deviceId}
-        >{short(nameOf(tags) ? `${nameOf(tags)} (${deviceId})` : deviceId, 80)}</option
+    {#each rows as { deviceId, tags } (deviceId)}{@const name = labels.get(deviceId) || nameOf(tags)}<option
+        value={deviceId}>{short(name ? `${name} (${deviceId})` : deviceId, 80)}</option
       >{/each}
   </select>
   {#if search || listed.value?.nextPageToken}<input

@@ -4,6 +4,7 @@ import { Code } from '@connectrpc/connect';
 import type { Reading } from '../gen/drover/admin/v1/readings_pb';
 import { nameOf } from './fleet';
 import { codeOf, hub } from './hub.svelte';
+import { labels } from './labels';
 import { live, type Sender } from './live.svelte';
 import { loaded, type Loaded } from './loaded.svelte';
 import { modelOf, type Model } from './model';
@@ -66,7 +67,7 @@ export class Newest {
   }
   /** What people call the device; empty if it has only its id. */
   get name(): string {
-    return this.#tagged.value?.name ?? '';
+    return labels.get(this.#sender()?.device ?? '') || (this.#tagged.value?.name ?? '');
   }
   get tags(): Document {
     return parse(this.#tagged.value?.tags);

@@ -222,11 +222,15 @@ export const isScheduled = ({ days, hoursFrom, hoursUntil }: Draft): boolean =>
 export const hasTrigger = (draft: Draft): boolean =>
   Boolean(draft.when.trim()) || (draft.alarm === 'none' && isScheduled(draft));
 
+/** Completes a time of day: `6` is `06:00`, and `6:30` is `06:30`. The hub refuses what is no time. */
+const timeOfDay = (text: string): string =>
+  text.trim().replace(/^(\d\d?)(:\d\d)?$/, (_, hour: string, minutes = ':00') => hour.padStart(2, '0') + minutes);
+
 /** Such as `Mon, Tue 06:00–18:00`. Empty without a schedule. */
 export const hoursOf = ({ days, hoursFrom, hoursUntil }: Draft): string =>
   [
     days.split(',').map(capital).join(', '),
-    (hoursFrom || hoursUntil) && `${hoursFrom || '00:00'}–${hoursUntil || '24:00'}`,
+    (hoursFrom || hoursUntil) && `${timeOfDay(hoursFrom) || '00:00'}–${timeOfDay(hoursUntil) || '24:00'}`,
   ]
     .filter(Boolean)
     .join(' ');
@@ -235,8 +239,8 @@ function schedule({ days, hoursFrom, hoursUntil, zone, zoneTag }: Draft): string
   const place = { zone: zone.trim() || clock.zone, zoneTag: zoneTag.trim() || undefined };
   return JSON.stringify({
     days: days ? days.split(',') : undefined,
-    from: hoursFrom.trim() || undefined,
-    until: hoursUntil.trim() || undefined,
+    from: timeOfDay(hoursFrom) || undefined,
+    until: timeOfDay(hoursUntil) || undefined,
     ...place,
   });
 }

@@ -361,7 +361,7 @@
   }
   .axis {
     display: grid;
-    grid-template-columns: minmax(0, 360px) minmax(0, 1fr) 112px;
+    grid-template-columns: minmax(0, 360px) minmax(0, 1fr) 124px;
     gap: 12px;
     height: 0;
   }

@@ -130,7 +130,10 @@
         aria-label="Remove {kind.toLowerCase()} {i + 1}"
         onclick={() => remove(field)}>×</button
       >
-      {#if flaws[i] && !isSaid}<p role={field.json ? 'alert' : undefined}>{flaws[i]}</p>{/if}
+      {#if flaws[i] && !isSaid}<p role={field.json ? 'alert' : undefined}>{flaws[i]}</p>
+      {:else if !schema.type && typeof value === 'string' && /^-?\d+,\d+$/.test(value)}<p role="alert">
+          {value} is sent as a text. For a number, write {value.replace(',', '.')}.
+        </p>{/if}
     </section>
   {/each}
   <div class="add">

@@ -198,6 +198,7 @@
       [present?.isOn ? 'Active version' : 'Saved version', isChanged ? test.present : undefined],
     ].filter((row): row is [string, Result] => Boolean(row[1])),
   );
+  const noun = $derived(draft.alarm === 'none' ? 'active periods' : 'alarms');
   let showsCanary = $state(false);
 </script>
 
@@ -355,7 +356,7 @@
       {/if}
       {#if test.draft?.alarms.length}
         <div class="row head">
-          <h2 class="grow">Alarms in this test</h2>
+          <h2 class="grow">{capital(noun)} in this test</h2>
           <span class="dim"
             >{counted(
               new Set(test.draft.alarms.map(({ deviceId, moduleId }) => `${deviceId}/${moduleId}`)).size,
@@ -365,6 +366,7 @@
         </div>
         <Tested
           alarms={test.draft.alarms}
+          {noun}
           {severity}
           from={until - range.span}
           {until}
@@ -378,7 +380,8 @@
           <table>
             <thead
               ><tr
-                ><td></td><th class="num">Alarms</th><th class="num">Shorter than 5 min</th><th class="num">Longest</th
+                ><td></td><th class="num">{capital(noun)}</th><th class="num">Shorter than 5 min</th><th class="num"
+                  >Longest</th
                 >{#if hasAction(draft)}<th class="num">Actions</th>{#if hasEnd(draft)}<th class="num">At the end</th
                     >{/if}<th class="num">Rate-limited</th>{/if}</tr
               ></thead
@@ -414,7 +417,7 @@
           </p>
         {/if}
       {/if}
-      {#if test.draft && !wrong}<Explain document={document(draft, true, 100)} />{/if}
+      {#if test.draft && !wrong}<Explain document={document(draft, true, 100)} hasAlarm={draft.alarm !== 'none'} />{/if}
     </section>
   </div>
 {/if}

@@ -12,7 +12,7 @@
   import Problem from '../parts/Problem.svelte';
 
   /** `document`: the rule as JSON. */
-  let { document }: { document: string } = $props();
+  let { document, hasAlarm }: { document: string; hasAlarm: boolean } = $props();
   const id = $props.id();
   const PAUSE = 400,
     LISTED = 20,
@@ -92,7 +92,7 @@
         <b>{capital(shown.latest.verdict)}.</b>
       </p>{/if}
     <table aria-label="Changes of the verdict">
-      <thead><tr><th>Time</th><th>Values</th><th>Verdict</th><th>Alarm</th></tr></thead>
+      <thead><tr><th>Time</th><th>Values</th><th>Verdict</th><th>{hasAlarm ? 'Alarm' : 'Rule'}</th></tr></thead>
       <tbody>
         {#each showsAll ? changes : changes.slice(0, FIRST) as change, i (i)}
           <tr>

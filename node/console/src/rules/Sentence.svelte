@@ -123,7 +123,7 @@
       names={[...readings.map(inRule), ...FUNCTIONS]}
       wrong={at('until')}
     />{@render wrong('until')}
-    {#if hasEnd(draft) && !draft.until.trim()}<p class="dim help">
+    {#if hasEnd(draft) && draft.when.trim() && !draft.until.trim()}<p class="dim help">
         Leave a gap, such as above 90 until below 70. Otherwise a value near the limit switches back and forth.
       </p>{/if}
   </div>

@@ -8,13 +8,15 @@
 
   interface Props {
     alarms: Interval[];
+    /** What the intervals are called, in the plural. */
+    noun: string;
     severity: Severity;
     from: number;
     until: number;
     chosen: string;
     choose: (device: string, module: string) => void;
   }
-  let { alarms, severity, from, until, chosen, choose }: Props = $props();
+  let { alarms, noun, severity, from, until, chosen, choose }: Props = $props();
   const SHOWN = 14,
     WIDTH = 1_000;
   let width = $state(0);
@@ -59,7 +61,7 @@
       <svg viewBox="0 0 {WIDTH} 10" preserveAspectRatio="none" aria-hidden="true"
         ><path class="p{severity}" d={path(intervals)} /></svg
       >
-      <span class="num">{count(intervals.length)}<span class="hide"> alarms</span></span>
+      <span class="num">{count(intervals.length)}<span class="hide">{` ${noun}`}</span></span>
     </li>
   {/each}
 </ul>
@@ -70,9 +72,9 @@
       {#if place > 3 && place < 97}<small style:left="{place}%">{label}</small>{/if}
     {/each}
   </div>
-  {#if alarms.length}<Csv name="alarms of the test" rows={exported} />{/if}
+  {#if alarms.length}<Csv name="{noun} of the test" rows={exported} />{/if}
 </div>
-{#if rows.length > SHOWN}<p class="dim">And {count(rows.length - SHOWN)} more devices with fewer alarms.</p>{/if}
+{#if rows.length > SHOWN}<p class="dim">And {count(rows.length - SHOWN)} more devices with fewer {noun}.</p>{/if}
 
 <style>
   li,

@@ -1,12 +1,14 @@
 <!-- The open alarms of some devices. Those that need attention come first. -->
 <script lang="ts">
   import Acknowledge from '../../alarms/Acknowledge.svelte';
+  import { idsBelow } from '../../assets/assets';
   import { address, isShelved, isWaiting, severityOf, stateOf, title } from '../../lib/alarm';
   import { Open } from '../../lib/alarms.svelte';
   import { askWithAssets } from '../../lib/ask';
   import type { AlarmsWidget, WidgetProps } from '../../lib/dashboards';
   import { Devices } from '../../lib/devices.svelte';
   import { nameOf } from '../../lib/fleet';
+  import { labels } from '../../lib/labels';
   import { statement } from '../../lib/query';
   import { count, short } from '../../lib/text';
   import { length, range, SECOND } from '../../lib/time.svelte';
@@ -20,12 +22,14 @@
     DEVICES_MAX = 10_000;
   const open = new Open();
   let failure = $state('');
-  /** On a dashboard for a type, a widget without a condition has the alarms of the chosen device. */
+  /** On a dashboard for a type, a widget without a condition has the alarms of the chosen device, or of the chosen asset and all below it. */
   const only = $derived(widget.devices ? '' : chosen);
   const isFiltered = $derived(Boolean(where) && !only);
   const members = polled(
     (signal) => {
       void range.at;
+      const asset = only;
+      if (asset) return async () => ({ ids: await idsBelow(asset, signal), isWhole: true });
       const query = statement('deviceId', where);
       return isFiltered
         ? async () => {
@@ -43,15 +47,17 @@
     () => 30 * SECOND,
   );
 
-  const isKnown = $derived(open.isRead && (!isFiltered || members.value !== undefined));
+  const isKnown = $derived(open.isRead && (!(only || isFiltered) || members.value !== undefined));
   const isMember = (id: string) =>
-    only ? id === only : !isFiltered || !members.value?.isWhole || members.value.ids.has(id);
+    only
+      ? id === only || members.value?.ids.has(id)
+      : !isFiltered || !members.value?.isWhole || members.value.ids.has(id);
   // The alarm of a common cause names some of its devices.
   const matching = $derived(
-    isKnown
+    isKnown || only
       ? open.all.filter(
-          ({ deviceId, devices, severity }) =>
-            severity <= severityOf(widget.severity) && [deviceId, ...devices].some(isMember),
+          ({ deviceId, moduleId, devices, severity }) =>
+            severity <= severityOf(widget.severity) && [deviceId, `${deviceId}/${moduleId}`, ...devices].some(isMember),
         )
       : [],
   );
@@ -78,7 +84,7 @@
   {#if shown.length}
     <ul style:max-height="{height}px">
       {#each shown as alarm (alarm.key)}
-        {@const name = nameOf(named.tags(alarm.deviceId))}
+        {@const name = labels.get(alarm.deviceId) || nameOf(named.tags(alarm.deviceId))}
         <li class:solid={alarm.severity === 1 && waits.has(alarm)}>
           <Mark severity={alarm.severity} state={stateOf(alarm)} />
           <a class="grow" href={address(alarm)}>

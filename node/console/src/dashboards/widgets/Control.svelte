@@ -5,6 +5,7 @@
   import type { SetpointWidget, SwitchWidget, WidgetProps } from '../../lib/dashboards';
   import { nameOf } from '../../lib/fleet';
   import { hub, NO_SECRETS } from '../../lib/hub.svelte';
+  import { labels } from '../../lib/labels';
   import { live } from '../../lib/live.svelte';
   import { loaded } from '../../lib/loaded.svelte';
   import { modelOf } from '../../lib/model';
@@ -64,7 +65,7 @@
   const isOffline = $derived(known.value?.connected === false && known.value.connectionStateUpdated !== undefined);
   const heading = $derived(
     widget.label ||
-      `${schema.label || meaningOf(widget.property, new Map()).label}, ${nameOf(parse(twin?.tags)) || ids.deviceId}`,
+      `${schema.label || meaningOf(widget.property, new Map()).label}, ${labels.get(ids.deviceId) || nameOf(parse(twin?.tags)) || ids.deviceId}`,
   );
   const locked = $derived(
     session.lacks('service-operate') ||
