@@ -220,6 +220,9 @@ test('a fraction is confirmed if it is equal as a 32-bit float, and a whole numb
     [[0.1], [0.1, 2], false],
     [{ low: 0.1 }, { low: Math.fround(0.1) }, true],
     [[{ low: 0.1 }], [{ low: 0.1, high: 2 }], false],
+    [60, { value: 60, ac: 200, av: 2 }, true],
+    [60, { value: 60, ac: 202, av: 2 }, false],
+    [60, { value: 50, ac: 203, av: 0 }, false],
   ]) {
     const [desired, reported] = [wanted, is].map((value) => ({ properties: JSON.stringify({ value }) }));
     assert.equal(standing({ desired, reported }, ['value', 'value']).state, isConfirmed ? 'confirmed' : 'pending');

@@ -168,7 +168,10 @@
   {#if states.length > statesShown}<button type="button" class="btn bare" onclick={() => (statesShown += STATES)}
       >More states</button
     >{/if}
-  {#if range.isLive && subject.newest.clock}<Clock clock={subject.newest.clock} measured={ms(reading?.time)} />{/if}
+  {#if range.isLive && subject.newest.clock && !subject.newest.model?.isPolled}<Clock
+      clock={subject.newest.clock}
+      measured={ms(reading?.time)}
+    />{/if}
 </div>
 {#if subject.newest.model && !subject.module && !isAsset && !subject.isNamedByTopics}<Controls
     {subject}

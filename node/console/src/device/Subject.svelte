@@ -156,7 +156,7 @@
     ['commands', 'Commands', waiting ? `${waiting} pending` : ''],
     ['log', 'Log', ''],
     ['keys', 'Keys', ''],
-    ...(isGateway.value ? [['children', 'Children', '']] : []),
+    ...(isGateway.value || part === 'children' ? [['children', 'Children', '']] : []),
     ...(session.may('registry-write') ? [['manage', 'Manage', '']] : []),
     ...(module ? [] : [['modules', 'Modules', String((range.isLive && modules.value?.modules.length) || '')]]),
     ['compare', 'Compare', ''],

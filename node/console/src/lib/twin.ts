@@ -23,6 +23,9 @@ export const same = (one: Json | undefined, other: Json | undefined): boolean =>
  * Whole numbers must be exact, because such a float cannot tell large neighbours apart.
  */
 export function isTaken(desired: Json | undefined, reported: Json | undefined): boolean {
+  // Plug and Play devices and Modbus units report the value with a status code. 202 means that it is pending.
+  if (!isObject(desired) && isObject(reported) && typeof reported.ac === 'number')
+    return reported.ac < 300 && reported.ac !== 202 && isTaken(desired, reported.value);
   if (typeof desired === 'number' && typeof reported === 'number' && !Number.isInteger(desired))
     return Math.fround(desired) === Math.fround(reported);
   if (Array.isArray(desired) && Array.isArray(reported))

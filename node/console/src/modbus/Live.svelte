@@ -44,7 +44,7 @@
   /** A wrong order gives floats with dozens of digits. */
   function shown(json: string): string {
     const size = Math.abs(Number(json));
-    return size >= 1e15 || (size > 0 && size < 1e-6) ? Number(json).toExponential(2) : json;
+    return size >= 1e12 || (size > 0 && size < 1e-6) ? Number(json).toExponential(2) : json;
   }
   /** A value without an order of its own picks it for the whole map. */
   function pick(row: Row, order: string) {

@@ -2,7 +2,7 @@
 <script lang="ts">
   import type { ModbusHost } from '../gen/drover/admin/v1/types_pb';
   import { device } from '../lib/route.svelte';
-  import { capital, short } from '../lib/text';
+  import { short } from '../lib/text';
 
   let { hosts }: { hosts: ModbusHost[] } = $props();
 </script>
@@ -23,7 +23,7 @@
               <td><a href="/types/{encodeURIComponent(unit.deviceType)}">{unit.deviceType}</a></td>
               <td><span class={unit.connected ? 'on' : 'off'}></span> {unit.connected ? '' : 'not '}connected</td>
             {:else}<td colspan="3" class="mid">No units yet</td>{/if}
-            <td class="problem">{capital(short(host.problem || unit?.problem || ''))}</td>
+            <td class="problem">{short(host.problem || unit?.problem || '')}</td>
           </tr>
         {/each}
       {/each}
