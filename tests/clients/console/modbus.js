@@ -9,7 +9,7 @@ const { drover, guidePicture, inspect, say, signedIn } = require('./person');
 
 const GUIDES = path.join(__dirname, '../../../docs/guides');
 const MAP = path.join(GUIDES, 'modbus/pump.csv');
-const SIZE = { width: 1280, height: 900 };
+const SIZE = { width: 1280, height: 920 }, LOW = { width: 1280, height: 500 };
 
 const field = (within, label) => within.getByLabel(label, { exact: true });
 const named = (within, role, name) => within.getByRole(role, { name, exact: true });
@@ -65,6 +65,7 @@ const STEPS = {
     await field(named(page, 'group', 'Unit pump'), 'Poll every').fill('1s');
     await page.button('Save').click();
     await page.answer('^1 of 1 unit is connected.$');
+    await page.setViewportSize(LOW);
     await guidePicture(page, 'host');
     await assertAccessible(page, 'modbus-host');
 
@@ -83,7 +84,13 @@ const STEPS = {
     await guidePicture(page, 'unit');
     await page.link('Edit the type pump').click();
     await page.button('Remove Value vibration').click();
-    await page.getByText('Read 5 of 5 values').waitFor();
+    await page.button('Add a value').click();
+    await field(named(page, 'rowgroup', 'Value without a name'), 'Name').fill('fraction');
+    const typed = named(page, 'rowgroup', 'Value fraction');
+    await field(typed, 'Address').fill('1');
+    await field(typed, 'Scale').fill('0.001');
+    await named(liveValue(page, 'fraction'), 'cell', '0.5').waitFor();
+    await page.getByText('Read 6 of 6 values').waitFor();
     await page.button('Save').click();
     await page.answer('^pump is in effect.$');
   },
@@ -108,6 +115,7 @@ const STEPS = {
     assert.deepEqual(speed(), [600]);
     await set('95');
     await page.getByText(/Refused\s+95 %: the unit kept another value/).waitFor();
+    await page.setViewportSize(LOW);
     await guidePicture(page, 'setpoint');
     drover(given, ...command('twins patch', given));
     await page.getByText('Confirmed', { exact: true }).waitFor();
@@ -131,7 +139,7 @@ module.exports = {
     await named(page, 'list', 'Missing values').getByText('no connection').waitFor();
     await page.link('Modbus').click();
     await page.answer('^1 host. 0 of 1 unit is connected');
-    await page.getByRole('cell', { name: /^No connection/ }).waitFor();
+    await page.getByRole('cell', { name: /^no connection/ }).waitFor();
     assert.deepEqual(page.errors, []);
   },
 };
