@@ -174,7 +174,7 @@ async fn the_demo_reports_its_twin_on_three_nodes_and_data_survives_a_restart() 
     )
     .await?;
     // The last device of the factory gets its history last. Today's messages cannot fill a bucket of last week.
-    let week = "readings truck-9 temperature --since 8d --until 7d --every 1h";
+    let week = "readings truck-9 temperature --since 9d --until 8d --every 1h";
     let hours = drover_tests::until(
         "the history to be imported",
         async || paste(&said, "twins get", |line| line.replace("twins get device-1", week)).await,
