@@ -4,7 +4,7 @@ import json
 import select
 import socket
 
-from plant import PUMP, add_host, desire, has_problem, host, polled, polled_again, reports, run, samples
+from plant import PUMP, add_host, command, desire, ends, has_problem, host, polled, polled_again, reports, run, samples
 from fleet import KEY, NORTH, SCOPE, Caller, define, north, owner, retag, same, stamp
 from machines import IP, Libmodbus, Proxy, mbpoll
 
@@ -55,8 +55,8 @@ def bad_input():
     ]:
         status, text = owner.outcome("Definitions/PutDefinition", {"kind": kind, "name": "bad", "document": json.dumps(document)})
         assert status in ("INVALID_ARGUMENT", "FAILED_PRECONDITION") and key in text, (document, status, text)
-    for name, request in [("Types/DeleteType", {}), ("Types/PutType", {"document": "{}"})]:
-        status, text = owner.outcome(name, {"name": "pump", "force": True, **request} if request else {"name": "pump"})
+    for name, request in [("Types/DeleteType", {}), ("Types/PutType", {"document": "{}", "force": True})]:
+        status, text = owner.outcome(name, {"name": "pump", **request})
         assert status != "OK" and "host" in text, (name, status, text)
 
 
@@ -86,10 +86,12 @@ def administrators_only():
 
 
 def no_other_way_to_registers():
-    """Neither a tag nor a direct method selects a map."""
+    """Neither a tag nor a direct method selects a map or its limits."""
     define("device-type", "wide", with_register(holding=99, type="uint16", write=6))
     retag("works~south", deviceType="wide")
-    desire("works~south", x=1)
+    reports("works~south", "limit", ac=400, av=desire("works~south", x=1, limit=150))
+    for value in ({"x": 1}, {"limit": 150}):
+        ends("works~south", command("works~south", **value), "rejected")
     for device in ("works", "works~south"):
         for method in ("preview", "$preview", "limit"):
             status, text = owner.outcome("Methods/InvokeMethod", {"device_id": device, "method_name": method, "payload": "1"})

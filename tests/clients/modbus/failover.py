@@ -12,7 +12,7 @@ import time
 
 import grpc
 
-from plant import PUMP, add_host, command, desire, ends, eventually, messages, polled, polled_again, reports, run
+from plant import PUMP, add_host, command, desire, ends, eventually, messages, polled, reports, run, samples
 import fleet
 from fleet import HOST, PACKAGE, PATIENCE_SECONDS, define, owner, same
 from machines import Libmodbus, Proxy, mbpoll
@@ -45,7 +45,7 @@ def begin():
         if name.startswith(PACKAGE):
             fleet.pool.FindServiceByName(name)
     define("device-type", "pump", PUMP)
-    define("rule", "silent", {"when": "missing(level, '2s')", "enabled": True})
+    define("rule", "silent", {"when": "missing(level, '2s')", "devices": "tags.deviceType = 'pump'", "enabled": True})
     for name, proxy in HOSTS.items():
         add_host(name, proxy, {"p": "pump"}, timeout="60s")
     for name in HOSTS:
@@ -89,11 +89,15 @@ def fail_over(how, value):
     return former
 
 
+def all_are_polled_again(names):
+    for name, count in [(it, len(samples(f"{it}~p"))) for it in names]:
+        polled(f"{name}~p", count + 2)
+
+
 def check_writes(*values):
-    for name in HOSTS:
-        polled_again(f"{name}~p")
+    all_are_polled_again(HOSTS)
     written = {name: [it.argument / 10 for it in proxy.writes] for name, proxy in HOSTS.items()}
-    same(written, {"commanded": [it + next for it in values for next in (0, 1)], "set": list(values), "adjusted": [40], "stopping": []})
+    same(written, {"commanded": [it + step for it in values for step in (0, 1)], "set": list(values), "adjusted": [40], "stopping": []})
     same([mbpoll(HOSTS[name].server, "4", 10) for name in ("set", "adjusted")], [values[-1]] * 2)
 
 
@@ -118,9 +122,10 @@ def outage():
     time.sleep(ALARM_AFTER_S + 1)
     send(follower, signal.SIGCONT)
     eventually(lambda: same(len(messages("stopping~p", "alarms")), 1))
-    for name in ("commanded", "set", "adjusted"):
-        polled_again(f"{name}~p", 1)
-        same((list(messages(name, "alarms")), list(messages(f"{name}~p", "alarms"))), ([], []), name)
+    healthy = ("commanded", "set", "adjusted")
+    all_are_polled_again(healthy)
+    for name in healthy:
+        same(list(messages(f"{name}~p", "alarms")), [], name)
     same([len(it.writes) for it in HOSTS.values()], [4, 2, 1, 0])
 
 

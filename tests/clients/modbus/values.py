@@ -123,13 +123,14 @@ def setpoints():
 def no_other_writes():
     """Values that do not fit, a change at the machine, and a value that the machine has already."""
     unit, proxy = "pump-lib~p", pumps["lib"]
-    for key, value in [("limit", 100.1), ("limit", 21.75), ("limit", "50"), ("strokes", 2**31), ("target", 1e39), ("run", 2)]:
+    assert "above the maximum" in drover("twins", "patch", unit, "--desired", '{"limit": 100.1}').stderr
+    for key, value in [("limit", 21.75), ("target", "50"), ("strokes", 2**31), ("target", 1e39), ("run", 2)]:
         reports(unit, key, ac=400, av=desire(unit, **{key: value}))
     version = desire(unit, limit=21.7, level=5)
     reports(unit, "limit", value=21.7, ac=200, av=version)
     mbpoll(proxy.server, "4", 10, 300)
     reports(unit, "limit", value=30, ac=409, av=version)
-    for value in ({"level": 1}, {"nothing": 1}, {"strokes": 0.5}, {"limit": 101}, {"limit": 1, "run": True}):
+    for value in ({"level": 1}, {"nothing": 1}, {"strokes": 0.5}, {"limit": 1, "run": True}):
         assert ends(unit, command(unit, **value), "rejected").reason, value
     polled_again(unit)
     same((len(proxy.writes), mbpoll(proxy.server, "4", 10)), (4, 300))
