@@ -60,7 +60,7 @@
 </script>
 
 <Problem error={asked.error} />
-<Refusals device={subject.id} module={subject.module} isPolled={subject.newest.model?.isPolled} />
+<Refusals device={subject.id} module={subject.module} />
 <div class="log">
   {#each items as item (item.key)}<MessageRow {item} />{/each}
   {#if asked.value}

@@ -11,10 +11,8 @@
     module?: string;
     /** Another one asks again. */
     version?: number;
-    /** The problems are those of the hub's own Modbus requests. */
-    isPolled?: boolean;
   }
-  let { device, module = '', version, isPolled = false }: Props = $props();
+  let { device, module = '', version }: Props = $props();
   const found = loaded(
     (signal) => (void version, hub.past.listDeviceProblems({ deviceId: device, moduleId: module }, { signal })),
   );
@@ -26,9 +24,11 @@
 </script>
 
 {#each problems as { node, reason, count, last, address }, i (i)}
+  <!-- A problem without an address is one that the hub has found itself, and no refused request. -->
+  {@const isRefusal = address !== '0.0.0.0'}
   <p class="note">
-    <b>{isPolled ? 'Not read' : 'Refused'}{session.isViewer ? '' : ` by node ${node}`}: {short(reason, 400)}.</b>
-    {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}{isPolled ? '' : `, from ${address}`}.
+    <b>{isRefusal ? 'Refused' : 'Noticed'}{session.isViewer ? '' : ` by node ${node}`}: {short(reason, 400)}.</b>
+    {counted(Number(count), 'time')}, last at {time(ms(last) ?? 0, 'exact')}{isRefusal ? `, from ${address}` : ''}.
   </p>
 {/each}
 
