@@ -205,6 +205,17 @@ test('a control is confirmed only by an answer to the present desired value', ()
     'refused',
     'pending',
   ]);
+  for (const [answer, expected] of [
+    [{ ac: 409, av: 7, ad: 'the value was changed at the unit' }, ['changed', 3]],
+    [{ ac: 500, av: 7 }, ['refused', 3]],
+    [{ ac: 200, av: 7 }, ['pending', 3]],
+    [{ ac: 202, av: 7 }, ['pending', 5]],
+    [{ ac: 409, av: 6 }, ['pending', 5]],
+  ]) {
+    const reported = { properties: JSON.stringify({ actual: { value: 3, ...answer } }) };
+    const { state, shown } = standing({ desired, reported }, ['fan.speed', 'actual']);
+    assert.deepEqual([state, shown], expected);
+  }
   assert.equal(standing({}, ['constructor', 'constructor']).state, 'unset');
 });
 
@@ -507,6 +518,10 @@ test('the form of a register map keeps what it does not show, and a bad CSV line
     ['name,coil\na,1\na,2', /line 3: an earlier line has the name a/],
     ['name,coil,input\na,1,1', /line 2: it needs an address in exactly one/],
     ['name;input;scale\na;1;0,1', /line 2: scale: "0,1" is not a number/],
+    ['name,input,type\na,1,Float', /line 2: type: "Float" is unknown/],
+    ['name,input,counter\na,1,x', /line 2: counter: "x" is neither/],
   ])
     assert.throws(() => rowsOf(text), problem);
+  const meter = rowsOf('name,input,type,counter\na,1,uint16,Yes\nb,2,uint16,no');
+  assert.deepEqual(JSON.parse(textOf({ ...mapOf('{}'), rows: meter })).readings, { a: { counter: true } });
 });

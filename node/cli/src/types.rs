@@ -11,6 +11,7 @@ use drover_proto::admin::{
     CodecDraft, ConvertDtdlRequest, ConvertedType, DeleteTypeRequest, DeviceType, GetTypeRequest,
     GivenMessage, ListTypesRequest, PutTypeRequest, TriedMessage, TryTypeRequest,
 };
+use tonic::{Code, Status};
 
 use super::client::Client;
 use super::definitions::ABSENT;
@@ -75,6 +76,9 @@ pub(super) struct Import {
     /// Show the types, and create none.
     #[arg(long)]
     dry_run: bool,
+    /// Overwrite a type of the same name, with all changes that were made to it.
+    #[arg(long)]
+    replace: bool,
     /// The file is a register map, whose addresses start at this number.
     #[arg(long, value_name = "0|1", value_parser = clap::value_parser!(u8).range(0..=1))]
     base: Option<u8>,
@@ -185,10 +189,21 @@ async fn import(arguments: Import, client: &Client, out: &mut Output<'_>) -> Res
         if arguments.dry_run {
             show(&DeviceType { name, document, ..DeviceType::default() }, out)?;
         } else {
-            let if_match = ABSENT.to_owned();
-            let put =
-                client.call(PutTypeRequest { name, document, if_match, force: false }).await?;
-            out.either(&json::of(&put), &format!("Created the type {}.", put.name))?;
+            let (if_match, done) =
+                if arguments.replace { ("", "Stored") } else { (ABSENT, "Created") };
+            let exists = format!(
+                "the type {name} exists already: overwrite it with --replace, or choose another name with --as"
+            );
+            let request =
+                PutTypeRequest { name, document, if_match: if_match.to_owned(), force: false };
+            let put = client.call(request).await.map_err(|status| {
+                if status.code() == Code::AlreadyExists {
+                    Status::already_exists(exists)
+                } else {
+                    status
+                }
+            })?;
+            out.either(&json::of(&put), &format!("{done} the type {}.", put.name))?;
         }
     }
     Ok(())

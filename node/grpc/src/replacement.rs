@@ -12,6 +12,7 @@ use drover_core::definitions::{Definition, Kind, Rule, Scope, TagsAbove};
 use drover_core::device::{Device, Status};
 use drover_core::document::{Object, Value, merged};
 use drover_core::ids::DeviceId;
+use drover_core::json::render_value;
 use drover_core::operations::{Update, UpdateTwin};
 use drover_core::query::fleet::Row;
 use drover_core::replacement::{self, KINDS, REPLACED_BY, REPLACES, Replacement, linked};
@@ -25,6 +26,7 @@ use drover_proto::admin::{ReplaceDeviceRequest, ReplaceDeviceResponse};
 
 use super::status::Invalid;
 
+const SHOWN_CHARACTERS_MAX: usize = 40;
 /// It does not depend on the definitions of others, so it reveals none.
 const SCOPED: &str = "Only the rules and dashboards of your scope change. For assets and all others, ask a user without a scope to repeat the replacement.";
 
@@ -127,8 +129,16 @@ impl Plan {
         if linked(&twin.tags, REPLACES).is_none() {
             tags.insert(REPLACES.to_owned(), Value::Text(ids.old.to_string()));
         }
-        let desired =
+        let mut desired =
             replacement::copied_desired(&old.twin.desired.properties, &twin.desired.properties);
+        let left_out = remove_refused(&mut desired, &old.twin.reported.properties);
+        let warning = |name: &String| {
+            format!(
+                "The desired property {name} is not copied, because {} has refused or overridden it. Set it at {} if you need it.",
+                ids.old, ids.new
+            )
+        };
+        let warnings = left_out.iter().map(warning).collect();
         twin.tags = Arc::new(merged(&twin.tags, &tags));
         twin.desired.properties = merged(&twin.desired.properties, &desired);
         Self {
@@ -139,7 +149,7 @@ impl Plan {
             tags_old: linked(&old.twin.tags, REPLACED_BY).is_none(),
             disables_old: old.device.status == Status::Enabled,
             definitions: Vec::new(),
-            warnings: Vec::new(),
+            warnings,
         }
     }
 
@@ -190,11 +200,14 @@ impl Plan {
     fn steps(&self) -> Vec<String> {
         let Replacement { old, new } = &self.ids;
         let mut steps = Vec::new();
-        for (section, patch) in [("tags", &self.tags), ("desired properties", &self.desired)] {
-            let names: Vec<_> = patch.keys().map(String::as_str).collect();
-            if !names.is_empty() {
-                steps.push(format!("Add {section} to {new}: {}", names.join(", ")));
-            }
+        if !self.tags.is_empty() {
+            let names: Vec<_> = self.tags.keys().map(String::as_str).collect();
+            steps.push(format!("Add tags to {new}: {}", names.join(", ")));
+        }
+        if !self.desired.is_empty() {
+            let values: Vec<_> = self.desired.iter().map(|(name, it)| shown(name, it)).collect();
+            let values = values.join(", ");
+            steps.push(format!("Add desired properties to {new}, which will get them: {values}"));
         }
         steps.extend(self.tags_old.then(|| format!("Add the tag {REPLACED_BY} to {old}")));
         for (it, _) in &self.definitions {
@@ -236,6 +249,31 @@ impl Plan {
             cluster.ask(old, update).await?;
         }
         Ok(())
+    }
+}
+
+/// Removes what the device reports with a status of 400 or more, and returns the paths. Such a value is not the machine's state.
+fn remove_refused(desired: &mut Object, reported: &Object) -> Vec<String> {
+    let mut paths = Vec::new();
+    desired.retain(|name, value| {
+        let Some(Value::Object(answer)) = reported.get(name) else { return true };
+        if matches!(answer.get("ac"), Some(Value::Integer(400..))) {
+            paths.push(name.clone());
+            return false;
+        }
+        let Value::Object(members) = value else { return true };
+        let inner = remove_refused(members, answer);
+        paths.extend(inner.iter().map(|path| format!("{name}.{path}")));
+        inner.is_empty() || !members.is_empty()
+    });
+    paths
+}
+
+fn shown(name: &str, value: &Value) -> String {
+    let text = render_value(value);
+    match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
+        Some((end, _)) => format!("{name} = {}…", &text[..end]),
+        None => format!("{name} = {text}"),
     }
 }
 

@@ -4,6 +4,7 @@
 
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
+const net = require('node:net');
 const path = require('node:path');
 const { drover, guidePicture, inspect, say, signedIn } = require('./person');
 
@@ -25,6 +26,13 @@ function command(beginning, given) {
   const line = fs.readFileSync(path.join(GUIDES, 'modbus.md'), 'utf8').split('\n').find((each) => each.startsWith(`$ drover ${beginning}`));
   const words = line.replace('127.0.0.1:5020', given.address).match(/'[^']*'|\S+/g).slice(2);
   return words.map((word) => (word === 'pump.csv' ? MAP : word.replaceAll("'", '')));
+}
+
+/** Sets the pump's first coil, as a second Modbus client. */
+function startAtPanel({ address }) {
+  const [host, port] = address.split(':');
+  const socket = net.connect(Number(port), host, () => socket.write(Buffer.from('00010000000601050000ff00', 'hex')));
+  return new Promise((done, fail) => socket.on('error', fail).once('data', () => socket.end(done)));
 }
 
 const STEPS = {
@@ -73,6 +81,8 @@ const STEPS = {
     assert.deepEqual(drover(given, ...command('types import', given), '--dry-run')[0].document, stored('device-type', 'pump'));
     assert.deepEqual(JSON.parse(command('definitions put modbus-host', given).at(-1)), stored('modbus-host', 'station'));
     assert.equal(drover(given, ...command('types test', given)).length, 6);
+    assert.throws(() => drover(given, ...command('types import', given)), /overwrite it with --replace/);
+    drover(given, ...command('types import', given), '--replace');
   },
 
   async 'see why a value is missing'(page) {
@@ -120,6 +130,31 @@ const STEPS = {
     drover(given, ...command('twins patch', given));
     await page.getByText('Confirmed', { exact: true }).waitFor();
     assert.deepEqual(speed(), [700]);
+  },
+
+  async 'stop a pump that was started at its panel'(page, given) {
+    await page.button('Edit').click();
+    const form = named(page, 'form', 'New widget');
+    await form.getByLabel('Shown as').selectOption('switch');
+    await field(form, 'Device').fill('station~pump');
+    await field(form, 'Desired property').fill('running');
+    await page.button('Add widget').click();
+    await page.button('Save').click();
+    await page.button('Edit').waitFor();
+
+    const knob = (checked) => page.getByRole('switch', { name: /^Running/, checked });
+    const stopped = () => page.getByText(/Off\s*Confirmed/).waitFor();
+    await knob(true).click();
+    await stopped();
+    await startAtPanel(given);
+    await page.getByText('Changed at the device').waitFor();
+    await knob(true).click();
+    await stopped();
+
+    await startAtPanel(given);
+    await page.at('/devices/station~pump');
+    await named(page, 'form', 'Setting Running').getByText('Changed at the device').waitFor();
+    await knob(true).waitFor();
   },
 };
 

@@ -4,6 +4,8 @@ The server gives each response a new number. So a stored value shows which respo
 """
 
 import itertools
+import pathlib
+import shlex
 import socket
 import time
 from types import SimpleNamespace
@@ -11,7 +13,7 @@ from types import SimpleNamespace
 from pymodbus.datastore import ModbusSequentialDataBlock
 
 from plant import PUMP, add_host, command, desire, ends, eventually, has_problem, is_connected, polled, polled_again, problems, reports, run, samples
-from fleet import define, same
+from fleet import define, drover, same
 from machines import IP, Libmodbus, Proxy, Pymodbus, mbpoll
 
 # The two responses of a poll have the same form, so one could pass for the other.
@@ -135,6 +137,7 @@ def setpoints():
     reports("pump~p", "limit", value=3, ac=409, av=desire("pump~p", limit=50))
     pump.at_next_write(lambda it: it.answer(b"\x01\x86\x04"))
     assert "exception 4" in reports("pump~p", "limit", value=3, ac=500, av=desire("pump~p", limit=60))["ad"]
+    has_problem("pump~p", "the write of limit failed: ")
 
 
 def commands():
@@ -143,6 +146,35 @@ def commands():
         assert ends("pump~p", command("pump~p", limit=value), "dead").unconfirmed
     polled_again("pump~p")
     same([it.argument for it in pump.writes], [10, 20, 30, 70, 80])
+
+
+def alarm_of_the_guide():
+    """A failed write and a change at the machine raise it. The same desired value is then written again, which clears it."""
+    guide = (pathlib.Path(__file__).parents[3] / "docs/guides/modbus.md").read_text().replace("\\\n", "")
+    recipe = next(it for it in guide.splitlines() if it.startswith("$ drover rules put"))
+    same(drover(*shlex.split(recipe.replace(".running.", ".run."))[2:]).returncode, 0)
+    is_active = lambda: '"isActive":true' in drover("alarms", "list", "--json").stdout
+
+    def fail():
+        # A new rule begins within moments.
+        pump.at_next_write(lambda it: it.answer(b"\x01\x85\x04"))
+        reports("pump~p", "run", ac=500, av=desire("pump~p", run=True))
+        assert is_active()
+
+    def override():
+        mbpoll(pump.server, "0", 0, 0)
+        reports("pump~p", "run", value=False, ac=409, ad="the value was changed at the unit")
+        eventually(lambda: same(is_active(), True))
+
+    for disturb in (lambda: eventually(fail), override):
+        disturb()
+        reports("pump~p", "run", ac=200, av=desire("pump~p", run=True))
+        same(mbpoll(pump.server, "0", 0), 1)
+        eventually(lambda: same(is_active(), False))
+    # The older failure lasts, so it is still the unit's problem.
+    eventually(lambda: same("the write of limit failed" in drover("types", "hosts").stdout, True))
+    same(drover("devices", "disable", "pump~p").returncode, 0)
+    has_problem("pump~p", "the unit is disabled, but its host still lists it")
 
 
 def no_wrong_value():
@@ -175,4 +207,4 @@ def others_go_on():
         same((samples(unit), is_connected(unit)), ([], False), unit)
 
 
-run(begin, setpoints, commands, no_wrong_value, others_go_on)
+run(begin, setpoints, commands, alarm_of_the_guide, no_wrong_value, others_go_on)

@@ -56,12 +56,15 @@ async fn a_new_gauge_stops_the_pump_and_each_caller_changes_only_what_it_may() -
     pump.subscribe_twin().await?;
     new.subscribe_twin().await?;
     define_tank(&nodes).await?;
+    run(&nodes, 0, r#"twins patch gauge-1 --desired {"heat":true}"#).await?;
+    old.subscribe_twin().await?;
+    old.report(r#"{"heat":{"value":false,"ac":409,"av":3}}"#).await?;
     let replace = ["devices", "replace", "gauge-1", "gauge-2"];
     let plan = async || run(&nodes, 0, "devices replace gauge-1 gauge-2 --dry-run").await;
     let first = plan().await?;
     let steps = json!([
         "Add tags to gauge-2: replaces, site",
-        "Add desired properties to gauge-2: interval",
+        "Add desired properties to gauge-2, which will get them: interval = 5",
         "Add the tag replacedBy to gauge-1",
         "Use gauge-2 in the rule tank-full",
         "Use gauge-2 in the asset tank",
@@ -79,13 +82,15 @@ async fn a_new_gauge_stops_the_pump_and_each_caller_changes_only_what_it_may() -
     let engineer = ["policies", "put", "fitter", "--permissions", "registry-write,service-connect"];
     nodes.drover(0, &engineer).await?;
     let said = replace_as(&nodes, "fitter").await?;
+    assert!(said.contains("The desired property heat is not copied"), "{said}");
     assert!(said.contains("The rule old-gauges does not apply to gauge-2"), "{said}");
     assert!(said.contains("A notification names gauge-1") && !said.contains("page"), "{said}");
     assert_eq!(plan().await?[0]["steps"], json!([steps[6]]));
     nodes.drover(0, &replace).await?;
     assert!(nodes.drover(0, &replace).await?.contains("has already replaced"));
     old.until_closed().await?;
-    assert_eq!(new.desired().await?.1["interval"], 5);
+    let copied = new.desired().await?.1;
+    assert!(copied["interval"] == 5 && copied.get("heat").is_none(), "{copied}");
 
     // A changed rule begins within moments.
     let overflow = async || {

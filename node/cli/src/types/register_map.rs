@@ -1,4 +1,4 @@
-//! Converts a register map in CSV into the document of a device type. The hub checks that document.
+//! Converts a register map in CSV into the document of a device type. The map is checked here, for a dry run, and the rest by the hub.
 //!
 //! The console reads the same files, in `node/console/src/modbus/map.ts`.
 
@@ -6,13 +6,15 @@ use std::borrow::Cow;
 
 use drover_base::readings_file::csv::Parser;
 use drover_base::user_input::trimmed;
+use drover_core::definitions::RegisterMap;
+use drover_core::json::parse_object;
 use serde_json::{Map, Value, json};
 
 use crate::Failure;
 use crate::output::counted;
 
 const TABLES: [&str; 4] = ["holding", "input", "coil", "discrete"];
-const COLUMNS: [&str; 17] = [
+const COLUMNS: [&str; 18] = [
     "name",
     "label",
     "unit",
@@ -30,6 +32,7 @@ const COLUMNS: [&str; 17] = [
     "write",
     "minimum",
     "maximum",
+    "counter",
 ];
 
 type Members = Map<String, Value>;
@@ -62,6 +65,9 @@ pub(super) fn document(text: &str, base: u8, order: Option<&str>) -> Result<Valu
     if let Some(order) = order {
         document["modbus"]["order"] = json!(order);
     }
+    let parsed = parse_object(document.to_string().as_bytes()).unwrap_or_default();
+    RegisterMap::of(&parsed)
+        .map_err(|it| Failure::Usage(format!("{}: {}", it.path, it.problem)))?;
     Ok(document)
 }
 
@@ -98,6 +104,11 @@ fn keys(columns: &[&str], cells: &[Cow<'_, str>]) -> Result<Members, String> {
             "name" | "label" | "unit" => json!(text),
             "type" => json!(text.to_lowercase()),
             "order" => json!(text.to_uppercase()),
+            "counter" => match text.to_lowercase().as_str() {
+                "yes" | "true" => json!(true),
+                "no" | "false" => continue,
+                _ => return Err(format!("counter: {text:?} is neither yes nor no")),
+            },
             "invalid" => text.split_whitespace().map(raw).collect(),
             _ => number(text).ok_or_else(|| {
                 format!("{column}: {text:?} is not a number such as 100, 0x64 or 0.1")
@@ -139,6 +150,7 @@ fn add(document: &mut Value, mut keys: Members) -> Result<(), String> {
     } else {
         reading.extend(limits);
     }
+    reading.extend(keys.remove_entry("counter"));
     if !reading.is_empty() {
         document["readings"][&name] = Value::Object(reading);
     }
@@ -152,16 +164,16 @@ mod tests {
 
     #[test]
     fn a_line_gives_a_value_its_reading_and_its_setting() {
-        let text = "Name,unit,holding,coil,type,scale,invalid,write,maximum\r\n\r\n\
-                    power,W,0x10,,INT16,,0x8000 -1,,900\r\n,,,,,,,,\r\n\
-                    limit,%,0100,,uint16,0.1,,6,100\r\nrun,,,1,,,,5,\r\n";
+        let text = "Name,unit,holding,coil,type,scale,invalid,write,maximum,counter\r\n\r\n\
+                    power,W,0x10,,INT16,,0x8000 -1,,900,Yes\r\n,,,,,,,,,\r\n\
+                    limit,%,0100,,uint16,0.1,,6,100,no\r\nrun,,,1,,,,5,,\r\n";
         let expected = json!({
             "modbus": { "base": 1, "order": "CDAB", "registers": {
                 "power": { "holding": 16, "type": "int16", "invalid": ["0x8000", -1] },
                 "limit": { "holding": 100, "type": "uint16", "scale": 0.1, "write": 6 },
                 "run": { "coil": 1, "write": 5 },
             } },
-            "readings": { "power": { "unit": "W", "maximum": 900 }, "limit": { "unit": "%" } },
+            "readings": { "power": { "unit": "W", "maximum": 900, "counter": true }, "limit": { "unit": "%" } },
             "desired": {
                 "limit": { "type": "number", "unit": "%", "maximum": 100 },
                 "run": { "type": "boolean" },
@@ -184,6 +196,8 @@ mod tests {
             ("name,coil\na,1\na,2", "line 3: an earlier line has the name a"),
             ("name,coil,input\na,1,1", "line 2: it needs an address in exactly one"),
             ("name;input;scale\na;1;0,1", "line 2: scale: \"0,1\" is not a number"),
+            ("name,input,counter\na,1,x", "line 2: counter: \"x\" is neither"),
+            ("name,input,type\na,1,Float", "modbus.registers.a.type: use int16"),
             ("name,input,scale\na,1,NaN", "line 2: scale: \"NaN\" is not a number"),
         ] {
             let Err(Failure::Usage(problem)) = document(text, 0, None) else {

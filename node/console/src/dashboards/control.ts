@@ -7,12 +7,17 @@ interface Section {
   metadata: string;
 }
 
+/** What a Modbus unit reports if it had confirmed the value. */
+const CHANGED = 'the value was changed at the unit';
+
 export interface Standing {
   desired?: Json;
   reported?: Json;
+  /** What a control shows: the desired value until the device has answered it, and then the device's. */
+  shown?: Json;
   /** When the desired value was written. */
   since?: number;
-  state: 'unset' | 'pending' | 'confirmed' | 'refused';
+  state: 'unset' | 'pending' | 'confirmed' | 'refused' | 'changed';
   /** Why the device has refused. */
   why?: string;
 }
@@ -37,13 +42,17 @@ export function standing(twin: { desired?: Section; reported?: Section }, paths:
     desired === undefined
       ? 'unset'
       : status >= 400
-        ? 'refused'
+        ? ad === CHANGED
+          ? 'changed'
+          : 'refused'
         : status !== 202 && isTaken(desired, reported)
           ? 'confirmed'
           : 'pending';
+  const isAnswered = status >= 400 || (typeof av === 'number' && status !== 202 && state !== 'confirmed');
   return {
     desired,
     reported,
+    shown: isAnswered ? (reported ?? desired) : (desired ?? reported),
     state,
     since: typeof updated === 'string' ? Date.parse(updated) : undefined,
     why: typeof ad === 'string' ? ad : `status ${status}`,

@@ -18,7 +18,7 @@
     disabled: boolean;
   }
   let { subject, twin, name, schema, disabled }: Props = $props();
-  const ORDER = ['refused', 'pending', 'confirmed'];
+  const ORDER = ['refused', 'changed', 'pending', 'confirmed'];
   /** What was entered. An update of the twin never changes it. */
   let draft = $state.raw<{ value: Json | undefined }>();
   let failure = $state('');
@@ -36,9 +36,7 @@
   }
   const now = $derived(worst(name));
   const label = $derived(schema.label || title(name));
-  const value = $derived(
-    draft ? draft.value : (now.desired ?? (isObject(now.reported) ? undefined : now.reported) ?? blank(schema)),
-  );
+  const value = $derived(draft ? draft.value : ((isObject(now.shown) ? now.desired : now.shown) ?? blank(schema)));
   const said = (value: Json | undefined) =>
     typeof value === 'boolean' ? (value ? 'on' : 'off') : `${short(display(value), 60)} ${schema.unit ?? ''}`.trim();
   const isPlain = $derived(!['object', 'array'].includes(kindOf(schema)));
@@ -68,6 +66,7 @@
   <div class="row">
     <p class="grow mid" role="status">
       {#if now.state === 'refused'}<span class="pill strong">Refused</span> by the device: {short(now.why ?? '', 80)}
+      {:else if now.state === 'changed'}<span class="pill strong">Changed at the device</span>
       {:else if now.state === 'pending'}<span class="pill pending">Pending</span>
         {#if isPlain}Set to {said(now.desired)}.{/if}
         {#if subject.identity?.connected === false}The device gets it when it connects.{/if}

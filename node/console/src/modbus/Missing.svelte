@@ -1,4 +1,4 @@
-<!-- Why the last poll of a Modbus unit lacks values. -->
+<!-- Why the last poll of a Modbus unit lacks values, and why a write has failed. -->
 <script lang="ts">
   import { untrack } from 'svelte';
 
@@ -29,7 +29,8 @@
 {#if found.value?.length}
   <ul class="note" aria-label="Missing values">
     {#each found.value as { reason, last }, i (i)}<li>
-        <b>Not read: {short(reason, 400)}.</b> Last tried at {time(ms(last) ?? 0, 'exact')}.
+        {#if reason.startsWith('the write of ')}<b>T{short(reason.slice(1), 400)}.</b>
+        {:else}<b>Not read: {short(reason, 400)}.</b> Last tried at {time(ms(last) ?? 0, 'exact')}.{/if}
       </li>{/each}
   </ul>
 {/if}

@@ -11,7 +11,7 @@ export const TABLES = ['holding', 'input', 'coil', 'discrete'] as const;
 export const ORDERS = ['ABCD', 'CDAB', 'BADC', 'DCBA'];
 export const TYPES = ['int16', 'uint16', 'int32', 'uint32', 'int64', 'uint64', 'float32', 'float64'];
 const TEXTS = ['name', 'label', 'unit', 'type', 'order', 'invalid'];
-const COLUMNS = [...TEXTS, ...TABLES, 'bit', 'scale', 'offset', 'exponentAt', 'write', 'minimum', 'maximum'];
+const COLUMNS = [...TEXTS, ...TABLES, 'bit', 'scale', 'offset', 'exponentAt', 'write', 'minimum', 'maximum', 'counter'];
 /** Those of a new map. */
 const FIRST = { base: 0, order: 'ABCD' };
 
@@ -145,7 +145,14 @@ export function rawValues(text: string): Keys['invalid'] {
 
 function cellOf(column: string, text: string): unknown {
   if (column === 'invalid') return rawValues(text);
-  if (column === 'type') return text.toLowerCase();
+  if (column === 'type') {
+    if (TYPES.includes(text.toLowerCase())) return text.toLowerCase();
+    throw new Error(`type: "${text}" is unknown: use ${TYPES.join(', ')}`);
+  }
+  if (column === 'counter') {
+    if (/^(yes|true|no|false)$/i.test(text)) return /^(yes|true)$/i.test(text);
+    throw new Error(`counter: "${text}" is neither yes nor no`);
+  }
   if (column === 'order') return text.toUpperCase();
   if (TEXTS.includes(column)) return text;
   if (Number.isFinite(Number(text))) return Number(text);
@@ -168,13 +175,13 @@ function lineOf(columns: string[], cells: string[]): Row {
   if (cells.length !== columns.length)
     throw new Error(`it has ${counted(cells.length, 'field')}, and the header has ${columns.length}`);
   const given = columns.flatMap((column, i) => (cells[i]?.trim() ? [[column, cellOf(column, cells[i].trim())]] : []));
-  const { name, label, unit, minimum, maximum, ...keys } = Object.fromEntries(given) as Keys &
+  const { name, label, unit, minimum, maximum, counter, ...keys } = Object.fromEntries(given) as Keys &
     Row['reading'] & { name?: string };
   if (!name) throw new Error('it has no name');
   if (TABLES.filter((table) => table in keys).length !== 1)
     throw new Error(`it needs an address in exactly one of ${TABLES.join(', ')}`);
   const all = { label, unit, minimum, maximum };
-  return keys.write ? rowOf(name, keys, { label, unit }, all) : rowOf(name, keys, all);
+  return keys.write ? rowOf(name, keys, { label, unit, counter }, all) : rowOf(name, keys, { ...all, counter });
 }
 
 /** The values of a CSV file. One bad line fails the whole file, and the error names it. */

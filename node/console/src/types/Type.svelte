@@ -78,6 +78,8 @@
     } catch (error) {
       failure = reason(error);
       if (/\bforce\b/.test(failure) && !force) insist = () => act(run, true);
+      if (codeOf(error) === Code.AlreadyExists)
+        failure = `The type ${wanted} exists already. Choose another name, or open that type and make your change there.`;
       if (codeOf(error) === Code.Aborted && draft) {
         failure = 'Another user has changed this type. Save again to replace their version.';
         draft = { ...draft, etag: '' };

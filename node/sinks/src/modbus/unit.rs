@@ -146,6 +146,15 @@ impl<'a> Unit<'a> {
         note(&self.host.cluster, &self.device, problem);
     }
 
+    fn note_error(&self, attempt: &str, error: &Error) {
+        if matches!(error, Error::Refused(Refusal::DeviceDisabled { device }) if *device == self.device)
+        {
+            self.note("the unit is disabled, but its host still lists it: enable it, or remove it from the host");
+        } else {
+            self.note(&format!("the hub could not {attempt}: {error}"));
+        }
+    }
+
     async fn poll(&mut self, turn: MutexGuard<'a, ()>) {
         let every_s = self.settings.every_s;
         let skipped = self.due.elapsed().as_secs() / u64::from(every_s);
@@ -175,10 +184,12 @@ impl<'a> Unit<'a> {
         if polled.has_response {
             (self.misses, self.is_stalled) = (0, false);
             if let Err(error) = self.store(start, &readings, &polled).boxed().await {
-                self.note(&format!("the hub could not store a poll: {error}"));
+                self.note_error("store a poll", &error);
                 if let Some(link) = &mut self.link {
                     link.is_spent |= matches!(error, Error::Refused(Refusal::StaleSession { .. }));
                 }
+            } else {
+                self.note_failed_write();
             }
             return;
         }
@@ -231,7 +242,7 @@ impl<'a> Unit<'a> {
             return;
         }
         if let Err(error) = self.work().boxed().await {
-            self.note(&format!("the hub could not write to this unit: {error}"));
+            self.note_error("write to this unit", &error);
             // A new session ends a command that was handed over. It does not help a twin that is full.
             if let Some(link) = &mut self.link {
                 link.is_spent |= !matches!(error, Error::Refused(Refusal::InvalidTwin { .. }));

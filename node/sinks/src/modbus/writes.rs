@@ -92,7 +92,16 @@ impl<'a> Unit<'a> {
         for (place, report) in reports {
             self.setpoints[place].1.note_committed(report);
         }
+        self.note_failed_write();
         Ok(())
+    }
+
+    /// Makes the newest failed write a problem of the unit. Each poll repeats that while the failure lasts.
+    pub(super) fn note_failed_write(&self) {
+        let failures = self.setpoints.iter().filter_map(|(index, it)| Some((it.failure()?, index)));
+        if let Some(((_, why), index)) = failures.max() {
+            self.note(&format!("the write of {} failed: {why}", self.map.values[*index].name));
+        }
     }
 
     async fn write_setpoint(&mut self, session: &Session, place: usize) -> Result<(), Error> {

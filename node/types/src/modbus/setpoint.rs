@@ -18,6 +18,8 @@ const INVALID: i64 = 400;
 const DIFFERENT: i64 = 409;
 const FAILED: i64 = 500;
 const TRIES_MAX: u32 = 3;
+/// The console recognises this text.
+const CHANGED: &str = "the value was changed at the unit";
 
 #[derive(Debug, Default)]
 pub struct Setpoint {
@@ -134,6 +136,13 @@ impl Setpoint {
         self.report(self.last_value(), FAILED, Some(why))
     }
 
+    /// The desired version, and why its write has failed. A later change at the unit is no failure.
+    pub fn failure(&self) -> Option<(i64, &str)> {
+        let (report, (_, version)) = self.reported.as_ref().zip(self.desired.as_ref())?;
+        let why = report.why.as_deref().filter(|why| *why != CHANGED)?;
+        (report.version == *version).then_some((*version, why))
+    }
+
     /// The report that a poll calls for, if it differs from the last one.
     pub fn observe(&self, value: &MappedValue, raw: &Raw) -> Option<Report> {
         if self.due().is_some() {
@@ -149,7 +158,7 @@ impl Setpoint {
             }
             Some((_, last)) => {
                 let (code, why) = match last.code {
-                    CONFIRMED => (DIFFERENT, Some("the value was changed at the unit")),
+                    CONFIRMED => (DIFFERENT, Some(CHANGED)),
                     WRITING => (FAILED, Some("the write was interrupted: set the value again")),
                     code => (code, last.why.as_deref()),
                 };

@@ -73,7 +73,7 @@
   );
   const { on = true, off = false } = $derived<Partial<SwitchWidget>>(widget.show === 'switch' ? widget : {});
   const unit = $derived(widget.show === 'setpoint' ? short(widget.unit || schema.unit || '', 10) : '');
-  const wanted = $derived(now?.desired ?? now?.reported);
+  const wanted = $derived(now?.shown);
   const isOn = $derived(isTaken(on, wanted));
 
   function said(value: Json | undefined): string {
@@ -145,7 +145,7 @@
             }
             onkeydown={({ key }) => key === 'Escape' && (typed = undefined)}
           />
-          <button class="btn" class:go={typeof typed === 'number' && typed !== now.desired} disabled={Boolean(locked)}
+          <button class="btn" class:go={typeof typed === 'number' && typed !== wanted} disabled={Boolean(locked)}
             >Set</button
           >
         </form>
@@ -153,6 +153,7 @@
     </div>
     <p class="state" {id}>
       {#if now.state === 'refused'}<span class="pill strong">Refused</span> {desired}: {short(now.why ?? '', 80)}
+      {:else if now.state === 'changed'}<span class="pill strong">Changed at the device</span> It was set to {desired}.
       {:else if isOffline}<span class="pill strong">Device offline</span>
         {now.state === 'pending' ? `It gets ${desired} when it connects.` : 'This is its last report.'}
       {:else if now.state === 'pending'}<span class="pill pending">Pending</span> Set to {desired}{#if now.since && range.isLive},
