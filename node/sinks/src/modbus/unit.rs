@@ -32,8 +32,15 @@ const MISSES_MAX: u32 = 3;
 const DISCONNECTED_PERIOD: Duration = Duration::from_secs(30);
 /// How soon a unit is polled while a write waits for it to respond.
 const STALLED_PERIOD: Duration = Duration::from_secs(1);
+/// A timer may fire this much before the cluster's clock says so.
+const EARLY_MS: u64 = 20;
 /// A node remembers four problems of a device. One is left for writes.
 const PROBLEMS_MAX: usize = 3;
+
+/// Polls begin at the multiples of their period, so that the samples of many hosts share a log entry and an fsync.
+fn until_next_poll(start: LogTime, every_ms: u64) -> Duration {
+    Duration::from_millis(EARLY_MS + every_ms - (start.get() + EARLY_MS) % every_ms)
+}
 
 pub(super) struct Unit<'a> {
     pub(super) host: &'a Host,
@@ -156,13 +163,13 @@ impl<'a> Unit<'a> {
     }
 
     async fn poll(&mut self, turn: MutexGuard<'a, ()>) {
-        let every_s = self.settings.every_s;
-        let skipped = self.due.elapsed().as_secs() / u64::from(every_s);
-        self.due += Duration::from_secs(u64::from(every_s) * (skipped + 1));
+        let every_s = u64::from(self.settings.every_s);
+        let skipped = self.due.elapsed().as_secs() / every_s;
         if skipped > 0 {
             count_modbus_polls("skipped", skipped);
         }
         let (host, start, mut poll) = (self.host, self.host.cluster.now(), Poll::new(self.map));
+        self.due = Instant::now() + until_next_poll(start, every_s * 1_000);
         self.has_written = false;
         while let Some(span) = poll.request() {
             self.attend().await;
@@ -312,5 +319,16 @@ impl<'a> Unit<'a> {
             }
             Err(error) => Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_poll_is_at_a_multiple_of_the_period_even_after_an_early_timer() {
+        let waits = [10_000, 10_400, 19_995].map(|ms| until_next_poll(LogTime::new(ms), 10_000));
+        assert_eq!(waits.map(|it| it.as_millis()), [10_000, 9_600, 10_005]);
     }
 }
