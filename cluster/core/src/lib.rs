@@ -34,8 +34,8 @@ pub mod shard;
 
 pub use meta::{access, leaders, level, membership, moves, placement, splits};
 pub use shard::{
-    alarm, change, deletion, delivery, device, event, feedback, gaps, job, mailbox, message,
-    method, module, operations, outages, past_start, presence, provisioning, run, shard_operations,
+    alarm, change, deletion, delivery, device, event, feedback, gaps, history_cutoff, job, mailbox,
+    message, method, module, operations, outages, presence, provisioning, run, shard_operations,
     shares, source_limits, stream, time_regressions, twin, upload,
 };
 pub(crate) use shard::{command, subject};

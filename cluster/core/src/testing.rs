@@ -8,6 +8,7 @@ use crate::decimal::Decimal;
 use crate::definitions::{self, All, Kind};
 use crate::device::{Authentication, Condition, DeviceSpec, Key, Status};
 use crate::document::{Object, Value};
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{DeviceId, Etag, LogTime, NodeId, ShardCount};
 use crate::level::Levels;
 use crate::membership::Membership;
@@ -15,7 +16,6 @@ use crate::meta::{Member, Meta, MetaRefusal};
 use crate::module::{owner_needed, starts_needed};
 use crate::operations::DeviceChange;
 use crate::operations::Done;
-use crate::past_start::PastStart;
 use crate::placement;
 use crate::shard::{Applied, Lazy, Records, Stream, apply_device};
 use crate::shard_operations::{ShardWrite, StreamChange, Transaction};
@@ -32,7 +32,8 @@ pub(crate) fn apply_all(
     let owner = wanted.and_then(|owner| records.get(&owner)?.device.as_ref().cloned());
     let start_of = |other: &DeviceId| Some(records.get(other)?.device.as_ref()?.own_start());
     let above = starts_needed(id, change);
-    let above = above.iter().filter_map(start_of).fold(PastStart::default(), PastStart::below);
+    let above =
+        above.iter().filter_map(start_of).fold(HistoryCutoff::default(), HistoryCutoff::below);
     let of_it = records.entry(id.clone()).or_default();
     of_it.start_above = above;
     of_it.commands.get_or_insert_default();

@@ -12,9 +12,9 @@ use drover_core::definitions::{
     self, All, Change, Definition, DeletedRoute, DeviceType, Guard, Kind, Models, Ranking, Scope,
     Trust,
 };
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, Etag, LogTime};
 use drover_core::meta::MetaRefusal;
-use drover_core::past_start::PastStart;
 use drover_core::query::Path;
 use drover_core::readings::error_texts::NumericKeys;
 use parking_lot::RwLock;
@@ -116,13 +116,13 @@ impl Definitions {
         alarm.is_private(self.get(Kind::Rule, alarm.raising_rule()).as_deref())
     }
 
-    /// Like [`PastStart::show_alarm`], but it hides an earlier alarm of a private rule, which may have watched the former customer.
-    pub(crate) fn show_alarm(&self, start: PastStart, alarm: &mut Alarm) -> bool {
+    /// Like [`HistoryCutoff::show_alarm`], but it hides an earlier alarm of a private rule, which may have watched the former customer.
+    pub(crate) fn show_alarm(&self, start: HistoryCutoff, alarm: &mut Alarm) -> bool {
         (start.shows_whole(alarm) || !self.is_private(alarm)) && start.show_alarm(alarm)
     }
 
-    /// The same for [`PastStart::show_alarm_event`].
-    pub(crate) fn show_alarm_event(&self, start: PastStart, alarm: &mut Alarm) -> bool {
+    /// The same for [`HistoryCutoff::show_alarm_event`].
+    pub(crate) fn show_alarm_event(&self, start: HistoryCutoff, alarm: &mut Alarm) -> bool {
         (start.shows_whole(alarm) || !self.is_private(alarm)) && start.show_alarm_event(alarm)
     }
 

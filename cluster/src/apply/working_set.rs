@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use drover_core::change::{DeviceChange, Message, Sender};
 use drover_core::device::Device;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{CommandId, DeviceId, GenerationId, LogTime, ShardId};
 use drover_core::mailbox::{Commands, Needs};
 use drover_core::module::{owner_needed, starts_needed};
-use drover_core::past_start::PastStart;
 use drover_core::shard::{Lazy, Records, needs_commands};
 
 use super::chunk::Origin;
@@ -92,7 +92,7 @@ impl WorkingSet {
         if let Some(needed) = owner_needed(id, change) {
             owner = self.loaded(&needed)?.records.device.as_ref().cloned().map(Box::new);
         }
-        let mut start_above = PastStart::default();
+        let mut start_above = HistoryCutoff::default();
         for needed in starts_needed(id, change) {
             if let Some(above) = self.loaded(&needed)?.records.device.as_ref() {
                 start_above = start_above.below(above.own_start());

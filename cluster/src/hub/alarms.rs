@@ -6,9 +6,9 @@ use drover_core::alarm::notices::{Call, Told};
 use drover_core::alarm::{Alarm, Alarms, COMMENT_CHARACTERS_MAX, Handling};
 use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, Kind};
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::DeviceId;
 use drover_core::operations::HandleAlarm;
-use drover_core::past_start::PastStart;
 
 use crate::consumers::twins::Records;
 use crate::error::Error;
@@ -77,7 +77,7 @@ impl Cluster {
     }
 
     /// An alarm as this handle returns it. `None`: it is hidden. `start`: that of its device, which the scope must cover.
-    pub(crate) fn shown_alarm(&self, start: PastStart, alarm: &Alarm) -> Option<Alarm> {
+    pub(crate) fn shown_alarm(&self, start: HistoryCutoff, alarm: &Alarm) -> Option<Alarm> {
         let mut shown = alarm.clone();
         if !self.shows_alarm(start, &mut shown) {
             return None;
@@ -86,7 +86,7 @@ impl Cluster {
         Some(shown)
     }
 
-    fn shows_alarm(&self, start: PastStart, alarm: &mut Alarm) -> bool {
+    fn shows_alarm(&self, start: HistoryCutoff, alarm: &mut Alarm) -> bool {
         self.scope().is_none_or(|scope| {
             !scope.is_foreign(&alarm.rule)
                 && self.shared.groups.definitions().show_alarm(start, alarm)

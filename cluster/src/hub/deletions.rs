@@ -90,11 +90,11 @@ impl Cluster {
         self.check_undelete(&deletion).await?;
         self.prepare_secrets(id, &deletion.device.authentication).await?;
         let tokens = deletion.device.authentication.tokens();
-        let has_clean_past = !id.is_module() && !deletion.device.own_start().hides_nothing();
+        let has_history_cutoff = !id.is_module() && !deletion.device.own_start().hides_nothing();
         let (deletion, isolates) = (Some(deletion.stamp.offset), self.isolates(id));
         unscoped.ask(id, Undelete { deletion, replaces: present, isolates }).await?;
         Box::pin(self.forget_tokens(successor.as_deref(), &tokens)).await;
-        if has_clean_past {
+        if has_history_cutoff {
             // A child that was undeleted before its gateway could not catch up.
             Box::pin(unscoped.clean_missed_children(id, &BTreeSet::new())).await?;
         }

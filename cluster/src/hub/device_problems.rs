@@ -78,7 +78,7 @@ impl Cluster {
         self.ask_nodes(&Request::ForgetProblems(device.clone()), own).await.map(drop)
     }
 
-    /// A scope gets no problems from before a clean past, and none of a former device with the same id.
+    /// A scope gets no problems from before a history cutoff, and none of a former device with the same id.
     async fn start_of_problems(&self, device: &DeviceId) -> Result<LogTime, Error> {
         let start = self.start_of(device).await?.at;
         if self.scope().is_none() {

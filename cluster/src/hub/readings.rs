@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use drover_core::definitions::DeviceType;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::Source;
-use drover_core::past_start::PastStart;
 use drover_core::query::Path;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::readings::{Bucket, Buckets, Grid, Reading, steps, written};
@@ -35,7 +35,7 @@ pub struct Summary {
 impl Cluster {
     /// The reading of each name that a device has measured last, sorted by name.
     pub async fn newest_readings(&self, device: &DeviceId) -> Result<Vec<Reading>, Error> {
-        let read = NewestReadings { device: device.clone(), start: PastStart::default() };
+        let read = NewestReadings { device: device.clone(), start: HistoryCutoff::default() };
         self.read(self.shard_of(device)?, read).await
     }
 
@@ -63,7 +63,7 @@ impl Cluster {
             limit,
             grid,
             progress,
-            start: PastStart::default(),
+            start: HistoryCutoff::default(),
         };
         loop {
             let page = self.read(self.shard_of(device)?, read.clone()).await?;
@@ -173,7 +173,7 @@ impl Cluster {
             limit: 0,
             grid: Some(grid),
             progress: None,
-            start: PastStart::default(),
+            start: HistoryCutoff::default(),
         };
         loop {
             let page = self.read(shard, read.clone()).await?;

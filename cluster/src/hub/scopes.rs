@@ -25,9 +25,9 @@ use drover_core::broker::{Parcel, RelayNumber};
 use drover_core::definitions::{Scope, TagsAbove, owner};
 use drover_core::document::Object;
 use drover_core::event::Event;
+use drover_core::history_cutoff::Visible;
 use drover_core::ids::{DeviceId, GenerationId, ShardId};
 use drover_core::message::{Source, StoredMessage};
-use drover_core::past_start::Visible;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 

@@ -121,7 +121,7 @@ fn covered(
 }
 
 /// The tags of a deleted identity, or of the device or gateway that it had. A later owner of that id may be in another scope, and
-/// so may one whose past was cleaned since.
+/// so may one that has got a history cutoff since.
 fn tags(
     view: &ShardView<'_>,
     deletion: &Deletion,

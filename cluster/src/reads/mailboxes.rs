@@ -2,9 +2,9 @@
 
 use drover_core::change::Message;
 use drover_core::feedback::FeedbackPage;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{CommandSequence, DeviceId, Offset};
 use drover_core::mailbox::Command;
-use drover_core::past_start::PastStart;
 use minicbor::{Decode, Encode};
 
 use super::view::{Cost, Read, ReadError, ShardView};
@@ -60,7 +60,7 @@ impl Read for ListCommands {
         Ok(page)
     }
 
-    fn begin_at(&mut self, start: PastStart) {
+    fn begin_at(&mut self, start: HistoryCutoff) {
         self.after = self.after.max(start.last_command);
     }
 }

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use drover_core::encoding::Input;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, LogTime, Offset};
 use drover_core::message::{Source, StoredMessage};
-use drover_core::past_start::PastStart;
 use drover_core::query::Path;
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, Reading};
@@ -24,7 +24,7 @@ pub(crate) struct NewestReadings {
     #[n(0)]
     pub(crate) device: DeviceId,
     #[n(1)]
-    pub(crate) start: PastStart,
+    pub(crate) start: HistoryCutoff,
 }
 
 impl Read for NewestReadings {
@@ -37,7 +37,7 @@ impl Read for NewestReadings {
         Ok(at_length(|| subject.newest())?)
     }
 
-    fn begin_at(&mut self, start: PastStart) {
+    fn begin_at(&mut self, start: HistoryCutoff) {
         self.start = start;
     }
 }
@@ -61,7 +61,7 @@ pub(crate) struct ReadSeries {
     #[n(6)]
     pub(crate) progress: Option<Progress>,
     #[n(7)]
-    pub(crate) start: PastStart,
+    pub(crate) start: HistoryCutoff,
 }
 
 impl Read for ReadSeries {
@@ -88,7 +88,7 @@ impl Read for ReadSeries {
         })?)
     }
 
-    fn begin_at(&mut self, start: PastStart) {
+    fn begin_at(&mut self, start: HistoryCutoff) {
         self.start = start;
     }
 }

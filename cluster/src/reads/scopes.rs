@@ -4,8 +4,8 @@ use drover_core::broker::isolation;
 use drover_core::change::Refusal;
 use drover_core::definitions::{DeviceType, Scope};
 use drover_core::document::Value;
+use drover_core::history_cutoff::Visible;
 use drover_core::ids::DeviceId;
-use drover_core::past_start::Visible;
 use minicbor::{Decode, Encode};
 
 use super::view::{Read, ReadError, ShardView};

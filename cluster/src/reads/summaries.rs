@@ -10,9 +10,9 @@ use std::time::Duration;
 use drover_core::alarm::Alarm;
 use drover_core::definitions::Scope;
 use drover_core::event::Event;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{CutCount, DeviceId, LogTime, Offset};
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::past_start::PastStart;
 use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
 use drover_core::readings::rollup::{Admitted, DAY_MS, Day, HOUR_MS, OpenDay};
@@ -232,7 +232,7 @@ impl ReadSummary {
             let device = place.device.clone();
             let (found, further) = match scope {
                 Some(scope) => self.step_within(view, place, scope)?,
-                None => self.step(view, place, PastStart::default())?,
+                None => self.step(view, place, HistoryCutoff::default())?,
             };
             weight += found.iter().map(Entry::weight).sum::<usize>();
             entries.extend(found.into_iter().map(|entry| (device.clone(), entry)));
@@ -247,7 +247,12 @@ impl ReadSummary {
         Ok(SummaryPage { entries, next })
     }
 
-    fn step(&self, view: &ShardView<'_>, place: Place, start: PastStart) -> Result<Step, Error> {
+    fn step(
+        &self,
+        view: &ShardView<'_>,
+        place: Place,
+        start: HistoryCutoff,
+    ) -> Result<Step, Error> {
         match (self.summary, place.unrolled) {
             (Summary::Hours, None) => self.rolled(view, place, start),
             (Summary::Hours, Some(unrolled)) => self.unrolled(view, place, unrolled, start),
@@ -320,7 +325,7 @@ impl ReadSummary {
         &self,
         view: &ShardView<'_>,
         mut place: Place,
-        start: PastStart,
+        start: HistoryCutoff,
     ) -> Result<Step, Error> {
         place.from = place.from.max(hours_from(view)?);
         let (store, shard) = (view.store, view.shard);
@@ -396,7 +401,7 @@ impl ReadSummary {
         view: &ShardView<'_>,
         place: Place,
         unrolled: Unrolled,
-        start: PastStart,
+        start: HistoryCutoff,
     ) -> Result<Step, Error> {
         let Unrolled { until, first, source, cuts } = unrolled;
         let (times, from) =
@@ -447,7 +452,7 @@ impl ReadSummary {
         &self,
         times: &Range<LogTime>,
         messages: &[StoredMessage],
-        start: PastStart,
+        start: HistoryCutoff,
     ) -> (Vec<Entry>, Option<Offset>) {
         let (mut days, mut bytes, mut last) = (BTreeMap::<LogTime, OpenDay>::new(), 0, None);
         for message in messages {
@@ -481,7 +486,7 @@ impl ReadSummary {
         &self,
         view: &ShardView<'_>,
         device: &DeviceId,
-        start: PastStart,
+        start: HistoryCutoff,
     ) -> Result<Vec<Entry>, Error> {
         if state::device(view.store, view.shard, device)?.is_none() {
             return Ok(Vec::new());
@@ -495,7 +500,12 @@ impl ReadSummary {
     }
 
     /// The events of alarms, and then their present state: an open alarm can be older than the stream.
-    fn alarms(&self, view: &ShardView<'_>, place: Place, start: PastStart) -> Result<Step, Error> {
+    fn alarms(
+        &self,
+        view: &ShardView<'_>,
+        place: Place,
+        start: HistoryCutoff,
+    ) -> Result<Step, Error> {
         let times = self.times.start.minus_ms(AHEAD_MS_MAX)..LogTime::new(u64::MAX);
         let mut bounds = stream::HistoryBounds::new(times, place.after);
         bounds.from = bounds.from.max(start.offset);

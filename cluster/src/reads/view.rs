@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_core::change::Refusal;
 use drover_core::device::Device;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, Offset, ShardId};
-use drover_core::past_start::PastStart;
 use minicbor::{Decode, Encode};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -28,7 +28,7 @@ pub(crate) trait Read: Record + Send + Sync + 'static {
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError>;
 
     /// Leaves out the past that its subject hides from scopes. A read of anything but the present state must implement it.
-    fn begin_at(&mut self, _: PastStart) {}
+    fn begin_at(&mut self, _: HistoryCutoff) {}
 
     /// Decides when the read runs. By default it runs after a read barrier, so it is linearizable.
     fn serve(&self, view: &ShardView<'_>) -> impl Future<Output = Response<Self::Answer>> + Send {

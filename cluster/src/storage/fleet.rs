@@ -203,7 +203,7 @@ impl Answer<'_> {
                 return Ok(());
             }
             if let Some(twin) = twin.as_mut().filter(|twin| twin.updates.is_some()) {
-                let start = state::past_start(self.storage, self.shard, &device)?;
+                let start = state::history_cutoff(self.storage, self.shard, &device)?;
                 twin.updates.take_if(|updates| !start.show_updates(updates));
             }
         }

@@ -55,7 +55,7 @@ pub fn of(
 ) -> Result<Option<Position>, Error> {
     let records = state::device(storage, shard, id)?.zip(state::twin(storage, shard, id)?);
     let Some((device, twin)) = records else { return Ok(None) };
-    let start = scope.map(|_| state::past_start(storage, shard, &device)).transpose()?;
+    let start = scope.map(|_| state::history_cutoff(storage, shard, &device)).transpose()?;
     let subject =
         Subject::of(storage, shard, &device).since(start.unwrap_or_default()).corrected()?;
     let fix = between_cuts(storage, shard, |view| newest(&subject, view, search))?;

@@ -5,9 +5,9 @@ use std::ops::{ControlFlow, Range};
 
 use drover_core::device::Device;
 use drover_core::document::Value;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::past_start::PastStart;
 use drover_core::query::Segment;
 use drover_core::readings::clock::LATE_MS;
 use drover_core::readings::corrections::Corrections;
@@ -44,7 +44,7 @@ pub struct Subject<'a> {
     pub(super) device: &'a DeviceId,
     /// `None`: the device is deleted, and all generations count.
     pub(super) generation: Option<GenerationId>,
-    pub(super) start: PastStart,
+    pub(super) start: HistoryCutoff,
     /// Empty unless it is [`Self::corrected`].
     pub(super) corrections: Corrections,
 }
@@ -72,7 +72,7 @@ impl<'a> Subject<'a> {
     }
 
     /// The same device without the past that it hides from scopes.
-    pub(crate) fn since(self, start: PastStart) -> Self {
+    pub(crate) fn since(self, start: HistoryCutoff) -> Self {
         Self { start, ..self }
     }
 

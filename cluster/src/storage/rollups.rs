@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
-use drover_core::past_start::PastStart;
 use drover_core::readings::horizons::{Horizons, Weigh, sender};
 use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use drover_core::readings::samples::Sample;
@@ -58,7 +58,7 @@ pub(super) fn hidden(generation: GenerationId) -> GenerationId {
 }
 
 /// The generation under which rollups have a sample, if the past of its device has this start.
-fn generation_under(start: PastStart, stored: &StoredMessage, sample: &Sample) -> GenerationId {
+fn generation_under(start: HistoryCutoff, stored: &StoredMessage, sample: &Sample) -> GenerationId {
     // Scopes read no rollups from before a mark. So a later mark must not change the file, which a replica may make again (H2).
     let is_hidden = sample.postdated_from().is_some()
         && stored.offset >= start.offset
@@ -538,7 +538,7 @@ pub(super) struct Roller<'a> {
     horizons: Horizons,
     device: Option<DeviceId>,
     /// Where the past of that device begins. It is read only for a postdated sample.
-    start: Option<(GenerationId, PastStart)>,
+    start: Option<(GenerationId, HistoryCutoff)>,
     /// Days of that device.
     open: BTreeMap<Place, (OpenDay, EarlierNames)>,
     open_bytes: usize,
@@ -628,12 +628,12 @@ impl<'a> Roller<'a> {
         Ok(self.start.map_or(generation, |(_, start)| generation_under(start, stored, sample)))
     }
 
-    fn start_of(&self, id: &DeviceId, generation: GenerationId) -> Result<PastStart, Error> {
+    fn start_of(&self, id: &DeviceId, generation: GenerationId) -> Result<HistoryCutoff, Error> {
         match state::device(self.storage, self.shard, id)?.filter(|it| it.generation == generation)
         {
-            Some(device) => state::past_start(self.storage, self.shard, &device),
+            Some(device) => state::history_cutoff(self.storage, self.shard, &device),
             // An undelete may bring a mark back.
-            None => Ok(PastStart { at: LogTime::new(u64::MAX), ..PastStart::default() }),
+            None => Ok(HistoryCutoff { at: LogTime::new(u64::MAX), ..HistoryCutoff::default() }),
         }
     }
 

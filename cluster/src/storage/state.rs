@@ -8,11 +8,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use drover_core::definitions::Scope;
 use drover_core::device::Device;
+use drover_core::history_cutoff::{HistoryCutoff, Visible};
 use drover_core::ids::{DeviceId, GroupId, ShardId};
 use drover_core::meta::Meta;
 use drover_core::module::MODULES_MAX;
 use drover_core::outages::{Holds, Outages};
-use drover_core::past_start::{PastStart, Visible};
 use drover_core::stream::Stream;
 use drover_core::twin::Twin;
 
@@ -62,16 +62,19 @@ pub(crate) fn visible(
         return Ok(None);
     }
     let Some(found) = device(storage, shard, id)? else { return Ok(None) };
-    Ok(Some(Visible { generation: found.generation, start: past_start(storage, shard, &found)? }))
+    Ok(Some(Visible {
+        generation: found.generation,
+        start: history_cutoff(storage, shard, &found)?,
+    }))
 }
 
 /// Where the past of an identity begins for scopes. A module or a child may have been deleted while the past of its device or its
 /// gateway was cleaned, so their starts count, too.
-pub(crate) fn past_start(
+pub(crate) fn history_cutoff(
     storage: &dyn Storage,
     shard: ShardId,
     identity: &Device,
-) -> Result<PastStart, Error> {
+) -> Result<HistoryCutoff, Error> {
     let (owner, mut start) = (identity.id.owner(), identity.own_start());
     let gateway = owner.gateway();
     for id in identity.id.is_module().then_some(owner).into_iter().chain(gateway) {

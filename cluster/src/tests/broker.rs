@@ -385,7 +385,7 @@ async fn attack(scoped: &Cluster, device: &DeviceId) -> Option<Vec<Publication>>
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_past_ends_the_session_of_a_device_and_removes_its_retained_messages() {
+async fn a_history_cutoff_ends_the_session_of_a_device_and_removes_its_retained_messages() {
     let Node { cluster, .. } = hub(1).await.remove(0);
     let truck = id("truck");
     create(&cluster, &truck).await;
@@ -394,7 +394,7 @@ async fn a_clean_past_ends_the_session_of_a_device_and_removes_its_retained_mess
     let terms = Terms { device_type: Some(String::new()), ..Terms::default() };
     let _session = join(&cluster, &truck, terms).await;
     assert_eq!(retained(&cluster, &truck, "truck/#").await, ["truck/route"]);
-    cluster.clean_past(&truck, Condition::Any, Object::new()).await.expect("cleaned");
+    cluster.set_history_cutoff(&truck, Condition::Any, Object::new()).await.expect("cleaned");
     assert!(retained(&cluster, &truck, "truck/#").await.is_empty());
     assert!(cluster.device(&truck).await.expect("a device").presence.session.is_none());
     assert_eq!(publications(&cluster, &truck).await, [message("Oslo")]);
@@ -431,7 +431,7 @@ async fn create_owner(
 
 /// No type `gone` exists. The erasure comes when the hub has forgotten the deleted device.
 #[tokio::test(start_paused = true)]
-async fn a_clean_past_a_deletion_and_an_erasure_take_only_the_topics_of_the_device() {
+async fn a_history_cutoff_a_deletion_and_an_erasure_take_only_the_topics_of_the_device() {
     let Node { cluster, .. } = hub(1).await.remove(0);
     let sender = DeviceId::client("home", "1");
     let (back_end, _queue) = join(&cluster, &sender, Terms::default()).await;
@@ -467,8 +467,12 @@ async fn a_clean_past_a_deletion_and_an_erasure_take_only_the_topics_of_the_devi
         };
 
         send().await;
-        cluster.clean_past(&device, Condition::Any, Object::new()).await.expect("cleaned");
-        assert_eq!(retained(&cluster, &device, "#").await, others, "the clean past of {device}");
+        cluster.set_history_cutoff(&device, Condition::Any, Object::new()).await.expect("cleaned");
+        assert_eq!(
+            retained(&cluster, &device, "#").await,
+            others,
+            "the history cutoff of {device}"
+        );
 
         send().await;
         let found = cluster.credentials(&device).await.expect("an answer");

@@ -386,7 +386,7 @@ async fn an_undelete_leaves_no_hint_of_the_device_that_it_replaces() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn problems_stay_out_of_a_clean_past_and_a_reused_id_and_end_with_an_erasure() {
+async fn problems_stay_out_of_a_history_cutoff_and_a_reused_id_and_end_with_an_erasure() {
     let (_pipes, nodes) = hub(3).await;
     let (cluster, pump, fan) = (&nodes[0].cluster, id("pump"), id("fan"));
     let module = pump.module(&"ai".parse().expect("a legal id"));
@@ -408,7 +408,9 @@ async fn problems_stay_out_of_a_clean_past_and_a_reused_id_and_end_with_an_erasu
     cluster.create_device(pump.clone(), with_token(TOKEN)).await.expect("created");
     note(&pump, "of the second pump").await;
     assert_eq!([count(cluster, &pump).await, count(&scoped, &pump).await], [2, 1]);
-    Box::pin(cluster.clean_past(&pump, Condition::Any, Object::new())).await.expect("cleaned");
+    Box::pin(cluster.set_history_cutoff(&pump, Condition::Any, Object::new()))
+        .await
+        .expect("cleaned");
     assert_eq!([count(cluster, &pump).await, count(&scoped, &pump).await], [2, 0]);
 
     note(&module, "of its module").await;

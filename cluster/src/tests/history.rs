@@ -752,7 +752,7 @@ async fn hours_of_rollups_that_were_given_up_come_from_messages_or_are_incomplet
     assert!(matches!(entries[..], [Entry::Incomplete(_)]), "{entries:?}");
 
     let tags = parse_object(br#"{"customer":1}"#).expect("it is JSON");
-    Box::pin(cluster.clean_past(&pump, Condition::Any, tags)).await.expect("moved");
+    Box::pin(cluster.set_history_cutoff(&pump, Condition::Any, tags)).await.expect("moved");
     let scoped = cluster.within(Some(&Scope::parse("tags.customer = 1").expect("a legal scope")));
     let entries = all_hours(&scoped, &pump).await;
     assert!(entries.is_empty(), "a loss in the hidden past concerns no scope: {entries:?}");

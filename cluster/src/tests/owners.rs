@@ -152,7 +152,10 @@ async fn a_new_shared_rule_replays_neither_a_hidden_past_nor_a_former_device() {
         create(cluster, device).await;
         send(cluster, device, 9).await;
     }
-    cluster.clean_past(&moved, Condition::Any, json(r#"{"customer":1}"#)).await.expect("moved");
+    cluster
+        .set_history_cutoff(&moved, Condition::Any, json(r#"{"customer":1}"#))
+        .await
+        .expect("moved");
     cluster.ask(&reused, Delete::new(Condition::Any)).await.expect("deleted");
     create(cluster, &reused).await;
     for device in [&reused, &own] {
@@ -197,7 +200,10 @@ async fn a_scope_gets_no_text_of_a_private_rule_and_none_of_its_alarms_from_a_hi
     }
 
     sleep(Duration::from_millis(100)).await;
-    cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
+    cluster
+        .set_history_cutoff(&truck, Condition::Any, json(r#"{"customer":2}"#))
+        .await
+        .expect("moved");
     assert_eq!(open_alarms(&second, &truck).await, ["common"]);
     let comment = Handling::Comment { text: "mine".to_owned() };
     second.handle_alarm(&truck, "private", "bob", comment).await.expect_err("it is hidden");
@@ -221,7 +227,10 @@ async fn a_scope_sees_the_alarm_that_a_private_rule_raises_on_the_change_of_cust
     let stream = || storage::state::stream(&*cluster.shared.storage, shard(cluster, &truck));
     until("the rule runs", async || stream().expect("readable").rules.next.is_some()).await;
 
-    cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
+    cluster
+        .set_history_cutoff(&truck, Condition::Any, json(r#"{"customer":2}"#))
+        .await
+        .expect("moved");
     until("the alarm", async || !open_alarms(cluster, &truck).await.is_empty()).await;
     let second = cluster.within(Some(&scope(2)));
     assert_eq!(open_alarms(&second, &truck).await, ["moved"]);
@@ -376,7 +385,10 @@ async fn a_notification_with_a_scope_tells_only_what_that_scope_can_read() {
     until("the first messages", async || first.lines().len() >= 3).await;
 
     let moved = cluster.now();
-    cluster.clean_past(&truck, Condition::Any, json(r#"{"customer":2}"#)).await.expect("moved");
+    cluster
+        .set_history_cutoff(&truck, Condition::Any, json(r#"{"customer":2}"#))
+        .await
+        .expect("moved");
     let is_told = || stored_alarms(cluster, &truck)["site"].told().len() >= 2;
     until("the record of the next customer's message", async || is_told()).await;
     // The calls keep the scope for the remaining messages.
@@ -387,13 +399,13 @@ async fn a_notification_with_a_scope_tells_only_what_that_scope_can_read() {
     let shared = "raised truck common: Warm/Cool";
     let (private, held) = ("raised truck private: private/", "raised truck site: Site/");
     assert_eq!(first.lines(), [shared, private, held]);
-    let after_the_clean_past = [
+    let after_the_history_cutoff = [
         "cleared truck common: common/Cool",
         "cleared truck site: site/",
         "raised truck common: common/Cool",
         "raised truck site: site/",
     ];
-    assert_eq!(next.lines(), after_the_clean_past);
+    assert_eq!(next.lines(), after_the_history_cutoff);
     let has_values =
         |it: &Notice| it.alarm.notices.as_ref().is_some_and(|it| !it.details.values.is_empty());
     assert!(!first.0.lock().iter().any(|it| it.alarm.rule == "private" && has_values(it)));
@@ -426,7 +438,7 @@ async fn a_member_outside_the_scope_gets_no_action() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_past_is_refused_while_the_former_customer_reads_the_device_through_an_asset() {
+async fn a_history_cutoff_is_refused_while_the_former_customer_reads_the_device_through_an_asset() {
     let (nodes, truck) = Box::pin(hub_with_truck()).await;
     let (cluster, fleet) = (&nodes[0].cluster, id("fleet"));
     create(cluster, &truck.child("door").expect("a legal name")).await;
@@ -445,7 +457,7 @@ async fn a_clean_past_is_refused_while_the_former_customer_reads_the_device_thro
         let part = json(&format!(r#"{{"inputs":{{"m":{input}}}}}"#));
         Box::pin(cluster.define(Kind::Asset, "part", Condition::Any, part)).await.expect("legal");
         let tags = json(r#"{"customer":2}"#);
-        let moved = Box::pin(cluster.clean_past(&truck, Condition::Any, tags)).await;
+        let moved = Box::pin(cluster.set_history_cutoff(&truck, Condition::Any, tags)).await;
         let names_the_asset = moved.err().map(|it| it.to_string().contains("the asset fleet"));
         assert_eq!(names_the_asset, is_refused.then_some(true), "{input}");
     }

@@ -106,14 +106,14 @@ async fn triggered(cluster: &Cluster, tank: &DeviceId) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_clean_past_a_scope_gets_no_values_of_a_rule_that_was_private() {
+async fn after_a_history_cutoff_a_scope_gets_no_values_of_a_rule_that_was_private() {
     let clock = paused_clock();
     let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
     let (cluster, tank, pump) = (&nodes[0].cluster, id("tank"), id("pump"));
     create(cluster, &tank).await;
     create(cluster, &pump).await;
     let tags = parse_object(br#"{"site":1}"#).expect("JSON");
-    Box::pin(cluster.clean_past(&tank, Condition::Any, tags)).await.expect("moved");
+    Box::pin(cluster.set_history_cutoff(&tank, Condition::Any, tags)).await.expect("moved");
     let home = shard(cluster, &tank);
     let saved = || storage::rules::saved(&*cluster.shared.storage, home).expect("readable");
     for (name, is_shared) in [("common", true), ("private", false)] {
@@ -139,13 +139,15 @@ async fn after_a_clean_past_a_scope_gets_no_values_of_a_rule_that_was_private() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_private_alarm_stays_private_on_a_module_that_is_newer_than_the_clean_past() {
+async fn a_private_alarm_stays_private_on_a_module_that_is_newer_than_the_history_cutoff() {
     let clock = paused_clock();
     let (_, nodes) = start_whole(1, |config| config.clock = Arc::clone(&clock)).await;
     let (cluster, tank) = (&nodes[0].cluster, id("tank"));
     let (home, probe) = (shard(cluster, &tank), tank.module(&"probe".parse().expect("a legal id")));
     create(cluster, &tank).await;
-    Box::pin(cluster.clean_past(&tank, Condition::Any, object("site", 1))).await.expect("moved");
+    Box::pin(cluster.set_history_cutoff(&tank, Condition::Any, object("site", 1)))
+        .await
+        .expect("moved");
     create(cluster, &probe).await;
     let document = parse_object(br#"{"when":"level > 90"}"#).expect("JSON");
     let etag = cluster.define(Kind::Rule, "full", ABSENT, document).await.expect("a rule").etag;

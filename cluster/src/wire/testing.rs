@@ -23,6 +23,7 @@ use drover_core::device::{
 use drover_core::document::{Object, Value};
 use drover_core::event::{Event, TwinChange, Written};
 use drover_core::gaps::{Gap, ReaderKind};
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{
     BootId, CommandSequence, CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId,
     NodeId, Offset, SessionEpoch, ShardCount, Version,
@@ -34,7 +35,6 @@ use drover_core::operations::{
     Update, UpdateTwin,
 };
 use drover_core::outages::{Outage, Outages};
-use drover_core::past_start::PastStart;
 use drover_core::readings::corrections;
 use drover_core::readings::horizons::Horizons;
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
@@ -482,9 +482,9 @@ pub(crate) fn device() -> impl Strategy<Value = Device> {
             imported: (at % 2 == 0).then(|| Offset::new(at)),
             controls: (at % 3 == 0).then(|| vec![actions::control(at)]),
             asset: (at % 3 == 0).then(|| asset_progress(at)),
-            past_start: (at % 5 == 0).then(|| {
+            history_cutoff: (at % 5 == 0).then(|| {
                 let (offset, last_command) = (Offset::new(etag), CommandSequence::new(generation));
-                Box::new(PastStart { offset, at: LogTime::new(at), last_command, ahead: None })
+                Box::new(HistoryCutoff { offset, at: LogTime::new(at), last_command, ahead: None })
             }),
             registration,
         }

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use drover_core::json::parse_object;
 use drover_core::twin::TwinUpdate;
 use drover_proto::admin::{
-    CleanPastRequest, GetHubRequest, GetTwinRequest, Twin, UpdateTwinRequest,
+    GetHubRequest, GetTwinRequest, SetHistoryCutoffRequest, Twin, UpdateTwinRequest,
 };
 
 use super::Failure;
@@ -25,7 +25,7 @@ pub(super) enum Command {
     Restore(super::past::Restore),
     /// Move a device to another customer: merge into its tags, and hide its past from all scopes. Purges its reported properties, waiting commands
     /// and retained messages. It cannot be undone.
-    CleanPast {
+    SetHistoryCutoff {
         /// The device.
         id: String,
         /// A JSON object, @FILE, or - for standard input. Without it, the tags stay.
@@ -76,9 +76,9 @@ pub(super) async fn call(
                 .replace_twin(client.request(change.checked(client, TwinUpdate::Replace).await?))
                 .await?
         }
-        Command::CleanPast { id, tags, if_match } => {
-            let request = CleanPastRequest { device_id: id, tags: section(tags)?, if_match };
-            twins.clean_past(client.request(request)).await?
+        Command::SetHistoryCutoff { id, tags, if_match } => {
+            let request = SetHistoryCutoffRequest { device_id: id, tags: section(tags)?, if_match };
+            twins.set_history_cutoff(client.request(request)).await?
         }
         Command::Restore(restore) => return super::past::restore(restore, client, out).await,
     };
@@ -146,7 +146,7 @@ async fn warn_of_move(client: &Client, request: &UpdateTwinRequest, mode: TwinUp
     let Ok(hub) = client.call(GetHubRequest {}).await else { return };
     if let Some(tag) = hub.scope_tags.iter().find(|tag| tags.contains_key(tag.as_str())) {
         eprintln!(
-            "warning: a scope names the tag {tag}, and a device that enters a scope brings its whole history. To hide that, run: drover twins clean-past {}",
+            "warning: a scope names the tag {tag}, and a device that enters a scope brings its whole history. To hide that, run: drover twins set-history-cutoff {}",
             request.device_id
         );
     }

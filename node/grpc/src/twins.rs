@@ -4,7 +4,7 @@ use drover_core::access::Permission;
 use drover_core::change::TwinUpdate;
 use drover_core::firmware::reserved::is_reserved;
 use drover_proto::admin::twins_server::Twins;
-use drover_proto::admin::{self, CleanPastRequest, GetTwinRequest, UpdateTwinRequest};
+use drover_proto::admin::{self, GetTwinRequest, SetHistoryCutoffRequest, UpdateTwinRequest};
 use tonic::{Request, Response};
 
 use super::auth::caller;
@@ -29,13 +29,17 @@ impl Twins for Service {
         self.update_twin(request, TwinUpdate::Replace).await
     }
 
-    async fn clean_past(&self, request: Request<CleanPastRequest>) -> Reply<admin::Twin> {
-        let CleanPastRequest { device_id, tags, if_match } = request.into_inner();
+    async fn set_history_cutoff(
+        &self,
+        request: Request<SetHistoryCutoffRequest>,
+    ) -> Reply<admin::Twin> {
+        let SetHistoryCutoffRequest { device_id, tags, if_match } = request.into_inner();
         let _memory = self.lease_json(&[&tags]).await?;
         let device = convert::identity(&device_id, "").map_err(status::of)?;
         let if_match = convert::condition("if_match", &if_match).map_err(status::of)?;
         let tags = documents::object("tags", &tags).map_err(status::of)?.unwrap_or_default();
-        let twin = self.cluster.clean_past(&device, if_match, tags).await.map_err(status::of)?;
+        let twin =
+            self.cluster.set_history_cutoff(&device, if_match, tags).await.map_err(status::of)?;
         Ok(Response::new(twins::twin(&device, &twin)))
     }
 }

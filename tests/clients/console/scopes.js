@@ -25,7 +25,7 @@ module.exports = {
     await access.button('Change customer').click();
     await access.getByLabel('Tag that names the customer').fill('site');
     await access.getByLabel('New customer').fill('east');
-    await access.button('Move with a clean past').click();
+    await access.button('Move with a history cutoff').click();
     await access.getByLabel('New customer').waitFor({ state: 'detached' });
     await access.at('/devices/z-south');
     await access.getByText('site: east').first().waitFor();

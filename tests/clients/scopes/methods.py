@@ -107,7 +107,7 @@ REFUSED = {
     "Mqtt": "DeleteMqttUser ExplainTopic ListDenials ListMqttSessions ListMqttUsers ListRetained PutMqttUser",
     "Registrations": "DeleteRegistration GetRegistration ListRegistrations",
     "Sql": "SendReport",
-    "Twins": "CleanPast",
+    "Twins": "SetHistoryCutoff",
     "Types": "ConvertDtdl DeleteType ListModbusHosts PreviewRegisters PutType TryType",
     "Views": "CountMessages",
 }

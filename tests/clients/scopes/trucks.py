@@ -1,4 +1,4 @@
-"""Adds a truck that changes from the site south to north with a clean past. An open SQL connection follows each change."""
+"""Adds a truck that changes from the site south to north with a history cutoff. An open SQL connection follows each change."""
 
 import json
 import time
@@ -14,12 +14,12 @@ def alarms(caller):
     return caller.call("Alarms/ListAlarms", device_id="truck", include_held=True).alarms
 
 
-def a_clean_past(connection):
+def a_history_cutoff(connection):
     create(owner, "truck", SOUTH)
     owner.call("Modules/CreateModule", device_id="truck", module_id="door", authentication=WITH_KEY)
-    assert "twins clean-past truck" in drover("twins", "replace", "truck", "--tags", "{}").stderr
+    assert "twins set-history-cutoff truck" in drover("twins", "replace", "truck", "--tags", "{}").stderr
     for tags, warns in [(SOUTH, True), ({"color": "red"}, False)]:
-        same("twins clean-past truck" in drover("twins", "patch", "truck", "--tags", json.dumps(tags)).stderr, warns, tags)
+        same("twins set-history-cutoff truck" in drover("twins", "patch", "truck", "--tags", json.dumps(tags)).stderr, warns, tags)
     same(["site" in it.call("Cluster/GetHub").scope_tags for it in (owner, north)], [True, False])
     then, old_ms = stamp(0.002), int(time.time() * 1000) - 5000
     send("truck", temperature=77, south=1, latitude=7, longitude=7)
@@ -29,7 +29,7 @@ def a_clean_past(connection):
     for handling in ({"comment": "south"}, {"assign": "south"}):
         owner.call("Alarms/HandleAlarm", device_id="truck", rule="hot", **handling)
     assert "south" in str(alarms(owner))
-    moved = drover("twins", "clean-past", "truck", "--tags", json.dumps(NORTH))
+    moved = drover("twins", "set-history-cutoff", "truck", "--tags", json.dumps(NORTH))
     same(moved.returncode, 0, moved.stderr)
     send("truck", ts=old_ms, temperature=70, south=2)
     send("truck", batch=[{"ts": old_ms + 1, "temperature": 71, "south": 3}, {"ts": int(time.time() * 1000) + 1000, "temperature": 55}])
@@ -83,6 +83,6 @@ define("geofence", "port", {**CIRCLE, "shared": True})
 define("device-type", "reefer", {"readings": {"speed": {"label": "Speed"}}})
 create(owner, "n-reefer", {**NORTH, "deviceType": "reefer"})
 with north.connect() as own:
-    for step in (a_clean_past, open_connections_follow):
+    for step in (a_history_cutoff, open_connections_follow):
         print("step", step.__name__)
         step(own)

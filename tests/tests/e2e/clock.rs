@@ -105,7 +105,9 @@ async fn sql_has_only_and_all_own_messages_of_a_device_after_the_time_is_set_bac
     }
     nodes.drover(0, &["devices", "delete", "pump"]).await?;
     keys[0].1 = nodes.admin(0)?.create_device("pump").await?;
-    nodes.drover(0, &["twins", "clean-past", "truck", "--tags", r#"{"site":"north"}"#]).await?;
+    nodes
+        .drover(0, &["twins", "set-history-cutoff", "truck", "--tags", r#"{"site":"north"}"#])
+        .await?;
     for (id, key) in &keys {
         Device::connect(nodes.mqtt(0), id, key).await?.send("first").await?;
     }

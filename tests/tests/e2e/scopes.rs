@@ -42,7 +42,7 @@ async fn every_door_filters_or_refuses_a_scoped_caller() -> Result<()> {
 /// Few shards, so that the scopes share their segments.
 #[needs("python:azure-iot-device", "python:grpcio-reflection", "python:psycopg")]
 #[tokio::test]
-async fn scoped_sql_equals_a_where_and_a_moved_truck_has_a_clean_past() -> Result<()> {
+async fn scoped_sql_equals_a_where_and_a_moved_truck_has_a_history_cutoff() -> Result<()> {
     let mut nodes = Nodes::start_in(1, Layout { shards: 2, groups: 1 }, &[]).await?;
     for script in ["fleet.py", "trucks.py", "tables.py"] {
         run(&nodes, script).await?;

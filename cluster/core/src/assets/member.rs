@@ -7,11 +7,11 @@ use minicbor::{Decode, Encode};
 use super::progress::{AssetProgress, tick};
 use crate::definitions::DeviceType;
 use crate::document::{Object, Value};
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{DeviceId, FamilyHash, GenerationId, LogTime, Offset};
 use crate::json::value_footprint;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
-use crate::past_start::PastStart;
 use crate::query::Segment;
 use crate::query::formula::Need;
 use crate::readings::clock::LATE_MS;
@@ -40,7 +40,7 @@ pub struct Identity {
     pub progress: Option<Box<AssetProgress>>,
     /// Any scope may cover an asset, so no asset reads what its members hide from scopes.
     #[n(3)]
-    pub start: PastStart,
+    pub start: HistoryCutoff,
 }
 
 /// What assets need of a member.
@@ -128,7 +128,7 @@ pub struct Member {
     pub(super) load: Load,
     /// `None`: it does not exist.
     pub(super) generation: Option<GenerationId>,
-    pub(super) past_start: PastStart,
+    pub(super) history_cutoff: HistoryCutoff,
     /// The name of its type.
     pub(super) kind: String,
     is_asset: bool,
@@ -168,7 +168,7 @@ impl Member {
         Self {
             load: load.clone(),
             generation: identity.map(|it| it.generation),
-            past_start: identity.map(|it| it.start).unwrap_or_default(),
+            history_cutoff: identity.map(|it| it.start).unwrap_or_default(),
             kind: identity.map(|it| DeviceType::named_in(&it.tags)).unwrap_or_default().to_owned(),
             is_asset: identity.is_some_and(|it| it.progress.is_some()),
             series: load.wanted.readings.iter().map(|_| Vec::new()).collect(),
@@ -212,7 +212,7 @@ impl Member {
         }
         self.next = stored.offset.next();
         let paths = || self.load.wanted.readings.iter().map(|(_, path)| path);
-        let start = self.past_start;
+        let start = self.history_cutoff;
         let shown = || samples.iter().filter(move |it| !start.hides(stored, it));
         let wanted = shown().filter(|it| paths().any(|path| find(&it.values, path).is_some()));
         let newest = wanted.map(|sample| sample.time).max();

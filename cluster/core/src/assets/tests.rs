@@ -12,13 +12,13 @@ use super::*;
 use crate::change::Message;
 use crate::definitions::{All, Content, Definition, Kind};
 use crate::document::{Object, Value};
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{
     DeviceId, Etag, FamilyHash, GenerationId, LogTime, Offset, ShardCount, ShardId, stable_hash,
 };
 use crate::json::parse_object;
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
-use crate::past_start::PastStart;
 use crate::query::Segment;
 use crate::query::formula::Need;
 use crate::readings::samples::{self, Envelope, Sample, TimeDetail, TimeSource};
@@ -116,7 +116,8 @@ fn a_member_keeps_one_value_for_each_time_that_is_computed() {
 #[test]
 fn a_hidden_backlog_does_not_pass_for_a_wrong_clock() {
     let mut member = member();
-    member.past_start = PastStart { offset: Offset::new(1), at: START, ..PastStart::default() };
+    member.history_cutoff =
+        HistoryCutoff { offset: Offset::new(1), at: START, ..HistoryCutoff::default() };
     for ms in (0..=9).map(|step| step * 10_000) {
         send(&mut member, START.minus_ms(3_600_000).plus_ms(ms), START.plus_ms(ms), 1);
     }
@@ -246,7 +247,7 @@ pub(super) fn identity(progress: Option<AssetProgress>) -> Identity {
         generation: GenerationId::new(1),
         tags: Object::new(),
         progress: progress.map(Box::new),
-        start: PastStart::default(),
+        start: HistoryCutoff::default(),
     }
 }
 

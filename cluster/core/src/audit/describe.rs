@@ -84,7 +84,9 @@ fn of_device(actor: &Actor, id: &DeviceId, change: &DeviceChange) -> Option<Reco
         D::ForgetRegistration(_) => (Registry, "registration.delete", none()),
         D::EndConnection(_) => (Operation, "device.disconnect", none()),
         D::UpdateTwin(update) => of_twin(update),
-        D::CleanPast(it) => (Registry, "device.clean-past", names([("tags", Some(&it.tags))])),
+        D::SetHistoryCutoff(it) => {
+            (Registry, "device.set-history-cutoff", names([("tags", Some(&it.tags))]))
+        }
         D::SendCommand(new) => (Operation, "command.send", command(new.id.as_str())),
         D::Once(once) => return of_device(actor, id, &once.plain()),
         D::CancelCommand(it) => (Operation, "command.cancel", command(it.command.as_str())),

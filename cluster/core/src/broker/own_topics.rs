@@ -1,4 +1,4 @@
-//! The topics that go with a device when it is deleted or erased, or gets a clean past (decision 111).
+//! The topics that go with a device when it is deleted or erased, or gets a history cutoff (decision 111).
 //!
 //! A key is too coarse for that: `shed/t`, `z/shed/t` and `tele/shed/t` all have the key `shed`, whatever the type of that device is.
 //! So nodes turn the templates of a type into filters before the proposal, and apply only stores and matches them.

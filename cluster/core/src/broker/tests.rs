@@ -9,8 +9,8 @@ use crate::document::Object;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, SessionEpoch, ShardCount, ShardId};
 use crate::message::Item;
 use crate::operations::{
-    ActionRequest, CleanPast, Connect, Connected, Create, Delete, Disconnect, EndConnection,
-    Interrupt, Join, Leave, Publish, RemoteAction, RevokeLogin, RunSessionTimer, UpdateTwin,
+    ActionRequest, Connect, Connected, Create, Delete, Disconnect, EndConnection, Interrupt, Join,
+    Leave, Publish, RemoteAction, RevokeLogin, RunSessionTimer, SetHistoryCutoff, UpdateTwin,
 };
 use crate::shard::packed_patch::PackedPatch;
 use crate::shard::{Records, Stream};
@@ -331,7 +331,7 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
 }
 
 #[test]
-fn a_deletion_and_a_clean_past_drop_the_topics_of_present_and_former_types() {
+fn a_deletion_and_a_history_cutoff_drop_the_topics_of_present_and_former_types() {
     let of = |template: &str| OwnTopics::of_templates([template], "pump");
     let all = ["pump/t", "pump/x", "tele/pump/t", "z/pump/t"];
     let (generic, tele, narrow) = ("{device}/#", "tele/{device}/#", "{device}/t");
@@ -347,7 +347,8 @@ fn a_deletion_and_a_clean_past_drop_the_topics_of_present_and_former_types() {
     ] {
         let (if_match, topics) = (Condition::Any, present.map(of));
         let delete = Delete { topics: topics.clone(), ..Delete::new(if_match) };
-        let clean = CleanPast { if_match, tags: Object::new(), children: Vec::new(), topics };
+        let clean =
+            SetHistoryCutoff { if_match, tags: Object::new(), children: Vec::new(), topics };
         for change in [DeviceChange::from(delete), DeviceChange::from(clean)] {
             let mut shard = Shard::of(topic::key_of("pump"));
             shard.join(0, true, Terms::default());

@@ -23,7 +23,7 @@ pub struct Decision {
     pub at: LogTime,
     /// The item that led to it, or the next one, if time did.
     pub cause: Offset,
-    /// The first item after a clean past has led to it. A timer that fires before that item has the same `cause`.
+    /// The first item after a history cutoff has led to it. A timer that fires before that item has the same `cause`.
     pub is_at_start: bool,
     /// Scopes can read this version of the rule, so it has seen no hidden past.
     pub is_for_scopes: bool,

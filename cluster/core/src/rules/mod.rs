@@ -27,10 +27,10 @@ use self::instance::{Arrival, Instance, Progress};
 use self::version::Version;
 use crate::alarm::{Alarm, Alarms};
 use crate::definitions::{ACTIONS_BYTES_MAX, Definition, Rule, Scope, TagsAbove, Zones};
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{DeviceId, Etag, FamilyHash, GenerationId, LogTime, Offset};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
-use crate::past_start::PastStart;
 use crate::query::fleet::{Attribute, Row};
 use crate::query::routing::Message;
 use crate::query::rule_condition::Condition;
@@ -87,7 +87,7 @@ struct Watched {
     is_recalled: bool,
     generation: GenerationId,
     /// `None`: it hides no past from scopes.
-    start: Option<Box<PastStart>>,
+    start: Option<Box<HistoryCutoff>>,
 }
 
 /// A version of a rule that is on.
@@ -154,8 +154,8 @@ impl Active {
     }
 
     /// Where the past of a device with this start begins for the rule.
-    fn start(&self, start: PastStart) -> PastStart {
-        if self.is_for_scopes { start } else { PastStart::default() }
+    fn start(&self, start: HistoryCutoff) -> HistoryCutoff {
+        if self.is_for_scopes { start } else { HistoryCutoff::default() }
     }
 
     /// An instance for a device, with its stored alarm and memory.
@@ -409,7 +409,7 @@ impl Engine {
         &mut self,
         device: &DeviceId,
         row: Option<Row<'_>>,
-        (above, start): (&TagsAbove, PastStart),
+        (above, start): (&TagsAbove, HistoryCutoff),
         known: &Known,
         at: LogTime,
         cause: Offset,
@@ -659,7 +659,7 @@ impl Engine {
         at: LogTime,
         cause: Offset,
         through: Offset,
-        look: impl Fn(&mut Instance, &Version, (Offset, PastStart), &mut Steps) -> bool,
+        look: impl Fn(&mut Instance, &Version, (Offset, HistoryCutoff), &mut Steps) -> bool,
     ) -> Vec<Decision> {
         let Some(watched) = self.devices.get_mut(device) else { return Vec::new() };
         let due_before = watched.first_due();
@@ -770,7 +770,7 @@ impl Watched {
         }
     }
 
-    fn start(&self) -> PastStart {
+    fn start(&self) -> HistoryCutoff {
         self.start.as_deref().copied().unwrap_or_default()
     }
 

@@ -12,8 +12,8 @@ use super::timeline::{Stretch, is_late};
 use super::version::{Version, signals};
 use super::{Decision, Engine, Item, Transition, Watched};
 use crate::definitions::Share;
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{LogTime, Offset};
-use crate::past_start::PastStart;
 use crate::query::fleet::Row;
 use crate::query::rule_condition::Condition;
 use crate::query::signal::{Extract, Signal};
@@ -24,7 +24,7 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The review of the backlogs that have ended for some rules on one device at one time.
 #[derive(Debug)]
 pub struct Review<'e> {
-    backlogs: Vec<(Decision, &'e Version, PastStart, Stretch)>,
+    backlogs: Vec<(Decision, &'e Version, HistoryCutoff, Stretch)>,
     signals: Vec<Signal>,
     samples: Vec<Arrived>,
     room_bytes: usize,

@@ -1,12 +1,12 @@
 //! Tests of whole engines, with messages and times written as short text.
 
 mod backtests;
-mod clean_past;
 mod decisions;
 mod device_time;
 mod engine;
 mod events;
 mod explanations;
+mod history_cutoff;
 mod hours;
 mod latest_values;
 mod on_clear;
@@ -164,14 +164,14 @@ fn show(decisions: &[Decision]) -> String {
 const NOTHING: &Known = &Known { alarms: Alarms::new(), remembered: Vec::new() };
 
 #[test]
-fn a_decision_tells_the_first_item_after_a_clean_past_from_a_timer_before_it() {
+fn a_decision_tells_the_first_item_after_a_history_cutoff_from_a_timer_before_it() {
     for (when, events, is_at_start) in
         [("t > 8", ["0 {t:1}", "9 {t:9}"], true), ("t > 8 for '5s'", ["0 {t:9}", "60"], false)]
     {
         let mut test = Test::new(&[("when", when)], false);
         let (mut device, twin) = records("truck", "{}");
-        let start = PastStart { offset: Offset::new(1), ..PastStart::default() };
-        device.past_start = Some(Box::new(start));
+        let start = HistoryCutoff { offset: Offset::new(1), ..HistoryCutoff::default() };
+        device.history_cutoff = Some(Box::new(start));
         let row = Some(Row { device: &device, twin: &twin });
         test.engine.choose(&device.id, row, NOTHING, LogTime::new(0), Offset::new(0));
         assert_eq!(test.at(events[0]), ".");

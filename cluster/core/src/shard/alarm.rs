@@ -103,10 +103,10 @@ pub struct Alarm {
     /// The rule's next alarm inherits it. Events leave it out.
     #[n(21)]
     pub pending_clear: Option<Box<PendingClear>>,
-    /// `Some`: its rule has decided before a clean past. `raised` can be later than that.
+    /// `Some`: its rule has decided before a history cutoff. `raised` can be later than that.
     #[n(22)]
     pub is_former: Option<bool>,
-    /// `Some`: a private rule has raised it after a clean past, so its text may have hidden values.
+    /// `Some`: a private rule has raised it after a history cutoff, so its text may have hidden values.
     #[n(23)]
     pub stays_private: Option<bool>,
     /// `Some`: a rule with `onClear` has raised it beyond its budget. The action of its raise, and later of its end, waits until then.

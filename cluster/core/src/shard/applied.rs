@@ -5,11 +5,11 @@ use crate::broker::{BrokerRecords, BrokerWrite};
 use crate::deletion::{Deletion, FormerOffsets};
 use crate::device::Device;
 use crate::feedback::Feedback;
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::DeviceId;
 use crate::mailbox::{self, Commands};
 use crate::message::Item;
 use crate::operations::{DeviceChange, Done};
-use crate::past_start::PastStart;
 use crate::provisioning::Registration;
 use crate::query::index::Retagged;
 use crate::refusal::Refusal;
@@ -28,7 +28,7 @@ pub struct Records {
     /// The device that the module belongs to, or the gateway of a child. This is a copy, which the shell writes back.
     pub owner: Lazy<Box<Device>>,
     /// The latest start of the identities that [`starts_needed`](crate::module::starts_needed) names.
-    pub start_above: PastStart,
+    pub start_above: HistoryCutoff,
     /// The registration, if another hub has the device.
     pub remote: Lazy<Box<Registration>>,
     /// The deleted identities with this id.

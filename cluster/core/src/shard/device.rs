@@ -12,10 +12,10 @@ use minicbor::{Decode, Encode};
 use crate::assets::AssetProgress;
 use crate::document::Object;
 use crate::encoding::encoded_as;
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ModuleId, Offset, SessionEpoch};
 use crate::mailbox;
 use crate::named::named;
-use crate::past_start::PastStart;
 pub use crate::presence::{Channel, Presence, Qos, Subscriptions};
 use crate::provisioning::Registration;
 use crate::refusal::Refusal;
@@ -179,9 +179,9 @@ pub struct Device {
     /// `Some`: it is the identity of an asset.
     #[n(16)]
     pub asset: Option<Box<AssetProgress>>,
-    /// `None`: its past was never cleaned.
+    /// `None`: it has no history cutoff.
     #[n(17)]
-    pub past_start: Option<Box<PastStart>>,
+    pub history_cutoff: Option<Box<HistoryCutoff>>,
 }
 
 /// Whether an update ended the live connection's right to send.
@@ -267,14 +267,14 @@ impl Device {
             imported: None,
             controls: None,
             asset: None,
-            past_start: None,
+            history_cutoff: None,
             registration: None,
         }
     }
 
     /// Where its past begins for scopes, apart from the start of its device or its gateway.
-    pub fn own_start(&self) -> PastStart {
-        self.past_start.as_deref().copied().unwrap_or_default()
+    pub fn own_start(&self) -> HistoryCutoff {
+        self.history_cutoff.as_deref().copied().unwrap_or_default()
     }
 
     /// Whether a credential that was checked against the identity of this etag is still valid (I-28).

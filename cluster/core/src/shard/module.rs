@@ -23,7 +23,7 @@ pub fn owner_needed(id: &DeviceId, change: &DeviceChange) -> Option<DeviceId> {
         .flatten()
 }
 
-/// The identities whose clean pasts count for a change: the device of a module, and the gateway of a child.
+/// The identities whose history cutoffs count for a change: the device of a module, and the gateway of a child.
 pub fn starts_needed(id: &DeviceId, change: &DeviceChange) -> Vec<DeviceId> {
     let facts = change.facts();
     if facts.alarms || facts.registers { Scope::above(id) } else { Vec::new() }

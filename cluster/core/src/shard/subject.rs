@@ -6,11 +6,11 @@ use crate::deletion::{Deletion, FormerOffsets};
 use crate::device::Device;
 use crate::event::{Event, Happened};
 use crate::feedback::FeedbackLog;
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{DeviceId, LogTime};
 use crate::mailbox::{Command, Commands, Mailbox};
 use crate::message::Item;
 use crate::operations::{DeviceChange, Done};
-use crate::past_start::PastStart;
 use crate::provisioning::Registration;
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
@@ -89,7 +89,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Where its past begins for scopes. Only an operation with the fact `alarms` or `registers` gets an inherited start.
-    pub(crate) fn start(&self) -> PastStart {
+    pub(crate) fn start(&self) -> HistoryCutoff {
         self.device().map(Device::own_start).unwrap_or_default().below(self.records.start_above)
     }
 
@@ -100,7 +100,7 @@ impl<'a> Subject<'a> {
             device.mailbox.held = self.stream.restore().filter(|it| it.is_held()).map(|it| it.at);
             // A child outlasts its gateway, and must keep the start then.
             let start = device.own_start().below(self.records.start_above);
-            device.past_start = (!start.hides_nothing()).then(|| Box::new(start));
+            device.history_cutoff = (!start.hides_nothing()).then(|| Box::new(start));
         }
         self.records.device.set(device);
         self.records.twin.set(twin);

@@ -240,7 +240,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Refuses a clean past with these tags if a scope could then read the device or a child only through an asset.
+    /// Refuses a history cutoff with these tags if a scope could then read the device or a child only through an asset.
     pub(crate) async fn check_former_assets(
         &self,
         device: &DeviceId,

@@ -27,7 +27,7 @@ pub(super) const IDENTITIES_MAX: usize = 128;
 
 fn identity(view: &ShardView<'_>, id: &DeviceId) -> Result<Option<Identity>, ReadError> {
     let Some(device) = state::device(view.store, view.shard, id)? else { return Ok(None) };
-    let start = state::past_start(view.store, view.shard, &device)?;
+    let start = state::history_cutoff(view.store, view.shard, &device)?;
     Ok(state::twin(view.store, view.shard, id)?.map(|twin| Identity {
         start,
         generation: device.generation,

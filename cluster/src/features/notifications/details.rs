@@ -9,9 +9,9 @@ use drover_core::alarm::notices::Details;
 use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, DeviceType, Kind, Rule};
 use drover_core::document::Value;
+use drover_core::history_cutoff::Visible;
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Sources, StoredMessage};
-use drover_core::past_start::Visible;
 use drover_core::query::fleet::Row;
 use drover_core::readings;
 use drover_core::readings::position::is_coordinate;
@@ -117,7 +117,7 @@ pub(crate) fn own_messages(
 ) -> Result<Vec<StoredMessage>, storage::Error> {
     let mut newest = stream::newest(store, shard, id, MESSAGES)?;
     let Some(device) = state::device(store, shard, id)? else { return Ok(Vec::new()) };
-    let (generation, start) = (device.generation, state::past_start(store, shard, &device)?);
+    let (generation, start) = (device.generation, state::history_cutoff(store, shard, &device)?);
     storage::corrections::mark_all(store, shard, &mut newest)?;
     retain_samples(&mut newest, &BTreeMap::from([(id.clone(), Visible { generation, start })]));
     Ok(newest)

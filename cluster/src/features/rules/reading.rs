@@ -8,10 +8,10 @@ use std::sync::Arc;
 use drover_core::definitions::{Definition, Scope, TagsAbove};
 use drover_core::event::Event;
 use drover_core::gaps::{Gap, ReaderKind};
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::outages::Holds;
-use drover_core::past_start::PastStart;
 use drover_core::query::fleet::Row;
 use drover_core::query::signal::Excerpt;
 use drover_core::rules::review::Review;
@@ -637,11 +637,11 @@ impl<'s> Reading<'s> {
     }
 
     /// Call it after the tags are read, because new ones are stored together with their start.
-    fn start_of(&self, id: &DeviceId) -> Result<PastStart, Error> {
+    fn start_of(&self, id: &DeviceId) -> Result<HistoryCutoff, Error> {
         let Self { storage, shard, .. } = *self;
         let found =
             if self.engine.needs_starts() { state::device(storage, shard, id)? } else { None };
-        found.map_or(Ok(PastStart::default()), |it| state::past_start(storage, shard, &it))
+        found.map_or(Ok(HistoryCutoff::default()), |it| state::history_cutoff(storage, shard, &it))
     }
 
     /// The group that holds the alarm which this decision raises.

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use drover_core::definitions::Scope;
 use drover_core::event::{Event, Happened};
+use drover_core::history_cutoff::Visible;
 use drover_core::ids::DeviceId;
 use drover_core::message::{Live, Source, Sources};
-use drover_core::past_start::Visible;
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -115,7 +115,7 @@ impl Filter {
             return self.cluster.would_cover(&self.scope, device, Arc::clone(&last.tags)).await;
         }
         let Some(start) = self.inside.get(&*device).map(|it| it.start) else { return Ok(false) };
-        // It has no offset. Of the events of the entry that has cleaned the past, only the change of tags follows the start.
+        // It has no offset. Of the events of the entry that has set the cutoff, only the change of tags follows the start.
         // That entry may also be an undelete, whose event has the former twin.
         let is_later =
             start.hides_nothing() || *at > start.at || *at == start.at && event.changes_tags();

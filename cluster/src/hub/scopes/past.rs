@@ -1,4 +1,4 @@
-//! The clean past of a device that changes its customer: the request, and the items that scopes no longer see (decision 109).
+//! The history cutoff of a device that changes its customer: the request, and the items that scopes no longer see (decision 109).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use drover_core::change::{Condition, Refusal};
 use drover_core::definitions::{DeviceType, Kind};
 use drover_core::document::Object;
 use drover_core::event::Event;
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, ShardId};
 use drover_core::message::{Source, StoredMessage};
-use drover_core::operations::CleanPast;
-use drover_core::past_start::PastStart;
+use drover_core::operations::SetHistoryCutoff;
 use drover_core::twin::Twin;
 use futures::future::BoxFuture;
 
@@ -23,7 +23,7 @@ use crate::wire::record;
 
 impl Cluster {
     /// Merges tags into the twin of a device. From the same moment, all scopes lose its past and that of its modules and children.
-    pub async fn clean_past(
+    pub async fn set_history_cutoff(
         &self,
         device: &DeviceId,
         if_match: Condition,
@@ -39,7 +39,7 @@ impl Cluster {
         let found = Box::pin(self.credentials(device)).await?;
         let topics = Box::pin(self.own_topics(found.as_ref())).await?;
         let listed: BTreeSet<_> = children.iter().cloned().collect();
-        let twin = self.ask(device, CleanPast { if_match, tags, children, topics }).await?;
+        let twin = self.ask(device, SetHistoryCutoff { if_match, tags, children, topics }).await?;
         Box::pin(self.clean_missed_children(device, &listed)).await?;
         Ok(twin)
     }
@@ -59,7 +59,7 @@ impl Cluster {
         for child in all {
             let found = Box::pin(self.credentials(&child)).await?;
             if found.is_some_and(|it| it.own_start().offset < start.offset) {
-                match self.ask(&child, CleanPast::following()).await {
+                match self.ask(&child, SetHistoryCutoff::following()).await {
                     // A child that was deleted meanwhile catches up when it is undeleted.
                     Ok(_) | Err(Error::Refused(Refusal::DeviceNotFound { .. })) => {}
                     Err(error) => return Err(error),
@@ -73,9 +73,9 @@ impl Cluster {
     pub(in crate::hub) fn start_of<'a>(
         &'a self,
         id: &'a DeviceId,
-    ) -> BoxFuture<'a, Result<PastStart, Error>> {
+    ) -> BoxFuture<'a, Result<HistoryCutoff, Error>> {
         Box::pin(async move {
-            let Some(scope) = self.scope() else { return Ok(PastStart::default()) };
+            let Some(scope) = self.scope() else { return Ok(HistoryCutoff::default()) };
             let found = self.visible(scope, BTreeSet::from([id.clone()])).await?.remove(id);
             found.map(|it| it.start).ok_or_else(|| Refusal::not_found(id).into())
         })
@@ -107,7 +107,7 @@ impl Cluster {
     }
 
     /// Whether an item follows the start. An event in it loses what tells of earlier times.
-    pub(super) fn show_stored(&self, start: PastStart, item: &mut StoredMessage) -> bool {
+    pub(super) fn show_stored(&self, start: HistoryCutoff, item: &mut StoredMessage) -> bool {
         if !follows(start, item) {
             return false;
         }
@@ -121,7 +121,7 @@ impl Cluster {
     }
 
     /// Whether an event from after the start is shown.
-    pub(super) fn show_event(&self, start: PastStart, event: &mut Event) -> bool {
+    pub(super) fn show_event(&self, start: HistoryCutoff, event: &mut Event) -> bool {
         if let Event::RuleActed(action) = event
             && !start.hides_nothing()
         {
@@ -141,7 +141,7 @@ impl Cluster {
 }
 
 /// Whether an item was stored after the start. A message with one earlier sample counts as earlier.
-pub(super) fn follows(start: PastStart, item: &StoredMessage) -> bool {
+pub(super) fn follows(start: HistoryCutoff, item: &StoredMessage) -> bool {
     if start.hides_nothing() {
         return true;
     }

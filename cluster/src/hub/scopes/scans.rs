@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_core::definitions::Scope;
+use drover_core::history_cutoff::{HistoryCutoff, Visible};
 use drover_core::ids::{DeviceId, Offset};
 use drover_core::json::render_value;
 use drover_core::message::{Source, StoredMessage};
-use drover_core::past_start::{PastStart, Visible};
 use drover_proto::engine::FilteredPart;
 use parking_lot::Mutex;
 
@@ -97,7 +97,7 @@ pub fn retain_samples(items: &mut Vec<StoredMessage>, visible: &BTreeMap<DeviceI
 }
 
 /// Replaces a message by its samples from the start on. Returns whether it has any.
-fn keep_later(start: PastStart, item: &mut StoredMessage) -> bool {
+fn keep_later(start: HistoryCutoff, item: &mut StoredMessage) -> bool {
     if item.offset < start.offset {
         return false;
     }

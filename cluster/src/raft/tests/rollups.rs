@@ -6,7 +6,7 @@ use drover_core::change::{Change, Condition, DeviceChange, Sender};
 use drover_core::document::Object;
 use drover_core::ids::{DeviceId, Etag, LogTime, ShardId};
 use drover_core::message::Sources;
-use drover_core::operations::{CleanPast, Telemetry};
+use drover_core::operations::{SetHistoryCutoff, Telemetry};
 use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS, NAMES_MAX};
 use drover_core::shard_operations::{Replace, Retain};
@@ -134,7 +134,7 @@ fn a_mark_does_not_change_the_rollups_of_earlier_messages() {
     };
     let before = write(&replica);
     let (if_match, tags) = (Condition::Any, Object::new());
-    let clean = CleanPast { if_match, tags, children: Vec::new(), topics: None };
+    let clean = SetHistoryCutoff { if_match, tags, children: Vec::new(), topics: None };
     block_on(replica.apply(Change::Device(id("room"), clean.into())));
     assert_eq!(write(&replica), before);
 }

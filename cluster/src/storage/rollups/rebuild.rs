@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, LogTime, Offset};
-use drover_core::past_start::PastStart;
 use drover_core::query::Path;
 use drover_core::readings::corrections::Correction;
 use drover_core::readings::find;
@@ -29,7 +29,7 @@ impl Roller<'_> {
         for (device, mut corrections) in corrections::of_shard(storage, shard)? {
             corrections.0.retain(|it| it.offset < offsets.end);
             for correction in corrections.0.iter().filter(|it| offsets.start <= it.offset) {
-                let (generation, start) = (Some(correction.generation), PastStart::default());
+                let (generation, start) = (Some(correction.generation), HistoryCutoff::default());
                 let corrections = corrections.clone();
                 let subject =
                     Subject { storage, shard, device: &device, generation, start, corrections };

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use drover_core::history_cutoff::Visible;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources};
-use drover_core::past_start::Visible;
 use drover_proto::engine::{FilteredPart, FilteredReading, Projection};
 
 use super::numbers::Numbers;

@@ -11,7 +11,7 @@
   import { ms, time } from '../lib/time.svelte';
   import Act from '../parts/Act.svelte';
   import Problem from '../parts/Problem.svelte';
-  import CleanPast from './CleanPast.svelte';
+  import HistoryCutoff from './HistoryCutoff.svelte';
   import Replace from './Replace.svelte';
 
   let { subject, isGone }: { subject: Subject; isGone: boolean } = $props();
@@ -81,7 +81,7 @@
     {#if !subject.module && !session.scope}
       <p>Move the device to another customer, who does not see its past.</p>
       <div><Act needs="service-connect" press={() => (open = 'move')}>Change customer</Act></div>
-      {#if open === 'move'}<CleanPast {subject} {close} />{/if}
+      {#if open === 'move'}<HistoryCutoff {subject} {close} />{/if}
     {/if}
     {#if !subject.module}
       <p>Swap the hardware, and keep its rules, assets and consumption.</p>

@@ -346,7 +346,7 @@ mod tests {
             imported: None,
             controls: None,
             asset: None,
-            past_start: None,
+            history_cutoff: None,
             registration: None,
         }
     }

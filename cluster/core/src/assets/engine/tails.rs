@@ -147,7 +147,8 @@ impl Engine {
             let kind = identity.as_ref().map_or("", |it| DeviceType::named_in(&it.tags));
             let start = identity.as_ref().map(|it| it.start).unwrap_or_default();
             let new = (identity.as_ref().map(|it| it.generation), start, kind);
-            let is_stale = |it: &Member| (it.generation, it.past_start, it.kind.as_str()) != new;
+            let is_stale =
+                |it: &Member| (it.generation, it.history_cutoff, it.kind.as_str()) != new;
             if followed.members.get(id).is_some_and(is_stale) {
                 followed.members.remove(id);
                 followed.is_loaded = false;

@@ -6,9 +6,9 @@ use crate::assets::tests::{
     registered, result, round, run, started, tail,
 };
 use crate::assets::{AssetGap, Backlog, Fill};
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{Etag, FamilyHash};
 use crate::message::StoredMessage;
-use crate::past_start::PastStart;
 use crate::testing::object;
 
 const SHARD: ShardId = ShardId::FIRST;
@@ -357,7 +357,7 @@ fn a_shard_is_read_when_a_result_is_due_and_anew_after_10_minutes_or_a_clock_tha
 fn a_member_is_loaded_again_after_a_hole_an_erasure_or_a_change_of_its_identity() {
     let (now, device) = (at(6_000), identity(None));
     let touch = |identity| Tail { touched: [(id("meter"), identity)].into(), ..tail(now) };
-    let start = PastStart { offset: Offset::new(1), ..PastStart::default() };
+    let start = HistoryCutoff { offset: Offset::new(1), ..HistoryCutoff::default() };
     for (tail, loads) in [
         (touch(Some(Identity { tags: object("{hall:3}"), ..device.clone() })), 0),
         (touch(Some(Identity { tags: object("{deviceType:x}"), ..device.clone() })), 1),

@@ -118,10 +118,10 @@ fn a_condition_over_its_budget_is_reported_once() {
 #[test]
 fn what_a_replay_cannot_rebuild_asks_for_a_checkpoint() {
     type Step = fn(&mut Test);
-    fn clean_past(test: &mut Test) {
+    fn set_history_cutoff(test: &mut Test) {
         let (mut device, twin) = records("truck", "{kind:truck}");
-        device.past_start =
-            Some(Box::new(PastStart { offset: Offset::new(5), ..PastStart::default() }));
+        device.history_cutoff =
+            Some(Box::new(HistoryCutoff { offset: Offset::new(5), ..HistoryCutoff::default() }));
         let row = Some(Row { device: &device, twin: &twin });
         test.engine.choose(&device.id, row, NOTHING, second(2), Offset::new(5));
     }
@@ -138,8 +138,8 @@ fn what_a_replay_cannot_rebuild_asks_for_a_checkpoint() {
         (|it| it.engine.pass_gap(second(10), FIRST), ["!0", "!0"]),
         (|it| it.engine.pass_gap(second(10), &[]), ["!1", "!0"]),
         (|it| drop(it.at("2")), ["!1", "!0"]),
-        (clean_past, ["!1", "0"]),
-        (clean_past, ["0", "0"]),
+        (set_history_cutoff, ["!1", "0"]),
+        (set_history_cutoff, ["0", "0"]),
         (delete, ["!0", "!0"]),
         (delete, ["0", "0"]),
     ];

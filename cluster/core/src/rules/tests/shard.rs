@@ -105,13 +105,13 @@ impl Shard {
         assert_eq!(self.engine.choose(&self.id, row, &known, at, Offset::default()), []);
     }
 
-    /// The device's past is cleaned at this second.
-    pub(super) fn clean_past(&mut self, at: i64) {
+    /// The device gets a history cutoff at this second.
+    pub(super) fn set_history_cutoff(&mut self, at: i64) {
         self.pass(at);
         let offset = Offset::new(self.messages.len() as u64);
-        let start = PastStart { offset, at: time(at), ..PastStart::default() };
+        let start = HistoryCutoff { offset, at: time(at), ..HistoryCutoff::default() };
         let device = self.records.get_mut(&self.id).and_then(|it| it.device.as_mut());
-        device.expect("a device").past_start = Some(Box::new(start));
+        device.expect("a device").history_cutoff = Some(Box::new(start));
         self.choose(time(at));
     }
 

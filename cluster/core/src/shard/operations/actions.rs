@@ -14,10 +14,10 @@ use crate::command::{Expiry, NewCommand};
 use crate::device::{Device, DeviceRef};
 use crate::document::{self, Object};
 use crate::event::Event;
+use crate::history_cutoff::CHANGED_CUSTOMER;
 use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
 use crate::mailbox::Ending;
 use crate::message::Item;
-use crate::past_start::CHANGED_CUSTOMER;
 use crate::restore::Restore;
 use crate::shard::action::{
     ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, RemoteAction,
@@ -216,7 +216,7 @@ impl RemoteAction {
         let meant = self.action().and_then(|it| it.generation);
         let exists =
             subject.device().is_ok_and(|it| meant.is_none_or(|meant| meant == it.generation));
-        // A clean past has overtaken the relay's check of the scope. A hold still counts, because the scope may still cover the device.
+        // A history cutoff has overtaken the relay's check of the scope. A hold still counts, because the scope may still cover the device.
         let start = subject.start();
         let is_stale = self.checked_start.is_some_and(|checked| checked < start.offset);
         let is_outside = self.is_outside || (is_stale && self.action().is_some());

@@ -12,8 +12,8 @@ use crate::alarm::{
 use crate::command::NewCommand;
 use crate::document::Object;
 use crate::event::Event;
+use crate::history_cutoff::HistoryCutoff;
 use crate::ids::{DeviceId, Etag, LogTime, Offset};
-use crate::past_start::PastStart;
 use crate::refusal::Refusal;
 use crate::restore::Restore;
 use crate::subject::Subject;
@@ -160,7 +160,7 @@ pub struct Raise {
     /// `None`: the rule has neither `to` nor `onClear`.
     #[n(9)]
     pub plan: Option<Box<ActionPlan>>,
-    /// `Some`: the change of tags that follows a clean past has caused it, and not a timer before that change.
+    /// `Some`: the change of tags that follows a history cutoff has caused it, and not a timer before that change.
     #[n(10)]
     pub is_at_start: Option<bool>,
     /// `Some`: scopes could read the rule when it decided, so it has seen no hidden past.
@@ -335,7 +335,7 @@ impl Decide {
         let (Verdict::Raise(raise) | Verdict::RaiseLate(raise, ..)) = &self.verdict else {
             return None;
         };
-        // The runner may have decided before a clean past, for the former customer.
+        // The runner may have decided before a history cutoff, for the former customer.
         subject.device().ok()?;
         let start = subject.start();
         let first = if raise.is_at_start.is_some() { start.offset } else { start.offset.next() };
@@ -404,7 +404,7 @@ impl Decide {
 }
 
 /// [`Alarm::stays_private`] of a new alarm.
-fn stays_private(is_for_scopes: Option<bool>, start: PastStart) -> Option<bool> {
+fn stays_private(is_for_scopes: Option<bool>, start: HistoryCutoff) -> Option<bool> {
     (is_for_scopes.is_none() && !start.hides_nothing()).then_some(true)
 }
 

@@ -5,7 +5,6 @@
 mod actions;
 mod alarms;
 mod assets;
-mod clean_past;
 mod commands;
 mod configure;
 mod connection;
@@ -13,6 +12,7 @@ mod dialects;
 mod end_connection;
 mod events;
 mod firmware;
+mod history_cutoff;
 mod import;
 mod notices;
 mod once;
@@ -33,7 +33,6 @@ pub use actions::FAILED_ACTION;
 pub use alarms::{Decide, Gather, HandleAlarm, Raise, Recorded, Trouble, Verdict};
 pub use assets::KeepAsset;
 pub(crate) use assets::spare_asset;
-pub use clean_past::CleanPast;
 pub use commands::{
     CancelCommand, FetchCommand, PurgeCommands, RunCommandTimers, SettleCommand, SettleFetched,
 };
@@ -42,6 +41,7 @@ pub use connection::{Connect, Connected, Disconnect, Interrupt, Subscribe, Unsub
 pub use dialects::{ConcludeCommand, HandOverCommand, PatchShadow};
 pub use end_connection::EndConnection;
 pub use firmware::{ActionStep, MoveAction, NewOffer};
+pub use history_cutoff::SetHistoryCutoff;
 pub use import::{Import, ImportVersion};
 pub use notices::{Notify, RecordTold};
 pub use once::{HubRequest, Once};
@@ -243,7 +243,7 @@ operations! {
     205 => Once(Box<Once>),
     50 => Notify(Box<Notify>),
     51 => RecordTold(Box<RecordTold>),
-    109 => CleanPast(CleanPast),
+    109 => SetHistoryCutoff(SetHistoryCutoff),
     120 => FollowRestore(FollowRestore),
     150 => Undelete(Undelete),
     151 => ForgetDeletions(ForgetDeletions),

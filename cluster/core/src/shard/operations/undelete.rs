@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use super::registration::already_exists;
-use super::{ActionStep, CleanPast, Delete, Facts, MoveAction, Operation};
+use super::{ActionStep, Delete, Facts, MoveAction, Operation, SetHistoryCutoff};
 use crate::broker::isolation;
 use crate::deletion::{Deletion, Successor};
 use crate::device::{Condition, Device, Presence};
@@ -106,9 +106,9 @@ impl Operation for Undelete {
         }
         subject.follow(withdrawal(&twin).map(|it| (id.clone(), it.into())).into_iter().collect());
         subject.follow(module::undeleted_with(&device));
-        // It has missed the clean past of its device or its gateway.
+        // It has missed the history cutoff of its device or its gateway.
         if device.own_start().offset < subject.start().offset {
-            subject.follow(vec![(id.clone(), CleanPast::following().into())]);
+            subject.follow(vec![(id.clone(), SetHistoryCutoff::following().into())]);
         }
         // As for a new identity, all connections and checked credentials from before stay void (I-22, I-28).
         let retired = subject.stream.retired;

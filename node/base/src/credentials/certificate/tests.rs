@@ -102,7 +102,7 @@ fn pump(authentication: Authentication) -> Device {
         imported: None,
         controls: None,
         asset: None,
-        past_start: None,
+        history_cutoff: None,
         registration: None,
     }
 }

@@ -13,8 +13,9 @@ use crate::ids::{GenerationId, NodeId};
 use crate::mailbox::Lock;
 use crate::message::Item;
 use crate::operations::{
-    CancelCommand, CleanPast, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore,
-    HandleAlarm, KeepAsset, Recorded, RunCommandTimers, SettleFetched, Trigger, Undelete, Verdict,
+    CancelCommand, Create, Decide, Delete, DeviceChange, FetchCommand, FollowRestore, HandleAlarm,
+    KeepAsset, Recorded, RunCommandTimers, SetHistoryCutoff, SettleFetched, Trigger, Undelete,
+    Verdict,
 };
 use crate::restore::{EARLIEST, Stage};
 use crate::shard::payload::Message;
@@ -306,14 +307,14 @@ fn a_target_that_is_offline_for_a_week_keeps_the_last_patch_and_no_old_command()
 }
 
 #[test]
-fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_rule() {
+fn a_history_cutoff_hides_the_failure_that_it_causes_and_stops_the_former_customers_rule() {
     let mut station = Station::new(1, "tank pump");
     station.is_online = false;
     station.raise("tank");
     // The command expires in the same change.
     station.at = station.at.plus_ms(60_000);
     let (if_match, tags) = (Condition::Any, object("{customer:b}"));
-    station.apply("pump", CleanPast { if_match, tags, children: Vec::new(), topics: None });
+    station.apply("pump", SetHistoryCutoff { if_match, tags, children: Vec::new(), topics: None });
     let Records { device, alarms, .. } = &station.records[&id("pump")];
     let start = device.as_ref().expect("a device").own_start();
     let mut failure = alarms.as_ref().expect("alarms")["full:@action"].clone();
@@ -341,10 +342,10 @@ fn a_clean_past_hides_the_failure_that_it_causes_and_stops_the_former_customers_
 }
 
 #[test]
-fn the_alarms_of_modules_and_children_follow_the_clean_past_above_them() {
-    // The clean past misses the child and its module, and the last two are newer than it.
+fn the_alarms_of_modules_and_children_follow_the_history_cutoff_above_them() {
+    // The history cutoff misses the child and its module, and the last two are newer than it.
     let mut station = Station::new(1, "truck truck~door truck~door/lock");
-    station.apply("truck", CleanPast::following());
+    station.apply("truck", SetHistoryCutoff::following());
     for new in ["truck/probe", "truck~fan"] {
         station.apply(new, Create { generation: GenerationId::new(1), spec: spec() });
     }
@@ -381,13 +382,13 @@ fn the_alarms_of_modules_and_children_follow_the_clean_past_above_them() {
 }
 
 #[test]
-fn an_undeleted_module_or_child_catches_up_on_a_clean_past() {
+fn an_undeleted_module_or_child_catches_up_on_a_history_cutoff() {
     for name in ["truck/probe", "truck~door"] {
         let mut station = Station::new(1, &format!("truck {name}"));
         // The deletion keeps the alarm of a rule that has acted.
         station.raise_with(name, |raise| raise.plan = None);
         station.apply(name, Delete::new(Condition::Any));
-        station.apply("truck", CleanPast::following());
+        station.apply("truck", SetHistoryCutoff::following());
         let all = station.records[&id(name)].deletions.as_ref().expect("a deletion");
         let (deletion, undeleted) = (Some(all[0].stamp.offset), station.stream.next);
         station.apply(name, Undelete { deletion, replaces: None, isolates: false });
@@ -399,7 +400,7 @@ fn an_undeleted_module_or_child_catches_up_on_a_clean_past() {
 }
 
 #[test]
-fn a_clean_past_hides_the_rollups_and_alarms_that_a_wrong_clock_has_stamped_with_later_times() {
+fn a_history_cutoff_hides_the_rollups_and_alarms_that_a_wrong_clock_has_stamped_with_later_times() {
     let mut station = Station::new(1, "pump");
     let wrong = EARLIEST.plus_ms(365 * 24 * 3_600_000);
     station.at = wrong;
@@ -411,7 +412,7 @@ fn a_clean_past_hides_the_rollups_and_alarms_that_a_wrong_clock_has_stamped_with
     station.stream.regressions.forget_before(station.stream.next);
 
     let (if_match, tags) = (Condition::Any, object("{customer:b}"));
-    station.apply("pump", CleanPast { if_match, tags, children: Vec::new(), topics: None });
+    station.apply("pump", SetHistoryCutoff { if_match, tags, children: Vec::new(), topics: None });
     let Records { device, alarms, .. } = &station.records[&id("pump")];
     let start = device.as_ref().expect("a device").own_start();
     assert_eq!(start.at, EARLIEST);
@@ -420,7 +421,7 @@ fn a_clean_past_hides_the_rollups_and_alarms_that_a_wrong_clock_has_stamped_with
 }
 
 #[test]
-fn a_clean_past_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
+fn a_history_cutoff_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
     let decide = |station: &mut Station, cause: Offset, verdict: Verdict| {
         let (rule, origin) = ("a@0000000a".to_owned(), Etag::new(2));
         station.apply("pump", Decide { rule, origin, cause, verdict });
@@ -437,7 +438,8 @@ fn a_clean_past_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
         station.clear("tank");
         station.raise("tank");
         let (if_match, tags) = (Condition::Any, object("{customer:b}"));
-        station.apply("pump", CleanPast { if_match, tags, children: Vec::new(), topics: None });
+        station
+            .apply("pump", SetHistoryCutoff { if_match, tags, children: Vec::new(), topics: None });
         let mark = station.records[&id("pump")].device.as_ref().expect("a device").own_start();
 
         let (checked, cause) = if is_overtaken {

@@ -184,13 +184,13 @@ fn calls_and_messages_count_for_their_own_alarm_at_the_time_of_their_entry() {
 }
 
 #[test]
-fn a_clean_past_takes_an_active_alarm_from_the_people_of_the_former_customer() {
+fn a_history_cutoff_takes_an_active_alarm_from_the_people_of_the_former_customer() {
     let mut shard = Shard::with(&["pump"]);
     shard.steps(raised(0, raise()));
     shard.steps(handle(Handling::Assign { to: "bob".to_owned() }));
     shard.steps(handle(Handling::Shelve { until: Some(NOW.next()) }));
     shard.stream.set_back_from = Some(NOW);
-    assert_eq!(shard.steps(CleanPast::following()), [Step::Assigned, Step::Shelved]);
+    assert_eq!(shard.steps(SetHistoryCutoff::following()), [Step::Assigned, Step::Shelved]);
     assert_eq!(*shard.alarm(), Alarm { is_former: Some(true), ..warm() });
     assert_eq!(shard.device("pump").own_start().ahead, None, "no stamp is later than the start");
 }

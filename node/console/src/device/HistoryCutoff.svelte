@@ -1,4 +1,4 @@
-<!-- Moves a device to another customer: one new tag, and a clean past for all scopes. -->
+<!-- Moves a device to another customer: one new tag, and a history cutoff for all scopes. -->
 <script lang="ts">
   import Sheet from '../assets/Sheet.svelte';
   import type { Subject } from '../lib/device.svelte';
@@ -10,13 +10,13 @@
   let text = $state('');
 
   async function save() {
-    await hub.twins.cleanPast({ deviceId: subject.id, tags: tagPatch([], [{ name, text }]) });
+    await hub.twins.setHistoryCutoff({ deviceId: subject.id, tags: tagPatch([], [{ name, text }]) });
     subject.changed();
     close();
   }
 </script>
 
-<Sheet label="Change customer" action="Move with a clean past" {save} {close}>
+<Sheet label="Change customer" action="Move with a history cutoff" {save} {close}>
   <div class="row">
     <input
       class="input mono"

@@ -1,4 +1,4 @@
-//! A rule that scopes can read sees nothing from before a clean past. Times are seconds.
+//! A rule that scopes can read sees nothing from before a history cutoff. Times are seconds.
 
 use super::shard::{Shard, array, sample, time};
 use crate::alarm::Alarm;
@@ -26,7 +26,7 @@ fn a_window_loses_the_hidden_samples_even_under_a_new_leader() {
                 if saves {
                     shard.save();
                 }
-                shard.clean_past(20);
+                shard.set_history_cutoff(20);
                 shard.send(25, &sample(15, late));
                 if fails {
                     shard.fail_over();
@@ -47,7 +47,7 @@ fn a_backlog_from_the_hidden_past_records_no_alarm() {
     for (owner, sees_past) in OWNERS {
         let mut shard = shard("t > 8", owner);
         shard.send(0, &sample(0, 1));
-        shard.clean_past(1_000);
+        shard.set_history_cutoff(1_000);
         shard.send(1_100, &sample(1_100, 1));
         shard.send(1_101, &array([(100, 9), (200, 1), (1_010, 1)]));
         shard.pass(2_000);
@@ -64,7 +64,7 @@ fn a_wrong_time_of_the_cluster_shows_no_hidden_sample_and_hides_no_new_one() {
             {
                 let mut shard = shard("t > 8", owner);
                 shard.send(0, r#"{"u":1}"#);
-                shard.clean_past(1_000);
+                shard.set_history_cutoff(1_000);
                 shard.send(now, &sample(990, 9));
                 assert_eq!(shard.alarm().is_some(), sees_past, "{owner} {now}");
                 shard.send(now + 1, &format!("[{new},{}]", sample(-LONG, 9)));
@@ -88,7 +88,7 @@ fn a_rule_that_reads_only_properties_skips_a_message_with_a_hidden_time() {
         {
             let mut shard = shard("$properties.level = 'high'", owner);
             shard.send(0, r#"{"u":1}"#);
-            shard.clean_past(1_000);
+            shard.set_history_cutoff(1_000);
             shard.pass(1_001);
             assert_eq!(shard.engine.needs(&truck, Source::Telemetry).body, !sees_past);
             let case = format!("{owner} {part:?}");
@@ -100,22 +100,22 @@ fn a_rule_that_reads_only_properties_skips_a_message_with_a_hidden_time() {
 }
 
 #[test]
-fn a_silence_without_an_alarm_counts_from_the_clean_past() {
+fn a_silence_without_an_alarm_counts_from_the_history_cutoff() {
     for (owner, sees_past) in OWNERS {
         let mut shard = shard("missing(t, '50s')", owner);
         shard.send(10, r#"{"t":1}"#);
-        shard.clean_past(40);
+        shard.set_history_cutoff(40);
         assert_eq!(shard.engine.due(), Some(time(if sees_past { 70 } else { 100 })));
     }
 }
 
 #[test]
-fn an_alarm_lasts_across_a_clean_past() {
+fn an_alarm_lasts_across_a_history_cutoff() {
     for when in ["t > 8 for '5s'", "missing(u, '5s')"] {
         let mut shard = shard(when, OWNERS[1].0);
         shard.send(1, r#"{"t":9,"u":1}"#);
         shard.send(10, r#"{"t":9}"#);
-        shard.clean_past(20);
+        shard.set_history_cutoff(20);
         shard.send(21, r#"{"t":9}"#);
         shard.pass(60);
         assert!(shard.alarm().is_some_and(Alarm::is_open) && shard.actions() == 1, "{when}");

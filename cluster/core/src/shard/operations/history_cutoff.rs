@@ -7,8 +7,8 @@ use crate::alarm::{Alarm, Handling};
 use crate::broker::OwnTopics;
 use crate::device::{Condition, check_etag};
 use crate::document::{Object, difference};
+use crate::history_cutoff::{CHANGED_CUSTOMER, HistoryCutoff};
 use crate::ids::{DeviceId, ModuleId};
-use crate::past_start::{CHANGED_CUSTOMER, PastStart};
 use crate::refusal::Refusal;
 use crate::subject::Subject;
 use crate::twin::{Twin, TwinUpdate};
@@ -19,10 +19,10 @@ const KEPT: [&str; 5] = ["attributes", "ddiPollSeconds", "deviceUpdate", "firmwa
 /// A child of Zigbee2MQTT also keeps this one. It is the child's name in the topics of its bridge, so an erasure searches for it.
 const ZIGBEE_NAME: &str = "friendlyName";
 
-/// Merges tags and sets the [`PastStart`] in one step, so that the new scope never covers the device without it. The modules and
+/// Merges tags and sets the [`HistoryCutoff`] in one step, so that the new scope never covers the device without it. The modules and
 /// the children follow. Returns the new twin.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct CleanPast {
+pub struct SetHistoryCutoff {
     #[n(0)]
     pub if_match: Condition,
     #[n(1)]
@@ -34,14 +34,14 @@ pub struct CleanPast {
     pub topics: Option<OwnTopics>,
 }
 
-impl CleanPast {
+impl SetHistoryCutoff {
     /// The change of a module or a child that follows the one of its device or its gateway.
     pub fn following() -> Self {
         Self { if_match: Condition::Any, tags: Object::new(), children: Vec::new(), topics: None }
     }
 }
 
-impl Operation for CleanPast {
+impl Operation for SetHistoryCutoff {
     type Answer = Box<Twin>;
 
     fn facts(&self) -> Facts<'_> {
@@ -71,8 +71,8 @@ impl Operation for CleanPast {
         let offset = subject.stream.next;
         let ahead = subject.stream.set_back_from.filter(|from| *from > at);
         let device = subject.device_mut();
-        device.past_start =
-            Some(Box::new(PastStart { offset, at, last_command: device.mailbox.last, ahead }));
+        device.history_cutoff =
+            Some(Box::new(HistoryCutoff { offset, at, last_command: device.mailbox.last, ahead }));
 
         let below = modules.into_iter().chain(self.children.iter().cloned());
         subject.follow(below.map(|id| (id, Self::following().into())).collect());
@@ -160,7 +160,7 @@ mod tests {
     use crate::upload::UploadId;
 
     #[test]
-    fn a_clean_past_removes_reported_properties_the_status_reason_and_open_uploads() {
+    fn a_history_cutoff_removes_reported_properties_the_status_reason_and_open_uploads() {
         let ids = ["truck", "truck/probe", "truck~door", "truck~0x1"];
         let ids = ids.map(|id| DeviceId::from_key(id).expect("a legal id"));
         let (mut records, mut stream) = (BTreeMap::new(), Stream::default());
@@ -180,7 +180,7 @@ mod tests {
             apply(id, BeginUpload { credentials, upload: UploadId::new(1), valid_ms: 9 }.into());
         }
         let children = ids[2..].to_vec();
-        apply(&ids[0], CleanPast { children, ..CleanPast::following() }.into());
+        apply(&ids[0], SetHistoryCutoff { children, ..SetHistoryCutoff::following() }.into());
         for id in &ids {
             let Records { device, twin, .. } = &records[id];
             let device = device.as_ref().expect("a device");
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_will_from_before_a_clean_past_is_not_stored_after_it() {
+    fn a_will_from_before_a_history_cutoff_is_not_stored_after_it() {
         let id: DeviceId = "truck".parse().expect("a legal id");
         let (mut records, mut stream) = (BTreeMap::new(), Stream::default());
         let connect = Connect {
@@ -212,7 +212,7 @@ mod tests {
         let changes: [DeviceChange; 4] = [
             Create { generation: GenerationId::new(1), spec: spec() }.into(),
             connect.clone().into(),
-            CleanPast::following().into(),
+            SetHistoryCutoff::following().into(),
             connect.into(),
         ];
         for change in changes {

@@ -10,12 +10,12 @@ use crate::readings::clock::AHEAD_MS_MAX;
 use crate::readings::rollup::HOUR_MS;
 use crate::readings::samples::Sample;
 
-/// Why the alarms of failed actions end when a past is cleaned.
+/// Why the alarms of failed actions end at a history cutoff.
 pub(crate) const CHANGED_CUSTOMER: &str = "the device has changed its customer";
 
-/// The moment at which a past was cleaned. The default hides nothing.
+/// The moment before which no scope sees the history of a device. The default hides nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
-pub struct PastStart {
+pub struct HistoryCutoff {
     /// Earlier items of the stream are hidden.
     #[n(0)]
     pub offset: Offset,
@@ -37,10 +37,10 @@ pub struct Visible {
     #[n(0)]
     pub generation: GenerationId,
     #[n(1)]
-    pub start: PastStart,
+    pub start: HistoryCutoff,
 }
 
-impl PastStart {
+impl HistoryCutoff {
     pub fn hides_nothing(self) -> bool {
         self.offset == Offset::default()
     }
@@ -151,19 +151,23 @@ mod tests {
     const CHANGE: u64 = 1_800_000_000_000;
     const LONG_MS: u64 = 100 * 24 * HOUR_MS;
 
-    fn start(at_ms: u64) -> PastStart {
-        PastStart { offset: Offset::new(7), at: LogTime::new(at_ms), ..PastStart::default() }
+    fn start(at_ms: u64) -> HistoryCutoff {
+        HistoryCutoff {
+            offset: Offset::new(7),
+            at: LogTime::new(at_ms),
+            ..HistoryCutoff::default()
+        }
     }
 
     #[test]
     fn rollups_begin_with_the_first_hour_that_a_fast_clock_cannot_have_reached() {
-        assert_eq!(PastStart::default().rollups_from().get(), 0);
+        assert_eq!(HistoryCutoff::default().rollups_from().get(), 0);
         assert_eq!(start(HOUR_MS - AHEAD_MS_MAX - 1).rollups_from().get(), HOUR_MS);
         assert_eq!(start(HOUR_MS - AHEAD_MS_MAX).rollups_from().get(), 2 * HOUR_MS);
     }
 
     /// Whether each sample of a message after the start is hidden.
-    fn hidden(start: PastStart, body: &str, envelope: &Envelope<'_>) -> Vec<bool> {
+    fn hidden(start: HistoryCutoff, body: &str, envelope: &Envelope<'_>) -> Vec<bool> {
         let stored = (start.offset, envelope.received);
         let all = samples::of(body.as_bytes(), envelope);
         all.iter().map(|sample| start.hides_stated(sample.stated, stored)).collect()
@@ -185,7 +189,7 @@ mod tests {
             ("behind at the mark", CHANGE - HOUR_MS, Some(CHANGE), CHANGE - HOUR_MS + 1_000),
             ("behind at the mark, corrected", CHANGE - HOUR_MS, Some(CHANGE), CHANGE + 1_000),
         ] {
-            let start = PastStart { ahead: ahead.map(LogTime::new), ..start(at) };
+            let start = HistoryCutoff { ahead: ahead.map(LogTime::new), ..start(at) };
             for (ts, is_hidden) in [
                 (CHANGE - LONG_MS, true),
                 (CHANGE - 1, true),
@@ -245,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_sample_between_a_start_and_a_former_time_is_shown_only_if_both_clocks_confirm_it() {
-        let start = PastStart { ahead: Some(LogTime::new(2_000_000)), ..start(1_000_000) };
+        let start = HistoryCutoff { ahead: Some(LogTime::new(2_000_000)), ..start(1_000_000) };
         let mut sample = samples::of(br#"{"t":1}"#, &received(CHANGE)).remove(0);
         for (offset, stated, at, is_hidden) in [
             (6, None, 1_000_000, true),
@@ -270,16 +274,16 @@ mod tests {
 
     #[test]
     fn a_later_start_above_counts_but_its_commands_do_not() {
-        let own = PastStart { last_command: CommandSequence::new(3), ..start(100) };
-        let above = |offset| PastStart { offset: Offset::new(offset), ..start(200) };
-        let inherited = PastStart { last_command: own.last_command, ..above(8) };
+        let own = HistoryCutoff { last_command: CommandSequence::new(3), ..start(100) };
+        let above = |offset| HistoryCutoff { offset: Offset::new(offset), ..start(200) };
+        let inherited = HistoryCutoff { last_command: own.last_command, ..above(8) };
         assert_eq!([6, 7, 8].map(|offset| own.below(above(offset))), [own, own, inherited]);
     }
 
     #[test]
     fn a_campaign_is_shown_if_it_is_open_or_has_moved_since_the_start() {
         for (start, state, changed, is_shown) in [
-            (PastStart::default(), ActionState::Failed, 0, true),
+            (HistoryCutoff::default(), ActionState::Failed, 0, true),
             (start(100), ActionState::Working, 99, true),
             (start(100), ActionState::Failed, 100, false),
             (start(100), ActionState::Failed, 101, true),
@@ -303,7 +307,7 @@ mod tests {
         {
             let raised = Alarm::new("warm", Etag::new(1), Severity::High, LogTime::new(raised));
             let mut alarm = Alarm { is_former, ..raised };
-            assert!(PastStart::default().shows_whole(&alarm));
+            assert!(HistoryCutoff::default().shows_whole(&alarm));
             assert_eq!(start(100).show_alarm_event(&mut alarm), is_whole, "{alarm:?}");
         }
     }

@@ -9,7 +9,7 @@ use drover_core::ids::{CommandSequence, LogTime};
 use drover_core::json::parse_object;
 use drover_core::mailbox::Ack;
 use drover_core::message::Source;
-use drover_core::operations::{ActionStep, CleanPast, Delete, MoveAction};
+use drover_core::operations::{ActionStep, Delete, MoveAction, SetHistoryCutoff};
 use drover_core::readings::rollup::HOUR_MS;
 use drover_core::readings::{Grid, number};
 use drover_proto::engine::Projection;
@@ -65,7 +65,7 @@ async fn sums(cluster: &Cluster, truck: &DeviceId) -> [f64; 3] {
 
 /// The values from 1,000 on are the former customer's.
 #[tokio::test(start_paused = true)]
-async fn a_scope_reads_no_sample_from_before_a_clean_past_and_the_operator_reads_all() {
+async fn a_scope_reads_no_sample_from_before_a_history_cutoff_and_the_operator_reads_all() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, truck) = (&nodes[0].cluster, id("truck"));
     let (shard, scoped) = (shard(cluster, &truck), cluster.within(Some(&scope_b())));
@@ -74,7 +74,7 @@ async fn a_scope_reads_no_sample_from_before_a_clean_past_and_the_operator_reads
     let ahead = sample(before.plus_ms(240_000), 2_000);
     send(cluster, &truck, &[r#"{"t":1000,"old":1}"#.to_owned(), ahead]).await;
     sleep(Duration::from_millis(100)).await;
-    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    cluster.set_history_cutoff(&truck, Condition::Any, customer("b")).await.expect("moved");
     let mixed =
         format!("[{},{}]", sample(before.minus_ms(1), 4_000), sample(cluster.now().plus_ms(1), 2));
     send(cluster, &truck, &[r#"{"t":1}"#.to_owned(), sample(before.minus_ms(2), 8_000), mixed])
@@ -104,7 +104,7 @@ async fn a_scope_reads_no_sample_from_before_a_clean_past_and_the_operator_reads
 
 /// The values from 1,000 on are the former customer's.
 #[tokio::test(start_paused = true)]
-async fn a_wrong_clock_after_a_clean_past_shows_no_former_sample_and_hides_no_new_one() {
+async fn a_wrong_clock_after_a_history_cutoff_shows_no_former_sample_and_hides_no_new_one() {
     const LONG_MS: u64 = 100 * 24 * HOUR_MS;
     let hours_ms = (3 * HOUR_MS).cast_signed();
     for ahead_ms in [0, hours_ms, LONG_MS.cast_signed(), -120_000, -hours_ms] {
@@ -114,7 +114,7 @@ async fn a_wrong_clock_after_a_clean_past_shows_no_former_sample_and_hides_no_ne
         let (shard, scoped) = (shard(cluster, &truck), cluster.within(Some(&scope_b())));
         create(cluster, &truck).await;
         let before = clocks.now().minus_ms(20_000);
-        cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+        cluster.set_history_cutoff(&truck, Condition::Any, customer("b")).await.expect("moved");
         until_sealed(&nodes, shard).await;
         clocks.set_all(ahead_ms);
         sleep(NOTICED).await;
@@ -161,7 +161,7 @@ async fn a_page_of_readings_does_not_end_within_a_hidden_backlog() {
     let (cluster, truck) = (&nodes[0].cluster, id("truck"));
     create(cluster, &truck).await;
     let former = cluster.now().minus_ms(HOUR_MS);
-    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    cluster.set_history_cutoff(&truck, Condition::Any, customer("b")).await.expect("moved");
     let padding = "x".repeat(200_000);
     for number in 0..12 {
         let body = format!(r#"{{"ts":{},"t":1000,"x":"{padding}"}}"#, former.plus_ms(number));
@@ -177,7 +177,7 @@ async fn a_page_of_readings_does_not_end_within_a_hidden_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scope_pages_through_unsealed_messages_that_are_stamped_before_the_clean_past() {
+async fn a_scope_pages_through_unsealed_messages_that_are_stamped_before_the_history_cutoff() {
     let clocks = Clocks::new(1);
     let nodes = sealing_with(1, |config| {
         clocks.give(config);
@@ -188,7 +188,7 @@ async fn a_scope_pages_through_unsealed_messages_that_are_stamped_before_the_cle
     let (scoped, body) = (cluster.within(Some(&scope_b())), [r#"{"t":1}"#.to_owned()]);
     create(cluster, &truck).await;
     send(cluster, &truck, &body).await;
-    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    cluster.set_history_cutoff(&truck, Condition::Any, customer("b")).await.expect("moved");
     send(cluster, &truck, &body).await;
     clocks.set_all(-(3 * HOUR_MS).cast_signed());
     sleep(NOTICED).await;
@@ -223,7 +223,7 @@ async fn a_backtest_has_only_and_all_own_samples_after_the_time_is_set_back() {
             create(cluster, &truck).await;
             cluster.unscoped()
         } else {
-            cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+            cluster.set_history_cutoff(&truck, Condition::Any, customer("b")).await.expect("moved");
             cluster.within(Some(&scope_b()))
         };
         send(cluster, &truck, &own).await;
@@ -237,7 +237,7 @@ async fn a_backtest_has_only_and_all_own_samples_after_the_time_is_set_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_past_purges_and_hides_the_commands_of_a_gateway_and_its_children() {
+async fn a_history_cutoff_purges_and_hides_the_commands_of_a_gateway_and_its_children() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, truck) = (&nodes[0].cluster, id("truck"));
     let (door, scoped) =
@@ -254,8 +254,8 @@ async fn a_clean_past_purges_and_hides_the_commands_of_a_gateway_and_its_childre
         create(cluster, device).await;
         cluster.send_command(device, command.clone()).await.expect("queued");
     }
-    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
-    assert!(scoped.clean_past(&truck, Condition::Any, Object::new()).await.is_err());
+    cluster.set_history_cutoff(&truck, Condition::Any, customer("b")).await.expect("moved");
+    assert!(scoped.set_history_cutoff(&truck, Condition::Any, Object::new()).await.is_err());
     for device in [&truck, &door] {
         let first = CommandSequence::default();
         let all = cluster.commands(device, first, 10, true).await.expect("a page").commands;
@@ -270,15 +270,15 @@ async fn a_clean_past_purges_and_hides_the_commands_of_a_gateway_and_its_childre
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_child_that_a_clean_past_has_missed_is_cleaned_afterwards_and_a_newer_one_is_not() {
+async fn a_child_that_a_history_cutoff_has_missed_is_cleaned_afterwards_and_a_newer_one_is_not() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, truck) = (&nodes[0].cluster, id("truck"));
     let [missed, newer] = ["door", "fan"].map(|name| truck.child(name).expect("a legal name"));
     create(cluster, &truck).await;
     create(cluster, &missed).await;
     // An earlier mark of its own does not exempt it.
-    cluster.ask(&missed, CleanPast::following()).await.expect("cleaned");
-    cluster.ask(&truck, CleanPast::following()).await.expect("cleaned");
+    cluster.ask(&missed, SetHistoryCutoff::following()).await.expect("cleaned");
+    cluster.ask(&truck, SetHistoryCutoff::following()).await.expect("cleaned");
     create(cluster, &newer).await;
     Box::pin(cluster.clean_missed_children(&truck, &BTreeSet::new())).await.expect("cleaned");
     let mark = cluster.device(&truck).await.expect("a device").own_start();
@@ -294,7 +294,9 @@ async fn a_child_that_is_undeleted_before_its_gateway_is_cleaned_when_the_gatewa
     create(cluster, &truck).await;
     create(cluster, &door).await;
     cluster.ask(&door, Delete::new(Condition::Any)).await.expect("deleted");
-    Box::pin(cluster.clean_past(&truck, Condition::Any, customer("b"))).await.expect("moved");
+    Box::pin(cluster.set_history_cutoff(&truck, Condition::Any, customer("b")))
+        .await
+        .expect("moved");
     cluster.ask(&truck, Delete::new(Condition::Any)).await.expect("deleted");
     for id in [&door, &truck] {
         Box::pin(cluster.undelete_device(id, None, IfTaken::Refuse)).await.expect("undeleted");
@@ -311,7 +313,9 @@ async fn a_live_reader_of_a_scope_does_not_get_the_former_twin_of_an_undeleted_m
     create(cluster, &truck).await;
     create(cluster, &probe).await;
     cluster.ask(&probe, Delete::new(Condition::Any)).await.expect("deleted");
-    Box::pin(cluster.clean_past(&truck, Condition::Any, customer("b"))).await.expect("moved");
+    Box::pin(cluster.set_history_cutoff(&truck, Condition::Any, customer("b")))
+        .await
+        .expect("moved");
     let scoped = cluster.within(Some(&scope_b()));
     let mut reader = scoped.live(Sources::EVENTS).await;
     Box::pin(cluster.undelete_device(&probe, None, IfTaken::Refuse)).await.expect("undeleted");
@@ -326,7 +330,7 @@ async fn a_live_reader_of_a_scope_does_not_get_the_former_twin_of_an_undeleted_m
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_query_of_a_scope_finds_no_campaign_from_before_a_clean_past() {
+async fn the_query_of_a_scope_finds_no_campaign_from_before_a_history_cutoff() {
     let nodes = sealing_soon(1, None).await;
     let (cluster, truck) = (&nodes[0].cluster, id("truck"));
     let (home, scoped) = (shard(cluster, &truck), cluster.within(Some(&scope_b())));
@@ -334,7 +338,7 @@ async fn the_query_of_a_scope_finds_no_campaign_from_before_a_clean_past() {
     let campaign = CampaignKey { start: cluster.now(), name: "pilot".to_owned() };
     let step = ActionStep::Enroll { phase: 1, forget: Vec::new() };
     cluster.ask(&truck, MoveAction { campaign, step }).await.expect("enrolled");
-    cluster.clean_past(&truck, Condition::Any, customer("b")).await.expect("moved");
+    cluster.set_history_cutoff(&truck, Condition::Any, customer("b")).await.expect("moved");
     let query = "SELECT deviceId FROM devices WHERE firmware.campaign = 'pilot'";
     for (handle, count) in [(cluster, 1), (&scoped, 0)] {
         let page = handle.query_shard(query, home, None, 10).await.expect("a page");
