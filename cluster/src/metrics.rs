@@ -357,9 +357,9 @@ pub(crate) fn alarm_changed(step: Step, alarm: &Alarm, at: LogTime) {
         Response::Halted => "halted",
         Response::Refused(_) => "refused",
     };
-    // The rule does not act again when a held alarm is raised.
+    // The rule does not act again when a suppressed alarm is raised.
     let has_acted = match alarm.late {
-        None => matches!(step, Step::Raised | Step::Held) && alarm.raised == at,
+        None => matches!(step, Step::Raised | Step::Suppressed) && alarm.raised == at,
         Some(late) => step == Step::Updated && late.acted == Some(at),
     };
     if has_acted {

@@ -138,7 +138,7 @@ pub fn alarm(alarm: &Alarm) -> Object {
         ("text", alarm.text.as_str()),
         ("advice", &alarm.advice),
         ("assignee", &alarm.assignee),
-        ("heldBy", alarm.held_by().map_or("", DeviceId::as_str)),
+        ("suppressedBy", alarm.suppressed_by().map_or("", DeviceId::as_str)),
         ("escalatedFrom", alarm.escalated_from().map_or("", Severity::name)),
         ("response", response(&alarm.response)),
     ];

@@ -54,12 +54,12 @@ impl Cluster {
 
     /// The alarms of one device or module. Linearizable.
     ///
-    /// A scoped caller does not see the alarms of groups, so its held alarms show who was told of their groups.
+    /// A scoped caller does not see the alarms of groups, so its suppressed alarms show who was told of their groups.
     pub async fn alarms_of(&self, device: &DeviceId) -> Result<AlarmPage, Error> {
         let mut alarms = self.shown_alarms(device).await?;
         if self.scope().is_some() {
             for alarm in alarms.values_mut().filter(|alarm| alarm.is_open()) {
-                let Some(group) = alarm.held_by() else { continue };
+                let Some(group) = alarm.suppressed_by() else { continue };
                 let told = self.unscoped().told_for(device, group, &alarm.rule).await?;
                 let all = &mut alarm.notices.get_or_insert_default().told;
                 all.extend(told);

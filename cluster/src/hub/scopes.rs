@@ -232,7 +232,7 @@ impl Cluster {
 
     /// Removes from an alarm what may tell of other scopes.
     ///
-    /// The alarm of a group counts and names devices of any scope. So a scoped caller gets the held alarms instead, as if they
+    /// The alarm of a group counts and names devices of any scope. So a scoped caller gets the suppressed alarms instead, as if they
     /// stood alone. The size of a digest counts other scopes, too, and the texts of a private rule may be about any customer.
     pub(super) fn redact(&self, alarm: &mut Alarm) {
         if self.scope.is_none() {

@@ -229,7 +229,7 @@ impl Cluster {
         let take = |at, event| {
             let Event::AlarmChanged { step, alarm } = event else { return };
             let is_by_rule = match step {
-                Step::Raised | Step::Held => true,
+                Step::Raised | Step::Suppressed => true,
                 Step::Cleared => alarm.cleared.as_ref().is_some_and(|note| note.by.is_empty()),
                 Step::Escalated
                 | Step::Deescalated

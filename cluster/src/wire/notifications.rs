@@ -149,7 +149,7 @@ fn operation(step: Step) -> &'static str {
         Step::Assigned => "assignAlarm",
         Step::Commented => "commentAlarm",
         Step::Deescalated => "deescalateAlarm",
-        Step::Held => "holdAlarm",
+        Step::Suppressed => "suppressAlarm",
         Step::Updated => "updateAlarm",
         Step::Notifying => "notifyAlarm",
         Step::Notified => "notifiedAlarm",

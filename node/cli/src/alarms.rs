@@ -36,7 +36,7 @@ pub(super) enum Command {
         at: Option<String>,
         /// Include alarms that are part of a group alarm, or are waiting to be grouped.
         #[arg(long)]
-        held: bool,
+        suppressed: bool,
     },
     /// Show the open alarms, then follow changes. For a complete record, use `drover messages read --source alarms`.
     Watch {
@@ -97,12 +97,12 @@ pub(super) async fn call(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let (which, handling) = match command {
-        Command::List { device, module, all, at, held } => {
+        Command::List { device, module, all, at, suppressed } => {
             let request = ListAlarmsRequest {
                 device_id: device,
                 module_id: module,
                 include_cleared: all,
-                include_held: held,
+                include_suppressed: suppressed,
                 page_size: PAGE_SIZE,
                 page_token: String::new(),
                 time: times::optional(at.as_deref())?,
@@ -233,7 +233,7 @@ fn state(alarm: &Alarm) -> &'static str {
     let is_shelved = alarm.shelved_until.as_ref().is_some_and(|until| until.seconds > now.seconds);
     match (&alarm.cleared, &alarm.acknowledged) {
         (Some(_), _) => "cleared",
-        (None, _) if !alarm.held_by.is_empty() => "held",
+        (None, _) if !alarm.suppressed_by.is_empty() => "suppressed",
         (None, _) if is_shelved => "shelved",
         (None, Some(_)) => "acknowledged",
         (None, None) => "new",

@@ -43,7 +43,7 @@ impl Alarms for Service {
             device_id,
             module_id,
             include_cleared,
-            include_held,
+            include_suppressed,
             page_size,
             page_token,
             time,
@@ -69,7 +69,8 @@ impl Alarms for Service {
             }
         };
         let wanted = alarms.into_iter().filter(|(_, alarm)| include_cleared || alarm.is_open());
-        let wanted = wanted.filter(|(_, alarm)| include_held || alarm.held_by().is_none());
+        let wanted =
+            wanted.filter(|(_, alarm)| include_suppressed || alarm.suppressed_by().is_none());
         Ok(Response::new(ListAlarmsResponse {
             alarms: wanted.map(|(device, alarm)| alarms::alarm(&device, alarm)).collect(),
             next_page_token: next.map(devices::page_token).unwrap_or_default(),
@@ -187,7 +188,7 @@ async fn next(live: &mut LiveReader, guard: &Guard) -> Result<Option<WatchAlarms
 pub(super) fn response(live: Live) -> Option<WatchAlarmsResponse> {
     match live {
         Live::Event(Happened { device, at, event: Event::AlarmChanged { step, alarm } })
-            if alarm.held_by().is_none() =>
+            if alarm.suppressed_by().is_none() =>
         {
             let change = alarms::change(&device, at, step, (*alarm).clone());
             Some(WatchAlarmsResponse { changes: vec![change], missed: 0 })

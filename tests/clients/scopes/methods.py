@@ -57,7 +57,7 @@ OF_A_DEVICE = {
 # Requests whose answers to the owner name devices of both sites.
 OF_THE_FLEET = {
     "Alarms/CompareRule": [{"name": "hot", "document": '{"when": "temperature > 10"}', "since": HOUR["from"]}],
-    "Alarms/ListAlarms": [{}, {"include_held": True}, {"time": NOW}],
+    "Alarms/ListAlarms": [{}, {"include_suppressed": True}, {"time": NOW}],
     "Alarms/TestRule": [{"name": "hot", "since": HOUR["from"]}, {"document": """{"when": "missing(speed, '1s')"}""", "since": HOUR["from"]}],
     "Definitions/GetDefinition": [{"kind": "dashboard", "name": "pumps"}],
     "Definitions/ListDefinitions": [{"kind": "dashboard"}],
@@ -202,7 +202,7 @@ def users():
 def common_alarm():
     """The owner has one alarm for both sites. The scoped caller has that of its own device instead."""
     (common,), (own,) = (it.call("Alarms/ListAlarms").alarms for it in (owner, north))
-    same((own.device_id, own.held_by, own.device_count), ("n-pump", "", 0))
+    same((own.device_id, own.suppressed_by, own.device_count), ("n-pump", "", 0))
     log = {"device_id": "n-pump", "sources": ["alarms"], **HOUR}
     same([common.device_id in it.outcome("Messages/ReadHistory", log)[1] for it in (owner, north)], [True, False])
     for name, request in [("Alarms/ListAlarms", {}), ("Messages/ReadHistory", HOUR), ("Alarms/HandleAlarm", {"rule": "hot", "clear": True})]:

@@ -11,7 +11,7 @@ HOUR = {"from": stamp(-1800), "until": stamp(1800)}
 
 
 def alarms(caller):
-    return caller.call("Alarms/ListAlarms", device_id="truck", include_held=True).alarms
+    return caller.call("Alarms/ListAlarms", device_id="truck", include_suppressed=True).alarms
 
 
 def a_history_cutoff(connection):
@@ -37,7 +37,7 @@ def a_history_cutoff(connection):
 
     truck, sources = {"device_id": "truck"}, {"sources": ["telemetry", "lifecycle", "alarms", "commands"]}
     requests = [(name, truck) for name in ("Commands/ListCommands", "Readings/GetNewestReadings")]
-    requests += [("Alarms/ListAlarms", {**truck, "include_held": True})]
+    requests += [("Alarms/ListAlarms", {**truck, "include_suppressed": True})]
     requests += [("Messages/ReadHistory", {**truck, **HOUR, **sources, **more}) for more in ({}, {"module_id": "door"})]
     for name, request in requests:
         assert "south" in owner.outcome(name, request)[1], name

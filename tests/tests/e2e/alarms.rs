@@ -23,7 +23,7 @@ pub(crate) async fn silent_site(nodes: &Nodes, pumps: usize, rest: &str) -> Resu
     // Each pump is found eleven seconds after its creation.
     let is_pump = |id: &str| id.starts_with("pump-");
     let found = async || {
-        let held = run(nodes, 0, "alarms list --held").await.unwrap_or_default();
+        let held = run(nodes, 0, "alarms list --suppressed").await.unwrap_or_default();
         held.iter().filter(|alarm| alarm["deviceId"].as_str().is_some_and(is_pump)).count()
     };
     until("an alarm for each pump", found, |found| *found == pumps).await;
@@ -73,7 +73,7 @@ async fn a_site_that_is_down_is_one_alarm_also_when_each_node_is_killed() -> Res
     run(&nodes, 0, &format!("{route} {}", pager.url(""))).await?;
     silent_site(&nodes, 8, "1h").await?;
     until_open(&nodes, &["@site=north medium 8 devices"]).await;
-    assert_eq!(run(&nodes, 1, "alarms list --held").await?.len(), 9);
+    assert_eq!(run(&nodes, 1, "alarms list --suppressed").await?.len(), 9);
     run(&nodes, 2, "alarms ack @site=north silent --by ann").await?;
     for node in 0..3 {
         run(&nodes, 0, &format!("devices disable pump-{node}")).await?;
@@ -88,7 +88,7 @@ async fn a_site_that_is_down_is_one_alarm_also_when_each_node_is_killed() -> Res
         let disable = format!("devices disable pump-{number}");
         until_ok("a leader", async || run(&nodes, 0, &disable).await).await;
     }
-    let held = async || run(&nodes, 0, "alarms list --held").await.unwrap_or_default();
+    let held = async || run(&nodes, 0, "alarms list --suppressed").await.unwrap_or_default();
     until("only the last pump is left", held, |held| held.len() == 1).await;
     run(&nodes, 0, &format!("{SILENT} 1s")).await?;
     until_open(&nodes, &["pump-7 medium"]).await;
@@ -99,7 +99,7 @@ async fn a_site_that_is_down_is_one_alarm_also_when_each_node_is_killed() -> Res
     let mut steps = alarms(&nodes, "@site=north").await?;
     steps.retain(|step| step != "updateAlarm");
     assert_eq!(steps, ["raiseAlarm", "acknowledgeAlarm", "clearAlarm"]);
-    assert_eq!(alarms(&nodes, "pump-7").await?, ["holdAlarm", "raiseAlarm"]);
+    assert_eq!(alarms(&nodes, "pump-7").await?, ["suppressAlarm", "raiseAlarm"]);
     let paged = async || {
         let events = pager.taken().into_iter().map(|taken| taken.event);
         events.map(|event| format!("{} {}", event["subject"], event["id"])).collect::<BTreeSet<_>>()

@@ -50,7 +50,7 @@ pub(crate) async fn send_until(
         for device in &mut *devices {
             device.send(&json!({ "t": t }).to_string()).await?;
         }
-        run(nodes, 0, "alarms list --held").await
+        run(nodes, 0, "alarms list --suppressed").await
     };
     until(&format!("{open} alarms"), send, |found| {
         found.as_ref().is_ok_and(|found| found.len() == open)

@@ -48,7 +48,7 @@ pub(crate) enum Attribute {
     Acknowledged,
     AcknowledgedBy,
     Assignee,
-    HeldBy,
+    SuppressedBy,
     Late,
 }
 
@@ -83,7 +83,7 @@ pub(super) fn columns(summary: Summary) -> &'static [Column] {
             ("acknowledged", Type::Timestamptz, Attribute::Acknowledged),
             ("acknowledged_by", Type::Text, Attribute::AcknowledgedBy),
             ("assignee", Type::Text, Attribute::Assignee),
-            ("held_by", Type::Text, Attribute::HeldBy),
+            ("suppressed_by", Type::Text, Attribute::SuppressedBy),
             ("late", Type::Bool, Attribute::Late),
         ],
     }
@@ -308,7 +308,7 @@ fn of_alarm(alarm: &Alarm, attribute: Attribute) -> Datum {
         (Attribute::Acknowledged, _) => acknowledged.map(|note| note.at).into(),
         (Attribute::AcknowledgedBy, _) => acknowledged.map(|note| note.by.as_str()).into(),
         (Attribute::Assignee, _) if !alarm.assignee.is_empty() => alarm.assignee.as_str().into(),
-        (Attribute::HeldBy, Grouping::HeldBy(group)) => group.as_str().into(),
+        (Attribute::SuppressedBy, Grouping::SuppressedBy(group)) => group.as_str().into(),
         (Attribute::Late, _) => alarm.is_late().into(),
         _ => Datum::Null,
     }

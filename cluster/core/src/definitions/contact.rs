@@ -135,7 +135,7 @@ impl Contact {
             | Step::Shelved
             | Step::Assigned
             | Step::Commented
-            | Step::Held
+            | Step::Suppressed
             | Step::Updated
             | Step::Notified => false,
         }

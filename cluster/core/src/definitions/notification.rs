@@ -171,8 +171,11 @@ impl Definition {
     pub fn next_call(&self, alarm: &Alarm, now: LogTime, outages: &Outages) -> Option<Call> {
         let it = self.notification().filter(|it| it.is_enabled && alarm.is_unattended())?;
         // The alarm of a group stands for those that it holds. A scope sees only the held ones.
-        let is_replaced =
-            if it.scope.is_some() { alarm.common().is_some() } else { alarm.held_by().is_some() };
+        let is_replaced = if it.scope.is_some() {
+            alarm.common().is_some()
+        } else {
+            alarm.suppressed_by().is_some()
+        };
         if is_replaced || alarm.severity < it.severity || !it.reports(&alarm.rule) {
             return None;
         }
@@ -347,7 +350,7 @@ mod tests {
     #[test]
     fn held_and_unselected_alarms_are_silent_and_a_short_one_is_reported_once() {
         let changes: [fn(&mut Alarm); 3] = [
-            |alarm| alarm.grouping = Grouping::HeldBy("@site=north".parse().expect("an id")),
+            |alarm| alarm.grouping = Grouping::SuppressedBy("@site=north".parse().expect("an id")),
             |alarm| alarm.severity = Severity::Low,
             |alarm| alarm.rule = "cold".to_owned(),
         ];

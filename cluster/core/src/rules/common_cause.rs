@@ -1,6 +1,6 @@
 //! One alarm for a common cause (`docs/decisions/0026`).
 //!
-//! A pure planner: the held alarms of all shards and the alarms of their groups go in, decisions come out. Each decision names the
+//! A pure planner: the suppressed alarms of all shards and the alarms of their groups go in, decisions come out. Each decision names the
 //! state that it is about, so a repeated one has no effect. Carrying them out is the work of `features::rules::common_alarms`.
 
 #[cfg(test)]
@@ -25,7 +25,7 @@ const TOO_MANY: &str = "too many devices to rule out a removal";
 /// Alarms can be newer than the beginning of a survey, but not by more than this.
 const AHEAD_MS_MAX: u64 = 600_000;
 
-/// The held alarms and the alarms of groups, by group and rule.
+/// The suppressed alarms and the alarms of groups, by group and rule.
 #[derive(Debug, Default)]
 pub struct Survey {
     groups: BTreeMap<(DeviceId, String), Group>,
@@ -39,15 +39,15 @@ pub struct Survey {
 struct Group {
     /// It may have ended.
     alarm: Option<Alarm>,
-    held: Vec<Held>,
-    /// The devices whose held alarm has ended.
+    suppressed: Vec<Suppressed>,
+    /// The devices whose suppressed alarm has ended.
     ended: Vec<DeviceId>,
-    /// When a held alarm was last cleared, and the reason if that was no recovery.
+    /// When a suppressed alarm was last cleared, and the reason if that was no recovery.
     last_end: Option<(LogTime, String)>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct Suppressed {
     device: DeviceId,
     origin: Etag,
     raised: LogTime,
@@ -58,10 +58,10 @@ impl Survey {
     /// Takes any alarm, and keeps it if it matters.
     pub fn add(&mut self, device: DeviceId, alarm: Alarm) {
         let (origin, raised, cause) = (alarm.origin, alarm.noticed(), alarm.cause);
-        if let Some(group) = alarm.held_by() {
+        if let Some(group) = alarm.suppressed_by() {
             let group = self.groups.entry((group.clone(), alarm.rule.clone())).or_default();
             match alarm.cleared {
-                None => group.held.push(Held { device, origin, raised, cause }),
+                None => group.suppressed.push(Suppressed { device, origin, raised, cause }),
                 Some(end) => {
                     group.ended.push(device);
                     group.last_end = group.last_end.take().max(Some((end.at, end.text)));
@@ -80,9 +80,9 @@ impl Survey {
         self.is_partial = true;
     }
 
-    /// Whether nothing is to be decided until another alarm is held.
+    /// Whether nothing is to be decided until another alarm is suppressed.
     pub fn is_settled(&self) -> bool {
-        let is_settled = |group: &Group| group.held.is_empty() && group.active().is_none();
+        let is_settled = |group: &Group| group.suppressed.is_empty() && group.active().is_none();
         !self.is_partial && self.groups.values().all(is_settled)
     }
 }
@@ -98,14 +98,16 @@ pub fn plan(survey: &Survey, rules: &[Arc<Definition>], now: LogTime) -> Vec<(De
             continue;
         }
         // The alarms of a rule that is gone or off are cleared by their shards.
-        let is_on = |held: &&Held| {
-            let rule = rules.iter().find(|rule| rule.origin == held.origin);
+        let is_on = |suppressed: &&Suppressed| {
+            let rule = rules.iter().find(|rule| rule.origin == suppressed.origin);
             rule.and_then(|rule| rule.rule()).is_some_and(|rule| rule.is_enabled)
         };
         let wait_ms = terms.map_or(0, |terms| terms.by.wait_ms);
-        for held in group.overdue(wait_ms, now).filter(is_on) {
-            decisions
-                .push((held.device.clone(), decide(held.origin, held.cause, Verdict::Release)));
+        for suppressed in group.overdue(wait_ms, now).filter(is_on) {
+            decisions.push((
+                suppressed.device.clone(),
+                decide(suppressed.origin, suppressed.cause, Verdict::Release),
+            ));
         }
     }
     decisions
@@ -176,10 +178,10 @@ impl Group {
         (is_news && !survey.is_partial).then_some((alarm.origin, Verdict::Gather(wanted)))
     }
 
-    /// Whether a device of the group's alarm has neither a held nor an ended alarm. A deletion removes both.
+    /// Whether a device of the group's alarm has neither a suppressed nor an ended alarm. A deletion removes both.
     fn has_lost_device(&self, known: &Common) -> bool {
-        let held = self.held.iter().map(|held| &held.device);
-        let found: BTreeSet<_> = held.chain(&self.ended).map(hash).collect();
+        let suppressed = self.suppressed.iter().map(|suppressed| &suppressed.device);
+        let found: BTreeSet<_> = suppressed.chain(&self.ended).map(hash).collect();
         let unnamed = known.unnamed.iter().flatten().copied();
         // Beyond `UNNAMED_MAX`, only the count shows a loss, and earlier recoveries can make up for it.
         (found.len() as u64) < known.count
@@ -188,8 +190,8 @@ impl Group {
 
     /// `None`: too few devices are concerned.
     fn wanted(&self, Terms { origin, rule, by }: Terms<'_>, revision: u64) -> Option<Box<Gather>> {
-        let held = self.held.iter().filter(|held| held.origin == origin);
-        let mut devices: Vec<_> = held.map(|held| held.device.clone()).collect();
+        let suppressed = self.suppressed.iter().filter(|suppressed| suppressed.origin == origin);
+        let mut devices: Vec<_> = suppressed.map(|suppressed| suppressed.device.clone()).collect();
         let count = devices.len() as u64;
         devices.sort_unstable();
         let unnamed: Option<Vec<_>> = (devices.len() > NAMED_MAX)
@@ -206,12 +208,14 @@ impl Group {
         })
     }
 
-    /// The held alarms whose wait for a common alarm is over. After the end of the group's alarm, its last devices get the same time to recover.
-    fn overdue(&self, wait_ms: u64, now: LogTime) -> impl Iterator<Item = &Held> {
+    /// The suppressed alarms whose wait for a common alarm is over. After the end of the group's alarm, its last devices get the same time to recover.
+    fn overdue(&self, wait_ms: u64, now: LogTime) -> impl Iterator<Item = &Suppressed> {
         let is_over = self.alarm.as_ref().is_none_or(|alarm| {
             alarm.cleared.as_ref().is_some_and(|cleared| has_passed(wait_ms, cleared.at, now))
         });
-        self.held.iter().filter(move |held| is_over && has_passed(wait_ms, held.raised, now))
+        self.suppressed
+            .iter()
+            .filter(move |suppressed| is_over && has_passed(wait_ms, suppressed.raised, now))
     }
 }
 

@@ -189,7 +189,7 @@ pub enum Grouping {
     Alone,
     /// Notifications are suppressed, because the alarm of this group covers it or may soon do so.
     #[n(1)]
-    HeldBy(#[n(0)] DeviceId),
+    SuppressedBy(#[n(0)] DeviceId),
     /// It is the alarm of a group.
     #[n(2)]
     Common(#[n(0)] Common),
@@ -350,9 +350,9 @@ named! {
         Commented = "commented",
         #[n(7)]
         Deescalated = "de-escalated",
-        /// Its condition holds, and it is held by its group. If it turns out to be alone, it is raised later.
+        /// Its condition holds, and its group suppresses it. If it turns out to be alone, it is raised later.
         #[n(8)]
-        Held = "held",
+        Suppressed = "suppressed",
         /// The alarm of a group stands for other devices than before, or the actions of a late alarm have stopped waiting.
         #[n(9)]
         Updated = "updated",
@@ -440,8 +440,8 @@ impl Alarm {
     }
 
     /// The group that holds it.
-    pub fn held_by(&self) -> Option<&DeviceId> {
-        if let Grouping::HeldBy(group) = &self.grouping { Some(group) } else { None }
+    pub fn suppressed_by(&self) -> Option<&DeviceId> {
+        if let Grouping::SuppressedBy(group) = &self.grouping { Some(group) } else { None }
     }
 
     /// `None`: it is the alarm of a device.
@@ -689,12 +689,12 @@ pub(crate) mod tests {
         assert_eq!(plain.after_deletion(at), None);
         let spent = Alarm { spending: Spending { since: at, count: 1 }, ..plain };
         let held = Alarm {
-            grouping: Grouping::HeldBy(group.clone()),
+            grouping: Grouping::SuppressedBy(group.clone()),
             notices: Some(Box::default()),
             response: Response::Waiting,
             ..spent.clone()
         };
-        assert_eq!((held.held_by(), held.common()), (Some(&group), None));
+        assert_eq!((held.suppressed_by(), held.common()), (Some(&group), None));
         let cleared = Some(Note { at, by: String::new(), text: "device removed".to_owned() });
         let kept = Alarm { is_active: false, cleared, response: Response::Skipped, ..spent };
         assert_eq!(held.after_deletion(at), Some(kept));

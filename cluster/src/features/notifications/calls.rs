@@ -260,5 +260,5 @@ impl Caller {
 
 /// The group that holds an alarm, while that is open and not acknowledged.
 fn relies_on(alarm: &Alarm) -> Option<&DeviceId> {
-    alarm.held_by().filter(|_| alarm.is_open() && alarm.acknowledged.is_none())
+    alarm.suppressed_by().filter(|_| alarm.is_open() && alarm.acknowledged.is_none())
 }

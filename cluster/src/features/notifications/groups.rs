@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::features::rules::common_alarms::pause_after;
 use crate::raft::timer_coalescing::sleep_aligned;
 
-/// A notification selects the device of a held alarm that no person has attended to.
+/// A notification selects the device of a suppressed alarm that no person has attended to.
 #[derive(Debug)]
 pub(super) struct Need {
     pub(super) group: DeviceId,

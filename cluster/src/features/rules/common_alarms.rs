@@ -78,7 +78,7 @@ fn has_groups(rules: &[Arc<Definition>]) -> bool {
 
 async fn until_held(live: &mut LiveReader) {
     while let Some(Live::Event(Happened { event, .. })) = live.next().await {
-        if matches!(event, Event::AlarmChanged { step: Step::Held, .. }) {
+        if matches!(event, Event::AlarmChanged { step: Step::Suppressed, .. }) {
             return;
         }
     }

@@ -93,7 +93,7 @@ pub(crate) fn alarm() -> impl Strategy<Value = Alarm> {
     ];
     let grouping = prop_oneof![
         Just(Grouping::Alone),
-        device_id().prop_map(Grouping::HeldBy),
+        device_id().prop_map(Grouping::SuppressedBy),
         common().prop_map(Grouping::Common)
     ];
     let late = (time(), any::<bool>(), prop::option::of(time()))

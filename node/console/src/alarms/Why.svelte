@@ -32,7 +32,7 @@
   const WORDS: Record<string, (alarm: Alarm) => string> = {
     escalateAlarm: ({ severity }) => `Escalated to ${SEVERITIES[severity]}: not acknowledged in time`,
     deescalateAlarm: ({ severity }) => `De-escalated to ${SEVERITIES[severity]}`,
-    holdAlarm: () => 'Held for grouping',
+    suppressAlarm: () => 'Suppressed for grouping',
     updateAlarm: ({ deviceCount }) =>
       deviceCount ? `Affects ${counted(deviceCount, 'device')}` : 'The backlog has arrived',
     acknowledgeAlarm: ({ acknowledged }) => `Acknowledged by ${acknowledged?.by || 'an unknown user'}`,

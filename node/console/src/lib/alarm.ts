@@ -44,7 +44,7 @@ export const lifeOf = ({ key, raised }: Alarm): string => `${key} ${raised}`;
 /** Each occurrence once. Of `earlier`, only those count that have ended and that no group holds. Later items are newer. */
 export function occurrences(earlier: Alarm[], present: Alarm[]): Alarm[] {
   const last = new Map(earlier.map((alarm) => [lifeOf(alarm), alarm]));
-  const ended = [...last].filter(([, { cleared, heldBy }]) => cleared && !heldBy);
+  const ended = [...last].filter(([, { cleared, suppressedBy }]) => cleared && !suppressedBy);
   return [...new Map([...ended, ...present.map((alarm) => [lifeOf(alarm), alarm] as const)]).values()].sort(byUrgency);
 }
 

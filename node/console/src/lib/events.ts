@@ -37,7 +37,7 @@ const ALARMS: Record<string, string> = {
   assignAlarm: 'assigned',
   commentAlarm: 'commented on',
   deescalateAlarm: 'de-escalated',
-  holdAlarm: 'held',
+  suppressAlarm: 'suppressed',
   updateAlarm: 'updated',
   notifyAlarm: 'queued for its contacts',
   notifiedAlarm: 'sent to a contact',

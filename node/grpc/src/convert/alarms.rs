@@ -20,7 +20,7 @@ pub(crate) fn alarm(device: &DeviceId, alarm: Alarm) -> admin::Alarm {
         device_id,
         module_id,
         escalated_from: alarm.escalated_from().map(severity).unwrap_or_default().into(),
-        held_by: alarm.held_by().map(DeviceId::to_string).unwrap_or_default(),
+        suppressed_by: alarm.suppressed_by().map(DeviceId::to_string).unwrap_or_default(),
         device_count: alarm.common().map_or(0, |common| common.count),
         devices: named.map(DeviceId::to_string).collect(),
         told: alarm.told().iter().map(told).collect(),

@@ -80,7 +80,7 @@ impl Site {
             group: Some(id(NORTH)),
         };
         let told = self.decide(devices, Verdict::Raise(Box::new(raise)));
-        assert!(told.iter().all(|told| told.ends_with("held")), "{told:?}");
+        assert!(told.iter().all(|told| told.ends_with("suppressed")), "{told:?}");
     }
 
     /// Why the alarm of the group has ended.

@@ -49,7 +49,7 @@ pub enum Verdict {
     /// The condition that has raised the alarm is false again, and the one that clears it does not hold yet.
     #[n(3)]
     Deescalate,
-    /// The held alarm with this cause is not part of a common one, so people are told of it.
+    /// The suppressed alarm with this cause is not part of a common one, so people are told of it.
     #[n(4)]
     Release,
     /// A shelf has changed, or covers an alarm that is not shelved yet. The times: when the alarm was raised, and the shelf's end.
@@ -239,8 +239,8 @@ impl Decide {
         let Some(mut alarm) = known.clone().filter(|known| known.is_active) else {
             return self.after_end(known, subject);
         };
-        let is_held = alarm.held_by().is_some();
-        // The contacts of a scope are called for held alarms, and need their events.
+        let is_held = alarm.suppressed_by().is_some();
+        // The contacts of a scope are called for suppressed alarms, and need their events.
         let has_events = !is_held || !alarm.calls().is_empty();
         let step = match &self.verdict {
             Verdict::Escalate(severity) => Some(alarm.escalate(*severity)?).filter(|_| has_events),
@@ -345,7 +345,7 @@ impl Decide {
             is_hidden: raise.is_hidden,
             text: raise.text.clone(),
             advice: raise.advice.clone(),
-            grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::HeldBy),
+            grouping: raise.group.clone().map_or(Grouping::Alone, Grouping::SuppressedBy),
             shelved_until: raise.shelved_until,
             follows_shelves: raise.shelved_until.map(|_| true),
             ..self.successor(former, raise.severity, subject.at)
@@ -358,7 +358,7 @@ impl Decide {
         } else {
             alarm.response = raise.respond(&mut alarm, subject);
         }
-        Some((Some(if raise.group.is_some() { Step::Held } else { Step::Raised }), alarm))
+        Some((Some(if raise.group.is_some() { Step::Suppressed } else { Step::Raised }), alarm))
     }
 
     /// A new alarm, with the state that outlasts the former one.

@@ -49,8 +49,8 @@ pub(super) fn told(raised: LogTime, news: News) -> DeviceChange {
 fn a_held_alarm_is_announced_only_for_called_contacts_or_at_its_release() {
     let mut shard = Shard::with(&["pump"]);
     let held = || raised(7, Raise { group: Some(id("hall")), ..raise() });
-    assert_eq!(shard.steps(held()), [Step::Held]);
-    let (cause, grouping) = (Offset::new(7), Grouping::HeldBy(id("hall")));
+    assert_eq!(shard.steps(held()), [Step::Suppressed]);
+    let (cause, grouping) = (Offset::new(7), Grouping::SuppressedBy(id("hall")));
     assert_eq!(*shard.alarm(), Alarm { cause, grouping, ..warm() });
     assert_eq!(shard.steps(decide(8, Verdict::Escalate(Severity::High))), []);
     shard.steps(notify(NOW));
