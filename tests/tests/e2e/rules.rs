@@ -200,7 +200,8 @@ async fn a_rule_is_tested_on_stored_messages_before_it_is_on() -> Result<()> {
     nodes.drover(0, &[&put[..], &["--at-most", "1/h"]].concat()).await?;
     let test = nodes.drover(0, &["rules", "test", "warm", "--since", "1h", "--json"]).await?;
     let test: Value = serde_json::from_str(&test)?;
-    let counts = ["messages", "devices", "alarmCount", "actions", "heldBack"].map(|key| &test[key]);
+    let counts =
+        ["messages", "devices", "alarmCount", "actions", "overBudget"].map(|key| &test[key]);
     assert_eq!(counts.map(Value::as_u64), [5, 1, 2, 1, 1].map(Some));
     assert!(test["alarms"][0]["cleared"].is_string() && test["alarms"][1]["cleared"].is_null());
     assert!(alarms(&nodes, "truck").await?.is_empty(), "nothing is done");

@@ -103,7 +103,7 @@ pub struct Backtest {
     /// How often it would have acted on a device, as its budget permits.
     pub actions: u64,
     /// How often its budget would have prevented an action.
-    pub held_back: u64,
+    pub over_budget: u64,
     /// How often `onClear` would have followed an action.
     pub clear_actions: u64,
     /// The devices that would have got the actions. Empty: the watched ones.
@@ -324,7 +324,7 @@ impl Backtester {
         all.longest_ms = all.longest_ms.max(one.longest_ms);
         all.alarms.extend(one.alarms);
         all.actions += one.actions;
-        all.held_back += one.held_back;
+        all.over_budget += one.over_budget;
         all.clear_actions += one.clear_actions;
     }
 
@@ -430,7 +430,7 @@ impl Backtester {
             let is_allowed = device.spending.spend(rule.at_most, at);
             device.has_acted = is_allowed;
             let acts = is_allowed || rule.on_clear.is_some();
-            *(if acts { &mut report.actions } else { &mut report.held_back }) += 1;
+            *(if acts { &mut report.actions } else { &mut report.over_budget }) += 1;
         }
         report.alarm_count += 1;
         device.active = (!rule.is_per_event).then_some(at);
@@ -448,7 +448,7 @@ fn end_delay(device: &mut TestedDevice, at: LogTime) {
     device.has_acted = at.since_ms(raised) >= BUDGET_DELAY_MS;
     if !device.has_acted {
         device.report.actions = device.report.actions.saturating_sub(1);
-        device.report.held_back += 1;
+        device.report.over_budget += 1;
     }
 }
 

@@ -222,8 +222,8 @@ fn acted(result: &TestRuleResponse) -> String {
     if result.clear_actions > 0 {
         write!(text, ", and {} at the end", counted(result.clear_actions, "time")).expect(WRITTEN);
     }
-    if result.held_back > 0 {
-        write!(text, ", with {} more over the budget", result.held_back).expect(WRITTEN);
+    if result.over_budget > 0 {
+        write!(text, ", with {} more over the budget", result.over_budget).expect(WRITTEN);
     }
     text
 }
@@ -234,7 +234,7 @@ fn done(result: &TestRuleResponse) -> String {
     }
     let devices = counted(result.alarmed_devices, "device");
     let mut text = format!("{} on {devices}", counted(result.alarm_count, "alarm"));
-    if result.actions + result.held_back > 0 {
+    if result.actions + result.over_budget > 0 {
         write!(text, ", {}", counted(result.actions, "action")).expect(WRITTEN);
     }
     if result.clear_actions > 0 {
@@ -243,8 +243,8 @@ fn done(result: &TestRuleResponse) -> String {
     if !result.targets.is_empty() {
         write!(text, " for {}", result.targets.join(", ")).expect(WRITTEN);
     }
-    if result.held_back > 0 {
-        write!(text, " and {} over the budget", result.held_back).expect(WRITTEN);
+    if result.over_budget > 0 {
+        write!(text, " and {} over the budget", result.over_budget).expect(WRITTEN);
     }
     format!("{text}. Longest: {}", length(Duration::from_millis(result.longest_ms)))
 }

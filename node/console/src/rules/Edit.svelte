@@ -398,7 +398,7 @@
                   ><td class="num">{longest ? length(longest) : ''}</td>{#if hasAction(draft)}<td class="num"
                       >{count(result.actions)}</td
                     >{#if hasEnd(draft)}<td class="num">{count(result.clearActions)}</td>{/if}<td class="num"
-                      >{count(result.heldBack)}</td
+                      >{count(result.overBudget)}</td
                     >{/if}</tr
                 >
               {/each}</tbody

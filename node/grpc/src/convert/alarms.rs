@@ -105,7 +105,7 @@ pub(crate) fn backtest(test: Backtest) -> admin::TestRuleResponse {
         alarm_count: test.alarm_count,
         alarms: test.alarms.into_iter().map(past_alarm).collect(),
         actions: test.actions,
-        held_back: test.held_back,
+        over_budget: test.over_budget,
         clear_actions: test.clear_actions,
         targets: test.targets.iter().map(DeviceId::to_string).collect(),
         alarmed_devices: test.alarmed_devices,

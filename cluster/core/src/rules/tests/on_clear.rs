@@ -18,7 +18,7 @@ fn on_clear_follows_each_raise_that_has_acted_as_the_back_test_says() {
         assert_eq!(shard.actions(), actions, "at {at}");
     }
     let test = shard.backtest(0, 9);
-    assert_eq!((test.actions, test.clear_actions, test.held_back), (2, 2, 1));
+    assert_eq!((test.actions, test.clear_actions, test.over_budget), (2, 2, 1));
 }
 
 /// Two cycles have used up the budget by second 4.
@@ -41,7 +41,7 @@ fn beyond_the_budget_each_action_waits_ten_seconds_as_the_back_test_says() {
         assert_eq!(shard.actions(), before + 1, "at {at}");
     }
     let test = shard.backtest(0, 99);
-    assert_eq!((test.actions, test.clear_actions, test.held_back), (4, 4, 0));
+    assert_eq!((test.actions, test.clear_actions, test.over_budget), (4, 4, 0));
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn a_report_sums_up_its_devices() {
         longest_ms: 289_000,
         alarms: [("a", 10, Some(12)), ("b", 11, None), ("a", 20, Some(21))].map(alarm).into(),
         actions: 2,
-        held_back: 1,
+        over_budget: 1,
         clear_actions: 1,
         targets: vec![device("pump").id],
     };
