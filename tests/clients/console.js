@@ -12,7 +12,7 @@ const scenarios = {
   ...require('./console/any-device'),
   ...require('./console/api'),
   ...require('./console/audit'),
-  ...require('./console/held'),
+  ...require('./console/paused'),
   ...require('./console/undelete'),
   ...require('./console/bench'),
   ...require('./console/dashboards'),

@@ -33,7 +33,7 @@ pub enum Stage {
     Renumbering,
     /// The hub serves, but commands, jobs and campaigns wait for a person.
     #[n(1)]
-    Held,
+    Paused,
     /// Mailboxes are being released.
     #[n(2)]
     Resuming,
@@ -42,16 +42,16 @@ pub enum Stage {
 }
 
 impl Restore {
-    pub fn is_held(self) -> bool {
-        self.stage <= Stage::Held
+    pub fn is_paused(self) -> bool {
+        self.stage <= Stage::Paused
     }
 
     /// The stage that follows when the shards have done their work. `None`: they have none.
     pub fn settled(self) -> Option<Self> {
         match self.stage {
-            Stage::Renumbering => Some(Self { stage: Stage::Held, ..self }),
+            Stage::Renumbering => Some(Self { stage: Stage::Paused, ..self }),
             Stage::Resuming => Some(Self { stage: Stage::Resumed, ..self }),
-            Stage::Held | Stage::Resumed => None,
+            Stage::Paused | Stage::Resumed => None,
         }
     }
 
@@ -196,13 +196,13 @@ mod tests {
 
     #[test]
     fn a_restore_passes_its_stages_in_order_and_its_floors_follow_the_clock() {
-        let stages = [Stage::Renumbering, Stage::Held, Stage::Resuming, Stage::Resumed];
-        let all @ [_, held, _, resumed] = stages.map(|stage| restore(7_500, stage));
-        assert_eq!(all.map(Restore::is_held), [true, true, false, false]);
-        assert_eq!(all.map(Restore::settled), [Some(held), None, Some(resumed), None]);
-        assert_eq!(all.map(|it| it.has_reached(held)), [false, true, true, true]);
-        assert!(!restore(7_501, Stage::Resumed).has_reached(held));
-        assert_eq!([held.shard_floor().0, held.device_floor().0], [1_875_000, 7]);
+        let stages = [Stage::Renumbering, Stage::Paused, Stage::Resuming, Stage::Resumed];
+        let all @ [_, paused, _, resumed] = stages.map(|stage| restore(7_500, stage));
+        assert_eq!(all.map(Restore::is_paused), [true, true, false, false]);
+        assert_eq!(all.map(Restore::settled), [Some(paused), None, Some(resumed), None]);
+        assert_eq!(all.map(|it| it.has_reached(paused)), [false, true, true, true]);
+        assert!(!restore(7_501, Stage::Resumed).has_reached(paused));
+        assert_eq!([paused.shard_floor().0, paused.device_floor().0], [1_875_000, 7]);
     }
 
     #[test]

@@ -154,13 +154,13 @@ impl Cluster {
             return Err(not_restored(GroupId::Meta, "the clock is before 2025: set it first"));
         }
         self.change_meta(MetaChange::EndRestore).await?;
-        self.until_stage(Stage::Held).await;
+        self.until_stage(Stage::Paused).await;
         Ok(())
     }
 
     /// Whether commands, jobs and campaigns wait for a person, after a restore or a recovery.
-    pub fn is_held(&self) -> bool {
-        self.meta().is_some_and(|meta| meta.restoring.is_some() || meta.hold().is_some())
+    pub fn is_paused(&self) -> bool {
+        self.meta().is_some_and(|meta| meta.restoring.is_some() || meta.paused_restore().is_some())
     }
 
     /// Waits for a stage of the restore, but not so long that the request times out. The cluster gets there by itself.

@@ -292,12 +292,12 @@ impl Ledger {
 
 /// Whether subscribers must wait for this message until a person resumes the hub (P12).
 pub(crate) fn is_held(stream: &Stream, retained: &Retained) -> bool {
-    stream.restore().is_some_and(Restore::is_held)
+    stream.restore().is_some_and(Restore::is_paused)
         && !stream.has_discarded(retained.offset)
         && is_restored(stream, retained)
 }
 
-/// Whether a person has discarded this message with the held commands.
+/// Whether a person has discarded this message with the paused commands.
 pub(crate) fn is_discarded(stream: &Stream, retained: &Retained) -> bool {
     stream.has_discarded(retained.offset) && is_restored(stream, retained)
 }

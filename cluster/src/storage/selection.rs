@@ -17,7 +17,7 @@ const KEYS_MAX: usize = 16;
 
 /// The first selected items within a range of offsets. The work is bounded, so a page may be empty although more follow.
 ///
-/// Publications from before a restore may be commands that were carried out since (P12). While the hub is held, a page ends before
+/// Publications from before a restore may be commands that were carried out since (P12). While the hub is paused, a page ends before
 /// the first one, so it may not advance at all.
 pub(crate) fn read(
     storage: &dyn Storage,
@@ -68,7 +68,7 @@ pub(crate) fn read(
         stored.source == Source::Publications && stream.jumps().is_before_last(stored.offset)
     };
     page.messages.retain(|stored| !(is_restored(stored) && stream.has_discarded(stored.offset)));
-    if restore.is_held()
+    if restore.is_paused()
         && let Some(index) = page.messages.iter().position(is_restored)
     {
         page.next = page.messages[index].offset;

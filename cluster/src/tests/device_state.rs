@@ -21,7 +21,7 @@ use super::emptied::revive;
 use super::history::paused_clock;
 use super::requests::requests;
 use super::*;
-use crate::features::restores::HeldCommands;
+use crate::features::restores::PausedCommands;
 use crate::hub::commands::SendCommand;
 use crate::hub::deletions::IfTaken;
 use crate::storage::broker::{Ledger, Name};
@@ -312,7 +312,7 @@ async fn the_state_of_devices_is_restored_with_new_numbers_and_without_its_wills
     let node = Box::pin(feature_state::restored(nodes.remove(0))).await;
     let cluster = &node.cluster;
     let stage = || cluster.meta().and_then(|meta| meta.restore).map(|it| it.stage);
-    until("the hub is held", async || stage() == Some(Stage::Held)).await;
+    until("the hub is paused", async || stage() == Some(Stage::Paused)).await;
     for identity in [&site.pump, &site.module, &site.child] {
         let device = cluster.device(identity).await.expect("it is restored");
         assert!(device.mailbox.held.is_some() && device.etag.get() > JUMPED, "{device:?}");
@@ -320,7 +320,7 @@ async fn the_state_of_devices_is_restored_with_new_numbers_and_without_its_wills
     }
     let fetched = requests(cluster, &site.pump).await.fetch_command(None).await;
     assert!(fetched.expect("an answer").is_none(), "a command that was due meanwhile is held, too");
-    cluster.resume(HeldCommands::Send).await.expect("resumed");
+    cluster.resume(PausedCommands::Send).await.expect("resumed");
     until("the hub is released", async || stage() == Some(Stage::Resumed)).await;
     site.check(cluster).await;
     let feedback = cluster.read_feedback(site.shard, Offset::new(1), 9, 0).await.expect("a page");

@@ -16,7 +16,7 @@ use super::history::paused_clock;
 use super::*;
 use crate::features::audit::ReadAudit;
 use crate::features::notifications::MakeMessenger;
-use crate::features::restores::HeldCommands;
+use crate::features::restores::PausedCommands;
 use crate::hub::audit::acting;
 use crate::hub::initial::Restoration;
 use crate::storage::files;
@@ -68,7 +68,7 @@ pub(super) async fn restored(node: Node) -> Node {
     Box::pin(restored_from(&[node], OUTAGE, |config| config.clock = Arc::clone(&clock))).await
 }
 
-/// Copies the groups and files of a cluster, stops it, and restores the copies into a single node. That node is held.
+/// Copies the groups and files of a cluster, stops it, and restores the copies into a single node. That node is paused.
 pub(super) async fn restored_from(
     former: &[Node],
     outage: Duration,
@@ -255,7 +255,7 @@ async fn the_features_of_a_plant_continue_after_a_restore() {
     let node = Box::pin(restored(node)).await;
     let cluster = &node.cluster;
     call_contacts(cluster);
-    until("it is resumed", async || Box::pin(cluster.resume(HeldCommands::Send)).await.is_ok())
+    until("it is resumed", async || Box::pin(cluster.resume(PausedCommands::Send)).await.is_ok())
         .await;
     Box::pin(site.check(cluster)).await;
 }

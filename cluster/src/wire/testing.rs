@@ -290,7 +290,7 @@ fn twin_change() -> impl Strategy<Value = DeviceChange> {
 
 pub(crate) fn restore(seed: u64) -> Restore {
     let stage =
-        [Stage::Renumbering, Stage::Held, Stage::Resuming, Stage::Resumed][(seed % 4) as usize];
+        [Stage::Renumbering, Stage::Paused, Stage::Resuming, Stage::Resumed][(seed % 4) as usize];
     Restore { at: LogTime::new(seed), stage, discards_until: Some(LogTime::new(seed / 2)) }
 }
 

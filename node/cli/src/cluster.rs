@@ -61,7 +61,7 @@ pub enum Command {
     /// Hold or finish a rolling upgrade.
     #[command(subcommand)]
     Upgrade(upgrade::Command),
-    /// Show the commands, jobs and campaigns that are held after a restore or a recovery, and resume them.
+    /// Show the commands, jobs and campaigns that are paused after a restore or a recovery, and resume them.
     Resume(crate::resume::Resume),
     /// Set the display name of the cluster.
     Rename(upgrade::Rename),
@@ -256,8 +256,8 @@ fn show(status: &ClusterStatus, lists: Lists, out: &mut Output<'_>) -> Result<()
     if let Some(outlook) = upgrade::outlook(status) {
         out.line(&outlook)?;
     }
-    if status.held {
-        out.line(crate::resume::HELD)?;
+    if status.paused {
+        out.line(crate::resume::PAUSED)?;
     }
     if !status.restoring.is_empty() {
         out.line(&format!(

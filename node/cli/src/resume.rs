@@ -1,20 +1,22 @@
 //! `drover cluster resume`: shows what a restored or recovered hub holds, and lets it act on devices again.
 
 use clap::{Args, ValueEnum};
-use drover_proto::admin::{HeldCommands, ListHeldRequest, ListHeldResponse, ResumeClusterRequest};
+use drover_proto::admin::{
+    ListPausedRequest, ListPausedResponse, PausedCommands, ResumeClusterRequest,
+};
 
 use super::client::Client;
 use super::members::said;
 use super::output::{Form, Output, Table, counted};
 use super::{Failure, json};
 
-/// What other commands say about a hub on hold.
-pub const HELD: &str =
-    "Commands, jobs and campaigns are held. To see what waits: drover cluster resume";
+/// What other commands say about a paused hub.
+pub const PAUSED: &str =
+    "Commands, jobs and campaigns are paused. To see what waits: drover cluster resume";
 
 #[derive(Debug, Args)]
 pub(super) struct Resume {
-    /// Resume the hub, and do this with the held commands. Without it, nothing is changed.
+    /// Resume the hub, and do this with the paused commands. Without it, nothing is changed.
     #[arg(long, value_name = "CHOICE")]
     commands: Option<Choice>,
 }
@@ -31,18 +33,20 @@ pub(super) async fn call(
     out: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let (commands, text) = match resume.commands {
-        None => return show(&held(client).await?, out),
-        Some(Choice::Send) => (HeldCommands::Send, "Resumed. The held commands are sent"),
-        Some(Choice::Discard) => (HeldCommands::Discard, "Resumed. The held commands are purged"),
+        None => return show(&paused(client).await?, out),
+        Some(Choice::Send) => (PausedCommands::Send, "Resumed. The paused commands are sent"),
+        Some(Choice::Discard) => {
+            (PausedCommands::Discard, "Resumed. The paused commands are purged")
+        }
     };
     client.call(ResumeClusterRequest { commands: commands.into() }).await?;
     said(out, text)
 }
 
 /// All pages as one.
-async fn held(client: &Client) -> Result<ListHeldResponse, Failure> {
-    let mut pages = client.pages(ListHeldRequest { page_size: 1_000, page_token: String::new() });
-    let mut all = ListHeldResponse::default();
+async fn paused(client: &Client) -> Result<ListPausedResponse, Failure> {
+    let mut pages = client.pages(ListPausedRequest { page_size: 1_000, page_token: String::new() });
+    let mut all = ListPausedResponse::default();
     while let Some(page) = pages.next().await? {
         all.since = page.since;
         all.work.extend(page.work);
@@ -52,28 +56,28 @@ async fn held(client: &Client) -> Result<ListHeldResponse, Failure> {
     Ok(all)
 }
 
-fn show(held: &ListHeldResponse, out: &mut Output<'_>) -> Result<(), Failure> {
+fn show(paused: &ListPausedResponse, out: &mut Output<'_>) -> Result<(), Failure> {
     if out.form() == Form::Json {
-        return out.json(&json::of(held));
+        return out.json(&json::of(paused));
     }
-    let Some(since) = &held.since else { return out.line("The hub holds nothing") };
+    let Some(since) = &paused.since else { return out.line("The hub is not paused") };
     let time = |time: Option<_>| time.as_ref().map(json::time_text).unwrap_or_default();
-    if !held.commands.is_empty() {
+    if !paused.commands.is_empty() {
         let mut table = Table::new(&["DEVICE", "COMMAND", "QUEUED", "EXPIRES", "BODY"]);
-        for it in &held.commands {
+        for it in &paused.commands {
             let (queued, expires) = (time(it.queued), time(it.expires));
             table.row([&it.device_id, &it.message_id, &queued, &expires, &it.preview]);
         }
         out.table(&table)?;
     }
-    if !held.work.is_empty() {
+    if !paused.work.is_empty() {
         let mut table = Table::new(&["KIND", "NAME", "CREATED"]);
-        for it in &held.work {
+        for it in &paused.work {
             table.row([&it.kind, &it.name, &time(it.created)]);
         }
         out.table(&table)?;
     }
-    let publications = held.publications.clone().unwrap_or_default();
+    let publications = paused.publications.clone().unwrap_or_default();
     if !publications.listed.is_empty() {
         let mut table = Table::new(&["TOPIC", "RETAINED", "PAYLOAD"]);
         for it in &publications.listed {
@@ -86,12 +90,12 @@ fn show(held: &ListHeldResponse, out: &mut Output<'_>) -> Result<(), Failure> {
         out.table(&table)?;
     }
     let [campaigns, reports, rules] = ["campaign", "report", "rule"]
-        .map(|kind| held.work.iter().filter(|it| it.kind == kind).count());
+        .map(|kind| paused.work.iter().filter(|it| it.kind == kind).count());
     out.line(&format!(
-        "Held since {}: {}, {}, {}, {}, {}{}",
+        "Paused since {}: {}, {}, {}, {}, {}{}",
         json::time_text(since),
-        counted(held.commands.len() as u64, "command"),
-        counted((held.work.len() - campaigns - reports - rules) as u64, "job"),
+        counted(paused.commands.len() as u64, "command"),
+        counted((paused.work.len() - campaigns - reports - rules) as u64, "job"),
         counted(campaigns as u64, "campaign"),
         counted(reports as u64, "report"),
         if publications.partial { "at least " } else { "" },

@@ -12,7 +12,7 @@
   import { theme } from './lib/theme.svelte';
   import { clock, MINUTE, range, time } from './lib/time.svelte';
   import { isOpenTo, pageOf, SECTIONS, WITH_PAST } from './pages';
-  import Hold from './parts/Hold.svelte';
+  import Paused from './parts/Paused.svelte';
   import Keys from './parts/Keys.svelte';
   import Logo from './parts/Logo.svelte';
   import Mark from './parts/Mark.svelte';
@@ -162,7 +162,7 @@
           )}. Reconnecting…
         </p>
       {/if}
-      {#if mayRead}<Hold />{/if}
+      {#if mayRead}<Paused />{/if}
       {#if !range.isLive && here.page && !WITH_PAST.includes(here.page.path)}
         <p class="note broken">
           <b>This page shows the current state.</b> The hub keeps no history for this page. Only charts follow the selected

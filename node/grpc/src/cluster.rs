@@ -47,7 +47,7 @@ impl ClusterMethods for Service {
             amqps_port,
             mqtt_port: port(mqtt),
             scope_tags: self.cluster.within(caller(&request).scope()).scope_tags(),
-            held: self.cluster.is_held(),
+            paused: self.cluster.is_paused(),
             shard_count: shard_count(&self.cluster)?.get(),
         }))
     }
@@ -57,27 +57,28 @@ impl ClusterMethods for Service {
         Ok(Response::new(cluster::status(&status)))
     }
 
-    async fn list_held(
+    async fn list_paused(
         &self,
-        request: Request<admin::ListHeldRequest>,
-    ) -> Reply<admin::ListHeldResponse> {
-        let admin::ListHeldRequest { page_size, page_token } = request.into_inner();
+        request: Request<admin::ListPausedRequest>,
+    ) -> Reply<admin::ListPausedResponse> {
+        let admin::ListPausedRequest { page_size, page_token } = request.into_inner();
         let limit = convert::page_size(page_size).map_err(status::of)?;
         let from =
             devices::page_start(&page_token, shard_count(&self.cluster)?).map_err(status::of)?;
-        let Some(hold) = self.cluster.meta().and_then(|meta| meta.hold()) else {
-            return Ok(Response::new(admin::ListHeldResponse::default()));
+        let Some(hold) = self.cluster.meta().and_then(|meta| meta.paused_restore()) else {
+            return Ok(Response::new(admin::ListPausedResponse::default()));
         };
-        let (commands, next) = self.cluster.held_commands(from, limit).await.map_err(status::of)?;
+        let (commands, next) =
+            self.cluster.paused_commands(from, limit).await.map_err(status::of)?;
         let mut work = Vec::new();
         let publications = if page_token.is_empty() {
             work.extend(self.cluster.unfinished_work());
             work.extend(self.cluster.waiting_rules().await.map_err(status::of)?);
-            Some(self.cluster.held_publications().await.map_err(status::of)?)
+            Some(self.cluster.paused_publications().await.map_err(status::of)?)
         } else {
             None
         };
-        Ok(Response::new(admin::ListHeldResponse {
+        Ok(Response::new(admin::ListPausedResponse {
             publications: publications.map(restores::publications),
             since: Some(convert::timestamp(hold.at)),
             commands: commands.into_iter().map(restores::command).collect(),

@@ -49,7 +49,7 @@ impl Jobs for Service {
 
 fn job(report: &JobReport) -> Job {
     let Counts { devices, running, succeeded, failed } = report.counts;
-    let status = if report.is_held { "held" } else { report.status.name() };
+    let status = if report.is_paused { "paused" } else { report.status.name() };
     let (status, pending) = (status.to_owned(), report.counts.pending());
     let definition = Some(definition(&report.definition));
     Job { definition, status, devices, pending, running, succeeded, failed }

@@ -74,7 +74,7 @@ pub(super) async fn call(arguments: Arguments, out: &mut Output<'_>) -> Result<(
             "Node {node} is the whole cluster now. Start it; wipe the other nodes' folders and let them join by a token. Never \
              start one of them with the data that it had"
         ))?;
-        out.line(drover_cli::resume::HELD)?;
+        out.line(drover_cli::resume::PAUSED)?;
     }
     Ok(())
 }

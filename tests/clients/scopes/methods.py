@@ -93,7 +93,7 @@ REFUSED = {
     "Authorities": "CreateAuthority DeleteAuthority GenerateVerificationCode GetAuthority ListAuthorities SetAuthorityStatus VerifyAuthority",
     "Backups": "BeginRestore CopyFile CopyGroup EndRestore HoldFiles RepairFile RestoreFile RestoreShard",
     "Campaigns": "ControlCampaign DeleteCampaign GetCampaign ListCampaigns StartCampaign",
-    "Cluster": "DeletePolicy GetStatus Initialize ListHeld ListPolicies PutPolicy ResumeCluster",
+    "Cluster": "DeletePolicy GetStatus Initialize ListPaused ListPolicies PutPolicy ResumeCluster",
     "Commands": "CommitFeedbackCursor ListFeedbackCursors ReadFeedback SeekFeedbackCursor",
     "Configurations": "DeleteConfiguration GetConfiguration ListConfigurations PutConfiguration",
     "Definitions": "GetProgress ListDeadLetters ReplayDeadLetters",

@@ -319,7 +319,7 @@ async fn check(nodes: &Nodes, fixture: &Path) -> Result<()> {
     nodes.keep_admin_key(&format!("operator {KEY}"))?;
     nodes.until_ready().await;
     let admin = nodes.admin(0)?;
-    if admin.status().await?.held {
+    if admin.status().await?.paused {
         resume(nodes, 0).await?;
     }
     check_definitions(&admin, &fs::read_to_string(fixture.join("definitions.txt"))?).await?;

@@ -33,7 +33,7 @@ use crate::users::Terminal;
 /// Each is the source and the name of a route.
 const ROUTES: [&str; 3] = ["telemetry", "alarms", "audit"];
 
-/// Ends the hold, and sends the held commands.
+/// Ends the pause, and sends the paused commands.
 pub(crate) async fn resume(nodes: &Nodes, node: usize) -> Result<()> {
     run(nodes, node, "cluster resume --commands send").await.map(drop)
 }
@@ -231,12 +231,12 @@ impl Plant {
         assert_eq!(https.ask(poll, &[], b"").await?.status, 204);
         pump.subscribe_commands(1).await?;
         assert_eq!(admin.mailbox("pump").await?[0].state(), CommandState::Queued);
-        assert_eq!(admin.twin("pump").await?.tags, "{}", "the job is held");
+        assert_eq!(admin.twin("pump").await?.tags, "{}", "the job is paused");
         let jobs = nodes.drover(0, &["jobs", "list"]).await?;
-        assert!(jobs.contains("held"), "{jobs}");
+        assert!(jobs.contains("paused"), "{jobs}");
         let shown = nodes.drover(0, &["cluster", "resume"]).await?;
         assert!(shown.contains(r#"{"cool":1}"#) && shown.contains("1 command, 1 job"), "{shown}");
-        assert!(nodes.drover(0, &["cluster", "status"]).await?.contains("are held"));
+        assert!(nodes.drover(0, &["cluster", "status"]).await?.contains("are paused"));
         Ok(pump)
     }
 }
@@ -285,7 +285,7 @@ async fn a_backup_that_is_restored_twice_keeps_its_state_reuses_no_number_and_ho
         run(&nodes, 0, "audit --action cluster.resume").await?[0]["target"],
         "discard commands"
     );
-    let again = resume(&nodes, 0).await.expect_err("it is not held");
+    let again = resume(&nodes, 0).await.expect_err("it is not paused");
     assert!(again.to_string().contains("nothing to resume"), "{again}");
     Ok(())
 }
@@ -371,7 +371,7 @@ async fn publications_of_the_backup_wait_for_a_person_and_its_wills_are_dropped(
             assert!(shown.contains(part), "{shown}");
         }
         for client in &mut clients {
-            assert_eq!(client.ping().await?, 0, "the hub is held");
+            assert_eq!(client.ping().await?, 0, "the hub is paused");
         }
         nodes.drover(0, &["cluster", "resume", "--commands", choice]).await?;
         for client in &mut clients {
@@ -413,7 +413,7 @@ async fn rules_configurations_and_device_types_send_no_desired_property_during_t
         assert!(shown.contains("warm") && shown.contains("0 jobs"), "{shown}");
         let held = twin().await;
         assert!(!held.contains("cooling") && !held.contains("pacing"), "{held}");
-        assert_eq!(plug.ping().await?, 0, "the hub is held");
+        assert_eq!(plug.ping().await?, 0, "the hub is paused");
         nodes.drover(0, &["cluster", "resume", "--commands", choice]).await?;
         assert_eq!(plug.receive().await?.text(), "on");
         until("the configuration", twin, |it| it.contains("pacing")).await;
@@ -434,15 +434,15 @@ async fn a_held_hub_has_an_alarm_until_it_is_resumed() -> Result<()> {
     nodes.set(0, ALARMS.0, ALARMS.1);
     nodes.restart(0)?;
     nodes.until_ready().await;
-    until_alarm(&nodes, "commands-held:hub", true).await;
+    until_alarm(&nodes, "commands-paused:hub", true).await;
     resume(&nodes, 0).await?;
-    until_alarm(&nodes, "commands-held:hub", false).await;
+    until_alarm(&nodes, "commands-paused:hub", false).await;
     Ok(())
 }
 
 #[needs("chromium", "npm")]
 #[tokio::test]
-async fn an_administrator_sees_what_is_held_in_the_console_and_resumes() -> Result<()> {
+async fn an_administrator_sees_what_is_paused_in_the_console_and_resumes() -> Result<()> {
     let mut original = Nodes::start(1).await?;
     let key = original.admin(0)?.create_device("pump").await?;
     for id in ["flush", "close"] {

@@ -326,7 +326,7 @@ fn a_head_counts_records_versions_and_bytes_and_jumps_after_a_restore() {
     assert_eq!((&*ended.place.id(), ended.position, head.versions), ("0-2", 116, 1));
     let version = Version { ended, former };
     assert_eq!([0, 1, 2].map(|number| version.is(number)), [true, false, true]);
-    head.renumber(Restore { at: EARLIEST.plus_ms(4), stage: Stage::Held, discards_until: None });
+    head.renumber(Restore { at: EARLIEST.plus_ms(4), stage: Stage::Paused, discards_until: None });
     assert_eq!(head.append(ShardId::FIRST, &replacing).expect("new").place.number, 1_000);
 }
 

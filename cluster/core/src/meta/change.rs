@@ -283,25 +283,25 @@ mod tests {
         let at = restore::EARLIEST.plus_ms(2);
         let of = |stage| Restore { at, stage, discards_until: None };
         let advance = MetaChange::AdvanceRestore;
-        for (change, stage, is_restoring, is_held) in [
+        for (change, stage, is_restoring, is_paused) in [
             (MetaChange::EndRestore, Stage::Renumbering, true, true),
-            (advance(Restore { at: AT, ..of(Stage::Held) }), Stage::Renumbering, true, true),
-            (advance(of(Stage::Held)), Stage::Held, false, true),
+            (advance(Restore { at: AT, ..of(Stage::Paused) }), Stage::Renumbering, true, true),
+            (advance(of(Stage::Paused)), Stage::Paused, false, true),
             (
-                advance(Restore { discards_until: Some(at), ..of(Stage::Held) }),
-                Stage::Held,
+                advance(Restore { discards_until: Some(at), ..of(Stage::Paused) }),
+                Stage::Paused,
                 false,
                 true,
             ),
             (advance(of(Stage::Resuming)), Stage::Resuming, false, false),
-            (advance(of(Stage::Held)), Stage::Resuming, false, false),
+            (advance(of(Stage::Paused)), Stage::Resuming, false, false),
         ] {
             apply(&mut state, &change, at).expect("it is never refused");
             let meta = state.as_ref().unwrap();
             assert_eq!((meta.restore, meta.etag_base), (Some(of(stage)), Some(500)));
             assert_eq!(
-                (meta.is_restoring(), meta.hold()),
-                (is_restoring, is_held.then(|| of(stage)))
+                (meta.is_restoring(), meta.paused_restore()),
+                (is_restoring, is_paused.then(|| of(stage)))
             );
         }
     }

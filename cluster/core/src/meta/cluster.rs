@@ -55,8 +55,8 @@ impl Meta {
     }
 
     /// The restore or recovery since which commands, jobs and campaigns wait for a person.
-    pub fn hold(&self) -> Option<Restore> {
-        self.restore.filter(|it| it.is_held())
+    pub fn paused_restore(&self) -> Option<Restore> {
+        self.restore.filter(|it| it.is_paused())
     }
 
     pub(super) fn begin_renumbering(&mut self, at: LogTime) {

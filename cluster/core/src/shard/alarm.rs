@@ -259,7 +259,7 @@ pub enum Response {
     /// The device could not take it, for this reason.
     #[n(4)]
     Refused(#[n(0)] String),
-    /// The alarm is late, and newer samples may still end it. Or a restored hub is held, or the budget delays the action.
+    /// The alarm is late, and newer samples may still end it. Or a restored hub is paused, or the budget delays the action.
     #[n(5)]
     Waiting,
     /// The problem was over before the rule could act.

@@ -171,7 +171,7 @@ mod tests {
     fn an_item_counts_once_and_neither_a_jump_nor_a_hole_of_another_source_does() {
         let (mut gaps, mut stream, reader) =
             (Gaps::default(), Stream::default(), ReaderKind::Route.named("erp"));
-        let last = Restore { at: stream.at, stage: Stage::Held, discards_until: None };
+        let last = Restore { at: stream.at, stage: Stage::Paused, discards_until: None };
         let (offsets, feedback) = (Jumps::new(Some(100..900)), Jumps::default());
         stream.restored =
             Some(Box::new(Restored { last, offsets, feedback, formerly_discarded: None }));

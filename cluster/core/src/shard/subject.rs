@@ -97,7 +97,7 @@ impl<'a> Subject<'a> {
     pub(crate) fn register(&mut self, records: Option<(Device, Twin)>) {
         let (mut device, twin) = records.unzip();
         if let Some(device) = &mut device {
-            device.mailbox.held = self.stream.restore().filter(|it| it.is_held()).map(|it| it.at);
+            device.mailbox.held = self.stream.restore().filter(|it| it.is_paused()).map(|it| it.at);
             // A child outlasts its gateway, and must keep the start then.
             let start = device.own_start().below(self.records.start_above);
             device.history_cutoff = (!start.hides_nothing()).then(|| Box::new(start));
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn the_will_of_a_connection_from_before_a_restore_is_dropped() {
         let last =
-            Restore { at: EARLIEST.plus_ms(5_000), stage: Stage::Held, discards_until: None };
+            Restore { at: EARLIEST.plus_ms(5_000), stage: Stage::Paused, discards_until: None };
         let (offsets, feedback) = Default::default();
         let restored = Restored { last, offsets, feedback, formerly_discarded: None };
         let stream = Stream { restored: Some(Box::new(restored)), ..Stream::default() };

@@ -51,7 +51,7 @@ impl LeaderTask for RunCampaigns {
         let all = open.iter().filter_map(|one| one.campaign());
         metrics::campaigns(&all.map(|campaign| campaign.state.status).collect::<Vec<_>>());
         open.retain(|one| one.campaign().is_some_and(|it| !it.state.status.has_ended()));
-        let running = open.iter().filter(|_| !cluster.is_held());
+        let running = open.iter().filter(|_| !cluster.is_paused());
         Plan::new(running.map(|one| one.name.clone()), !open.is_empty())
     }
 

@@ -75,7 +75,7 @@ impl LeaderTask for ApplyConfigurations {
             (self.ranked, self.ranking) = (versions, Arc::new(definitions.ranking()));
         }
         // A configuration may have been changed or deleted since the backup (P12).
-        let digest = (!cluster.is_held()).then(|| definitions.digest_with_models(&self.ranking));
+        let digest = (!cluster.is_paused()).then(|| definitions.digest_with_models(&self.ranking));
         Plan::new(digest, !self.ranked.is_empty())
     }
 

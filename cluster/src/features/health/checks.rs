@@ -62,10 +62,10 @@ const FIRMWARE_DAMAGED: Check = Check {
     severity: Severity::Medium,
     advice: "Check the node's disk. If no node has a good copy, upload the image again.",
 };
-const COMMANDS_HELD: Check = Check {
-    name: "commands-held",
+const COMMANDS_PAUSED: Check = Check {
+    name: "commands-paused",
     severity: Severity::High,
-    advice: "Run `drover cluster resume` to see what waits, and to resume. Held commands still expire.",
+    advice: "Run `drover cluster resume` to see what waits, and to resume. Paused commands still expire.",
 };
 
 /// `earlier`: the status of the last round.
@@ -85,8 +85,8 @@ pub(super) fn check(status: &ClusterStatus, earlier: &ClusterStatus, findings: &
     let full = "Rollups have reached their limit: the largest senders have lost their oldest days";
     findings.add(ROLLUPS_FULL, "hub", in_any_shard(status, full, |it| it.has_lost_rollups));
     findings.add(HISTORY_LOST, "hub", lost(status));
-    let held = "Commands, jobs and campaigns are held after a restore or a recovery";
-    findings.add(COMMANDS_HELD, "hub", status.meta.hold().map(|_| held.to_owned()));
+    let paused = "Commands, jobs and campaigns are paused after a restore or a recovery";
+    findings.add(COMMANDS_PAUSED, "hub", status.meta.paused_restore().map(|_| paused.to_owned()));
 }
 
 /// The checks of a node's own report. Each text continues "Node 3 …".

@@ -26,7 +26,7 @@ pub struct JobReport {
     pub job: Job,
     pub status: JobStatus,
     /// The job is due, but waits until a person resumes the hub. Azure IoT Hub has no such status.
-    pub is_held: bool,
+    pub is_paused: bool,
     pub counts: Counts,
 }
 
@@ -102,8 +102,8 @@ impl Cluster {
         let counts = job.end.map(|end| end.counts).unwrap_or_default();
         let now = self.now();
         let status = job.status(now);
-        let is_held = status == JobStatus::Running && self.is_held() && !job.must_stop(now);
-        Ok(JobReport { definition, job, status, is_held, counts })
+        let is_paused = status == JobStatus::Running && self.is_paused() && !job.must_stop(now);
+        Ok(JobReport { definition, job, status, is_paused, counts })
     }
 
     /// Sets a member of a job's document, unless the job has ended.

@@ -46,7 +46,7 @@ impl LeaderTask for RunJobs {
         let jobs = all.iter().filter_map(|definition| Some((&definition.name, definition.job()?)));
         let open = jobs.filter(|(_, job)| job.end.is_none());
         // A hold does not keep a job from ending.
-        let may_run = |job: &Job| job.is_due(now) && (!cluster.is_held() || job.must_stop(now));
+        let may_run = |job: &Job| job.is_due(now) && (!cluster.is_paused() || job.must_stop(now));
         let due = open.clone().filter(|(_, job)| may_run(job)).map(|(name, job)| job.key(name));
         Plan::new(due, open.count() > 0)
     }

@@ -51,7 +51,7 @@ impl LeaderTask for SendReports {
 
     fn plan(&mut self, cluster: &Cluster) -> Plan<Self::Key> {
         let mut all = cluster.all_definitions(Kind::Report);
-        all.retain(|it| it.report().is_some_and(|it| it.is_enabled) && !cluster.is_held());
+        all.retain(|it| it.report().is_some_and(|it| it.is_enabled) && !cluster.is_paused());
         Plan::new(all.iter().map(|it| (it.name.clone(), it.origin)), false)
     }
 

@@ -8,15 +8,15 @@ use drover_core::definitions::{Definition, Kind};
 use drover_core::meta::MetaChange;
 use drover_core::restore::{Restore, Stage};
 
-use super::publications::{HeldPublications, ListHeldPublications, ListUnreceived};
-use super::reads::{HeldCommand, ListHeldCommands};
+use super::publications::{ListPausedPublications, ListUnreceived, PausedPublications};
+use super::reads::{ListPausedCommands, PausedCommand};
 use crate::error::Error;
 use crate::features::broker::subscriptions::interest::Interests;
 use crate::hub::cluster::{Cluster, PageStart};
 
 /// What becomes of the commands that a restored hub holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HeldCommands {
+pub enum PausedCommands {
     Send,
     Discard,
 }
@@ -50,16 +50,16 @@ impl Cluster {
     }
 
     /// A page has whole mailboxes, so it can exceed `limit`.
-    pub async fn held_commands(
+    pub async fn paused_commands(
         &self,
         from: Option<PageStart>,
         limit: u32,
-    ) -> Result<(Vec<HeldCommand>, Option<PageStart>), Error> {
-        self.scan(from, limit, |after, limit| ListHeldCommands { after, limit }).await
+    ) -> Result<(Vec<PausedCommand>, Option<PageStart>), Error> {
+        self.scan(from, limit, |after, limit| ListPausedCommands { after, limit }).await
     }
 
-    /// Counts the held MQTT publications, and lists the first ones.
-    pub async fn held_publications(&self) -> Result<HeldPublications, Error> {
+    /// Counts the paused MQTT publications, and lists the first ones.
+    pub async fn paused_publications(&self) -> Result<PausedPublications, Error> {
         let mut by_shard = BTreeMap::<_, Interests>::new();
         let found = self.read_all(ListUnreceived).await?;
         let shards: Vec<_> = found.iter().map(|(shard, _)| *shard).collect();
@@ -67,31 +67,32 @@ impl Cluster {
         for it in found.into_iter().flat_map(|(_, it)| it.all) {
             by_shard.entry(it.shard).or_default().add(it);
         }
-        let mut held = HeldPublications { is_partial, ..HeldPublications::default() };
+        let mut paused = PausedPublications { is_partial, ..PausedPublications::default() };
         for shard in shards {
             let unreceived = by_shard.remove(&shard).unwrap_or_default();
-            held.merge(self.read(shard, ListHeldPublications { unreceived }).await?);
+            paused.merge(self.read(shard, ListPausedPublications { unreceived }).await?);
         }
-        Ok(held)
+        Ok(paused)
     }
 
-    /// Completes when this node knows of no hold. The shards follow a moment later.
+    /// Completes when this node knows of no pause. The shards follow a moment later.
     pub async fn until_released(&self) {
         let mut meta = self.watch_meta();
-        while self.is_held() && meta.changed().await.is_ok() {}
+        while self.is_paused() && meta.changed().await.is_ok() {}
     }
 
-    /// Ends the hold. Success: the decision is durable. A large fleet may still be releasing its mailboxes.
-    pub async fn resume(&self, commands: HeldCommands) -> Result<(), Error> {
+    /// Ends the pause. Success: the decision is durable. A large fleet may still be releasing its mailboxes.
+    pub async fn resume(&self, commands: PausedCommands) -> Result<(), Error> {
         self.check_restored()?;
         let invalid = |problem: &str| Error::Invalid {
             field: "commands".to_owned(),
             problem: problem.to_owned(),
         };
-        let held = self.meta().and_then(|meta| meta.hold());
-        let held = held.ok_or_else(|| invalid("the hub holds none: there is nothing to resume"))?;
-        let discards_until = (commands == HeldCommands::Discard).then(|| self.now());
-        let resuming = Restore { stage: Stage::Resuming, discards_until, ..held };
+        let paused = self.meta().and_then(|meta| meta.paused_restore());
+        let paused =
+            paused.ok_or_else(|| invalid("none are paused: there is nothing to resume"))?;
+        let discards_until = (commands == PausedCommands::Discard).then(|| self.now());
+        let resuming = Restore { stage: Stage::Resuming, discards_until, ..paused };
         let decided = self.propose_meta(MetaChange::AdvanceRestore(resuming)).await?.restore;
         if decided.is_some_and(|it| it.discards_until.is_some() != discards_until.is_some()) {
             return Err(invalid("another caller has just resumed the hub with the other choice"));

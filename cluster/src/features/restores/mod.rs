@@ -5,9 +5,9 @@ pub(super) mod publications;
 pub(super) mod reads;
 mod tasks;
 
-pub use api::HeldCommands;
-pub use publications::{HeldPublication, HeldPublications};
-pub use reads::HeldCommand;
+pub use api::PausedCommands;
+pub use publications::{PausedPublication, PausedPublications};
+pub use reads::PausedCommand;
 
 use crate::hub::cluster::Cluster;
 

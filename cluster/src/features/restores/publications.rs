@@ -29,7 +29,7 @@ const LISTED_MAX: usize = 100;
 const TOPIC_CHARS_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct HeldPublication {
+pub struct PausedPublication {
     #[n(0)]
     pub topic: String,
     /// The beginning of its payload.
@@ -40,9 +40,9 @@ pub struct HeldPublication {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct HeldPublications {
+pub struct PausedPublications {
     #[n(0)]
-    pub listed: Vec<HeldPublication>,
+    pub listed: Vec<PausedPublication>,
     #[n(1)]
     pub count: u64,
     /// A search has reached its limit, so there may be more.
@@ -50,7 +50,7 @@ pub struct HeldPublications {
     pub is_partial: bool,
 }
 
-impl HeldPublications {
+impl PausedPublications {
     pub(super) fn merge(&mut self, other: Self) {
         self.listed.extend(other.listed);
         self.listed.truncate(LISTED_MAX);
@@ -63,7 +63,7 @@ impl HeldPublications {
         if self.listed.len() < LISTED_MAX {
             let topic = topic.chars().take(TOPIC_CHARS_MAX).collect();
             let preview = preview(&publication::raw(content));
-            self.listed.push(HeldPublication { topic, preview, is_retained });
+            self.listed.push(PausedPublication { topic, preview, is_retained });
         }
     }
 }
@@ -93,29 +93,29 @@ impl Read for ListUnreceived {
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
-pub(crate) struct ListHeldPublications {
+pub(crate) struct ListPausedPublications {
     #[n(0)]
     pub(super) unreceived: Interests,
 }
 
-impl Read for ListHeldPublications {
-    type Answer = HeldPublications;
+impl Read for ListPausedPublications {
+    type Answer = PausedPublications;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         at_length(|| self.search(view))
     }
 }
 
-impl ListHeldPublications {
-    fn search(&self, view: &ShardView<'_>) -> Result<HeldPublications, ReadError> {
+impl ListPausedPublications {
+    fn search(&self, view: &ShardView<'_>) -> Result<PausedPublications, ReadError> {
         let (store, shard) = (view.store, view.shard);
         let (stream, mut seen) = (state::stream(store, shard)?, BTreeSet::new());
         let ledger = Ledger::new(&view.shared.storage, shard);
         let (retained, is_partial) = ledger.retained_after(None, None, RETAINED)?;
-        let mut held = HeldPublications { is_partial, ..HeldPublications::default() };
+        let mut paused = PausedPublications { is_partial, ..PausedPublications::default() };
         for (topic, it) in retained.into_iter().filter(|(_, it)| broker::is_held(&stream, it)) {
             seen.insert(it.offset);
-            held.add(&topic, &Content::decode(it.message).unwrap_or_default(), true);
+            paused.add(&topic, &Content::decode(it.message).unwrap_or_default(), true);
         }
         let (groups, now) = (shared_subscriptions::all(store, shard)?, view.shared.clock.now());
         let cursor = |group: &str| groups.get(group)?.cursor;
@@ -140,11 +140,11 @@ impl ListHeldPublications {
                         .any(|(from, it)| *from <= offset && it.wants(&stored, Some(&sent)))
                 {
                     let content = Content::decode(stored.message).unwrap_or_default();
-                    held.add(&sent.topic, &content, false);
+                    paused.add(&sent.topic, &content, false);
                 }
             }
         }
-        held.is_partial |= is_old(next) || self.unreceived.is_partial;
-        Ok(held)
+        paused.is_partial |= is_old(next) || self.unreceived.is_partial;
+        Ok(paused)
     }
 }

@@ -13,7 +13,7 @@ const DEVICES_AT_ONCE: usize = 1_000;
 const PREVIEW_BYTES: usize = 80;
 
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct HeldCommand {
+pub struct PausedCommand {
     #[n(0)]
     pub device: DeviceId,
     #[n(1)]
@@ -24,15 +24,15 @@ pub struct HeldCommand {
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
-pub(crate) struct ListHeldCommands {
+pub(crate) struct ListPausedCommands {
     #[n(0)]
     pub(super) after: Option<DeviceId>,
     #[n(1)]
     pub(super) limit: u32,
 }
 
-impl Read for ListHeldCommands {
-    type Answer = Page<HeldCommand>;
+impl Read for ListPausedCommands {
+    type Answer = Page<PausedCommand>;
 
     fn run(&self, view: &ShardView<'_>) -> Result<Self::Answer, ReadError> {
         let (store, shard) = (view.store, view.shard);
@@ -44,7 +44,7 @@ impl Read for ListHeldCommands {
                     let message = mailbox::body(store, shard, &device.id, command.sequence)?;
                     let content = message.and_then(|it| Content::decode(it).ok());
                     let preview = preview(&content.unwrap_or_default().body);
-                    page.items.push(HeldCommand { device: device.id.clone(), command, preview });
+                    page.items.push(PausedCommand { device: device.id.clone(), command, preview });
                 }
             }
             page.next = Some(device.id);

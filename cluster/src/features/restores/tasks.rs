@@ -132,8 +132,8 @@ async fn settle(cluster: &Cluster, settled: Restore) -> Result<(), Error> {
             sleep(ACTIVE_INTERVAL).await;
         }
     }
-    if settled.is_held() {
-        warn!("commands, jobs and campaigns are held: see drover cluster resume");
+    if settled.is_paused() {
+        warn!("commands, jobs and campaigns are paused: see drover cluster resume");
     }
     cluster.change_meta(MetaChange::AdvanceRestore(settled)).await
 }

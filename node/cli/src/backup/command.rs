@@ -363,5 +363,5 @@ fn restored(manifest: &Manifest, cluster: &str, out: &mut Output<'_>) -> Result<
     out.line(&format!("Cluster {cluster} was restored from backup {backup}, as of {began}"))?;
     show_lacking(manifest, out)?;
     out.line("Policies, authorities and devices have their former keys")?;
-    out.line(crate::resume::HELD)
+    out.line(crate::resume::PAUSED)
 }

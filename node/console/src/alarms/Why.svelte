@@ -142,7 +142,7 @@
       halted: 'Not sent: automatic commands are stopped.',
       'over budget': 'Not sent: the rule reached its rate limit.',
       waiting:
-        'Not sent yet: the device is still uploading its backlog, the rule switches too often, or the hub is held after a restore.',
+        'Not sent yet: the device is still uploading its backlog, the rule switches too often, or the hub is paused after a restore.',
       skipped: 'Not sent: the problem was over before the rule could act.',
     };
     return answers[alarm.response] ?? `Failed to send ${command}: ${alarm.response}.`;

@@ -78,7 +78,7 @@
   {#snippet detail()}{#if it}This job {short(does(it))} for {it.plan.devices === '*'
         ? 'all devices'
         : short(it.plan.devices)}.{/if}{/snippet}
-  {#snippet actions()}{#if it && ['scheduled', 'held', 'running'].includes(it.status)}<Act
+  {#snippet actions()}{#if it && ['scheduled', 'paused', 'running'].includes(it.status)}<Act
         needs="service-connect"
         press={cancel}>Cancel job</Act
       >{/if}{/snippet}

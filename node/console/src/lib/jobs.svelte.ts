@@ -29,13 +29,13 @@ export function does({ plan: { method, payload, tags, desired } }: Job): string 
     .join(', ');
 }
 
-/** Calls `again` each second while a job runs, less often while it is held, and when the next one starts. */
+/** Calls `again` each second while a job runs, less often while it is paused, and when the next one starts. */
 export function follow(jobs: () => Job[], again: () => void): void {
   $effect(() => {
     const waits = jobs()
       .filter(({ plan }) => !plan.end)
       .map(({ status, start }) =>
-        status === 'scheduled' ? start - clock.read() : status === 'held' ? 10 * SECOND : 0,
+        status === 'scheduled' ? start - clock.read() : status === 'paused' ? 10 * SECOND : 0,
       );
     if (!waits.length) return;
     const timer = setTimeout(again, Math.max(SECOND, Math.min(DAY, ...waits)));

@@ -36,10 +36,10 @@
   const answer = $derived.by(() => {
     if (!jobs.value) return jobs.error ? 'The jobs could not be loaded.' : '';
     if (!all.length) return 'No jobs yet.';
-    const [running = 0, scheduled = 0, held = 0] = ['running', 'scheduled', 'held'].map(
+    const [running = 0, scheduled = 0, paused = 0] = ['running', 'scheduled', 'paused'].map(
       (wanted) => all.filter(({ status }) => status === wanted).length,
     );
-    if (held) return `${counted(held, 'job')} ${verb(held, 'is', 'are')} held.`;
+    if (paused) return `${counted(paused, 'job')} ${verb(paused, 'is', 'are')} paused.`;
     return `${running ? `${counted(running, 'job')} ${verb(running, 'is', 'are')}` : 'No job is'} running${scheduled ? `, ${count(scheduled)} ${verb(scheduled, 'is', 'are')} scheduled` : ''}.`;
   });
 </script>

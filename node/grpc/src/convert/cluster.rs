@@ -156,7 +156,7 @@ pub(crate) fn status(status: &ClusterStatus) -> admin::ClusterStatus {
         name: status.meta.name.clone(),
         ca: ca(&status.meta),
         active_level: status.meta.levels.active.get().into(),
-        held: status.meta.hold().is_some(),
+        paused: status.meta.paused_restore().is_some(),
         restoring: status.meta.restoring.clone().unwrap_or_default(),
         backups: status.backups().map(|it| admin::BackupStatus {
             every_seconds: it.every_ms / 1_000,

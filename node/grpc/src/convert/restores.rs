@@ -1,14 +1,16 @@
 //! Converts what a restored hub holds to protobuf, and the choice that resumes it from protobuf.
 
-use drover_cluster::features::restores::{HeldCommand, HeldCommands, HeldPublications};
+use drover_cluster::features::restores::{PausedCommand, PausedCommands, PausedPublications};
 use drover_core::definitions::Definition;
 use drover_proto::admin;
 
 use super::timestamp;
 use crate::status::Invalid;
 
-pub(crate) fn command(HeldCommand { device, command, preview }: HeldCommand) -> admin::HeldCommand {
-    admin::HeldCommand {
+pub(crate) fn command(
+    PausedCommand { device, command, preview }: PausedCommand,
+) -> admin::PausedCommand {
+    admin::PausedCommand {
         device_id: device.to_string(),
         message_id: command.id.to_string(),
         queued: Some(timestamp(command.queued)),
@@ -17,32 +19,32 @@ pub(crate) fn command(HeldCommand { device, command, preview }: HeldCommand) -> 
     }
 }
 
-pub(crate) fn publications(held: HeldPublications) -> admin::HeldPublications {
-    let listed = held.listed.into_iter().map(|it| admin::HeldPublication {
+pub(crate) fn publications(paused: PausedPublications) -> admin::PausedPublications {
+    let listed = paused.listed.into_iter().map(|it| admin::PausedPublication {
         topic: it.topic,
         preview: it.preview,
         retained: it.is_retained,
     });
-    admin::HeldPublications {
+    admin::PausedPublications {
         listed: listed.collect(),
-        count: held.count,
-        partial: held.is_partial,
+        count: paused.count,
+        partial: paused.is_partial,
     }
 }
 
-pub(crate) fn work(definition: &Definition) -> admin::HeldWork {
-    admin::HeldWork {
+pub(crate) fn work(definition: &Definition) -> admin::PausedWork {
+    admin::PausedWork {
         kind: definition.kind.name().to_owned(),
         name: definition.name.clone(),
         created: Some(timestamp(definition.created)),
     }
 }
 
-pub(crate) fn choice(given: admin::HeldCommands) -> Result<HeldCommands, Invalid> {
+pub(crate) fn choice(given: admin::PausedCommands) -> Result<PausedCommands, Invalid> {
     match given {
-        admin::HeldCommands::Send => Ok(HeldCommands::Send),
-        admin::HeldCommands::Discard => Ok(HeldCommands::Discard),
-        admin::HeldCommands::Unspecified => {
+        admin::PausedCommands::Send => Ok(PausedCommands::Send),
+        admin::PausedCommands::Discard => Ok(PausedCommands::Discard),
+        admin::PausedCommands::Unspecified => {
             Err(Invalid::new("commands", "choose whether to send or to discard them"))
         }
     }

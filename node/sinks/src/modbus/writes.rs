@@ -40,7 +40,7 @@ enum Outcome {
 impl<'a> Unit<'a> {
     /// Writes what is due, until the unit fails to respond.
     pub(super) async fn write_all(&mut self, session: &Session) -> Result<(), Error> {
-        if self.host.cluster.is_held() {
+        if self.host.cluster.is_paused() {
             return Ok(());
         }
         for place in 0..self.setpoints.len() {
@@ -214,7 +214,7 @@ impl<'a> Unit<'a> {
             let begun = Instant::now();
             let committing = commit();
             committing.await?;
-            if begun.elapsed() > FENCE_AGE_MAX || host.cluster.is_held() {
+            if begun.elapsed() > FENCE_AGE_MAX || host.cluster.is_paused() {
                 continue;
             }
             let written = line.write(self.settings.id, value, registers).await;

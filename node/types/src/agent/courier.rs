@@ -68,7 +68,7 @@ impl Courier<'_> {
         let (desired, reported) = (&twin.desired.properties, &twin.reported.properties);
         self.link.note_tags(twin);
         // The desired properties of a backup may have been changed since (P12).
-        if patch.is_none() && !desired.is_empty() && self.hub.cluster.is_held() {
+        if patch.is_none() && !desired.is_empty() && self.hub.cluster.is_paused() {
             self.link.awaits_resume = true;
             return;
         }
@@ -135,7 +135,7 @@ impl Courier<'_> {
 
     /// Sends everything that can be sent now.
     pub(super) async fn send(&mut self) -> Result<(), Error> {
-        if self.link.awaits_resume && self.hub.cluster.is_held() {
+        if self.link.awaits_resume && self.hub.cluster.is_paused() {
             self.hub.queues.await_release(&self.hub.cluster);
         } else if std::mem::take(&mut self.link.awaits_resume) {
             let session = Arc::clone(&self.link.session);

@@ -327,8 +327,9 @@ impl SentAction {
             Some(ActionResult::Expired)
         } else if is_asset(subject) {
             Some(refused(NOT_FOR_ASSETS))
-        } else if self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_held) {
-            Some(refused("the hub is held after a restore"))
+        } else if self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_paused)
+        {
+            Some(refused("the hub is paused after a restore"))
         } else {
             self.refusal.as_deref().map(refused)
         }
@@ -711,8 +712,8 @@ impl Raise {
         let Some(mut pending) = alarm.pending_clear.take() else { return };
         // Other sources may not have renewed their holds yet.
         let is_renewing =
-            pending.targets.is_some() && subject.stream.restore().is_some_and(Restore::is_held);
-        if is_renewing || self.is_held(subject) {
+            pending.targets.is_some() && subject.stream.restore().is_some_and(Restore::is_paused);
+        if is_renewing || self.is_paused(subject) {
             pending.is_held = true;
             alarm.pending_clear = Some(pending);
             return;

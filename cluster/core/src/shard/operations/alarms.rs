@@ -256,7 +256,7 @@ impl Decide {
             Verdict::Act(raise)
                 if alarm.response == Response::Waiting
                     && !alarm.is_delayed(subject.at)
-                    && !raise.is_held(subject)
+                    && !raise.is_paused(subject)
                     && !raise.only_holds() =>
             {
                 let discarded = subject.stream.restore().and_then(|it| it.discards_until);
@@ -410,8 +410,8 @@ fn stays_private(is_for_scopes: Option<bool>, start: HistoryCutoff) -> Option<bo
 
 impl Raise {
     /// A held mailbox keeps a command, but a change of the twin would reach the device at once (P12).
-    pub(super) fn is_held(&self, subject: &Subject<'_>) -> bool {
-        self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_held)
+    pub(super) fn is_paused(&self, subject: &Subject<'_>) -> bool {
+        self.desired.is_some() && subject.stream.restore().is_some_and(Restore::is_paused)
     }
 
     fn respond(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) -> Response {
@@ -428,7 +428,7 @@ impl Raise {
         } else if self.is_halted {
             self.withhold(alarm, subject);
             Response::Halted
-        } else if self.is_held(subject) {
+        } else if self.is_paused(subject) {
             self.hold_targets(alarm, subject);
             Response::Waiting
         } else if let Some(refusal) = self.refuse(alarm, subject) {

@@ -20,7 +20,7 @@ pub struct FollowRestore {
 
 impl FollowRestore {
     pub fn is_needed(&self, device: &Device) -> bool {
-        device.mailbox.held != self.restore.is_held().then_some(self.restore.at)
+        device.mailbox.held != self.restore.is_paused().then_some(self.restore.at)
     }
 
     fn hold(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
@@ -38,15 +38,15 @@ impl Operation for FollowRestore {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
-        let is_held = self.restore.is_held();
-        Facts { twin: is_held, alarms: is_held, mail: Mail::IfAnyWait, ..Facts::NONE }
+        let is_paused = self.restore.is_paused();
+        Facts { twin: is_paused, alarms: is_paused, mail: Mail::IfAnyWait, ..Facts::NONE }
     }
 
     fn apply(&self, subject: &mut Subject<'_>) -> Result<(), Refusal> {
         if !self.is_needed(subject.device()?) {
             return Ok(());
         }
-        if self.restore.is_held() {
+        if self.restore.is_paused() {
             return self.hold(subject);
         }
         let head = &mut subject.device_mut().mailbox;

@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn only_parcels_from_before_the_restore_are_dropped() {
         let mut stream = Stream::default();
-        for (stage, last) in [(Stage::Renumbering, 5), (Stage::Held, 9)] {
+        for (stage, last) in [(Stage::Renumbering, 5), (Stage::Paused, 9)] {
             stream.relays().outboxes.entry(ShardId::FIRST).or_default().last =
                 RelayNumber::new(last);
             let restore = Restore { at: EARLIEST, stage, discards_until: None };

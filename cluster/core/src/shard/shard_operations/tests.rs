@@ -88,7 +88,7 @@ fn removals_pass_a_full_disk_and_those_of_messages_wait_for_the_stored_chunks() 
         RunTimers { timers: Vec::new() }.into(),
         AppendAudit { records: Vec::new() }.into(),
         TrimAudit::default().into(),
-        advance(Stage::Held).into(),
+        advance(Stage::Paused).into(),
     ];
     let facts = |change: StreamChange| (change.facts().frees_room, change.facts().reads_chunks);
     assert_eq!(of_messages.map(facts), [(true, true); 5]);
@@ -243,16 +243,19 @@ fn an_outbox_is_trimmed_forward_only() {
     for number in [5, 4] {
         assert_eq!(writes(&mut stream, &trim(number)), []);
     }
-    let step = advance(Stage::Held);
+    let step = advance(Stage::Paused);
     assert_eq!(writes(&mut stream, &step), [ShardWrite::RenumberAudit(step.restore)]);
 }
 
 #[test]
 fn a_restore_shares_the_ids_of_actions_among_the_shards_and_never_returns_to_an_earlier_stage() {
     let mut stream = stream();
-    for (stage, is_taken) in
-        [(Stage::Held, true), (Stage::Held, true), (Stage::Resumed, true), (Stage::Held, false)]
-    {
+    for (stage, is_taken) in [
+        (Stage::Paused, true),
+        (Stage::Paused, true),
+        (Stage::Resumed, true),
+        (Stage::Paused, false),
+    ] {
         let step = advance(stage);
         let follow = (id("a"), FollowRestore { restore: step.restore }.into());
         assert_eq!(follows(&mut stream, &step), Vec::from_iter(is_taken.then_some(follow)));

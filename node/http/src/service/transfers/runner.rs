@@ -70,7 +70,7 @@ impl Runner {
     fn unattended<'a>(&self, job: &'a Definition) -> Option<&'a Transfer> {
         let transfer = job
             .transfer()
-            .filter(|transfer| transfer.status.is_active() && !self.cluster.is_held())?;
+            .filter(|transfer| transfer.status.is_active() && !self.cluster.is_paused())?;
         let silence = Duration::from_millis(self.cluster.now().get().abs_diff(job.changed.get()));
         (transfer.status == TransferStatus::Enqueued || silence > LEASE).then_some(transfer)
     }

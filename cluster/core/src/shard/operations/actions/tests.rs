@@ -794,7 +794,7 @@ fn a_hold_after_an_edit_or_a_restore_raises_an_alarm_at_a_target_that_on_clear_h
     let rule = "full:@action".to_owned();
     station.apply("pump", HandleAlarm { rule, by: "ann".to_owned(), handling: Handling::Clear });
     assert_eq!(station.failure("pump"), None);
-    let restore = Restore { at: EARLIEST, stage: Stage::Held, discards_until: None };
+    let restore = Restore { at: EARLIEST, stage: Stage::Paused, discards_until: None };
     let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() }.into();
     apply_stream(&mut station.stream, &step);
     station.apply("b", FollowRestore { restore });
@@ -891,7 +891,7 @@ fn stopped_rules_and_changed_targets_send_nothing_at_the_end() {
 fn a_patch_on_clear_waits_until_a_restored_hub_is_resumed() {
     let mut station = Station::new(1, "tank pump");
     station.raise("tank");
-    for (stage, expected) in [(Stage::Held, 1), (Stage::Resumed, 2)] {
+    for (stage, expected) in [(Stage::Paused, 1), (Stage::Resumed, 2)] {
         let restore = Restore { at: EARLIEST, stage, discards_until: None };
         let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() }.into();
         apply_stream(&mut station.stream, &step);
@@ -905,7 +905,7 @@ fn on_clear_waits_for_the_holds_of_other_sources_after_a_restore_and_may_be_disc
     for (discards_until, end) in [(None, "start"), (Some(EARLIEST), "start skipped")] {
         let mut station = Station::new(1, "tank pump");
         station.raise("tank");
-        for (stage, count) in [(Stage::Held, 1), (Stage::Resumed, 2)] {
+        for (stage, count) in [(Stage::Paused, 1), (Stage::Resumed, 2)] {
             let restore = Restore { at: EARLIEST, stage, discards_until };
             let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() };
             apply_stream(&mut station.stream, &step.into());
@@ -922,7 +922,7 @@ fn a_renewed_hold_raises_no_alarm_while_its_action_may_still_follow() {
     let mut station = Station::new(1, "tank pump");
     let late = Verdict::RaiseLate(Box::new(station.action()), EARLIEST, true);
     station.decide("tank", late);
-    let restore = Restore { at: EARLIEST, stage: Stage::Held, discards_until: None };
+    let restore = Restore { at: EARLIEST, stage: Stage::Paused, discards_until: None };
     station.apply("tank", FollowRestore { restore });
     assert_eq!((station.outbox.len(), station.failure("pump")), (2, None));
 }
@@ -1020,7 +1020,7 @@ fn a_target_forgets_a_source_whose_release_a_restore_has_lost() {
     // The copy of its shard is newer than that of the pump's.
     station.records.remove(&id("lost"));
     station.log.clear();
-    for stage in [Stage::Held, Stage::Resumed] {
+    for stage in [Stage::Paused, Stage::Resumed] {
         let restore = Restore { at: EARLIEST, stage, discards_until: None };
         let step = AdvanceRestore { restore, shards: station.shards, devices: Vec::new() }.into();
         apply_stream(&mut station.stream, &step);

@@ -95,7 +95,7 @@ fn a_waiting_patch_is_written_once_after_a_restore_unless_it_is_discarded() {
         let mut shard = Shard::with(&["pump"]);
         let action = || Box::new(Raise { desired: Some(object("{fan:1}")), ..raise() });
         shard.steps(decide(0, Verdict::RaiseLate(action(), EARLIEST, true)));
-        shard.restore(restore(Stage::Held));
+        shard.restore(restore(Stage::Paused));
         assert_eq!(shard.steps(decide(0, Verdict::Act(action()))), []);
         shard.restore(Restore { discards_until: Some(until), ..restore(Stage::Resumed) });
         assert_eq!(shard.steps(decide(0, Verdict::Act(action()))), [Step::Updated]);

@@ -61,7 +61,7 @@ fn changes_of_the_registry_load_what_they_replace_and_only_removals_pass_a_full_
     check(ForgetRegistration { if_match }, "remote frees");
     check(KeepAsset::Register(GENERATION, Box::default()), "twin registers");
     check(SetHistoryCutoff::following(), "twin alarms all-mail");
-    check(FollowRestore { restore: restore(Stage::Held) }, "twin alarms waiting-mail");
+    check(FollowRestore { restore: restore(Stage::Paused) }, "twin alarms waiting-mail");
     check(FollowRestore { restore: restore(Stage::Resuming) }, "waiting-mail");
 }
 

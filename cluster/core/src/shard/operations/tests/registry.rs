@@ -165,7 +165,7 @@ fn a_restore_renumbers_a_device_once_and_its_end_can_discard_the_waiting_command
     let mut shard = Shard::with(&["pump", "idle"]);
     shard.accept("pump", command());
     for key in ["pump", "pump", "idle"] {
-        shard.accept(key, FollowRestore { restore: restore(Stage::Held) });
+        shard.accept(key, FollowRestore { restore: restore(Stage::Paused) });
         let device = shard.device(key);
         assert_eq!((device.etag.get(), device.mailbox.held), (100, Some(NOW)));
     }

@@ -79,7 +79,7 @@ fn a_restore_and_an_undelete_take_an_offer_back_and_only_an_undelete_cancels_a_b
     {
         let [mut restored, mut undeleted] = [Dialect::Plain; 2].map(Shard::offered);
         restored.enter(Offered, state);
-        restored.accept("pump", FollowRestore { restore: restore(Stage::Held) });
+        restored.accept("pump", FollowRestore { restore: restore(Stage::Paused) });
         undeleted.enter(Offered, state);
         undeleted.accept("pump", delete());
         undeleted.undelete("pump");

@@ -10,20 +10,20 @@
 
   $effect(() => {
     // Another person may resume the hub.
-    if (!asked.value?.held) return;
+    if (!asked.value?.paused) return;
     const timer = setInterval(() => asked.again(), 10 * SECOND);
     return () => clearInterval(timer);
   });
 </script>
 
-{#if asked.value?.held}
+{#if asked.value?.paused}
   <p class="note" role="status">
-    <b>Commands, jobs and campaigns are held.</b> The hub was restored or recovered, and waits for an administrator.
+    <b>Commands, jobs and campaigns are paused.</b> The hub was restored or recovered, and waits for an administrator.
     {#if !session.scope}<button type="button" class="btn" aria-expanded={isOpen} onclick={() => (isOpen = !isOpen)}
         >Review</button
       >{/if}
   </p>
-  {#if isOpen}{#await import('./Held.svelte') then { default: Held }}<Held resumed={() => asked.again()} />{/await}{/if}
+  {#if isOpen}{#await import('./PausedWork.svelte') then { default: PausedWork }}<PausedWork resumed={() => asked.again()} />{/await}{/if}
 {/if}
 
 <style>

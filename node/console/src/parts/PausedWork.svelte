@@ -1,6 +1,6 @@
-<!-- What a restored or recovered hub holds, and the two ways to resume it. -->
+<!-- What a restored or recovered hub has paused, and the two ways to resume it. -->
 <script lang="ts">
-  import { HeldCommands } from '../gen/drover/admin/v1/cluster_pb';
+  import { PausedCommands } from '../gen/drover/admin/v1/cluster_pb';
   import { hub, reason } from '../lib/hub.svelte';
   import { loaded } from '../lib/loaded.svelte';
   import { device } from '../lib/route.svelte';
@@ -14,12 +14,12 @@
   const SHOWN = 100;
   const PAGES: Record<string, string> = { job: '/jobs', campaign: '/firmware', rule: '/rules' };
   const CHOICES = [
-    [HeldCommands.SEND, 'send'],
-    [HeldCommands.DISCARD, 'discard'],
+    [PausedCommands.SEND, 'send'],
+    [PausedCommands.DISCARD, 'discard'],
   ] as const;
 
-  const held = loaded(async (signal) => {
-    const read = (pageToken: string) => hub.cluster.listHeld({ pageSize: SHOWN, pageToken }, { signal });
+  const paused = loaded(async (signal) => {
+    const read = (pageToken: string) => hub.cluster.listPaused({ pageSize: SHOWN, pageToken }, { signal });
     let page = await read('');
     const { publications, work } = page;
     const commands = [...page.commands];
@@ -30,9 +30,9 @@
     return { commands: commands.slice(0, SHOWN), work, publications, hasMore: commands.length > SHOWN };
   });
   const amount = $derived(
-    `${held.value?.hasMore ? 'more than ' : ''}${counted(held.value?.commands.length ?? 0, 'command')}`,
+    `${paused.value?.hasMore ? 'more than ' : ''}${counted(paused.value?.commands.length ?? 0, 'command')}`,
   );
-  let chosen = $state<HeldCommands>();
+  let chosen = $state<PausedCommands>();
   let failure = $state('');
 
   async function act(call: Promise<unknown>, then: () => void) {
@@ -40,21 +40,21 @@
     then();
   }
 
-  function resume(commands: HeldCommands) {
+  function resume(commands: PausedCommands) {
     if (chosen !== commands) return void (chosen = commands);
     return act(hub.cluster.resumeCluster({ commands }), resumed);
   }
 </script>
 
-<section class="panel" aria-label="Held work">
-  <Problem error={held.error} again={() => held.again()} />
-  {#if held.value}
+<section class="panel" aria-label="Paused work">
+  <Problem error={paused.error} again={() => paused.again()} />
+  {#if paused.value}
     <p>
       <b>Waiting: {amount}.</b> Devices may have carried out some of this work already. Cancel what must not run. Jobs and
       campaigns continue with either choice.
     </p>
     <p>MQTT publications and the twin changes of rules are sent or discarded with the commands.</p>
-    {@const publications = held.value.publications}
+    {@const publications = paused.value.publications}
     {#if publications && (publications.count || publications.partial)}
       <b>{publications.partial ? 'At least ' : ''}{counted(Number(publications.count), 'MQTT publication')}</b>
       <div class="scroll">
@@ -68,9 +68,9 @@
         </table>
       </div>
     {/if}
-    {#if held.value.work.length}
+    {#if paused.value.work.length}
       <ul>
-        {#each held.value.work as { kind, name } (`${kind}/${name}`)}
+        {#each paused.value.work as { kind, name } (`${kind}/${name}`)}
           <li>
             {capital(kind)}
             {#if PAGES[kind]}<a href="{PAGES[kind]}/{encodeURIComponent(name)}"><b>{name}</b></a>{:else}{name}{/if}
@@ -78,12 +78,12 @@
         {/each}
       </ul>
     {/if}
-    {#if held.value.commands.length}
+    {#if paused.value.commands.length}
       <div class="scroll">
         <table>
           <thead><tr><th>Device</th><th>Command</th><th>Body</th><th>Queued</th><th>Expires</th><td></td></tr></thead>
           <tbody>
-            {#each held.value.commands as command (`${command.deviceId} ${command.messageId}`)}
+            {#each paused.value.commands as command (`${command.deviceId} ${command.messageId}`)}
               {@const [deviceId = '', moduleId = ''] = command.deviceId.split('/')}
               <tr>
                 <td><a href={device(deviceId)}><b>{command.deviceId}</b></a></td>
@@ -97,7 +97,7 @@
                     bare
                     press={() =>
                       act(hub.commands.cancelCommand({ deviceId, moduleId, messageId: command.messageId }), () =>
-                        held.again(),
+                        paused.again(),
                       )}>Cancel</Act
                   ></td
                 >
@@ -107,7 +107,7 @@
         </table>
       </div>
     {/if}
-    {#if held.value.hasMore}<p class="mid"><code>drover cluster resume</code> lists all commands.</p>{/if}
+    {#if paused.value.hasMore}<p class="mid"><code>drover cluster resume</code> lists all commands.</p>{/if}
     <div class="row">
       {#each CHOICES as [choice, verb] (verb)}
         <Act needs="cluster-admin" go={chosen === choice} press={() => resume(choice)}

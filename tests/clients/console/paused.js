@@ -12,14 +12,14 @@ module.exports = {
     await page.button('Review').click();
     await page.link('slower').waitFor();
     await page.getByRole('row').filter({ hasText: 'plant/mode' }).waitFor();
-    const found = await inspect(page, 'held');
+    const found = await inspect(page, 'paused');
     say('inspected');
     const row = page.getByRole('row').filter({ hasText: 'flush' });
     await row.getByRole('button', { name: 'Cancel' }).click();
     await row.waitFor({ state: 'detached' });
     await page.button('Resume and send').click();
     await page.button('Confirm: send 1 command').click();
-    await page.getByText('are held').waitFor({ state: 'detached' });
+    await page.getByText('are paused').waitFor({ state: 'detached' });
     assert.deepEqual([...found, ...page.errors], []);
     say('done');
   },
