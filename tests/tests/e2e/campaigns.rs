@@ -168,7 +168,7 @@ async fn a_second_campaign_waits_until_a_device_has_stopped_its_cancelled_update
     pump.offer().await;
     pump.say("downloading", OLD).await;
     hub.run("start fix --firmware pump:2.5.1 --devices * --phases 100% --soak 0s").await?;
-    let waiting = hub.until("fix", |state| state.counts.held == 1).await.summary;
+    let waiting = hub.until("fix", |state| state.counts.blocked == 1).await.summary;
     assert!(waiting.ends_with("Waiting for an older campaign: 1 device."), "{waiting}");
     assert_eq!(pump.desired().await["version"], NEW);
 

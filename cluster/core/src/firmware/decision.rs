@@ -361,7 +361,7 @@ impl Next<'_> {
             state.reason.as_ref().map(|reason| format!("{reason}.")),
             Some(first).filter(|first| !first.is_empty()),
             (is_going && plan.is_over_size(state, counts)).then(|| self.growth()),
-            note(counts.held, "Waiting for an older campaign"),
+            note(counts.blocked, "Waiting for an older campaign"),
             note(counts.outside_window, "Waiting for the maintenance window"),
             note(counts.without_rollback, "No image to roll back to"),
         ];

@@ -280,7 +280,7 @@ impl<'a, E: Environment> Pass<'a, E> {
             Err(problem) => return Some(Move::to(ActionState::Skipped, &problem)),
         };
         if is_held && !is_rollback || device.updates.open().is_some() {
-            self.tally.counts.held += 1;
+            self.tally.counts.blocked += 1;
             return None;
         }
         if !self.is_in_window(device) {

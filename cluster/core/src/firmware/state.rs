@@ -90,7 +90,7 @@ pub struct Counts {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub example: Option<String>,
     /// Devices whose phase has begun, and that wait for an older campaign.
-    pub held: u32,
+    pub blocked: u32,
     /// Devices whose phase has begun, and that wait for their maintenance window.
     pub outside_window: u32,
     /// Devices for whose former version the hub has no image.

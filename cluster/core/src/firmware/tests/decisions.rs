@@ -210,7 +210,7 @@ fn the_summary_says_where_a_campaign_stands_and_what_it_waits_for() {
             decided(campaign(TWO, &["{succeeded:2,soaked:2}", "{open:1}"]), |state, tally| {
                 (state.status, state.phase, state.approved) = (status, phase, Some(4));
                 state.reason = reason.map(str::to_owned);
-                (tally.counts.newcomers, tally.counts.held) = (2, 1);
+                (tally.counts.newcomers, tally.counts.blocked) = (2, 1);
             });
         assert_eq!(state.summary, summary);
     }
