@@ -96,7 +96,7 @@ crate::declare_metrics! {
     /// Requests that were sent on to the leader of their group.
     const FORWARDED: Counter = "drover_actors_forwarded_total";
     /// Searches for repeats that reached a limit or lacked a file. A resent sample may then count twice.
-    const SEARCHES_GIVEN_UP: Counter = "drover_actors_repeat_searches_given_up_total";
+    const SEARCHES_GIVEN_UP: Counter = "drover_actors_duplicate_searches_given_up_total";
     /// Messages that this node read back from its store for live readers, here or at peers. None while nobody tails telemetry.
     const LIVE_READ: Counter = "drover_actors_live_read_messages_total";
     /// Live events that were dropped because a reader was slow.

@@ -101,7 +101,7 @@ impl BackEnd {
                 SendAnswer::Accepted {
                     at: self.clock.moment(),
                     sequence: command.sequence,
-                    repeated: response.repeated,
+                    repeated: response.duplicate,
                     superseded: response.superseded,
                     expires_ms: expires_ms(&command),
                     not_before_ms: command.scheduled_for.as_ref().map(unix_ms),

@@ -24,7 +24,7 @@ use super::sockets::speaks_mqtt;
 use super::verdict::{Evidence, copy_of};
 use crate::promises::Violation;
 
-/// Counts the searches for repeats that have given up at any node, for example because a file was damaged.
+/// Counts the searches for duplicates that have given up at any node, for example because a file was damaged.
 #[derive(Debug, Clone, Default)]
 pub(super) struct GivenUp(Arc<AtomicU64>);
 
@@ -34,7 +34,7 @@ impl Recorder for GivenUp {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        if key.name() == "drover_actors_repeat_searches_given_up_total" {
+        if key.name() == "drover_actors_duplicate_searches_given_up_total" {
             Counter::from_arc(Arc::clone(&self.0))
         } else {
             Counter::noop()

@@ -255,8 +255,8 @@ refusals! {
         ReachesBeyondScope { scope: String, cause: String }
             => Forbidden, "REACHES_BEYOND_SCOPE",
             "your access is limited to the scope {scope}, and {cause}: ask a user or a policy without a scope to set this device's type and credential";
-        RequestRepeated
-            => Conflict, "REQUEST_REPEATED", "the request was carried out before: do not repeat it";
+        DuplicateRequest
+            => Conflict, "DUPLICATE_REQUEST", "the request was carried out before: do not repeat it";
         OutboxFull { home: ShardId }
             => Unavailable, "OUTBOX_FULL", "too many messages wait for shard {home}: try again later";
     }

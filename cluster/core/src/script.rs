@@ -491,7 +491,7 @@ fn show_done(done: &Done) -> String {
         }
         Done::Offset(offset) => format!("at {offset}"),
         Done::Published(published) => format!("published from offset {}", published.first),
-        Done::Queued(Queued { command, repeated: true, .. }) => {
+        Done::Queued(Queued { command, duplicate: true, .. }) => {
             format!("there already, {}", show_mail(command))
         }
         Done::Queued(Queued { command, superseded: 0, .. }) | Done::Command(command) => {

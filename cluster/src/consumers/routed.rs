@@ -61,7 +61,7 @@ impl Routed {
             .sum()
     }
 
-    /// Shard and offset. A message that is sent again has the same id, so that receivers can drop repeats.
+    /// Shard and offset. A message that is sent again has the same id, so that receivers can drop duplicates.
     pub fn id(&self) -> String {
         format!("{}-{}", self.stored.shard, self.stored.offset)
     }

@@ -15,7 +15,7 @@ use drover_core::ids::{DeviceId, GroupId, ShardCount, ShardId};
 use drover_core::meta::{Meta, MetaChange, MetaEntry, MetaRefusal};
 use drover_core::operations::{Answer as _, Operation};
 use drover_core::query::AssetUse;
-use drover_core::readings::repeats::Bounds;
+use drover_core::readings::duplicates::Bounds;
 use drover_core::shard_operations::ShardOperation;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};

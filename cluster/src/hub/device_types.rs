@@ -14,7 +14,7 @@ use drover_core::query::formula::{Formulas, TagValues};
 use drover_core::readings::clock::{BEHIND_MS_MAX, Zone};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::rollup::DAY_MS;
-use drover_core::readings::{computed, error_texts, ranges, repeats};
+use drover_core::readings::{computed, duplicates, error_texts, ranges};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 use time::UtcOffset;
@@ -192,7 +192,7 @@ impl Cluster {
     ) -> Vec<Value> {
         let Some(formulas) = kind.formulas.as_deref() else { return Vec::new() };
         // A stored message has the properties of its former type.
-        let added = [Layout::PROPERTY, computed::PROPERTY, ranges::PROPERTY, repeats::PROPERTY];
+        let added = [Layout::PROPERTY, computed::PROPERTY, ranges::PROPERTY, duplicates::PROPERTY];
         content.system.retain(|(name, _)| !added.contains(&name.as_str()));
         let (now, mut room_bytes) = (self.now(), computed::BATCH_BYTES_MAX);
         let (layout, tags) = (self.layout(kind), formulas.tags_in(tags));

@@ -4,9 +4,9 @@ use drover_core::change::{Change, Message, Refusal};
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::json::EXPANSION_MAX;
 use drover_core::operations::Import;
+use drover_core::readings::duplicates::Bounds;
 use drover_core::readings::import::{BYTES_MAX, SAMPLES_MAX, Samples};
 use drover_core::readings::ranges::Ranges;
-use drover_core::readings::repeats::Bounds;
 
 use crate::error::Error;
 use crate::hub::audit::current_holder;

@@ -11,7 +11,7 @@ use drover_core::ids::{
 use drover_core::mailbox::Outgoing;
 use drover_core::method::MethodName;
 use drover_core::method::MethodResponse;
-use drover_core::readings::repeats::Bounds;
+use drover_core::readings::duplicates::Bounds;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_core::change::{Change, Message};
 use drover_core::ids::{DeviceId, LogTime, ShardId};
-use drover_core::readings::repeats::{self, Bounds, Comparison, Newest};
+use drover_core::readings::duplicates::{self, Bounds, Comparison, Newest};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore, watch};
@@ -25,7 +25,7 @@ use crate::raft::Leadership;
 use crate::raft::group::Group;
 use crate::shard::inbox::Proposal;
 use crate::shard::queue::{Queue, redirect};
-use crate::storage::repeats::{Found, Limits, fingerprints, search};
+use crate::storage::duplicate_search::{Found, Limits, fingerprints, search};
 use crate::storage::{Storage, at_length};
 use crate::wire::message::Content;
 use crate::wire::record;
@@ -187,14 +187,14 @@ impl Intake {
         }
         let mut has_marks = false;
         for (message, samples) in messages.into_iter().zip(&parsed) {
-            let are_repeats = comparison.add(samples);
+            let are_duplicates = comparison.add(samples);
             if let Some(newest) = newest {
-                newest.add(samples, &are_repeats);
+                newest.add(samples, &are_duplicates);
             }
-            if let Some(marks) = repeats::property(&are_repeats)
+            if let Some(marks) = duplicates::property(&are_duplicates)
                 && let Ok(mut content) = Content::decode(message.clone())
             {
-                content.system.push((repeats::PROPERTY.to_owned(), Some(marks)));
+                content.system.push((duplicates::PROPERTY.to_owned(), Some(marks)));
                 (*message, has_marks) = (content.encode(), true);
             }
         }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use drover_core::alarm::hub;
 use drover_core::change::{Change, DeviceChange, StreamChange};
 use drover_core::ids::{DeviceId, GroupId, NodeId, ShardId};
-use drover_core::readings::repeats::Bounds;
+use drover_core::readings::duplicates::Bounds;
 use drover_core::shard_operations::Heartbeat;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drover_core::change::{Change, StreamChange};
 use drover_core::ids::{NodeId, Offset, ShardId};
 use drover_core::message::StreamPage;
-use drover_core::readings::repeats::Bounds;
+use drover_core::readings::duplicates::Bounds;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

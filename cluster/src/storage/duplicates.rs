@@ -8,8 +8,8 @@ use std::ops::{ControlFlow, Range};
 
 use drover_core::ids::{LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
+use drover_core::readings::duplicates::Bounds;
 use drover_core::readings::import::{Times, fingerprint, name_hash};
-use drover_core::readings::repeats::Bounds;
 use drover_core::readings::rollup::DAY_MS;
 use drover_core::readings::samples::TimeSource;
 use drover_core::readings::visit;

@@ -239,10 +239,10 @@ async fn a_request_runs_once_across_a_reconnect_and_a_change_of_leader() {
 
     // Another packet comes before the repeat. Afterwards the client uses the packet id again.
     let (requests, session, _queue) = connect().await;
-    for (mark, is_repeat, expected) in [("q/6", false, 3), ("q/7", true, 3), ("q/7", false, 4)] {
+    for (mark, is_duplicate, expected) in [("q/6", false, 3), ("q/7", true, 3), ("q/7", false, 4)] {
         let attempt = requests.begin(&session, mark, &packet).await.expect("begun");
         cluster.ask_once(&pump, patch.clone(), Some(&attempt)).await.expect("done");
-        assert_eq!((attempt.is_repeat, version().await), (is_repeat, Some(expected)));
+        assert_eq!((attempt.is_duplicate, version().await), (is_duplicate, Some(expected)));
         let entries = vec![requests.finish(&attempt)];
         session.publish(Vec::new(), Vec::new(), entries).await.expect("finished");
     }
@@ -266,7 +266,7 @@ async fn the_receipts_of_a_silent_session_expire() {
     });
     let once = Box::new(Once { ticket, request });
     assert_eq!(cluster.ask(&pump, once.clone()).await, Ok(()));
-    assert_eq!(cluster.ask(&pump, once).await, Err(Refusal::RequestRepeated.into()));
+    assert_eq!(cluster.ask(&pump, once).await, Err(Refusal::DuplicateRequest.into()));
     let stored = || Ledger::new(&cluster.shared.storage, shard(cluster, &pump)).receipts(&client);
     assert!(matches!(stored(), Ok(Some(_))));
     until("the receipts are deleted", async || matches!(stored(), Ok(None))).await;

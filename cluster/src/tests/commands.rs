@@ -55,7 +55,7 @@ async fn a_command_waits_for_its_device_and_its_completion_is_told() {
     let (cluster, device) = (&node.cluster, id("pump-7"));
     create(cluster, &device).await;
     let queued = send(cluster, &device, "first").await;
-    assert!(!queued.repeated && send(cluster, &device, "first").await.repeated);
+    assert!(!queued.duplicate && send(cluster, &device, "first").await.duplicate);
     send(cluster, &device, "second").await;
     let (session, mut queue) = open(cluster, &device).await;
     listen_to_commands(&session).await;

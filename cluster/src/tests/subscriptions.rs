@@ -184,7 +184,7 @@ async fn a_failed_checkpoint_that_arrives_late_does_not_overwrite_a_newer_one() 
         named: None,
         failed_saves: Some(0),
     };
-    assert_eq!(cluster.ask(device, late).await, Err(Refusal::RequestRepeated.into()));
+    assert_eq!(cluster.ask(device, late).await, Err(Refusal::DuplicateRequest.into()));
     let entries = cluster.session_entries(device).await.expect("entries");
     assert_eq!(entries, [(Box::<str>::from(CHECKPOINT), newer.clone())]);
 

@@ -9,7 +9,7 @@ use drover_core::message::{Source, StoredMessage};
 use super::json;
 use super::message::Content;
 
-/// Receivers drop repeats by shard and offset. So the offsets of records begin where no stream gets to, and are still exact in a
+/// Receivers drop duplicates by shard and offset. So the offsets of records begin where no stream gets to, and are still exact in a
 /// double.
 const FIRST_OFFSET: u64 = 1_000_000_000_000_000;
 /// In place of a device. Kafka keeps the order of the messages with one key.

@@ -10,7 +10,7 @@ use drover_core::message::{Source, StoredMessage};
 use drover_core::query::formula::{Formulas, TagValues};
 use drover_core::readings::layout::Layout;
 use drover_core::readings::samples::{self, Envelope, Sample};
-use drover_core::readings::{computed, corrections, ranges, repeats};
+use drover_core::readings::{computed, corrections, duplicates, ranges};
 use drover_proto::record;
 use prost::Message as _;
 
@@ -63,7 +63,7 @@ impl Content {
     /// It leaves out repeats, and values outside their range.
     pub fn samples(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let mut all = self.samples_with_repeats(received, source);
-        all.retain(|sample| !sample.is_repeat);
+        all.retain(|sample| !sample.is_duplicate);
         if let Some(violated) = self.system_property(ranges::PROPERTY) {
             ranges::apply(violated, &mut all);
         }
@@ -74,15 +74,15 @@ impl Content {
         let mut all = self.samples_as_sent(received, source);
         let results = self.system_property(computed::PROPERTY);
         let formulas = results.map(|it| computed::add(it, &mut all)).unwrap_or_default();
-        let marks = self.system_property(repeats::PROPERTY).unwrap_or_default();
-        let mut all = repeats::marks::apply(all, marks, &formulas);
+        let marks = self.system_property(duplicates::PROPERTY).unwrap_or_default();
+        let mut all = duplicates::marks::apply(all, marks, &formulas);
         if let Some(deleted) = self.system_property(corrections::PROPERTY) {
             corrections::apply(deleted, &mut all);
         }
         all
     }
 
-    /// Without the marks of repeats, and without the results of formulas.
+    /// Without the marks of duplicates, and without the results of formulas.
     pub(crate) fn samples_as_sent(&self, received: LogTime, source: Source) -> Vec<Sample> {
         let envelope = self.envelope(received, source);
         let body = self.json().filter(|_| source.has_samples() && self.has_readings());

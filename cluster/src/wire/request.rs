@@ -8,7 +8,7 @@ use drover_core::change::Done;
 use drover_core::gaps::ReaderKind;
 use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, NodeId, Offset, ShardId};
 use drover_core::meta::Meta;
-use drover_core::readings::repeats::Bounds;
+use drover_core::readings::duplicates::Bounds;
 use minicbor::{Decode, Encode};
 
 use super::consumer::Loss;

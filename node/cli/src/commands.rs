@@ -148,7 +148,7 @@ async fn send(send: Send, client: &Client, out: &mut Output<'_>) -> Result<(), F
     }
     let command = response.command.unwrap_or_default();
     let (id, place) = (&command.message_id, command.sequence);
-    match (response.repeated, response.superseded) {
+    match (response.duplicate, response.superseded) {
         (true, _) => out.line(&format!("{id} was queued before: {}", state(command.state))),
         (false, 0) => out.line(&format!("{id} is queued as number {place}")),
         (false, superseded) => {

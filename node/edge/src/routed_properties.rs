@@ -10,7 +10,7 @@ use drover_core::documents::iso_time;
 use drover_core::message::StoredMessage;
 use drover_core::readings::computed;
 
-/// Names the shard and the offset. Receivers drop repeats by it.
+/// Names the shard and the offset. Receivers drop duplicates by it.
 const ID: &str = "drover-id";
 
 /// The system properties. One without a value has none here either.

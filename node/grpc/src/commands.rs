@@ -165,7 +165,7 @@ async fn send(
     let queued = cluster.send_command(&device, command).await.map_err(status::of)?;
     Ok(SendCommandResponse {
         command: Some(commands::command(&device, *queued.command)),
-        repeated: queued.repeated,
+        duplicate: queued.duplicate,
         superseded: queued.superseded,
     })
 }

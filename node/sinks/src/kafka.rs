@@ -1,7 +1,7 @@
 //! Produces events to a topic of Apache Kafka, or of a service that speaks its protocol, such as Azure Event Hubs.
 //!
 //! The key is the device, so that a partition has all its events, in their order. The value is the body as the device sent it. Headers
-//! say the rest. The client is no idempotent producer: consumers drop repeats by the header `drover-id`.
+//! say the rest. The client is no idempotent producer: consumers drop duplicates by the header `drover-id`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -129,7 +129,7 @@ async fn a_cancelled_command_is_not_delivered() -> Result<()> {
     let admin = nodes.admin(0)?;
     let key = admin.create_device("valve").await?;
     admin.send_command("valve", "a").await?;
-    assert!(admin.send_command("valve", "a").await?.repeated);
+    assert!(admin.send_command("valve", "a").await?.duplicate);
     admin.send_command("valve", "b").await?;
     let cancel = CancelCommandRequest {
         device_id: "valve".into(),
@@ -183,7 +183,7 @@ async fn what_a_mailbox_does_not_take_is_refused_with_the_reason() -> Result<()>
     admin.send_command("valve", "a").await?;
     admin.send_command("valve", "b").await?;
     refused(command("valve", "c"), Code::ResourceExhausted, "MAILBOX_FULL").await;
-    assert!(admin.send_command("valve", "a").await?.repeated, "what it has it does not refuse");
+    assert!(admin.send_command("valve", "a").await?.duplicate, "what it has it does not refuse");
     Ok(())
 }
 

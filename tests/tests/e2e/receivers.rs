@@ -135,7 +135,7 @@ async fn another_broker_gets_all_messages_in_order_when_it_and_a_node_end() -> R
         let (device, rest) = line.split_once("/telemetry ").context("the topic")?;
         let (number, properties) = rest.split_once(' ').context("the payload")?;
         let id = properties.split(' ').find_map(|one| one.strip_prefix("drover-id:"));
-        let id = id.context("an id to drop repeats by")?;
+        let id = id.context("an id to drop duplicates by")?;
         events.push((id.to_owned(), device.to_owned(), number.parse()?));
         ensure!(events.len() < 10_000, "messages are missing or out of order: {events:?}");
     }

@@ -102,10 +102,10 @@ impl Workload {
         };
         let answer = self.cluster.send_command(device, command.clone()).await;
         let mut history = self.history.lock();
-        let shown = answer.as_ref().map(|queued| (queued.command.sequence, queued.repeated));
+        let shown = answer.as_ref().map(|queued| (queued.command.sequence, queued.duplicate));
         let at = history.note(format_args!("{device}: sent {id}: {shown:?}"));
         let answer = match answer {
-            Ok(Queued { command, repeated, superseded }) => {
+            Ok(Queued { command, duplicate: repeated, superseded }) => {
                 sender.told = sender.told.max(command.queued);
                 SendAnswer::Accepted {
                     at,

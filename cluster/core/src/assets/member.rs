@@ -223,7 +223,8 @@ impl Member {
         let (Load { wanted, times, .. }, received) = (&self.load, stored.at);
         let mut late: Option<(LogTime, LogTime)> = None;
         // A clock that stands still makes an unchanged value look like a repeat.
-        for sample in shown().filter(|it| if shift_ms > 0 { !it.is_rest } else { !it.is_repeat }) {
+        for sample in shown().filter(|it| if shift_ms > 0 { !it.is_rest } else { !it.is_duplicate })
+        {
             let time = sample.time.plus_ms(shift_ms);
             for ((name, path), points) in wanted.readings.iter().zip(&mut self.series) {
                 let Some(value) = find(&sample.values, path) else { continue };

@@ -77,7 +77,7 @@ fn send(member: &mut Member, time: LogTime, at: LogTime, value: i64) {
         claimed: None,
         stated,
         values,
-        is_repeat: false,
+        is_duplicate: false,
         is_rest: false,
         tags: None,
     };

@@ -48,7 +48,7 @@ impl Receipts {
             return Err(Refusal::StaleSession { given: ticket.epoch, current: self.epoch });
         }
         if self.tokens.contains(&ticket.token) {
-            return Err(Refusal::RequestRepeated);
+            return Err(Refusal::DuplicateRequest);
         }
         self.tokens.retain(|token| ticket.open.contains(token));
         self.tokens.push(ticket.token);
@@ -70,7 +70,7 @@ mod tests {
         let [given, current] = [1, 2].map(SessionEpoch::new);
         let first = with(&Receipts::default(), 2, 7, &[]).unwrap();
         assert_eq!(first, Receipts { epoch: current, tokens: vec![7], expires: LogTime::new(25) });
-        assert_eq!(with(&first, 3, 7, &[]), Err(Refusal::RequestRepeated));
+        assert_eq!(with(&first, 3, 7, &[]), Err(Refusal::DuplicateRequest));
         assert_eq!(with(&first, 1, 8, &[]), Err(Refusal::StaleSession { given, current }));
         assert_eq!(with(&first, 2, 8, &[7]).unwrap().tokens, [7, 8]);
         assert_eq!(with(&first, 2, 8, &[]).unwrap().tokens, [8]);

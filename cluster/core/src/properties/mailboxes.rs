@@ -127,7 +127,7 @@ impl Ledger {
         commands: &Commands,
         at: LogTime,
     ) -> Result<(), TestCaseError> {
-        if let Ok(Done::Queued(Queued { command, repeated: false, .. })) = &applied.outcome {
+        if let Ok(Done::Queued(Queued { command, duplicate: false, .. })) = &applied.outcome {
             *self.accepted.entry(command.id.to_string()).or_default() += 1;
         }
         for effect in &applied.effects {

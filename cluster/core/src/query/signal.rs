@@ -163,7 +163,7 @@ enum Found {
 pub struct Cached<'a, 'm> {
     message: &'a Message<'m>,
     values: Option<&'a Value>,
-    pub(crate) is_repeat: bool,
+    pub(crate) is_duplicate: bool,
     /// See [`Sample::is_rest`].
     pub(crate) is_rest: bool,
     /// See [`Sample::stated`].
@@ -178,14 +178,14 @@ impl<'a, 'm> Cached<'a, 'm> {
         Self::of(message, message.body.as_ref(), false)
     }
 
-    fn of(message: &'a Message<'m>, values: Option<&'a Value>, is_repeat: bool) -> Self {
+    fn of(message: &'a Message<'m>, values: Option<&'a Value>, is_duplicate: bool) -> Self {
         let (found, position) = (Default::default(), OnceCell::new());
-        Self { message, values, is_repeat, is_rest: false, stated: None, found, position }
+        Self { message, values, is_duplicate, is_rest: false, stated: None, found, position }
     }
 
     /// A sample with its time.
     pub(crate) fn timed(message: &'a Message<'m>, sample: &'a Sample) -> (LogTime, Self) {
-        let cached = Self::of(message, Some(&sample.values), sample.is_repeat);
+        let cached = Self::of(message, Some(&sample.values), sample.is_duplicate);
         (sample.time, Self { is_rest: sample.is_rest, stated: sample.stated, ..cached })
     }
 

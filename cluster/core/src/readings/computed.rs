@@ -128,7 +128,7 @@ pub fn add(property: &str, samples: &mut [Sample]) -> Vec<Value> {
             } else if values.len() > 1 {
                 values.remove(name);
             } else if let Some(only) = values.get_mut(name) {
-                // A sample keeps a member, and so its place among the marks of repeats.
+                // A sample keeps a member, and so its place among the marks of duplicates.
                 *only = Value::Null;
             }
         }

@@ -592,7 +592,7 @@ mod tests {
             claimed: None,
             stated: None,
             values,
-            is_repeat: false,
+            is_duplicate: false,
             is_rest: false,
             tags: None,
         }

@@ -38,7 +38,7 @@ pub struct Sample {
     /// An object with at least one member. The member that gave the time is not in it.
     pub values: Value,
     /// The device has sent it before. Only rules see such samples.
-    pub is_repeat: bool,
+    pub is_duplicate: bool,
     /// It has the new readings of the sample before it, which is a repeat only in part. A reader takes one of the two.
     pub is_rest: bool,
     /// If it was made of the elements of a tag list. The device may group those differently when it sends them again.
@@ -454,9 +454,18 @@ impl Reader<'_> {
 
     fn push(&mut self, values: Object, Timed { time, source, detail, claimed, stated }: Timed) {
         if !values.is_empty() {
-            let (values, is_repeat, is_rest, tags) = (Value::Object(values), false, false, None);
-            let sample =
-                Sample { time, source, detail, claimed, stated, values, is_repeat, is_rest, tags };
+            let (values, is_duplicate, is_rest, tags) = (Value::Object(values), false, false, None);
+            let sample = Sample {
+                time,
+                source,
+                detail,
+                claimed,
+                stated,
+                values,
+                is_duplicate,
+                is_rest,
+                tags,
+            };
             self.samples.push(sample);
         }
     }

@@ -122,7 +122,7 @@ impl<'a, 'm> Item<'a, 'm> {
     pub fn samples(self, received: LogTime) -> impl Iterator<Item = (LogTime, Cached<'a, 'm>)> {
         let whole = self.samples.is_empty().then(|| (received, Cached::new(self.message)));
         let timed = move |it: &'a Sample| Cached::timed(self.message, it);
-        self.samples.iter().filter(|it| !it.is_repeat).map(timed).chain(whole)
+        self.samples.iter().filter(|it| !it.is_duplicate).map(timed).chain(whole)
     }
 }
 

@@ -153,7 +153,7 @@ pub struct Queued {
     pub command: Box<Command>,
     /// A command of this id was there already, and nothing was added.
     #[n(1)]
-    pub repeated: bool,
+    pub duplicate: bool,
     /// How many waiting commands of the same key it has replaced.
     #[n(2)]
     pub superseded: u32,
@@ -205,14 +205,14 @@ impl<'a> Mailbox<'a> {
     pub(crate) fn send(&mut self, new: &NewCommand) -> Result<Queued, Refusal> {
         if let Some(command) = self.commands.find(&new.id) {
             let command = Box::new(command.clone());
-            return Ok(Queued { command, repeated: true, superseded: 0 });
+            return Ok(Queued { command, duplicate: true, superseded: 0 });
         }
         let expires = new.expires(self.at)?;
         self.check_room(new)?;
         self.run_timers();
         let superseded = self.supersede(new.key.as_deref());
         let command = self.insert(new, expires);
-        Ok(Queued { command: Box::new(command), repeated: false, superseded })
+        Ok(Queued { command: Box::new(command), duplicate: false, superseded })
     }
 
     pub(crate) fn settle(

@@ -36,7 +36,7 @@ pub struct OpenRequests {
 pub struct Attempt {
     ticket: Ticket,
     /// An earlier connection has begun the request, and may have carried it out.
-    pub is_repeat: bool,
+    pub is_duplicate: bool,
 }
 
 impl OpenRequests {
@@ -73,7 +73,7 @@ impl OpenRequests {
             open: open.into_iter().map(|(_, token)| token).collect(),
             keep_ms: u64::from(self.expiry_s) * 1_000 + MARGIN_MS,
         };
-        Ok(Attempt { ticket, is_repeat: known.is_some() })
+        Ok(Attempt { ticket, is_duplicate: known.is_some() })
     }
 
     /// Returns the entry to commit with the request's mark. If that commit fails, close the connection.
@@ -103,6 +103,6 @@ impl Cluster {
                 self.ask(device, Box::new(Once { ticket: attempt.ticket.clone(), request })).await
             }
         };
-        if matches!(done, Err(Error::Refused(Refusal::RequestRepeated))) { Ok(()) } else { done }
+        if matches!(done, Err(Error::Refused(Refusal::DuplicateRequest))) { Ok(()) } else { done }
     }
 }

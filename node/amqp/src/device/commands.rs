@@ -47,7 +47,7 @@ impl Commands {
     }
 
     /// The cluster may repeat a delivery, and may lock a command again before it learns that the device has settled it.
-    fn is_repeat(&self, sent: &SentCommand) -> bool {
+    fn is_duplicate(&self, sent: &SentCommand) -> bool {
         let (sequence, deliveries) = (sent.command.sequence, sent.command.deliveries);
         self.sent.lock().iter().any(|known| known.0 == sequence && known.1 >= deliveries)
     }
@@ -99,7 +99,7 @@ async fn send_next(device: &Device, link: &Link) -> Option<(DeliveryId, CommandS
         let (arrived, now) = (commands.arrived.notified(), device.client.hub.cluster.now().get());
         let held_for = {
             let mut unsent = commands.unsent.lock();
-            while unsent.next(now).is_some_and(|sent| commands.is_repeat(sent)) {
+            while unsent.next(now).is_some_and(|sent| commands.is_duplicate(sent)) {
                 unsent.pop();
             }
             if let Some(sent) = unsent.next(now) {

@@ -86,7 +86,7 @@ async fn send(cluster: &Cluster, ids: &[DeviceId], wanted: Wanted) -> Result<(),
     let Some(message_id) = message_id else { return Ok(queue(None).await.map(drop)?) };
     // The mailbox takes an id only once. Azure delivers every message, and its tutorial always uses the same id.
     if let Ok(id) = message_id.parse()
-        && !queue(Some(id)).await?.repeated
+        && !queue(Some(id)).await?.duplicate
     {
         return Ok(());
     }

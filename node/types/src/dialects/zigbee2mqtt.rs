@@ -73,7 +73,7 @@ impl Node {
     }
 
     /// Whether a state is the cached one of an offline device. A `last_seen` that moves shows new states, whatever the clock says.
-    fn is_repeat(&mut self, state: &Members, now: LogTime) -> bool {
+    fn is_duplicate(&mut self, state: &Members, now: LogTime) -> bool {
         match (&mut self.availability, last_seen(state)) {
             (Availability::Offline | Availability::Disabled, _) => true,
             (Availability::WasOffline(repeated), Some(seen)) => {
@@ -168,9 +168,9 @@ impl Dialect for Zigbee2mqtt {
         }
         if let Some(node) = self.nodes.get_mut(path) {
             let members = values::parse(payload);
-            let is_repeat = node.is_repeat(members.as_ref().unwrap_or(&Members::new()), now);
+            let is_duplicate = node.is_duplicate(members.as_ref().unwrap_or(&Members::new()), now);
             let state = members.and_then(|members| node.state(members, now));
-            if is_repeat {
+            if is_duplicate {
                 let is_small = drover_core::json::footprint(payload) <= WITHHELD_BYTES_MAX;
                 self.withheld = state.ok().filter(|_| is_small).map(|state| (now, state));
                 return Ok(Some(Heard::of([node.presence()])));

@@ -45,7 +45,7 @@ fn a_value_counts_until_it_is_stale() {
 #[test]
 fn a_member_ignores_repeats_implausible_values_and_times_beyond_its_load() {
     let kind = definition(Kind::DeviceType, "meter", r#"{"readings":{"p":{"maximum":9}}}"#);
-    for (ms, body, is_repeat, points) in [
+    for (ms, body, is_duplicate, points) in [
         (999, r#"{"p":9}"#, false, 1),
         (999, r#"{"p":9}"#, true, 0),
         (999, r#"{"p":10}"#, false, 0),
@@ -54,9 +54,9 @@ fn a_member_ignores_repeats_implausible_values_and_times_beyond_its_load() {
     ] {
         let (mut member, stored) = (member(), message("meter", at(ms), body));
         member.load.times.end = at(1_000);
-        let sample = Sample { is_repeat, ..parse(&stored).remove(0) };
+        let sample = Sample { is_duplicate, ..parse(&stored).remove(0) };
         member.take(&stored, &[sample], kind.device_type());
-        assert_eq!(member.points(), points, "{ms} {body} {is_repeat}");
+        assert_eq!(member.points(), points, "{ms} {body} {is_duplicate}");
     }
 }
 
@@ -126,7 +126,7 @@ fn a_wrong_clock_takes_back_its_values_and_its_repeats_count_but_an_asset_has_no
         send(&mut member, at(10_000), at(10_000), 1);
         for ms in [200_000, 230_000, 260_000] {
             let stored = message("meter", at(ms), &format!(r#"{{"ts":{},"p":2}}"#, at(50_000)));
-            let sample = Sample { is_repeat: ms > 200_000, ..parse(&stored).remove(0) };
+            let sample = Sample { is_duplicate: ms > 200_000, ..parse(&stored).remove(0) };
             member.take(&stored, &[sample], None);
         }
         assert_eq!(value_at(&member, 10_000), Ok(Value::Integer(1)));

@@ -234,7 +234,7 @@ impl<H: History> Observer<'_, H> {
         }
         let point = |sample: &Sample| {
             let number = readings::number(readings::find(&sample.values, path)?)?;
-            (!sample.is_repeat).then_some((sample.time, number))
+            (!sample.is_duplicate).then_some((sample.time, number))
         };
         let (mut earlier, mut later, mut sent) = (Vec::new(), Vec::new(), Vec::new());
         let times = state.start.minus_ms(USUAL_MS)..window.start;

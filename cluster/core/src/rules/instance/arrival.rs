@@ -54,7 +54,7 @@ impl Instance {
         for timed @ (time, sample) in touching {
             let is_recent = || self.pause_ms(received) <= version.rule.stale_ms;
             // With a clock that stands still, a steady value looks like repeats. It counts once the clock is distrusted.
-            let is_known = sample.is_repeat && is_trusted && *time <= self.latest;
+            let is_known = sample.is_duplicate && is_trusted && *time <= self.latest;
             let follows_taken = !std::mem::replace(&mut was_known, is_known);
             if sample.is_rest && follows_taken {
                 continue;

@@ -7,7 +7,7 @@ use crate::alarm::{Handling, Response, Step};
 use crate::event::Event;
 use crate::firmware::window::LocalTime;
 use crate::operations::{Decide, DeviceChange, HandleAlarm, Raise, Recorded, Verdict};
-use crate::readings::repeats::marks;
+use crate::readings::duplicates::marks;
 use crate::readings::samples::{self, Envelope};
 use crate::rules::backtest::Sorted;
 use crate::rules::review::Review;
@@ -139,7 +139,7 @@ impl Shard {
     pub(super) fn repeat(&mut self, at: i64) {
         self.pass(at);
         let (_, last) = self.messages.last().expect("a message");
-        let samples = last.iter().map(|it| Sample { is_repeat: true, ..it.clone() }).collect();
+        let samples = last.iter().map(|it| Sample { is_duplicate: true, ..it.clone() }).collect();
         self.messages.push((time(at), samples));
         let decisions = self.read(self.messages.len() - 1);
         self.commit(decisions);

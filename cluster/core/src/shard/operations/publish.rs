@@ -176,7 +176,7 @@ impl Operation for Publish {
 fn order_saves(subject: &mut Subject<'_>, failed_saves: u32) -> Result<(), Refusal> {
     let known = subject.device()?.presence.session.and_then(|it| it.failed_saves).unwrap_or(0);
     if failed_saves < known {
-        return Err(Refusal::RequestRepeated);
+        return Err(Refusal::DuplicateRequest);
     }
     if failed_saves > known
         && let Some(session) = &mut subject.device_mut().presence.session

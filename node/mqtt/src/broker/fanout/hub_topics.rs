@@ -124,7 +124,7 @@ fn call(
     request: &Publication,
     attempt: Option<&Attempt>,
 ) -> Result<(), Error> {
-    let is_repeat = attempt.is_some_and(|attempt| attempt.is_repeat);
+    let is_duplicate = attempt.is_some_and(|attempt| attempt.is_duplicate);
     let node = Arc::clone(&feeds.0);
     let call = MethodCall {
         name: name.parse().map_err(|problem| invalid("method name", problem))?,
@@ -136,7 +136,7 @@ fn call(
     let (caller, epoch, request) = (session.device().clone(), session.epoch(), request.clone());
     tokio::spawn(async move {
         // A method runs at most once, and the outcome of the earlier attempt is unknown.
-        let result = if is_repeat {
+        let result = if is_duplicate {
             Err(Error::Timeout)
         } else {
             acting(actor, node.cluster.invoke_method(&device, call)).await

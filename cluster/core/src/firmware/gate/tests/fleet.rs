@@ -436,7 +436,7 @@ impl History for Device {
             let (properties, system) = ([].into(), &|_| Datum::Undefined);
             let message = &Message { properties, system, body: None, twin: None };
             let (source, values) = (TimeSource::Received, body.clone());
-            let is_repeat = last.replace((at, body)) == Some((at, body));
+            let is_duplicate = last.replace((at, body)) == Some((at, body));
             let (time, detail) = (at.minus_ms(self.delay_ms), TimeDetail::default());
             let samples = &[Sample {
                 time,
@@ -445,7 +445,7 @@ impl History for Device {
                 claimed: None,
                 stated: None,
                 values,
-                is_repeat,
+                is_duplicate,
                 is_rest: false,
                 tags: None,
             }];

@@ -78,7 +78,7 @@ fn a_checkpoint_is_refused_after_a_later_one() {
     {
         let refusal =
             shard.refusal("a", Publish { failed_saves: Some(count), ..publish(Vec::new()) });
-        assert_eq!(refusal, (!is_accepted).then_some(Refusal::RequestRepeated));
+        assert_eq!(refusal, (!is_accepted).then_some(Refusal::DuplicateRequest));
         assert_eq!(shard.device("a").presence.session.and_then(|it| it.failed_saves), known);
     }
 }
@@ -193,7 +193,7 @@ fn a_request_of_a_back_end_is_committed_with_the_receipt_that_refuses_its_repeat
     assert_eq!(shard.device("a").mailbox.waiting, 1);
     shard.records("a").broker =
         Some(Box::new(BrokerRecords { receipts, ..BrokerRecords::default() }));
-    assert_eq!(shard.refusal("a", once), Some(Refusal::RequestRepeated));
+    assert_eq!(shard.refusal("a", once), Some(Refusal::DuplicateRequest));
 }
 
 #[test]

@@ -21,16 +21,16 @@ pub fn apply(samples: Vec<Sample>, repeats: &str, formulas: &[Value]) -> Vec<Sam
     let mut all = Vec::with_capacity(samples.len());
     for mut sample in samples {
         let repeated = repeated(&sample, &mut repeats, is_sent);
-        sample.is_repeat = sample.source != TimeSource::Received && !repeated.is_empty();
+        sample.is_duplicate = sample.source != TimeSource::Received && !repeated.is_empty();
         let rest =
-            sample.is_repeat.then(|| without(&sample.values, &mut repeated.iter().peekable()));
+            sample.is_duplicate.then(|| without(&sample.values, &mut repeated.iter().peekable()));
         let has_new = |rest: &Value| {
             let Value::Object(members) = rest else { return false };
             members.iter().any(|(key, value)| is_sent(key) && *value != Value::Null)
         };
         let rest = rest.flatten().filter(has_new).map(|values| Sample {
             values,
-            is_repeat: false,
+            is_duplicate: false,
             is_rest: true,
             tags: None,
             ..sample
@@ -93,7 +93,7 @@ mod tests {
             (true, "001", r#"ALL {"b":5} {"b":6}"#),
         ] {
             let all = apply(read(body, has_tags), repeats, &[Value::Text("f".to_owned())]);
-            let show = |it: &Sample| "-".repeat(it.is_repeat.into()) + &render_value(&it.values);
+            let show = |it: &Sample| "-".repeat(it.is_duplicate.into()) + &render_value(&it.values);
             let shown: Vec<_> = all.iter().map(show).collect();
             let expected = expected.replace("ALL", r#"{"7":[1,2],"b":3,"f":4}"#);
             assert_eq!(shown.join(" "), expected, "{repeats}");

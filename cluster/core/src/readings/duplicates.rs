@@ -22,7 +22,7 @@ use crate::ids::{DeviceId, LogTime, Offset, stable_hash};
 /// The system property of a message with repeats. No device can set it.
 ///
 /// It has a digit for each sample or tag: `0` if that counts, and `1` for a repeat.
-pub const PROPERTY: &str = "drover-repeats";
+pub const PROPERTY: &str = "drover-duplicates";
 /// Samples with the same time that [`Newest`] tells apart.
 const TIES_MAX: usize = 16_384;
 
@@ -172,7 +172,7 @@ impl Comparison {
 
     /// Adds the samples of the next new message. Returns for each whether it is a repeat.
     pub fn add(&mut self, samples: &[Option<Fingerprint>]) -> Vec<bool> {
-        let mut are_repeats: Vec<_> = samples.iter().map(Option::is_some).collect();
+        let mut are_duplicates: Vec<_> = samples.iter().map(Option::is_some).collect();
         for (key, alike) in alike(samples) {
             let last = self.values.entry(key).or_default();
             let values: Vec<_> = alike.iter().map(|(_, sample)| sample.values).collect();
@@ -183,17 +183,17 @@ impl Comparison {
             };
             last.extend(&values[repeats..]);
             for (place, _) in &alike[repeats..] {
-                are_repeats[*place] = false;
+                are_duplicates[*place] = false;
             }
         }
-        are_repeats
+        are_duplicates
     }
 }
 
 /// The value of [`PROPERTY`]. `None`: the message has no repeats.
-pub fn property(are_repeats: &[bool]) -> Option<String> {
-    let digits = are_repeats.iter().map(|is_repeat| if *is_repeat { '1' } else { '0' });
-    are_repeats.contains(&true).then(|| digits.collect())
+pub fn property(are_duplicates: &[bool]) -> Option<String> {
+    let digits = are_duplicates.iter().map(|is_duplicate| if *is_duplicate { '1' } else { '0' });
+    are_duplicates.contains(&true).then(|| digits.collect())
 }
 
 /// The period of the samples that a change gives to one device. It travels to the leader, but is not logged.
@@ -269,11 +269,11 @@ impl Newest {
     }
 
     /// Notes the samples of a parsed message.
-    pub fn add(&mut self, samples: &[Option<Fingerprint>], are_repeats: &[bool]) {
+    pub fn add(&mut self, samples: &[Option<Fingerprint>], are_duplicates: &[bool]) {
         let before = self.time;
-        for (sample, is_repeat) in samples.iter().zip(are_repeats) {
+        for (sample, is_duplicate) in samples.iter().zip(are_duplicates) {
             let Some(sample) = sample else { continue };
-            self.needs_parsing |= sample.time == before && !is_repeat;
+            self.needs_parsing |= sample.time == before && !is_duplicate;
             let is_newer = sample.time > self.time;
             if is_newer || self.ties.len() >= TIES_MAX {
                 self.ties.clear();
@@ -367,7 +367,7 @@ mod tests {
     fn only_a_later_time_or_another_sample_of_the_newest_one_needs_no_search() {
         let envelope = Envelope { received: LogTime::new(60_000), ..Envelope::default() };
         let mut newest = Newest::new(LogTime::new(5_000));
-        for (body, is_repeat, is_sought) in [
+        for (body, is_duplicate, is_sought) in [
             (r#"{"ts":4,"a":1}"#, false, true),
             (r#"{"ts":6,"a":1}"#, false, false),
             (r#"{"ts":6,"a":1}"#, true, true),
@@ -384,7 +384,7 @@ mod tests {
             let (samples, mut comparison) = (prints(body, &envelope), Comparison::default());
             comparison.seek(&samples, Some(&newest));
             assert_eq!(comparison.start().is_some(), is_sought, "{body}");
-            newest.add(&samples, &[is_repeat]);
+            newest.add(&samples, &[is_duplicate]);
         }
         assert_eq!(newest.ties(), 3);
         newest.lower(LogTime::new(8_000));

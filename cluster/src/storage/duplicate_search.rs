@@ -9,7 +9,7 @@ use drover_core::change::Message;
 use drover_core::ids::{DeviceId, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::clock::{AHEAD_MS_MAX, own_times};
-use drover_core::readings::repeats::{Comparison, Fingerprint};
+use drover_core::readings::duplicates::{Comparison, Fingerprint};
 use drover_core::readings::rollup::DAY_MS;
 use drover_core::stream::Stream;
 use drover_proto::record;
