@@ -134,9 +134,9 @@ crate::declare_metrics! {
     /// Requests that exceeded their identity's share or rate, or found the pool full, by pool.
     const POOL_REFUSED: Counter = "drover_pool_refused_total";
     /// Connections that have not proved who they are, by port.
-    const ADMISSION_HALF_OPEN: Measured = "drover_admission_half_open";
+    const ADMISSION_UNAUTHENTICATED: Measured = "drover_admission_unauthenticated";
     /// Connections that have proved who they are, by port.
-    const ADMISSION_PROVEN: Measured = "drover_admission_proven";
+    const ADMISSION_AUTHENTICATED: Measured = "drover_admission_authenticated";
     /// How far this node's clock is ahead of the time on which the members' clocks agree.
     const CLOCK_OFFSET: Gauge = "drover_actors_clock_offset_seconds";
 }
@@ -394,8 +394,8 @@ pub(crate) struct AdmissionMeters {
     pub(crate) accepted: Counter,
     pub(crate) rejected: Counter,
     pub(crate) replaced: Counter,
-    half_open: Gauge,
-    proven: Gauge,
+    unauthenticated: Gauge,
+    authenticated: Gauge,
 }
 
 impl AdmissionMeters {
@@ -404,14 +404,14 @@ impl AdmissionMeters {
             accepted: counter!(ADMISSION_ACCEPTED, "port" => port),
             rejected: counter!(ADMISSION_REJECTED, "port" => port),
             replaced: counter!(ADMISSION_REPLACED, "port" => port),
-            half_open: gauge!(ADMISSION_HALF_OPEN, "port" => port),
-            proven: gauge!(ADMISSION_PROVEN, "port" => port),
+            unauthenticated: gauge!(ADMISSION_UNAUTHENTICATED, "port" => port),
+            authenticated: gauge!(ADMISSION_AUTHENTICATED, "port" => port),
         }
     }
 
     #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52")]
-    pub(crate) fn note(&self, half_open: usize, proven: usize) {
-        self.half_open.set(half_open as f64);
-        self.proven.set(proven as f64);
+    pub(crate) fn note(&self, unauthenticated: usize, authenticated: usize) {
+        self.unauthenticated.set(unauthenticated as f64);
+        self.authenticated.set(authenticated as f64);
     }
 }

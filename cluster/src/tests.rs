@@ -58,7 +58,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::change::{Condition, DeviceSpec, Message, Refusal, TwinUpdate};
 use drover_core::device::{Authentication, Channel, Key, Qos, Status, Subscriptions};
 use drover_core::document::{Object, Value};
@@ -292,10 +292,16 @@ async fn open_with(
     will: Option<Message>,
 ) -> Result<(Session, Deliveries), Error> {
     let identity = cluster.credentials(device).await.expect("an answer").expect("a device");
-    let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
+    let authenticated = AuthenticatedDevice { device: device.clone(), credentials: identity.etag };
     let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);
-    let request =
-        OpenSession { proven, clean_session: false, deliveries, model_id: None, will, terms: None };
+    let request = OpenSession {
+        authenticated,
+        clean_session: false,
+        deliveries,
+        model_id: None,
+        will,
+        terms: None,
+    };
     Ok((cluster.open_session(request).await?, queue))
 }
 
@@ -453,7 +459,8 @@ async fn a_device_that_floods_is_refused_while_its_queue_is_full() {
     let device = id("pump-7");
     create(&cluster, &device).await;
     let credentials = cluster.device(&device).await.expect("a device").etag;
-    let requests = cluster.requests_of(ProvenDevice { device, credentials }).expect("a cluster");
+    let requests =
+        cluster.requests_of(AuthenticatedDevice { device, credentials }).expect("a cluster");
     let flood = (0..8).map(|_| requests.append(vec![message("a")]));
     let answers = futures::future::join_all(flood).await;
     let accepted = answers.iter().filter(|answer| answer.is_ok()).count();

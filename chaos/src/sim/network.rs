@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use drover_cluster::core::ids::NodeId;
-use drover_cluster::peers::network::{PeerIo, PeerNetwork, ProvenPeer};
+use drover_cluster::peers::network::{AuthenticatedPeer, PeerIo, PeerNetwork};
 use drover_mqtt::Server;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -68,9 +68,9 @@ impl Directory {
     }
 
     /// Identifies a peer by its host name, as a certificate would.
-    fn proven(&self, host: Option<&str>) -> ProvenPeer {
+    fn authenticated(&self, host: Option<&str>) -> AuthenticatedPeer {
         let machine = host.and_then(|host| host.strip_prefix("node-")?.parse().ok());
-        ProvenPeer(machine.and_then(|machine| self.node(machine)))
+        AuthenticatedPeer(machine.and_then(|machine| self.node(machine)))
     }
 }
 
@@ -85,11 +85,12 @@ impl PeerNetwork for SimulatedNetwork {
         let (address, directory) = (address.to_owned(), self.directory.clone());
         Box::pin(async move {
             let stream = TcpStream::connect(address.as_str()).await?;
-            let proven = directory.proven(address.split_once(':').map(|(host, _)| host));
-            if proven.0 != Some(node) {
+            let authenticated =
+                directory.authenticated(address.split_once(':').map(|(host, _)| host));
+            if authenticated.0 != Some(node) {
                 return Err(io::Error::other(format!("{address} is not node {node}")));
             }
-            Ok(PeerIo::new(stream, proven))
+            Ok(PeerIo::new(stream, authenticated))
         })
     }
 
@@ -113,5 +114,5 @@ impl PeerNetwork for SimulatedNetwork {
 async fn accept(listener: &TcpListener, directory: &Directory) -> io::Result<PeerIo> {
     let (stream, from) = listener.accept().await?;
     let host = turmoil::reverse_lookup(from.ip());
-    Ok(PeerIo::new(stream, directory.proven(host.as_deref())))
+    Ok(PeerIo::new(stream, directory.authenticated(host.as_deref())))
 }

@@ -70,7 +70,7 @@ pub struct ConnectionLimiter {
 #[derive(Debug)]
 struct Shared {
     permits: Mutex<Permits<CancellationToken>>,
-    proven: Pool,
+    authenticated: Pool,
     proxies: Proxies,
     meters: AdmissionMeters,
 }
@@ -79,7 +79,7 @@ impl Shared {
     fn change<R>(&self, change: impl FnOnce(&mut Permits<CancellationToken>) -> R) -> R {
         let mut permits = self.permits.lock();
         let changed = change(&mut permits);
-        self.meters.note(permits.half_open(), self.proven.used());
+        self.meters.note(permits.unauthenticated(), self.authenticated.used());
         changed
     }
 }
@@ -94,10 +94,10 @@ impl ConnectionLimiter {
     pub fn behind(port: &'static str, limits: Limits, proxies: Vec<IpNet>) -> Self {
         let permits = Mutex::new(Permits::new(limits));
         let (proxies, meters) = (Proxies(proxies), AdmissionMeters::new(port));
-        let proven = Pool::new("connections", limits.proven)
-            .with_share(limits.proven.div_ceil(2).min(SHARE_MAX))
-            .with_device_share(limits.proven_per_device);
-        Self { shared: Arc::new(Shared { permits, proven, proxies, meters }), load: None }
+        let authenticated = Pool::new("connections", limits.authenticated)
+            .with_share(limits.authenticated.div_ceil(2).min(SHARE_MAX))
+            .with_device_share(limits.authenticated_per_device);
+        Self { shared: Arc::new(Shared { permits, authenticated, proxies, meters }), load: None }
     }
 
     /// Makes each listener admit only 50 connections a second while the node is busy.
@@ -305,7 +305,7 @@ impl ConnectionPermit {
             return Ok(());
         }
         self.shared.change(|permits| {
-            let taken = match self.shared.proven.try_take(holder, 1) {
+            let taken = match self.shared.authenticated.try_take(holder, 1) {
                 Ok(taken) => taken,
                 Err(Exhausted::Full(_)) if lease.is_some() => return Ok(()),
                 Err(Exhausted::Full(_)) => return Err(Refusal::Full),
@@ -336,9 +336,9 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let is_half_open = self.lease.get_mut().take().is_none();
+        let is_unauthenticated = self.lease.get_mut().take().is_none();
         self.shared.change(|permits| {
-            if is_half_open {
+            if is_unauthenticated {
                 permits.leave(self.number);
             }
         });

@@ -1,7 +1,7 @@
 //! Decides which connections get a permit at a port, and which are replaced. Pure: the time is an argument.
 //!
-//! A connection is *silent* until its first byte, then it *speaks*, and it is *proven* once its client has proved its identity.
-//! Silent and speaking ones are half-open. When their permits are taken, a new connection replaces
+//! A connection is *silent* until its first byte, then it *speaks*, and it is *authenticated* once its client has proved its identity.
+//! Silent and speaking ones are unauthenticated. When their permits are taken, a new connection replaces
 //!
 //! 1. the oldest silent one, if that has had a moment to speak. Real clients speak at once, and a flood cannot come so fast that
 //!    they do not get that moment;
@@ -10,7 +10,7 @@
 //! 3. otherwise the same one, if it has been speaking for some time. Without that time, a crowd that reconnects all at once would
 //!    push itself out again and again, and no handshake would finish.
 //!
-//! A proven connection leaves these permits for a lease of the port's pool. So half-open ones can never replace it.
+//! An authenticated connection leaves these permits for a lease of the port's pool. So unauthenticated ones can never replace it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,23 +30,23 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Limits of a port's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Half-open connections.
-    pub half_open: usize,
-    /// Proven connections.
-    pub proven: usize,
-    /// Proven connections of one device.
-    pub proven_per_device: usize,
+    /// Unauthenticated connections.
+    pub unauthenticated: usize,
+    /// Authenticated connections.
+    pub authenticated: usize,
+    /// Authenticated connections of one device.
+    pub authenticated_per_device: usize,
 }
 
 impl Limits {
     /// For a port without any login.
     pub const fn without_login(connections: usize) -> Self {
-        Self { half_open: connections, proven: 0, proven_per_device: 0 }
+        Self { unauthenticated: connections, authenticated: 0, authenticated_per_device: 0 }
     }
 
     /// The file descriptors that its connections can take together.
     pub const fn files(self) -> usize {
-        self.half_open + self.replaced() + self.proven
+        self.unauthenticated + self.replaced() + self.authenticated
     }
 
     /// The same limits scaled down to so many files. `None`: that is too few for any connection.
@@ -57,18 +57,23 @@ impl Limits {
         }
         // One file is reserved for the first replaced connection, however few there are.
         let share = |of: usize| of * files.saturating_sub(1) / wanted;
-        let fitted = Self { half_open: share(self.half_open), proven: share(self.proven), ..self };
-        let has_room = fitted.half_open > 0 && (self.proven == 0 || fitted.proven > 0);
+        let fitted = Self {
+            unauthenticated: share(self.unauthenticated),
+            authenticated: share(self.authenticated),
+            ..self
+        };
+        let has_room =
+            fitted.unauthenticated > 0 && (self.authenticated == 0 || fitted.authenticated > 0);
         has_room.then_some(fitted)
     }
 
     /// Connections that were replaced and have not closed their sockets yet.
     const fn replaced(self) -> usize {
-        self.half_open / 8 + 1
+        self.unauthenticated / 8 + 1
     }
 }
 
-/// Why a client that has proved its identity gets no permit for proven connections.
+/// Why a client that has proved its identity gets no permit for authenticated connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("this connection was replaced by a newer one: connect again")]
@@ -93,12 +98,12 @@ pub(super) enum Denied {
 /// The number of a connection: later ones have higher numbers.
 pub(super) type Number = u64;
 
-/// All permits of a port. `T` tells a half-open connection that it was replaced.
+/// All permits of a port. `T` tells an unauthenticated connection that it was replaced.
 #[derive(Debug)]
 pub(super) struct Permits<T> {
     limits: Limits,
     next: Number,
-    half_open: BTreeMap<Number, HalfOpen<T>>,
+    unauthenticated: BTreeMap<Number, Unauthenticated<T>>,
     silent: BTreeSet<Number>,
     subnets: BTreeMap<Subnet, Members>,
     /// Sites, sorted by how many of their connections speak. The last one has the most; among equals, it has the oldest
@@ -108,7 +113,7 @@ pub(super) struct Permits<T> {
 }
 
 #[derive(Debug)]
-struct HalfOpen<T> {
+struct Unauthenticated<T> {
     tell: T,
     arrived: Instant,
     /// Its subnet, and when it began to speak.
@@ -132,7 +137,7 @@ impl<T> Permits<T> {
         Self {
             limits,
             next: 0,
-            half_open: BTreeMap::new(),
+            unauthenticated: BTreeMap::new(),
             silent: BTreeSet::new(),
             subnets: BTreeMap::new(),
             crowds: BTreeSet::new(),
@@ -140,8 +145,8 @@ impl<T> Permits<T> {
         }
     }
 
-    pub(super) fn half_open(&self) -> usize {
-        self.half_open.len()
+    pub(super) fn unauthenticated(&self) -> usize {
+        self.unauthenticated.len()
     }
 
     /// A permit for a new connection, and the handle of the connection that it replaces.
@@ -152,37 +157,38 @@ impl<T> Permits<T> {
         now: Instant,
     ) -> Result<(Number, Option<T>), Denied> {
         let mut replaced = None;
-        if self.half_open.len() >= self.limits.half_open {
+        if self.unauthenticated.len() >= self.limits.unauthenticated {
             if self.replaced >= self.limits.replaced() {
                 return Err(Denied::Until(now + CLOSING));
             }
             let oldest = self.replaceable_by(subnet, now)?;
-            replaced = self.remove(oldest).map(|half_open| half_open.tell);
+            replaced = self.remove(oldest).map(|unauthenticated| unauthenticated.tell);
             self.replaced += 1;
         }
         self.next += 1;
-        self.half_open.insert(self.next, HalfOpen { tell, arrived: now, speaks: None });
+        self.unauthenticated
+            .insert(self.next, Unauthenticated { tell, arrived: now, speaks: None });
         self.silent.insert(self.next);
         Ok((self.next, replaced))
     }
 
     /// The connection has sent its first byte. Behind a proxy, its subnet is known only now.
     pub(super) fn speak(&mut self, number: Number, subnet: Subnet, now: Instant) {
-        let Some(half_open) = self.half_open.get_mut(&number) else { return };
+        let Some(unauthenticated) = self.unauthenticated.get_mut(&number) else { return };
         if self.silent.remove(&number) {
-            half_open.speaks = Some((subnet, now));
+            unauthenticated.speaks = Some((subnet, now));
             self.change(subnet, |members| {
                 members.speaking.insert(number);
             });
         }
     }
 
-    /// The client has proved its identity, so its connection is no longer half-open.
+    /// The client has proved its identity, so its connection is no longer unauthenticated.
     pub(super) fn prove(&mut self, number: Number) -> Result<(), Refusal> {
         self.remove(number).map(drop).ok_or(Refusal::Replaced)
     }
 
-    /// The socket of a connection that was never proven is closed.
+    /// The socket of a connection that was never authenticated is closed.
     pub(super) fn leave(&mut self, number: Number) {
         if self.remove(number).is_none() {
             self.replaced -= 1;
@@ -190,8 +196,11 @@ impl<T> Permits<T> {
     }
 
     fn replaceable_by(&self, newcomer: Subnet, now: Instant) -> Result<Number, Denied> {
-        let oldest = self.silent.first().and_then(|oldest| self.half_open.get_key_value(oldest));
-        let denied = match oldest.map(|(number, half_open)| (*number, half_open.arrived + MOMENT)) {
+        let oldest =
+            self.silent.first().and_then(|oldest| self.unauthenticated.get_key_value(oldest));
+        let denied = match oldest
+            .map(|(number, unauthenticated)| (*number, unauthenticated.arrived + MOMENT))
+        {
             Some((oldest, ripe)) if now >= ripe => return Ok(oldest),
             Some((_, ripe)) => Denied::Until(ripe),
             None => Denied::Full,
@@ -202,14 +211,14 @@ impl<T> Permits<T> {
     fn crowded_out_by(&self, newcomer: Subnet, now: Instant) -> Option<Number> {
         let (most, Reverse(oldest), _) = *self.crowds.last()?;
         let own = self.subnets.get(&newcomer).map_or(0, |members| members.speaking.len());
-        let (_, since) = self.half_open.get(&oldest)?.speaks?;
+        let (_, since) = self.unauthenticated.get(&oldest)?.speaks?;
         let has_had_its_time = now.saturating_duration_since(since) >= GRACE;
         (most > own + 1 || has_had_its_time).then_some(oldest)
     }
 
-    fn remove(&mut self, number: Number) -> Option<HalfOpen<T>> {
-        let half_open = self.half_open.remove(&number)?;
-        match half_open.speaks {
+    fn remove(&mut self, number: Number) -> Option<Unauthenticated<T>> {
+        let unauthenticated = self.unauthenticated.remove(&number)?;
+        match unauthenticated.speaks {
             None => {
                 self.silent.remove(&number);
             }
@@ -217,7 +226,7 @@ impl<T> Permits<T> {
                 members.speaking.remove(&number);
             }),
         }
-        Some(half_open)
+        Some(unauthenticated)
     }
 
     /// Changes the members of a subnet, and its rank with them.
@@ -244,7 +253,8 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: Limits = Limits { half_open: 16, proven: 4, proven_per_device: 3 };
+    const LIMITS: Limits =
+        Limits { unauthenticated: 16, authenticated: 4, authenticated_per_device: 3 };
 
     fn subnet(last: u8) -> Subnet {
         Subnet::of(IpAddr::V4(Ipv4Addr::new(10, 0, 0, last)))
@@ -299,11 +309,11 @@ mod tests {
     #[test]
     fn nobody_waits_for_a_silent_connection_while_a_crowd_has_the_other_permits() {
         let mut port = Port::new();
-        for _ in 1..LIMITS.half_open {
+        for _ in 1..LIMITS.unauthenticated {
             port.arrive_speaking(1).expect("there is room");
         }
         let begun = port.now;
-        for _ in 0..LIMITS.half_open / 2 {
+        for _ in 0..LIMITS.unauthenticated / 2 {
             port.arrive(2).expect("the crowd makes room");
         }
         assert_eq!(port.now, begun);
@@ -313,21 +323,21 @@ mod tests {
     fn the_oldest_silent_connection_makes_room_for_a_newcomer() {
         let mut port = Port::new();
         let first = port.arrive_speaking(1).expect("there is room");
-        for _ in 1..LIMITS.half_open {
+        for _ in 1..LIMITS.unauthenticated {
             port.arrive(2).expect("there is room");
         }
         for _ in 0..100 {
             port.arrive(2).expect("a silent one goes");
         }
         assert_eq!(port.told, (2..102).collect::<Vec<_>>(), "in the order in which they came");
-        assert_eq!(port.permits.half_open(), LIMITS.half_open);
+        assert_eq!(port.permits.unauthenticated(), LIMITS.unauthenticated);
         assert_eq!(port.permits.prove(first), Ok(()), "who speaks stays");
     }
 
     #[test]
     fn a_newcomer_has_a_moment_to_speak_however_fast_others_come() {
         let mut port = Port::new();
-        while port.permits.half_open() < LIMITS.half_open {
+        while port.permits.unauthenticated() < LIMITS.unauthenticated {
             port.arrive(1).expect("there is room");
         }
         let denied = port.permits.arrive(subnet(1), 0, port.now).map(drop);
@@ -337,7 +347,7 @@ mod tests {
     #[test]
     fn an_address_that_takes_all_permits_loses_them_to_others_and_not_to_itself() {
         let mut port = Port::new();
-        while port.permits.half_open() < LIMITS.half_open {
+        while port.permits.unauthenticated() < LIMITS.unauthenticated {
             port.arrive_speaking(1).expect("there is room");
         }
         assert_eq!(port.arrive_speaking(1), None, "it is turned away");
@@ -364,7 +374,7 @@ mod tests {
     #[test]
     fn many_addresses_with_one_connection_each_make_room_once_they_had_their_time() {
         let mut port = Port::new();
-        for from in 0..LIMITS.half_open as u8 {
+        for from in 0..LIMITS.unauthenticated as u8 {
             port.arrive_speaking(from).expect("there is room");
         }
         assert_eq!(port.arrive(99), None);
@@ -387,7 +397,7 @@ mod tests {
                 Err(denied) => assert_eq!(denied, Denied::Until(port.now + CLOSING)),
             }
         }
-        assert_eq!(open + LIMITS.proven, LIMITS.files());
+        assert_eq!(open + LIMITS.authenticated, LIMITS.files());
         for turn in &told {
             port.permits.leave(Number::from(*turn) + 1);
         }
@@ -395,7 +405,7 @@ mod tests {
         assert_eq!(
             port.permits.prove(1),
             Err(Refusal::Replaced),
-            "it was told to go before it was proven"
+            "it was told to go before it was authenticated"
         );
     }
 
@@ -407,9 +417,12 @@ mod tests {
         for number in &numbers[1..] {
             port.permits.leave(*number);
         }
-        let Permits { half_open, silent, subnets, crowds, replaced, .. } = port.permits;
+        let Permits { unauthenticated, silent, subnets, crowds, replaced, .. } = port.permits;
         assert!(
-            half_open.is_empty() && silent.is_empty() && subnets.is_empty() && crowds.is_empty()
+            unauthenticated.is_empty()
+                && silent.is_empty()
+                && subnets.is_empty()
+                && crowds.is_empty()
         );
         assert_eq!(replaced, 0);
     }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 
-const LIMITS: Limits = Limits { half_open: 8, proven: 4, proven_per_device: 2 };
+const LIMITS: Limits = Limits { unauthenticated: 8, authenticated: 4, authenticated_per_device: 2 };
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A port that answers each client with the address it sees, and keeps the connection.
@@ -72,10 +72,10 @@ async fn be_met(
 
 #[tokio::test]
 async fn silent_connections_that_are_renewed_at_once_keep_nobody_out() -> io::Result<()> {
-    let limits = Limits { half_open: 128, ..LIMITS };
+    let limits = Limits { unauthenticated: 128, ..LIMITS };
     let mut port = port_with(limits, &[]).await;
     let address = port.address;
-    let strangers: Vec<_> = (0..limits.half_open + 16)
+    let strangers: Vec<_> = (0..limits.unauthenticated + 16)
         .map(|_| {
             tokio::spawn(async move {
                 while let Ok(mut silent) = TcpStream::connect(address).await {
@@ -136,20 +136,20 @@ async fn a_connection_whose_permit_is_given_away_breaks_off_unless_it_is_proven(
     let (_one, permit) = be_met(&mut port, 1, b"hello").await?;
     permit.prove(&Holder::Hub).expect("there is room");
     let (near, _far) = tokio::io::duplex(16);
-    let mut proven = Guarded::new(near, Arc::new(permit));
+    let mut authenticated = Guarded::new(near, Arc::new(permit));
     let (_two, permit) = be_met(&mut port, 1, b"hello").await?;
     let (near, _far) = tokio::io::duplex(16);
-    let mut half_open = Guarded::new(near, Arc::new(permit));
+    let mut unauthenticated = Guarded::new(near, Arc::new(permit));
 
     let mut crowd = Vec::new();
-    for _ in 2..=LIMITS.half_open {
+    for _ in 2..=LIMITS.unauthenticated {
         crowd.push(be_met(&mut port, 1, b"hello").await?);
     }
     // A client from elsewhere takes the permit of the oldest one.
     let _newcomer = be_met(&mut port, 2, b"hello").await?;
-    let read = timeout(PATIENCE, half_open.read_u8()).await?;
+    let read = timeout(PATIENCE, unauthenticated.read_u8()).await?;
     assert_eq!(read.expect_err("cut off").kind(), io::ErrorKind::ConnectionAborted);
-    assert!(futures::poll!(std::pin::pin!(proven.read_u8())).is_pending(), "it goes on");
+    assert!(futures::poll!(std::pin::pin!(authenticated.read_u8())).is_pending(), "it goes on");
     Ok(())
 }
 

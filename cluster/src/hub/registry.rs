@@ -38,7 +38,7 @@ impl Cluster {
     /// Makes a connection the live one of its device and ends the former one. Success: the epoch is durable on a majority.
     pub async fn open_session(&self, request: OpenSession) -> Result<Session, Error> {
         if self.shared.leaving_reason().is_some()
-            || self.shared.is_for_newer(&request.proven.device)
+            || self.shared.is_for_newer(&request.authenticated.device)
         {
             return Err(Error::Stopping);
         }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::change::{Message, Refusal, Sender};
 use drover_core::device::{Device, Status};
 use drover_core::document::{Object, json_size};
@@ -29,7 +29,7 @@ use crate::sessions::rate_limit::{RateLimit, check_rate};
 pub struct Requests {
     cluster: Cluster,
     shard: ShardId,
-    proven: ProvenDevice,
+    authenticated: AuthenticatedDevice,
     /// `None`: no rate limit is configured.
     rate_limit: Option<Arc<RateLimit>>,
 }
@@ -44,23 +44,23 @@ pub struct Fetched {
 
 impl Cluster {
     /// Costs nothing but memory: no other node is asked.
-    pub fn requests_of(&self, proven: ProvenDevice) -> Result<Requests, Error> {
-        let shard = self.shard_of(&proven.device)?;
-        let rate_limit = self.shared.rate_limits.of(&proven.device, Instant::now());
-        Ok(Requests { cluster: self.clone(), shard, proven, rate_limit })
+    pub fn requests_of(&self, authenticated: AuthenticatedDevice) -> Result<Requests, Error> {
+        let shard = self.shard_of(&authenticated.device)?;
+        let rate_limit = self.shared.rate_limits.of(&authenticated.device, Instant::now());
+        Ok(Requests { cluster: self.clone(), shard, authenticated, rate_limit })
     }
 }
 
 impl Requests {
     pub fn device(&self) -> &DeviceId {
-        &self.proven.device
+        &self.authenticated.device
     }
 
     /// Appends messages to the stream, all or none, in this order. Answers the offset of the first one. Success: fsynced on a
     /// majority.
     pub async fn append(&self, messages: Vec<Message>) -> Result<Offset, Error> {
-        let sender = Sender::Request(self.proven.credentials);
-        let (shard, device) = (self.shard, &self.proven.device);
+        let sender = Sender::Request(self.authenticated.credentials);
+        let (shard, device) = (self.shard, &self.authenticated.device);
         self.cluster.append(shard, device, sender, self.rate_limit.as_deref(), None, messages).await
     }
 
@@ -77,7 +77,7 @@ impl Requests {
         let bytes = json_size(&patch) as u64;
         check_rate(self.rate_limit.as_deref(), |it, now| it.spend(1, bytes, now))?;
         check_reported(&patch)?;
-        let sender = Sender::Request(self.proven.credentials);
+        let sender = Sender::Request(self.authenticated.credentials);
         self.ask(PatchReported { sender, expected: None, patch }).await.map(drop)
     }
 
@@ -89,7 +89,7 @@ impl Requests {
         if device.mailbox.waiting == 0 {
             return Ok(None);
         }
-        let (credentials, node) = (self.proven.credentials, self.cluster.shared.config.node);
+        let (credentials, node) = (self.authenticated.credentials, self.cluster.shared.config.node);
         loop {
             let command = match self.ask(FetchCommand { credentials, lock_ms, node }).await {
                 Err(Error::Refused(Refusal::NoCommandReady)) => return Ok(None),
@@ -107,13 +107,13 @@ impl Requests {
     /// Settles a command that was fetched. Success: durable on a majority; a command that is completed or rejected is never sent
     /// again (P3). Refused if the lock has run out.
     pub async fn settle(&self, lock: Lock, settlement: Settlement) -> Result<(), Error> {
-        let credentials = self.proven.credentials;
+        let credentials = self.authenticated.credentials;
         self.ask(SettleFetched { credentials, lock, settlement }).await
     }
 
     /// Opens an upload, which ends by itself after `valid_ms`.
     pub async fn begin_upload(&self, upload: UploadId, valid_ms: u64) -> Result<(), Error> {
-        let credentials = self.proven.credentials;
+        let credentials = self.authenticated.credentials;
         self.ask(BeginUpload { credentials, upload, valid_ms }).await
     }
 
@@ -124,13 +124,13 @@ impl Requests {
         upload: UploadId,
         file: Option<UploadedFile>,
     ) -> Result<(), Error> {
-        let credentials = self.proven.credentials;
+        let credentials = self.authenticated.credentials;
         self.ask(EndUpload { credentials, upload, file }).await
     }
 
     /// The record of the device, if the credential still counts.
     async fn identity(&self) -> Result<Device, Error> {
-        let ProvenDevice { device, credentials } = &self.proven;
+        let AuthenticatedDevice { device, credentials } = &self.authenticated;
         let found = self.cluster.credentials(device).await?;
         let found = found.ok_or_else(|| Refusal::not_found(device))?;
         let is_valid = found.etag == *credentials && found.status == Status::Enabled;
@@ -139,13 +139,13 @@ impl Requests {
 
     async fn body(&self, sequence: CommandSequence) -> Result<Option<Message>, Error> {
         let before = CommandSequence::new(sequence.get() - 1);
-        let page = self.cluster.commands(&self.proven.device, before, 1, true).await?;
+        let page = self.cluster.commands(&self.authenticated.device, before, 1, true).await?;
         let found = page.commands.into_iter().find(|(command, _)| command.sequence == sequence);
         Ok(found.and_then(|(_, message)| message))
     }
 
     async fn ask<O: Operation>(&self, operation: O) -> Result<O::Answer, Error> {
-        let device = &self.proven.device;
+        let device = &self.authenticated.device;
         self.cluster
             .with_permit(self.shard, self.device(), || self.cluster.ask(device, operation))
             .await

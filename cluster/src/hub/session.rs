@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::broker::Terms;
 use drover_core::change::{Change, DeviceChange, Done, Message, Refusal, Sender};
 use drover_core::delivery::Delivery;
@@ -58,13 +58,13 @@ const MODEL_ID_BYTES_MAX: usize = 128;
 /// Input for a new live connection of a device.
 #[derive(Debug)]
 pub struct OpenSession {
-    pub proven: ProvenDevice,
+    pub authenticated: AuthenticatedDevice,
     pub clean_session: bool,
     /// The digital-twin model that the device claims to implement.
     pub model_id: Option<Box<str>>,
     /// Appended to the stream if the session is replaced, or ends without [`Session::close`].
     pub will: Option<Message>,
-    /// For a connection of the broker. A back end's `proven` is its [hidden identity](DeviceId::client), with any etag.
+    /// For a connection of the broker. A back end's `authenticated` is its [hidden identity](DeviceId::client), with any etag.
     pub terms: Option<Terms>,
     /// A bounded queue of [`DELIVERIES_MAX`]. Boxed, so that an idle connection needs little memory. If the queue closes without
     /// a [`Delivery::End`], the connection was too slow: close it as well.
@@ -100,9 +100,10 @@ pub struct Session {
 
 impl Session {
     pub(crate) async fn open(cluster: &Cluster, request: OpenSession) -> Result<Self, Error> {
-        let OpenSession { proven, clean_session, model_id, will, terms, deliveries } = request;
+        let OpenSession { authenticated, clean_session, model_id, will, terms, deliveries } =
+            request;
         let model_id = model_id.filter(|id| id.len() <= MODEL_ID_BYTES_MAX);
-        let ProvenDevice { device, credentials } = proven;
+        let AuthenticatedDevice { device, credentials } = authenticated;
         let posted = terms.as_ref().and_then(|terms| terms.will.first()).map(|post| &post.message);
         let will_bytes = will.as_ref().or(posted).map(Message::bytes);
         // A will is stored like a message, so it counts as one.

@@ -41,7 +41,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 /// A connection to or from a peer.
 pub struct PeerIo {
     stream: Box<dyn ByteStream>,
-    peer: ProvenPeer,
+    peer: AuthenticatedPeer,
     revocation: Revocation,
 }
 
@@ -50,10 +50,10 @@ pub(super) type Revocation = Arc<OnceLock<Instant>>;
 
 /// The node that the connection itself proves to be at the other end. `None` without TLS, where nothing is proven.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ProvenPeer(pub Option<NodeId>);
+pub struct AuthenticatedPeer(pub Option<NodeId>);
 
 impl PeerIo {
-    pub fn new(stream: impl ByteStream, peer: ProvenPeer) -> Self {
+    pub fn new(stream: impl ByteStream, peer: AuthenticatedPeer) -> Self {
         Self { stream: Box::new(stream), peer, revocation: Revocation::default() }
     }
 
@@ -69,9 +69,9 @@ impl fmt::Debug for PeerIo {
 }
 
 impl Connected for PeerIo {
-    type ConnectInfo = ProvenPeer;
+    type ConnectInfo = AuthenticatedPeer;
 
-    fn connect_info(&self) -> ProvenPeer {
+    fn connect_info(&self) -> AuthenticatedPeer {
         self.peer
     }
 }

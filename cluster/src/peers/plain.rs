@@ -8,7 +8,7 @@ use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
-use super::network::{PeerIo, PeerNetwork, ProvenPeer, connect_tcp, take_listener};
+use super::network::{AuthenticatedPeer, PeerIo, PeerNetwork, connect_tcp, take_listener};
 
 #[derive(Debug)]
 pub(crate) struct PlainNetwork {
@@ -24,7 +24,9 @@ impl PlainNetwork {
 impl PeerNetwork for PlainNetwork {
     fn connect(&self, _node: NodeId, address: &str) -> BoxFuture<'static, io::Result<PeerIo>> {
         let address = address.to_owned();
-        Box::pin(async move { Ok(PeerIo::new(connect_tcp(&address).await?, ProvenPeer(None))) })
+        Box::pin(
+            async move { Ok(PeerIo::new(connect_tcp(&address).await?, AuthenticatedPeer(None))) },
+        )
     }
 
     fn incoming(&self) -> BoxStream<'static, io::Result<PeerIo>> {
@@ -32,7 +34,7 @@ impl PeerNetwork for PlainNetwork {
         Box::pin(stream::unfold(listener, |listener| async move {
             let accepted = listener.accept().await.and_then(|(stream, _)| {
                 stream.set_nodelay(true)?;
-                Ok(PeerIo::new(stream, ProvenPeer(None)))
+                Ok(PeerIo::new(stream, AuthenticatedPeer(None)))
             });
             Some((accepted, listener))
         }))

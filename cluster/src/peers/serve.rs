@@ -28,7 +28,7 @@ use super::interest::Interest;
 use super::link::{
     DATA_FRAME_BYTES, FORMAT, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, WINDOW_BYTES,
 };
-use super::network::ProvenPeer;
+use super::network::AuthenticatedPeer;
 use super::replicas::{self, Parts};
 use super::reply::{Answer, Reply};
 use crate::metrics;
@@ -77,11 +77,11 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let proven = proven(&request);
+        let authenticated = authenticated(&request);
         let mut frames = request.into_inner();
         let first = frames.message().await?.and_then(|frame| frame.hello);
         let store = StoreId::new(first.as_ref().map_or(0, |hello| hello.store));
-        let from = self.greet(proven, first)?;
+        let from = self.greet(authenticated, first)?;
         let (outbox, answers) = outbox(Some(self.shared.hello(from)));
         let interest = Interest::of(from, &self.shared.interests);
         let (shared, (replies, replied)) = (Arc::clone(&self.shared), mpsc::channel(RUNNING_MAX));
@@ -94,10 +94,10 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<SnapshotPart>>,
     ) -> Result<Response<SnapshotInstalled>, Status> {
-        let proven = proven(&request);
+        let authenticated = authenticated(&request);
         let mut parts = request.into_inner().boxed();
         let mut header = replicas::header(&mut parts).await?;
-        self.greet(proven, header.hello.take())?;
+        self.greet(authenticated, header.hello.take())?;
         self.shared.replicas.install(header, parts).await.map(Response::new)
     }
 
@@ -105,9 +105,9 @@ impl Peer for Service {
         &self,
         request: Request<GroupRead>,
     ) -> Result<Response<Self::ReadGroupStream>, Status> {
-        let proven = proven(&request);
+        let authenticated = authenticated(&request);
         let GroupRead { hello, group } = request.into_inner();
-        self.greet(proven, hello)?;
+        self.greet(authenticated, hello)?;
         let group = GroupId::from_number(group)
             .ok_or_else(|| Status::invalid_argument("there is no such group"))?;
         self.shared.replicas.read(group).await.map(Response::new)
@@ -117,9 +117,9 @@ impl Peer for Service {
         &self,
         request: Request<ArtifactRequest>,
     ) -> Result<Response<ArtifactResponse>, Status> {
-        let proven = proven(&request);
+        let authenticated = authenticated(&request);
         let mut request = Box::new(request.into_inner());
-        let from = self.greet(proven, request.hello.take())?;
+        let from = self.greet(authenticated, request.hello.take())?;
         let (reply, answer) = oneshot::channel();
         // If the queue is full, this drops `reply`.
         drop(self.shared.incoming.try_send(Incoming::Artifact { from, request, reply }));
@@ -134,10 +134,14 @@ pub(crate) const EMPTIED: Code = Code::DataLoss;
 
 impl Service {
     /// Checks who the peer is and which node it wants, before anything else of its message is read.
-    fn greet(&self, proven: ProvenPeer, hello: Option<Hello>) -> Result<NodeId, Status> {
+    fn greet(
+        &self,
+        authenticated: AuthenticatedPeer,
+        hello: Option<Hello>,
+    ) -> Result<NodeId, Status> {
         let hello = hello.ok_or_else(|| Status::invalid_argument("the request names no sender"))?;
         let (from, to) = (NodeId::from_u64(hello.from), NodeId::from_u64(hello.to));
-        if let Some(node) = proven.0.filter(|node| *node != from) {
+        if let Some(node) = authenticated.0.filter(|node| *node != from) {
             let text = format!("the certificate names node {node}, not node {from}");
             return Err(Status::permission_denied(text));
         }
@@ -204,8 +208,8 @@ fn other_format(from: NodeId, to: NodeId, format: u32) -> Status {
     Status::failed_precondition(text)
 }
 
-fn proven<T>(request: &Request<T>) -> ProvenPeer {
-    request.extensions().get::<ProvenPeer>().copied().unwrap_or_default()
+fn authenticated<T>(request: &Request<T>) -> AuthenticatedPeer {
+    request.extensions().get::<AuthenticatedPeer>().copied().unwrap_or_default()
 }
 
 /// The stream of requests from one peer.

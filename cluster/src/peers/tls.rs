@@ -27,12 +27,13 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::network::{
-    PeerClock, PeerIo, PeerNetwork, ProvenPeer, Revocation, connect_tcp, take_listener,
+    AuthenticatedPeer, PeerClock, PeerIo, PeerNetwork, Revocation, connect_tcp, take_listener,
 };
 use crate::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Holder, Limits};
 
 /// For 64 nodes, whose former connections may still be open. Strangers cannot take their permits.
-pub const CONNECTIONS: Limits = Limits { half_open: 64, proven: 192, proven_per_device: 0 };
+pub const CONNECTIONS: Limits =
+    Limits { unauthenticated: 64, authenticated: 192, authenticated_per_device: 0 };
 /// Even a peer on the other side of the world needs well under a second.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a refused connection is logged: a peer with a wrong certificate tries again all the time.
@@ -244,7 +245,7 @@ impl PeerNetwork for TlsNetwork {
             let name = ServerName::try_from(certificate_name(node)).map_err(io::Error::other)?;
             let stream = BufReader::with_capacity(READ_BYTES, connect_tcp(&address).await?);
             let stream = connector.connect(name, stream).await?;
-            Ok(PeerIo::new(stream, ProvenPeer(Some(node))).until(revocation))
+            Ok(PeerIo::new(stream, AuthenticatedPeer(Some(node))).until(revocation))
         })
     }
 
@@ -296,7 +297,7 @@ fn known(stream: Accepted, node: NodeId, permit: ConnectionPermit) -> Option<Pee
         tracing::warn!(%node, %refusal, "refused a connection of a peer");
         return None;
     }
-    Some(PeerIo::new(Guarded::new(stream, Arc::new(permit)), ProvenPeer(Some(node))))
+    Some(PeerIo::new(Guarded::new(stream, Arc::new(permit)), AuthenticatedPeer(Some(node))))
 }
 
 async fn handshake(acceptor: TlsAcceptor, stream: TcpStream) -> io::Result<(Accepted, NodeId)> {

@@ -49,8 +49,8 @@ async fn send(cluster: &Cluster, name: &str, body: String) {
     let message = Content { body: body.into(), ..Content::default() }.encode();
     until("a message is stored", async || {
         let Ok(Some(device)) = cluster.credentials(&id(name)).await else { return false };
-        let requests =
-            cluster.requests_of(ProvenDevice { device: device.id, credentials: device.etag });
+        let requests = cluster
+            .requests_of(AuthenticatedDevice { device: device.id, credentials: device.etag });
         requests.expect("a cluster").append(vec![message.clone()]).await.is_ok()
     })
     .await;

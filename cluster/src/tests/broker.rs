@@ -37,7 +37,7 @@ pub(super) async fn join(
     let credentials = found.map_or(Etag::default(), |found| found.etag);
     let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);
     let request = OpenSession {
-        proven: ProvenDevice { device: device.clone(), credentials },
+        authenticated: AuthenticatedDevice { device: device.clone(), credentials },
         clean_session: false,
         model_id: None,
         will: None,

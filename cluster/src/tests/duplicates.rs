@@ -102,7 +102,7 @@ async fn assert_once(cluster: &Cluster, device: &DeviceId, sent: &BTreeSet<Readi
 
 /// A device that every kind of sender may give samples to.
 struct Tap {
-    proven: ProvenDevice,
+    authenticated: AuthenticatedDevice,
     generation: GenerationId,
     connection: (Session, Deliveries),
     /// The first has its session in the device's shard. The others need the relay.
@@ -150,12 +150,12 @@ impl Tap {
             bridges.push(join(cluster, &client.expect("endless"), Terms::default()).await);
         }
         let connection = open(cluster, &device).await;
-        let proven = ProvenDevice { device, credentials: created.etag };
-        Self { proven, generation: created.generation, connection, bridges, pack: messages }
+        let authenticated = AuthenticatedDevice { device, credentials: created.etag };
+        Self { authenticated, generation: created.generation, connection, bridges, pack: messages }
     }
 
     async fn send(&self, cluster: &Cluster, way: Way, readings: &[Reading], seed: u64) {
-        let (device, generation) = (self.proven.device.clone(), self.generation);
+        let (device, generation) = (self.authenticated.device.clone(), self.generation);
         let messages = (self.pack)(readings, &mut StdRng::seed_from_u64(seed));
         let post = |message: &Message| Post { key: None, message: message.clone(), retain: None };
         let posts = messages.iter().map(post).collect();
@@ -163,12 +163,12 @@ impl Tap {
             Way::Append => self.connection.0.append(messages).await.map(drop),
             Way::Publish => self.connection.0.publish(posts, vec![], vec![]).await.map(drop),
             Way::Request => {
-                let requests = cluster.requests_of(self.proven.clone()).expect("a shard");
+                let requests = cluster.requests_of(self.authenticated.clone()).expect("a shard");
                 requests.append(messages).await.map(drop)
             }
             Way::PublishingRequest => {
                 let writes = Writes { posts, reported: Vec::new() };
-                cluster.publish(&self.proven, writes, &[]).await.map(drop)
+                cluster.publish(&self.authenticated, writes, &[]).await.map(drop)
             }
             Way::Bridge(number) => {
                 let (reported, topics) = Default::default();
@@ -433,7 +433,7 @@ async fn many_requests_with_one_time_are_all_stored() {
     let clock = paused_clock();
     let node = single_with(|config| config.clock = Arc::clone(&clock)).await;
     let (cluster, time) = (&node.cluster, node.cluster.now());
-    let requests = cluster.requests_of(Tap::new(cluster).await.proven).expect("a shard");
+    let requests = cluster.requests_of(Tap::new(cluster).await.authenticated).expect("a shard");
     let all: BTreeSet<_> = (0..50).map(|value| (time, "litres", value)).collect();
     try_join_all(all.iter().map(|it| requests.append(vec![plain(*it)]))).await.expect("stored");
     assert_once(cluster, &id("tap"), &all, "one time").await;

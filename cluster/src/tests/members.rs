@@ -50,10 +50,10 @@ fn is_at_rest(cluster: &Cluster) -> bool {
 /// Connects like a real device. This may fail while leaders change.
 pub(super) async fn connect(cluster: &Cluster, device: &DeviceId) -> Option<(Session, Deliveries)> {
     let identity = cluster.credentials(device).await.ok()??;
-    let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
+    let authenticated = AuthenticatedDevice { device: device.clone(), credentials: identity.etag };
     let (deliveries, queue) = mpsc::channel(DELIVERIES_MAX);
     let request = OpenSession {
-        proven,
+        authenticated,
         clean_session: false,
         deliveries,
         model_id: None,

@@ -65,7 +65,7 @@ async fn a_device_without_a_type_gets_the_model_that_it_announces() {
     let credentials = cluster.device(&device).await.expect("a device").etag;
     let (deliveries, _queue) = mpsc::channel(DELIVERIES_MAX);
     let open = OpenSession {
-        proven: ProvenDevice { device: device.clone(), credentials },
+        authenticated: AuthenticatedDevice { device: device.clone(), credentials },
         clean_session: true,
         model_id: Some(MODEL_ID.into()),
         will: None,

@@ -17,9 +17,9 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
+use crate::peers::network::AuthenticatedPeer;
 use crate::peers::network::PeerIo;
 use crate::peers::network::PeerNetwork;
-use crate::peers::network::ProvenPeer;
 use crate::peers::plain::PlainNetwork;
 
 /// The switch in front of a node. Cheap to clone.
@@ -82,7 +82,7 @@ impl Switch {
     }
 
     fn behind(&self, io: PeerIo) -> PeerIo {
-        PeerIo::new(Gated { io, switch: self.clone() }, ProvenPeer(None))
+        PeerIo::new(Gated { io, switch: self.clone() }, AuthenticatedPeer(None))
     }
 }
 
@@ -136,7 +136,7 @@ impl PeerNetwork for PipesEnd {
             let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
             let Some(listener) = listener else { return Err(refused) };
             listener.send(other).await.map_err(|_| refused)?;
-            Ok(PeerIo::new(own, ProvenPeer(None)))
+            Ok(PeerIo::new(own, AuthenticatedPeer(None)))
         })
     }
 
@@ -145,7 +145,7 @@ impl PeerNetwork for PipesEnd {
         let incoming = incoming.take().expect("incoming() is called once");
         Box::pin(stream::unfold(incoming, |mut incoming| async move {
             let io = incoming.recv().await?;
-            Some((Ok(PeerIo::new(io, ProvenPeer(None))), incoming))
+            Some((Ok(PeerIo::new(io, AuthenticatedPeer(None))), incoming))
         }))
     }
 }

@@ -10,8 +10,8 @@ use crate::wire::message::Content;
 /// Sends by single requests, which leave no activity in the device's record. The messages are 10 ms apart.
 async fn send(cluster: &Cluster, device: &DeviceId, bodies: &[&'static str]) {
     let identity = cluster.credentials(device).await.expect("an answer").expect("a device");
-    let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
-    let requests = cluster.requests_of(proven).expect("a cluster");
+    let authenticated = AuthenticatedDevice { device: device.clone(), credentials: identity.etag };
+    let requests = cluster.requests_of(authenticated).expect("a cluster");
     for body in bodies {
         let message = Content { body: Bytes::from_static(body.as_bytes()), ..Content::default() };
         requests.append(vec![message.encode()]).await.expect("stored");

@@ -10,8 +10,8 @@ use crate::hub::requests::Requests;
 
 pub(super) async fn requests(cluster: &Cluster, device: &DeviceId) -> Requests {
     let identity = cluster.credentials(device).await.expect("an answer").expect("a device");
-    let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
-    cluster.requests_of(proven).expect("the cluster is made")
+    let authenticated = AuthenticatedDevice { device: device.clone(), credentials: identity.etag };
+    cluster.requests_of(authenticated).expect("the cluster is made")
 }
 
 /// New keys, or a new reason for the status: the credential has to be checked again.

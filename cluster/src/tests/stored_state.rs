@@ -153,8 +153,9 @@ impl Hub {
         let (cluster, mut offset) = (self.cluster(), None);
         until("a message is stored", async || {
             if let Ok(Some(found)) = cluster.credentials(device).await {
-                let proven = ProvenDevice { device: found.id, credentials: found.etag };
-                let requests = cluster.requests_of(proven).expect("a cluster");
+                let authenticated =
+                    AuthenticatedDevice { device: found.id, credentials: found.etag };
+                let requests = cluster.requests_of(authenticated).expect("a cluster");
                 offset = Box::pin(requests.append(vec![message.clone()])).await.ok();
             }
             offset.is_some()

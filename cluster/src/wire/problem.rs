@@ -120,7 +120,7 @@ mod tests {
             Failure::RefusedByMeta(MetaRefusal::LastAdministrator { name: "p".into() }),
             Failure::RefusedByMeta(MetaRefusal::AuthorityAlreadyExists { name: "a".into() }),
             Failure::RefusedByMeta(MetaRefusal::TooManyAuthorities { limit: 25 }),
-            Failure::RefusedByMeta(MetaRefusal::AuthorityIsProven { name: "a".into() }),
+            Failure::RefusedByMeta(MetaRefusal::AuthorityIsVerified { name: "a".into() }),
             Failure::Method(MethodFailure::NotConnected),
             Failure::Method(MethodFailure::NotSubscribed),
             Failure::Method(MethodFailure::Moving),

@@ -109,15 +109,17 @@ impl Credentials {
         proof: DeviceProof,
         now_s: u64,
     ) -> Result<(), Error> {
-        let DeviceProof { proven, expires_s, grant } = proof;
+        let DeviceProof { authenticated, expires_s, grant } = proof;
         if self.devices.len() >= DEVICES_MAX {
-            self.devices.retain(|id, known| known.expires_s > now_s && *id != proven.device);
+            self.devices.retain(|id, known| known.expires_s > now_s && *id != authenticated.device);
         }
         if self.devices.len() >= DEVICES_MAX {
             return Err(too_many_devices());
         }
-        self.devices
-            .insert(proven.device, Box::new(OfDevice { token: token.into(), expires_s, grant }));
+        self.devices.insert(
+            authenticated.device,
+            Box::new(OfDevice { token: token.into(), expires_s, grant }),
+        );
         self.devices_seen = self.devices_seen.max(self.devices.len());
         Ok(())
     }

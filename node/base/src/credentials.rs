@@ -29,7 +29,7 @@ pub mod token;
 
 use std::collections::BTreeSet;
 
-use drover_core::access::{Permission, ProvenDevice};
+use drover_core::access::{AuthenticatedDevice, Permission};
 use drover_core::definitions::{Policy, Trust};
 use drover_core::device::{Authentication, Device, Key, Status};
 use drover_core::ids::{DeviceId, Etag};
@@ -50,7 +50,7 @@ pub const OMIT_SECRETS: &str = "drover-omit-secrets";
 /// A proven device, and until when the proof is valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceProof {
-    pub proven: ProvenDevice,
+    pub authenticated: AuthenticatedDevice,
     /// When the proof expires, in seconds since 1970, skew included. The connection ends then, too.
     pub expires_s: u64,
     /// The policy or authority that the proof rests on. `None` if it rests on the device's own record, which apply
@@ -175,8 +175,8 @@ fn verify_token(
         Some(_) => Some(verify_on_behalf(device, registry.trust, &token, &resource)?),
     };
     let credentials = connectable(registry.identity)?;
-    let proven = ProvenDevice { device: device.clone(), credentials };
-    Ok(DeviceProof { proven, expires_s, grant })
+    let authenticated = AuthenticatedDevice { device: device.clone(), credentials };
+    Ok(DeviceProof { authenticated, expires_s, grant })
 }
 
 /// Checks a token that a policy has signed for the whole hub, as calls of back ends need it.
@@ -368,8 +368,8 @@ mod tests {
         let registry = Registry { identity, trust: &trust, host_names: &host_names };
         let presented = Presented { token: token.as_bytes(), certificates: &[] };
         verify_device(&id("pump"), registry, presented, NOW_S).map(|proof| {
-            assert_eq!(proof.proven.device, id("pump"));
-            proof.proven.credentials.get()
+            assert_eq!(proof.authenticated.device, id("pump"));
+            proof.authenticated.credentials.get()
         })
     }
 
@@ -415,7 +415,7 @@ mod tests {
             let registry =
                 Registry { identity: Some(registered), trust: &trust, host_names: &host_names };
             let presented = Presented { token: token.as_bytes(), certificates: &[] };
-            verify_device(id, registry, presented, NOW_S).map(|proof| proof.proven.device)
+            verify_device(id, registry, presented, NOW_S).map(|proof| proof.authenticated.device)
         };
         let of_module = device_token("hub", &module, &key(b'p'), NOW_S + 1);
         let of_device = device_token("hub", &id("pump"), &key(b'p'), NOW_S + 1);

@@ -12,7 +12,7 @@ use drover_base::credentials::{DeviceProof, Grant, connectable};
 use drover_cluster::Cluster;
 use drover_cluster::admission::{ConnectionPermit, Refusal};
 use drover_cluster::critical_tasks::Task::Finite;
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::ids::{DeviceId, Etag};
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -74,11 +74,15 @@ pub fn forget(cluster: &Cluster, permit: &Arc<ConnectionPermit>) {
 
 impl Login {
     pub fn of_proof(proof: &DeviceProof) -> Self {
-        Self::of_device(&proof.proven, proof.grant.clone())
+        Self::of_device(&proof.authenticated, proof.grant.clone())
     }
 
-    pub fn of_device(proven: &ProvenDevice, grant: Option<Grant>) -> Self {
-        Self::Device { id: proven.device.clone(), credentials: Some(proven.credentials), grant }
+    pub fn of_device(authenticated: &AuthenticatedDevice, grant: Option<Grant>) -> Self {
+        Self::Device {
+            id: authenticated.device.clone(),
+            credentials: Some(authenticated.credentials),
+            grant,
+        }
     }
 
     /// For a download or an upload, whose URL is its credential.

@@ -116,14 +116,15 @@ impl Authority {
         let peer = request.extensions().get::<GrpcPeer>();
         // Like a client certificate, a console session was verified before, and proves the name of a policy.
         let session = request.extensions().get::<Arc<Claims>>();
-        let proven = session.map(|session| Proven {
+        let authenticated = session.map(|session| Proven {
             common_name: session.policy.as_str().into(),
             until_s: session.ends_s,
         });
         // A browser presents its certificate for any web site's request, but must ask first before it sends this content type.
         let kind = request.headers().get(CONTENT_TYPE);
         let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        let certificate = proven.as_ref().or_else(|| peer.filter(|_| is_grpc)?.certificate());
+        let certificate =
+            authenticated.as_ref().or_else(|| peer.filter(|_| is_grpc)?.certificate());
         let presented = Presented { authorization, certificate };
         let (meta, trust) = (self.cluster.meta(), self.cluster.trust());
         let known = Known { meta: meta.as_deref(), trust: &trust };
@@ -506,8 +507,8 @@ mod tests {
     #[test]
     fn a_verified_certificate_stands_for_the_policy_of_its_name() {
         let by = |path, name: &str| {
-            let proven = Proven { common_name: name.into(), until_s: NOW_S + 1 };
-            let presented = Presented { authorization: None, certificate: Some(&proven) };
+            let authenticated = Proven { common_name: name.into(), until_s: NOW_S + 1 };
+            let presented = Presented { authorization: None, certificate: Some(&authenticated) };
             decide(path, presented, Some(&meta()), NOW_S)
         };
         assert!(by(GET, "reader").is_ok());
@@ -517,8 +518,8 @@ mod tests {
 
     #[test]
     fn a_certificate_that_has_ended_opens_nothing_on_a_connection_that_goes_on() {
-        let proven = Proven { common_name: "reader".into(), until_s: NOW_S };
-        let presented = Presented { authorization: None, certificate: Some(&proven) };
+        let authenticated = Proven { common_name: "reader".into(), until_s: NOW_S };
+        let presented = Presented { authorization: None, certificate: Some(&authenticated) };
         let before = decide(GET, presented, Some(&meta()), NOW_S - 1).expect("valid");
         assert!(before.still_stands(&trust(), NOW_S - 1));
         assert!(!before.still_stands(&trust(), NOW_S));

@@ -130,7 +130,9 @@ fn answer(definition: &Definition) -> Response<admin::Authority> {
 fn unproven_code<'a>(name: &str, authority: &'a Authority) -> Result<&'a str, Error> {
     match &authority.possession {
         Possession::Unproven { code } => Ok(code),
-        Possession::Proven => Err(MetaRefusal::AuthorityIsProven { name: name.to_owned() }.into()),
+        Possession::Proven => {
+            Err(MetaRefusal::AuthorityIsVerified { name: name.to_owned() }.into())
+        }
     }
 }
 

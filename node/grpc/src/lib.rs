@@ -190,7 +190,11 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            connections: admission::Limits { half_open: 128, proven: 512, proven_per_device: 0 },
+            connections: admission::Limits {
+                unauthenticated: 128,
+                authenticated: 512,
+                authenticated_per_device: 0,
+            },
             requests_per_connection: 256,
             // Enough for a bulk call with 100 devices whose twins have the maximum size.
             request_bytes_max: 8 << 20,

@@ -137,8 +137,9 @@ pub(crate) fn connections(
     limiter.handshake_each(listener, HANDSHAKE_TIMEOUT, handshake).map(move |(stream, permit)| {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let now = UnixTime::since_unix_epoch(Duration::from_millis(cluster.now().get()));
-        let certificate =
-            clients.as_ref().and_then(|authority| authority.proven(permit.address(), chain, now));
+        let certificate = clients
+            .as_ref()
+            .and_then(|authority| authority.authenticated(permit.address(), chain, now));
         let peer = GrpcPeer::new(certificate, permit);
         Ok(Connection { stream: Guarded::new(stream, Arc::clone(&peer.permit)), peer })
     })

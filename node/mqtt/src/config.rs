@@ -44,9 +44,9 @@ impl Default for Config {
         Self {
             host_names: Vec::new(),
             connections: admission::Limits {
-                half_open: 10_000,
-                proven: 50_000,
-                proven_per_device: 128,
+                unauthenticated: 10_000,
+                authenticated: 50_000,
+                authenticated_per_device: 128,
             },
             proxies: Vec::new(),
             handshake_timeout: Duration::from_secs(10),

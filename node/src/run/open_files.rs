@@ -42,8 +42,8 @@ impl Shortage {
         let Self { files, devices } = self;
         warn!(
             files,
-            connections = devices.proven,
-            handshakes = devices.half_open,
+            connections = devices.authenticated,
+            handshakes = devices.unauthenticated,
             "the limit of open files is too low for limits.connections and limits.handshakes, so this node accepts fewer devices: raise the limit (ulimit -Hn, LimitNOFILE of systemd)"
         );
     }
@@ -65,7 +65,8 @@ pub(super) fn fit(
     };
     let devices = ports.devices;
     let fits = |permits: usize| u32::try_from(permits).unwrap_or(u32::MAX);
-    (limits.connections, limits.handshakes) = (fits(devices.proven), fits(devices.half_open));
+    (limits.connections, limits.handshakes) =
+        (fits(devices.authenticated), fits(devices.unauthenticated));
     let is_short = devices != wanted.devices;
     Ok((ports, is_short.then_some(Shortage { files, devices })))
 }
@@ -77,12 +78,20 @@ impl Ports {
         let readers = sql.connections as usize;
         Self {
             devices: Limits {
-                half_open: limits.handshakes as usize,
-                proven: devices,
-                proven_per_device: limits.connections_per_device as usize,
+                unauthenticated: limits.handshakes as usize,
+                authenticated: devices,
+                authenticated_per_device: limits.connections_per_device as usize,
             },
-            api: Limits { half_open: API_HALF_OPEN, proven: callers, proven_per_device: 0 },
-            sql: Limits { half_open: SQL_HALF_OPEN, proven: readers, proven_per_device: 0 },
+            api: Limits {
+                unauthenticated: API_UNAUTHENTICATED,
+                authenticated: callers,
+                authenticated_per_device: 0,
+            },
+            sql: Limits {
+                unauthenticated: SQL_UNAUTHENTICATED,
+                authenticated: readers,
+                authenticated_per_device: 0,
+            },
             peers: tls::CONNECTIONS,
             observers: observability::CONNECTIONS,
         }
@@ -106,9 +115,9 @@ impl Ports {
 }
 
 /// Clients of the admin API that have not authenticated.
-const API_HALF_OPEN: usize = 128;
+const API_UNAUTHENTICATED: usize = 128;
 /// Clients of the SQL port that have not logged in.
-const SQL_HALF_OPEN: usize = 32;
+const SQL_UNAUTHENTICATED: usize = 32;
 
 /// Raises the limit on open files to the allowed maximum and returns it. By default it is lower.
 fn raised() -> usize {
@@ -139,7 +148,10 @@ mod tests {
             let fitted = wanted.within(room).expect("room for some");
             assert!(files(fitted) <= room, "{room}: {fitted:?}");
             assert!(files(fitted) + 16 > room, "{room}: hardly any is left unused");
-            assert!(fitted.devices.proven > 4 * fitted.devices.half_open, "in proportion");
+            assert!(
+                fitted.devices.authenticated > 4 * fitted.devices.unauthenticated,
+                "in proportion"
+            );
         }
         assert_eq!(wanted.within(10), None);
     }

@@ -172,7 +172,7 @@ async fn an_identity_gets_its_share_of_connections_and_loses_them_when_it_is_del
     owner.devices.clone().delete_device(request).await?;
     nodes.drover(0, &["policies", "delete", "greedy"]).await?;
     for (port, left) in [("devices", 2), ("api", 1)] {
-        let name = format!("admission_proven{{port=\"{port}\"}}");
+        let name = format!("admission_authenticated{{port=\"{port}\"}}");
         until(&name, async || metric(nodes, 0, &name).await, |open| *open == left).await;
     }
     serves_others().await
@@ -328,7 +328,7 @@ async fn floods_of_methods_bodies_and_sql_connections_leave_room_for_others() ->
 
     let sql = |policy: &str| psql(nodes, 0, policy, &hub.key);
     let _idle = sql("greedy").stdin(Stdio::piped()).kill_on_drop(true).spawn()?;
-    let name = r#"admission_proven{port="sql"}"#;
+    let name = r#"admission_authenticated{port="sql"}"#;
     until(name, async || metric(nodes, 0, name).await, |open| *open == 1).await;
     let select = ["--command", "SELECT 1"];
     let refused = programs::run(sql("greedy").args(select)).await.expect_err("it has its half");

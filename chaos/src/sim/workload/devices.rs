@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use drover_cluster::Error;
-use drover_cluster::core::access::ProvenDevice;
+use drover_cluster::core::access::AuthenticatedDevice;
 use drover_cluster::core::change::Refusal;
 use drover_cluster::core::device::{Channel, Qos, Subscriptions};
 use drover_cluster::core::ids::{DeviceId, Version};
@@ -55,9 +55,10 @@ impl Workload {
         let (queue, deliveries) = mpsc::channel(DELIVERIES_MAX);
         let opened = async {
             let Some(identity) = self.cluster.credentials(device).await? else { return Ok(None) };
-            let proven = ProvenDevice { device: device.clone(), credentials: identity.etag };
+            let authenticated =
+                AuthenticatedDevice { device: device.clone(), credentials: identity.etag };
             let request = OpenSession {
-                proven,
+                authenticated,
                 clean_session: false,
                 deliveries: queue,
                 model_id: None,

@@ -10,7 +10,7 @@ use crate::named::named;
 /// A device's identity as its connection has proved it. Only `drover_node::identity` makes one, from a token or a
 /// certificate; everything else passes it on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProvenDevice {
+pub struct AuthenticatedDevice {
     pub device: DeviceId,
     /// The etag of the identity that the credential was checked against.
     pub credentials: Etag,

@@ -32,8 +32,8 @@ refusals! {
         TooManyAuthorities { limit: usize }
             => Exhausted, "TOO_MANY_AUTHORITIES",
             "there are {limit} authorities already: delete one first";
-        AuthorityIsProven { name: String }
-            => Precondition, "AUTHORITY_IS_PROVEN",
+        AuthorityIsVerified { name: String }
+            => Precondition, "AUTHORITY_IS_VERIFIED",
             "the authority {name} is verified already";
         InvalidClusterName { limit: usize }
             => Invalid, "INVALID_CLUSTER_NAME",

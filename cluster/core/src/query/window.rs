@@ -602,7 +602,7 @@ mod tests {
     fn a_duration_is_proven_at_its_end_and_only_an_earlier_sample_takes_that_back() {
         let since = LogTime::new(1_000);
         let constant = State::Constant { value: Some(7), since, is_changed: false };
-        for (function, running, proven) in [
+        for (function, running, authenticated) in [
             (Function::For, State::Held(Some(since)), State::Lasted(since)),
             (Function::Changed, constant, State::Steady { value: 7, since }),
         ] {
@@ -610,10 +610,10 @@ mod tests {
             let ended = Datum::Bool(function == Function::For);
             for (ms, settled, value) in [
                 (5_999, &running, &Datum::Undefined),
-                (6_000, &proven, &ended),
-                (6_001, &proven, &ended),
+                (6_000, &authenticated, &ended),
+                (6_001, &authenticated, &ended),
             ] {
-                for mut state in [running.clone(), proven.clone()] {
+                for mut state in [running.clone(), authenticated.clone()] {
                     assert_eq!(window.value(&state, at(ms)), *value, "{state:?} at {ms}");
                     window.settle(&mut state, at(ms));
                     assert_eq!(state, *settled, "at {ms}");

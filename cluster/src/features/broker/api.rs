@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::broker::{Account, Entry, NamedPart, Post, RelayNumber};
 use drover_core::change::{Change, DeviceSpec, Refusal, Sender};
 use drover_core::device::Device;
@@ -206,19 +206,25 @@ impl Cluster {
     /// Like [`Session::publish_with_children`], for a single request.
     pub async fn publish(
         &self,
-        proven: &ProvenDevice,
+        authenticated: &AuthenticatedDevice,
         writes: Writes,
-        children: &[(ProvenDevice, Writes)],
+        children: &[(AuthenticatedDevice, Writes)],
     ) -> Result<Vec<DeviceId>, Error> {
         let children =
             children.iter().map(|(child, it)| (self.publisher(child), it.clone())).collect();
-        Ok(Box::pin(self.publish_as(self.publisher(proven), writes, Vec::new(), children, None))
-            .await?
-            .refusing)
+        Ok(Box::pin(self.publish_as(
+            self.publisher(authenticated),
+            writes,
+            Vec::new(),
+            children,
+            None,
+        ))
+        .await?
+        .refusing)
     }
 
-    fn publisher<'a>(&self, proven: &'a ProvenDevice) -> Publisher<'a> {
-        let (device, sender) = (&proven.device, Sender::Request(proven.credentials));
+    fn publisher<'a>(&self, authenticated: &'a AuthenticatedDevice) -> Publisher<'a> {
+        let (device, sender) = (&authenticated.device, Sender::Request(authenticated.credentials));
         let rate_limit = self.shared.rate_limits.of(device, Instant::now());
         Publisher { device, sender, is_gateway: false, rate_limit, session: None }
     }

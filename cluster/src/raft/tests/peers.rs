@@ -15,7 +15,7 @@ use tonic::transport::server::Connected;
 
 use super::cluster::{Authority, PATIENCE, node_id, tls_network};
 use crate::critical_tasks::CriticalTasks;
-use crate::peers::network::{PeerNetwork, ProvenPeer};
+use crate::peers::network::{AuthenticatedPeer, PeerNetwork};
 use crate::peers::plain::PlainNetwork;
 use crate::peers::tls::{CONNECTIONS, HANDSHAKE_TIMEOUT, certificate_name};
 use crate::peers::{CallError, Incoming, IncomingQueue, Peers, PeersConfig};
@@ -223,7 +223,7 @@ async fn a_renewed_identity_proves_new_connections_and_the_former_one_none() {
     one.renew(identity(1)).expect("the identity is complete");
     let _connected = one.connect(node_id(2), &address).await.expect("of the same authority");
     let peer = accepted.await.expect("it does not panic").expect("one was accepted");
-    assert_eq!(peer.expect("it is open").connect_info(), ProvenPeer(Some(node_id(1))));
+    assert_eq!(peer.expect("it is open").connect_info(), AuthenticatedPeer(Some(node_id(1))));
 }
 
 #[tokio::test]
@@ -288,7 +288,7 @@ async fn strangers_who_say_nothing_do_not_keep_a_peer_out() {
     let one = As { certificate: certificate(1), ..plain(1) }.start().await;
     let two = As { certificate: certificate(2), ..plain(2) }.start().await;
     let mut strangers = Vec::new();
-    for _ in 0..4 * CONNECTIONS.half_open {
+    for _ in 0..4 * CONNECTIONS.unauthenticated {
         strangers.push(TcpStream::connect(&two.address).await.expect("the port is open"));
     }
     one.knows(node_id(2), &two);

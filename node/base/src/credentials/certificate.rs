@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::definitions::Authority;
 use drover_core::device::Authentication;
 use drover_core::ids::DeviceId;
@@ -84,8 +84,8 @@ pub(super) fn verify(
         | Authentication::Shared { .. } => return Err(Denied::OtherAuthentication),
     };
     let credentials = connectable(Some(identity))?;
-    let proven = ProvenDevice { device: device.clone(), credentials };
-    Ok(DeviceProof { proven, expires_s, grant })
+    let authenticated = AuthenticatedDevice { device: device.clone(), credentials };
+    Ok(DeviceProof { authenticated, expires_s, grant })
 }
 
 /// The authority that must have signed the certificate, if the device's record names one.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::definitions::{Definition, GroupAttestation, Terms};
 use drover_core::device::{Authentication, Key, Status};
 use drover_core::ids::DeviceId;
@@ -67,7 +67,7 @@ pub fn verify(
     registry: Registry<'_>,
     presented: Presented<'_>,
     now_s: u64,
-) -> Result<ProvenDevice, Denied> {
+) -> Result<AuthenticatedDevice, Denied> {
     let keys = match registry.identity.map(|identity| &identity.authentication) {
         Some(Authentication::Sas { primary, secondary }) => Some([primary, secondary]),
         _ => None,
@@ -75,7 +75,7 @@ pub fn verify(
     let token = token_of(presented.token, "TargetToken ");
     // Clients send a configured token even if the device is registered with a certificate.
     let Some(token) = token.filter(|_| keys.is_some() || presented.certificates.is_empty()) else {
-        return verify_device(device, registry, presented, now_s).map(|proof| proof.proven);
+        return verify_device(device, registry, presented, now_s).map(|proof| proof.authenticated);
     };
     // The tokens are also derived for unknown devices, so that timing does not reveal which ids exist.
     let [primary, secondary] = keys
@@ -86,7 +86,7 @@ pub fn verify(
     if !bool::from(primary | secondary) {
         return Err(Denied::WrongSignature);
     }
-    Ok(ProvenDevice { device: device.clone(), credentials: connectable(registry.identity)? })
+    Ok(AuthenticatedDevice { device: device.clone(), credentials: connectable(registry.identity)? })
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ impl ClientAuthority {
     }
 
     /// Verifies a certificate chain, the client's own certificate first. Logs why a chain is rejected.
-    pub fn proven(
+    pub fn authenticated(
         &self,
         client: IpAddr,
         chain: &[CertificateDer<'_>],
@@ -136,8 +136,8 @@ mod tests {
     fn name(authority: &ClientAuthority, chain: &[CertificateDer<'_>]) -> Option<String> {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW_S));
         authority
-            .proven([127, 0, 0, 1].into(), chain, now)
-            .map(|proven| proven.common_name.to_string())
+            .authenticated([127, 0, 0, 1].into(), chain, now)
+            .map(|authenticated| authenticated.common_name.to_string())
     }
 
     #[test]

@@ -261,11 +261,14 @@ impl Sessions {
     fn of_certificate(&self, peer: &Peer) -> Option<Claims> {
         let now_s = self.cluster.now_s();
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s));
-        let proven =
-            self.clients.as_ref()?.proven(peer.address, peer.certificates.as_deref()?, now)?;
-        let key = self.cluster.trust().policies.get(&*proven.common_name)?.primary.clone();
-        let mut session = Claims::new(proven.common_name.to_string(), key, now_s);
-        session.ends_s = session.ends_s.min(proven.until_s);
+        let authenticated = self.clients.as_ref()?.authenticated(
+            peer.address,
+            peer.certificates.as_deref()?,
+            now,
+        )?;
+        let key = self.cluster.trust().policies.get(&*authenticated.common_name)?.primary.clone();
+        let mut session = Claims::new(authenticated.common_name.to_string(), key, now_s);
+        session.ends_s = session.ends_s.min(authenticated.until_s);
         Some(session)
     }
 

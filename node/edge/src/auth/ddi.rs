@@ -46,9 +46,9 @@ impl Authenticator {
         device: &DeviceId,
         token: &[u8],
     ) -> Result<Requests, Failure> {
-        let proven = self.prove_with(peer, device, token, ddi::verify).await?;
-        logins::watch(&self.cluster, &peer.permit, Login::of_device(&proven, None));
-        self.cluster.requests_of(proven).map_err(Failure::Refused)
+        let authenticated = self.prove_with(peer, device, token, ddi::verify).await?;
+        logins::watch(&self.cluster, &peer.permit, Login::of_device(&authenticated, None));
+        self.cluster.requests_of(authenticated).map_err(Failure::Refused)
     }
 
     /// The token stands for the key that the device has in the group. So it opens no device with other keys.

@@ -242,7 +242,7 @@ impl Authenticator {
         let proof = self.prove(peer, claim.device, claim.token).await?;
         let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
         let request = OpenSession {
-            proven: proof.proven,
+            authenticated: proof.authenticated,
             clean_session: claim.clean_session,
             model_id: claim.model_id.map(Into::into),
             will: claim.will.cloned(),

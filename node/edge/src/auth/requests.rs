@@ -148,7 +148,7 @@ impl Authenticator {
     ) -> Result<Caller, Failure> {
         let proof = self.prove(peer, device, token).await?;
         logins::watch(&self.cluster, &peer.permit, Login::of_proof(&proof));
-        let requests = self.cluster.requests_of(proof.proven).map_err(Failure::Refused)?;
+        let requests = self.cluster.requests_of(proof.authenticated).map_err(Failure::Refused)?;
         let requests = Arc::new(requests);
         let (expires_s, grant) = (proof.expires_s, proof.grant);
         Ok(Caller { token: token.into(), expires_s, grant, requests })

@@ -58,22 +58,30 @@ async fn store(
     let (user, password) = login.ok_or_else(|| Problem::new(UNAUTHORIZED, HOW_TO_LOG_IN))?;
     let Server { cluster, authenticator, .. } = server;
     let admitted = Box::pin(authenticator.admit_request(peer, &user, &password)).await;
-    let (proven, device_type, rights) = admitted.map_err(|error| match error {
+    let (authenticated, device_type, rights) = admitted.map_err(|error| match error {
         OpenError::Denied => RequestError::Denied,
         OpenError::Unavailable => RequestError::Unavailable,
     })?;
-    let (payload, _room) = bodies::read(cluster, &proven.device, body, BODY_BYTES_MAX).await?;
+    let (payload, _room) =
+        bodies::read(cluster, &authenticated.device, body, BODY_BYTES_MAX).await?;
     check_body(&payload).map_err(|invalid| Problem::new(MESSAGE_TOO_LARGE, invalid.problem))?;
     let content_type = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let publication = Publication {
         qos: 1,
         content_type: content_type.map(str::to_owned),
-        ..Publication::new(proven.device.clone(), &topic, payload)
+        ..Publication::new(authenticated.device.clone(), &topic, payload)
     };
     let (catalogs, decoders) = (authenticator.catalogs(), authenticator.decoders());
     let is_isolated = rights.is_isolated();
-    let storing =
-        agent::ingest(cluster, catalogs, decoders, proven, &device_type, is_isolated, publication);
+    let storing = agent::ingest(
+        cluster,
+        catalogs,
+        decoders,
+        authenticated,
+        &device_type,
+        is_isolated,
+        publication,
+    );
     if Box::pin(storing).await? != Verdict::Accepted {
         rights.note_denied(&topic);
         return Err(Problem::new(FORBIDDEN, "the device's type does not grant this topic"));

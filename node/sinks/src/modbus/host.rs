@@ -8,7 +8,7 @@ use drover_base::config::Network;
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::{Cluster, Error};
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::change::DeviceSpec;
 use drover_core::definitions::{Kind, ModbusHost, RegisterMap};
 use drover_core::delivery::{Delivery, EndReason};
@@ -80,9 +80,10 @@ impl Poller {
             return Ok(None);
         }
         let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
-        let proven = ProvenDevice { device, credentials: found.etag };
+        let authenticated = AuthenticatedDevice { device, credentials: found.etag };
         let (model_id, will, terms) = (None, None, None);
-        let open = OpenSession { proven, clean_session: true, model_id, will, terms, deliveries };
+        let open =
+            OpenSession { authenticated, clean_session: true, model_id, will, terms, deliveries };
         let session = cluster.open_session(open).await?;
         session.subscribe([(Channel::Methods, Qos::AtLeastOnce)].into()).await?;
         Ok(Some((session, delivered)))

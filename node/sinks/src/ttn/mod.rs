@@ -14,7 +14,7 @@ use drover_cluster::Cluster;
 use drover_cluster::critical_tasks::Task::Finite;
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::definitions::Kind;
 use drover_core::delivery::Delivery;
 use drover_core::device::Status;
@@ -113,9 +113,10 @@ impl Pusher {
     /// Serves one session to its end. An error is a failure of the receiver.
     async fn connect(&self, sensors: &Arc<Sensors>) -> Result<(), String> {
         let (deliveries, delivered) = mpsc::channel(DELIVERIES_MAX);
-        let Some(proven) = self.gateway().await else { return Ok(()) };
+        let Some(authenticated) = self.gateway().await else { return Ok(()) };
         let (model_id, will, terms) = (None, None, None);
-        let open = OpenSession { proven, clean_session: true, model_id, will, terms, deliveries };
+        let open =
+            OpenSession { authenticated, clean_session: true, model_id, will, terms, deliveries };
         let Ok(session) = self.cluster.open_session(open).await.map(Arc::new) else {
             return Ok(());
         };
@@ -130,12 +131,12 @@ impl Pusher {
     }
 
     /// `None`: it does not exist, is disabled, has another type, or cannot be read now.
-    async fn gateway(&self) -> Option<ProvenDevice> {
+    async fn gateway(&self) -> Option<AuthenticatedDevice> {
         let device = self.target.device.clone();
         let found = self.cluster.credentials(&device).await.ok()??;
         let type_name = self.cluster.topic_tags(&device).await.ok()?.0?;
         let fits = found.status == Status::Enabled && type_name == self.kind.name;
-        fits.then_some(ProvenDevice { device, credentials: found.etag })
+        fits.then_some(AuthenticatedDevice { device, credentials: found.etag })
     }
 
     fn agent(&self, session: &Arc<Session>, delivered: mpsc::Receiver<Box<Delivery>>) -> Agent {

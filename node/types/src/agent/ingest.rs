@@ -10,7 +10,7 @@ use drover_cluster::admission::{Holder, Lease, Pool};
 use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::{Publication, isolate};
 use drover_cluster::{Cluster, Error};
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::change::{Refusal, Sender};
 use drover_core::device::Status;
 use drover_core::ids::DeviceId;
@@ -33,19 +33,19 @@ pub async fn ingest(
     cluster: &Cluster,
     catalogs: &Catalogs,
     decoders: &Decoders,
-    proven: ProvenDevice,
+    authenticated: AuthenticatedDevice,
     device_type: &Arc<Type>,
     is_isolated: bool,
     publication: Publication,
 ) -> Result<Verdict, Error> {
-    let (catalog, device) = (catalogs.current(cluster), &proven.device);
+    let (catalog, device) = (catalogs.current(cluster), &authenticated.device);
     let reader = Reader::new(&catalog, decoders, cluster.now());
     let (sender, one) = ((device, &**device_type), std::slice::from_ref(&publication));
     let claimed = claims::look_up(cluster, &catalog, sender, one).await?;
     let (uplink, _memory) = decode(cluster, reader, device, device_type, &publication).await?;
     let mut uplinks = [uplink];
     uplinks[0].claim(&claimed);
-    let gateway = (device, Sender::Request(proven.credentials), &**device_type);
+    let gateway = (device, Sender::Request(authenticated.credentials), &**device_type);
     let mut children = children(cluster, reader, gateway, &mut uplinks).await?;
     // Each round has fewer children.
     loop {
@@ -54,7 +54,7 @@ pub async fn ingest(
         if is_isolated {
             isolate(&mut writes.posts);
         }
-        let refusing = cluster.publish(&proven, writes, &children).await?;
+        let refusing = cluster.publish(&authenticated, writes, &children).await?;
         if refusing.is_empty() {
             return Ok(uplinks[0].verdict());
         }
@@ -123,7 +123,7 @@ async fn children(
     reader: Reader<'_>,
     gateway: (&DeviceId, Sender, &Type),
     uplinks: &mut [Uplink; 1],
-) -> Result<Vec<(ProvenDevice, Writes)>, Error> {
+) -> Result<Vec<(AuthenticatedDevice, Writes)>, Error> {
     let (wanted, mut refused) = (roster::wanted(uplinks, |_| false), Refused::new());
     let only = wanted.keys().next().filter(|_| wanted.len() == 1);
     // The usual webhook is about one known child, and needs no list of all.
@@ -173,7 +173,7 @@ async fn children(
             }
         }
         stored.extend(name);
-        all.push((ProvenDevice { device: child, credentials: found.etag }, writes));
+        all.push((AuthenticatedDevice { device: child, credentials: found.etag }, writes));
     }
     roster::mark(uplinks, &refused, |name| stored.contains(name));
     // The writes have the patches now, which can be large.

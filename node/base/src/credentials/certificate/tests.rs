@@ -164,7 +164,7 @@ fn either_thumbprint_by_either_digest_proves_a_device() {
             let device = pump(Authentication::SelfSigned { primary, secondary });
             let proof = check(Some(&device), &trust([]), std::slice::from_ref(&certificate));
             let proof = proof.expect("registered");
-            assert_eq!(proof.proven.credentials, Etag::new(7));
+            assert_eq!(proof.authenticated.credentials, Etag::new(7));
             assert_eq!(proof.expires_s, NOW_S + 24 * 3600, "no longer than the certificate");
             assert_eq!(proof.grant, None);
         }

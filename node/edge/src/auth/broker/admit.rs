@@ -9,7 +9,7 @@ use drover_cluster::admission::Holder;
 use drover_cluster::hub::session::{OpenSession, Session};
 use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::wire::publication::{Meaning, Publication};
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::audit::{Actor, Protocol, Record};
 use drover_core::broker::{Post, Terms};
 use drover_core::change::Refusal;
@@ -101,7 +101,7 @@ impl Authenticator {
         peer: &Peer,
         user: &str,
         password: &[u8],
-    ) -> Result<(ProvenDevice, Arc<Type>, Rights), OpenError> {
+    ) -> Result<(AuthenticatedDevice, Arc<Type>, Rights), OpenError> {
         let login = Login { user, password, ..Login::default() };
         let (name, admitted) = match self.claimed_device(login).await {
             Ok(claimant) => (claimant.known_name(), self.requester(peer, login, &claimant).await),
@@ -121,13 +121,13 @@ impl Authenticator {
         peer: &Peer,
         login: Login<'_>,
         claimant: &Claimant,
-    ) -> Result<(ProvenDevice, Arc<Type>, Rights), Failure> {
+    ) -> Result<(AuthenticatedDevice, Arc<Type>, Rights), Failure> {
         let Proved::Device(proof) = self.prove_claim(peer, login, claimant).await? else {
             return Err(Failure::Denied(Denied::OtherAuthentication));
         };
         logins::watch(&self.cluster, &peer.permit, logins::Login::of_proof(&proof));
-        let (device_type, rights) = self.device_rights(peer, &proof.proven.device).await?;
-        Ok((proof.proven, device_type, rights))
+        let (device_type, rights) = self.device_rights(peer, &proof.authenticated.device).await?;
+        Ok((proof.authenticated, device_type, rights))
     }
 
     async fn try_to_admit(
@@ -176,14 +176,15 @@ impl Authenticator {
         &self,
         peer: &Peer,
         hello: &Hello<'_>,
-        DeviceProof { proven, expires_s, grant }: DeviceProof,
+        DeviceProof { authenticated, expires_s, grant }: DeviceProof,
         fleet: Option<&Arc<Definition>>,
     ) -> Result<Admitted, Failure> {
-        let reading = hello.given_up.run_until_cancelled(self.device_rights(peer, &proven.device));
+        let reading =
+            hello.given_up.run_until_cancelled(self.device_rights(peer, &authenticated.device));
         let (device_type, rights) = reading.await.ok_or(Failure::GivenUp)??;
-        let assigned_id = hello.client_id.is_empty().then(|| proven.device.to_string());
+        let assigned_id = hello.client_id.is_empty().then(|| authenticated.device.to_string());
         let (session, deliveries) =
-            self.join(hello, proven, &rights, Some(&device_type), fleet).await?;
+            self.join(hello, authenticated, &rights, Some(&device_type), fleet).await?;
         let left = || Duration::from_secs(expires_s.saturating_sub(self.cluster.now_s()));
         let ends = [
             grant.map(|grant| revocation::of(grant, self.cluster.watch_trust())),
@@ -230,8 +231,9 @@ impl Authenticator {
         };
         let (cluster, catalogs) = (self.cluster.clone(), Arc::clone(&self.catalogs));
         let rights = Rights::of_back_end(cluster, catalogs, peer.address, &user.name, client_id);
-        let proven = ProvenDevice { device: id, credentials: Etag::new(0) };
-        let (session, deliveries) = self.join(hello, proven, &rights, None, Some(user)).await?;
+        let authenticated = AuthenticatedDevice { device: id, credentials: Etag::new(0) };
+        let (session, deliveries) =
+            self.join(hello, authenticated, &rights, None, Some(user)).await?;
         let revocation = Some(revocation::of_user(user, self.cluster.watch_trust()));
         if let Some(actor) = rights.actor() {
             let method = if hello.password.is_empty() { "no password" } else { "password" };
@@ -269,7 +271,7 @@ impl Authenticator {
     async fn join(
         &self,
         hello: &Hello<'_>,
-        proven: ProvenDevice,
+        authenticated: AuthenticatedDevice,
         rights: &Rights,
         device_type: Option<&Type>,
         user: Option<&Arc<Definition>>,
@@ -292,7 +294,7 @@ impl Authenticator {
         };
         let (sender, deliveries) = mpsc::channel(DELIVERIES_MAX);
         let request = OpenSession {
-            proven,
+            authenticated,
             clean_session: hello.clean_start,
             model_id: None,
             will: None,

@@ -10,7 +10,7 @@ use drover_base::client_log;
 use drover_base::credentials::{Denied, DeviceProof, connectable, secret};
 use drover_cluster::Error;
 use drover_cluster::admission::Holder;
-use drover_core::access::ProvenDevice;
+use drover_core::access::AuthenticatedDevice;
 use drover_core::definitions::Definition;
 use drover_core::device::{Authentication, Device};
 use drover_core::ids::DeviceId;
@@ -149,7 +149,9 @@ impl Authenticator {
         };
         // From here on, an unauthenticated connection cannot evict this one. The client of a user follows when its id is known.
         if let Proved::Device(proof) = &proved {
-            peer.permit.prove(&Holder::device(&proof.proven.device)).map_err(Failure::NoPermit)?;
+            peer.permit
+                .prove(&Holder::device(&proof.authenticated.device))
+                .map_err(Failure::NoPermit)?;
         }
         Ok(proved)
     }
@@ -196,8 +198,8 @@ impl Authenticator {
 /// The proof for a device whose secret was right. It does not expire.
 pub(super) fn proof_of(device: &Device) -> Result<DeviceProof, Failure> {
     let credentials = connectable(Some(device)).map_err(Failure::Denied)?;
-    let proven = ProvenDevice { device: device.id.clone(), credentials };
-    Ok(DeviceProof { proven, expires_s: u64::MAX, grant: None })
+    let authenticated = AuthenticatedDevice { device: device.id.clone(), credentials };
+    Ok(DeviceProof { authenticated, expires_s: u64::MAX, grant: None })
 }
 
 fn passwords(device: &Device) -> Option<&Secrets> {
