@@ -6,7 +6,7 @@ use drover_core::alarm::{Alarm, Response, Step};
 use drover_core::firmware::action::ActionState;
 use drover_core::firmware::state::Status;
 use drover_core::ids::LogTime;
-use drover_core::mailbox::Ending;
+use drover_core::mailbox::FinalStatus;
 use metrics::{Counter, Gauge};
 use metrics::{counter, gauge, histogram};
 
@@ -118,7 +118,7 @@ crate::declare_metrics! {
     /// Commands of shards led here that were sent to connections, repeats included.
     const COMMANDS_DELIVERED: Counter = "drover_actors_commands_delivered_total";
     /// Commands of shards led here that have ended, by ending: completed, expired, dead and others.
-    const COMMANDS_ENDED: Counter = "drover_actors_commands_ended_total" by "ending" in Ending::ALL.map(name_of);
+    const COMMANDS_ENDED: Counter = "drover_actors_commands_ended_total" by "status" in FinalStatus::ALL.map(name_of);
     /// Commands that waited in a mailbox when one more had come.
     const MAILBOX_DEPTH: Histogram = "drover_actors_mailbox_depth";
     /// Actors that failed and were restarted, by kind.
@@ -154,25 +154,25 @@ pub(crate) fn fsynced(took: Duration, requests: usize) {
 }
 
 /// A mailbox has taken a command in, or commands of it have ended. `waiting` is what it holds now.
-pub(crate) fn mailbox_moved(queued: bool, endings: &[Ending], waiting: u32) {
+pub(crate) fn mailbox_moved(queued: bool, endings: &[FinalStatus], waiting: u32) {
     if queued {
         counter!(COMMANDS_QUEUED).increment(1);
         histogram!(MAILBOX_DEPTH).record(waiting);
     }
     for ending in endings {
-        counter!(COMMANDS_ENDED, "ending" => name_of(*ending)).increment(1);
+        counter!(COMMANDS_ENDED, "status" => name_of(*ending)).increment(1);
     }
 }
 
-fn name_of(ending: Ending) -> &'static str {
+fn name_of(ending: FinalStatus) -> &'static str {
     match ending {
-        Ending::Completed => "completed",
-        Ending::Rejected => "rejected",
-        Ending::Expired => "expired",
-        Ending::DeliveryCountExceeded => "dead",
-        Ending::Purged => "purged",
-        Ending::Cancelled => "cancelled",
-        Ending::Superseded => "superseded",
+        FinalStatus::Completed => "completed",
+        FinalStatus::Rejected => "rejected",
+        FinalStatus::Expired => "expired",
+        FinalStatus::DeliveryCountExceeded => "dead",
+        FinalStatus::Purged => "purged",
+        FinalStatus::Cancelled => "cancelled",
+        FinalStatus::Superseded => "superseded",
     }
 }
 

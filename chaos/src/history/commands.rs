@@ -2,7 +2,7 @@
 //!
 //! An attempt without an answer is unknown. It may have been carried out, at any time.
 
-use drover_core::mailbox::{Ending, Settlement};
+use drover_core::mailbox::{FinalStatus, Settlement};
 
 use super::Moment;
 
@@ -112,7 +112,7 @@ pub struct Ledger {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
     pub command: String,
-    pub ending: Ending,
+    pub ending: FinalStatus,
     /// By the hub's clock.
     pub at_ms: u64,
     pub deliveries: u32,

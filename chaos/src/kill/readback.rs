@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
-use drover_core::mailbox::Ending;
+use drover_core::mailbox::FinalStatus;
 use drover_core::message::Source;
 use drover_proto::admin::{CommandState, Feedback, Message, Twin};
 use serde_json::Value;
@@ -134,13 +134,13 @@ fn event(message: &Message) -> Event {
 
 fn ended(feedback: Feedback) -> anyhow::Result<Ended> {
     let ending = match feedback.state() {
-        CommandState::Completed => Ending::Completed,
-        CommandState::Rejected => Ending::Rejected,
-        CommandState::Expired => Ending::Expired,
-        CommandState::Dead => Ending::DeliveryCountExceeded,
-        CommandState::Purged => Ending::Purged,
-        CommandState::Cancelled => Ending::Cancelled,
-        CommandState::Superseded => Ending::Superseded,
+        CommandState::Completed => FinalStatus::Completed,
+        CommandState::Rejected => FinalStatus::Rejected,
+        CommandState::Expired => FinalStatus::Expired,
+        CommandState::Dead => FinalStatus::DeliveryCountExceeded,
+        CommandState::Purged => FinalStatus::Purged,
+        CommandState::Cancelled => FinalStatus::Cancelled,
+        CommandState::Superseded => FinalStatus::Superseded,
         state @ (CommandState::Unspecified | CommandState::Queued | CommandState::Locked) => {
             bail!("feedback on a command that is {state:?}")
         }

@@ -15,7 +15,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_core::mailbox::{Ending, Settlement};
+use drover_core::mailbox::{FinalStatus, Settlement};
 use serde::Serialize;
 
 use super::Violation;
@@ -159,7 +159,7 @@ impl Story<'_> {
         self.accepted().map(|accepted| accepted.sequence)
     }
 
-    fn ending(&self) -> Option<Ending> {
+    fn ending(&self) -> Option<FinalStatus> {
         self.ended.first().map(|ended| ended.ending)
     }
 
@@ -221,18 +221,18 @@ fn check_ending(
     }
     let Some(ended) = story.ended.first() else { return };
     let has_reason = match ended.ending {
-        Ending::Completed => story.was_settled(Settlement::Complete),
-        Ending::Rejected => story.was_settled(Settlement::Reject),
-        Ending::Expired => {
+        FinalStatus::Completed => story.was_settled(Settlement::Complete),
+        FinalStatus::Rejected => story.was_settled(Settlement::Reject),
+        FinalStatus::Expired => {
             story.accepted().is_none_or(|accepted| ended.at_ms >= accepted.expires_ms)
         }
-        Ending::DeliveryCountExceeded => ended.deliveries >= terms.deliveries_max,
-        Ending::Purged => history.purged.is_some(),
-        Ending::Cancelled => story.cancels.iter().any(|cancel| match cancel.answer {
+        FinalStatus::DeliveryCountExceeded => ended.deliveries >= terms.deliveries_max,
+        FinalStatus::Purged => history.purged.is_some(),
+        FinalStatus::Cancelled => story.cancels.iter().any(|cancel| match cancel.answer {
             CancelAnswer::Cancelled { .. } | CancelAnswer::Unknown => true,
             CancelAnswer::Ended { .. } | CancelAnswer::Refused => false,
         }),
-        Ending::Superseded => stories.values().any(|newer| may_replace(newer, story)),
+        FinalStatus::Superseded => stories.values().any(|newer| may_replace(newer, story)),
     };
     if !has_reason {
         let seen = format!("it is {}, and nothing made it so", ended.ending);
@@ -259,7 +259,7 @@ fn check_replaced(
 ) {
     let told = newer.answers().map(|answer| answer.superseded).max().unwrap_or(0);
     let is_replaced = |older: &&Story<'_>| {
-        older.ending() == Some(Ending::Superseded) && may_replace(newer, older)
+        older.ending() == Some(FinalStatus::Superseded) && may_replace(newer, older)
     };
     let replaced = if told == 0 { 0 } else { stories.values().filter(is_replaced).count() };
     if (replaced as u64) < u64::from(told) {
@@ -277,7 +277,7 @@ fn check_cancels(story: &Story<'_>, violate: &mut impl FnMut(&'static str, &str,
             CancelAnswer::Ended { .. } | CancelAnswer::Refused | CancelAnswer::Unknown => None,
         })
         .collect();
-    let is_another = !cancelled.is_empty() && story.ending() != Some(Ending::Cancelled);
+    let is_another = !cancelled.is_empty() && story.ending() != Some(FinalStatus::Cancelled);
     let is_late =
         cancelled.iter().any(|begun| story.known_end().is_some_and(|known_end| known_end < *begun));
     if is_another || is_late || cancelled.len() > 1 {
@@ -295,8 +295,8 @@ fn check_cancels(story: &Story<'_>, violate: &mut impl FnMut(&'static str, &str,
 fn check_confirmed(story: &Story<'_>, violate: &mut impl FnMut(&'static str, &str, String)) {
     for delivery in story.deliveries.iter().filter(|delivery| delivery.is_confirmed) {
         let confirmed = match delivery.settled {
-            Some(Settlement::Complete) => Ending::Completed,
-            Some(Settlement::Reject) => Ending::Rejected,
+            Some(Settlement::Complete) => FinalStatus::Completed,
+            Some(Settlement::Reject) => FinalStatus::Rejected,
             Some(Settlement::Abandon) | None => continue,
         };
         if story.ending() != Some(confirmed) {
@@ -318,16 +318,16 @@ fn count(history: &MailboxHistory, ledger: &Ledger, stories: &Stories<'_>, found
     found.unknown += (sends.count() + cancels.count()) as u64;
     for ended in &ledger.ended {
         let counter = match ended.ending {
-            Ending::Completed => &mut found.completed,
-            Ending::Rejected => &mut found.rejected,
-            Ending::Expired => &mut found.expired,
-            Ending::DeliveryCountExceeded => &mut found.dead,
-            Ending::Purged => &mut found.purged,
-            Ending::Cancelled => &mut found.cancelled,
-            Ending::Superseded => &mut found.superseded,
+            FinalStatus::Completed => &mut found.completed,
+            FinalStatus::Rejected => &mut found.rejected,
+            FinalStatus::Expired => &mut found.expired,
+            FinalStatus::DeliveryCountExceeded => &mut found.dead,
+            FinalStatus::Purged => &mut found.purged,
+            FinalStatus::Cancelled => &mut found.cancelled,
+            FinalStatus::Superseded => &mut found.superseded,
         };
         *counter += 1;
-        let is_unsent = ended.ending == Ending::Cancelled && ended.deliveries == 0;
+        let is_unsent = ended.ending == FinalStatus::Cancelled && ended.deliveries == 0;
         found.cancelled_unsent += u64::from(is_unsent);
     }
 }

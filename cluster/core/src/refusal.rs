@@ -3,7 +3,7 @@
 //! Protocols map the [`Class`], and the encoding between nodes is generated, so that a new reason is written in one place.
 
 use crate::ids::{DeviceId, Etag, Offset, SessionEpoch, ShardId, Version};
-use crate::shard::ending::Ending;
+use crate::shard::final_status::FinalStatus;
 
 /// The class of a refusal. Each protocol has one code per class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,7 +207,7 @@ refusals! {
         CommandNotFound { command: String }
             => NotFound, "COMMAND_NOT_FOUND",
             "there is no command {command} in the mailbox: it may have ended long ago, and be deleted";
-        CommandEnded { ending: Ending }
+        CommandEnded { ending: FinalStatus }
             => Precondition, "COMMAND_ENDED", "the command has ended already: it is {ending}";
         AlarmNotFound { device: DeviceId, rule: String }
             => NotFound, "ALARM_NOT_FOUND",
@@ -285,7 +285,7 @@ mod tests {
             Refusal::TooManyModules { device, limit: 50 },
             Refusal::StaleSession { given: SessionEpoch::new(1), current: SessionEpoch::new(2) },
             Refusal::InvalidTwin { path: "a.b".into(), problem: "deep".into() },
-            Refusal::CommandEnded { ending: Ending::Superseded },
+            Refusal::CommandEnded { ending: FinalStatus::Superseded },
             Refusal::CredentialsChanged,
         ];
         for refusal in refusals {

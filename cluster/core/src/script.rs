@@ -42,7 +42,7 @@ use crate::operations::{
 use crate::provisioning::Registration;
 use crate::refusal::Refusal;
 use crate::shard::effect::Effect;
-use crate::shard::ending::Ending;
+use crate::shard::final_status::FinalStatus;
 use crate::shard::payload::Message;
 use crate::shard::{Applied, Records, Stream};
 use crate::shard_operations::{
@@ -577,7 +577,7 @@ fn show_mail(mail: &Mail) -> String {
     let state = match mail.state {
         State::Queued => "queued".to_owned(),
         State::Locked { until } => format!("locked until {until}"),
-        State::Ended { ending: ending @ Ending::DeliveryCountExceeded, at } => {
+        State::Ended { ending: ending @ FinalStatus::DeliveryCountExceeded, at } => {
             format!("{ending}, at {at}")
         }
         State::Ended { ending, at } => format!("{ending} at {at}"),

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use drover_core::ids::LogTime;
-use drover_core::mailbox::{Ending, Expiry, State};
+use drover_core::mailbox::{Expiry, FinalStatus, State};
 use drover_core::shard::retention::Retention;
 use tokio::time::Instant;
 
@@ -90,7 +90,10 @@ async fn send_brief_command(cluster: &Cluster, device: &DeviceId, name: &str) {
 
 async fn until_expired(cluster: &Cluster, device: &DeviceId, name: &str) {
     until("the command to expire", async || {
-        matches!(state(cluster, device, name).await, State::Ended { ending: Ending::Expired, .. })
+        matches!(
+            state(cluster, device, name).await,
+            State::Ended { ending: FinalStatus::Expired, .. }
+        )
     })
     .await;
 }

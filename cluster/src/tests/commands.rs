@@ -1,7 +1,7 @@
 //! Commands through whole nodes: from a back end at one node to a connection at another, and back.
 
 use drover_core::ids::{CommandSequence, LogTime};
-use drover_core::mailbox::{Ack, Command, Ending, Expiry, State};
+use drover_core::mailbox::{Ack, Command, Expiry, FinalStatus, State};
 use drover_core::shard_operations::{CommitCursor, Log};
 
 use super::*;
@@ -65,7 +65,7 @@ async fn a_command_waits_for_its_device_and_its_completion_is_told() {
     complete(&session, &first).await;
     session.settle(second.command.sequence, Settlement::Reject).await.expect("settled");
     let again = session.settle(first.command.sequence, Settlement::Complete).await;
-    let ending = Ending::Completed;
+    let ending = FinalStatus::Completed;
     assert!(
         matches!(again, Err(Error::Refused(Refusal::CommandEnded { ending: e })) if e == ending)
     );
@@ -73,7 +73,7 @@ async fn a_command_waits_for_its_device_and_its_completion_is_told() {
     let shard = cluster.shard_of(&device).expect("a shard");
     let page = cluster.read_feedback(shard, Offset::new(0), 10, 0).await.expect("feedback");
     let told: Vec<_> = page.records.iter().map(|record| record.feedback.ending).collect();
-    assert_eq!(told, [Ending::Completed, Ending::Rejected]);
+    assert_eq!(told, [FinalStatus::Completed, FinalStatus::Rejected]);
     assert_eq!(page.next, Offset::new(2));
     let commit = CommitCursor { log: Log::Feedback, group: "app".into(), next: page.next };
     cluster.ask_shard(shard, commit).await.expect("committed");
@@ -112,7 +112,7 @@ async fn times_pass_for_devices_that_are_not_connected() {
     create(cluster, &device).await;
     let brief = SendCommand { expiry: Some(Expiry::After { ms: 50 }), ..command("brief") };
     cluster.send_command(&device, brief).await.expect("accepted");
-    let ended = |state| matches!(state, State::Ended { ending: Ending::Expired, .. });
+    let ended = |state| matches!(state, State::Ended { ending: FinalStatus::Expired, .. });
     until("it expires by itself", async || ended(state(cluster, &device, "brief").await)).await;
     let shard = cluster.shard_of(&device).expect("a shard");
     let page = cluster.read_feedback(shard, Offset::new(0), 10, 5_000).await.expect("feedback");

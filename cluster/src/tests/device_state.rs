@@ -7,7 +7,7 @@ use drover_core::broker::{Account, Post, RelayNumber, Retain, Terms, Timer};
 use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{CommandSequence, GroupId, LogTime, SessionEpoch};
 use drover_core::json::parse_object;
-use drover_core::mailbox::{Ending, Expiry, Settlement};
+use drover_core::mailbox::{Expiry, FinalStatus, Settlement};
 use drover_core::operations::{Delete, Registrant, Reprovisioning};
 use drover_core::provisioning::EnrollmentName;
 use drover_core::restore::Stage;
@@ -205,11 +205,11 @@ impl Site {
     }
 
     async fn check_timers(&self, cluster: &Cluster) {
-        let endings = async || -> Vec<Ending> {
+        let endings = async || -> Vec<FinalStatus> {
             let page = cluster.read_feedback(self.shard, Offset::new(0), 9, 0).await;
             page.unwrap_or_default().records.iter().map(|it| it.feedback.ending).collect()
         };
-        let expected = [Ending::Completed, Ending::Expired];
+        let expected = [FinalStatus::Completed, FinalStatus::Expired];
         until("a command expires", async || endings().await == expected).await;
         until("a retained message expires", async || cluster.count_retained().await == Ok(1)).await;
         let ledger = Ledger::new(&cluster.shared.storage, self.shard);

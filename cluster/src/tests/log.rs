@@ -2,7 +2,7 @@
 
 use drover_core::event::{Event, TwinChange};
 use drover_core::ids::LogTime;
-use drover_core::mailbox::Ending;
+use drover_core::mailbox::FinalStatus;
 use drover_core::message::{Source, StoredMessage};
 use drover_core::operations::{CancelCommand, Delete};
 
@@ -30,7 +30,7 @@ fn word(entry: &StoredMessage) -> String {
             TwinChange { .. } => "desired",
         },
         Event::CommandQueued { .. } => "queued",
-        Event::CommandEnded { ending: Ending::Cancelled, .. } => "cancelled",
+        Event::CommandEnded { ending: FinalStatus::Cancelled, .. } => "cancelled",
         Event::CommandEnded { .. } => "ended",
         Event::AlarmChanged { step, .. } => step.name(),
         Event::RuleActed(_) => "acted",

@@ -1,6 +1,6 @@
 //! Single requests of a device, through whole nodes: without a session, and beside one.
 
-use drover_core::mailbox::{Ending, Settlement, State};
+use drover_core::mailbox::{FinalStatus, Settlement, State};
 use drover_core::operations::{Update, UploadedFile};
 use drover_core::upload::UploadId;
 
@@ -62,7 +62,7 @@ async fn a_device_without_a_session_fetches_its_commands_and_settles_them() {
     requests.settle(first.lock, Settlement::Complete).await.expect("settled");
     requests.settle(second.lock, Settlement::Abandon).await.expect("settled");
     let ended = state(cluster, &device, "first").await;
-    assert!(matches!(ended, State::Ended { ending: Ending::Completed, .. }), "{ended:?}");
+    assert!(matches!(ended, State::Ended { ending: FinalStatus::Completed, .. }), "{ended:?}");
     let again = requests.fetch_command(Some(1)).await.expect("an answer").expect("a command");
     assert_eq!((again.command.deliveries, again.command.id.as_str()), (2, "second"));
     let lost = requests.settle(second.lock, Settlement::Complete).await;

@@ -9,7 +9,7 @@ use drover_core::document::{Object, Value};
 use drover_core::documents::{self, WriteVersions, iso_time, members, text};
 use drover_core::event::{ActionChange, Event, TwinChange, Written};
 use drover_core::ids::{DeviceId, LogTime, SessionEpoch};
-use drover_core::mailbox::Ending;
+use drover_core::mailbox::FinalStatus;
 use drover_core::message::{Source, StoredMessage};
 use drover_core::operations::{ActionRecord, ActionResult, UploadedFile};
 use drover_core::twin::Metadata;
@@ -255,15 +255,15 @@ fn action(change: &ActionChange) -> Object {
 }
 
 /// How a command has ended. The first five codes are those of Azure IoT Hub's feedback.
-pub fn status_code(ending: Ending) -> &'static str {
+pub fn status_code(ending: FinalStatus) -> &'static str {
     match ending {
-        Ending::Completed => "Success",
-        Ending::Expired => "Expired",
-        Ending::DeliveryCountExceeded => "DeliveryCountExceeded",
-        Ending::Rejected => "Rejected",
-        Ending::Purged => "Purged",
-        Ending::Cancelled => "Cancelled",
-        Ending::Superseded => "Superseded",
+        FinalStatus::Completed => "Success",
+        FinalStatus::Expired => "Expired",
+        FinalStatus::DeliveryCountExceeded => "DeliveryCountExceeded",
+        FinalStatus::Rejected => "Rejected",
+        FinalStatus::Purged => "Purged",
+        FinalStatus::Cancelled => "Cancelled",
+        FinalStatus::Superseded => "Superseded",
     }
 }
 
@@ -333,7 +333,7 @@ mod tests {
     #[test]
     fn a_message_names_its_device_and_what_was_done() {
         let command = "c1".parse().expect("a legal id");
-        let ended = Event::CommandEnded { command, ending: Ending::Completed, deliveries: 2 };
+        let ended = Event::CommandEnded { command, ending: FinalStatus::Completed, deliveries: 2 };
         let (notification, body) = said("pump/ai", &ended);
         assert_eq!(body, r#"{"commandId":"c1","deliveryCount":2,"statusCode":"Success"}"#);
         let device = DeviceId::from_key("pump/ai").expect("a legal id");

@@ -69,7 +69,7 @@ pub enum Failure {
 mod tests {
     use drover_core::ids::{Etag, GroupId, Offset, SessionEpoch, ShardCount, ShardId, Version};
     use drover_core::level::{FeatureLevel, LevelRefusal};
-    use drover_core::mailbox::Ending;
+    use drover_core::mailbox::FinalStatus;
     use drover_core::membership::MembershipRefusal;
 
     use super::*;
@@ -111,7 +111,7 @@ mod tests {
             Failure::Refused(Refusal::CommandExpired),
             Failure::Refused(Refusal::CommandExpiryTooFar { latest: "2026".into() }),
             Failure::Refused(Refusal::CommandNotFound { command: "c".into() }),
-            Failure::Refused(Refusal::CommandEnded { ending: Ending::DeliveryCountExceeded }),
+            Failure::Refused(Refusal::CommandEnded { ending: FinalStatus::DeliveryCountExceeded }),
             Failure::Refused(Refusal::CommandNotLocked),
             Failure::RefusedByMeta(MetaRefusal::AlreadyInitialized { cluster_id: "c".into() }),
             Failure::RefusedByMeta(MetaRefusal::NotInitialized),

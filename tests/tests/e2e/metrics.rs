@@ -32,7 +32,7 @@ async fn commands_are_counted_where_they_are_led(nodes: &Nodes, device: &mut Dev
     for name in [
         "drover_actors_commands_queued_total",
         "drover_actors_commands_delivered_total",
-        "drover_actors_commands_ended_total{ending=\"completed\"}",
+        "drover_actors_commands_ended_total{status=\"completed\"}",
         "drover_actors_mailbox_depth_count",
     ] {
         let counted = async || sum(nodes, &[0, 1, 2], name).await.unwrap_or_default();

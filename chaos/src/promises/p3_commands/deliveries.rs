@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_core::mailbox::{Ending, Settlement};
+use drover_core::mailbox::{FinalStatus, Settlement};
 
 use super::{Stories, Story, Terms};
 use crate::history::Moment;
@@ -110,7 +110,7 @@ fn replaced_at(older: &Story<'_>, stories: &Stories<'_>) -> Option<Moment> {
     let newer = stories.values().filter(|newer| {
         newer.key == older.key
             && newer.sequence().is_some_and(|sequence| sequence > place)
-            && newer.ending() == Some(Ending::Completed)
+            && newer.ending() == Some(FinalStatus::Completed)
     });
     newer.flat_map(Story::answers).map(|answer| answer.at).min()
 }

@@ -37,7 +37,7 @@ fn delivered(command: &str, connection: u64) -> Delivery {
     }
 }
 
-fn ended(command: &str, ending: Ending, deliveries: u32) -> Ended {
+fn ended(command: &str, ending: FinalStatus, deliveries: u32) -> Ended {
     Ended { command: command.to_owned(), ending, at_ms: 1_000, deliveries }
 }
 
@@ -89,13 +89,13 @@ fn honest() -> Run {
     };
     let ledger = Ledger {
         ended: vec![
-            ended("plain", Ending::Completed, 1),
-            ended("twice", Ending::Completed, 2),
-            ended("late", Ending::Cancelled, 0),
-            ended("old", Ending::Superseded, 0),
-            ended("new", Ending::Completed, 1),
-            ended("brief", Ending::Expired, 0),
-            ended("bad", Ending::Rejected, 1),
+            ended("plain", FinalStatus::Completed, 1),
+            ended("twice", FinalStatus::Completed, 2),
+            ended("late", FinalStatus::Cancelled, 0),
+            ended("old", FinalStatus::Superseded, 0),
+            ended("new", FinalStatus::Completed, 1),
+            ended("brief", FinalStatus::Expired, 0),
+            ended("bad", FinalStatus::Rejected, 1),
         ],
         waiting: vec![],
     };
@@ -162,13 +162,13 @@ fn a_command_that_never_ends_is_found() {
 
 #[test]
 fn a_command_that_ends_twice_is_found() {
-    let again = |run: &mut Run| run.ledger.ended.push(ended("brief", Ending::Expired, 0));
+    let again = |run: &mut Run| run.ledger.ended.push(ended("brief", FinalStatus::Expired, 0));
     assert_eq!(broken_by(again), ["I-16 ends once"]);
 }
 
 #[test]
 fn a_command_that_nobody_sent_or_that_was_refused_is_found() {
-    let foreign = |run: &mut Run| run.ledger.ended.push(ended("foreign", Ending::Expired, 0));
+    let foreign = |run: &mut Run| run.ledger.ended.push(ended("foreign", FinalStatus::Expired, 0));
     assert_eq!(broken_by(foreign), ["I-16 no phantom"]);
     let refused = broken_by(|run| run.history.sends[6].answer = SendAnswer::Refused);
     assert_eq!(refused, ["I-16 no phantom"]);
@@ -192,12 +192,12 @@ fn a_command_that_was_added_twice_is_found() {
 #[test]
 fn an_ending_without_a_reason_is_found() {
     for ending in [
-        Ending::Completed,
-        Ending::Rejected,
-        Ending::DeliveryCountExceeded,
-        Ending::Purged,
-        Ending::Cancelled,
-        Ending::Superseded,
+        FinalStatus::Completed,
+        FinalStatus::Rejected,
+        FinalStatus::DeliveryCountExceeded,
+        FinalStatus::Purged,
+        FinalStatus::Cancelled,
+        FinalStatus::Superseded,
     ] {
         let broken = broken_by(|run| run.ended("brief").ending = ending);
         assert_eq!(broken, ["I-16 ends for a reason"], "{ending}");
@@ -208,13 +208,13 @@ fn an_ending_without_a_reason_is_found() {
 
 #[test]
 fn a_replaced_command_that_has_not_ended_so_is_found() {
-    let broken = broken_by(|run| run.ended("old").ending = Ending::Expired);
+    let broken = broken_by(|run| run.ended("old").ending = FinalStatus::Expired);
     assert_eq!(broken, ["I-16 superseded"]);
 }
 
 #[test]
 fn a_cancelled_command_that_ends_otherwise_is_found() {
-    let broken = broken_by(|run| run.ended("late").ending = Ending::Expired);
+    let broken = broken_by(|run| run.ended("late").ending = FinalStatus::Expired);
     assert_eq!(broken, ["I-16 cancelled"]);
     let late = broken_by(|run| {
         let answer = CancelAnswer::Ended { at: 39 };
@@ -281,7 +281,7 @@ fn a_superseded_command_that_comes_afterwards_is_found() {
 fn an_older_command_may_come_again_if_the_newer_one_was_taken_back() {
     let broken = broken_by(|run| {
         run.ended("old").deliveries = 1;
-        run.ended("new").ending = Ending::Expired;
+        run.ended("new").ending = FinalStatus::Expired;
         run.history.deliveries.insert(2, Delivery { is_marked: false, ..delivered("old", 1) });
     });
     assert_eq!(broken, [""; 0]);
@@ -301,7 +301,7 @@ fn a_delivery_before_its_schedule_is_found() {
             run.history.connections[0].begun = 30;
             run.ended("late").deliveries = 1;
             run.history.cancels.clear();
-            run.ended("late").ending = Ending::Completed;
+            run.ended("late").ending = FinalStatus::Completed;
             let early = Delivery { is_marked: false, latest_ms, ..delivered("late", 1) };
             run.history.deliveries.insert(2, early);
         })
@@ -340,15 +340,19 @@ fn a_command_may_come_again_after_it_was_abandoned_and_not_after_its_completion(
 #[test]
 fn a_confirmed_answer_that_is_not_the_ending_is_found() {
     for (delivery, command) in [(0, "plain"), (4, "bad")] {
-        let broken = |is_confirmed, ending: Option<Ending>| {
+        let broken = |is_confirmed, ending: Option<FinalStatus>| {
             broken_by(|run| {
                 run.history.deliveries[delivery].is_confirmed = is_confirmed;
                 run.ended(command).ending = ending.unwrap_or(run.ended(command).ending);
             })
         };
         assert_eq!(broken(true, None), [""; 0]);
-        assert_eq!(broken(false, Some(Ending::Expired)), [""; 0], "the answer may have been lost");
-        assert_eq!(broken(true, Some(Ending::Expired)), ["I-19 ends as confirmed"]);
+        assert_eq!(
+            broken(false, Some(FinalStatus::Expired)),
+            [""; 0],
+            "the answer may have been lost"
+        );
+        assert_eq!(broken(true, Some(FinalStatus::Expired)), ["I-19 ends as confirmed"]);
     }
 }
 
@@ -379,7 +383,7 @@ fn what_was_locked_anew_or_scheduled_may_have_lost_its_place() {
     assert_eq!(relocked, [""; 0]);
     let scheduled = broken_by(|run| {
         run.ended("late").deliveries = 1;
-        run.ended("late").ending = Ending::Completed;
+        run.ended("late").ending = FinalStatus::Completed;
         run.history.cancels.clear();
         run.deliver(Delivery { is_marked: false, ..delivered("late", 2) });
     });

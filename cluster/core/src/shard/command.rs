@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use crate::documents::iso_time;
 use crate::ids::{CommandId, CommandSequence, DeliveryNumber, LogTime, NodeId, SessionEpoch};
 use crate::refusal::Refusal;
-use crate::shard::ending::{Ending, Remark};
+use crate::shard::final_status::{FinalStatus, Remark};
 use crate::shard::payload::Message;
 
 /// For how many deliveries a command keeps time and connection. All are counted.
@@ -69,7 +69,7 @@ pub enum State {
     #[n(2)]
     Ended {
         #[n(0)]
-        ending: Ending,
+        ending: FinalStatus,
         #[n(1)]
         at: LogTime,
     },
@@ -210,22 +210,22 @@ impl Command {
     }
 
     pub fn is_completed(&self) -> bool {
-        matches!(self.state, State::Ended { ending: Ending::Completed, .. })
+        matches!(self.state, State::Ended { ending: FinalStatus::Completed, .. })
     }
 
     /// How it ends at its expiry. `Expired` would hide that its receiver can still run it.
-    pub(crate) fn ending_at_expiry(&self) -> Ending {
+    pub(crate) fn ending_at_expiry(&self) -> FinalStatus {
         if self.remark == Some(Remark::Unconfirmed) {
-            Ending::DeliveryCountExceeded
+            FinalStatus::DeliveryCountExceeded
         } else {
-            Ending::Expired
+            FinalStatus::Expired
         }
     }
 
     /// Its remark once it has ended. Only the expiry removes a command from the queue of its receiver.
-    pub(crate) fn remark_at(&self, ending: Ending) -> Option<Remark> {
+    pub(crate) fn remark_at(&self, ending: FinalStatus) -> Option<Remark> {
         if self.remark == Some(Remark::Forwarded) {
-            (ending != Ending::Expired).then_some(Remark::Unconfirmed)
+            (ending != FinalStatus::Expired).then_some(Remark::Unconfirmed)
         } else {
             self.remark.clone()
         }
@@ -314,12 +314,12 @@ impl Ack {
         }
     }
 
-    pub(crate) fn asks_for(self, ending: Ending) -> bool {
+    pub(crate) fn asks_for(self, ending: FinalStatus) -> bool {
         match self {
             Self::None => false,
             Self::Full => true,
-            Self::Positive => ending == Ending::Completed,
-            Self::Negative => ending != Ending::Completed,
+            Self::Positive => ending == FinalStatus::Completed,
+            Self::Negative => ending != FinalStatus::Completed,
         }
     }
 }
@@ -427,7 +427,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_command_is_from_the_future_if_the_log_has_not_reached_its_last_step() {
-        let ended = State::Ended { ending: Ending::Purged, at: LogTime::new(700) };
+        let ended = State::Ended { ending: FinalStatus::Purged, at: LogTime::new(700) };
         let locked = State::Locked { until: LogTime::new(700) };
         for (state, step) in [(State::Queued, 500), (locked, 600), (ended, 700)] {
             let command = Command { state, ..queued_at_500() };
@@ -461,7 +461,8 @@ pub(crate) mod tests {
             (Ack::Negative, Some("negative"), [false, true]),
             (Ack::Full, Some("full"), [true, true]),
         ] {
-            let asked = [Ending::Completed, Ending::Expired].map(|ending| ack.asks_for(ending));
+            let asked =
+                [FinalStatus::Completed, FinalStatus::Expired].map(|ending| ack.asks_for(ending));
             assert_eq!((ack.name(), asked), (name, expected));
         }
     }

@@ -5,7 +5,7 @@ use crate::document::Object;
 use crate::event::Happened;
 use crate::ids::{DeviceId, LogTime, Offset, SessionEpoch, Version};
 use crate::mailbox::Outgoing;
-use crate::shard::ending::Ending;
+use crate::shard::final_status::FinalStatus;
 
 /// An action that apply requests once the change is committed. Only the shard's leader performs effects, and receivers expect
 /// repeats.
@@ -20,7 +20,7 @@ pub enum Effect {
     /// Send these commands, which are locked for the live connection, to it in this order.
     SendCommands { device: DeviceId, epoch: SessionEpoch, commands: Vec<Outgoing> },
     /// For metrics: a mailbox has taken a command in, or commands of it have ended. `waiting` is what it holds now.
-    MailboxMoved { queued: bool, endings: Vec<Ending>, waiting: u32 },
+    MailboxMoved { queued: bool, endings: Vec<FinalStatus>, waiting: u32 },
     /// A mailbox has a timer: `RunCommandTimers` is due at this time.
     CommandsDue { at: LogTime },
     /// The log's time went back: mailboxes with timers must be checked again, each with `RunCommandTimers`.

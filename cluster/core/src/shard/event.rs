@@ -12,7 +12,7 @@ use crate::ids::{CommandId, DeviceId, LogTime, NodeId, SessionEpoch, Version};
 use crate::json::object_footprint;
 use crate::message::Source;
 use crate::shard::action::ActionRecord;
-use crate::shard::ending::Ending;
+use crate::shard::final_status::FinalStatus;
 use crate::shard::payload::Message;
 use crate::twin::{Twin, TwinUpdate};
 use crate::upload::UploadedFile;
@@ -75,7 +75,7 @@ pub enum Event {
         #[n(0)]
         command: CommandId,
         #[n(1)]
-        ending: Ending,
+        ending: FinalStatus,
         #[n(2)]
         deliveries: u32,
     },
@@ -189,7 +189,7 @@ impl Event {
     }
 
     /// How a command has ended, if one has.
-    pub(crate) fn ending(&self) -> Option<Ending> {
+    pub(crate) fn ending(&self) -> Option<FinalStatus> {
         if let Self::CommandEnded { ending, .. } = self { Some(*ending) } else { None }
     }
 }

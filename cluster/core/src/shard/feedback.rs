@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use crate::ids::{CommandId, DeviceId, GenerationId, LogTime, Offset, ShardId};
-use crate::shard::ending::{Ending, Remark};
+use crate::shard::final_status::{FinalStatus, Remark};
 
 /// Where a shard's feedback begins and ends, and the cursors of its consumer groups.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -33,7 +33,7 @@ pub struct Feedback {
     #[n(2)]
     pub command: CommandId,
     #[n(3)]
-    pub ending: Ending,
+    pub ending: FinalStatus,
     #[n(4)]
     pub queued: LogTime,
     /// When it ended.

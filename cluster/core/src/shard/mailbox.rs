@@ -28,7 +28,7 @@ use crate::ids::{
 };
 use crate::mutants::{Mutation, is_planted};
 use crate::refusal::Refusal;
-pub use crate::shard::ending::{Ending, Remark};
+pub use crate::shard::final_status::{FinalStatus, Remark};
 use crate::shard::payload::Message;
 
 /// How many commands are on their way to a connection at the same time. The others wait, so that a slow device cannot fill its
@@ -298,10 +298,10 @@ impl<'a> Mailbox<'a> {
         let command = self.commands.find(id).ok_or_else(not_found)?;
         self.check_waiting(command)?;
         let sequence = command.sequence;
-        let ended = State::Ended { ending: Ending::Cancelled, at: self.at };
-        let remark = command.remark_at(Ending::Cancelled);
+        let ended = State::Ended { ending: FinalStatus::Cancelled, at: self.at };
+        let remark = command.remark_at(FinalStatus::Cancelled);
         let cancelled = Command { state: ended, remark, ..command.clone() };
-        self.end(sequence, Ending::Cancelled);
+        self.end(sequence, FinalStatus::Cancelled);
         Ok(Box::new(cancelled))
     }
 
@@ -315,7 +315,7 @@ impl<'a> Mailbox<'a> {
         };
         let sent = waiting.iter().filter(was_sent).count() as u32;
         for sequence in &waiting {
-            self.end(*sequence, Ending::Purged);
+            self.end(*sequence, FinalStatus::Purged);
         }
         Purged { count: waiting.len() as u32, sent }
     }
@@ -370,8 +370,8 @@ impl<'a> Mailbox<'a> {
         }
         match settlement {
             Settlement::Complete if is_planted(Mutation::CompletedAgain) => self.unlock(sequence),
-            Settlement::Complete => self.end(sequence, Ending::Completed),
-            Settlement::Reject => self.end(sequence, Ending::Rejected),
+            Settlement::Complete => self.end(sequence, FinalStatus::Completed),
+            Settlement::Reject => self.end(sequence, FinalStatus::Rejected),
             Settlement::Abandon => self.unlock(sequence),
         }
     }
@@ -422,7 +422,7 @@ impl<'a> Mailbox<'a> {
         };
         let replaced = self.sequences(replaced);
         for sequence in &replaced {
-            self.end(*sequence, Ending::Superseded);
+            self.end(*sequence, FinalStatus::Superseded);
         }
         replaced.len() as u32
     }
@@ -432,7 +432,7 @@ impl<'a> Mailbox<'a> {
     fn unlock(&mut self, sequence: CommandSequence) {
         let Some(command) = self.commands.loaded.get_mut(&sequence) else { return };
         if command.deliveries >= command.deliveries_max {
-            return self.end(sequence, Ending::DeliveryCountExceeded);
+            return self.end(sequence, FinalStatus::DeliveryCountExceeded);
         }
         self.head.locked = self.head.locked.saturating_sub(u32::from(command.is_sent()));
         command.state = State::Queued;
@@ -443,16 +443,16 @@ impl<'a> Mailbox<'a> {
         if key.is_some()
             && self.commands.loaded.values().any(|other| newer(other) && other.key == key)
         {
-            self.end(sequence, Ending::Superseded);
+            self.end(sequence, FinalStatus::Superseded);
         }
     }
 
-    fn end(&mut self, sequence: CommandSequence, ending: Ending) {
+    fn end(&mut self, sequence: CommandSequence, ending: FinalStatus) {
         let Some(command) = self.commands.loaded.get_mut(&sequence) else { return };
         self.head.locked = self.head.locked.saturating_sub(u32::from(command.is_sent()));
         command.state = State::Ended { ending, at: self.at };
         command.remark = command.remark_at(ending);
-        if ending == Ending::Expired && is_planted(Mutation::ExpiresTwice) {
+        if ending == FinalStatus::Expired && is_planted(Mutation::ExpiresTwice) {
             command.state = State::Queued;
             command.expires = self.at.plus_ms(1);
         }

@@ -8,8 +8,8 @@ use drover_core::ids::{
     SessionEpoch,
 };
 use drover_core::mailbox::{
-    Ack, Attempt, Command, Ending, Expiry, Handover, Head, Limits, NewCommand, Remark, Settlement,
-    State,
+    Ack, Attempt, Command, Expiry, FinalStatus, Handover, Head, Limits, NewCommand, Remark,
+    Settlement, State,
 };
 use drover_core::operations::{
     CancelCommand, ConcludeCommand, FetchCommand, HandOverCommand, Lock, PurgeCommands,
@@ -31,8 +31,8 @@ fn ack() -> impl Strategy<Value = Ack> {
     prop::sample::select(vec![Ack::None, Ack::Positive, Ack::Negative, Ack::Full])
 }
 
-fn ending() -> impl Strategy<Value = Ending> {
-    prop::sample::select(&Ending::ALL[..])
+fn ending() -> impl Strategy<Value = FinalStatus> {
+    prop::sample::select(&FinalStatus::ALL[..])
 }
 
 fn handover() -> impl Strategy<Value = Handover> {

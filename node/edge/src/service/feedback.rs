@@ -3,7 +3,7 @@
 use drover_cluster::{Cluster, Error};
 use drover_core::feedback::StoredFeedback;
 use drover_core::ids::{Offset, ShardId};
-use drover_core::mailbox::Ending;
+use drover_core::mailbox::FinalStatus;
 use serde_json::{Value, json};
 
 use super::commands::message_id;
@@ -24,11 +24,11 @@ pub async fn unread(cluster: &Cluster, shard: ShardId) -> Result<(Offset, Offset
 /// One record of a batch.
 pub fn shown(StoredFeedback { feedback, .. }: &StoredFeedback) -> Value {
     let status = match feedback.ending {
-        Ending::Completed => "Success",
-        Ending::Rejected => "Rejected",
-        Ending::Expired => "Expired",
-        Ending::DeliveryCountExceeded => "DeliveryCountExceeded",
-        Ending::Purged | Ending::Cancelled | Ending::Superseded => "Purged",
+        FinalStatus::Completed => "Success",
+        FinalStatus::Rejected => "Rejected",
+        FinalStatus::Expired => "Expired",
+        FinalStatus::DeliveryCountExceeded => "DeliveryCountExceeded",
+        FinalStatus::Purged | FinalStatus::Cancelled | FinalStatus::Superseded => "Purged",
     };
     json!({
         "originalMessageId": message_id(&feedback.command),

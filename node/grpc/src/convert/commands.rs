@@ -7,7 +7,7 @@ use drover_core::feedback::StoredFeedback;
 use drover_core::ids::{
     CommandId, CommandSequence, DeviceId, LogTime, Offset, SessionEpoch, ShardCount,
 };
-use drover_core::mailbox::{self, Ack, Attempt, Ending, Expiry, Remark, State};
+use drover_core::mailbox::{self, Ack, Attempt, Expiry, FinalStatus, Remark, State};
 use drover_edge::service::commands;
 use drover_edge::service::stream_reader::{ReadFeedback, Start};
 use drover_proto::admin::read_feedback_request::From;
@@ -229,15 +229,15 @@ fn reason(remark: Option<Remark>) -> String {
     if let Some(Remark::Reason(reason)) = remark { reason } else { String::new() }
 }
 
-fn ending_state(ending: Ending) -> CommandState {
+fn ending_state(ending: FinalStatus) -> CommandState {
     match ending {
-        Ending::Completed => CommandState::Completed,
-        Ending::Rejected => CommandState::Rejected,
-        Ending::Expired => CommandState::Expired,
-        Ending::DeliveryCountExceeded => CommandState::Dead,
-        Ending::Purged => CommandState::Purged,
-        Ending::Cancelled => CommandState::Cancelled,
-        Ending::Superseded => CommandState::Superseded,
+        FinalStatus::Completed => CommandState::Completed,
+        FinalStatus::Rejected => CommandState::Rejected,
+        FinalStatus::Expired => CommandState::Expired,
+        FinalStatus::DeliveryCountExceeded => CommandState::Dead,
+        FinalStatus::Purged => CommandState::Purged,
+        FinalStatus::Cancelled => CommandState::Cancelled,
+        FinalStatus::Superseded => CommandState::Superseded,
     }
 }
 

@@ -10,7 +10,7 @@ use drover_core::delivery::SentCommand;
 use drover_core::device::Qos;
 use drover_core::document::{Object, Value};
 use drover_core::ids::{DeliveryNumber, Etag, GroupId, LogTime};
-use drover_core::mailbox::{Ack, Attempt, Command, Ending, State};
+use drover_core::mailbox::{Ack, Attempt, Command, FinalStatus, State};
 use drover_core::method::{Call, MethodResponse};
 use drover_core::twin::{Configured, Metadata, Section};
 
@@ -866,7 +866,7 @@ fn a_puback_completes_a_command_and_an_unknown_one_means_nothing() {
     assert_eq!(device.request(), Some(completes(2)));
     device.send(Packet::Puback(1));
     assert_eq!(device.request(), None, "one request at a time");
-    let ended = Refusal::CommandEnded { ending: Ending::Expired };
+    let ended = Refusal::CommandEnded { ending: FinalStatus::Expired };
     device.answer(Outcome::Settled(Err(Error::Refused(ended))));
     assert_eq!(device.request(), Some(completes(1)));
     device.answer(Outcome::Settled(Ok(())));

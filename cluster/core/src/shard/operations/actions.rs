@@ -16,7 +16,7 @@ use crate::document::{self, Object};
 use crate::event::Event;
 use crate::history_cutoff::CHANGED_CUSTOMER;
 use crate::ids::{CommandId, DeviceId, Etag, LogTime, Offset, ShardCount, ShardId, stable_hash};
-use crate::mailbox::Ending;
+use crate::mailbox::FinalStatus;
 use crate::message::Item;
 use crate::restore::Restore;
 use crate::shard::action::{
@@ -152,18 +152,21 @@ impl Device {
 }
 
 /// Why the target may lack a command that has ended in this way. `None`: it has the command, or the command was withdrawn.
-fn loss(ending: Ending) -> Option<&'static str> {
+fn loss(ending: FinalStatus) -> Option<&'static str> {
     match ending {
-        Ending::Expired => Some("its command has expired in the mailbox"),
-        Ending::DeliveryCountExceeded => Some("the device has not confirmed its command"),
-        Ending::Rejected => Some("the device has rejected its command"),
-        Ending::Completed | Ending::Purged | Ending::Cancelled | Ending::Superseded => None,
+        FinalStatus::Expired => Some("its command has expired in the mailbox"),
+        FinalStatus::DeliveryCountExceeded => Some("the device has not confirmed its command"),
+        FinalStatus::Rejected => Some("the device has rejected its command"),
+        FinalStatus::Completed
+        | FinalStatus::Purged
+        | FinalStatus::Cancelled
+        | FinalStatus::Superseded => None,
     }
 }
 
 /// Whether the device has certainly not run a command. It may reject the repeat of a command that it has run.
-fn was_not_run(ending: Ending, deliveries: u32) -> bool {
-    deliveries == 0 || (ending == Ending::Rejected && deliveries == 1)
+fn was_not_run(ending: FinalStatus, deliveries: u32) -> bool {
+    deliveries == 0 || (ending == FinalStatus::Rejected && deliveries == 1)
 }
 
 impl RemoteAction {

@@ -110,7 +110,7 @@ mod tests {
     use crate::change::{DeviceChange, Message};
     use crate::device::{Channel, Qos};
     use crate::ids::{DeviceId, Etag, GenerationId, LogTime};
-    use crate::mailbox::{Ack, Ending, Expiry, Limits, NewCommand};
+    use crate::mailbox::{Ack, Expiry, FinalStatus, Limits, NewCommand};
     use crate::operations::{Connect, Create, PurgeCommands, RunCommandTimers, Subscribe};
     use crate::shard::Stream;
     use crate::testing::{apply_all, spec};
@@ -172,11 +172,12 @@ mod tests {
     fn a_command_is_handed_over_only_before_its_end_and_is_expired_only_if_it_cannot_run() {
         let (plain, timers) =
             (|| ask(1, Handover::Repeatable), || DeviceChange::from(RunCommandTimers));
-        let (expired, dead) = (Some(Ending::Expired), Some(Ending::DeliveryCountExceeded));
+        let (expired, dead) =
+            (Some(FinalStatus::Expired), Some(FinalStatus::DeliveryCountExceeded));
         for (changes, ending) in [
             (vec![(999, plain())], None),
             (vec![(1_000, plain())], expired),
-            (vec![(1, PurgeCommands.into()), (2, plain())], Some(Ending::Purged)),
+            (vec![(1, PurgeCommands.into()), (2, plain())], Some(FinalStatus::Purged)),
             (vec![(1, plain()), (1_000, timers()), (1_001, plain())], dead),
             (vec![(1, ask(1, Handover::Expiring)), (1_000, timers()), (1_001, plain())], expired),
             (vec![(1, ask(1, Handover::Once)), (500, timers()), (501, plain())], None),

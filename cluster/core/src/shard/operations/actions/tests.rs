@@ -510,7 +510,7 @@ fn a_stop_that_the_pump_has_not_run_is_not_followed_by_a_start() {
 #[test]
 fn a_stop_may_have_run_once_it_was_delivered_unless_its_first_delivery_is_rejected() {
     for (ending, expected) in
-        [(Ending::Expired, [true, false, false]), (Ending::Rejected, [true, true, false])]
+        [(FinalStatus::Expired, [true, false, false]), (FinalStatus::Rejected, [true, true, false])]
     {
         assert_eq!([0, 1, 2].map(|deliveries| was_not_run(ending, deliveries)), expected);
     }

@@ -6,7 +6,7 @@ use crate::broker::{
 };
 use crate::device::{Channel, Qos};
 use crate::ids::{CommandSequence, NodeId, ShardId};
-use crate::mailbox::{Ending, Remark};
+use crate::mailbox::{FinalStatus, Remark};
 
 fn post(key: Option<&str>, text: &'static str) -> Post {
     Post { key: key.map(id), message: Message(text.into()), retain: None }
@@ -168,8 +168,8 @@ fn only_the_interruption_that_a_connection_has_survived_is_withdrawn() {
 #[test]
 fn a_reason_rejects_a_command_and_other_remarks_complete_it() {
     for (remark, ending) in [
-        (Remark::Unconfirmed, Ending::Completed),
-        (Remark::Reason("busy".to_owned()), Ending::Rejected),
+        (Remark::Unconfirmed, FinalStatus::Completed),
+        (Remark::Reason("busy".to_owned()), FinalStatus::Rejected),
     ] {
         let (mut shard, epoch, sequence) = (joined(), EPOCH, CommandSequence::new(1));
         let subscriptions = [(Channel::Commands, Qos::AtLeastOnce)].into();

@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 /// How a command ended. It ends once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(index_only)]
-pub enum Ending {
+pub enum FinalStatus {
     #[n(0)]
     Completed,
     #[n(1)]
@@ -25,7 +25,7 @@ pub enum Ending {
     Superseded,
 }
 
-/// What the sender of a command for a typed device learns besides its [`Ending`].
+/// What the sender of a command for a typed device learns besides its [`FinalStatus`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum Remark {
@@ -40,7 +40,7 @@ pub enum Remark {
     Forwarded,
 }
 
-impl Ending {
+impl FinalStatus {
     pub const ALL: [Self; 7] = [
         Self::Completed,
         Self::Rejected,
@@ -52,7 +52,7 @@ impl Ending {
     ];
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for FinalStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Completed => "completed",
