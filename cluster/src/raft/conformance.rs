@@ -197,7 +197,7 @@ async fn a_log_that_has_lost_its_vote_is_amnesia() {
     assert!(matches!(opened, Err(Error::Amnesia { .. })), "{opened:?}");
 }
 
-/// The fence is written later than the log, so a process may end between the two.
+/// The high-water mark is written later than the log, so a process may end between the two.
 #[tokio::test]
 async fn a_vote_that_gave_way_to_the_leader_of_its_term_is_no_amnesia_and_any_other_is() {
     for (committed, is_sound) in [(true, true), (false, false)] {
@@ -245,7 +245,8 @@ async fn a_log_cut_on_purpose_is_no_amnesia() {
     assert_eq!(read.last(), Some(&entry(4, 6, 10)));
     assert_eq!(read.len(), 6);
     stop(log, storage).await;
-    let mut log = reopen(&Arc::new(rocksdb(&folder))).expect("its fence was lowered first");
+    let mut log =
+        reopen(&Arc::new(rocksdb(&folder))).expect("its high-water mark was lowered first");
     let state = log.get_log_state().await.expect("readable");
     assert_eq!(state.last_log_id, Some(log_id(4, 6)));
     assert_eq!(log.read_vote().await.expect("readable"), Some(vote(3)));

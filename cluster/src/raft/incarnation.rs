@@ -7,7 +7,7 @@
 use drover_core::ids::{GroupId, Span};
 
 use super::log_record::{Mark, mark_key};
-use crate::storage::{Batch, Error, Fence, Storage, Table, Write, keys, synced};
+use crate::storage::{Batch, Error, HighWaterMark, Storage, Table, Write, keys, synced};
 
 /// The incarnation whose records are stored.
 pub(crate) fn stored(storage: &dyn Storage, group: GroupId) -> Result<u16, Error> {
@@ -27,9 +27,9 @@ pub(crate) async fn begin(
     incarnation: u16,
 ) -> Result<(), Error> {
     let group = span.group();
-    // The fence goes before the log that it guards: otherwise, after a crash between the two, the old replica would look as if it
+    // The high-water mark goes before the log that it guards: otherwise, after a crash between the two, the old replica would look as if it
     // had lost data.
-    storage.write_fence_now(group, Fence::default())?;
+    storage.write_high_water_now(group, HighWaterMark::default())?;
     let remove = |table| Write::DeleteRange { table, range: keys::all(span) };
     let mut writes: Vec<Write> = Table::ALL.into_iter().map(remove).collect();
     let (key, value) = (mark_key(group, Mark::Incarnation), incarnation.to_be_bytes());

@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 
 use super::fsync_latency::FsyncLatency;
 use crate::storage::{
-    Batch, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit, Storage,
-    Table, Usage,
+    Batch, Error, Export, Files, HighWaterMark, Import, OnDurable, Order, Record, ScanLimit,
+    Storage, Table, Usage,
 };
 
 /// Waits for the end of all leases of one replica.
@@ -82,16 +82,16 @@ impl Storage for Lease {
         }));
     }
 
-    fn fences(&self) -> Result<Vec<(GroupId, Fence)>, Error> {
-        self.storage.fences()
+    fn high_water_marks(&self) -> Result<Vec<(GroupId, HighWaterMark)>, Error> {
+        self.storage.high_water_marks()
     }
 
-    fn write_fence(&self, group: GroupId, fence: Fence) {
-        self.storage.write_fence(group, fence);
+    fn write_high_water(&self, group: GroupId, high_water: HighWaterMark) {
+        self.storage.write_high_water(group, high_water);
     }
 
-    fn write_fence_now(&self, group: GroupId, fence: Fence) -> Result<(), Error> {
-        self.storage.write_fence_now(group, fence)
+    fn write_high_water_now(&self, group: GroupId, high_water: HighWaterMark) -> Result<(), Error> {
+        self.storage.write_high_water_now(group, high_water)
     }
 
     fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {

@@ -2,7 +2,7 @@
 //!
 //! `append` returns when an entry is readable, and reports it as flushed after an fsync, which all groups of the node share. The
 //! commit index is not stored: a leader of a new term finds it out, and the applied state has an index of its own. openraft's
-//! core task makes all writes, one after the other; readers run in parallel. The store's fence notes what was acknowledged, so
+//! core task makes all writes, one after the other; readers run in parallel. The store's high-water mark notes what was acknowledged, so
 //! that a log that has lost entries is detected (I-33).
 
 use std::fmt::Debug;
@@ -28,7 +28,7 @@ use super::types::{
     Entry, LogId, TypeConfig, Vote, log_id_from_record, log_id_to_record, vote_from_record,
     vote_to_record,
 };
-use crate::storage::{Batch, Error, Fence, Order, ScanLimit, Storage, Table, Write};
+use crate::storage::{Batch, Error, HighWaterMark, Order, ScanLimit, Storage, Table, Write};
 
 /// How much one read takes from the store if it may return less than was requested.
 const PIECE: ScanLimit = ScanLimit { records: 512, bytes: 1024 * 1024 };
@@ -81,8 +81,8 @@ impl LogSize {
 }
 
 impl Log {
-    fn fence(&self) -> Fence {
-        Fence {
+    fn high_water(&self) -> HighWaterMark {
+        HighWaterMark {
             last_term: self.flushed.map_or(0, |id| id.leader_id.term),
             last_index: self.flushed.map_or(0, |id| id.index),
             vote_term: self.flushed_vote.map_or(0, |vote| vote.leader_id.term),
@@ -106,7 +106,7 @@ impl LogStore {
     pub fn open(storage: Arc<dyn Storage>, group: GroupId) -> Result<Self, Error> {
         let mut inner = Inner { group, storage, log: Mutex::default() };
         let log = inner.load()?;
-        inner.check_fence(&log)?;
+        inner.check_high_water(&log)?;
         inner.log = Mutex::new(log);
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -154,30 +154,33 @@ impl Inner {
         Ok(Some(decode_entry(entry_index(&key)?, value)?.log_id))
     }
 
-    fn check_fence(&self, log: &Log) -> Result<(), Error> {
-        let fences = self.storage.fences()?;
-        let Some((_, fence)) = fences.into_iter().find(|(group, _)| *group == self.group) else {
+    fn check_high_water(&self, log: &Log) -> Result<(), Error> {
+        let high_water_marks = self.storage.high_water_marks()?;
+        let Some((_, high_water)) =
+            high_water_marks.into_iter().find(|(group, _)| *group == self.group)
+        else {
             return Ok(());
         };
-        let found = log.fence();
-        // A candidate that lost its term accepts the vote for the leader for good. The fence may be older than that.
+        let found = log.high_water();
+        // A candidate that lost its term accepts the vote for the leader for good. The high-water mark may be older than that.
         let gave_way = log.vote.is_some_and(|vote| vote.committed);
-        let is_other = found.vote_node != fence.vote_node && !gave_way;
-        let what = if found.last_index < fence.last_index || found.last_term < fence.last_term {
-            format!(
-                "it ends with entry {} of term {}, but entry {} of term {} was acknowledged",
-                found.last_index, found.last_term, fence.last_index, fence.last_term
-            )
-        } else if found.vote_term < fence.vote_term
-            || (found.vote_term == fence.vote_term && is_other)
-        {
-            format!(
-                "its vote is of term {} for {}, but one of term {} for {} was given",
-                found.vote_term, found.vote_node, fence.vote_term, fence.vote_node
-            )
-        } else {
-            return Ok(());
-        };
+        let is_other = found.vote_node != high_water.vote_node && !gave_way;
+        let what =
+            if found.last_index < high_water.last_index || found.last_term < high_water.last_term {
+                format!(
+                    "it ends with entry {} of term {}, but entry {} of term {} was acknowledged",
+                    found.last_index, found.last_term, high_water.last_index, high_water.last_term
+                )
+            } else if found.vote_term < high_water.vote_term
+                || (found.vote_term == high_water.vote_term && is_other)
+            {
+                format!(
+                    "its vote is of term {} for {}, but one of term {} for {} was given",
+                    found.vote_term, found.vote_node, high_water.vote_term, high_water.vote_node
+                )
+            } else {
+                return Ok(());
+            };
         Err(Error::Amnesia { group: self.group, what })
     }
 
@@ -276,7 +279,7 @@ impl Inner {
         let mut log = self.lock();
         if log.cuts == cuts {
             log.flushed = Some(last);
-            self.storage.write_fence(self.group, log.fence());
+            self.storage.write_high_water(self.group, log.high_water());
         }
     }
 }
@@ -370,7 +373,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         flushed.await.map_err(lost)?.map_err(io::Error::other)?;
         let mut log = inner.lock();
         log.flushed_vote = Some(*vote);
-        inner.storage.write_fence(inner.group, log.fence());
+        inner.storage.write_high_water(inner.group, log.high_water());
         Ok(())
     }
 
@@ -422,16 +425,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let inner = &self.inner;
         let from = last.map_or(0, |id| id.index + 1);
-        // From here on no callback of an earlier append raises the fence, and no reader trusts an earlier scan.
-        let (fence, end) = {
+        // From here on no callback of an earlier append raises the high-water mark, and no reader trusts an earlier scan.
+        let (high_water, end) = {
             let mut log = inner.lock();
             log.cuts += 1;
             log.flushed = log.flushed.min(last);
-            (log.fence(), log.indexes.end)
+            (log.high_water(), log.indexes.end)
         };
-        // The fence goes first: otherwise, after a crash between the two, a log that was truncated on purpose would look as if it
+        // The high-water mark goes first: otherwise, after a crash between the two, a log that was truncated on purpose would look as if it
         // had lost entries.
-        inner.storage.write_fence_now(inner.group, fence).map_err(io::Error::other)?;
+        inner.storage.write_high_water_now(inner.group, high_water).map_err(io::Error::other)?;
         if from < end {
             let batch = Batch { writes: vec![inner.delete(from..end)] };
             inner.storage.write(batch).map_err(io::Error::other)?;

@@ -9,8 +9,8 @@ use drover_core::ids::GroupId;
 
 use super::simulated::{Behaviour, SimulatedDisk};
 use super::{
-    Batch, Chunk, Error, Fence, Order, Record, RocksStorage, ScanLimit, Settings, Storage, Table,
-    Write,
+    Batch, Chunk, Error, HighWaterMark, Order, Record, RocksStorage, ScanLimit, Settings, Storage,
+    Table, Write,
 };
 
 pub(super) const ALL: ScanLimit = ScanLimit { records: usize::MAX, bytes: usize::MAX };
@@ -187,17 +187,18 @@ pub(super) async fn check(storage: &dyn Storage) {
 
 /// Checks what must hold after a restart. `open` opens the same store again.
 async fn check_reopening(open: impl Fn() -> Arc<dyn Storage>) {
-    let fence = |last_index| Fence { last_term: 1, last_index, vote_term: 2, vote_node: 3 };
+    let high_water =
+        |last_index| HighWaterMark { last_term: 1, last_index, vote_term: 2, vote_node: 3 };
     let storage = open();
     write(&*storage, vec![put(Table::Log, 1, "entry", "1")]);
     sync(&*storage).await.expect("the store works");
-    storage.write_fence(group(1), fence(9));
-    storage.write_fence_now(group(2), fence(5)).expect("the store works");
+    storage.write_high_water(group(1), high_water(9));
+    storage.write_high_water_now(group(2), high_water(5)).expect("the store works");
     drop(storage);
     let storage = open();
     assert_eq!(names(&*storage, Table::Log, 1), ["entry"]);
-    let fences = storage.fences().expect("readable");
-    assert!(fences.contains(&(group(2), fence(5))), "{fences:?}");
+    let high_water_marks = storage.high_water_marks().expect("readable");
+    assert!(high_water_marks.contains(&(group(2), high_water(5))), "{high_water_marks:?}");
 }
 
 #[tokio::test]

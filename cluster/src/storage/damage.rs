@@ -14,7 +14,8 @@ use tempfile::TempDir;
 
 use super::conformance::{ALL, group, key, put, scan, sync, write};
 use super::{
-    Batch, Chunk, Error, Fence, Order, RocksStorage, Settings, Storage, Table, Write, import,
+    Batch, Chunk, Error, HighWaterMark, Order, RocksStorage, Settings, Storage, Table, Write,
+    import,
 };
 
 const RECORDS: u32 = 2_000;
@@ -177,7 +178,7 @@ async fn after_a_failed_fsync_nothing_is_answered_any_more() {
     assert!(sync(&storage).await.is_err(), "a second fsync would lie");
     assert!(storage.write(Batch::default()).is_err());
     assert!(storage.get(Table::Log, &key(1, "a")).is_err());
-    assert!(storage.write_fence_now(group(1), Fence::default()).is_err());
+    assert!(storage.write_high_water_now(group(1), HighWaterMark::default()).is_err());
 }
 
 #[test]
@@ -193,9 +194,9 @@ fn a_full_disk_is_reported_and_takes_no_snapshot() {
 }
 
 #[tokio::test]
-async fn a_store_without_its_fence_is_refused() {
+async fn a_store_without_its_high_water_is_refused() {
     let folder = with_a_full_log().await;
-    fs::remove_file(folder.path().join("fence")).expect("it was there");
+    fs::remove_file(folder.path().join("high-water-mark")).expect("it was there");
     let opened = open(folder.path());
     assert!(matches!(opened, Err(Error::Corrupt { .. })), "{opened:?}");
 }

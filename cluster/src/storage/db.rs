@@ -4,7 +4,7 @@
 //! durable together. When RocksDB opens, it flushes what it replays, so everything in an opened store is durable. Only this part
 //! of the program has threads besides the runtime's.
 //!
-//! The folder contains `db` (RocksDB), `fence` (the [fence file](super::fence)), `keyring` (if it is
+//! The folder contains `db` (RocksDB), `high-water-mark` (the [high-water mark file](super::high_water)), `keyring` (if it is
 //! [encrypted](super::encryption)), `history` (its [files](super::files)) and `imports` (snapshots that are being received).
 //! The node also keeps its `artifacts` there, so that the same reserve of free space applies.
 
@@ -30,13 +30,13 @@ use super::encryption::Keyring;
 use super::encryption::cipher::{Cipher, DataKey, GROWTH_BYTES, is_secret};
 use super::export::Exports;
 use super::failure::Failure;
-use super::fence::{FenceFile, check_format, of_file, sync_folder};
 use super::files::Disk;
+use super::high_water::{HighWaterMarkFile, check_format, of_file, sync_folder};
 use super::tuning::{self, Settings};
 use super::usage::FreeSpace;
 use super::{
-    Batch, Error, Export, Fence, Files, Import, OnDurable, OnFailure, Order, Record, ScanLimit,
-    Statistics, Storage, Table, Usage, Write, import, scrub,
+    Batch, Error, Export, Files, HighWaterMark, Import, OnDurable, OnFailure, Order, Record,
+    ScanLimit, Statistics, Storage, Table, Usage, Write, import, scrub,
 };
 use crate::wire::request::Encryption;
 
@@ -45,7 +45,7 @@ pub struct RocksStorage {
     // Fields are dropped in this order: requests for an fsync are answered while the database is open.
     commit: Commit,
     exports: Exports,
-    pub(super) fence: FenceFile,
+    pub(super) high_water: HighWaterMarkFile,
     pub(super) database: Arc<Database>,
     free_space: FreeSpace,
     pub(super) settings: Settings,
@@ -86,15 +86,15 @@ impl RocksStorage {
     ) -> Result<Self, Error> {
         check_format(&settings.folder)?;
         let failure = Failure::default();
-        let fence_path = settings.folder.join("fence");
+        let high_water_path = settings.folder.join("high-water-mark");
         let db_path = settings.folder.join("db");
         create_folder(&settings.folder)?;
         let is_new = !db_path.join("CURRENT").exists();
-        // The fence goes first: a store without one counts as damaged.
-        if is_new && !fence_path.exists() {
-            FenceFile::create(&fence_path)?;
+        // The high-water mark goes first: a store without one counts as damaged.
+        if is_new && !high_water_path.exists() {
+            HighWaterMarkFile::create(&high_water_path)?;
         }
-        let fence = FenceFile::open(&fence_path, failure.clone())?;
+        let high_water = HighWaterMarkFile::open(&high_water_path, failure.clone())?;
         let db = open_tables(&settings, &db_path)?;
         // RocksDB does not sync the name of its own folder.
         sync_folder(&settings.folder).map_err(|error| of_file(&settings.folder, &error))?;
@@ -109,7 +109,7 @@ impl RocksStorage {
         let store = Self {
             commit,
             exports: Exports::default(),
-            fence,
+            high_water,
             database,
             free_space,
             settings,
@@ -160,18 +160,20 @@ impl Storage for RocksStorage {
         self.commit.sync(done);
     }
 
-    fn fences(&self) -> Result<Vec<(GroupId, Fence)>, Error> {
+    fn high_water_marks(&self) -> Result<Vec<(GroupId, HighWaterMark)>, Error> {
         self.database.failure.check()?;
-        Ok(self.fence.fences())
+        Ok(self.high_water.high_water_marks())
     }
 
-    fn write_fence(&self, group: GroupId, fence: Fence) {
-        self.fence.note(group, fence);
+    fn write_high_water(&self, group: GroupId, high_water: HighWaterMark) {
+        self.high_water.note(group, high_water);
     }
 
-    fn write_fence_now(&self, group: GroupId, fence: Fence) -> Result<(), Error> {
+    fn write_high_water_now(&self, group: GroupId, high_water: HighWaterMark) -> Result<(), Error> {
         self.database.failure.check()?;
-        self.fence.write_now(group, fence).map_err(|error| self.database.failure.note(error))
+        self.high_water
+            .write_now(group, high_water)
+            .map_err(|error| self.database.failure.note(error))
     }
 
     fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {
@@ -503,13 +505,13 @@ mod tests {
         };
         let early = listen();
         // A file cannot replace a folder.
-        let fence = folder.path().join("fence");
-        fs::remove_file(&fence).and_then(|()| fs::create_dir(&fence)).expect("replaced");
+        let high_water = folder.path().join("high-water-mark");
+        fs::remove_file(&high_water).and_then(|()| fs::create_dir(&high_water)).expect("replaced");
         assert!(early.try_recv().is_err());
 
-        store.write_fence(GroupId::Meta, Fence::default());
+        store.write_high_water(GroupId::Meta, HighWaterMark::default());
         let problem = early.recv_timeout(Duration::from_mins(1)).expect("a report");
-        assert!(problem.contains("the fence file"), "{problem}");
+        assert!(problem.contains("the high-water mark file"), "{problem}");
         assert_eq!(listen().try_recv(), Ok(problem));
     }
 }

@@ -17,7 +17,7 @@ use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
 use super::db::{Database, bounded, of_rocksdb, scan, stored, unknown_table};
 use super::encryption::cipher::is_secret;
-use super::fence::{of_file, replace, sync_folder};
+use super::high_water::{of_file, replace, sync_folder};
 use super::{
     Batch, Chunk, Error, Import, Order, Record, ScanLimit, Table, Write, at_length, keys, tuning,
 };

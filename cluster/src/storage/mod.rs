@@ -3,7 +3,7 @@
 //! - [`Storage::write`] makes a batch visible as a whole. The batch is durable after the next sync.
 //! - [`Storage::sync`] answers when all writes before the call are fsynced. Many groups share one fsync, and calls are
 //!   answered in order.
-//! - The fence is a small file outside the store's own log, written later: see [`Storage::write_fence`].
+//! - The high-water mark is a small file outside the store's own log, written later: see [`Storage::write_high_water`].
 //!
 //! After any [`Error`] except [`Error::Full`] and those of [`files`] the store cannot be trusted any more: answer nothing, stop, and restart the node.
 //! Never retry on the same handle, because a failed fsync leaves pages marked clean.
@@ -33,12 +33,12 @@ pub mod erasure;
 mod export;
 pub mod extents;
 mod failure;
-mod fence;
 pub mod files;
 pub mod fleet;
 pub mod former;
 pub(crate) mod gaps;
 pub mod gate;
+mod high_water;
 mod identity;
 mod import;
 pub mod jobs;
@@ -75,8 +75,8 @@ mod usage;
 
 pub use db::RocksStorage;
 pub use encryption::{MasterKey, needed_key};
-pub use fence::check_format;
 pub use files::Files;
+pub use high_water::check_format;
 pub use identity::identify;
 pub use table::Table;
 pub use tuning::{OPEN_FILES_MAX, Settings, start_compaction_thread};
@@ -186,10 +186,10 @@ pub async fn synced(storage: &dyn Storage) -> Result<(), Error> {
     synced.await.unwrap_or_else(|_| Err(Error::Io { what: "the store was closed".into() }))
 }
 
-/// What a replica has acknowledged, kept outside the store's log. A replica whose log is shorter than its fence has lost
+/// What a replica has acknowledged, kept outside the store's log. A replica whose log is shorter than its high-water mark has lost
 /// acknowledged entries and must not vote (invariant I-33).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Fence {
+pub struct HighWaterMark {
     /// Term and index of the last log entry that this replica has acknowledged.
     pub last_term: u64,
     pub last_index: u64,
@@ -278,15 +278,15 @@ pub trait Storage: fmt::Debug + Send + Sync + 'static {
     /// Calls `done` when all earlier writes are fsynced. Calls are answered in order.
     fn sync(&self, done: OnDurable);
 
-    /// The fences found when the store was opened, with all changes since.
-    fn fences(&self) -> Result<Vec<(GroupId, Fence)>, Error>;
+    /// The high-water marks found when the store was opened, with all changes since.
+    fn high_water_marks(&self) -> Result<Vec<(GroupId, HighWaterMark)>, Error>;
 
-    /// Notes a new fence. The store writes it later, at its own pace. Call this only after a sync was answered, so that the fence
+    /// Notes a new high-water mark. The store writes it later, at its own pace. Call this only after a sync was answered, so that the high-water mark
     /// is never ahead of what is durable.
-    fn write_fence(&self, group: GroupId, fence: Fence);
+    fn write_high_water(&self, group: GroupId, high_water: HighWaterMark);
 
-    /// Writes a fence and returns when it is fsynced. Required before a log is truncated.
-    fn write_fence_now(&self, group: GroupId, fence: Fence) -> Result<(), Error>;
+    /// Writes a high-water mark and returns when it is fsynced. Required before a log is truncated.
+    fn write_high_water_now(&self, group: GroupId, high_water: HighWaterMark) -> Result<(), Error>;
 
     fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error>;
 

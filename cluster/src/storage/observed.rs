@@ -19,8 +19,8 @@ use drover_core::stream::Stream;
 
 use super::simulated::{Behaviour, SimulatedDisk, SimulatedStorage};
 use super::{
-    Batch, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit, Storage,
-    Table, Usage, Write, fleet, keys,
+    Batch, Error, Export, Files, HighWaterMark, Import, OnDurable, Order, Record, ScanLimit,
+    Storage, Table, Usage, Write, fleet, keys,
 };
 use crate::wire::record;
 
@@ -137,16 +137,16 @@ impl Storage for Observed {
         self.storage.sync(done);
     }
 
-    fn fences(&self) -> Result<Vec<(GroupId, Fence)>, Error> {
-        self.storage.fences()
+    fn high_water_marks(&self) -> Result<Vec<(GroupId, HighWaterMark)>, Error> {
+        self.storage.high_water_marks()
     }
 
-    fn write_fence(&self, group: GroupId, fence: Fence) {
-        self.storage.write_fence(group, fence);
+    fn write_high_water(&self, group: GroupId, high_water: HighWaterMark) {
+        self.storage.write_high_water(group, high_water);
     }
 
-    fn write_fence_now(&self, group: GroupId, fence: Fence) -> Result<(), Error> {
-        self.storage.write_fence_now(group, fence)
+    fn write_high_water_now(&self, group: GroupId, high_water: HighWaterMark) -> Result<(), Error> {
+        self.storage.write_high_water_now(group, high_water)
     }
 
     fn export(&self, span: Span, chunk_bytes: usize) -> Result<Export, Error> {

@@ -20,10 +20,10 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::fence::PACE;
 use super::files::Folder;
+use super::high_water::PACE;
 use super::{
-    Batch, Chunk, Error, Export, Fence, Files, Import, OnDurable, Order, Record, ScanLimit,
+    Batch, Chunk, Error, Export, Files, HighWaterMark, Import, OnDurable, Order, Record, ScanLimit,
     Storage, Table, Usage, Write, keys,
 };
 
@@ -98,13 +98,13 @@ struct Disk {
     refused_imports: u64,
     fsyncs: u64,
     file_fsyncs: u64,
-    fence_writes: u64,
-    /// When a real store would make its latest background write of the fence. That may be in the future.
-    fence_write_at: Option<Instant>,
+    high_water_writes: u64,
+    /// When a real store would make its latest background write of the high-water mark. That may be in the future.
+    high_water_write_at: Option<Instant>,
     put_bytes: u64,
     put_keys: BTreeMap<Table, u64>,
-    durable_fences: BTreeMap<GroupId, Fence>,
-    noted_fences: BTreeMap<GroupId, Fence>,
+    durable_high_water_marks: BTreeMap<GroupId, HighWaterMark>,
+    noted_high_water_marks: BTreeMap<GroupId, HighWaterMark>,
     /// Syncs under way, each with the number of batches that must be durable before it is answered.
     waiting: Vec<(u64, OnDurable)>,
     /// How often each key was read.
@@ -144,12 +144,12 @@ impl SimulatedDisk {
             refused_imports: 0,
             fsyncs: 0,
             file_fsyncs: 0,
-            fence_writes: 0,
-            fence_write_at: None,
+            high_water_writes: 0,
+            high_water_write_at: None,
             put_bytes: 0,
             put_keys: BTreeMap::new(),
-            durable_fences: BTreeMap::new(),
-            noted_fences: BTreeMap::new(),
+            durable_high_water_marks: BTreeMap::new(),
+            noted_high_water_marks: BTreeMap::new(),
             waiting: Vec::new(),
             #[cfg(test)]
             gets: BTreeMap::new(),
@@ -191,7 +191,7 @@ impl SimulatedDisk {
         }
         disk.synced += unsynced.len() as u64;
         disk.visible = disk.durable.clone();
-        disk.noted_fences.clear();
+        disk.noted_high_water_marks.clear();
         disk.waiting.clear();
         disk.is_broken = false;
         disk.life += 1;
@@ -205,7 +205,7 @@ impl SimulatedDisk {
         disk.durable.clear();
         disk.visible.clear();
         disk.files.clear();
-        disk.durable_fences.clear();
+        disk.durable_high_water_marks.clear();
     }
 
     /// Damages up to `count` adjacent durable records of a range, as a bad block of a file does. `place` selects the first one.
@@ -306,9 +306,9 @@ impl SimulatedDisk {
         self.lock().file_fsyncs
     }
 
-    /// How often a real store would write its fence file, each time with an fsync.
-    pub fn fence_writes(&self) -> u64 {
-        self.lock().fence_writes
+    /// How often a real store would write its high-water mark file, each time with an fsync.
+    pub fn high_water_writes(&self) -> u64 {
+        self.lock().high_water_writes
     }
 
     /// The size of all keys and values that batches have put.
@@ -438,8 +438,8 @@ impl SimulatedStorage {
         }
         disk.synced += count as u64;
         disk.fsyncs += 1;
-        let noted = std::mem::take(&mut disk.noted_fences);
-        disk.durable_fences.extend(noted);
+        let noted = std::mem::take(&mut disk.noted_high_water_marks);
+        disk.durable_high_water_marks.extend(noted);
         Some((Ok(()), waiting))
     }
 }
@@ -516,26 +516,31 @@ impl Storage for SimulatedStorage {
         }
     }
 
-    fn fences(&self) -> Result<Vec<(GroupId, Fence)>, Error> {
-        Ok(self.working()?.durable_fences.iter().map(|(group, fence)| (*group, *fence)).collect())
+    fn high_water_marks(&self) -> Result<Vec<(GroupId, HighWaterMark)>, Error> {
+        Ok(self
+            .working()?
+            .durable_high_water_marks
+            .iter()
+            .map(|(group, high_water)| (*group, *high_water))
+            .collect())
     }
 
-    fn write_fence(&self, group: GroupId, fence: Fence) {
+    fn write_high_water(&self, group: GroupId, high_water: HighWaterMark) {
         if let Ok(mut disk) = self.working() {
-            disk.noted_fences.insert(group, fence);
-            let (now, last) = (Instant::now(), disk.fence_write_at);
+            disk.noted_high_water_marks.insert(group, high_water);
+            let (now, last) = (Instant::now(), disk.high_water_write_at);
             if last.is_none_or(|at| at <= now) {
-                disk.fence_write_at = Some(last.map_or(now, |at| now.max(at + PACE)));
-                disk.fence_writes += 1;
+                disk.high_water_write_at = Some(last.map_or(now, |at| now.max(at + PACE)));
+                disk.high_water_writes += 1;
             }
         }
     }
 
-    fn write_fence_now(&self, group: GroupId, fence: Fence) -> Result<(), Error> {
+    fn write_high_water_now(&self, group: GroupId, high_water: HighWaterMark) -> Result<(), Error> {
         let mut disk = self.working()?;
-        disk.noted_fences.remove(&group);
-        disk.durable_fences.insert(group, fence);
-        disk.fence_writes += 1;
+        disk.noted_high_water_marks.remove(&group);
+        disk.durable_high_water_marks.insert(group, high_water);
+        disk.high_water_writes += 1;
         Ok(())
     }
 

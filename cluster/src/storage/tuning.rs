@@ -63,7 +63,7 @@ pub(super) fn database(settings: &Settings) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // The default silently drops everything after a flipped bit. This mode accepts only a torn tail, as an ordinary crash leaves
-    // it. The fence detects a truncated log.
+    // it. The high-water mark detects a truncated log.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_paranoid_checks(true);
     options.set_max_total_wal_size(WAL_BYTES_MAX);

@@ -54,8 +54,8 @@ struct Cost {
     entries: u64,
     /// Of the store's log.
     fsyncs: u64,
-    /// Writes of the fence file. Each has one fsync.
-    fences: u64,
+    /// Writes of the high-water mark file. Each has one fsync.
+    high_water_marks: u64,
     /// Of the keys and values that were put into the store.
     bytes: u64,
     /// Of the webhook.
@@ -68,7 +68,7 @@ impl Cost {
         Self {
             entries: status.groups().map(|group| group.committed_index).sum(),
             fsyncs: nodes.iter().map(|node| node.disk.fsyncs()).sum(),
-            fences: nodes.iter().map(|node| node.disk.fence_writes()).sum(),
+            high_water_marks: nodes.iter().map(|node| node.disk.high_water_writes()).sum(),
             bytes: nodes.iter().map(|node| node.disk.put_bytes()).sum(),
             requests: webhook.requests.load(Ordering::Relaxed),
         }
@@ -78,7 +78,7 @@ impl Cost {
         Self {
             entries: self.entries - before.entries,
             fsyncs: self.fsyncs - before.fsyncs,
-            fences: self.fences - before.fences,
+            high_water_marks: self.high_water_marks - before.high_water_marks,
             bytes: self.bytes - before.bytes,
             requests: self.requests - before.requests,
         }
@@ -88,7 +88,7 @@ impl Cost {
         eprintln!("{self:?}");
         let is_within = (1..=max.entries).contains(&self.entries)
             && (1..=max.fsyncs).contains(&self.fsyncs)
-            && (1..=max.fences).contains(&self.fences)
+            && (1..=max.high_water_marks).contains(&self.high_water_marks)
             && (1..=max.bytes).contains(&self.bytes)
             && self.requests <= max.requests;
         assert!(is_within, "{self:?} is not within {max:?}");
@@ -209,7 +209,7 @@ async fn messages_of_an_ordinary_day_share_entries_and_fsyncs() {
     cost.assert_within(&Cost {
         entries: 500,
         fsyncs: 500,
-        fences: 105,
+        high_water_marks: 105,
         bytes: 3_400_000,
         requests: 0,
     });
@@ -221,7 +221,7 @@ async fn ten_rules_and_a_webhook_add_few_writes() {
     cost.assert_within(&Cost {
         entries: 500,
         fsyncs: 500,
-        fences: 105,
+        high_water_marks: 105,
         bytes: 4_200_000,
         requests: 440,
     });
@@ -233,7 +233,7 @@ async fn messages_share_entries_at_167_a_second_too() {
     cost.assert_within(&Cost {
         entries: 500,
         fsyncs: 500,
-        fences: 105,
+        high_water_marks: 105,
         bytes: 1_900_000,
         requests: 440,
     });
@@ -245,7 +245,7 @@ async fn each_group_of_three_nodes_needs_as_few_entries_as_one_node() {
     cost.assert_within(&Cost {
         entries: 1_500,
         fsyncs: 2_500,
-        fences: 315,
+        high_water_marks: 315,
         bytes: 12_600_000,
         requests: 1_320,
     });
@@ -254,7 +254,13 @@ async fn each_group_of_three_nodes_needs_as_few_entries_as_one_node() {
 #[tokio::test(start_paused = true)]
 async fn one_message_a_second_causes_little_bookkeeping() {
     let cost = Box::pin(with_rules_and_webhook(1, 1)).await;
-    cost.assert_within(&Cost { entries: 26, fsyncs: 26, fences: 26, bytes: 50_000, requests: 21 });
+    cost.assert_within(&Cost {
+        entries: 26,
+        fsyncs: 26,
+        high_water_marks: 26,
+        bytes: 50_000,
+        requests: 21,
+    });
 }
 
 /// The row `trickle`, with more rules. The test saves the checkpoints of the session, as `node/mqtt` does for a quiet back end.
@@ -282,7 +288,13 @@ async fn a_contact_and_a_persistent_session_add_few_writes_to_one_message_a_seco
         }
     });
     let (cost, ()) = join(Box::pin(measure_with_rules_and_webhook(&nodes, 1)), saving).await;
-    cost.assert_within(&Cost { entries: 30, fsyncs: 30, fences: 30, bytes: 46_000, requests: 21 });
+    cost.assert_within(&Cost {
+        entries: 30,
+        fsyncs: 30,
+        high_water_marks: 30,
+        bytes: 46_000,
+        requests: 21,
+    });
 }
 
 /// Counts the requests that all nodes send to a leader.
@@ -385,7 +397,13 @@ async fn sealing_needs_two_entries_and_two_files_for_each_shard() {
     );
     eprintln!("{found}");
     let bytes_max = 13 * messages;
-    cost.assert_within(&Cost { entries: 72, fsyncs: 72, fences: 8, bytes: bytes_max, requests: 0 });
+    cost.assert_within(&Cost {
+        entries: 72,
+        fsyncs: 72,
+        high_water_marks: 8,
+        bytes: bytes_max,
+        requests: 0,
+    });
     assert!(items >= messages && files <= 64 && fsyncs <= 192 && bytes <= 25 * messages, "{found}");
 }
 

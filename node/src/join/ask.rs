@@ -62,7 +62,8 @@ pub(crate) async fn check_empty(config: &Config) -> Result<(), Error> {
 /// Whether the store has never been part of a cluster. That is so if the node was started once without a token.
 async fn is_blank(config: &Config) -> bool {
     let Ok(storage) = store::open(config).await else { return false };
-    let has_voted = storage.fences().map_or(true, |fences| !fences.is_empty());
+    let has_voted =
+        storage.high_water_marks().map_or(true, |high_water_marks| !high_water_marks.is_empty());
     !has_voted && matches!(state::meta(&*storage), Ok(None))
 }
 

@@ -43,8 +43,8 @@ pub(crate) const KEY: &str = "AAAAAAAAAAAAAAAAAAAAAAAA";
 const SEALED_MESSAGES: u32 = 100;
 /// Kind, name and document, one definition on each line.
 pub(crate) const DEFINITIONS: &str = include_str!("../../data/fixtures/definitions.txt");
-/// The fence files of empty stores of the formats 1 to 3, which development builds wrote.
-const OLDER_FENCES: [&[u8]; 3] =
+/// The high-water mark files of empty stores of the formats 1 to 3, which development builds wrote.
+const OLDER_MARK_FILES: [&[u8]; 3] =
     [b"drvfnce1\x59\x41\xb6\x8a", b"drvfnce2\xc0\x48\xe7\x30", b"drvfnce3\xb7\x4f\xd7\xa6"];
 
 fn fixtures() -> Result<Vec<PathBuf>> {
@@ -85,8 +85,8 @@ fn contents(folder: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
 async fn a_data_folder_of_another_format_is_refused_and_stays_as_it_is() -> Result<()> {
     let mut nodes = Nodes::start(1).await?;
     nodes.kill(0)?;
-    for (fence, format) in OLDER_FENCES.into_iter().zip(1..) {
-        fs::write(nodes.data(0).join("store/fence"), fence)?;
+    for (high_water, format) in OLDER_MARK_FILES.into_iter().zip(1..) {
+        fs::write(nodes.data(0).join("store/high-water-mark"), high_water)?;
         let before = contents(&nodes.data(0))?;
         nodes.restart(0)?;
         assert_eq!(nodes.wait_for_end(0)?, Some(12));
@@ -102,13 +102,13 @@ async fn a_development_hub_of_another_format_gets_no_new_settings_or_certificate
     let folder = TempDir::new()?;
     let store = folder.path().join("node-1/data/store");
     fs::create_dir_all(&store)?;
-    fs::write(store.join("fence"), OLDER_FENCES[2])?;
+    fs::write(store.join("high-water-mark"), OLDER_MARK_FILES[2])?;
     let mut dev = Command::new(program()?);
     let ended =
         programs::output(dev.args(["dev", "--prepare", "--data"]).arg(folder.path())).await?;
     let said = String::from_utf8(ended.stderr)?;
     assert!(ended.status.code() == Some(12) && said.contains("drover dev --fresh"), "{said}");
-    assert_eq!(files_in(folder.path()), [store.join("fence")]);
+    assert_eq!(files_in(folder.path()), [store.join("high-water-mark")]);
     Ok(())
 }
 

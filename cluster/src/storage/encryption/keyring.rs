@@ -12,7 +12,7 @@ use ring::aead::{Aad, NONCE_LEN, Nonce};
 
 use super::cipher::{DataKey, aes};
 use crate::storage::Error;
-use crate::storage::fence::{of_file, replace};
+use crate::storage::high_water::{of_file, replace};
 use crate::wire::record;
 
 /// Each start adds a data key. With more than this many, the store is rewritten with the newest one.

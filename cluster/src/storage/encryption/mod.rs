@@ -32,7 +32,7 @@ impl RocksStorage {
         let (folder, masters) = (&self.settings.folder, &self.settings.keys);
         let keyring = match (Keyring::read(folder, masters)?, masters.first()) {
             (Some(keyring), _) => keyring,
-            (None, _) if self.fence.is_encrypted() => {
+            (None, _) if self.high_water.is_encrypted() => {
                 let what = format!("{} is missing", keyring::path(folder).display());
                 return Err(Error::Corrupt { what });
             }
@@ -77,7 +77,7 @@ impl RocksStorage {
     fn begin_data_key(&self, mut keyring: Keyring) -> Result<Keyring, Error> {
         let key = keyring.keys.generate();
         self.save(&keyring)?;
-        self.fence.mark_encrypted()?;
+        self.high_water.mark_encrypted()?;
         for (number, bytes) in &keyring.keys.by_number {
             self.database.cipher.learn(*number, bytes);
         }

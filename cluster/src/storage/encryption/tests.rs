@@ -179,7 +179,9 @@ fn many_starts_cause_a_rewrite_that_drops_their_keys() {
 fn a_damaged_or_missing_keyring_is_corruption_and_older_builds_see_a_newer_format() {
     let folder = tempfile::tempdir().expect("a folder");
     drop(open(folder.path(), &[1]).expect("a new store"));
-    assert!(fs::read(folder.path().join("fence")).expect("a file").starts_with(b"drvfnce7"));
+    assert!(
+        fs::read(folder.path().join("high-water-mark")).expect("a file").starts_with(b"drvfnce7")
+    );
     let file = keyring::path(folder.path());
     let mut bytes = fs::read(&file).expect("a file");
     bytes[3] ^= 1;

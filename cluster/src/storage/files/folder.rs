@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::storage::fence::sync_folder;
+use crate::storage::high_water::sync_folder;
 
 /// Files by their paths, each of the form `FOLDER/FILE`. Calls block.
 pub trait Folder: Send + Sync + 'static {

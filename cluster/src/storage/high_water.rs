@@ -1,4 +1,4 @@
-//! The fence file: the last acknowledged entry and vote of each group, kept outside the store's own log.
+//! The high-water mark file: the last acknowledged entry and vote of each group, kept outside the store's own log.
 //!
 //! A write-ahead log that was truncated opens without an error, but a replica that has lost acknowledged entries must not vote
 //! (I-33). This file detects that. It also names the format of the store, because it is read before RocksDB changes anything.
@@ -7,7 +7,7 @@
 //! never ahead of what is durable.
 //!
 //! It is overwritten in place while its layout stays the same, and replaced otherwise (decision 95). Each sector has whole records
-//! and its own checksum, so a torn write leaves each group with its old or its new fence.
+//! and its own checksum, so a torn write leaves each group with its old or its new high-water mark.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ use drover_core::ids::GroupId;
 
 use super::failure::Failure;
 use super::sectors::{self, SECTOR_BYTES};
-use super::{Error, Fence};
+use super::{Error, HighWaterMark};
 
 /// Minimum time between two background writes. Acknowledgements within it are not protected against a truncated log.
 pub(super) const PACE: Duration = Duration::from_millis(200);
@@ -36,13 +36,13 @@ const RECORD_BYTES: usize = 4 + 4 * 8;
 const CHECKSUM_BYTES: usize = 4;
 const RECORDS_PER_SECTOR: usize = (SECTOR_BYTES - MAGIC.len() - 1 - CHECKSUM_BYTES) / RECORD_BYTES;
 
-type Fences = BTreeMap<GroupId, Fence>;
+type HighWaterMarks = BTreeMap<GroupId, HighWaterMark>;
 /// The format and the number of groups. No group is ever removed, so the same number means the same place for each record.
 type Layout = (u8, usize);
 
-/// The fence file of a store. Dropping it writes all noted changes.
+/// The high-water mark file of a store. Dropping it writes all noted changes.
 #[derive(Debug)]
-pub(super) struct FenceFile {
+pub(super) struct HighWaterMarkFile {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
@@ -61,17 +61,17 @@ struct Shared {
 #[derive(Debug)]
 struct Noted {
     format: u8,
-    fences: Fences,
+    high_water_marks: HighWaterMarks,
     /// Grows with each change.
     version: u64,
     written: u64,
     is_closed: bool,
 }
 
-impl FenceFile {
+impl HighWaterMarkFile {
     /// Creates an empty file for a new store. Durable on return.
     pub(super) fn create(path: &Path) -> Result<(), Error> {
-        replace(path, &encode(FORMAT, &Fences::new())).map_err(|error| failed(path, &error))
+        replace(path, &encode(FORMAT, &HighWaterMarks::new())).map_err(|error| failed(path, &error))
     }
 
     /// A missing or damaged file is an error: without it, lost entries would go unnoticed.
@@ -79,15 +79,18 @@ impl FenceFile {
         let bytes = match fs::read(path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let what = format!("the fence file {} is missing", path.display());
+                let what = format!("the high-water mark file {} is missing", path.display());
                 return Err(Error::Corrupt { what });
             }
             Err(error) => return Err(failed(path, &error)),
         };
-        let (format, fences) = decode(&bytes).ok_or_else(|| Error::Corrupt {
-            what: format!("the fence file {} does not match its checksum", path.display()),
+        let (format, high_water_marks) = decode(&bytes).ok_or_else(|| Error::Corrupt {
+            what: format!(
+                "the high-water mark file {} does not match its checksum",
+                path.display()
+            ),
         })?;
-        let noted = Noted { format, fences, version: 0, written: 0, is_closed: false };
+        let noted = Noted { format, high_water_marks, version: 0, written: 0, is_closed: false };
         let shared = Arc::new(Shared {
             path: path.to_owned(),
             noted: Mutex::new(noted),
@@ -96,18 +99,25 @@ impl FenceFile {
             layout: Mutex::new(None),
         });
         let thread = thread::Builder::new()
-            .name("drover-fence".into())
+            .name("drover-hwm".into())
             .spawn({
                 let shared = Arc::clone(&shared);
                 move || shared.write_behind(&failure)
             })
-            .map_err(|error| Error::Io { what: format!("no thread for the fence: {error}") })?;
+            .map_err(|error| Error::Io {
+                what: format!("no thread for the high-water mark: {error}"),
+            })?;
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// The fences of the file, with all changes since it was opened.
-    pub(super) fn fences(&self) -> Vec<(GroupId, Fence)> {
-        self.shared.lock().fences.iter().map(|(group, fence)| (*group, *fence)).collect()
+    /// The high-water marks of the file, with all changes since it was opened.
+    pub(super) fn high_water_marks(&self) -> Vec<(GroupId, HighWaterMark)> {
+        self.shared
+            .lock()
+            .high_water_marks
+            .iter()
+            .map(|(group, high_water)| (*group, *high_water))
+            .collect()
     }
 
     pub(super) fn is_encrypted(&self) -> bool {
@@ -120,17 +130,17 @@ impl FenceFile {
         self.shared.write()
     }
 
-    pub(super) fn note(&self, group: GroupId, fence: Fence) {
-        self.shared.note(group, fence);
+    pub(super) fn note(&self, group: GroupId, high_water: HighWaterMark) {
+        self.shared.note(group, high_water);
     }
 
-    pub(super) fn write_now(&self, group: GroupId, fence: Fence) -> Result<(), Error> {
-        self.shared.note(group, fence);
+    pub(super) fn write_now(&self, group: GroupId, high_water: HighWaterMark) -> Result<(), Error> {
+        self.shared.note(group, high_water);
         self.shared.write()
     }
 }
 
-impl Drop for FenceFile {
+impl Drop for HighWaterMarkFile {
     fn drop(&mut self) {
         self.shared.lock().is_closed = true;
         self.shared.changed.notify_all();
@@ -138,23 +148,23 @@ impl Drop for FenceFile {
         let thread =
             self.thread.take().filter(|thread| thread.thread().id() != thread::current().id());
         if thread.is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the thread that writes the fence had panicked");
+            tracing::error!("the thread that writes the high-water mark had panicked");
         }
     }
 }
 
 /// These locks are those of `std`, so that a panic while one is held stops all later writes.
-const NOT_POISONED: &str = "nothing panics while the fences are locked";
+const NOT_POISONED: &str = "nothing panics while the high-water marks are locked";
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Noted> {
         self.noted.lock().expect(NOT_POISONED)
     }
 
-    fn note(&self, group: GroupId, fence: Fence) {
+    fn note(&self, group: GroupId, high_water: HighWaterMark) {
         let mut noted = self.lock();
-        if noted.fences.insert(group, fence) != Some(fence) {
-            // The thread checks again after its pause anyway: waking it at each append would cost more than the fence itself.
+        if noted.high_water_marks.insert(group, high_water) != Some(high_water) {
+            // The thread checks again after its pause anyway: waking it at each append would cost more than the high-water mark itself.
             if noted.version == noted.written {
                 self.changed.notify_all();
             }
@@ -184,7 +194,11 @@ impl Shared {
         let mut on_disk = self.layout.lock().expect(NOT_POISONED);
         let (bytes, layout, version) = {
             let noted = self.lock();
-            (encode(noted.format, &noted.fences), (noted.format, noted.fences.len()), noted.version)
+            (
+                encode(noted.format, &noted.high_water_marks),
+                (noted.format, noted.high_water_marks.len()),
+                noted.version,
+            )
         };
         let write = if on_disk.take() == Some(layout) { overwrite } else { replace };
         write(&self.path, &bytes).map_err(|error| failed(&self.path, &error))?;
@@ -198,9 +212,9 @@ fn is_known(format: u8) -> bool {
     matches!(format, FORMAT | ENCRYPTED)
 }
 
-/// Refuses a store of another format, without changing it. A missing or damaged fence file is reported when the store is opened.
+/// Refuses a store of another format, without changing it. A missing or damaged high-water mark file is reported when the store is opened.
 pub fn check_format(folder: &Path) -> Result<(), Error> {
-    let bytes = fs::read(folder.join("fence")).unwrap_or_default();
+    let bytes = fs::read(folder.join("high-water-mark")).unwrap_or_default();
     let Some((format, _)) = split(&bytes).filter(|(format, _)| !is_known(*format)) else {
         return Ok(());
     };
@@ -242,22 +256,27 @@ pub(super) fn of_file(path: &Path, error: &io::Error) -> Error {
 }
 
 fn failed(path: &Path, error: &io::Error) -> Error {
-    Error::Io { what: format!("the fence file {}: {error}", path.display()) }
+    Error::Io { what: format!("the high-water mark file {}: {error}", path.display()) }
 }
 
 /// Each sector has the magic, the format, records and a checksum. It is filled by repeating its records, and then with zeros.
 /// A short sector without records ends the file, because a direct write that reaches the end of a file is padded to a block.
-fn encode(format: u8, fences: &Fences) -> Vec<u8> {
-    let (mut bytes, records) = (Vec::new(), Vec::from_iter(fences));
+fn encode(format: u8, high_water_marks: &HighWaterMarks) -> Vec<u8> {
+    let (mut bytes, records) = (Vec::new(), Vec::from_iter(high_water_marks));
     let mut parts = records.chunks(RECORDS_PER_SECTOR);
-    for following in (0..=fences.len().div_ceil(RECORDS_PER_SECTOR)).rev() {
+    for following in (0..=high_water_marks.len().div_ceil(RECORDS_PER_SECTOR)).rev() {
         let mut body = MAGIC.to_vec();
         body.push(b'0' + format);
-        for (group, fence) in
+        for (group, high_water) in
             parts.next().unwrap_or_default().iter().cycle().take(RECORDS_PER_SECTOR)
         {
             body.extend(group.number().to_be_bytes());
-            for number in [fence.last_term, fence.last_index, fence.vote_term, fence.vote_node] {
+            for number in [
+                high_water.last_term,
+                high_water.last_index,
+                high_water.vote_term,
+                high_water.vote_node,
+            ] {
                 body.extend(number.to_be_bytes());
             }
         }
@@ -292,24 +311,24 @@ fn split(bytes: &[u8]) -> Option<(u8, Vec<&[u8]>)> {
     Some((format?, records))
 }
 
-fn decode(bytes: &[u8]) -> Option<(u8, Fences)> {
+fn decode(bytes: &[u8]) -> Option<(u8, HighWaterMarks)> {
     let (format, records) = split(bytes).filter(|(format, _)| is_known(*format))?;
     Some((format, records.into_iter().map(decode_record).collect::<Option<_>>()?))
 }
 
-fn decode_record(record: &[u8]) -> Option<(GroupId, Fence)> {
+fn decode_record(record: &[u8]) -> Option<(GroupId, HighWaterMark)> {
     let (group, numbers) = record.split_first_chunk::<4>()?;
     let number = |at: usize| {
         let bytes = numbers.get(at * 8..at * 8 + 8)?.try_into().ok()?;
         Some(u64::from_be_bytes(bytes))
     };
-    let fence = Fence {
+    let high_water = HighWaterMark {
         last_term: number(0)?,
         last_index: number(1)?,
         vote_term: number(2)?,
         vote_node: number(3)?,
     };
-    Some((GroupId::from_number(u32::from_be_bytes(*group))?, fence))
+    Some((GroupId::from_number(u32::from_be_bytes(*group))?, high_water))
 }
 
 #[cfg(test)]
@@ -318,66 +337,69 @@ mod tests {
 
     use super::*;
 
-    fn fence(last_index: u64) -> Fence {
-        Fence { last_term: 1, last_index, vote_term: 2, vote_node: 3 }
+    fn high_water(last_index: u64) -> HighWaterMark {
+        HighWaterMark { last_term: 1, last_index, vote_term: 2, vote_node: 3 }
     }
 
     fn group(number: u32) -> GroupId {
         GroupId::from_number(number).expect("a legal group")
     }
 
-    fn fences(groups: u32, last_index: u64) -> Fences {
-        (0..groups).map(|number| (group(number), fence(last_index))).collect()
+    fn high_water_marks(groups: u32, last_index: u64) -> HighWaterMarks {
+        (0..groups).map(|number| (group(number), high_water(last_index))).collect()
     }
 
-    fn open(path: &Path) -> Result<FenceFile, Error> {
-        FenceFile::open(path, Failure::default())
+    fn open(path: &Path) -> Result<HighWaterMarkFile, Error> {
+        HighWaterMarkFile::open(path, Failure::default())
     }
 
     #[test]
     fn what_was_noted_is_there_after_closing() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("fence");
-        FenceFile::create(&path).unwrap();
+        let path = folder.path().join("high-water-mark");
+        HighWaterMarkFile::create(&path).unwrap();
         let file = open(&path).unwrap();
-        assert_eq!(file.fences(), []);
-        file.note(group(0), fence(4));
-        file.note(group(7), fence(5));
+        assert_eq!(file.high_water_marks(), []);
+        file.note(group(0), high_water(4));
+        file.note(group(7), high_water(5));
         drop(file);
-        assert_eq!(open(&path).unwrap().fences(), [(group(0), fence(4)), (group(7), fence(5))]);
+        assert_eq!(
+            open(&path).unwrap().high_water_marks(),
+            [(group(0), high_water(4)), (group(7), high_water(5))]
+        );
     }
 
     #[test]
-    fn a_fence_that_is_written_now_is_there_without_closing() {
+    fn a_high_water_that_is_written_now_is_there_without_closing() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("fence");
-        FenceFile::create(&path).unwrap();
+        let path = folder.path().join("high-water-mark");
+        HighWaterMarkFile::create(&path).unwrap();
         let file = open(&path).unwrap();
-        file.note(group(1), fence(9));
-        file.write_now(group(1), fence(4)).unwrap();
-        assert_eq!(open(&path).unwrap().fences(), [(group(1), fence(4))]);
+        file.note(group(1), high_water(9));
+        file.write_now(group(1), high_water(4)).unwrap();
+        assert_eq!(open(&path).unwrap().high_water_marks(), [(group(1), high_water(4))]);
     }
 
     #[test]
     fn only_a_new_group_replaces_the_file() {
         let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("fence");
-        FenceFile::create(&path).unwrap();
+        let path = folder.path().join("high-water-mark");
+        HighWaterMarkFile::create(&path).unwrap();
         let file = open(&path).unwrap();
-        file.write_now(group(0), fence(1)).unwrap();
+        file.write_now(group(0), high_water(1)).unwrap();
         // While it is open, no other file can get its inode number.
         let first = File::open(&path).unwrap();
         let is_same = || first.metadata().unwrap().ino() == path.metadata().unwrap().ino();
-        file.write_now(group(0), fence(2)).unwrap();
+        file.write_now(group(0), high_water(2)).unwrap();
         assert!(is_same());
-        assert_eq!(open(&path).unwrap().fences(), [(group(0), fence(2))]);
-        file.write_now(group(1), fence(2)).unwrap();
+        assert_eq!(open(&path).unwrap().high_water_marks(), [(group(0), high_water(2))]);
+        file.write_now(group(1), high_water(2)).unwrap();
         assert!(!is_same());
     }
 
     #[test]
     fn any_number_of_groups_is_read_back() {
-        for all in (0..=40).map(|groups| fences(groups, 4)) {
+        for all in (0..=40).map(|groups| high_water_marks(groups, 4)) {
             let bytes = encode(ENCRYPTED, &all);
             assert_eq!(bytes.len(), all.len().div_ceil(13) * SECTOR_BYTES + 12);
             assert_eq!(decode(&bytes), Some((ENCRYPTED, all)));
@@ -385,22 +407,22 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_write_leaves_each_group_its_old_or_its_new_fence() {
-        let versions = [0, 1].map(|last_index| encode(FORMAT, &fences(30, last_index)));
+    fn a_torn_write_leaves_each_group_its_old_or_its_new_high_water() {
+        let versions = [0, 1].map(|last_index| encode(FORMAT, &high_water_marks(30, last_index)));
         // Each bit says whether one of the three sectors was written.
         for written in 0..8_usize {
             let version = |sector: usize| (written >> sector) & 1;
             let torn: Vec<u8> =
                 (0..versions[0].len()).map(|at| versions[version(at / SECTOR_BYTES)][at]).collect();
             let expected = (0..30_usize)
-                .map(|at| (group(at as u32), fence(version(at / RECORDS_PER_SECTOR) as u64)));
-            assert_eq!(decode(&torn), Some((FORMAT, expected.collect::<Fences>())));
+                .map(|at| (group(at as u32), high_water(version(at / RECORDS_PER_SECTOR) as u64)));
+            assert_eq!(decode(&torn), Some((FORMAT, expected.collect::<HighWaterMarks>())));
         }
     }
 
     #[test]
     fn any_flipped_bit_is_noticed() {
-        let bytes = encode(FORMAT, &fences(30, 4));
+        let bytes = encode(FORMAT, &high_water_marks(30, 4));
         assert!(decode(&bytes).is_some());
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
@@ -415,7 +437,7 @@ mod tests {
     #[test]
     fn a_missing_file_is_corruption() {
         let folder = tempfile::tempdir().unwrap();
-        let missing = open(&folder.path().join("fence"));
+        let missing = open(&folder.path().join("high-water-mark"));
         assert!(matches!(missing, Err(Error::Corrupt { .. })), "{missing:?}");
     }
 }
