@@ -497,7 +497,12 @@ impl ShardState {
         Thinning { devices, before, sources, .. }: &Thinning,
     ) -> Result<(), Error> {
         self.writes.extend(rollups::erase(&*self.storage, self.shard, devices)?);
-        self.writes.extend(rollups::erase_horizons(&*self.storage, self.shard, devices, *before)?);
+        self.writes.extend(rollups::erase_boundaries(
+            &*self.storage,
+            self.shard,
+            devices,
+            *before,
+        )?);
         for device in devices {
             self.writes.push(losses::erase(self.shard, device));
             self.writes.push(corrections::erase(self.shard, device));

@@ -64,7 +64,7 @@ struct Known {
     expired: Option<[u64; 2]>,
     /// The jobs that have failed in a row.
     failures: usize,
-    /// Files of rollups with days before the horizons. The last one is next.
+    /// Files of rollups with days before the retention boundaries. The last one is next.
     untrimmed: Vec<FileName>,
     /// The version of the history and the hour at which a plan found nothing to trim.
     trimmed: Option<(u64, u64)>,

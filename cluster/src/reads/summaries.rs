@@ -355,10 +355,10 @@ impl ReadSummary {
             days.extend(subject.has(generation).then_some((midnight, day)));
         };
         let (mut days, mut first) = rollups::fold(store, shard, &place.device, &times, add)?;
-        // Horizons only rise, so the days above were read with this one or an earlier one.
-        let horizon = rollups::horizon(store, shard, device)?.max(start.rollups_from());
-        if times.start < horizon {
-            let (until, first) = (horizon.min(self.times.end), Offset::default());
+        // Retention boundaries only rise, so the days above were read with this one or an earlier one.
+        let boundary = rollups::boundary(store, shard, device)?.max(start.rollups_from());
+        if times.start < boundary {
+            let (until, first) = (boundary.min(self.times.end), Offset::default());
             let unrolled = Unrolled { until, first, source: Source::Telemetry, cuts };
             return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
         }

@@ -33,7 +33,7 @@ pub struct Chart<'a> {
 impl Chart<'_> {
     /// The whole hours of its period that rollups cover, if its buckets consist of whole hours.
     fn hours(&self, progress: Progress) -> Option<Range<LogTime>> {
-        let start = self.times.start.max(progress.horizon).get().div_ceil(HOUR_MS);
+        let start = self.times.start.max(progress.boundary).get().div_ceil(HOUR_MS);
         let end = progress.until.unwrap_or(self.times.end).get() / HOUR_MS;
         let hours = LogTime::new(start.saturating_mul(HOUR_MS))..LogTime::new(end * HOUR_MS);
         (self.grid.every_ms().is_multiple_of(HOUR_MS) && !hours.is_empty()).then_some(hours)
@@ -115,9 +115,9 @@ impl Subject<'_> {
         kept_from: Option<LogTime>,
         until: Option<LogTime>,
     ) -> Result<Option<(Buckets, Progress)>, Error> {
-        let horizon = rollups::horizon(self.storage, self.shard, self.device)?;
-        let horizon = horizon.max(self.start.rollups_from());
-        let progress = Progress { horizon, until, ..Progress::default() };
+        let boundary = rollups::boundary(self.storage, self.shard, self.device)?;
+        let boundary = boundary.max(self.start.rollups_from());
+        let progress = Progress { boundary, until, ..Progress::default() };
         let hours = chart.hours(progress);
         let Some(hours) = hours.filter(|_| view.sealed.rolled_until() > Offset::default()) else {
             return Ok(None);

@@ -64,9 +64,9 @@ impl Subject<'_> {
         let Some(period) = period_of(wanted) else { return Ok(Rolled::default()) };
         between_cuts(self.storage, self.shard, |_| {
             let mut rolled = Rolled::default();
-            let horizon = rollups::horizon(self.storage, self.shard, self.device)?
+            let boundary = rollups::boundary(self.storage, self.shard, self.device)?
                 .max(rollups::expired_before(self.storage, self.shard)?);
-            let kept = period.start.max(horizon)..period.end;
+            let kept = period.start.max(boundary)..period.end;
             rollups::visit_before(self, before, &kept, |stored| {
                 if self.has(stored.generation) {
                     rolled.add(wanted, &stored);

@@ -104,15 +104,15 @@ pub fn writes(
         let value = (!record.is_empty()).then(|| record.clone());
         writes.push(Write::set(table, keys::chunk(shard, offsets.start), value));
     }
-    let horizons = replace.horizons.iter().flat_map(|it| &it.0);
-    writes.extend(horizons.map(|(sender, day)| rollups::put_horizon(shard, *sender, *day)));
+    let boundaries = replace.boundaries.iter().flat_map(|it| &it.0);
+    writes.extend(boundaries.map(|(sender, day)| rollups::put_boundary(shard, *sender, *day)));
     if let Some((part, days)) = replace.rollups.as_ref().zip(replace.lost_days.clone()) {
         let mut lost = losses::lost_files(storage, shard)?;
         lost.push(LostRollups { offsets: part.offsets.clone(), days });
         writes.push(losses::set_lost_files(shard, lost));
     }
     if let Some(day) = replace.expired_before {
-        writes.extend(rollups::expire_horizons(storage, shard, day)?);
+        writes.extend(rollups::expire_boundaries(storage, shard, day)?);
         writes.extend(losses::expire(storage, shard, day)?);
         let has_expired = !writes.is_empty()
             || rollups::manifest(storage, shard)?.iter().any(|file| file.first_day < day);
@@ -210,7 +210,7 @@ pub fn widened_extents(
     Ok(operations(replace.version, &all))
 }
 
-/// The operation that records the expiry of rollups, and forgets their horizons and losses. `None`: there are none.
+/// The operation that records the expiry of rollups, and forgets their retention boundaries and losses. `None`: there are none.
 pub(crate) fn expired_notes(
     storage: &dyn Storage,
     shard: ShardId,
@@ -234,13 +234,13 @@ pub fn expired_extents(storage: &dyn Storage, shard: ShardId) -> Result<Vec<SetE
     let of_rollups = oldest.map_or(of_items, |oldest| of_items.min(Offset::new(oldest.first)));
     let mut all = Vec::new();
     if of_items > Offset::default() {
-        let (horizons, lost) =
-            (rollups::horizons(storage, shard)?, losses::lost_files(storage, shard)?);
+        let (boundaries, lost) =
+            (rollups::boundaries(storage, shard)?, losses::lost_files(storage, shard)?);
         for_each(storage, Table::Extent, keys::shard(shard), |(key, value)| {
             let (source, extent) = extents::decode(value)?;
             if extent.offsets.end <= if source.has_samples() { of_rollups } else { of_items } {
                 let device = id_in(&key)?;
-                let has_lost = horizons.day(&device) > 0
+                let has_lost = boundaries.day(&device) > 0
                     || lost.iter().any(|file| file.overlaps(&extent.offsets));
                 if !(has_lost && source.has_samples()) {
                     all.push((device, source, None));

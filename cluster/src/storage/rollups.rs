@@ -13,7 +13,7 @@ use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId};
 use drover_core::message::{Sources, StoredMessage};
 use drover_core::mutants::{Mutation, is_planted};
-use drover_core::readings::horizons::{Horizons, Weigh, sender};
+use drover_core::readings::boundaries::{RetentionBoundaries, Weigh, sender};
 use drover_core::readings::rollup::{DAY_MS, Day, OpenDay};
 use drover_core::readings::samples::Sample;
 use drover_core::shard_operations::{Replace, Replacement};
@@ -35,8 +35,8 @@ const OPEN_BYTES_MAX: usize = 24 << 20;
 /// Limits of the days that a reader holds at a time. It holds one day of any size.
 const DAYS_AT_ONCE: usize = 512;
 const BYTES_AT_ONCE: usize = 4 << 20;
-/// Begins the keys of horizons.
-const HORIZONS: u8 = 0x12;
+/// Begins the keys of retention boundaries.
+const BOUNDARIES: u8 = 0x12;
 const EXPIRED: u8 = 0x14;
 
 /// The number of a day since 1970, and a generation of the device.
@@ -89,38 +89,41 @@ fn device_in(key: &[u8]) -> Option<DeviceId> {
     DeviceId::from_key(str::from_utf8(parts_of(key).0).ok()?).ok()
 }
 
-fn horizon_key(shard: ShardId, sender: u64) -> Vec<u8> {
-    keys::with(shard, &[&[HORIZONS], &sender.to_be_bytes()])
+fn boundary_key(shard: ShardId, sender: u64) -> Vec<u8> {
+    keys::with(shard, &[&[BOUNDARIES], &sender.to_be_bytes()])
 }
 
-fn decode_horizon(value: Bytes) -> Result<(u64, u32), Error> {
-    decoded("a horizon", record::decode(value))
+fn decode_boundary(value: Bytes) -> Result<(u64, u32), Error> {
+    decoded("a retention boundary", record::decode(value))
 }
 
 /// The midnight before which a device has no rollups, for lack of room.
-pub(crate) fn horizon(
+pub(crate) fn boundary(
     storage: &dyn Storage,
     shard: ShardId,
     device: &DeviceId,
 ) -> Result<LogTime, Error> {
-    let found = storage.get(Table::StreamNote, &horizon_key(shard, sender(device)))?;
-    let (_, day) = found.map(decode_horizon).transpose()?.unwrap_or_default();
+    let found = storage.get(Table::StreamNote, &boundary_key(shard, sender(device)))?;
+    let (_, day) = found.map(decode_boundary).transpose()?.unwrap_or_default();
     Ok(midnight(day))
 }
 
-pub(super) fn horizons(storage: &dyn Storage, shard: ShardId) -> Result<Horizons, Error> {
-    let range = horizon_key(shard, 0)..keys::with(shard, &[&[HORIZONS + 1]]);
+pub(super) fn boundaries(
+    storage: &dyn Storage,
+    shard: ShardId,
+) -> Result<RetentionBoundaries, Error> {
+    let range = boundary_key(shard, 0)..keys::with(shard, &[&[BOUNDARIES + 1]]);
     let mut all = BTreeMap::new();
     for_each(storage, Table::StreamNote, range, |(_, value)| {
-        let (sender, day) = decode_horizon(value)?;
+        let (sender, day) = decode_boundary(value)?;
         all.insert(sender, day);
         Ok(())
     })?;
-    Ok(Horizons(all))
+    Ok(RetentionBoundaries(all))
 }
 
-pub(super) fn put_horizon(shard: ShardId, sender: u64, day: u32) -> Write {
-    let (key, value) = (horizon_key(shard, sender), record::encode(&(sender, day)));
+pub(super) fn put_boundary(shard: ShardId, sender: u64, day: u32) -> Write {
+    let (key, value) = (boundary_key(shard, sender), record::encode(&(sender, day)));
     Write::Put { table: Table::StreamNote, key, value }
 }
 
@@ -136,21 +139,22 @@ pub(super) fn put_expired_before(shard: ShardId, midnight: LogTime) -> Write {
     Write::set(Table::StreamNote, keys::with(shard, &[&[EXPIRED]]), Some(record::encode(&midnight)))
 }
 
-/// The writes that delete the horizons up to a day. A horizon stays while a file may have days that it hides.
-pub(super) fn expire_horizons(
+/// The writes that delete the retention boundaries up to a day. A retention boundary stays while a file may have days that it hides.
+pub(super) fn expire_boundaries(
     storage: &dyn Storage,
     shard: ShardId,
     day: u32,
 ) -> Result<Vec<Write>, Error> {
     let day = manifest(storage, shard)?.iter().map(|file| file.first_day).fold(day, u32::min);
-    let expired = horizons(storage, shard)?.0.into_iter().filter(|(_, horizon)| *horizon <= day);
+    let expired =
+        boundaries(storage, shard)?.0.into_iter().filter(|(_, boundary)| *boundary <= day);
     Ok(expired
-        .map(|(hash, _)| Write::set(Table::StreamNote, horizon_key(shard, hash), None))
+        .map(|(hash, _)| Write::set(Table::StreamNote, boundary_key(shard, hash), None))
         .collect())
 }
 
-/// The writes that delete the horizons of erased devices. A horizon stays while its sender has other samples that need it.
-pub(crate) fn erase_horizons(
+/// The writes that delete the retention boundaries of erased devices. A retention boundary stays while its sender has other samples that need it.
+pub(crate) fn erase_boundaries(
     storage: &dyn Storage,
     shard: ShardId,
     devices: &BTreeSet<DeviceId>,
@@ -159,7 +163,7 @@ pub(crate) fn erase_horizons(
     let senders: BTreeMap<_, _> = devices.iter().map(|it| (it.family(), sender(it))).collect();
     let mut writes = Vec::new();
     for (family, hash) in senders {
-        let own = horizon_key(shard, hash);
+        let own = boundary_key(shard, hash);
         if storage.get(Table::StreamNote, &own)?.is_none() {
             continue;
         }
@@ -325,7 +329,7 @@ impl Reader<'_> {
 }
 
 /// Folds the days of a device that overlap a period, oldest first. Also returns the offset from which the device's samples of
-/// these days are not in them. There are no days before the device's horizon.
+/// these days are not in them. There are no days before the device's retention boundary.
 pub fn fold<T: Default>(
     storage: &dyn Storage,
     shard: ShardId,
@@ -352,7 +356,7 @@ pub fn fold_while<T: Default>(
 ) -> Result<(T, Offset), Error> {
     between_cuts(storage, shard, |view| {
         let (mut folded, mut seen) = (T::default(), 0);
-        let times = times.start.max(horizon(storage, shard, device)?)..times.end;
+        let times = times.start.max(boundary(storage, shard, device)?)..times.end;
         Reader { storage, shard, device }.visit(
             Offset::new(u64::MAX),
             &times,
@@ -434,7 +438,7 @@ pub(crate) fn erase<'a>(
     Ok(changed.into_values().map(write).collect())
 }
 
-/// Makes one file of adjacent ones, without erased devices and without the days before `first_day` or a horizon.
+/// Makes one file of adjacent ones, without erased devices and without the days before `first_day` or a retention boundary.
 pub(super) fn merge(
     storage: &dyn Storage,
     shard: ShardId,
@@ -445,17 +449,17 @@ pub(super) fn merge(
     let Some((first, last)) = sources.first().zip(sources.last()) else {
         return Ok(Encoded::default());
     };
-    let (horizons, mut days) = (horizons(storage, shard)?, Vec::new());
+    let (boundaries, mut days) = (boundaries(storage, shard)?, Vec::new());
     for source in sources.iter().filter(|source| source.last_day >= first_day) {
         let erased: BTreeSet<_> = source.erased.iter().map(String::as_bytes).collect();
         for pair in file_of(shard, source).all(storage.files())? {
             let (device, (day, _)) = parts_of(&pair.key);
             let is_erased = erased.contains(device) && !is_planted(Mutation::ErasedRollupsStay);
-            let horizon = (!horizons.0.is_empty())
+            let boundary = (!boundaries.0.is_empty())
                 .then(|| device_in(&pair.key))
                 .flatten()
-                .map(|it| horizons.day(&it));
-            if day >= first_day.max(horizon.unwrap_or(0)) && !is_erased {
+                .map(|it| boundaries.day(&it));
+            if day >= first_day.max(boundary.unwrap_or(0)) && !is_erased {
                 days.push(pair);
             }
         }
@@ -535,7 +539,7 @@ pub(super) struct Roller<'a> {
     /// The messages that are not in the rollups yet.
     offsets: Range<Offset>,
     earlier: Vec<Rollups>,
-    horizons: Horizons,
+    boundaries: RetentionBoundaries,
     device: Option<DeviceId>,
     /// Where the past of that device begins. It is read only for a postdated sample.
     start: Option<(GenerationId, HistoryCutoff)>,
@@ -565,7 +569,7 @@ impl<'a> Roller<'a> {
             shard,
             offsets,
             earlier,
-            horizons: horizons(storage, shard)?,
+            boundaries: boundaries(storage, shard)?,
             device: None,
             start: None,
             open: BTreeMap::new(),
@@ -596,7 +600,7 @@ impl<'a> Roller<'a> {
         let place = (day_of(sample.time), generation.get());
         let is_open = self.open.contains_key(&place);
         if !is_open {
-            if place.0 < self.horizons.day(&stored.device) {
+            if place.0 < self.boundaries.day(&stored.device) {
                 return;
             }
             let day = self.open_day(&stored.device, place);

@@ -9,8 +9,8 @@ use drover_core::json::{parse_object, render_value};
 use drover_core::message::{StoredMessage, Thinning};
 use drover_core::operations::{Delete, UpdateTwin};
 use drover_core::readings::Grid;
+use drover_core::readings::boundaries::{RetentionBoundaries, sender};
 use drover_core::readings::corrections::Selection;
-use drover_core::readings::horizons::{Horizons, sender};
 use drover_core::shard::retention::Retention;
 use drover_core::shard_operations::{Replace, Retain, Thin};
 use tokio::time::Instant;
@@ -674,9 +674,9 @@ async fn hours_from_partly_removed_messages_are_marked_as_incomplete() {
 
     // The rewrite of the thinned segment also changes the version.
     until("the rollups are given up", async || {
-        let horizons = Some(Box::new(Horizons([(sender(&pump), 30_000)].into())));
+        let boundaries = Some(Box::new(RetentionBoundaries([(sender(&pump), 30_000)].into())));
         let replace =
-            Replace { version: stream().history_version(), horizons, ..Replace::default() };
+            Replace { version: stream().history_version(), boundaries, ..Replace::default() };
         cluster.ask_shard(shard, replace).await.is_ok()
     })
     .await;

@@ -35,7 +35,7 @@ pub struct Progress {
     pub rolled: Option<Offset>,
     /// Those rollups had no hours before this time.
     #[n(2)]
-    pub horizon: LogTime,
+    pub boundary: LogTime,
     /// They end at this midnight, because its day had no room for the name.
     #[n(3)]
     pub until: Option<LogTime>,

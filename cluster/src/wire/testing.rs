@@ -35,8 +35,8 @@ use drover_core::operations::{
     Update, UpdateTwin,
 };
 use drover_core::outages::{Outage, Outages};
+use drover_core::readings::boundaries::RetentionBoundaries;
 use drover_core::readings::corrections;
-use drover_core::readings::horizons::Horizons;
 use drover_core::restore::{Jumps, Restore, Restored, Stage};
 use drover_core::secret::{SecretHash, Secrets, Stretching};
 use drover_core::shard_operations::{
@@ -600,8 +600,8 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
     )
 }
 
-fn horizons(seed: u64) -> Option<Box<Horizons>> {
-    seed.is_multiple_of(2).then(|| Box::new(Horizons([(seed, 2)].into())))
+fn boundaries(seed: u64) -> Option<Box<RetentionBoundaries>> {
+    seed.is_multiple_of(2).then(|| Box::new(RetentionBoundaries([(seed, 2)].into())))
 }
 
 fn replacement() -> impl Strategy<Value = StreamChange> {
@@ -628,7 +628,7 @@ fn replacement() -> impl Strategy<Value = StreamChange> {
                     rollups,
                     lost_bytes,
                     lost_times,
-                    horizons: horizons(version),
+                    boundaries: boundaries(version),
                     lost_days: Some(1..2),
                     expired_before: Some(1),
                 }

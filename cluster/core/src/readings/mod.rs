@@ -1,12 +1,12 @@
 //! Readings: numbers, booleans and short texts that devices send in JSON bodies, and their statistics over time.
 
+pub mod boundaries;
 pub mod clock;
 pub mod computed;
 pub mod consumption;
 pub mod corrections;
 pub mod duplicates;
 pub mod error_texts;
-pub mod horizons;
 pub mod import;
 pub mod layout;
 pub mod lenient;

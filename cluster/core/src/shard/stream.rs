@@ -80,7 +80,7 @@ pub struct Stream {
     /// For each source, the offset before which thinning or the loss of a file has removed items.
     #[n(18)]
     pub holes: Option<BTreeMap<Source, Offset>>,
-    /// When a horizon has last risen. `None`: the rollups have never exceeded their size.
+    /// When a retention boundary has last risen. `None`: the rollups have never exceeded their size.
     #[n(19)]
     pub trimmed_at: Option<LogTime>,
     /// The offset before which the store lists the items by device.

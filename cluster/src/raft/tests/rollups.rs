@@ -7,7 +7,7 @@ use drover_core::document::Object;
 use drover_core::ids::{DeviceId, Etag, LogTime, ShardId};
 use drover_core::message::Sources;
 use drover_core::operations::{SetHistoryCutoff, Telemetry};
-use drover_core::readings::horizons::{Horizons, sender};
+use drover_core::readings::boundaries::{RetentionBoundaries, sender};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS, NAMES_MAX};
 use drover_core::shard_operations::{Replace, Retain};
 use drover_proto::record;
@@ -273,9 +273,10 @@ fn losses_outlive_the_history_of_a_device_until_they_expire_or_it_is_erased() {
     }
     seal(&mut replica);
     let day = (START_MS / DAY_MS) as u32 + 1;
-    let horizons = Some(Box::new(Horizons([(sender(&flood), day), (sender(&room), day)].into())));
+    let boundaries =
+        Some(Box::new(RetentionBoundaries([(sender(&flood), day), (sender(&room), day)].into())));
     let version = replica.stream().history_version();
-    replica.commit(Replace { version, horizons, ..Replace::default() });
+    replica.commit(Replace { version, boundaries, ..Replace::default() });
     let file = manifest::files(&storage, shard).expect("readable").pop().expect("rollups");
     replica.put(&plan::rewrite_of(&storage, file.name).expect("readable").expect("listed"));
     let (cuts, before) = (replica.stream().cuts, replica.stream().next);
@@ -285,8 +286,8 @@ fn losses_outlive_the_history_of_a_device_until_they_expire_or_it_is_erased() {
     }
     let notes = |device: &DeviceId| {
         let subject = Subject::new(&storage, shard, device).expect("readable");
-        let horizon = rollups::horizon(&storage, shard, device).expect("readable");
-        (horizon.get() > 0, subject.losses().expect("readable").in_messages(&EVER).is_some())
+        let boundary = rollups::boundary(&storage, shard, device).expect("readable");
+        (boundary.get() > 0, subject.losses().expect("readable").in_messages(&EVER).is_some())
     };
     let erase =
         erasure::plan(&storage, shard, [flood.clone()].into(), before..before, Sources::ALL);

@@ -47,7 +47,7 @@ impl Roller<'_> {
         let (name, end) = (&correction.selection.name, self.offsets.end);
         let Ok(path) = Path::parse(name) else { return Ok(()) };
         let mut times = correction.selection.hours();
-        times.start = times.start.max(midnight(self.horizons.day(subject.device)));
+        times.start = times.start.max(midnight(self.boundaries.day(subject.device)));
         let start = self.start_of(subject.device, correction.generation)?;
         let mut found = between_cuts(self.storage, self.shard, |view| {
             let mut found = BTreeMap::<Place, Hours>::new();

@@ -355,9 +355,9 @@ pub fn rewrites(
 /// How the rollups of a shard get back within their size.
 #[derive(Debug)]
 pub struct Trimming {
-    /// Raises the horizons. `None`: they are late enough.
+    /// Raises the retention boundaries. `None`: they are late enough.
     pub replace: Option<Replace>,
-    /// The files with days before the horizons. The last one has the most.
+    /// The files with days before the retention boundaries. The last one has the most.
     pub files: Vec<FileName>,
 }
 
@@ -370,28 +370,28 @@ pub fn trimming(
 ) -> Result<Trimming, Error> {
     let before = state::stream(storage, shard)?;
     let all = rollups::manifest(storage, shard)?;
-    let mut horizons = rollups::horizons(storage, shard)?;
-    let raised = horizons.raised(bytes_max, rollups::day_of(now), |look| {
+    let mut boundaries = rollups::boundaries(storage, shard)?;
+    let raised = boundaries.raised(bytes_max, rollups::day_of(now), |look| {
         for record in &all {
             rollups::weigh(storage, shard, record, look);
         }
     });
-    horizons.0.extend(raised.0.clone());
+    boundaries.0.extend(raised.0.clone());
     let mut files = Vec::new();
     for record in &all {
         let mut freed = 0_u64;
         rollups::weigh(storage, shard, record, &mut |device, day, bytes| {
-            freed += if day < horizons.day(device) { bytes } else { 0 };
+            freed += if day < boundaries.day(device) { bytes } else { 0 };
         });
         files.extend((freed > 0).then(|| (freed, rollups::file_of(shard, record).listed.name)));
     }
     files.sort_unstable();
     let stream = state::stream(storage, shard)?;
-    // The plan must not lower a horizon, or bring back an erased one.
+    // The plan must not lower a retention boundary, or bring back an erased one.
     let is_current = (stream.trimmed_at, stream.erased) == (before.trimmed_at, before.erased);
     let replace = (is_current && !raised.0.is_empty()).then(|| Replace {
         version: stream.history_version(),
-        horizons: Some(Box::new(raised)),
+        boundaries: Some(Box::new(raised)),
         ..Replace::default()
     });
     Ok(Trimming { replace, files: files.into_iter().map(|(_, name)| name).collect() })

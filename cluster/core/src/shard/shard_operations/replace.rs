@@ -10,7 +10,7 @@ use minicbor::{Decode, Encode};
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::ids::{DeviceId, LogTime, Offset};
 use crate::message::{Source, Sources};
-use crate::readings::horizons::Horizons;
+use crate::readings::boundaries::RetentionBoundaries;
 use crate::refusal::Refusal;
 use crate::stream::Stream;
 
@@ -31,11 +31,11 @@ pub struct Replace {
     pub lost_times: Option<Range<LogTime>>,
     /// Gives up the rollups of some senders before these days. Later operations remove them from the files.
     #[n(5)]
-    pub horizons: Option<Box<Horizons>>,
+    pub boundaries: Option<Box<RetentionBoundaries>>,
     /// The days since 1970 of a file of rollups that is given up.
     #[n(6)]
     pub lost_days: Option<Range<u32>>,
-    /// Forgets the horizons and losses before this day, because its rollups have expired.
+    /// Forgets the retention boundaries and losses before this day, because its rollups have expired.
     #[n(7)]
     pub expired_before: Option<u32>,
 }
@@ -74,7 +74,7 @@ impl ShardOperation for Replace {
         if let Some(times) = &self.lost_times {
             stream.outages.get_or_insert_default().lose(times.clone());
         }
-        if self.horizons.is_some() {
+        if self.boundaries.is_some() {
             stream.trimmed_at = Some(transaction.at);
         }
         if self.lost_bytes > 0 {

@@ -1,6 +1,6 @@
 //! Keeps the rollups of a shard within a size (`docs/decisions/0087`).
 //!
-//! A *sender* is a device with its modules and children. Its *horizon* is the first day that has its rollups. Readers take earlier
+//! A *sender* is a device with its modules and children. Its *retention boundary* is the first day that has its rollups. Readers take earlier
 //! days from the messages, so no answer depends on which files are written anew yet.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 
 use crate::ids::{DeviceId, stable_hash};
 
-/// One step raises the horizons of this many senders at most, because it is one log entry.
+/// One step raises the retention boundaries of this many senders at most, because it is one log entry.
 const SENDERS_AT_ONCE: usize = 16_384;
 /// A step also ends with the sender that brings the days in memory to this many.
 const DAYS_AT_ONCE: u64 = 1 << 20;
@@ -17,17 +17,17 @@ const DAYS_AT_ONCE: u64 = 1 << 20;
 /// Sees a device, a day since 1970, and the size of some of its rollups.
 pub type Weigh<'a> = &'a mut dyn FnMut(&DeviceId, u32, u64);
 
-/// Horizons in days since 1970, by [`sender`]. They never fall.
+/// Retention boundaries in days since 1970, by [`sender`]. They never fall.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
-pub struct Horizons(#[n(0)] pub BTreeMap<u64, u32>);
+pub struct RetentionBoundaries(#[n(0)] pub BTreeMap<u64, u32>);
 
-impl Horizons {
+impl RetentionBoundaries {
     pub fn day(&self, device: &DeviceId) -> u32 {
         self.0.get(&sender(device)).copied().unwrap_or(0)
     }
 
-    /// The horizons that rise in the next step towards `bytes_max`. Only senders above their fair share lose days, and the largest
+    /// The retention boundaries that rise in the next step towards `bytes_max`. Only senders above their fair share lose days, and the largest
     /// come first. `survey` shows all rollups.
     ///
     /// Days after `today` do not count, so that a clock that was wrong once does not prevent the rollups of years to come.
@@ -59,8 +59,8 @@ impl Horizons {
                 *days.entry(day).or_default() += bytes;
             }
         });
-        let horizon = |(hash, days): (u64, Days)| Some((hash, first_kept(&days, share)?));
-        Self(chosen.into_iter().filter_map(horizon).collect())
+        let boundary = |(hash, days): (u64, Days)| Some((hash, first_kept(&days, share)?));
+        Self(chosen.into_iter().filter_map(boundary).collect())
     }
 }
 
@@ -109,7 +109,11 @@ mod tests {
         name.parse().expect("a legal id")
     }
 
-    fn raised(from: &Horizons, bytes_max: u64, all: &[(DeviceId, u32, u64)]) -> Horizons {
+    fn raised(
+        from: &RetentionBoundaries,
+        bytes_max: u64,
+        all: &[(DeviceId, u32, u64)],
+    ) -> RetentionBoundaries {
         from.raised(bytes_max, TODAY, |weigh| {
             for (device, day, bytes) in all {
                 weigh(device, *day, *bytes);
@@ -127,11 +131,11 @@ mod tests {
             let light = light.iter().map(|(name, day, bytes)| (id(name), *day, *bytes));
             let child = |name: &str| id("hall").child(name).expect("a legal name");
             let all: Vec<_> = light.chain(flood.iter().map(|(name, day, bytes)| (child(name), *day, *bytes))).collect();
-            let horizons = raised(&Horizons::default(), bytes_max, &all);
-            let kept = all.iter().filter(|(device, day, _)| *day >= horizons.day(device));
+            let boundaries = raised(&RetentionBoundaries::default(), bytes_max, &all);
+            let kept = all.iter().filter(|(device, day, _)| *day >= boundaries.day(device));
             prop_assert!(kept.map(|(.., bytes)| bytes).sum::<u64>() <= bytes_max);
-            prop_assert_eq!(["a", "b", "c"].map(|name| horizons.day(&id(name))), [0; 3]);
-            prop_assert_eq!(raised(&horizons, bytes_max, &all), Horizons::default());
+            prop_assert_eq!(["a", "b", "c"].map(|name| boundaries.day(&id(name))), [0; 3]);
+            prop_assert_eq!(raised(&boundaries, bytes_max, &all), RetentionBoundaries::default());
         }
     }
 
@@ -140,12 +144,12 @@ mod tests {
         let days = |number: u32| (98..=TODAY).map(move |day| (id(&format!("d{number}")), day, 100));
         let mut all: Vec<_> = (0..20_000).flat_map(days).collect();
         all.extend((0..=TODAY).map(|day| (id("room"), day, 1)));
-        let mut horizons = raised(&Horizons::default(), 2_000_100, &all);
-        assert_eq!(horizons.0.len(), SENDERS_AT_ONCE);
-        let second = raised(&horizons, 2_000_100, &all);
-        horizons.0.extend(second.0);
-        assert_eq!(horizons.day(&id("room")), 0);
-        assert_eq!(horizons.0.into_values().collect::<Vec<_>>(), vec![TODAY; 20_000]);
+        let mut boundaries = raised(&RetentionBoundaries::default(), 2_000_100, &all);
+        assert_eq!(boundaries.0.len(), SENDERS_AT_ONCE);
+        let second = raised(&boundaries, 2_000_100, &all);
+        boundaries.0.extend(second.0);
+        assert_eq!(boundaries.day(&id("room")), 0);
+        assert_eq!(boundaries.0.into_values().collect::<Vec<_>>(), vec![TODAY; 20_000]);
     }
 
     #[test]
@@ -153,8 +157,8 @@ mod tests {
         let days = |number: u32| (0..=TODAY).map(move |day| (id(&format!("d{number}")), day, 1));
         let mut all: Vec<_> = (0..200).flat_map(days).collect();
         all.push((id("flood"), TODAY + 1, 1_000_000));
-        let horizons = raised(&Horizons::default(), 18_000, &all);
-        assert_eq!(horizons.0.into_values().collect::<Vec<_>>(), [10; 200]);
+        let boundaries = raised(&RetentionBoundaries::default(), 18_000, &all);
+        assert_eq!(boundaries.0.into_values().collect::<Vec<_>>(), [10; 200]);
     }
 
     #[test]
@@ -162,8 +166,8 @@ mod tests {
         let days = |name, count: u32| (100 - count..=TODAY).map(move |day| (id(name), day, 1));
         let all: Vec<_> = days("a", 5).chain(days("b", 6)).chain(days("c", 2)).collect();
         for (bytes_max, expected) in [(13, [0, 0, 0]), (12, [0, 95, 0]), (10, [96, 96, 0])] {
-            let horizons = raised(&Horizons::default(), bytes_max, &all);
-            assert_eq!(["a", "b", "c"].map(|name| horizons.day(&id(name))), expected);
+            let boundaries = raised(&RetentionBoundaries::default(), bytes_max, &all);
+            assert_eq!(["a", "b", "c"].map(|name| boundaries.day(&id(name))), expected);
         }
     }
 }
