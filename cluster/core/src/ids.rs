@@ -469,7 +469,7 @@ counter! {
 }
 counter! {
     /// How many cuts retention has made into a stream. A plan names the count that it was made at, and is void at any other.
-    CutCount
+    TruncationCount
 }
 counter! {
     /// Milliseconds since 1970-01-01 UTC, stamped on a log entry by the leader that proposed it. Within a group a later entry

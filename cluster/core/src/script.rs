@@ -27,8 +27,8 @@ use crate::document::{Object, Value};
 use crate::event::{Event, Happened, Written};
 use crate::feedback::FeedbackLog;
 use crate::ids::{
-    CommandSequence, CutCount, DeviceId, Etag, GenerationId, LogTime, ModuleId, NodeId, Offset,
-    SessionEpoch, Version,
+    CommandSequence, DeviceId, Etag, GenerationId, LogTime, ModuleId, NodeId, Offset, SessionEpoch,
+    TruncationCount, Version,
 };
 use crate::mailbox::{
     Ack, Command as Mail, Expiry, Limits, Lock, NewCommand, Purged, Queued, Settlement, State,
@@ -432,8 +432,9 @@ impl<'a> Command<'a> {
             "retain-feedback" => StreamChange::from(RetainFeedback { before: offset("before") }),
             verb => {
                 assert_eq!(verb, "retain");
-                let (cuts, bytes) = (CutCount::new(self.required("cuts")), self.required("bytes"));
-                StreamChange::from(Retain { cuts, before: offset("before"), bytes })
+                let (truncations, bytes) =
+                    (TruncationCount::new(self.required("cuts")), self.required("bytes"));
+                StreamChange::from(Retain { truncations, before: offset("before"), bytes })
             }
         }
     }

@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(kept(&stream, 1), 0);
         recent.0.lock().wanted = CHUNKS_MAX;
         assert_eq!([1, 1, ENTRY_BYTES_MAX + 1, 1].map(|bytes| kept(&stream, bytes)), [1, 2, 0, 1]);
-        stream.cuts = stream.cuts.next();
+        stream.truncations = stream.truncations.next();
         assert_eq!(kept(&stream, 1), 0);
     }
 }

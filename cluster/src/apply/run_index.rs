@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId, TruncationCount};
 use drover_core::stream::Stream;
 use drover_proto::record::{self, HistoryRun};
 use parking_lot::RwLock;
@@ -28,12 +28,12 @@ pub(super) struct RunIndex {
     shard: ShardId,
     tail: SharedTail,
     /// As of the last entry. A block ends when it changes.
-    stage: (CutCount, u64),
+    stage: (TruncationCount, u64),
     pub(super) removed: Removed,
 }
 
-fn stage(stream: &Stream) -> (CutCount, u64) {
-    (stream.cuts, stream.bytes / BLOCK_BYTES_MAX)
+fn stage(stream: &Stream) -> (TruncationCount, u64) {
+    (stream.truncations, stream.bytes / BLOCK_BYTES_MAX)
 }
 
 impl RunIndex {

@@ -32,7 +32,7 @@ use super::{broker, mailbox, mutant, thinning};
 use crate::metrics;
 use crate::storage::broker::{Ledger, Name};
 use crate::storage::former::{Reuse, has_items};
-use crate::storage::segments::cut::{self, Cause};
+use crate::storage::segments::truncation::{self, Cause};
 use crate::storage::{
     self, Error, Order, ScanLimit, Storage, Table, Write, consumers, corrections, dead_letters,
     extents, fleet, jobs, keys, losses, manifest, rollups, rules, shared_subscriptions, spill,
@@ -544,8 +544,9 @@ impl ShardState {
             extents::hull(&*self.storage, self.shard, &thinning.devices, thinning.sources)?
         };
         let all = former.iter().chain(&chunks);
-        let mut affected: Vec<_> =
-            all.filter_map(|chunk| cut::thin_segment(chunk, thinning, &extent, cause)).collect();
+        let mut affected: Vec<_> = all
+            .filter_map(|chunk| truncation::thin_segment(chunk, thinning, &extent, cause))
+            .collect();
         self.writes.extend(affected.iter().map(|thinned| chunk::put(self.shard, thinned)));
         let segments = affected.len();
         affected.extend(chunks.into_iter().filter(|chunk| chunk.segment.is_none()));

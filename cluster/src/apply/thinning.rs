@@ -11,7 +11,7 @@ use drover_proto::record;
 
 use super::chunk::put;
 use super::run_index::Removed;
-use crate::storage::segments::cut;
+use crate::storage::segments::truncation;
 use crate::storage::{Error, Storage, Table, Write, keys, manifest, runs, stream};
 use crate::wire::record::{chunk_end, places, source_from_record};
 
@@ -49,8 +49,9 @@ pub(super) fn erase_items(
 ) -> Result<Vec<Write>, Error> {
     if step.items.is_empty() {
         let sealed = manifest::chunks(storage, shard, &(Offset::default()..state.sealed.until))?;
-        let marked =
-            sealed.into_iter().filter_map(|it| cut::erase_hidden(it, &step.key, state.first));
+        let marked = sealed
+            .into_iter()
+            .filter_map(|it| truncation::erase_hidden(it, &step.key, state.first));
         return Ok(marked.map(|chunk| put(shard, &chunk)).collect());
     }
     let (mut writes, mut done) = (Vec::new(), Offset::default());
@@ -59,7 +60,7 @@ pub(super) fn erase_items(
         let Some(mut chunk) = found.filter(|chunk| offset < chunk_end(chunk)) else { break };
         done = chunk_end(&chunk);
         match &mut chunk.segment {
-            Some(segment) => cut::erase_items(segment, offset..done, step),
+            Some(segment) => truncation::erase_items(segment, offset..done, step),
             None => split_runs(&mut chunk, step, removed),
         }
         writes.push(put(shard, &chunk));

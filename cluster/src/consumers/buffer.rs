@@ -2,7 +2,7 @@
 //!
 //! Few shards have a decoded segment at a time. With a buffer, the others keep a slow receiver busy meanwhile.
 
-use drover_core::ids::{CutCount, Offset};
+use drover_core::ids::{Offset, TruncationCount};
 use drover_core::message::StreamPage;
 
 use crate::storage::stream::PageLimit;
@@ -11,7 +11,7 @@ use crate::storage::stream::PageLimit;
 pub(super) struct Buffer {
     pub(super) from: Offset,
     /// The last erasure before the read. A later one makes the buffer void.
-    pub(super) erased: Option<CutCount>,
+    pub(super) erased: Option<TruncationCount>,
     /// Its gap is recorded already.
     pub(super) read: StreamPage,
 }

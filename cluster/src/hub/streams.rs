@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId, TruncationCount};
 use drover_core::message::{Source, Sources, StoredMessage, StreamPage};
 use drover_core::shard_operations::{DeleteCursor, Log};
 use drover_proto::engine::{Projection, SealedPart};
@@ -137,7 +137,7 @@ impl Cluster {
         store.is_some_and(|store| state::stream(store, shard).is_ok_and(|it| it.erased < erased))
     }
 
-    pub(super) fn reported(&self, shard: ShardId) -> (Offset, Option<CutCount>) {
+    pub(super) fn reported(&self, shard: ShardId) -> (Offset, Option<TruncationCount>) {
         self.shared.reported.lock().get(&shard).copied().unwrap_or_default()
     }
 

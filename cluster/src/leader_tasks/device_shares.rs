@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_core::ids::{CutCount, DeviceId, Offset, ShardId};
-use drover_core::shard::retention::Cut;
+use drover_core::ids::{DeviceId, Offset, ShardId, TruncationCount};
+use drover_core::shard::retention::Truncation;
 use drover_core::shares::Shares;
 use drover_core::stream::Stream;
 use tokio::task::yield_now;
@@ -23,7 +23,7 @@ pub(crate) struct DeviceShares {
     shares: Shares,
     end: Offset,
     /// The cuts that are already subtracted.
-    cuts: CutCount,
+    truncations: TruncationCount,
     /// Heavy devices that were logged already.
     told: BTreeSet<DeviceId>,
     /// Heavy devices have no items before these offsets.
@@ -40,9 +40,10 @@ impl DeviceShares {
         shard: ShardId,
         stream: &Stream,
     ) -> Result<Self, Error> {
-        let mut device_shares = match known.filter(|known| known.cuts == stream.cuts) {
+        let mut device_shares = match known.filter(|known| known.truncations == stream.truncations)
+        {
             Some(known) => known,
-            None => Self { end: stream.first, cuts: stream.cuts, ..Self::default() },
+            None => Self { end: stream.first, truncations: stream.truncations, ..Self::default() },
         };
         while device_shares.end < stream.next {
             let chunks = match chunks(storage, shard, stream, device_shares.end, CHUNKS_AT_ONCE) {
@@ -99,8 +100,8 @@ impl DeviceShares {
     }
 
     /// Subtracts what a cut has dropped.
-    pub(crate) fn account_for(&mut self, cut: &Cut) {
+    pub(crate) fn account_for(&mut self, cut: &Truncation) {
         self.shares.take(&cut.taken);
-        self.cuts = self.cuts.next();
+        self.truncations = self.truncations.next();
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use drover_core::feedback::StoredFeedback;
 use drover_core::ids::{LogTime, ShardId};
 use drover_core::readings::rollup::DAY_MS;
-use drover_core::shard::retention::{Cut, Retention};
+use drover_core::shard::retention::{Retention, Truncation};
 use drover_core::shard_operations::RetainFeedback;
 use drover_core::stream::Stream;
 use futures::future::BoxFuture;
@@ -141,7 +141,7 @@ async fn plan(
     cap: &mut GrowthCap,
     device_shares: &mut Option<DeviceShares>,
     chunks: usize,
-) -> Result<Option<Cut>, storage::Error> {
+) -> Result<Option<Truncation>, storage::Error> {
     let storage = &*shared.storage;
     let Retention { age_ms_max, bytes_max } = shared.retention();
     let Measured { stream, stored_bytes, unsealed_bytes, bytes_per_day, rollup_bytes } =
@@ -184,7 +184,7 @@ async fn plan(
         }
     }
     *device_shares = None;
-    let cut = |count: usize| -> Result<Option<Cut>, storage::Error> {
+    let cut = |count: usize| -> Result<Option<Truncation>, storage::Error> {
         let oldest = shares::totals(storage, shard, &step.stream, step.stream.first, count)?;
         Ok(policy.plan(&step.stream, stored_bytes, oldest, now))
     };
@@ -214,7 +214,7 @@ impl Step<'_> {
         &self,
         policy: Retention,
         device_shares: &mut DeviceShares,
-    ) -> Result<Option<Cut>, storage::Error> {
+    ) -> Result<Option<Truncation>, storage::Error> {
         let Self { storage, shard, ref stream, stored_bytes, chunks, now } = *self;
         let heavy = device_shares.heavy(shard);
         let oldest = match shares::chunks(storage, shard, stream, stream.first, chunks) {

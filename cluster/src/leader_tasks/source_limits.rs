@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use drover_core::ids::{CutCount, Offset, ShardId};
+use drover_core::ids::{Offset, ShardId, TruncationCount};
 
 use drover_core::message::Source;
-use drover_core::source_limits::{SourceCut, SourceLimit};
+use drover_core::source_limits::{SourceLimit, SourceTruncation};
 use drover_core::stream::Stream;
 use tokio::task::yield_now;
 use tracing::debug;
@@ -29,7 +29,7 @@ pub(crate) struct SourceShares {
     /// The bytes of each source before `end`, if there is a limit by size.
     bytes: BTreeMap<Source, u64>,
     end: Offset,
-    cuts: CutCount,
+    truncations: TruncationCount,
     roll_up: RollUp,
 }
 
@@ -70,8 +70,8 @@ async fn retain_source(
                 debug!(%shard, %error, "old messages cannot be deleted yet");
                 break;
             }
-            if known.cuts == stream.cuts {
-                known.cuts = stream.cuts.next();
+            if known.truncations == stream.truncations {
+                known.truncations = stream.truncations.next();
             }
         }
         known.from.insert(limit.source, cut.before);
@@ -90,8 +90,8 @@ impl SourceShares {
         shard: ShardId,
         stream: &Stream,
     ) -> Result<(), Error> {
-        if self.cuts != stream.cuts || self.end < stream.first {
-            (self.cuts, self.end) = (stream.cuts, stream.first);
+        if self.truncations != stream.truncations || self.end < stream.first {
+            (self.truncations, self.end) = (stream.truncations, stream.first);
             self.bytes.clear();
         }
         while self.end < stream.next {
@@ -114,11 +114,11 @@ impl SourceShares {
         shard: ShardId,
         stream: &Stream,
         limit: &SourceLimit,
-    ) -> Result<Option<SourceCut>, Error> {
+    ) -> Result<Option<SourceTruncation>, Error> {
         let from = self.from.get(&limit.source).copied().unwrap_or_default().max(stream.first);
         let bytes = self.bytes.get(&limit.source).copied().unwrap_or_default();
         let now = shared.clock.retention_time(limit.retention.age_ms_max.unwrap_or(0));
-        let cut = |count: usize| -> Result<Option<SourceCut>, Error> {
+        let cut = |count: usize| -> Result<Option<SourceTruncation>, Error> {
             let chunks = shares::totals(&*shared.storage, shard, stream, from, count)?;
             Ok(limit.plan(stream, &chunks, bytes, now))
         };

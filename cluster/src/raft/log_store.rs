@@ -61,7 +61,7 @@ struct Log {
     flushed: Option<LogId>,
     flushed_vote: Option<Vote>,
     /// Grows when the log is truncated: entries that were read or appended before may be gone.
-    cuts: u64,
+    truncations: u64,
     tail: Tail,
     size: LogSize,
 }
@@ -212,19 +212,19 @@ impl Inner {
         indexes: &Range<u64>,
         limit: ScanLimit,
     ) -> Result<Option<Vec<(u64, Bytes)>>, Error> {
-        let (cuts, wanted, in_tail, tail) = {
+        let (truncations, wanted, in_tail, tail) = {
             let log = self.lock();
             let start = indexes.start.max(log.indexes.start);
             let wanted = start..indexes.end.min(log.indexes.end).max(start);
             let tail = log.tail.read(wanted.clone(), limit);
-            (log.cuts, wanted, log.tail.indexes(), tail)
+            (log.truncations, wanted, log.tail.indexes(), tail)
         };
         // After a restart the tail is empty, and all is stored.
         let stored_end =
             if in_tail.is_empty() { wanted.end } else { wanted.end.min(in_tail.start) };
         let stored = wanted.start..stored_end;
         let mut values = if stored.is_empty() { Vec::new() } else { self.scan(stored, limit)? };
-        if self.lock().cuts != cuts {
+        if self.lock().truncations != truncations {
             return Ok(None);
         }
         let key_bytes = entry_key(self.group, 0).len();
@@ -275,9 +275,9 @@ impl Inner {
     }
 
     /// Notes what an fsync has covered, unless the log was truncated after that was written.
-    fn note_flushed(&self, last: LogId, cuts: u64) {
+    fn note_flushed(&self, last: LogId, truncations: u64) {
         let mut log = self.lock();
-        if log.cuts == cuts {
+        if log.truncations == truncations {
             log.flushed = Some(last);
             self.storage.write_high_water(self.group, log.high_water());
         }
@@ -399,12 +399,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let batch = Batch { writes: entries.iter().map(put).collect() };
         self.inner.storage.write(batch).map_err(io::Error::other)?;
-        let cuts = {
+        let truncations = {
             let mut log = self.inner.lock();
             for (id, value) in entries {
                 log.push(id, value);
             }
-            log.cuts
+            log.truncations
         };
         if is_planted(Mutation::CommitBeforeFsync) {
             callback.io_completed(Ok(()));
@@ -413,7 +413,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let inner = Arc::clone(&self.inner);
         self.inner.storage.sync(Box::new(move |result| {
             if result.is_ok() {
-                inner.note_flushed(last, cuts);
+                inner.note_flushed(last, truncations);
             }
             // The task that the callback wakes may drop the store, and expects that to close it.
             drop(inner);
@@ -428,7 +428,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // From here on no callback of an earlier append raises the high-water mark, and no reader trusts an earlier scan.
         let (high_water, end) = {
             let mut log = inner.lock();
-            log.cuts += 1;
+            log.truncations += 1;
             log.flushed = log.flushed.min(last);
             (log.high_water(), log.indexes.end)
         };
@@ -440,7 +440,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             inner.storage.write(batch).map_err(io::Error::other)?;
         }
         let mut log = inner.lock();
-        log.cuts += 1;
+        log.truncations += 1;
         log.tail.cut(from);
         log.indexes.end = log.indexes.end.min(from).max(log.indexes.start);
         if from < end {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId, TruncationCount};
 use drover_core::message::{Sources, StoredMessage, StreamPage};
 use drover_core::outages::Outages;
 use drover_core::restore::{Jumps, Restore};
@@ -112,14 +112,14 @@ pub struct StreamState {
     pub repeated: Range<LogTime>,
     /// The cut that was the last erasure.
     #[n(9)]
-    pub erased: Option<CutCount>,
+    pub erased: Option<TruncationCount>,
     /// The offsets that restores have skipped.
     #[n(10)]
     pub jumps: Jumps,
     #[n(11)]
     pub restore: Option<Restore>,
     #[n(12)]
-    pub cuts: CutCount,
+    pub truncations: TruncationCount,
     /// Whether the shard has ever served the broker.
     #[n(13)]
     pub has_broker: Option<bool>,
@@ -140,7 +140,7 @@ impl Read for GetStreamState {
             feedback,
             regressions,
             erased,
-            cuts,
+            truncations,
             restored,
             broker,
             ..
@@ -156,7 +156,7 @@ impl Read for GetStreamState {
             feedback_cursors: feedback.cursors.into_iter().collect(),
             repeated: regressions.repeated(),
             erased,
-            cuts,
+            truncations,
             has_broker: Some(broker.is_some()),
             restore: restored.as_ref().map(|it| it.last),
             jumps: restored.map(|it| it.offsets).unwrap_or_default(),

@@ -11,7 +11,7 @@ use drover_core::alarm::Alarm;
 use drover_core::definitions::Scope;
 use drover_core::event::Event;
 use drover_core::history_cutoff::HistoryCutoff;
-use drover_core::ids::{CutCount, DeviceId, LogTime, Offset};
+use drover_core::ids::{DeviceId, LogTime, Offset, TruncationCount};
 use drover_core::message::{Source, Sources, StoredMessage};
 use drover_core::readings::Reading;
 use drover_core::readings::clock::AHEAD_MS_MAX;
@@ -111,7 +111,7 @@ struct Unrolled {
     source: Source,
     /// The stream's count before the rollups were read.
     #[n(3)]
-    cuts: CutCount,
+    truncations: TruncationCount,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -333,7 +333,7 @@ impl ReadSummary {
         if times.is_empty() {
             return Ok((Vec::new(), None));
         }
-        let cuts = state::stream(store, shard)?.cuts;
+        let truncations = state::stream(store, shard)?.truncations;
         let measure = |(count, bytes, end): &mut (usize, usize, Option<LogTime>),
                        stored: rollups::Stored| {
             (*count, *bytes) = (*count + 1, *bytes + stored.day.bytes());
@@ -359,7 +359,7 @@ impl ReadSummary {
         let boundary = rollups::boundary(store, shard, device)?.max(start.rollups_from());
         if times.start < boundary {
             let (until, first) = (boundary.min(self.times.end), Offset::default());
-            let unrolled = Unrolled { until, first, source: Source::Telemetry, cuts };
+            let unrolled = Unrolled { until, first, source: Source::Telemetry, truncations };
             return Ok((Vec::new(), Some(Place { unrolled: Some(unrolled), ..place })));
         }
         // The days of a file that was given up are a step of their own, which reads the messages instead.
@@ -392,7 +392,7 @@ impl ReadSummary {
             }
         }
         let entries = days.into_iter().map(|(midnight, day)| Entry::Day(midnight, day)).collect();
-        let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry, cuts };
+        let unrolled = Unrolled { until: times.end, first, source: Source::Telemetry, truncations };
         Ok((entries, Some(Place { unrolled: Some(unrolled), ..place })))
     }
 
@@ -403,7 +403,7 @@ impl ReadSummary {
         unrolled: Unrolled,
         start: HistoryCutoff,
     ) -> Result<Step, Error> {
-        let Unrolled { until, first, source, cuts } = unrolled;
+        let Unrolled { until, first, source, truncations } = unrolled;
         let (times, from) =
             (place.from.max(self.times.start)..until, place.after.map_or(first, Offset::next));
         let from = from.max(start.offset);
@@ -415,9 +415,9 @@ impl ReadSummary {
             corrections::mark_all(view.store, view.shard, &mut messages)?;
         }
         let (mut entries, last) = self.days(&wanted.times, &messages, start);
-        if state::stream(view.store, view.shard)?.cuts != CutCount::default() {
+        if state::stream(view.store, view.shard)?.truncations != TruncationCount::default() {
             let losses = Subject::new(view.store, view.shard, &place.device)?.losses()?;
-            if losses.since(cuts, from, &wanted.times).is_some() {
+            if losses.since(truncations, from, &wanted.times).is_some() {
                 return Ok((vec![Entry::Overtaken], None));
             }
             let is_first = source == Source::Telemetry && place.after.is_none();

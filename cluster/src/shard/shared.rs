@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drover_core::ids::{CutCount, DeviceId, GroupId, LogTime, NodeId, Offset, ShardId};
+use drover_core::ids::{DeviceId, GroupId, LogTime, NodeId, Offset, ShardId, TruncationCount};
 use drover_core::level::FeatureLevel;
 use drover_core::meta::Meta;
 use drover_core::shard::retention::Retention;
@@ -68,7 +68,7 @@ pub(crate) struct Shared {
     /// The size of each shard, as retention has last measured it while this node led the shard.
     pub(crate) occupancy: parking_lot::Mutex<BTreeMap<ShardId, Occupancy>>,
     /// The end and the last erasure of each stream, as its leader has last reported them to this node.
-    pub(crate) reported: parking_lot::Mutex<BTreeMap<ShardId, (Offset, Option<CutCount>)>>,
+    pub(crate) reported: parking_lot::Mutex<BTreeMap<ShardId, (Offset, Option<TruncationCount>)>>,
     /// Why this node has refused devices.
     pub(crate) device_problems: DeviceProblems,
     /// Limits requests of devices to each shard.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{CutCount, LogTime, Offset};
+use drover_core::ids::{LogTime, Offset, TruncationCount};
 use drover_core::message::{Source, Sources};
 use drover_core::query::Segment;
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
@@ -15,7 +15,7 @@ use super::readings::{EVER, PARSED_BYTES_MAX, SOURCES, Subject};
 use super::runs::Listing;
 use super::segments::index::Walk;
 use super::segments::numbers::Found;
-use super::stream::{self, View, between_cuts};
+use super::stream::{self, View, between_truncations};
 use super::{Error, Order, rollups};
 use crate::wire::readings::{Progress, ReadingsPage};
 
@@ -64,7 +64,7 @@ impl Subject<'_> {
         progress: Option<Progress>,
     ) -> Result<ReadingsPage, Error> {
         let name = readings::written(chart.path);
-        let mut found = between_cuts(self.storage, self.shard, |view| {
+        let mut found = between_truncations(self.storage, self.shard, |view| {
             let (mut buckets, mut page) = (Buckets::default(), ReadingsPage::default());
             let mut progress = progress.unwrap_or_default();
             if after.is_none() {
@@ -222,8 +222,8 @@ impl Subject<'_> {
     ) -> Result<Option<LogTime>, Error> {
         let losses = self.losses()?;
         let passes = chart.passes(progress).into_iter().filter(|(times, ..)| !times.is_empty());
-        let ends =
-            passes.filter_map(|(times, _, from)| losses.since(CutCount::default(), from, &times));
+        let ends = passes
+            .filter_map(|(times, _, from)| losses.since(TruncationCount::default(), from, &times));
         let end = ends.chain(losses.in_rollups(&chart.times).into_iter().map(|it| it.end)).max();
         Ok(end.map(|end| end.min(view.stream.at)))
     }
@@ -232,7 +232,7 @@ impl Subject<'_> {
     fn kept_from(&self, view: &View, times: &Range<LogTime>) -> Result<Option<LogTime>, Error> {
         let Self { storage, shard, device, .. } = *self;
         let stream = &view.stream;
-        if stream.cuts.get() == 0 {
+        if stream.truncations.get() == 0 {
             return Ok(None);
         }
         let sealed = |offsets, order| {

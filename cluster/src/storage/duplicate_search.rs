@@ -21,7 +21,7 @@ use super::runs::{self, Listing};
 use super::segments::Segment;
 use super::segments::history::backwards;
 use super::segments::index::{self, Walk};
-use super::stream::{between_cuts, run_messages};
+use super::stream::{between_truncations, run_messages};
 use super::{Error, Order, Storage, extents};
 use crate::wire::message::{Content, before_results};
 use crate::wire::publication;
@@ -75,7 +75,7 @@ pub(crate) fn search(
 ) -> Result<Found, Error> {
     let subject = Subject::new(storage, shard, device)?;
     let start = comparison.start().unwrap_or(now);
-    between_cuts(storage, shard, |view| {
+    between_truncations(storage, shard, |view| {
         let mut search = Search {
             subject: subject.clone(),
             stream: &view.stream,

@@ -20,7 +20,7 @@ use super::measured::Opened;
 use super::readings::{EVER, SOURCES, Subject};
 use super::runs::{self, Listing};
 use super::segments::Segment;
-use super::stream::{between_cuts, run_messages};
+use super::stream::{between_truncations, run_messages};
 use super::{Error, Storage, rollups, state};
 use crate::wire::message::Content;
 
@@ -62,7 +62,7 @@ impl Subject<'_> {
         let is_deleted = |time: LogTime| losses.in_messages(&(time..time.plus_ms(1))).is_some();
         let (wanted, before) = (&at_times(wanted, is_deleted), losses.end());
         let Some(period) = period_of(wanted) else { return Ok(Rolled::default()) };
-        between_cuts(self.storage, self.shard, |_| {
+        between_truncations(self.storage, self.shard, |_| {
             let mut rolled = Rolled::default();
             let boundary = rollups::boundary(self.storage, self.shard, self.device)?
                 .max(rollups::expired_before(self.storage, self.shard)?);
@@ -109,7 +109,7 @@ pub(crate) fn find(subject: &Subject<'_>, wanted: &Times) -> Result<Times, Error
     times.sort();
     times.dedup();
     let Some((first, last)) = times.first().zip(times.last()) else { return Ok(Times::default()) };
-    between_cuts(subject.storage, subject.shard, |view| {
+    between_truncations(subject.storage, subject.shard, |view| {
         let mut found = BTreeMap::<u64, BTreeMap<LogTime, u64>>::new();
         let mut search = |messages: Vec<StoredMessage>| {
             subject.for_samples(&messages, |_, sample| {

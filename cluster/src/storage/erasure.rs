@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use drover_core::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, LogTime, Offset, ShardId, TruncationCount};
 use drover_core::message::Sources;
 use drover_core::shard_operations::Erase;
 use minicbor::{Decode, Encode};
@@ -105,7 +105,7 @@ pub(crate) fn is_pending(storage: &dyn Storage, shard: ShardId) -> Result<bool, 
 #[derive(Debug, Clone, Copy, Default, Encode, Decode)]
 pub struct Scrubbed {
     #[n(0)]
-    pub erased: Option<CutCount>,
+    pub erased: Option<TruncationCount>,
     #[n(1)]
     pub at: LogTime,
 }

@@ -11,7 +11,7 @@ use drover_proto::record;
 
 use super::scan::for_each;
 use super::segments::Segment;
-use super::stream::{self, View, between_cuts};
+use super::stream::{self, View, between_truncations};
 use super::{Error, Storage, Table, Write, keys};
 
 /// Ranges with fewer offsets between them are joined: reading those costs less than another request.
@@ -78,7 +78,7 @@ pub fn offsets(
     shard: ShardId,
     times: &Range<LogTime>,
 ) -> Result<Vec<Range<Offset>>, Error> {
-    between_cuts(storage, shard, |View { stream, sealed }| {
+    between_truncations(storage, shard, |View { stream, sealed }| {
         let mut received = times.start.minus_ms(AHEAD_MS_MAX)..times.end.plus_ms(LATE_MS);
         let repeated = stream.regressions.repeated();
         if received.start < repeated.end && repeated.start < received.end {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use drover_core::change::Thinning;
-use drover_core::ids::{CutCount, DeviceId, GenerationId, LogTime, Offset, ShardId};
+use drover_core::ids::{DeviceId, GenerationId, LogTime, Offset, ShardId, TruncationCount};
 use drover_core::message::Sources;
 use drover_core::outages::cover;
 use drover_core::readings::clock::{AHEAD_MS_MAX, LATE_MS};
@@ -52,7 +52,7 @@ impl Periods {
 struct DeletedSamples {
     /// The stream's count after the last cut that is recorded here.
     #[n(0)]
-    cuts: CutCount,
+    truncations: TruncationCount,
     /// All deleted messages were before this offset.
     #[n(1)]
     end: Offset,
@@ -193,7 +193,7 @@ pub(crate) fn writes(
     for (owner, parts) in found {
         let key = key(shard, owner);
         let mut deleted = read(storage, &key)?.unwrap_or_default();
-        deleted.cuts = stream.cuts;
+        deleted.truncations = stream.truncations;
         for (end, bounds, unrolled) in parts {
             deleted.end = deleted.end.max(end);
             deleted.periods.add(bounds);
@@ -260,17 +260,20 @@ impl Losses {
 
     /// If the messages may lack samples of a period: the time at which that loss ends.
     pub(crate) fn in_messages(&self, times: &Range<LogTime>) -> Option<LogTime> {
-        self.since(CutCount::default(), Offset::default(), times)
+        self.since(TruncationCount::default(), Offset::default(), times)
     }
 
     /// The same for the messages from an offset on, if a cut has followed this count.
     pub(crate) fn since(
         &self,
-        cuts: CutCount,
+        truncations: TruncationCount,
         from: Offset,
         times: &Range<LogTime>,
     ) -> Option<LogTime> {
-        let later = self.deleted.iter().filter(|it| it.cuts.get() > cuts.get() && it.end > from);
+        let later = self
+            .deleted
+            .iter()
+            .filter(|it| it.truncations.get() > truncations.get() && it.end > from);
         later.filter_map(|it| it.periods.end_in(times)).max()
     }
 

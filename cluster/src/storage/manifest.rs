@@ -136,7 +136,7 @@ pub(crate) fn without(
     name: &FileName,
 ) -> Result<Option<(HistoryFile, Replace)>, Error> {
     let (shard, offsets) = (name.shard, name.offsets());
-    stream::between_cuts(storage, shard, |view| {
+    stream::between_truncations(storage, shard, |view| {
         let Some(file) = files(storage, shard)?.into_iter().find(|it| it.name == *name) else {
             return Ok(None);
         };

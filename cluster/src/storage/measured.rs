@@ -14,7 +14,7 @@ use super::keys::Shelf;
 use super::runs::{Listing, place};
 use super::segments::index::{self, Walk};
 use super::segments::{Segment, overlaps};
-use super::stream::{self, View, between_cuts, earliest_stamp};
+use super::stream::{self, View, between_truncations, earliest_stamp};
 use super::{Error, Order, Storage};
 use crate::wire::record::source_from_record;
 
@@ -224,7 +224,7 @@ pub fn page(
     shard: ShardId,
     wanted: &Wanted<'_>,
 ) -> Result<(Vec<StoredMessage>, Option<Offset>), Error> {
-    between_cuts(storage, shard, |view| {
+    between_truncations(storage, shard, |view| {
         let (mut page, mut bytes) = (Vec::new(), 0);
         let mut runs = Runs::new(storage, shard, view, wanted.clone())?;
         while let Some((_, opened)) = runs.next_opened()? {

@@ -4,14 +4,14 @@
 
 use std::ops::Range;
 
-use drover_core::ids::{CutCount, LogTime, Offset, ShardId};
+use drover_core::ids::{LogTime, Offset, ShardId, TruncationCount};
 use drover_core::readings::rollup::{DAY_MS, HOUR_MS};
 use drover_core::stream::{SealState, Stream};
 use drover_proto::record;
 
 use super::scan::for_each;
 use super::segments::{Segment, stored_part};
-use super::stream::{self, between_cuts};
+use super::stream::{self, between_truncations};
 use super::{Error, Order, ScanLimit, Storage, Table, keys, late, rollups};
 use crate::wire::record::chunk_end;
 
@@ -42,7 +42,7 @@ pub struct Meter(Option<Segments>);
 #[derive(Debug, Clone, Copy, Default)]
 struct Segments {
     /// The state of the stream, and the hour, for which they hold.
-    version: (SealState, CutCount, u64),
+    version: (SealState, TruncationCount, u64),
     stored_bytes: u64,
     item_bytes: u64,
     rollup_bytes: u64,
@@ -88,9 +88,9 @@ impl Meter {
         shard: ShardId,
         now: LogTime,
     ) -> Result<Measured, Error> {
-        let (segments, measured) = between_cuts(storage, shard, |view| {
+        let (segments, measured) = between_truncations(storage, shard, |view| {
             let (stream, until) = (view.stream.clone(), view.sealed.until);
-            let version = (view.sealed, stream.cuts, now.get() / HOUR_MS);
+            let version = (view.sealed, stream.truncations, now.get() / HOUR_MS);
             let mut segments = match self.0.filter(|known| known.version == version) {
                 Some(known) => known,
                 None => Segments { version, ..Segments::of(storage, shard, until, now)? },

@@ -16,7 +16,7 @@ use super::keys::Shelf;
 use super::measured::{Opened, Run};
 use super::readings::{EVER, Subject};
 use super::runs::Listing;
-use super::stream::{View, between_cuts, earliest_stamp};
+use super::stream::{View, between_truncations, earliest_stamp};
 use super::{Error, Order, Storage, rollups, state};
 
 /// Limits of the search in one device's messages that are not sealed.
@@ -58,7 +58,7 @@ pub fn of(
     let start = scope.map(|_| state::history_cutoff(storage, shard, &device)).transpose()?;
     let subject =
         Subject::of(storage, shard, &device).since(start.unwrap_or_default()).corrected()?;
-    let fix = between_cuts(storage, shard, |view| newest(&subject, view, search))?;
+    let fix = between_truncations(storage, shard, |view| newest(&subject, view, search))?;
     let name = twin.tags.get("name").and_then(Value::as_text).unwrap_or_default();
     let name = name.chars().take(NAME_CHARACTERS_MAX).collect();
     let found = fix.map(|(at, (point, names))| (point, Some((at, names)))).or_else(|| {

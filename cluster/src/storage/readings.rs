@@ -19,7 +19,7 @@ use super::measured::{self, Opened, Run, Runs, Wanted};
 use super::runs::Listing;
 use super::scan::parsing_turn;
 use super::segments::numbers::Found;
-use super::stream::{self, PageLimit, View, between_cuts, earliest_stamp};
+use super::stream::{self, PageLimit, View, between_truncations, earliest_stamp};
 use super::{Error, Order, Storage, corrections, rollups, state};
 use crate::wire::message::samples;
 use crate::wire::readings::ReadingsPage;
@@ -137,7 +137,7 @@ impl<'a> Subject<'a> {
     ) -> Result<ReadingsPage, Error> {
         let (column, place) =
             (readings::written(path), |reading: &Reading| (reading.at, reading.offset));
-        between_cuts(self.storage, self.shard, |view| {
+        between_truncations(self.storage, self.shard, |view| {
             let (mut page, mut end, mut bytes) = (ReadingsPage::default(), times.end, 0);
             for source in SOURCES {
                 let mut runs = self.runs(view, source, times.start..end, Offset::default())?;
@@ -190,7 +190,7 @@ impl<'a> Subject<'a> {
     /// The reading of each name that was measured last, sorted by name.
     pub fn newest(&self) -> Result<Vec<Reading>, Error> {
         let Self { storage, shard, device, .. } = *self;
-        let mut messages = between_cuts(storage, shard, |view| {
+        let mut messages = between_truncations(storage, shard, |view| {
             let mut messages = self.unsealed(view)?;
             if self.start.ahead.is_some() {
                 // The scope may have to do without rollups for years.

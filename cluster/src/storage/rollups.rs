@@ -25,7 +25,7 @@ use super::readings::Subject;
 use super::scan::{for_each, id_in};
 use super::segments::encoded::Encoded;
 use super::state::{self, decoded};
-use super::stream::between_cuts;
+use super::stream::between_truncations;
 use super::{Error, Order, ScanLimit, Storage, Table, Write, extents, keys};
 use crate::wire::history::{FileKind, FileName};
 use crate::wire::{Invalid, record};
@@ -354,7 +354,7 @@ pub fn fold_while<T: Default>(
     count: usize,
     add: impl Fn(&mut T, Stored) -> bool,
 ) -> Result<(T, Offset), Error> {
-    between_cuts(storage, shard, |view| {
+    between_truncations(storage, shard, |view| {
         let (mut folded, mut seen) = (T::default(), 0);
         let times = times.start.max(boundary(storage, shard, device)?)..times.end;
         Reader { storage, shard, device }.visit(

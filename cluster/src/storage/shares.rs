@@ -15,7 +15,7 @@ use super::runs::Listing;
 use super::segments::index::Walk;
 use super::segments::{Segment, stored_part};
 use super::state::decoded;
-use super::stream::between_cuts;
+use super::stream::between_truncations;
 use super::{Error, Order, ScanLimit, Storage, Table, keys, stream};
 use crate::wire;
 
@@ -63,7 +63,7 @@ pub(super) fn partly(
     detailed: &Range<Offset>,
     listed: Sources,
 ) -> Result<Vec<ChunkSummary>, Error> {
-    between_cuts(storage, shard, |_| {
+    between_truncations(storage, shard, |_| {
         let (mut all, mut indexes) = (Vec::new(), 0);
         for chunk in read(storage, shard, from, count)? {
             let is_detailed = chunk.segment.as_ref().is_some_and(|segment| {
@@ -177,7 +177,7 @@ pub fn oldest_chunk(
     device: &DeviceId,
     from: Offset,
 ) -> Result<Option<Offset>, Error> {
-    between_cuts(storage, shard, |stream::View { stream, sealed }| {
+    between_truncations(storage, shard, |stream::View { stream, sealed }| {
         let mut walk = Walk::new(
             storage,
             shard,

@@ -78,7 +78,7 @@ impl From<Range<LogTime>> for HistoryBounds {
 
 /// Repeats a read that retention or sealing has disturbed. If records do not fit together and there was a cut during the read, it
 /// is read again. Without a cut, it is corruption.
-pub(super) fn between_cuts<T>(
+pub(super) fn between_truncations<T>(
     storage: &dyn Storage,
     shard: ShardId,
     read: impl Fn(&View) -> Result<T, Error>,
@@ -92,7 +92,7 @@ pub(super) fn between_cuts<T>(
         let is_disturbed = match &found {
             Ok(_) => is_sealed,
             Err(Error::Corrupt { .. } | Error::Missing(_)) => {
-                is_sealed || now.stream.cuts != view.stream.cuts
+                is_sealed || now.stream.truncations != view.stream.truncations
             }
             Err(_) => false,
         };
@@ -161,7 +161,7 @@ pub fn read(
     from: Offset,
     limit: PageLimit,
 ) -> Result<StreamPage, Error> {
-    between_cuts(storage, shard, |view| {
+    between_truncations(storage, shard, |view| {
         let mut page = read_page(storage, shard, &view.stream, from, limit)?;
         page.removed = page.removed.saturating_sub(view.stream.jumps().skipped(from..page.next));
         Ok(page)
@@ -345,7 +345,7 @@ pub(super) fn chunks_from(
 /// The first offset whose message was appended at `at` or later, or the end of the stream. This is a binary search over chunks:
 /// apart from regressions, log time never falls.
 pub fn offset_at(storage: &dyn Storage, shard: ShardId, at: LogTime) -> Result<Offset, Error> {
-    between_cuts(storage, shard, |View { stream, .. }| {
+    between_truncations(storage, shard, |View { stream, .. }| {
         search(storage, shard, stream, at, |segment| {
             let places = segment.places(segment.all_rows())?.into_iter();
             let later =
@@ -405,7 +405,7 @@ pub fn history(
     bounds: HistoryBounds,
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
-    between_cuts(storage, shard, |view| {
+    between_truncations(storage, shard, |view| {
         let from = bounds.from.max(view.stream.first);
         let (mut messages, mut bytes) = (Vec::new(), 0);
         if from < view.sealed.until {
@@ -514,7 +514,7 @@ pub fn newest(
     device: &DeviceId,
     limit: PageLimit,
 ) -> Result<Vec<StoredMessage>, Error> {
-    between_cuts(storage, shard, |View { stream, sealed }| {
+    between_truncations(storage, shard, |View { stream, sealed }| {
         let ever = LogTime::default()..stream.at.plus_ms(1);
         let listing = Listing::new(storage, shard, stream, device, Shelf::Telemetry, ever);
         let mut messages = Vec::new();
@@ -623,20 +623,20 @@ mod tests {
         let storage = SimulatedDisk::new(1, behaviour).open();
         let shard = ShardId::FIRST;
         let cut = |stream: &Stream| {
-            let stream = Stream { cuts: stream.cuts.next(), ..stream.clone() };
+            let stream = Stream { truncations: stream.truncations.next(), ..stream.clone() };
             let (key, value) = (keys::stream(shard), wire::record::encode(&stream));
             let writes = vec![Write::Put { table: Table::Group, key, value }];
             storage.write(Batch { writes }).expect("the store works");
         };
-        let read = between_cuts(&storage, shard, |View { stream, .. }| {
-            if stream.cuts.get() < 2 {
+        let read = between_truncations(&storage, shard, |View { stream, .. }| {
+            if stream.truncations.get() < 2 {
                 cut(stream);
                 return Err(hole(shard, stream.first));
             }
-            Ok(stream.cuts.get())
+            Ok(stream.truncations.get())
         });
         assert_eq!(read.expect("the third time nothing disturbs it"), 2);
-        let damaged = between_cuts(&storage, shard, |view| -> Result<(), Error> {
+        let damaged = between_truncations(&storage, shard, |view| -> Result<(), Error> {
             Err(hole(shard, view.stream.first))
         });
         assert!(matches!(damaged, Err(Error::Corrupt { .. })));

@@ -60,7 +60,7 @@ async fn an_erasure_drops_a_deleted_module_whose_events_have_expired() {
     create(cluster, &pump.module(&"ai".parse().expect("legal"))).await;
     cluster.ask(&pump, Delete::new(Condition::Any)).await.expect("deleted");
     let stream = crate::storage::state::stream(&*cluster.shared.storage, shard).expect("readable");
-    let all = Retain { cuts: stream.cuts, before: stream.next, bytes: stream.bytes };
+    let all = Retain { truncations: stream.truncations, before: stream.next, bytes: stream.bytes };
     cluster.ask_shard(shard, all).await.expect("dropped");
     let kept = || deletions::weigh(&*cluster.shared.storage, shard).expect("readable").len();
     assert_eq!(kept(), 2);

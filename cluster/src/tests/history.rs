@@ -301,8 +301,12 @@ async fn erasing_a_child_takes_the_expired_messages_of_its_gateway_out_of_the_ol
         Publication::new(gateway.clone(), "hall/log", "x").message(&Meaning::default(), true);
     let first = session.append(vec![sent; 2]).await.expect("stored");
     until_sealed(&nodes, shard).await;
-    let (cuts, before) = (cluster.stream_state(shard).await.expect("a leader").cuts, first.next());
-    assert_eq!(cluster.ask_shard(shard, Retain { cuts, before, bytes: 0 }).await, Ok(before));
+    let (truncations, before) =
+        (cluster.stream_state(shard).await.expect("a leader").truncations, first.next());
+    assert_eq!(
+        cluster.ask_shard(shard, Retain { truncations, before, bytes: 0 }).await,
+        Ok(before)
+    );
     let storage = &*cluster.shared.storage;
     let in_file = || {
         let chunks = manifest::chunks(storage, shard, &(Offset::default()..before));
@@ -544,7 +548,8 @@ async fn hourly_count(cluster: &Cluster, device: &DeviceId) -> Option<u64> {
 /// Removes all messages of a shard, as retention does.
 pub(super) async fn delete_messages(cluster: &Cluster, shard: ShardId) {
     let stream = state::stream(&*cluster.shared.storage, shard).expect("readable");
-    let retain = Retain { cuts: stream.cuts, before: stream.next, bytes: stream.bytes };
+    let retain =
+        Retain { truncations: stream.truncations, before: stream.next, bytes: stream.bytes };
     cluster.ask_shard(shard, retain).await.expect("cut");
 }
 
@@ -667,7 +672,7 @@ async fn hours_from_partly_removed_messages_are_marked_as_incomplete() {
     let before = items(cluster, &pump, Sources::TELEMETRY).await[1].offset;
     let (from, devices) = (Offset::default(), [pump.clone()].into());
     let thinning = Thinning { from, before, devices, sources: Sources::ALL };
-    let thin = Thin { cuts: stream().cuts, thinning, bytes: 0 };
+    let thin = Thin { truncations: stream().truncations, thinning, bytes: 0 };
     cluster.ask_shard(shard, thin).await.expect("thinned");
     assert!(is_incomplete("t").await);
     assert!(!is_incomplete("a[0]").await, "it has rollups");

@@ -25,8 +25,8 @@ use drover_core::event::{Event, TwinChange, Written};
 use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{
-    BootId, CommandSequence, CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId,
-    NodeId, Offset, SessionEpoch, ShardCount, Version,
+    BootId, CommandSequence, DeviceId, Etag, FamilyHash, GenerationId, LogTime, ModuleId, NodeId,
+    Offset, SessionEpoch, ShardCount, TruncationCount, Version,
 };
 use drover_core::message::{Source, Sources};
 use drover_core::operations::{
@@ -308,28 +308,28 @@ fn thinning() -> impl Strategy<Value = Thinning> {
 
 fn stream_change() -> impl Strategy<Value = StreamChange> {
     let offset = || any::<u64>().prop_map(Offset::new);
-    let cuts = || any::<u64>().prop_map(CutCount::new);
+    let truncations = || any::<u64>().prop_map(TruncationCount::new);
     let cursor = || (prop_oneof![Just(Log::Messages), Just(Log::Feedback)], ".{0,4}", offset());
     let plans = prop::collection::vec((device_id(), configure()), 0..2);
     prop_oneof![
         cursor().prop_map(|(log, group, next)| CommitCursor { log, group, next }.into()),
         cursor().prop_map(|(log, group, next)| SeekCursor { log, group, next }.into()),
         cursor().prop_map(|(log, group, _)| DeleteCursor { log, group }.into()),
-        (cuts(), offset(), any::<u64>()).prop_map(|(cuts, before, bytes)| Retain {
-            cuts,
+        (truncations(), offset(), any::<u64>()).prop_map(|(truncations, before, bytes)| Retain {
+            truncations,
             before,
             bytes
         }
         .into()),
-        (cuts(), thinning(), any::<u64>()).prop_map(|(cuts, thinning, bytes)| Thin {
-            cuts,
+        (truncations(), thinning(), any::<u64>()).prop_map(|(truncations, thinning, bytes)| Thin {
+            truncations,
             thinning,
             bytes
         }
         .into()),
-        (cuts(), thinning(), any::<(u64, bool)>()).prop_map(
-            |(cuts, thinning, (bytes, is_last))| {
-                Erase { cuts, thinning, bytes, is_last }.into()
+        (truncations(), thinning(), any::<(u64, bool)>()).prop_map(
+            |(truncations, thinning, (bytes, is_last))| {
+                Erase { truncations, thinning, bytes, is_last }.into()
             }
         ),
         replacement(),
@@ -547,12 +547,13 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
     });
     (any::<[u64; 8]>(), cursors, mailbox::feedback_log(), regressions, rules).prop_map(
         |(numbers, cursors, feedback, regressions, rules)| {
-            let [first, next, bytes, cuts, at, device_count, disabled_count, retired] = numbers;
+            let [first, next, bytes, truncations, at, device_count, disabled_count, retired] =
+                numbers;
             Stream {
                 first: Offset::new(first),
                 next: Offset::new(next),
                 bytes,
-                cuts: CutCount::new(cuts),
+                truncations: TruncationCount::new(truncations),
                 cursors,
                 at: LogTime::new(at),
                 device_count,
@@ -561,17 +562,17 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 feedback,
                 regressions,
                 rules,
-                actions: u32::try_from(cuts >> 31).ok(),
-                erased: (cuts % 2 == 0).then(|| CutCount::new(cuts / 2)),
+                actions: u32::try_from(truncations >> 31).ok(),
+                erased: (truncations % 2 == 0).then(|| TruncationCount::new(truncations / 2)),
                 sealed: drover_core::stream::SealState {
-                    until: Offset::new(cuts / 3),
-                    changes: cuts / 5,
-                    rolled: (cuts % 2 == 0).then(|| Offset::new(cuts / 2)),
+                    until: Offset::new(truncations / 3),
+                    changes: truncations / 5,
+                    rolled: (truncations % 2 == 0).then(|| Offset::new(truncations / 2)),
                 },
                 broker: broker::relays(bytes),
                 restored: (at % 2 == 0).then(|| {
                     Box::new(Restored {
-                        last: restore(cuts),
+                        last: restore(truncations),
                         offsets: jumps(next),
                         feedback: jumps(first),
                         formerly_discarded: Some(Offset::new(first)),
@@ -580,7 +581,10 @@ pub(crate) fn stream() -> impl Strategy<Value = Stream> {
                 trimmed_at: (at % 2 == 0).then(|| LogTime::new(at)),
                 indexed: Some(Offset::new(at)),
                 set_back_from: None,
-                assets: Some(drover_core::assets::AssetCounts { runs: at, identities: cuts }),
+                assets: Some(drover_core::assets::AssetCounts {
+                    runs: at,
+                    identities: truncations,
+                }),
                 holes: (at % 3 == 0).then(|| [(Source::Telemetry, Offset::new(first))].into()),
                 outages: (at % 2 == 0).then(|| Outages {
                     heard: Some(LogTime::new(at)),

@@ -20,7 +20,7 @@ use super::member::{Identity, Member, Wanted};
 use super::progress::AssetProgress;
 use super::running::Running;
 use crate::definitions::{Definition, Scope, Selector};
-use crate::ids::{CutCount, DeviceId, GenerationId, LogTime, Offset, ShardCount, ShardId};
+use crate::ids::{DeviceId, GenerationId, LogTime, Offset, ShardCount, ShardId, TruncationCount};
 use crate::operations::KeepAsset;
 use crate::outages::Outages;
 
@@ -62,7 +62,7 @@ struct Shard {
 #[derive(Debug, Default)]
 struct Followed {
     next: Option<Offset>,
-    erased: Option<CutCount>,
+    erased: Option<TruncationCount>,
     /// When its end was last read.
     read_at: LogTime,
     /// All that was received until then has been read.

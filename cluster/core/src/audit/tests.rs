@@ -6,7 +6,7 @@ use crate::change::{Change, Condition, DeviceChange, Message, StreamChange};
 use crate::definitions::{self, All, Kind};
 use crate::document::{Object, Value};
 use crate::ids::{
-    CutCount, DeviceId, Etag, GenerationId, LogTime, NodeId, Offset, ShardCount, ShardId,
+    DeviceId, Etag, GenerationId, LogTime, NodeId, Offset, ShardCount, ShardId, TruncationCount,
 };
 use crate::membership::{Departure, MembershipChange};
 use crate::message::{Source, Sources, Thinning};
@@ -244,14 +244,15 @@ fn the_record_of_a_device_says_what_was_done() {
 #[test]
 fn accepted_gaps_and_the_steps_of_an_erasure_that_matter_have_records() {
     let of = |change: StreamChange| line_of(Change::Stream(change));
-    let (cuts, from, before) = (CutCount::new(0), Offset::new(3), Offset::new(9));
+    let (truncations, from, before) = (TruncationCount::new(0), Offset::new(3), Offset::new(9));
     let thinning = Thinning { from, before, devices: [pump()].into(), sources: Sources::ALL };
-    let erase =
-        |bytes, is_last| of(Erase { cuts, thinning: thinning.clone(), bytes, is_last }.into());
+    let erase = |bytes, is_last| {
+        of(Erase { truncations, thinning: thinning.clone(), bytes, is_last }.into())
+    };
     assert_eq!(erase(0, false), "");
     assert_eq!(erase(1, false), r#"registry device.erase pump {"bytes":1,"last":false}"#);
     assert_eq!(erase(0, true), r#"registry device.erase pump {"bytes":0,"last":true}"#);
-    let items = EraseItems::new(cuts, &pump(), Source::Telemetry);
+    let items = EraseItems::new(truncations, &pump(), Source::Telemetry);
     assert_eq!(of(Box::new(items.clone()).into()), "");
     let of_child = EraseItems { child: Some(pump()), items: [(from, 1)].into(), ..items };
     assert_eq!(of(Box::new(of_child).into()), erase(1, false));

@@ -9,8 +9,8 @@ use crate::device::{
 };
 use crate::document::{Object, Value};
 use crate::ids::{
-    CommandSequence, CutCount, DeviceId, Etag, GenerationId, LogTime, NodeId, Offset, SessionEpoch,
-    Version,
+    CommandSequence, DeviceId, Etag, GenerationId, LogTime, NodeId, Offset, SessionEpoch,
+    TruncationCount, Version,
 };
 use crate::mailbox::{Ack, Expiry, Limits, Lock, NewCommand, Settlement};
 use crate::message::{Sources, Thinning};
@@ -246,7 +246,7 @@ pub(super) fn mail_log() -> impl Strategy<Value = Vec<(LogTime, DeviceChange)>> 
 fn stream_change() -> impl Strategy<Value = StreamChange> {
     let offset = || small().prop_map(Offset::new);
     // Mostly the current count of the stream, which has had few cuts.
-    let cuts = || (0_u64..2).prop_map(CutCount::new);
+    let truncations = || (0_u64..2).prop_map(TruncationCount::new);
     let group = || "[gh]";
     prop_oneof![
         (group(), offset()).prop_map(|(group, next)| StreamChange::from(CommitCursor {
@@ -260,16 +260,14 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             next
         })),
         group().prop_map(|group| StreamChange::from(DeleteCursor { log: Log::Messages, group })),
-        (cuts(), offset(), small()).prop_map(|(cuts, before, bytes)| StreamChange::from(Retain {
-            cuts,
-            before,
-            bytes
-        })),
-        (cuts(), offset(), offset(), device_id(), small()).prop_map(
-            |(cuts, from, before, device, bytes)| {
+        (truncations(), offset(), small()).prop_map(|(truncations, before, bytes)| {
+            StreamChange::from(Retain { truncations, before, bytes })
+        }),
+        (truncations(), offset(), offset(), device_id(), small()).prop_map(
+            |(truncations, from, before, device, bytes)| {
                 let (devices, sources) = ([device].into(), Sources::ALL);
                 let thinning = Thinning { from, before, devices, sources };
-                StreamChange::from(Thin { cuts, thinning, bytes })
+                StreamChange::from(Thin { truncations, thinning, bytes })
             }
         ),
         (group(), offset()).prop_map(|(group, next)| StreamChange::from(CommitCursor {

@@ -9,7 +9,9 @@ use super::replica::Replica;
 use crate::change::Outcome;
 use crate::device::{Device, DeviceSpec, Presence};
 use crate::feedback::FeedbackLog;
-use crate::ids::{CutCount, DeviceId, Etag, GenerationId, LogTime, Offset, SessionEpoch, Version};
+use crate::ids::{
+    DeviceId, Etag, GenerationId, LogTime, Offset, SessionEpoch, TruncationCount, Version,
+};
 use crate::shard::{Lazy, Records, Stream};
 use crate::stream::RulesProgress;
 use crate::testing::{patch, spec};
@@ -24,11 +26,14 @@ fn number() -> impl Strategy<Value = u64> {
 fn any_stream() -> impl Strategy<Value = Stream> {
     let cursors = prop::collection::btree_map("[gh]", number().prop_map(Offset::new), 0..3);
     (prop::array::uniform8(number()), cursors).prop_map(
-        |([first, next, bytes, cuts, at, device_count, disabled_count, retired], cursors)| Stream {
+        |(
+            [first, next, bytes, truncations, at, device_count, disabled_count, retired],
+            cursors,
+        )| Stream {
             first: Offset::new(first),
             next: Offset::new(next),
             bytes,
-            cuts: CutCount::new(cuts),
+            truncations: TruncationCount::new(truncations),
             cursors,
             at: LogTime::new(at),
             actions: None,

@@ -41,7 +41,7 @@ impl ChunkSummary {
 
 /// A plan to drop messages.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Cut {
+pub struct Truncation {
     pub change: StreamChange,
     /// The devices that lose messages, and how many bytes.
     pub taken: Vec<(DeviceId, u64)>,
@@ -61,7 +61,7 @@ impl Retention {
         mut stored: u64,
         chunks: impl IntoIterator<Item = ChunkSummary>,
         now: LogTime,
-    ) -> Option<Cut> {
+    ) -> Option<Truncation> {
         let mut dropped = None;
         let mut taken = Vec::new();
         let mut bytes: u64 = 0;
@@ -74,8 +74,11 @@ impl Retention {
             dropped = Some(chunk.end);
             taken.extend(chunk.runs);
         }
-        let cuts = stream.cuts;
-        dropped.map(|before| Cut { change: Retain { cuts, before, bytes }.into(), taken })
+        let truncations = stream.truncations;
+        dropped.map(|before| Truncation {
+            change: Retain { truncations, before, bytes }.into(),
+            taken,
+        })
     }
 
     pub(crate) fn is_old(&self, at: LogTime, now: LogTime) -> bool {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::DeviceId;
 use crate::message::{Sources, Thinning};
-use crate::shard::retention::{ChunkSummary, Cut, Retention, bytes_of};
+use crate::shard::retention::{ChunkSummary, Retention, Truncation, bytes_of};
 use crate::shard_operations::Thin;
 use crate::stream::Stream;
 
@@ -85,7 +85,7 @@ impl Retention {
         mut stored: u64,
         devices: BTreeSet<DeviceId>,
         chunks: &[ChunkSummary],
-    ) -> Option<Cut> {
+    ) -> Option<Truncation> {
         let from = chunks.first()?.first;
         let mut before = from;
         let mut taken = Vec::new();
@@ -103,8 +103,9 @@ impl Retention {
             }
         }
         let thinning = Thinning { from, before, devices, sources: Sources::ALL };
-        let change = Thin { cuts: stream.cuts, thinning, bytes: bytes_of(&taken) }.into();
-        (before > from).then_some(Cut { change, taken })
+        let change =
+            Thin { truncations: stream.truncations, thinning, bytes: bytes_of(&taken) }.into();
+        (before > from).then_some(Truncation { change, taken })
     }
 }
 
@@ -186,7 +187,7 @@ mod tests {
         }
 
         /// One step of a leader.
-        fn plan(&self, policy: &Retention) -> Option<Cut> {
+        fn plan(&self, policy: &Retention) -> Option<Truncation> {
             let heavy = self.shares.heavy();
             if heavy.is_empty() {
                 // Only a few, as a leader reads them.
@@ -201,7 +202,7 @@ mod tests {
             policy.plan_thinning(&self.stream, self.stream.bytes, heavy, theirs)
         }
 
-        fn carry_out(&mut self, cut: &Cut) {
+        fn carry_out(&mut self, cut: &Truncation) {
             self.shares.take(&cut.taken);
             let (_, writes) = apply_stream(&mut self.stream, &cut.change);
             if let [ShardWrite::DropMessages(first)] = writes[..] {

@@ -17,7 +17,7 @@ pub struct SourceLimit {
 
 /// A plan to drop the oldest messages of a source.
 #[derive(Debug, Clone, PartialEq)]
-pub struct SourceCut {
+pub struct SourceTruncation {
     /// Then the source has no messages before this offset.
     pub before: Offset,
     /// `None`: it has none there already.
@@ -44,7 +44,7 @@ impl SourceLimit {
         chunks: &[ChunkSummary],
         bytes: u64,
         now: LogTime,
-    ) -> Option<SourceCut> {
+    ) -> Option<SourceTruncation> {
         let from = chunks.first()?.first;
         let (mut before, mut taken) = (from, 0);
         for chunk in chunks {
@@ -58,9 +58,10 @@ impl SourceLimit {
         }
         let (devices, sources) = (BTreeSet::new(), Sources::of(self.source));
         let thinning = Thinning { from, before, devices, sources };
-        let thin = StreamChange::from(Thin { cuts: stream.cuts, thinning, bytes: taken });
+        let thin =
+            StreamChange::from(Thin { truncations: stream.truncations, thinning, bytes: taken });
         let change = (taken > 0).then_some(thin);
-        (before > from).then_some(SourceCut { before, change, bytes: taken })
+        (before > from).then_some(SourceTruncation { before, change, bytes: taken })
     }
 }
 

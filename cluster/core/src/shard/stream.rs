@@ -12,7 +12,7 @@ use crate::assets::AssetCounts;
 use crate::broker::Relays;
 use crate::device::{Device, Status};
 use crate::feedback::FeedbackLog;
-use crate::ids::{CutCount, DeviceId, LogTime, Offset};
+use crate::ids::{DeviceId, LogTime, Offset, TruncationCount};
 use crate::message::{Source, Sources};
 use crate::outages::Outages;
 use crate::restore::{Jumps, Restore, Restored};
@@ -37,7 +37,7 @@ pub struct Stream {
     #[n(2)]
     pub bytes: u64,
     #[n(3)]
-    pub cuts: CutCount,
+    pub truncations: TruncationCount,
     #[n(4)]
     pub cursors: BTreeMap<String, Offset>,
     /// The time of the newest entry. An entry with a slightly earlier stamp is taken to have this one (I-40).
@@ -65,7 +65,7 @@ pub struct Stream {
     pub actions: Option<u32>,
     /// The cut that was the last erasure.
     #[n(13)]
-    pub erased: Option<CutCount>,
+    pub erased: Option<TruncationCount>,
     /// `None`: the broker has never had a record in this shard.
     #[n(14)]
     pub broker: Option<Relays>,
@@ -207,7 +207,7 @@ impl Stream {
 
     /// Grows with every change of stored items or of the manifest. Appending is no such change.
     pub fn history_version(&self) -> u64 {
-        self.cuts.get().saturating_add(self.sealed.changes)
+        self.truncations.get().saturating_add(self.sealed.changes)
     }
 
     pub fn relays(&mut self) -> &mut Relays {
@@ -288,7 +288,8 @@ mod tests {
     #[test]
     fn the_counters_follow_appending_sealing_and_indexing() {
         let [sealed, indexed, next] = [3, 5, 9].map(Offset::new);
-        let mut stream = Stream { next, bytes: 10, cuts: CutCount::new(4), ..Stream::default() };
+        let mut stream =
+            Stream { next, bytes: 10, truncations: TruncationCount::new(4), ..Stream::default() };
         assert_eq!(stream.append(&[]), None);
         stream.weigh(7);
         stream.sealed = SealState { until: sealed, changes: 2, rolled: None };

@@ -194,10 +194,11 @@ impl Walk<'_> {
         let (cluster, shard) = (self.cluster, self.cluster.shard_of(key)?);
         let (end, mut after, mut attempt) = (cluster.stream_state(shard).await?.next, None, 1);
         loop {
-            let cuts = cluster.stream_state(shard).await?.cuts;
+            let truncations = cluster.stream_state(shard).await?.truncations;
             let bounds = HistoryBounds::new(EVER, after);
             let page = cluster.history(key, bounds, PAGE, Sources::of(source)).await?;
-            let step = at_length(|| self.with_items(EraseItems::new(cuts, key, source), &page));
+            let step =
+                at_length(|| self.with_items(EraseItems::new(truncations, key, source), &page));
             self.has_spared |= step.items.len() < page.len();
             if step.items.is_empty() || self.commit(shard, step, &mut attempt).await? {
                 after = continues(&page, end);
@@ -225,11 +226,11 @@ impl Walk<'_> {
         let (cluster, shard) = (self.cluster, self.cluster.shard_of(key)?);
         let (mut after, mut attempt) = (None::<String>, 1);
         loop {
-            let cuts = cluster.stream_state(shard).await?.cuts;
+            let truncations = cluster.stream_state(shard).await?.truncations;
             let (filter, of_key) = ("#".to_owned(), Some(key.clone()));
             let read = ReadRetained { filter, after: after.clone(), key: of_key };
             let page = cluster.read(shard, read).await?;
-            let step = EraseItems::new(cuts, key, Source::Publications);
+            let step = EraseItems::new(truncations, key, Source::Publications);
             let step = at_length(|| self.with_retained(step, &page.messages));
             self.has_spared |= step.retained.len() < page.messages.len();
             if step.retained.is_empty() || self.commit(shard, step, &mut attempt).await? {
@@ -261,8 +262,8 @@ impl Walk<'_> {
     async fn hidden(&mut self, key: &DeviceId) -> Result<(), Error> {
         let (shard, mut attempt) = (self.cluster.shard_of(key)?, 1);
         loop {
-            let cuts = self.cluster.stream_state(shard).await?.cuts;
-            let step = EraseItems::new(cuts, key, Source::Telemetry);
+            let truncations = self.cluster.stream_state(shard).await?.truncations;
+            let step = EraseItems::new(truncations, key, Source::Telemetry);
             if self.commit(shard, step, &mut attempt).await? {
                 return Ok(());
             }

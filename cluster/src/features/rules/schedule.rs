@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use drover_core::ids::{CutCount, LogTime, ShardId};
+use drover_core::ids::{LogTime, ShardId, TruncationCount};
 use drover_core::rules::timeline::QUIET_MS;
 use tokio::time::{Instant, sleep_until};
 
@@ -44,7 +44,7 @@ pub(super) struct Schedule {
     /// `None`: the checkpoint is up to date.
     pub(super) check_at: Option<Instant>,
     /// The time of this runner's last checkpoint, and the last erasure before it.
-    pub(super) checkpoint: Option<(Instant, Option<CutCount>)>,
+    pub(super) checkpoint: Option<(Instant, Option<TruncationCount>)>,
     began: Instant,
     /// When the replay ended, and its checkpoint was written.
     pub(super) live_at: Option<Instant>,
@@ -79,7 +79,7 @@ impl Schedule {
     }
 
     /// Whether this runner has a checkpoint that is neither too old, nor from before the last erasure.
-    pub(super) fn has_recent_checkpoint(&self, erased: Option<CutCount>) -> bool {
+    pub(super) fn has_recent_checkpoint(&self, erased: Option<TruncationCount>) -> bool {
         self.checkpoint
             .is_some_and(|(at, known)| at.elapsed() < CHECKPOINT_AGE_MAX && known == erased)
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_core::change::GroupEntry;
-use drover_core::ids::{CutCount, Offset, ShardCount};
+use drover_core::ids::{Offset, ShardCount, TruncationCount};
 use drover_core::level::Levels;
 use drover_core::meta::Member;
 use drover_core::stream::Stream;
@@ -131,8 +131,8 @@ async fn a_group_that_was_split_off_and_has_no_replica_here_begins_anew() {
 async fn a_recovery_removes_the_files_of_lost_history_that_an_erasure_would_miss() {
     let storage = store(&ended_split()).await;
     log(&storage, span(0, 16), Vec::new()).await;
-    let (kept, emptied, cuts) = (shard(1), shard(16), CutCount::new(1));
-    let stream = record::encode(&Stream { cuts, ..Stream::default() });
+    let (kept, emptied, truncations) = (shard(1), shard(16), TruncationCount::new(1));
+    let stream = record::encode(&Stream { truncations, ..Stream::default() });
     let writes = vec![Write::set(Table::Group, keys::stream(kept), Some(stream))];
     storage.write(Batch { writes }).expect("a sound disk");
     for shard in [kept, emptied] {
@@ -141,7 +141,7 @@ async fn a_recovery_removes_the_files_of_lost_history_that_an_erasure_would_miss
             let name = FileName::of(shard, offsets, version, FileKind::Segment, &bytes);
             files::put(&*storage, &name, &bytes).expect("a sound disk");
         }
-        let last = erasure::Scrubbed { erased: Some(cuts), at: AT };
+        let last = erasure::Scrubbed { erased: Some(truncations), at: AT };
         erasure::note(&*storage, shard, Some(last)).expect("a sound disk");
     }
     recovered(&storage).await;

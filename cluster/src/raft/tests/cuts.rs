@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_core::change::{
     Batch, Change, Condition, DeviceChange, Message, Sender, StreamChange, Thinning,
 };
-use drover_core::ids::{CutCount, DeviceId, Etag, GroupId, LogTime, Offset};
+use drover_core::ids::{DeviceId, Etag, GroupId, LogTime, Offset, TruncationCount};
 use drover_core::message::Sources;
 use drover_core::operations::{Delete, Telemetry};
 use drover_core::query::rule_condition::Memory;
@@ -35,16 +35,20 @@ fn send(device: &str) -> Change {
     Change::Device(id(device), DeviceChange::Telemetry(Telemetry { sender, messages }))
 }
 
-fn thin(cuts: u64, before: u64, device: &str) -> Change {
+fn thin(truncations: u64, before: u64, device: &str) -> Change {
     let devices = BTreeSet::from([id(device)]);
     let (from, before) = (Offset::new(0), Offset::new(before));
     let thinning = Thinning { from, before, devices, sources: Sources::ALL };
-    Change::Stream(StreamChange::from(Thin { cuts: CutCount::new(cuts), thinning, bytes: 20 }))
+    Change::Stream(StreamChange::from(Thin {
+        truncations: TruncationCount::new(truncations),
+        thinning,
+        bytes: 20,
+    }))
 }
 
-fn retain(cuts: u64, before: u64) -> Change {
-    let (cuts, before) = (CutCount::new(cuts), Offset::new(before));
-    Change::Stream(StreamChange::from(Retain { cuts, before, bytes: 10 }))
+fn retain(truncations: u64, before: u64) -> Change {
+    let (truncations, before) = (TruncationCount::new(truncations), Offset::new(before));
+    Change::Stream(StreamChange::from(Retain { truncations, before, bytes: 10 }))
 }
 
 /// The records of a replica after one entry per change, applied `at_once` at a time.

@@ -250,7 +250,7 @@ fn a_quiet_week_becomes_one_segment_and_its_rollups_outlive_it() {
     assert_eq!(hub.segments().len(), 1);
 
     let before = sealed_until(&hub.replica.storage, ShardId::FIRST).expect("readable");
-    let retain = Retain { cuts: hub.replica.stream().cuts, before, bytes: 0 };
+    let retain = Retain { truncations: hub.replica.stream().truncations, before, bytes: 0 };
     block_on(hub.replica.apply(Change::Stream(StreamChange::from(retain))));
     assert_eq!(hub.listed(0, &EVER, 100).len(), 1, "only the late sample is left");
     assert_eq!(hub.replica.buckets("room", "t", &EVER, HOUR_MS), hub.expected(0, &EVER, HOUR_MS));

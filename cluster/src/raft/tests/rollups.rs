@@ -199,14 +199,14 @@ fn rollups_ahead_of_sealing_count_each_sample_once_and_a_reader_sees_a_later_cut
     let shape = Shape { days: 1, key: "k".to_owned(), element: "1", elements: 1 };
     let count = |replica: &Replica| replica.buckets("room", "a", &EVER, DAY_MS)[0].count;
     send(&mut replica, "room", &shape);
-    let (cuts, before) = (replica.stream().cuts, replica.stream().next);
+    let (truncations, before) = (replica.stream().truncations, replica.stream().next);
     let unrolled = replica.stream().sealed.rolled_until();
     send(&mut replica, "room", &shape);
     let job = plan::roll_up(&replica.storage, ShardId::FIRST, &Sealing::default());
     replica.put(&job.expect("readable").expect("there are chunks"));
     send(&mut replica, "room", &shape);
     assert_eq!(count(&replica), 3);
-    replica.commit(Retain { cuts, before, bytes: 0 });
+    replica.commit(Retain { truncations, before, bytes: 0 });
     assert_eq!(count(&replica), 3);
     seal(&mut replica);
     assert_eq!(count(&replica), 3);
@@ -214,9 +214,9 @@ fn rollups_ahead_of_sealing_count_each_sample_once_and_a_reader_sees_a_later_cut
     let subject = Subject::new(&replica.storage, ShardId::FIRST, &room).expect("readable");
     let losses = subject.losses().expect("readable");
     assert_eq!(losses.in_rollups(&EVER), []);
-    assert!(losses.since(cuts, unrolled, &EVER).is_some(), "this reader is overtaken");
-    assert_eq!(losses.since(cuts, before, &EVER), None, "this one had passed the cut");
-    assert_eq!(losses.since(cuts.next(), unrolled, &EVER), None, "this one began after it");
+    assert!(losses.since(truncations, unrolled, &EVER).is_some(), "this reader is overtaken");
+    assert_eq!(losses.since(truncations, before, &EVER), None, "this one had passed the cut");
+    assert_eq!(losses.since(truncations.next(), unrolled, &EVER), None, "this one began after it");
 }
 
 #[test]
@@ -231,8 +231,8 @@ fn a_chart_that_begins_before_the_kept_messages_has_the_days_without_room_for_it
         send(&mut replica, "flood", &rare);
         seal(&mut replica);
     }
-    let cuts = replica.stream().cuts;
-    replica.commit(Retain { cuts, before, bytes: 0 });
+    let truncations = replica.stream().truncations;
+    replica.commit(Retain { truncations, before, bytes: 0 });
     let buckets = replica.buckets("flood", "k[0]", &EVER, DAY_MS);
     assert_eq!(buckets.iter().map(|it| it.count).collect::<Vec<_>>(), [1, 1, 1]);
 }
@@ -279,8 +279,8 @@ fn losses_outlive_the_history_of_a_device_until_they_expire_or_it_is_erased() {
     replica.commit(Replace { version, boundaries, ..Replace::default() });
     let file = manifest::files(&storage, shard).expect("readable").pop().expect("rollups");
     replica.put(&plan::rewrite_of(&storage, file.name).expect("readable").expect("listed"));
-    let (cuts, before) = (replica.stream().cuts, replica.stream().next);
-    replica.commit(Retain { cuts, before, bytes: 0 });
+    let (truncations, before) = (replica.stream().truncations, replica.stream().next);
+    replica.commit(Retain { truncations, before, bytes: 0 });
     for expired in manifest::expired_extents(&storage, shard).expect("readable") {
         replica.commit(expired);
     }

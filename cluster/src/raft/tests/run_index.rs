@@ -50,18 +50,19 @@ fn entry(draw: &mut StdRng, replica: &Replica) -> Vec<Change> {
         let send = telemetry(Sender::Request(Etag::new(1)), draw.random_range(1..5));
         changes.push(Change::Device(id(DEVICES[draw.random_range(0..DEVICES.len())]), send));
     }
-    let (cuts, device) = (replica.stream().cuts, id(DEVICES[draw.random_range(0..DEVICES.len())]));
+    let (truncations, device) =
+        (replica.stream().truncations, id(DEVICES[draw.random_range(0..DEVICES.len())]));
     let from = replica.cut(draw.random_range(0..60));
     match draw.random_range(0..15_u8) {
-        0 => changes.push(Change::Stream(Retain { cuts, before: from, bytes: 0 }.into())),
+        0 => changes.push(Change::Stream(Retain { truncations, before: from, bytes: 0 }.into())),
         1 => {
             let (before, devices) =
                 (replica.cut(draw.random_range(60..120)), BTreeSet::from([device]));
             let thinning = Thinning { from, before, devices, sources: Sources::ALL };
-            changes.push(Change::Stream(Thin { cuts, thinning, bytes: 0 }.into()));
+            changes.push(Change::Stream(Thin { truncations, thinning, bytes: 0 }.into()));
         }
         2 => {
-            let mut step = EraseItems::new(cuts, &device, Source::Telemetry);
+            let mut step = EraseItems::new(truncations, &device, Source::Telemetry);
             let all = unsealed(replica);
             let own = all.iter().filter(|it| it.device == device && it.source == Source::Telemetry);
             step.items = own.step_by(3).map(|it| (it.offset, 1)).collect();

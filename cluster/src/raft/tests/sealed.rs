@@ -304,7 +304,8 @@ async fn both(steps: Vec<Step>) -> [Replica; 2] {
     for step in steps {
         let [sealed, plain] = &replicas;
         let stream = plain.stream();
-        let (cuts, leader) = (stream.cuts, if step_is_odd(stream.next) { sealed } else { plain });
+        let (truncations, leader) =
+            (stream.truncations, if step_is_odd(stream.next) { sealed } else { plain });
         let change = match step {
             Step::Seal { messages_max } => {
                 replicas[0].seal(messages_max);
@@ -323,14 +324,14 @@ async fn both(steps: Vec<Step>) -> [Replica; 2] {
             }
             Step::Retain { per_cent } => {
                 let before = leader.cut(per_cent);
-                Change::Stream(StreamChange::from(Retain { cuts, before, bytes: 0 }))
+                Change::Stream(StreamChange::from(Retain { truncations, before, bytes: 0 }))
             }
             Step::Thin { device, sources, from_per_cent, per_cent } => {
                 let (from, before) = (leader.cut(from_per_cent), leader.cut(per_cent));
                 let device = device.map(|device| DEVICES[device].parse().expect("a legal id"));
                 let devices = device.into_iter().collect();
                 let thinning = Thinning { from, before, devices, sources };
-                Change::Stream(StreamChange::from(Thin { cuts, thinning, bytes: 0 }))
+                Change::Stream(StreamChange::from(Thin { truncations, thinning, bytes: 0 }))
             }
         };
         for replica in &mut replicas {
@@ -424,7 +425,7 @@ fn a_cut_in_the_entry_of_a_replacement_does_not_bring_back_its_chunks() {
     let (from, before, devices) =
         (Offset::default(), job.offsets.end, ["meter".parse().unwrap()].into());
     let thinning = Thinning { from, before, devices, sources: Sources::ALL };
-    let thin = Thin { cuts: replica.stream().cuts, thinning, bytes: 0 };
+    let thin = Thin { truncations: replica.stream().truncations, thinning, bytes: 0 };
     let both = [replica.prepare(&job).into(), thin.into()].map(Change::Stream);
     futures::executor::block_on(replica.apply_all(both.into()));
     assert_eq!(replica.page(from, 9, Sources::ALL), plain.page(from, 9, Sources::ALL));
@@ -440,7 +441,7 @@ fn a_reader_within_a_segment_sees_a_removal_that_continues_an_earlier_one() {
     for before in [4, 5].map(Offset::new) {
         let (from, devices) = (Offset::default(), [].into());
         let thinning = Thinning { from, before, devices, sources: Sources::ALL };
-        let thin = Thin { cuts: replica.stream().cuts, thinning, bytes: 0 };
+        let thin = Thin { truncations: replica.stream().truncations, thinning, bytes: 0 };
         futures::executor::block_on(replica.apply(Change::Stream(thin.into())));
         assert_eq!(replica.page(from, 1, Sources::ALL).messages[0].offset, before);
     }

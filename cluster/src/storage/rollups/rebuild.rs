@@ -15,7 +15,7 @@ use drover_proto::record::Pair;
 use super::{Place, Reader, Roller, day_of, generation_under, hidden, key, midnight};
 use crate::storage::readings::{SOURCES, Subject};
 use crate::storage::state::decoded;
-use crate::storage::stream::between_cuts;
+use crate::storage::stream::between_truncations;
 use crate::storage::{Error, Order, corrections};
 use crate::wire::record;
 
@@ -49,7 +49,7 @@ impl Roller<'_> {
         let mut times = correction.selection.hours();
         times.start = times.start.max(midnight(self.boundaries.day(subject.device)));
         let start = self.start_of(subject.device, correction.generation)?;
-        let mut found = between_cuts(self.storage, self.shard, |view| {
+        let mut found = between_truncations(self.storage, self.shard, |view| {
             let mut found = BTreeMap::<Place, Hours>::new();
             for source in SOURCES {
                 let mut runs = subject.runs(view, source, times.clone(), Offset::default())?;

@@ -18,7 +18,7 @@ use super::readings::{self, ReadingColumns};
 use super::schema::{Leaf, TIME};
 use super::{Segment, corrupt, index, overlaps};
 use crate::storage::measured::{Opened, Run, Runs, Wanted};
-use crate::storage::stream::{self, between_cuts};
+use crate::storage::stream::{self, between_truncations};
 use crate::storage::{Error, Storage};
 use crate::wire::record::source_from_record;
 
@@ -128,7 +128,7 @@ fn of_device<'a>(
     names: Option<&BTreeSet<String>>,
 ) -> Result<Vec<Listed<'a>>, Error> {
     let shard = read.shard;
-    between_cuts(storage, shard, |view| {
+    between_truncations(storage, shard, |view| {
         let (times, from) = (read.measured.clone(), read.offsets.start.max(view.stream.first));
         let mut runs = Runs::new(storage, shard, view, Wanted { device, source, times, from })?;
         let mut all = Vec::new();

@@ -3,7 +3,6 @@
 //! A segment takes the place of the chunks that it was made from, and has the same first key. A device's messages stand
 //! together, and the file has an index of their rows. Sealing changes no offset and no byte that a reader gets.
 
-pub mod cut;
 mod deltas;
 pub(super) mod encoded;
 pub mod file;
@@ -21,6 +20,7 @@ mod readings;
 mod schema;
 pub mod seal;
 mod shapes;
+pub mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -268,7 +268,7 @@ impl<'a> Segment<'a> {
         let mut file = self.numbers()?;
         let rows = file.item_from(rows.start)?..file.item_from(rows.end)?;
         let mut messages = file.read(0.., &rows, |file, rows| file.messages(self.shard, rows))?;
-        let thinnings = cut::thinnings(self.shard, &self.record)?;
+        let thinnings = truncation::thinnings(self.shard, &self.record)?;
         let is_listed = |offset: u64| {
             self.record.removals.iter().any(|it| it.offsets.binary_search(&offset).is_ok())
         };

@@ -15,7 +15,7 @@ use super::reader::{Reader, footer};
 use super::schema::{LAG, READINGS, TIME};
 use super::{Footers, Segment, corrupt, sized};
 use crate::storage::measured::{Opened, Runs, Wanted};
-use crate::storage::stream::{self, between_cuts};
+use crate::storage::stream::{self, between_truncations};
 use crate::storage::{Error, Storage};
 
 /// Limits of the parts that are loaded at once.
@@ -114,7 +114,7 @@ pub fn of_device(
     after: Option<Offset>,
     columns: &Projection,
 ) -> Result<Vec<engine::SealedPart>, Error> {
-    between_cuts(storage, shard, |view| {
+    between_truncations(storage, shard, |view| {
         let (mut parts, mut bytes) = (Vec::new(), 0);
         let wanted =
             Wanted { device, source, times: measured.clone(), from: view.following(after) };

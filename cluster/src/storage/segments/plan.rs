@@ -19,7 +19,7 @@ use minicbor::{Decode, Encode};
 use super::seal::Size;
 use super::{Segment, corrupt};
 use crate::storage::chunks::last_at;
-use crate::storage::stream::{self, View, between_cuts};
+use crate::storage::stream::{self, View, between_truncations};
 use crate::storage::{Error, Storage, late, manifest, rollups, state};
 use crate::wire::history::FileName;
 use crate::wire::record::{chunk_end, source_from_record};
@@ -168,7 +168,7 @@ pub fn sealing(
     now: LogTime,
     unsealed_bytes: u64,
 ) -> Result<Option<Job>, Error> {
-    between_cuts(storage, shard, |View { stream, .. }| {
+    between_truncations(storage, shard, |View { stream, .. }| {
         let offsets = due_chunks(storage, shard, sealing, now, stream, unsealed_bytes)?;
         let offsets =
             offsets.map(|it| without_recent_imports(storage, shard, it, now)).transpose()?;
@@ -290,7 +290,7 @@ pub fn roll_up(
     shard: ShardId,
     sealing: &Sealing,
 ) -> Result<Option<Job>, Error> {
-    between_cuts(storage, shard, |View { stream, sealed }| {
+    between_truncations(storage, shard, |View { stream, sealed }| {
         let start = sealed.rolled_until().max(stream.first);
         let (mut size, mut offsets) = (Size::default(), start..start);
         'full: while offsets.end < stream.next {
@@ -323,7 +323,7 @@ pub fn rewrites(
     now: LogTime,
     rollups_from: LogTime,
 ) -> Result<Vec<Job>, Error> {
-    between_cuts(storage, shard, |View { stream, sealed }| {
+    between_truncations(storage, shard, |View { stream, sealed }| {
         let job = |kind, members: &[Member]| Job {
             shard,
             version: stream.history_version(),
@@ -400,7 +400,7 @@ pub fn trimming(
 /// The job that writes a file of rollups anew. `None`: another job has replaced it.
 pub fn rewrite_of(storage: &dyn Storage, file: FileName) -> Result<Option<Job>, Error> {
     let (shard, kind) = (file.shard, JobKind::Rollups(0));
-    between_cuts(storage, shard, |View { stream, .. }| {
+    between_truncations(storage, shard, |View { stream, .. }| {
         let (all, version) = (rollups::manifest(storage, shard)?, stream.history_version());
         let is_listed = all.iter().any(|it| rollups::file_of(shard, it).listed.name == file);
         Ok(is_listed.then(|| Job {

@@ -6,7 +6,7 @@ use drover_core::broker::{
 };
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{
-    CutCount, Etag, GenerationId, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId,
+    Etag, GenerationId, LogTime, NodeId, Offset, SessionEpoch, ShardCount, ShardId, TruncationCount,
 };
 use drover_core::message::Source;
 use drover_core::operations::{
@@ -206,7 +206,7 @@ pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
                 rests: vec![message.clone()],
                 retained: vec![("a".to_owned(), Offset::new(seed), Some(message))],
                 child: Some(key.clone()),
-                ..EraseItems::new(CutCount::new(seed), &key, Source::Telemetry)
+                ..EraseItems::new(TruncationCount::new(seed), &key, Source::Telemetry)
             }))
         }),
         timers.prop_map(|timers| RunTimers { timers }.into()),

@@ -10,7 +10,7 @@ use crate::assets::progress::DELAY_MS;
 use crate::assets::running::Running;
 use crate::definitions::{DeviceType, Scope, Selector};
 use crate::encoding::Input;
-use crate::ids::{CutCount, DeviceId, LogTime, Offset, ShardId};
+use crate::ids::{DeviceId, LogTime, Offset, ShardId, TruncationCount};
 use crate::message::{Source, StoredMessage};
 use crate::outages::Outages;
 use crate::readings::clock::LATE_MS;
@@ -42,7 +42,7 @@ pub struct Tail {
     #[n(5)]
     pub has_hole: bool,
     #[n(6)]
-    pub erased: Option<CutCount>,
+    pub erased: Option<TruncationCount>,
     #[n(7)]
     pub outages: Outages,
 }

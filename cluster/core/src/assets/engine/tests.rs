@@ -364,7 +364,7 @@ fn a_member_is_loaded_again_after_a_hole_an_erasure_or_a_change_of_its_identity(
         (touch(Some(Identity { start, ..device })), 1),
         (touch(None), 1),
         (Tail { has_hole: true, ..tail(now) }, 1),
-        (Tail { erased: Some(CutCount::new(1)), ..tail(now) }, 1),
+        (Tail { erased: Some(TruncationCount::new(1)), ..tail(now) }, 1),
     ] {
         let mut engine = running(engine(1, r#""meter""#));
         assert!(engine.unloaded(SHARD, now).is_empty());

@@ -8,7 +8,7 @@ use minicbor::{Decode, Encode};
 use super::erase_items::count_erasure;
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::gaps::ReaderKind;
-use crate::ids::{CutCount, DeviceId, Offset};
+use crate::ids::{DeviceId, Offset, TruncationCount};
 use crate::message::{Source, Sources, Thinning};
 use crate::operations::ForgetDeletions;
 use crate::refusal::Refusal;
@@ -20,7 +20,7 @@ use crate::stream::Stream;
 pub struct Erase {
     /// As in [`Retain`](super::Retain), but an outdated step is refused: the caller must not miss it.
     #[n(0)]
-    pub cuts: CutCount,
+    pub truncations: TruncationCount,
     #[n(1)]
     pub thinning: Thinning,
     #[n(2)]
@@ -44,7 +44,7 @@ impl Erase {
         let before = chunks.last().map_or(left.start, |last| last.end);
         let thinning = Thinning { from: left.start, before, devices, sources };
         let is_last = before >= left.end || chunks.is_empty();
-        Self { cuts: stream.cuts, thinning, bytes: bytes_of(&theirs), is_last }
+        Self { truncations: stream.truncations, thinning, bytes: bytes_of(&theirs), is_last }
     }
 }
 
@@ -60,7 +60,7 @@ impl ShardOperation for Erase {
         stream: &mut Stream,
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
-        count_erasure(stream, self.cuts, self.bytes)?;
+        count_erasure(stream, self.truncations, self.bytes)?;
         // A thinning without devices would mean all of them.
         if self.thinning.from < self.thinning.before && !self.thinning.devices.is_empty() {
             transaction.writes.push(ShardWrite::Erase(&self.thinning));

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
 use crate::broker::{Account, Parcel, Post};
-use crate::ids::{CutCount, DeviceId, Offset};
+use crate::ids::{DeviceId, Offset, TruncationCount};
 use crate::message::Source;
 use crate::refusal::Refusal;
 use crate::shard::payload::Message;
@@ -16,7 +16,7 @@ use crate::stream::Stream;
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct EraseItems {
     #[n(0)]
-    pub cuts: CutCount,
+    pub truncations: TruncationCount,
     /// The gateway, or the key of common topics.
     #[n(1)]
     pub key: DeviceId,
@@ -38,9 +38,9 @@ pub struct EraseItems {
 
 impl EraseItems {
     /// A step that removes nothing yet.
-    pub fn new(cuts: CutCount, key: &DeviceId, source: Source) -> Self {
+    pub fn new(truncations: TruncationCount, key: &DeviceId, source: Source) -> Self {
         let (items, rests, retained) = (BTreeMap::new(), Vec::new(), Vec::new());
-        Self { cuts, key: key.clone(), source, items, rests, retained, child: None }
+        Self { truncations, key: key.clone(), source, items, rests, retained, child: None }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -60,7 +60,7 @@ impl ShardOperation for Box<EraseItems> {
         stream: &mut Stream,
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
-        count_erasure(stream, self.cuts, self.bytes())?;
+        count_erasure(stream, self.truncations, self.bytes())?;
         transaction.writes.push(ShardWrite::EraseItems(self));
         if !self.rests.is_empty() {
             let post = |message| Post { key: None, message, retain: None };
@@ -76,14 +76,14 @@ impl ShardOperation for Box<EraseItems> {
 /// Refuses a step that was planned before another cut.
 pub(super) fn count_erasure(
     stream: &mut Stream,
-    cuts: CutCount,
+    truncations: TruncationCount,
     bytes: u64,
 ) -> Result<(), Refusal> {
-    if cuts != stream.cuts {
+    if truncations != stream.truncations {
         return Err(Refusal::HistoryChanged);
     }
-    stream.cuts = cuts.next();
-    stream.erased = Some(stream.cuts);
+    stream.truncations = truncations.next();
+    stream.erased = Some(stream.truncations);
     stream.bytes = stream.bytes.saturating_sub(bytes);
     Ok(())
 }

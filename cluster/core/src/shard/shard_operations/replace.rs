@@ -79,7 +79,7 @@ impl ShardOperation for Replace {
         }
         if self.lost_bytes > 0 {
             stream.note_holes(Sources::ALL, end);
-            stream.cuts = stream.cuts.next();
+            stream.truncations = stream.truncations.next();
             stream.bytes = stream.bytes.saturating_sub(self.lost_bytes);
         }
         transaction.writes.push(ShardWrite::Replace(self));

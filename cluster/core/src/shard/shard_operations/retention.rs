@@ -3,7 +3,7 @@
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
-use crate::ids::{CutCount, Offset};
+use crate::ids::{Offset, TruncationCount};
 use crate::message::Thinning;
 use crate::refusal::Refusal;
 use crate::stream::Stream;
@@ -13,7 +13,7 @@ use crate::stream::Stream;
 pub struct Retain {
     /// The stream's count when this was planned. After another cut the plan is void, because its bytes would be counted twice.
     #[n(0)]
-    pub cuts: CutCount,
+    pub truncations: TruncationCount,
     #[n(1)]
     pub before: Offset,
     /// The size of the dropped messages.
@@ -34,8 +34,8 @@ impl ShardOperation for Retain {
         transaction: &mut Transaction<'a>,
     ) -> Result<Offset, Refusal> {
         let before = self.before.min(stream.next);
-        if self.cuts == stream.cuts && before > stream.first {
-            stream.cuts = self.cuts.next();
+        if self.truncations == stream.truncations && before > stream.first {
+            stream.truncations = self.truncations.next();
             stream.first = before;
             stream.regressions.forget_before(before);
             stream.bytes =
@@ -46,11 +46,11 @@ impl ShardOperation for Retain {
     }
 }
 
-/// Drops the messages of some devices or sources, and keeps their offsets. `cuts` and `bytes` are as in [`Retain`].
+/// Drops the messages of some devices or sources, and keeps their offsets. `truncations` and `bytes` are as in [`Retain`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Thin {
     #[n(0)]
-    pub cuts: CutCount,
+    pub truncations: TruncationCount,
     #[n(1)]
     pub thinning: Thinning,
     #[n(2)]
@@ -69,8 +69,8 @@ impl ShardOperation for Thin {
         stream: &mut Stream,
         transaction: &mut Transaction<'a>,
     ) -> Result<Offset, Refusal> {
-        if self.cuts == stream.cuts && self.thinning.from < self.thinning.before {
-            stream.cuts = self.cuts.next();
+        if self.truncations == stream.truncations && self.thinning.from < self.thinning.before {
+            stream.truncations = self.truncations.next();
             stream.bytes = stream.bytes.saturating_sub(self.bytes);
             stream.note_holes(self.thinning.sources, self.thinning.before);
             transaction.writes.push(ShardWrite::Thin(&self.thinning));
@@ -116,9 +116,12 @@ mod tests {
     fn retention_moves_forward_only_and_never_past_the_end() {
         let [first, next] = [3, 10].map(Offset::new);
         let mut stream = Stream { first, next, bytes: 100, ..Stream::default() };
-        let mut retain = |cuts, before| {
-            let retain =
-                Retain { cuts: CutCount::new(cuts), before: Offset::new(before), bytes: 30 };
+        let mut retain = |truncations, before| {
+            let retain = Retain {
+                truncations: TruncationCount::new(truncations),
+                before: Offset::new(before),
+                bytes: 30,
+            };
             let mut transaction = Transaction::default();
             retain.apply(&mut stream, &mut transaction).expect("total");
             let dropped = match transaction.writes[..] {

@@ -10,7 +10,7 @@ use crate::device::DeviceRef;
 use crate::firmware::action::CampaignKey;
 use crate::gaps::ReaderKind;
 use crate::ids::{
-    CutCount, DeviceId, Etag, FamilyHash, GenerationId, LogTime, Offset, ShardCount, ShardId,
+    DeviceId, Etag, FamilyHash, GenerationId, LogTime, Offset, ShardCount, ShardId, TruncationCount,
 };
 use crate::job::Work;
 use crate::message::{Source, Sources};
@@ -70,12 +70,13 @@ fn advance(stage: Stage) -> AdvanceRestore {
 
 #[test]
 fn removals_pass_a_full_disk_and_those_of_messages_wait_for_the_stored_chunks() {
-    let (cuts, before, thinning) = (CutCount::new(0), Offset::new(0), thinning(0..1, &[]));
+    let (truncations, before, thinning) =
+        (TruncationCount::new(0), Offset::new(0), thinning(0..1, &[]));
     let of_messages: [StreamChange; 5] = [
-        Retain { cuts, before, bytes: 0 }.into(),
-        Thin { cuts, thinning: thinning.clone(), bytes: 0 }.into(),
-        Erase { cuts, thinning, bytes: 0, is_last: true }.into(),
-        Box::new(EraseItems::new(cuts, &id("a"), Source::Telemetry)).into(),
+        Retain { truncations, before, bytes: 0 }.into(),
+        Thin { truncations, thinning: thinning.clone(), bytes: 0 }.into(),
+        Erase { truncations, thinning, bytes: 0, is_last: true }.into(),
+        Box::new(EraseItems::new(truncations, &id("a"), Source::Telemetry)).into(),
         Replace::default().into(),
     ];
     let others: [StreamChange; 10] = [
@@ -135,10 +136,16 @@ fn a_consumer_has_a_position_dead_letters_and_gaps_until_it_is_removed() {
 #[test]
 fn a_cut_that_is_outdated_or_removes_nothing_changes_nothing() {
     let mut stream = stream();
-    let retain = Retain { cuts: stream.cuts, before: stream.first, bytes: 30 };
+    let retain = Retain { truncations: stream.truncations, before: stream.first, bytes: 30 };
     assert_eq!(writes(&mut stream, &retain), []);
-    for (cuts, end, is_cut, bytes) in [(1, 6, false, 100), (0, 4, false, 100), (0, 6, true, 70)] {
-        let thin = Thin { cuts: CutCount::new(cuts), thinning: thinning(4..end, &[]), bytes: 30 };
+    for (truncations, end, is_cut, bytes) in
+        [(1, 6, false, 100), (0, 4, false, 100), (0, 6, true, 70)]
+    {
+        let thin = Thin {
+            truncations: TruncationCount::new(truncations),
+            thinning: thinning(4..end, &[]),
+            bytes: 30,
+        };
         let expected = Vec::from_iter(is_cut.then_some(ShardWrite::Thin(&thin.thinning)));
         assert_eq!((writes(&mut stream, &thin), stream.bytes), (expected, bytes));
     }
@@ -165,14 +172,24 @@ fn an_erasure_counts_the_bytes_of_its_devices_and_ends_with_the_last_chunk() {
         let plan = Erase::plan(&stream(), [id("a")].into(), offsets(3..10), Sources::ALL, &chunks);
         assert_eq!(
             plan,
-            Erase { cuts: CutCount::new(0), thinning: thinning(3..end, &["a"]), bytes, is_last }
+            Erase {
+                truncations: TruncationCount::new(0),
+                thinning: thinning(3..end, &["a"]),
+                bytes,
+                is_last
+            }
         );
     }
 }
 
 #[test]
 fn each_step_of_an_erasure_counts_once_and_the_last_one_removes_what_was_derived() {
-    let step = |thinning, is_last| Erase { cuts: CutCount::new(0), thinning, bytes: 30, is_last };
+    let step = |thinning, is_last| Erase {
+        truncations: TruncationCount::new(0),
+        thinning,
+        bytes: 30,
+        is_last,
+    };
     for empty in [thinning(3..3, &["a"]), thinning(3..9, &[])] {
         assert_eq!(writes(&mut stream(), &step(empty, false)), []);
     }
@@ -186,18 +203,18 @@ fn each_step_of_an_erasure_counts_once_and_the_last_one_removes_what_was_derived
     ];
     assert_eq!(transaction.writes, all);
     assert_eq!(transaction.follows, [(DeviceRef::any(id("a")), ForgetDeletions::ALL.into())]);
-    assert_eq!((stream.bytes, stream.erased), (70, Some(CutCount::new(1))));
+    assert_eq!((stream.bytes, stream.erased), (70, Some(TruncationCount::new(1))));
     assert_eq!(apply(&mut stream, &last).err(), Some(Refusal::HistoryChanged));
 }
 
 #[test]
 fn the_erasure_of_items_appends_what_they_have_of_others() {
     let (mut stream, key, message) = (stream(), id("a"), Message("rest".into()));
-    let mut step = Box::new(EraseItems::new(stream.cuts, &key, Source::Telemetry));
+    let mut step = Box::new(EraseItems::new(stream.truncations, &key, Source::Telemetry));
     step.items = [(Offset::new(4), 10), (Offset::new(5), 20)].into();
     assert_eq!(writes(&mut stream, &step), [ShardWrite::EraseItems(&step)]);
     assert_eq!(stream.bytes, 70);
-    (step.cuts, step.rests) = (stream.cuts, vec![message.clone()]);
+    (step.truncations, step.rests) = (stream.truncations, vec![message.clone()]);
     let (account, posts) =
         (Account::of(&key, true), vec![Post { key: None, message, retain: None }]);
     let parcel = Parcel { key, account, posts, action: None, named: None };
@@ -229,7 +246,7 @@ fn files_replace_only_the_history_that_their_writer_has_read() {
         &mut stream,
         &Replace { version: 3, segment: part(5), lost_bytes: 30, ..Replace::default() },
     );
-    assert_eq!((stream.bytes, stream.cuts.get()), (70, 1));
+    assert_eq!((stream.bytes, stream.truncations.get()), (70, 1));
     assert!(stream.may_lack(Sources::TELEMETRY, Offset::new(4)));
 }
 
