@@ -45,7 +45,7 @@ impl Pumped {
     pub(super) async fn start(&self, nodes: &Nodes) -> anyhow::Result<()> {
         let pumps = nodes.fleet(&format!("{PUMPS}{{n}}"));
         nodes.admin().create_devices(&pumps, self.pump..self.pump + 1).await?;
-        // It acts more than three times a second, so a kill mostly meets a parcel that is not deleted yet.
+        // It acts more than three times a second, so a kill mostly meets a relay batch that is not deleted yet.
         let rule = json!({
             "devices": format!("deviceId = '{TANK}'"),
             "when": "sequence % 6 >= 3",

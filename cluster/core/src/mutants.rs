@@ -50,7 +50,7 @@ named! {
         PhaseSkipped = "phase-skipped",
         /// A resumed session of the broker continues at the end of the stream, and not at its checkpoint.
         ResumeAtEnd = "resume-at-end",
-        /// The home of a topic appends a parcel again that it has already received.
+        /// The home of a topic appends a relay batch again that it has already received.
         RelayedTwice = "relayed-twice",
         /// The shard of a target carries out a rule's action again that it has already received (P9).
         ActionTwice = "action-twice",

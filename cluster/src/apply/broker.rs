@@ -3,7 +3,9 @@
 //! A retained message has up to four records, which change together: itself, its place under its key, its account and its timer.
 
 use bytes::Bytes;
-use drover_core::broker::{BrokerRecords, BrokerWrite, OwnTopics, Parcel, Retained, Timer, Usage};
+use drover_core::broker::{
+    BrokerRecords, BrokerWrite, OwnTopics, RelayBatch, Retained, Timer, Usage,
+};
 use drover_core::change::DeviceChange;
 use drover_core::device::Device;
 use drover_core::ids::{DeviceId, LogTime, ShardId};
@@ -51,10 +53,10 @@ pub(super) fn load(
 /// `None`: no message is in the way of a conditional post.
 pub(super) fn load_retainers(
     ledger: &Ledger,
-    parcel: &Parcel,
+    relay_batch: &RelayBatch,
 ) -> Result<Option<Box<BrokerRecords>>, Error> {
     let mut loaded = BrokerRecords::default();
-    let retains = parcel.posts.iter().filter_map(|post| post.retain.as_ref());
+    let retains = relay_batch.posts.iter().filter_map(|post| post.retain.as_ref());
     for retain in retains.filter(|retain| retain.replaces.is_some()) {
         let found = ledger.retained(&retain.topic)?;
         loaded.retainers.extend(found.map(|it| (retain.topic.clone(), it.account.name)));
@@ -68,8 +70,8 @@ pub(super) fn write(ledger: &mut Ledger, id: &DeviceId, write: BrokerWrite) -> R
             if is_planted(Mutation::RetainedStays) && ledger.retained(&topic)?.is_some() => {}
         BrokerWrite::Retain(topic, retained) => retain(ledger, &topic, retained)?,
         BrokerWrite::DropRetained(topics) => drop_own(ledger, id, &topics)?,
-        BrokerWrite::Parcel(home, number, parcel) => {
-            ledger.set(Name::Parcel(home, number), Some(record::encode(&parcel)));
+        BrokerWrite::RelayBatch(home, number, relay_batch) => {
+            ledger.set(Name::RelayBatch(home, number), Some(record::encode(&relay_batch)));
         }
         BrokerWrite::Entry(entry) => {
             let (name, value) = entry.into_parts();
@@ -158,7 +160,7 @@ fn retain(ledger: &mut Ledger, topic: &str, new: Option<Retained>) -> Result<(),
     let left = ledger.usage(&new.account)?;
     let before = freed.filter(|(name, _)| *name == new.account.name).map_or(left, |it| it.1);
     let usage = left.replaced(None, Some(new.message.bytes()));
-    // Wills and parcels cannot be refused.
+    // Wills and relay batches cannot be refused.
     if usage.check_growth(before, &new.account).is_ok() {
         ledger.set(Name::Usage(&new.account), Some(record::encode(&usage)));
         ledger.set(Name::RetainedUnder(&new.key, topic), Some(Bytes::new()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use drover_core::audit::Pending;
-use drover_core::broker::{BrokerWrite, Parcel};
+use drover_core::broker::{BrokerWrite, RelayBatch};
 use drover_core::change::{
     Batch, Change, DeadLetter, DeviceChange, Effect, Outcome, Refusal, StreamChange, Thinning,
 };
@@ -289,9 +289,11 @@ impl ShardState {
                 writes.extend(jobs::writes(shard, job, &progress, &tasks));
             }
             ShardWrite::DropJobs(before) => writes.push(jobs::forget(shard, before)),
-            ShardWrite::DropParcels { home, after, through } => {
-                let parcels = self.ledger.take_parcels(home, after, through)?;
-                self.stream.relays().release(home, parcels.iter().map(Parcel::bytes).sum());
+            ShardWrite::DropRelayBatches { home, after, through } => {
+                let relay_batches = self.ledger.take_relay_batches(home, after, through)?;
+                self.stream
+                    .relays()
+                    .release(home, relay_batches.iter().map(RelayBatch::bytes).sum());
             }
             ShardWrite::ExpireRetained(topic, now) => {
                 broker::expire(&mut self.ledger, &self.stream, topic, now)?;
@@ -346,8 +348,8 @@ impl ShardState {
     ) -> Result<(Outcome, Vec<Effect>), Error> {
         let refusing = self.records.refusing(id, change)?;
         let records = self.records.load(id, change, at)?;
-        if let DeviceChange::Deliver(parcel) = change {
-            records.broker = broker::load_retainers(&self.ledger, parcel)?;
+        if let DeviceChange::Deliver(relay_batch) = change {
+            records.broker = broker::load_retainers(&self.ledger, relay_batch)?;
         } else if let Some(device) = records.device.as_ref() {
             records.broker = broker::load(&self.ledger, self.shard, device, change, refusing, at)?;
             if matches!(change, DeviceChange::Delete(_)) {

@@ -15,7 +15,7 @@ use tracing::debug;
 use crate::clock::Clock;
 use crate::controllers::announce;
 use crate::features;
-use crate::features::broker::reads::AwaitParcel;
+use crate::features::broker::reads::AwaitRelayBatch;
 use crate::features::event_hubs::reads::HoldLease;
 use crate::metrics;
 use crate::peers::{Incoming, IncomingQueue, Reply};
@@ -41,7 +41,7 @@ const OWN_LIMITS: [u32; 6] = [
     ReadFeedback::NUMBER,
     HoldLease::NUMBER,
     MemberPoll::NUMBER,
-    AwaitParcel::NUMBER,
+    AwaitRelayBatch::NUMBER,
 ];
 /// A reader of the whole hub keeps a long poll waiting in each shard, and one node may lead all shards. So an own limit is this many
 /// times that of other reads.

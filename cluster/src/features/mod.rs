@@ -118,7 +118,7 @@ reads! {
     71 => broker::reads::CheckQuota,
     211 => broker::reads::FindRetainers,
     311 => broker::reads::CountRetained,
-    72 => broker::reads::AwaitParcel,
+    72 => broker::reads::AwaitRelayBatch,
     73 => broker::reads::ReadEntries,
     74 => broker::reads::ListClients,
     75 => broker::reads::ListChildren,

@@ -560,7 +560,7 @@ fn entries_allowed(change: &Change) -> usize {
         // The children get the same data once more.
         Change::Device(_, DeviceChange::Publish(publish)) if publish.children.is_some() => 8,
         Change::Device(_, DeviceChange::Publish(_) | DeviceChange::Join(_))
-        // It may end with the largest parcel.
+        // It may end with the largest relay batch.
         | Change::Stream(StreamChange::Relay(_)) => 5,
         // It may keep most of a page of history.
         Change::Stream(StreamChange::EraseItems(_))

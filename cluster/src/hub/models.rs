@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use drover_core::broker::{Parcel, RelayNumber};
+use drover_core::broker::{RelayBatch, RelayNumber};
 use drover_core::change::{Change, DeviceChange, Refusal, TwinUpdate};
 use drover_core::definitions::{DeviceType, Kind, Model, Models, Rule};
 use drover_core::document::{Object, Value};
@@ -137,21 +137,21 @@ impl Cluster {
     }
 
     /// Notes in each action whether its target is outside the rule's scope, and why the target's type refuses it.
-    /// After an error, the parcels must not be sent.
-    pub(crate) async fn check_parcels(
+    /// After an error, the relay batches must not be sent.
+    pub(crate) async fn check_relay_batches(
         &self,
         home: ShardId,
-        parcels: &mut [(RelayNumber, Parcel)],
+        relay_batches: &mut [(RelayNumber, RelayBatch)],
     ) -> Result<(), Error> {
-        if parcels.iter().any(|(_, parcel)| parcel.action.is_some()) {
-            Box::pin(self.mark_outside(parcels)).await?;
+        if relay_batches.iter().any(|(_, relay_batch)| relay_batch.action.is_some()) {
+            Box::pin(self.mark_outside(relay_batches)).await?;
         }
         if !self.shared.groups.has_schemas() {
             return Ok(());
         }
         let mut check = ActionCheck::default();
         let mut types = BTreeMap::<DeviceId, Option<String>>::new();
-        for (_, Parcel { key, action, .. }) in parcels {
+        for (_, RelayBatch { key, action, .. }) in relay_batches {
             let Some(action) = action.as_mut().and_then(|it| it.action_mut()) else { continue };
             let present = match types.remove(&*key) {
                 Some(known) => known,

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drover_core::alarm::{Alarm, Grouping};
-use drover_core::broker::{Parcel, RelayNumber};
+use drover_core::broker::{RelayBatch, RelayNumber};
 use drover_core::definitions::{Scope, TagsAbove, owner};
 use drover_core::document::Object;
 use drover_core::event::Event;
@@ -140,13 +140,13 @@ impl Cluster {
         Ok(tags)
     }
 
-    /// Marks the parcels of rules whose scope does not cover the receiver now. After an error, the parcels must not be sent.
+    /// Marks the relay batches of rules whose scope does not cover the receiver now. After an error, the relay batches must not be sent.
     pub(super) async fn mark_outside(
         &self,
-        parcels: &mut [(RelayNumber, Parcel)],
+        relay_batches: &mut [(RelayNumber, RelayBatch)],
     ) -> Result<(), Error> {
         let mut receivers = BTreeMap::<String, BTreeSet<DeviceId>>::new();
-        for (_, Parcel { key, action, .. }) in &*parcels {
+        for (_, RelayBatch { key, action, .. }) in &*relay_batches {
             if let Some(rule) = action.as_ref().and_then(|it| owner::scoped_rule(&it.rule)) {
                 receivers.entry(rule.to_owned()).or_default().insert(key.clone());
             }
@@ -158,7 +158,7 @@ impl Cluster {
                 Some(scope) => self.visible(scope, receivers).await?,
                 None => BTreeMap::new(),
             };
-            for (_, Parcel { key, action, .. }) in &mut *parcels {
+            for (_, RelayBatch { key, action, .. }) in &mut *relay_batches {
                 if let Some(action) = action.as_mut().filter(|it| it.rule == rule) {
                     action.is_outside = !covered.contains_key(&*key);
                     action.checked_start = covered.get(&*key).map(|it| it.start.offset);

@@ -5,9 +5,9 @@
 //! | `0x00`, topic | `Retained` |
 //! | `0x01`, key, `0x00`, topic | empty: the topic has a retained message under this key |
 //! | `0x02`, name of an account | `Usage` |
-//! | `0x03`, device id, `0x00`, `0x00` | `Vec<Post>`: the will of its session |
+//! | `0x03`, device id, `0x00`, `0x00` | `Vec<TopicRecord>`: the will of its session |
 //! | `0x03`, device id, `0x00`, `0x01`, name | an entry of its session |
-//! | `0x04`, home, number | `Parcel` |
+//! | `0x04`, home, number | `RelayBatch` |
 //! | `0x05`, time, `Timer` | empty |
 //! | `0x06`, hash of a token | `DeviceId` |
 //! | `0x07`, id of a back end's session | `Receipts` |
@@ -18,7 +18,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_core::broker::{
-    Account, Claim, Holdings, Parcel, Post, Receipts, RelayNumber, Retained, Timer, Usage,
+    Account, Claim, Holdings, Receipts, RelayBatch, RelayNumber, Retained, Timer, TopicRecord,
+    Usage,
 };
 use drover_core::ids::{DeviceId, LogTime, ShardId};
 use drover_core::restore::Restore;
@@ -41,7 +42,7 @@ pub(crate) enum Name<'a> {
     Usage(&'a Account),
     Will(&'a DeviceId),
     Entry(&'a DeviceId, &'a str),
-    Parcel(ShardId, RelayNumber),
+    RelayBatch(ShardId, RelayNumber),
     Timer(LogTime, &'a Timer),
     Hint(&'a [u8; 32]),
     Receipts(&'a DeviceId),
@@ -72,7 +73,7 @@ impl Ledger {
             Name::Entry(id, name) => {
                 self.joined(3, &[id.as_str().as_bytes(), &[0, 1], name.as_bytes()])
             }
-            Name::Parcel(home, number) => {
+            Name::RelayBatch(home, number) => {
                 self.joined(4, &[&home.number().to_be_bytes(), &number.get().to_be_bytes()])
             }
             Name::Timer(at, timer) => {
@@ -147,13 +148,13 @@ impl Ledger {
         Ok(found.iter().map(|(key, _)| text(&key[start.len()..])).collect())
     }
 
-    pub(crate) fn take_parcels(
+    pub(crate) fn take_relay_batches(
         &mut self,
         home: ShardId,
         after: RelayNumber,
         through: RelayNumber,
-    ) -> Result<Vec<Parcel>, Error> {
-        let [start, end] = [after, through].map(|it| self.bound(Name::Parcel(home, it), &[0]));
+    ) -> Result<Vec<RelayBatch>, Error> {
+        let [start, end] = [after, through].map(|it| self.bound(Name::RelayBatch(home, it), &[0]));
         self.take(start..end)?.into_iter().map(|(_, value)| decode(value)).collect()
     }
 
@@ -178,7 +179,7 @@ impl Ledger {
         Ok(Holdings { usage: self.usage(account)?, sizes })
     }
 
-    pub(crate) fn will(&self, id: &DeviceId) -> Result<Vec<Post>, Error> {
+    pub(crate) fn will(&self, id: &DeviceId) -> Result<Vec<TopicRecord>, Error> {
         let missing = || Error::Corrupt { what: format!("the will of {id} is missing") };
         self.get(Name::Will(id))?.ok_or_else(missing)
     }
@@ -256,19 +257,19 @@ impl Ledger {
         Ok((entries.collect(), is_full))
     }
 
-    pub(crate) fn parcels_after(
+    pub(crate) fn relay_batches_after(
         &self,
         home: ShardId,
         after: RelayNumber,
         limit: ScanLimit,
-    ) -> Result<Vec<(RelayNumber, Parcel)>, Error> {
+    ) -> Result<Vec<(RelayNumber, RelayBatch)>, Error> {
         let [start, end] = [after, RelayNumber::new(u64::MAX)]
-            .map(|number| self.bound(Name::Parcel(home, number), &[0]));
-        let parcel = |(key, value): Record| {
+            .map(|number| self.bound(Name::RelayBatch(home, number), &[0]));
+        let relay_batch = |(key, value): Record| {
             let number = key.last_chunk().copied().ok_or_else(malformed)?;
             Ok((RelayNumber::new(u64::from_be_bytes(number)), decode(value)?))
         };
-        self.page(start..end, limit)?.into_iter().map(parcel).collect()
+        self.page(start..end, limit)?.into_iter().map(relay_batch).collect()
     }
 
     /// The first timers, sorted by time.

@@ -1,7 +1,7 @@
 //! The broker's store: the relay, wills, sessions, retained messages, children and hidden identities.
 
 use drover_core::broker::topic::key_of;
-use drover_core::broker::{NamedPart, OwnTopics, Post, Retain, Terms, Ticket, isolation};
+use drover_core::broker::{NamedPart, OwnTopics, Retain, Terms, Ticket, TopicRecord, isolation};
 use drover_core::change::Sender;
 use drover_core::definitions::{DeviceType, Kind, Scope};
 use drover_core::ids::{Etag, LogTime, SessionEpoch};
@@ -53,21 +53,21 @@ pub(super) fn key_apart(cluster: &Cluster, sender: &DeviceId) -> DeviceId {
     keys.find(|key| shard(cluster, key) != shard(cluster, sender)).expect("several shards")
 }
 
-fn post(key: Option<&DeviceId>, text: &str) -> Post {
-    Post { key: key.cloned(), message: message(text), retain: None }
+fn post(key: Option<&DeviceId>, text: &str) -> TopicRecord {
+    TopicRecord { key: key.cloned(), message: message(text), retain: None }
 }
 
-fn retaining(key: Option<&DeviceId>, topic: &str, text: &str) -> Post {
+fn retaining(key: Option<&DeviceId>, topic: &str, text: &str) -> TopicRecord {
     let retain = Retain {
         topic: topic.to_owned(),
         expires: None,
         is_empty: text.is_empty(),
         replaces: None,
     };
-    Post { retain: Some(retain), ..post(key, text) }
+    TopicRecord { retain: Some(retain), ..post(key, text) }
 }
 
-async fn publish(session: &Session, posts: Vec<Post>) -> Result<(), Error> {
+async fn publish(session: &Session, posts: Vec<TopicRecord>) -> Result<(), Error> {
     session.publish(posts, Vec::new(), Vec::new()).await.map(drop)
 }
 
@@ -140,7 +140,7 @@ async fn a_device_that_waits_for_the_home_of_a_topic_is_lag() {
     }
 }
 
-/// The leader stops before it has trimmed its outbox, so the next one sends the same parcels again.
+/// The leader stops before it has trimmed its outbox, so the next one sends the same relay batches again.
 #[tokio::test(start_paused = true)]
 async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
     let nodes = hub(3).await;
@@ -149,7 +149,8 @@ async fn publications_arrive_once_and_in_order_across_a_change_of_leader() {
     let key = key_apart(cluster, &sender);
     let (session, _queue) = join(cluster, &sender, Terms::default()).await;
     let sent: Vec<_> = (0..6).map(|number| post(Some(&key), &number.to_string())).collect();
-    let messages = |posts: &[Post]| posts.iter().map(|it| it.message.clone()).collect::<Vec<_>>();
+    let messages =
+        |posts: &[TopicRecord]| posts.iter().map(|it| it.message.clone()).collect::<Vec<_>>();
     publish(&session, sent[..3].to_vec()).await.expect("published");
     assert_eq!(publications(cluster, &key).await, messages(&sent[..3]), "it is at home already");
     let former = nodes.iter().find(|node| node.cluster.shared.config.node == leader);
@@ -725,7 +726,7 @@ async fn a_gateways_message_its_mark_and_the_parts_of_children_are_stored_all_or
         let opened = session.open_child(child, deliveries.clone()).await.expect("a session");
         children.push((Arc::new(opened), writes(vec![post(None, "part")])));
     }
-    let send = async |posts: Vec<Post>, count: usize| {
+    let send = async |posts: Vec<TopicRecord>, count: usize| {
         let marks = vec![("q/1".into(), Some(Bytes::new()))];
         session.publish_with_children(writes(posts), marks, &children[..count]).await
     };

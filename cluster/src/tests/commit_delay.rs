@@ -1,6 +1,6 @@
 //! The commit delay, through whole nodes: which changes share an entry, and which do not wait for it.
 
-use drover_core::broker::{Post, Terms};
+use drover_core::broker::{Terms, TopicRecord};
 use drover_core::shard_operations::Heartbeat;
 use futures::future::{join, join_all};
 use tokio::time::{Instant, sleep_until};
@@ -18,7 +18,7 @@ async fn sense(session: &Session, number: u32, begin: Instant) {
     for round in 0..6 {
         let at = begin + SPACING * (round * SENSORS + number);
         sleep_until(at).await;
-        let post = Post { key: None, message: message("a"), retain: None };
+        let post = TopicRecord { key: None, message: message("a"), retain: None };
         let stored = match number % 4 {
             0 => session.publish(vec![post], Vec::new(), Vec::new()).await,
             1 => requests.append(vec![post.message]).await,

@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use drover_core::broker::{Account, Post, RelayNumber, Retain, Terms, Timer};
+use drover_core::broker::{Account, RelayNumber, Retain, Terms, Timer, TopicRecord};
 use drover_core::definitions::{Kind, Scope};
 use drover_core::ids::{CommandSequence, GroupId, LogTime, SessionEpoch};
 use drover_core::json::parse_object;
@@ -71,8 +71,8 @@ fn with_token(digest: [u8; 32]) -> DeviceSpec {
     }
 }
 
-fn post(key: &DeviceId, text: &str) -> Post {
-    Post { key: Some(key.clone()), message: message(text), retain: None }
+fn post(key: &DeviceId, text: &str) -> TopicRecord {
+    TopicRecord { key: Some(key.clone()), message: message(text), retain: None }
 }
 
 async fn stored(cluster: &Cluster, key: &DeviceId, sources: Sources) -> Vec<Message> {
@@ -161,13 +161,13 @@ impl Site {
     async fn fill_broker(&mut self, cluster: &Cluster, due: LogTime) {
         let sender = DeviceId::client("erp", "one");
         let (session, _queue) = join(cluster, &sender, Terms::default()).await;
-        let publish = async |sent: Post| {
+        let publish = async |sent: TopicRecord| {
             Box::pin(session.publish(vec![sent], Vec::new(), Vec::new())).await.expect("published");
         };
         for (topic, expires) in [("jobs/state", None), ("jobs/brief", Some(due))] {
             let retain =
                 Retain { topic: topic.to_owned(), expires, is_empty: false, replaces: None };
-            publish(Post { retain: Some(retain), ..post(&self.jobs, "retained") }).await;
+            publish(TopicRecord { retain: Some(retain), ..post(&self.jobs, "retained") }).await;
         }
         let joined = cluster.poll_dispatcher(self.shard, self.poll("workers", None)).await;
         self.subscribed = joined.expect("an answer").cursor;
@@ -451,7 +451,7 @@ async fn the_keys_of_devices_and_sessions_keep_their_layout() {
     check(of_broker(Name::Usage(&Account::of(&pump, false))), b"\x02", b"pump");
     check(of_broker(Name::Will(&pump)), b"\x03pump\0", b"\0");
     check(of_broker(Name::Entry(&pump, "f")), b"\x03pump\0\x01", b"f");
-    check(of_broker(Name::Parcel(home, RelayNumber::new(9))), b"\x04\0\0\0\0", &nine);
+    check(of_broker(Name::RelayBatch(home, RelayNumber::new(9))), b"\x04\0\0\0\0", &nine);
     check(of_broker(Name::Timer(at, &timer)), b"\x05\0\0\0\0\0\0\0\x09", &encoded);
     check(of_broker(Name::Hint(&TOKEN)), b"\x06", &TOKEN);
     check(of_broker(Name::Receipts(&pump)), b"\x07", b"pump");

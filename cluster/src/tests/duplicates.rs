@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use drover_core::broker::{NamedPart, Post, Terms};
+use drover_core::broker::{NamedPart, Terms, TopicRecord};
 use drover_core::change::Change;
 use drover_core::ids::{GenerationId, LogTime};
 use drover_core::json::render_value;
@@ -157,7 +157,8 @@ impl Tap {
     async fn send(&self, cluster: &Cluster, way: Way, readings: &[Reading], seed: u64) {
         let (device, generation) = (self.authenticated.device.clone(), self.generation);
         let messages = (self.pack)(readings, &mut StdRng::seed_from_u64(seed));
-        let post = |message: &Message| Post { key: None, message: message.clone(), retain: None };
+        let post =
+            |message: &Message| TopicRecord { key: None, message: message.clone(), retain: None };
         let posts = messages.iter().map(post).collect();
         let sent = match way {
             Way::Append => self.connection.0.append(messages).await.map(drop),

@@ -1,6 +1,6 @@
 //! What subscribers need from the cluster: prompt commits at followers, and dispatchers that leave room for other requests.
 
-use drover_core::broker::{Entry, Post, Terms};
+use drover_core::broker::{Entry, Terms, TopicRecord};
 use drover_core::change::Sender;
 use drover_core::ids::SessionEpoch;
 use drover_core::operations::Publish;
@@ -123,7 +123,7 @@ async fn a_new_member_gets_the_backlog_as_long_as_a_session_has_the_subscription
     let entries = vec![(format!("{FILTER}{TEXT}").into(), Some(record::encode(&filter)))];
     Box::pin(session.publish(Vec::new(), Vec::new(), entries)).await.expect("subscribed");
     let publish = async |text: &str| {
-        let post = Post { key: Some(key.clone()), message: message(text), retain: None };
+        let post = TopicRecord { key: Some(key.clone()), message: message(text), retain: None };
         Box::pin(session.publish(vec![post], Vec::new(), Vec::new())).await.expect("published");
     };
     assert_eq!(Box::pin(visit(cluster, home, old)).await, []);

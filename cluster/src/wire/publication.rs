@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use drover_core::broker::{Post, Retain};
+use drover_core::broker::{Retain, TopicRecord};
 use drover_core::change::Message;
 use drover_core::ids::{DeviceId, LogTime};
 use drover_core::readings::samples::NAME_LEVELS;
@@ -88,7 +88,7 @@ impl Publication {
     }
 
     /// The post that stores it under a key, or as the telemetry of its sender. Only a copy at home is delivered and retained.
-    pub fn post(&self, key: Option<DeviceId>, meaning: &Meaning, is_home: bool) -> Post {
+    pub fn post(&self, key: Option<DeviceId>, meaning: &Meaning, is_home: bool) -> TopicRecord {
         let message = self.encode(meaning, is_home, key.is_some());
         let retain = (self.retain && is_home).then(|| Retain {
             topic: self.topic.clone(),
@@ -96,7 +96,7 @@ impl Publication {
             is_empty: self.payload.is_empty(),
             replaces: None,
         });
-        Post { key, message, retain }
+        TopicRecord { key, message, retain }
     }
 
     /// The message for the telemetry of its sender. Use [`Self::post`] for a key, because that also stores the sender.
@@ -166,7 +166,7 @@ impl Publication {
 }
 
 /// Reduces the posts of an isolated device to its telemetry, which is neither delivered on its topic nor retained.
-pub fn isolate(posts: &mut Vec<Post>) {
+pub fn isolate(posts: &mut Vec<TopicRecord>) {
     posts.retain(|post| post.key.is_none());
     for post in posts {
         post.retain = None;
@@ -178,7 +178,7 @@ pub fn isolate(posts: &mut Vec<Post>) {
 }
 
 /// Makes the expiry of a will count from its publication (MQTT 5.0, section 3.1.3.2.4). It is stored as counting from 0.
-pub(crate) fn date_will(post: &mut Post, at: LogTime) {
+pub(crate) fn date_will(post: &mut TopicRecord, at: LogTime) {
     let Ok(mut content) = Content::decode(post.message.clone()) else { return };
     let Some((_, value)) = content.system.iter_mut().find(|(name, _)| name == EXPIRES) else {
         return;
@@ -270,7 +270,7 @@ mod tests {
                 user: vec![pair("b", "1"), pair("a", ""), pair("b", "2")],
                 ..Publication::new(pump.clone(), "pump/t", payload)
             };
-            let content = |post: Post| Content::decode(post.message).expect("a message");
+            let content = |post: TopicRecord| Content::decode(post.message).expect("a message");
             let own = content(sent.post(None, &meaning, true));
             assert_eq!(Publication::read(&own, &pump).as_ref(), Some(&sent));
             assert_eq!(own.samples(LogTime::new(1), Source::Telemetry).len(), 1);

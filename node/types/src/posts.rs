@@ -1,7 +1,7 @@
 //! Where a publication is stored: as the telemetry of its sender, at the home of its topic, or both.
 
 use drover_cluster::wire::publication::{Meaning, Publication};
-use drover_core::broker::Post;
+use drover_core::broker::TopicRecord;
 use drover_core::broker::topic::key_of;
 use drover_core::ids::DeviceId;
 
@@ -39,7 +39,7 @@ impl Catalog {
         is_device: bool,
         publication: &Publication,
         meaning: &Meaning,
-    ) -> Vec<Post> {
+    ) -> Vec<TopicRecord> {
         let telemetry = |is_home| publication.post(None, meaning, is_home);
         let key = match self.homes.of(&publication.topic) {
             _ if meaning.is_denied => return vec![telemetry(false)],

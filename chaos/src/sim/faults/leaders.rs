@@ -1,6 +1,6 @@
 //! Aims power losses at the leaders that carry a rule's actions, and at the one that computes assets.
 //!
-//! Each strikes when the target has just applied a parcel. The source deletes it a quarter of a second later, so its next leader
+//! Each strikes when the target has just applied a relay batch. The source deletes it a quarter of a second later, so its next leader
 //! sends it again. Random faults would rarely meet that moment.
 
 use drover_cluster::core::broker::RelayNumber;
@@ -22,7 +22,7 @@ pub(super) struct Strikes {
     target: ShardId,
     /// The shards, or the meta group, whose leaders are still to be hit. The next one is last.
     left: Vec<GroupId>,
-    /// The last parcel that any machine has applied.
+    /// The last relay batch that any machine has applied.
     received: Option<RelayNumber>,
     from_ms: u64,
 }
@@ -37,7 +37,7 @@ impl Strikes {
         Some(Self { source, target, left, received: None, from_ms: begin_ms + PAUSE_MS })
     }
 
-    /// Whether the target has applied a parcel since the last call.
+    /// Whether the target has applied a relay batch since the last call.
     fn has_news(&mut self, machines: &[Machine]) -> bool {
         let received = machines.iter().filter_map(|machine| {
             let relays = state::stream(&machine.disk.inspect(), self.target).ok()?.broker?;

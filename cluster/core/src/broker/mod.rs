@@ -5,7 +5,6 @@
 
 pub mod isolation;
 mod own_topics;
-mod post;
 mod receipts;
 mod records;
 mod relay;
@@ -13,19 +12,20 @@ mod retained;
 mod session;
 mod text;
 pub mod topic;
+mod topic_record;
 
 #[cfg(test)]
 mod tests;
 
 pub use own_topics::OwnTopics;
-pub use post::{Post, Retain};
 pub use receipts::{Receipts, Ticket};
 pub use records::{BrokerRecords, BrokerWrite, Timer, Wakeup};
-pub use relay::{NamedPart, Outbox, Parcel, RelayNumber, Relays};
+pub use relay::{NamedPart, Outbox, RelayBatch, RelayNumber, Relays};
 pub use retained::{Account, Claim, Holdings, Retained, Usage};
 pub(crate) use session::deadline as session_deadline;
 pub use session::{Entry, Login, SessionState, Terms};
 pub use text::Text;
+pub use topic_record::{Retain, TopicRecord};
 
 /// The tag that names the MQTT user that has created a device.
 pub const USER_TAG: &str = "mqttUser";

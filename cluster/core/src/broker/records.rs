@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::own_topics::OwnTopics;
-use super::post::Post;
 use super::receipts::Receipts;
-use super::relay::{Parcel, RelayNumber};
+use super::relay::{RelayBatch, RelayNumber};
 use super::retained::{Holdings, Retained};
 use super::session::Entry;
+use super::topic_record::TopicRecord;
 use crate::ids::{DeviceId, LogTime, ShardId};
 
 /// Loaded for one change, and taken by it.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct BrokerRecords {
     /// The will of the session, if the change may publish it.
-    pub will: Vec<Post>,
+    pub will: Vec<TopicRecord>,
     /// For the messages that the change retains in this shard.
     pub holdings: Holdings,
-    /// The account that retains the topic of each conditional post of a parcel.
+    /// The account that retains the topic of each conditional post of a relay batch.
     pub retainers: BTreeMap<String, String>,
     /// The children that do not accept their parts of the change.
     pub refusing: Vec<DeviceId>,
@@ -34,12 +34,12 @@ pub enum BrokerWrite {
     Retain(String, Option<Retained>),
     /// Deletes the retained messages under the identity's keys that it has sent, or that are on these topics.
     DropRetained(OwnTopics),
-    Parcel(ShardId, RelayNumber, Parcel),
+    RelayBatch(ShardId, RelayNumber, RelayBatch),
     Entry(Entry),
     /// Replaces the receipts of a back end's session.
     Receipts(DeviceId, Receipts),
     /// No posts: there is no will.
-    Will(Vec<Post>),
+    Will(Vec<TopicRecord>),
     /// Deletes the will and all entries.
     DropSession,
     /// Moves the timer of the session from one time to another.

@@ -1,6 +1,6 @@
 //! The relay: takes publications from the shard of their sender to their home, in order and exactly once.
 //!
-//! The sender's entry puts numbered parcels into an outbox. The leader sends them until the home has committed them. The home
+//! The sender's entry puts numbered relay batches into an outbox. The leader sends them until the home has committed them. The home
 //! remembers the highest number from each shard, and drops repeats.
 
 use std::collections::BTreeMap;
@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::own_topics::OwnTopics;
-use super::post::Post;
 use super::retained::Account;
+use super::topic_record::TopicRecord;
 use crate::ids::{DeviceId, GenerationId, LogTime, ShardId};
 use crate::refusal::Refusal;
 use crate::shard::action::RemoteAction;
@@ -22,7 +22,7 @@ const OUTBOX_BYTES_MAX: u64 = 64 << 20;
 const POST_BYTES: u64 = 64;
 const NUMBERS_PER_MS: u64 = 1 << 16;
 
-/// Orders the parcels from one shard to another.
+/// Orders the relay batches from one shard to another.
 ///
 /// Numbers grow with the log's time. After a restore, a home may have seen numbers that the sender's older copy has not issued.
 /// New numbers are higher than those, so the home does not take them for repeats.
@@ -42,18 +42,18 @@ impl RelayNumber {
 
 /// Consecutive publications of one sender for one key, the telemetry that they give to its device, or an action of a rule.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
-pub struct Parcel {
+pub struct RelayBatch {
     #[n(0)]
     pub key: DeviceId,
     #[n(1)]
     pub account: Account,
     /// Their own keys are left out.
     #[n(2)]
-    pub posts: Vec<Post>,
-    /// A parcel with an action has no posts.
+    pub posts: Vec<TopicRecord>,
+    /// A relay batch with an action has no posts.
     #[n(3)]
     pub action: Option<Box<RemoteAction>>,
-    /// A parcel with this part has no posts.
+    /// A relay batch with this part has no posts.
     #[n(4)]
     pub named: Option<Box<NamedPart>>,
 }
@@ -83,7 +83,7 @@ impl NamedPart {
     }
 }
 
-impl Parcel {
+impl RelayBatch {
     /// What it counts in an outbox.
     pub fn bytes(&self) -> u64 {
         let posts: u64 = self.posts.iter().map(|post| post.message.bytes() + POST_BYTES).sum();
@@ -92,12 +92,12 @@ impl Parcel {
     }
 }
 
-/// The counters of the parcels for one home.
+/// The counters of the relay batches for one home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Outbox {
     #[n(0)]
     pub last: RelayNumber,
-    /// The parcels up to this one have arrived, and are deleted.
+    /// The relay batches up to this one have arrived, and are deleted.
     #[n(1)]
     pub trimmed: RelayNumber,
     #[n(2)]
@@ -109,7 +109,7 @@ pub struct Outbox {
 pub struct Relays {
     #[n(0)]
     pub outboxes: BTreeMap<ShardId, Outbox>,
-    /// The last parcel from each shard.
+    /// The last relay batch from each shard.
     #[n(1)]
     pub received: BTreeMap<ShardId, RelayNumber>,
 }
@@ -120,17 +120,22 @@ impl Relays {
         if is_full { Err(Refusal::OutboxFull { home }) } else { Ok(()) }
     }
 
-    /// Counts a new parcel, and returns its number.
-    pub(crate) fn issue(&mut self, home: ShardId, parcel: &Parcel, at: LogTime) -> RelayNumber {
+    /// Counts a new relay batch, and returns its number.
+    pub(crate) fn issue(
+        &mut self,
+        home: ShardId,
+        relay_batch: &RelayBatch,
+        at: LogTime,
+    ) -> RelayNumber {
         let outbox = self.outboxes.entry(home).or_default();
         // The upper half is left for counting, however wrong the time is.
         let by_time = at.get().saturating_mul(NUMBERS_PER_MS).min(u64::MAX / 2);
         outbox.last = RelayNumber(by_time.max(outbox.last.0 + 1));
-        outbox.bytes += parcel.bytes();
+        outbox.bytes += relay_batch.bytes();
         outbox.last
     }
 
-    /// Subtracts parcels that the shell has deleted.
+    /// Subtracts relay batches that the shell has deleted.
     pub fn release(&mut self, home: ShardId, bytes: u64) {
         let outbox = self.outboxes.entry(home).or_default();
         outbox.bytes = outbox.bytes.saturating_sub(bytes);

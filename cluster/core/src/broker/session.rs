@@ -5,7 +5,7 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use super::own_topics::OwnTopics;
-use super::post::Post;
+use super::topic_record::TopicRecord;
 use crate::ids::{Etag, LogTime, ShardCount};
 use crate::outages::{DeviceOutages, WATERMARK_MS};
 
@@ -15,7 +15,7 @@ pub struct Terms {
     /// Published if the connection ends without a clean close. A revocation drops it (S-8). Its expiry counts from 0: the shell
     /// adds the time when it loads the will.
     #[n(0)]
-    pub will: Vec<Post>,
+    pub will: Vec<TopicRecord>,
     /// The will is dropped if the session is resumed within this time.
     #[n(1)]
     pub will_delay_s: u32,

@@ -22,14 +22,14 @@ struct Shard {
     id: DeviceId,
     records: BTreeMap<DeviceId, Records>,
     stream: Stream,
-    will: Vec<Post>,
+    will: Vec<TopicRecord>,
     /// The messages that were appended, and the second of each.
     appended: Vec<(String, u64)>,
     epoch: SessionEpoch,
 }
 
-fn post(text: &str) -> Post {
-    Post { key: None, message: Message(text.to_owned().into()), retain: None }
+fn post(text: &str) -> TopicRecord {
+    TopicRecord { key: None, message: Message(text.to_owned().into()), retain: None }
 }
 
 fn one_shard() -> ShardCount {
@@ -314,7 +314,7 @@ fn only_the_enabled_device_that_a_topic_has_named_gets_its_telemetry() {
         let publish = Publish {
             sender: Sender::Session(shard.epoch),
             shards: one_shard(),
-            posts: vec![Post { key: Some(device.clone()), ..post("publication") }],
+            posts: vec![TopicRecord { key: Some(device.clone()), ..post("publication") }],
             reported: Vec::new(),
             entries: Vec::new(),
             children: None,
@@ -373,9 +373,9 @@ fn a_deletion_and_a_history_cutoff_drop_the_topics_of_present_and_former_types()
 }
 
 #[test]
-fn a_home_drops_repeats_but_not_the_parcels_of_a_sender_that_was_restored() {
+fn a_home_drops_repeats_but_not_the_relay_batches_of_a_sender_that_was_restored() {
     let key = topic::key_of("all");
-    let parcel = Parcel {
+    let relay_batch = RelayBatch {
         account: Account::of(&key, false),
         key,
         posts: vec![post("a")],
@@ -384,11 +384,12 @@ fn a_home_drops_repeats_but_not_the_parcels_of_a_sender_that_was_restored() {
     };
     let (mut sender, mut home) = (Relays::default(), Stream::default());
     let mut backup = sender.clone();
-    let issue = |relays: &mut Relays, ms| relays.issue(ShardId::FIRST, &parcel, LogTime::new(ms));
+    let issue =
+        |relays: &mut Relays, ms| relays.issue(ShardId::FIRST, &relay_batch, LogTime::new(ms));
     let [first, second, third] = [5, 5, 4].map(|ms| issue(&mut sender, ms));
     let mut appended = |numbers: &[RelayNumber]| {
-        let parcels = numbers.iter().map(|number| (*number, parcel.clone())).collect();
-        let relay = StreamChange::from(Relay { from: ShardId::FIRST, parcels });
+        let relay_batches = numbers.iter().map(|number| (*number, relay_batch.clone())).collect();
+        let relay = StreamChange::from(Relay { from: ShardId::FIRST, relay_batches });
         apply_stream(&mut home, &relay).0.follows.len()
     };
     assert_eq!(appended(&[first, second]), 2);
@@ -429,19 +430,19 @@ fn a_post_has_a_key_unless_it_is_telemetry_and_a_claim_if_it_is_retained() {
     let (pump, client) = (topic::key_of("pump"), DeviceId::client("user", "one"));
     let keys = [&pump, &client].map(|sender| post("on").key_for(sender));
     assert_eq!(keys, [None, Some(DeviceId::unowned("user"))]);
-    assert_eq!(Post { key: Some(pump.clone()), ..post("on") }.key_for(&client), Some(pump));
+    assert_eq!(TopicRecord { key: Some(pump.clone()), ..post("on") }.key_for(&client), Some(pump));
     for (is_empty, bytes) in [(false, Some(2)), (true, None)] {
         let retain =
             Some(Retain { topic: "a".to_owned(), expires: None, is_empty, replaces: None });
         assert_eq!(
-            Post { retain, ..post("on") }.claim(),
+            TopicRecord { retain, ..post("on") }.claim(),
             Some(Claim { topic: "a".to_owned(), bytes })
         );
     }
 }
 
 #[test]
-fn an_outbox_counts_all_parts_of_its_parcels_and_is_full_at_64_mib() {
+fn an_outbox_counts_all_parts_of_its_relay_batches_and_is_full_at_64_mib() {
     let (key, home) = (topic::key_of("pump"), ShardId::FIRST);
     let named = NamedPart {
         device: key.clone(),
@@ -461,10 +462,11 @@ fn an_outbox_counts_all_parts_of_its_parcels_and_is_full_at_64_mib() {
         checked_start: None,
     };
     let (account, posts) = (Account::of(&key, false), vec![post("on")]);
-    let parcel =
-        Parcel { key, account, posts, action: Some(action.into()), named: Some(named.into()) };
+    let relay_batch =
+        RelayBatch { key, account, posts, action: Some(action.into()), named: Some(named.into()) };
     let mut relays = Relays::default();
-    let numbers = [2, 2, u64::MAX].map(|ms| relays.issue(home, &parcel, LogTime::new(ms)).get());
+    let numbers =
+        [2, 2, u64::MAX].map(|ms| relays.issue(home, &relay_batch, LogTime::new(ms)).get());
     assert_eq!(numbers, [131_072, 131_073, (1 << 63) - 1]);
     assert_eq!(relays.outboxes[&home].bytes, 3 * expected);
     relays.outboxes.insert(home, Outbox { bytes: 67_108_864, ..Outbox::default() });

@@ -72,7 +72,7 @@ pub struct Control {
     pub needs_delivery: bool,
 }
 
-/// The content of a parcel between a source and a target.
+/// The content of a relay batch between a source and a target.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct RemoteAction {
     #[n(0)]
@@ -85,7 +85,7 @@ pub struct RemoteAction {
     pub shards: ShardCount,
     #[n(4)]
     pub request: ActionRequest,
-    /// The scope of the rule does not cover the receiver, which then counts as missing. The relay sets this when it sends the parcel.
+    /// The scope of the rule does not cover the receiver, which then counts as missing. The relay sets this when it sends the relay batch.
     #[n(5)]
     #[cbor(default)]
     pub is_outside: bool,
@@ -142,7 +142,7 @@ pub struct SentAction {
     /// The offset of the source's [`ActionRecord`].
     #[n(4)]
     pub record: Offset,
-    /// Why the target's type refuses it. The relay sets this when it sends the parcel.
+    /// Why the target's type refuses it. The relay sets this when it sends the relay batch.
     #[n(5)]
     pub refusal: Option<String>,
     /// The identity that a condition has found. Another one with its id counts as missing.

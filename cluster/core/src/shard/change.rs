@@ -93,8 +93,11 @@ impl Change {
             }
             Self::Stream(change) | Self::AuditedStream(change, _) => {
                 if let StreamChange::Relay(relay) = change {
-                    let parcels = relay.parcels.iter_mut();
-                    named.extend(parcels.filter_map(|(_, parcel)| parcel.named.as_deref_mut()));
+                    let relay_batches = relay.relay_batches.iter_mut();
+                    named.extend(
+                        relay_batches
+                            .filter_map(|(_, relay_batch)| relay_batch.named.as_deref_mut()),
+                    );
                 }
             }
         }

@@ -33,7 +33,7 @@ pub enum Effect {
     Published { next: Offset },
     /// A message was stored, but the twin has refused its patch. List that among the problems of the device.
     PatchRefused { device: DeviceId, reason: String },
-    /// An outbox has new parcels, or there is a new timer.
+    /// An outbox has new relay batches, or there is a new timer.
     Wakeup(Wakeup),
     /// Tell live readers what happened to a device.
     Notify(Happened),

@@ -1,7 +1,7 @@
 //! The identity that an operation works on, with its records and the results so far.
 
 use crate::alarm::{Alarm, Alarms};
-use crate::broker::{BrokerRecords, BrokerWrite, Post};
+use crate::broker::{BrokerRecords, BrokerWrite, TopicRecord};
 use crate::deletion::{Deletion, FormerOffsets};
 use crate::device::Device;
 use crate::event::{Event, Happened};
@@ -176,7 +176,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether the condition of a post of this account holds.
-    pub(crate) fn admits(&self, post: &Post, account: &str) -> bool {
+    pub(crate) fn admits(&self, post: &TopicRecord, account: &str) -> bool {
         let Some((retain, loaded)) = post.retain.as_ref().zip(self.records.broker.as_ref()) else {
             return true;
         };
@@ -305,7 +305,7 @@ mod tests {
             let broker = Some(Box::new(BrokerRecords { retainers, ..BrokerRecords::default() }));
             let (topic, replaces) = ("door".to_owned(), Some("bob".to_owned()));
             let retain = Some(Retain { topic, expires: None, is_empty: false, replaces });
-            let post = Post { key: None, message: Message("open".into()), retain };
+            let post = TopicRecord { key: None, message: Message("open".into()), retain };
             let mut records = Records { broker, ..Records::default() };
             on_pump(&mut records, Stream::default(), |it| it.admits(&post, "ann"))
         };

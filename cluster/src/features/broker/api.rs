@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_core::access::AuthenticatedDevice;
-use drover_core::broker::{Account, Entry, NamedPart, Post, RelayNumber};
+use drover_core::broker::{Account, Entry, NamedPart, RelayNumber, TopicRecord};
 use drover_core::change::{Change, DeviceSpec, Refusal, Sender};
 use drover_core::device::Device;
 use drover_core::document::{Object, json_size};
@@ -23,7 +23,7 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::reads::{
-    AwaitParcel, CheckQuota, CountRetained, FindRetainers, GetHint, ListChildren, ListClients,
+    AwaitRelayBatch, CheckQuota, CountRetained, FindRetainers, GetHint, ListChildren, ListClients,
     ReadEntries, ReadRetained, RetainedPage,
 };
 use crate::error::{Error, unexpected};
@@ -43,7 +43,7 @@ const CHILDREN_AT_ONCE: usize = 64;
 /// The changes of one device that are committed together.
 #[derive(Debug, Clone, Default)]
 pub struct Writes {
-    pub posts: Vec<Post>,
+    pub posts: Vec<TopicRecord>,
     pub reported: Vec<PackedPatch>,
 }
 
@@ -98,7 +98,7 @@ impl Session {
     /// [is unknown](Error::is_unknown). Everything together may have 5 MiB.
     pub async fn publish(
         &self,
-        posts: Vec<Post>,
+        posts: Vec<TopicRecord>,
         reported: Vec<Object>,
         entries: Vec<(Box<str>, Option<Bytes>)>,
     ) -> Result<Offset, Error> {
@@ -112,7 +112,7 @@ impl Session {
     /// Success: these parts have reached the shards of their devices, too.
     pub async fn publish_with_named(
         &self,
-        posts: Vec<Post>,
+        posts: Vec<TopicRecord>,
         entries: Vec<(Box<str>, Option<Bytes>)>,
         parts: Vec<NamedPart>,
     ) -> Result<(), Error> {
@@ -334,9 +334,10 @@ impl Cluster {
             }
             published => published?,
         };
-        if !published.parcels.is_empty() {
-            let parcels = published.parcels.clone();
-            let waits = parcels.into_iter().map(|(home, last)| self.arrival(shard, home, last));
+        if !published.relay_batches.is_empty() {
+            let relay_batches = published.relay_batches.clone();
+            let waits =
+                relay_batches.into_iter().map(|(home, last)| self.arrival(shard, home, last));
             let waits: Vec<_> = waits.collect();
             let waits = self.noting_lag(device, try_join_all(waits).boxed());
             timeout_at(self.deadline(), waits).await.map_err(|_| Error::Timeout)??;
@@ -371,14 +372,14 @@ impl Cluster {
         Published::from_done(done?).ok_or_else(|| unexpected(shard))
     }
 
-    /// Waits until a home has committed a parcel. The parcel will arrive in any case, so no error may say that nothing changed.
+    /// Waits until a home has committed a relay batch. The relay batch will arrive in any case, so no error may say that nothing changed.
     async fn arrival(
         &self,
         from: ShardId,
         home: ShardId,
         number: RelayNumber,
     ) -> Result<(), Error> {
-        let read = AwaitParcel { from, number, wait_ms: self.bounded_wait(u32::MAX) };
+        let read = AwaitRelayBatch { from, number, wait_ms: self.bounded_wait(u32::MAX) };
         loop {
             match self.read(home, read).await {
                 Ok(true) => return Ok(()),
@@ -521,7 +522,7 @@ impl Cluster {
 /// Counts a publish towards the device's rate. Every message of a device has one post without a key, and entries are free.
 fn pay(
     rate_limit: Option<&RateLimit>,
-    posts: &[Post],
+    posts: &[TopicRecord],
     reported: &[PackedPatch],
 ) -> Result<(), Error> {
     check_rate(rate_limit, |rate_limit, now| {

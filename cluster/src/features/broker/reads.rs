@@ -160,9 +160,9 @@ impl Read for FindRetainers {
     }
 }
 
-/// Whether a parcel has been committed here. Waits for it for some time.
+/// Whether a relay batch has been committed here. Waits for it for some time.
 #[derive(Debug, Clone, Copy, Encode, Decode)]
-pub(crate) struct AwaitParcel {
+pub(crate) struct AwaitRelayBatch {
     #[n(0)]
     pub(crate) from: ShardId,
     #[n(1)]
@@ -171,7 +171,7 @@ pub(crate) struct AwaitParcel {
     pub(crate) wait_ms: u32,
 }
 
-impl Read for AwaitParcel {
+impl Read for AwaitRelayBatch {
     type Answer = bool;
 
     fn run(&self, view: &ShardView<'_>) -> Result<bool, ReadError> {

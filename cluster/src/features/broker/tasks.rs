@@ -25,10 +25,10 @@ use crate::shard::leader::ShardLeader;
 use crate::storage::broker::Ledger;
 use crate::storage::{self, ScanLimit, state};
 
-/// The parcels of one relay: half of an entry, so that the home's own devices have room, too.
+/// The relay batches of one relay: half of an entry, so that the home's own devices have room, too.
 const RELAYED_AT_ONCE: ScanLimit = ScanLimit { records: 1_024, bytes: 512 * 1024 };
 const TIMERS_AT_ONCE: usize = 128;
-/// Parcels that have arrived are deleted after this time, so that many share one entry.
+/// Relay batches that have arrived are deleted after this time, so that many share one entry.
 const TRIM_AFTER: Duration = Duration::from_millis(250);
 /// The pause after an error, and between two looks at the timers.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -63,7 +63,7 @@ impl LeaderTask for RunBroker {
 
 /// The end of a step of the relay.
 enum Finished {
-    /// The home has all parcels through this number.
+    /// The home has all relay batches through this number.
     Relay(ShardId, RelayNumber),
     Trim,
 }
@@ -109,11 +109,11 @@ async fn relay(
 ) -> Finished {
     let from = leader.shard;
     let found =
-        Ledger::new(&leader.shared.storage, from).parcels_after(home, after, RELAYED_AT_ONCE);
-    let mut parcels = readable(leader, found).unwrap_or_default();
-    if let Some(last) = parcels.last().map(|(number, _)| *number) {
-        let sent = match cluster.check_parcels(home, &mut parcels).await {
-            Ok(()) => cluster.ask_shard(home, Relay { from, parcels }).await,
+        Ledger::new(&leader.shared.storage, from).relay_batches_after(home, after, RELAYED_AT_ONCE);
+    let mut relay_batches = readable(leader, found).unwrap_or_default();
+    if let Some(last) = relay_batches.last().map(|(number, _)| *number) {
+        let sent = match cluster.check_relay_batches(home, &mut relay_batches).await {
+            Ok(()) => cluster.ask_shard(home, Relay { from, relay_batches }).await,
             Err(error) => Err(error),
         };
         match sent {

@@ -1,8 +1,8 @@
 //! Generators of the broker's changes and records.
 
 use drover_core::broker::{
-    Account, Entry, Login, NamedPart, Outbox, OwnTopics, Parcel, Post, RelayNumber, Relays, Retain,
-    Retained, SessionState, Terms, Ticket, Timer, Usage,
+    Account, Entry, Login, NamedPart, Outbox, OwnTopics, RelayBatch, RelayNumber, Relays, Retain,
+    Retained, SessionState, Terms, Ticket, Timer, TopicRecord, Usage,
 };
 use drover_core::change::{DeviceChange, StreamChange};
 use drover_core::ids::{
@@ -52,7 +52,7 @@ pub(super) fn topics(seed: u64) -> Option<OwnTopics> {
     seed.is_multiple_of(5).then(|| OwnTopics::of_templates(["z/{device}/#"], "a b"))
 }
 
-fn posts() -> BoxedStrategy<Vec<Post>> {
+fn posts() -> BoxedStrategy<Vec<TopicRecord>> {
     let retain = (".{0,4}", time(), any::<bool>(), option::of(".{0,4}"));
     let retain = retain.prop_map(|(topic, expires, is_empty, replaces)| Retain {
         topic,
@@ -61,13 +61,13 @@ fn posts() -> BoxedStrategy<Vec<Post>> {
         replaces,
     });
     let post = (option::of(device_id()), message(), option::of(retain));
-    vec(post.prop_map(|(key, message, retain)| Post { key, message, retain }), 0..2).boxed()
+    vec(post.prop_map(|(key, message, retain)| TopicRecord { key, message, retain }), 0..2).boxed()
 }
 
-fn parcel() -> impl Strategy<Value = Parcel> {
+fn relay_batch() -> impl Strategy<Value = RelayBatch> {
     let named = option::of(named_part().prop_map(Box::new));
     (device_id(), account(), posts(), option::of(super::actions::remote()), named).prop_map(
-        |(key, account, posts, action, named)| Parcel { key, account, posts, action, named },
+        |(key, account, posts, action, named)| RelayBatch { key, account, posts, action, named },
     )
 }
 
@@ -156,7 +156,7 @@ pub(super) fn change() -> BoxedStrategy<DeviceChange> {
             }
         ),
         once(),
-        parcel().prop_map(DeviceChange::from),
+        relay_batch().prop_map(DeviceChange::from),
         join().prop_map(DeviceChange::from),
         any::<(u64, u64)>().prop_map(|(epoch, node)| {
             JoinChild { gateway: SessionEpoch::new(epoch), node: NodeId::from_u64(node) }.into()
@@ -194,9 +194,9 @@ pub(super) fn stream_change() -> BoxedStrategy<StreamChange> {
     ];
     prop_oneof![
         (".{0,4}", share).prop_map(|(group, record)| SaveShare { group, record }.into()),
-        (shard(), vec((number(), parcel()), 0..2)).prop_map(|(from, parcels)| Relay {
+        (shard(), vec((number(), relay_batch()), 0..2)).prop_map(|(from, relay_batches)| Relay {
             from,
-            parcels
+            relay_batches
         }
         .into()),
         btree_map(shard(), number(), 0..3).prop_map(|through| TrimOutboxes { through }.into()),

@@ -8,7 +8,7 @@ use drover_cluster::features::broker::OpenRequests;
 use drover_cluster::hub::session::Session as ClusterSession;
 use drover_cluster::sessions::back_off::patiently;
 use drover_cluster::wire::publication::{Meaning, Publication};
-use drover_core::broker::{NamedPart, Post};
+use drover_core::broker::{NamedPart, TopicRecord};
 use drover_core::change::Refusal;
 use drover_edge::auth::broker::{Readings, Rights};
 use drover_types::agent::{Agent, Marks, Verdict};
@@ -84,7 +84,7 @@ pub(super) fn publish_of_device(
 
 /// What one message of a back end stores. It is committed with the message's mark, so QoS 2 repeats none of it.
 struct Prepared {
-    posts: Vec<Post>,
+    posts: Vec<TopicRecord>,
     named: Option<NamedPart>,
 }
 

@@ -1,6 +1,6 @@
 //! The actions of a rule on other devices, and its action at the end of an alarm (decision 102).
 //!
-//! The watched device is the source. The entry of its decision also puts a parcel for each target into the broker's relay, which
+//! The watched device is the source. The entry of its decision also puts a relay batch for each target into the broker's relay, which
 //! delivers it in order and exactly once. A target knows which sources still have an alarm. It has its own budget for a rule without `onClear`.
 //!
 //! A target stores neither the id nor the readings of a source. Its log points to a record in the source's log instead.
@@ -9,7 +9,7 @@ use super::{Activity, Facts, Mail, Operation, Raise, UpdateTwin};
 use crate::alarm::{
     Alarm, Alarms, BUDGET_DELAY_MS, Budget, PendingClear, Response, Severity, Step, Targets,
 };
-use crate::broker::{Account, BrokerWrite, Parcel, Wakeup};
+use crate::broker::{Account, BrokerWrite, RelayBatch, Wakeup};
 use crate::command::{Expiry, NewCommand};
 use crate::device::{Device, DeviceRef};
 use crate::document::{self, Object};
@@ -47,7 +47,7 @@ impl Control {
         !self.holders.is_empty() || self.more_holders > 0
     }
 
-    /// A restore can lose the parcel that releases a target. So the target forgets its holders, and the sources hold it again.
+    /// A restore can lose the relay batch that releases a target. So the target forgets its holders, and the sources hold it again.
     fn follow_restore(&mut self, at: LogTime) {
         if self.restored < at {
             self.holders.clear();
@@ -385,7 +385,7 @@ impl Cause<'_> {
         answer
     }
 
-    /// A parcel for the sender's own shard uses the relay, too, because the relay checks the target's model.
+    /// A relay batch for the sender's own shard uses the relay, too, because the relay checks the target's model.
     fn send(
         self,
         to: &DeviceId,
@@ -405,10 +405,11 @@ impl Cause<'_> {
         };
         let action = Some(Box::new(action));
         let account = Account::of(to, false);
-        let parcel = Parcel { key: to.clone(), account, posts: Vec::new(), action, named: None };
+        let relay_batch =
+            RelayBatch { key: to.clone(), account, posts: Vec::new(), action, named: None };
         let home = ShardId::of(to, shards);
-        let number = from.stream.relays().issue(home, &parcel, from.at);
-        from.write_broker(BrokerWrite::Parcel(home, number, parcel));
+        let number = from.stream.relays().issue(home, &relay_batch, from.at);
+        from.write_broker(BrokerWrite::RelayBatch(home, number, relay_batch));
         from.tell([Effect::Wakeup(Wakeup::Relay)]);
     }
 
@@ -536,7 +537,7 @@ impl Raise {
 
     /// Holds the targets for a raise that does not act. Otherwise the end of another source's alarm would run `onClear`.
     ///
-    /// A full outbox takes these parcels, too. A source holds each target only once, because its `onClear` waits for room.
+    /// A full outbox takes these relay batches, too. A source holds each target only once, because its `onClear` waits for room.
     pub(super) fn hold_targets(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
         let Some(targets) = self.targets_to_hold().filter(|it| !it.devices.is_empty()) else {
             return;
@@ -657,7 +658,7 @@ impl Raise {
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let mut response = Response::Done;
         if let Some(targets) = &plan.targets {
-            // The first parcel of a hold needs no room: see `hold_targets`.
+            // The first relay batch of a hold needs no room: see `hold_targets`.
             let begins_hold = plan.has_on_clear && held.is_none();
             if !begins_hold && !has_room(targets, subject) {
                 cause.fail(NO_ROOM, subject);

@@ -68,7 +68,7 @@ pub use super::alarm::{PendingClear, Targets};
 
 use minicbor::{Decode, Encode};
 
-use crate::broker::Parcel;
+use crate::broker::RelayBatch;
 use crate::command::{Command, NewCommand};
 use crate::device::{Device, Subscriptions};
 use crate::ids::{Offset, SessionEpoch};
@@ -229,7 +229,7 @@ operations! {
     27 => MoveAction(MoveAction),
     28 => Import(Import),
     29 => Publish(Publish),
-    30 => Deliver(Parcel),
+    30 => Deliver(RelayBatch),
     31 => Join(Box<Join>),
     32 => JoinChild(JoinChild),
     33 => Leave(Leave),

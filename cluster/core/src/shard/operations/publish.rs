@@ -7,8 +7,8 @@ use minicbor::{Decode, Decoder, Encode};
 
 use super::{DeviceChange, Facts, Operation, RemoteAction, firmware, properties};
 use crate::broker::{
-    Account, BrokerRecords, BrokerWrite, Claim, Entry, NamedPart, OwnTopics, Parcel, Post,
-    RelayNumber, Retain, Retained, Wakeup, isolation,
+    Account, BrokerRecords, BrokerWrite, Claim, Entry, NamedPart, OwnTopics, RelayBatch,
+    RelayNumber, Retain, Retained, TopicRecord, Wakeup, isolation,
 };
 use crate::device::{Authentication, Device, Sender, Status};
 use crate::document::{self, Object};
@@ -31,7 +31,7 @@ pub struct Publish {
     #[n(1)]
     pub shards: ShardCount,
     #[cbor(n(2), decode_with = "decode_posts")]
-    pub posts: Vec<Post>,
+    pub posts: Vec<TopicRecord>,
     #[n(3)]
     pub reported: Vec<PackedPatch>,
     /// They are ignored without a session of the broker.
@@ -70,7 +70,7 @@ impl ChildPart {
 
     fn change(&self, shards: ShardCount) -> (DeviceId, DeviceChange) {
         let Self { child, sender, messages, reported } = self.clone();
-        let post = |message| Post { key: None, message, retain: None };
+        let post = |message| TopicRecord { key: None, message, retain: None };
         let (posts, entries) = (messages.into_iter().map(post).collect(), Vec::new());
         let (children, named, failed_saves) = (None, None, None);
         let publish =
@@ -80,7 +80,7 @@ impl ChildPart {
 }
 
 /// Every replica decodes every post, so their messages are views of the input.
-fn decode_posts(decoder: &mut Decoder<'_>, input: &mut impl Input) -> Decoded<Vec<Post>> {
+fn decode_posts(decoder: &mut Decoder<'_>, input: &mut impl Input) -> Decoded<Vec<TopicRecord>> {
     #[derive(Decode)]
     #[cbor(context_bound = "Input")]
     struct Viewed {
@@ -91,7 +91,8 @@ fn decode_posts(decoder: &mut Decoder<'_>, input: &mut impl Input) -> Decoded<Ve
         #[n(2)]
         retain: Option<Retain>,
     }
-    let post = |Viewed { key, message, retain }| Post { key, message: Message(message), retain };
+    let post =
+        |Viewed { key, message, retain }| TopicRecord { key, message: Message(message), retain };
     let count = encoding::length(decoder.array()?)?;
     (0..count).map(|_| decoder.decode_with(input).map(post)).collect()
 }
@@ -101,9 +102,9 @@ pub struct Published {
     /// The offset of the first post that is the sender's telemetry.
     #[n(0)]
     pub first: Offset,
-    /// The last parcel for each home in another shard.
+    /// The last relay batch for each home in another shard.
     #[n(1)]
-    pub parcels: BTreeMap<ShardId, RelayNumber>,
+    pub relay_batches: BTreeMap<ShardId, RelayNumber>,
     /// The children that do not accept their parts. If there are any, nothing was stored.
     #[n(2)]
     pub refusing: Vec<DeviceId>,
@@ -142,7 +143,7 @@ impl Operation for Publish {
         let BrokerRecords { holdings, refusing, .. } = subject.take_broker();
         let first = subject.stream.next;
         if !refusing.is_empty() {
-            return Ok(Published { first, parcels: BTreeMap::new(), refusing });
+            return Ok(Published { first, relay_batches: BTreeMap::new(), refusing });
         }
         if let Some(claims) = self.claims(id).get(&ShardId::of(id, self.shards)) {
             holdings.check(&account, claims)?;
@@ -154,12 +155,17 @@ impl Operation for Publish {
         if let Some(failed_saves) = self.failed_saves {
             order_saves(subject, failed_saves)?;
         }
-        let mut parcels = subject.post(&self.posts, &account, self.shards);
+        let mut relay_batches = subject.post(&self.posts, &account, self.shards);
         for part in self.named.iter().flatten() {
             let (key, named) = (part.device.clone(), Some(Box::new(part.clone())));
-            let parcel =
-                Parcel { key, account: account.clone(), posts: Vec::new(), action: None, named };
-            subject.send_parcel(parcel, self.shards, &mut parcels);
+            let relay_batch = RelayBatch {
+                key,
+                account: account.clone(),
+                posts: Vec::new(),
+                action: None,
+                named,
+            };
+            subject.send_relay_batch(relay_batch, self.shards, &mut relay_batches);
         }
         for patch in self.reported.iter().filter(|_| !id.is_client()) {
             report_if_new(subject, &patch.unpack());
@@ -168,7 +174,7 @@ impl Operation for Publish {
             subject.write_broker(BrokerWrite::Entry(entry.clone()));
         }
         subject.follow(self.children.iter().flatten().map(|it| it.change(self.shards)).collect());
-        Ok(Published { first, parcels, refusing })
+        Ok(Published { first, relay_batches, refusing })
     }
 }
 
@@ -217,7 +223,7 @@ fn store_named(subject: &mut Subject<'_>, part: &NamedPart) {
 }
 
 /// Appends publications at their home. It follows from other changes, and its key need not be a device.
-impl Operation for Parcel {
+impl Operation for RelayBatch {
     type Answer = ();
 
     fn facts(&self) -> Facts<'_> {
@@ -268,47 +274,49 @@ impl Subject<'_> {
         Some(topics)
     }
 
-    /// Stores posts, or sends them on. Returns the last parcel for each home in another shard.
+    /// Stores posts, or sends them on. Returns the last relay batch for each home in another shard.
     pub(super) fn post(
         &mut self,
-        posts: &[Post],
+        posts: &[TopicRecord],
         account: &Account,
         shards: ShardCount,
     ) -> BTreeMap<ShardId, RelayNumber> {
-        let mut parcels = BTreeMap::new();
+        let mut relay_batches = BTreeMap::new();
         for posts in posts.chunk_by(|one, next| one.key == next.key) {
             let Some(key) = posts[0].key_for(self.id) else {
                 self.retain(posts, account);
                 self.append(&posts.iter().map(|post| post.message.clone()).collect::<Vec<_>>());
                 continue;
             };
-            let posts = posts.iter().map(|post| Post { key: None, ..post.clone() }).collect();
-            let parcel = Parcel { key, account: account.clone(), posts, action: None, named: None };
-            self.send_parcel(parcel, shards, &mut parcels);
+            let posts =
+                posts.iter().map(|post| TopicRecord { key: None, ..post.clone() }).collect();
+            let relay_batch =
+                RelayBatch { key, account: account.clone(), posts, action: None, named: None };
+            self.send_relay_batch(relay_batch, shards, &mut relay_batches);
         }
-        parcels
+        relay_batches
     }
 
-    /// Delivers a parcel in this entry if its home is this shard. Otherwise it goes into the outbox, and `last` gets its number.
-    fn send_parcel(
+    /// Delivers a relay batch in this entry if its home is this shard. Otherwise it goes into the outbox, and `last` gets its number.
+    fn send_relay_batch(
         &mut self,
-        parcel: Parcel,
+        relay_batch: RelayBatch,
         shards: ShardCount,
         last: &mut BTreeMap<ShardId, RelayNumber>,
     ) {
-        let home = ShardId::of(&parcel.key, shards);
+        let home = ShardId::of(&relay_batch.key, shards);
         if home == ShardId::of(self.id, shards) {
-            self.follow(vec![(parcel.key.clone(), parcel.into())]);
+            self.follow(vec![(relay_batch.key.clone(), relay_batch.into())]);
         } else {
-            let number = self.stream.relays().issue(home, &parcel, self.at);
-            self.write_broker(BrokerWrite::Parcel(home, number, parcel));
+            let number = self.stream.relays().issue(home, &relay_batch, self.at);
+            self.write_broker(BrokerWrite::RelayBatch(home, number, relay_batch));
             self.tell(last.is_empty().then_some(Effect::Wakeup(Wakeup::Relay)));
             last.insert(home, number);
         }
     }
 
     /// Retains those posts that ask for it. Call it just before they are appended.
-    fn retain(&mut self, posts: &[Post], account: &Account) {
+    fn retain(&mut self, posts: &[TopicRecord], account: &Account) {
         for (post, place) in posts.iter().zip(0..) {
             let Some(retain) = &post.retain else { continue };
             let retained = (!retain.is_empty).then(|| Retained {

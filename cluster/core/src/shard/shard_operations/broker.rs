@@ -6,21 +6,21 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
-use crate::broker::{Parcel, RelayNumber, Timer};
+use crate::broker::{RelayBatch, RelayNumber, Timer};
 use crate::ids::{DeviceId, LogTime, Offset, ShardId};
 use crate::mutants::{Mutation, is_planted};
 use crate::operations::RunSessionTimer;
 use crate::refusal::Refusal;
 use crate::stream::Stream;
 
-/// Appends the parcels of another shard at their home, and drops those that it has seen.
+/// Appends the relay batches of another shard at their home, and drops those that it has seen.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Relay {
     #[n(0)]
     pub from: ShardId,
-    /// Ascending. All earlier parcels have been committed here.
+    /// Ascending. All earlier relay batches have been committed here.
     #[n(1)]
-    pub parcels: Vec<(RelayNumber, Parcel)>,
+    pub relay_batches: Vec<(RelayNumber, RelayBatch)>,
 }
 
 impl ShardOperation for Relay {
@@ -32,22 +32,22 @@ impl ShardOperation for Relay {
         transaction: &mut Transaction<'a>,
     ) -> Result<(), Refusal> {
         let relays = stream.relays();
-        for (number, parcel) in &self.parcels {
-            let mistake = if parcel.action.is_some() {
+        for (number, relay_batch) in &self.relay_batches {
+            let mistake = if relay_batch.action.is_some() {
                 Mutation::ActionTwice
             } else {
                 Mutation::RelayedTwice
             };
             if !relays.has_received(self.from, *number) || is_planted(mistake) {
                 relays.received.insert(self.from, *number);
-                transaction.follow(&parcel.key, parcel.clone());
+                transaction.follow(&relay_batch.key, relay_batch.clone());
             }
         }
         Ok(())
     }
 }
 
-/// Deletes parcels that their homes have committed.
+/// Deletes relay batches that their homes have committed.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct TrimOutboxes {
     #[n(0)]
@@ -70,7 +70,11 @@ impl ShardOperation for TrimOutboxes {
             let after = outbox.trimmed;
             if let Some(through) = self.through.get(home).copied().filter(|it| *it > after) {
                 outbox.trimmed = through;
-                transaction.writes.push(ShardWrite::DropParcels { home: *home, after, through });
+                transaction.writes.push(ShardWrite::DropRelayBatches {
+                    home: *home,
+                    after,
+                    through,
+                });
             }
         }
         Ok(())

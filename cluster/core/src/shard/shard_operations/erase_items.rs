@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use super::{ShardFacts, ShardOperation, ShardWrite, Transaction};
-use crate::broker::{Account, Parcel, Post};
+use crate::broker::{Account, RelayBatch, TopicRecord};
 use crate::ids::{DeviceId, Offset, TruncationCount};
 use crate::message::Source;
 use crate::refusal::Refusal;
@@ -63,11 +63,11 @@ impl ShardOperation for Box<EraseItems> {
         count_erasure(stream, self.truncations, self.bytes())?;
         transaction.writes.push(ShardWrite::EraseItems(self));
         if !self.rests.is_empty() {
-            let post = |message| Post { key: None, message, retain: None };
+            let post = |message| TopicRecord { key: None, message, retain: None };
             let posts = self.rests.iter().cloned().map(post).collect();
             let (key, account) = (self.key.clone(), Account::of(&self.key, true));
-            let parcel = Parcel { key, account, posts, action: None, named: None };
-            transaction.follow(&self.key, parcel);
+            let relay_batch = RelayBatch { key, account, posts, action: None, named: None };
+            transaction.follow(&self.key, relay_batch);
         }
         Ok(())
     }

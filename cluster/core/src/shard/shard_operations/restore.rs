@@ -37,15 +37,15 @@ impl AdvanceRestore {
     }
 }
 
-/// A parcel would get a new offset at its home, and so pass the hold. If the copy of the home lacks it, it was not acknowledged
+/// A relay batch would get a new offset at its home, and so pass the hold. If the copy of the home lacks it, it was not acknowledged
 /// when that copy was made.
-fn drop_parcels(stream: &mut Stream, transaction: &mut Transaction<'_>) {
+fn drop_relay_batches(stream: &mut Stream, transaction: &mut Transaction<'_>) {
     let Some(relays) = &mut stream.broker else { return };
     for (home, outbox) in &mut relays.outboxes {
         let (after, through) = (outbox.trimmed, outbox.last);
         if after < through {
             outbox.trimmed = through;
-            transaction.writes.push(ShardWrite::DropParcels { home: *home, after, through });
+            transaction.writes.push(ShardWrite::DropRelayBatches { home: *home, after, through });
         }
     }
 }
@@ -69,7 +69,7 @@ impl ShardOperation for AdvanceRestore {
             Some(known) => known.last = restore,
             None => {
                 self.renumber(stream);
-                drop_parcels(stream, transaction);
+                drop_relay_batches(stream, transaction);
                 transaction.writes.push(ShardWrite::RenumberAudit(restore));
             }
         }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn only_parcels_from_before_the_restore_are_dropped() {
+    fn only_relay_batches_from_before_the_restore_are_dropped() {
         let mut stream = Stream::default();
         for (stage, last) in [(Stage::Renumbering, 5), (Stage::Paused, 9)] {
             stream.relays().outboxes.entry(ShardId::FIRST).or_default().last =

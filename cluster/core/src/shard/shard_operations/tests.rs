@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::*;
 use crate::audit::{Actor, Pending, Protocol, Record};
-use crate::broker::{Account, Outbox, Parcel, Post, RelayNumber, Timer};
+use crate::broker::{Account, Outbox, RelayBatch, RelayNumber, Timer, TopicRecord};
 use crate::change::{DeviceChange, Message, Thinning};
 use crate::device::DeviceRef;
 use crate::firmware::action::CampaignKey;
@@ -216,9 +216,9 @@ fn the_erasure_of_items_appends_what_they_have_of_others() {
     assert_eq!(stream.bytes, 70);
     (step.truncations, step.rests) = (stream.truncations, vec![message.clone()]);
     let (account, posts) =
-        (Account::of(&key, true), vec![Post { key: None, message, retain: None }]);
-    let parcel = Parcel { key, account, posts, action: None, named: None };
-    assert_eq!(follows(&mut stream, &step), [(id("a"), parcel.into())]);
+        (Account::of(&key, true), vec![TopicRecord { key: None, message, retain: None }]);
+    let relay_batch = RelayBatch { key, account, posts, action: None, named: None };
+    assert_eq!(follows(&mut stream, &step), [(id("a"), relay_batch.into())]);
 }
 
 #[test]
@@ -256,7 +256,10 @@ fn an_outbox_is_trimmed_forward_only() {
         (stream(), ShardId::FIRST, [0, 5].map(RelayNumber::new));
     stream.relays().outboxes.insert(home, Outbox { last: through, ..Outbox::default() });
     let trim = |number| TrimOutboxes { through: [(home, RelayNumber::new(number))].into() };
-    assert_eq!(writes(&mut stream, &trim(5)), [ShardWrite::DropParcels { home, after, through }]);
+    assert_eq!(
+        writes(&mut stream, &trim(5)),
+        [ShardWrite::DropRelayBatches { home, after, through }]
+    );
     for number in [5, 4] {
         assert_eq!(writes(&mut stream, &trim(number)), []);
     }

@@ -63,8 +63,8 @@ pub enum ShardWrite<'a> {
     Job(&'a JobKey, Progress, Vec<Task>),
     /// Removes the jobs that started before this time.
     DropJobs(LogTime),
-    /// Removes parcels from an outbox, and releases their bytes.
-    DropParcels {
+    /// Removes relay batches from an outbox, and releases their bytes.
+    DropRelayBatches {
         home: ShardId,
         after: RelayNumber,
         through: RelayNumber,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use drover_core::broker::Post;
+use drover_core::broker::TopicRecord;
 use drover_core::change::Sender;
 use drover_core::ids::{DeviceId, Offset, SessionEpoch, ShardId};
 use drover_core::message::{Sources, StoredMessage, StreamPage};
@@ -137,7 +137,7 @@ impl Cluster {
         &self,
         client: &DeviceId,
         epoch: SessionEpoch,
-        posts: Vec<Post>,
+        posts: Vec<TopicRecord>,
     ) -> Result<(), Error> {
         let sender = Sender::Session(epoch);
         let publisher = Publisher {

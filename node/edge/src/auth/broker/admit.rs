@@ -11,7 +11,7 @@ use drover_cluster::sessions::DELIVERIES_MAX;
 use drover_cluster::wire::publication::{Meaning, Publication};
 use drover_core::access::AuthenticatedDevice;
 use drover_core::audit::{Actor, Protocol, Record};
-use drover_core::broker::{Post, Terms};
+use drover_core::broker::{Terms, TopicRecord};
 use drover_core::change::Refusal;
 use drover_core::definitions::{Definition, Role};
 use drover_core::delivery::Delivery;
@@ -312,7 +312,7 @@ impl Authenticator {
         will: &Publication,
         rights: &Rights,
         device_type: Option<&Type>,
-    ) -> Vec<Post> {
+    ) -> Vec<TopicRecord> {
         // Only a connection can carry out what is published on the hub's own topics.
         if is_of_hub(&will.topic) || !rights.may_leave_will(&will.topic) {
             return Vec::new();

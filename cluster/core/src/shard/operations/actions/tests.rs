@@ -34,7 +34,7 @@ struct Station {
     at: LogTime,
     shards: ShardCount,
     decisions: u32,
-    outbox: Vec<(RelayNumber, Parcel)>,
+    outbox: Vec<(RelayNumber, RelayBatch)>,
     /// What the relay finds when it checks the model.
     refusal: Option<String>,
     /// The actions in the log of the pump, such as `stop` or `start skipped`.
@@ -62,7 +62,7 @@ impl Station {
         station
     }
 
-    /// In a station with one shard, parcels arrive at once.
+    /// In a station with one shard, relay batches arrive at once.
     fn apply(&mut self, device: &str, change: impl Into<DeviceChange>) {
         let sent_before = self.outbox.len();
         let (device, change) = (id(device), change.into());
@@ -70,11 +70,12 @@ impl Station {
         for (device, applied) in all {
             applied.outcome.expect("accepted");
             for write in applied.broker {
-                if let BrokerWrite::Parcel(_, number, mut parcel) = write {
-                    if let Some(action) = parcel.action.as_mut().and_then(|it| it.action_mut()) {
+                if let BrokerWrite::RelayBatch(_, number, mut relay_batch) = write {
+                    if let Some(action) = relay_batch.action.as_mut().and_then(|it| it.action_mut())
+                    {
                         action.refusal.clone_from(&self.refusal);
                     }
-                    self.outbox.push((number, parcel));
+                    self.outbox.push((number, relay_batch));
                 }
             }
             for item in applied.appended.into_iter().filter(|_| device == id("pump")) {
@@ -200,9 +201,9 @@ impl Station {
         self.clear_with(tank, |_| {});
     }
 
-    /// Sends all parcels that there ever were, as a new leader may.
+    /// Sends all relay batches that there ever were, as a new leader may.
     fn relay(&mut self) {
-        let relay = Relay { from: ShardId::FIRST, parcels: self.outbox.clone() }.into();
+        let relay = Relay { from: ShardId::FIRST, relay_batches: self.outbox.clone() }.into();
         let follows = apply_stream(&mut self.stream, &relay).0.follows;
         for (device, change) in follows {
             self.apply(device.as_str(), change);
@@ -421,7 +422,7 @@ fn a_history_cutoff_hides_the_rollups_and_alarms_that_a_wrong_clock_has_stamped_
 }
 
 #[test]
-fn a_history_cutoff_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
+fn a_history_cutoff_stops_the_relay_batches_and_the_on_clear_that_it_has_overtaken() {
     let decide = |station: &mut Station, cause: Offset, verdict: Verdict| {
         let (rule, origin) = ("a@0000000a".to_owned(), Etag::new(2));
         station.apply("pump", Decide { rule, origin, cause, verdict });
@@ -447,8 +448,8 @@ fn a_history_cutoff_stops_the_parcels_and_the_on_clear_that_it_has_overtaken() {
         } else {
             (mark.offset, mark.offset.next())
         };
-        for (_, parcel) in &mut station.outbox {
-            parcel.action.as_mut().expect("an action").checked_start = Some(checked);
+        for (_, relay_batch) in &mut station.outbox {
+            relay_batch.action.as_mut().expect("an action").checked_start = Some(checked);
         }
         station.relay();
         decide(&mut station, cause, Verdict::Clear);
@@ -538,7 +539,7 @@ fn a_start_follows_if_any_stop_has_reached_the_pump() {
 }
 
 #[test]
-fn a_source_with_a_full_outbox_holds_its_target_and_adds_one_parcel() {
+fn a_source_with_a_full_outbox_holds_its_target_and_adds_one_relay_batch() {
     for (is_halted, before) in [(false, 2), (true, 1)] {
         let mut station = Station::new(1, "a b pump");
         station.raise("a");
@@ -672,7 +673,7 @@ fn a_source_that_is_deleted_or_not_watched_any_more_releases_without_an_action()
 }
 
 #[test]
-fn a_repeated_parcel_acts_once_and_an_old_one_expires() {
+fn a_repeated_relay_batch_acts_once_and_an_old_one_expires() {
     let mut station = Station::new(4096, "tank pump");
     station.raise("tank");
     assert!(station.log.is_empty(), "they are in different shards");
@@ -969,9 +970,12 @@ fn the_log_of_a_target_points_to_the_record_of_its_source_which_has_the_trigger(
     let decide = Decide { rule, origin, cause: offset, verdict }.into();
     let source = apply_all(records, stream, &id("a"), &decide, time).remove(0).1;
     assert_eq!(source.appended[0], logged(sent));
-    let [BrokerWrite::Parcel(_, _, parcel)] = &source.broker[..] else { panic!("{source:?}") };
-    assert_eq!(parcel.bytes(), 512 + 2 + 8, "with its command and its patch");
-    let target = apply_all(records, stream, &id("pump"), &parcel.clone().into(), time).remove(0).1;
+    let [BrokerWrite::RelayBatch(_, _, relay_batch)] = &source.broker[..] else {
+        panic!("{source:?}")
+    };
+    assert_eq!(relay_batch.bytes(), 512 + 2 + 8, "with its command and its patch");
+    let target =
+        apply_all(records, stream, &id("pump"), &relay_batch.clone().into(), time).remove(0).1;
     assert_eq!(target.appended.last(), Some(&logged(done)));
 }
 

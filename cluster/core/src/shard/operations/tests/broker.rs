@@ -8,11 +8,11 @@ use crate::device::{Channel, Qos};
 use crate::ids::{CommandSequence, NodeId, ShardId};
 use crate::mailbox::{FinalStatus, Remark};
 
-fn post(key: Option<&str>, text: &'static str) -> Post {
-    Post { key: key.map(id), message: Message(text.into()), retain: None }
+fn post(key: Option<&str>, text: &'static str) -> TopicRecord {
+    TopicRecord { key: key.map(id), message: Message(text.into()), retain: None }
 }
 
-fn join(will: Vec<Post>) -> Box<Join> {
+fn join(will: Vec<TopicRecord>) -> Box<Join> {
     let terms = Terms { will, will_delay_s: 5, expiry_s: 60, ..Terms::default() };
     Box::new(Join { connect: connect(), terms, shards: shards(16) })
 }
@@ -29,19 +29,22 @@ fn home(key: &str) -> ShardId {
 }
 
 #[test]
-fn consecutive_posts_of_a_key_go_to_its_home_in_one_parcel() {
+fn consecutive_posts_of_a_key_go_to_its_home_in_one_relay_batch() {
     let mut shard = joined();
     let posts =
         vec![post(None, "own"), post(Some("b"), "1"), post(Some("b"), "2"), post(Some("a"), "3")];
     let first = shard.stream.next;
     let applied = shard.accept("a", publish(posts));
     let number = shard.stream.relays().outboxes[&home("b")].last;
-    let parcels = [(home("b"), number)].into();
-    assert_eq!(applied.outcome, Ok(Published { first, parcels, refusing: Vec::new() }.into()));
+    let relay_batches = [(home("b"), number)].into();
+    assert_eq!(
+        applied.outcome,
+        Ok(Published { first, relay_batches, refusing: Vec::new() }.into())
+    );
     assert_eq!(applied.appended, [Item::Telemetry(Message("own".into()))]);
-    let remote = Parcel { posts: vec![post(None, "1"), post(None, "2")], ..parcel("b") };
-    assert_eq!(applied.broker, [BrokerWrite::Parcel(home("b"), number, remote)]);
-    let local = Parcel { posts: vec![post(None, "3")], ..parcel("a") };
+    let remote = RelayBatch { posts: vec![post(None, "1"), post(None, "2")], ..relay_batch("b") };
+    assert_eq!(applied.broker, [BrokerWrite::RelayBatch(home("b"), number, remote)]);
+    let local = RelayBatch { posts: vec![post(None, "3")], ..relay_batch("a") };
     assert_eq!(applied.follows, [(id("a"), local.into())]);
 }
 
@@ -49,7 +52,7 @@ fn consecutive_posts_of_a_key_go_to_its_home_in_one_parcel() {
 fn a_retained_post_claims_its_size_at_its_home_and_an_empty_one_deletes() {
     let retained = |key, topic: &str, is_empty| {
         let retain = Retain { topic: topic.to_owned(), expires: None, is_empty, replaces: None };
-        Post { retain: Some(retain), ..post(key, "on") }
+        TopicRecord { retain: Some(retain), ..post(key, "on") }
     };
     let change = publish(vec![
         retained(None, "a/x", true),
@@ -63,7 +66,7 @@ fn a_retained_post_claims_its_size_at_its_home_and_an_empty_one_deletes() {
 
     let mut shard = joined();
     let (offset, account, message) =
-        (shard.stream.next.next(), parcel("a").account, Message("on".into()));
+        (shard.stream.next.next(), relay_batch("a").account, Message("on".into()));
     let kept = Some(Retained { key: id("a"), offset, account, expires: None, message });
     let writes =
         [("a/x", None), ("a/y", kept)].map(|(topic, it)| BrokerWrite::Retain(topic.to_owned(), it));

@@ -110,7 +110,7 @@ fn messages_load_the_twin_only_for_a_patch() {
     let named = |reported| {
         let (device, messages) = (id("a"), Vec::new());
         let part = NamedPart { device, generation: GENERATION, messages, reported, topics: None };
-        Parcel { named: Some(Box::new(part)), ..parcel("a") }
+        RelayBatch { named: Some(Box::new(part)), ..relay_batch("a") }
     };
     check(Telemetry { sender, messages: Vec::new() }, "epoch");
     check(publish(Vec::new()), "epoch");
@@ -164,6 +164,6 @@ fn rules_load_the_alarms_and_what_their_actions_change() {
         is_outside: false,
         checked_start: None,
     };
-    let remote = Parcel { action: Some(Box::new(action)), ..parcel("b") };
+    let remote = RelayBatch { action: Some(Box::new(action)), ..relay_batch("b") };
     check(remote, "twin alarms met-mail active-if-sent");
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::alarm::{Budget, Severity};
-use crate::broker::{Account, Post};
+use crate::broker::{Account, TopicRecord};
 use crate::change::{Condition, Message, Sender};
 use crate::event::Event;
 use crate::ids::{DeviceId, Etag, GenerationId, LogTime, ShardCount};
@@ -159,16 +159,16 @@ fn decide(cause: u64, verdict: Verdict) -> Decide {
     Decide { rule: "warm".to_owned(), origin: ETAG, cause: Offset::new(cause), verdict }
 }
 
-fn publish(posts: Vec<Post>) -> Publish {
+fn publish(posts: Vec<TopicRecord>) -> Publish {
     let (sender, reported, entries) = (Sender::Session(EPOCH), Vec::new(), Vec::new());
     let (shards, children, named, failed_saves) = (shards(16), None, None, None);
     Publish { sender, shards, posts, reported, entries, children, named, failed_saves }
 }
 
 /// An empty one, from the device `a`.
-fn parcel(key: &str) -> Parcel {
+fn relay_batch(key: &str) -> RelayBatch {
     let account = Account::of(&id("a"), false);
-    Parcel { key: id(key), account, posts: Vec::new(), action: None, named: None }
+    RelayBatch { key: id(key), account, posts: Vec::new(), action: None, named: None }
 }
 
 fn provision(again: Reprovisioning) -> Box<Provision> {

@@ -8,7 +8,7 @@ use crate::shard::payload::Message;
 
 /// A message for a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Post {
+pub struct TopicRecord {
     /// `None`: the message is the sender's telemetry. Otherwise it is a publication in the shard of this key.
     #[n(0)]
     pub key: Option<DeviceId>,
@@ -33,7 +33,7 @@ pub struct Retain {
     pub replaces: Option<String>,
 }
 
-impl Post {
+impl TopicRecord {
     /// The key under which it is stored. A back end has no telemetry, so its other posts get the name of its user.
     pub fn key_for(&self, sender: &DeviceId) -> Option<DeviceId> {
         self.key.clone().or_else(|| sender.client_names().map(|(user, _)| DeviceId::unowned(&user)))
