@@ -261,7 +261,7 @@ counters! {
         /// Placements, checked for two replicas of a shard on one node and for removed nodes (I-35, I-38).
         placements,
         /// Removed nodes that still run, checked for serving nothing (I-35).
-        outcasts,
+        removed_nodes,
         /// Stopped replicas, compared with their state when that was first seen (I-34).
         stopped_replicas,
         /// Shards of a node's replicas, checked for a second replica that covers them.

@@ -213,7 +213,7 @@ impl Machine {
         while let Err(missing) = cluster.ready() {
             tracing::trace!(missing, "not ready");
             // A removed node never gets ready.
-            if self.operator.is_outcast(self.number) {
+            if self.operator.is_removed_node(self.number) {
                 break;
             }
             sleep(POLL).await;

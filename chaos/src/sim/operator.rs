@@ -36,7 +36,7 @@ struct Inner {
     members: BTreeSet<u32>,
     drained: BTreeSet<u32>,
     lost: BTreeSet<u32>,
-    outcasts: BTreeSet<u32>,
+    removed_nodes: BTreeSet<u32>,
     is_halted: bool,
 }
 
@@ -51,7 +51,7 @@ impl Operator {
             members: (1..=plan.nodes).collect(),
             drained: BTreeSet::new(),
             lost: BTreeSet::new(),
-            outcasts: BTreeSet::new(),
+            removed_nodes: BTreeSet::new(),
             is_halted: false,
         };
         Self { inner: Rc::new(RefCell::new(inner)) }
@@ -71,7 +71,7 @@ impl Operator {
         let mut inner = self.inner();
         let order = inner.orders.front().copied().filter(|order| !order.is_outside())?;
         let is_taken = inner.taken.is_some_and(|(_, until_ms)| now_ms < until_ms);
-        if is_taken || now_ms < inner.due_ms || inner.outcasts.contains(&machine) {
+        if is_taken || now_ms < inner.due_ms || inner.removed_nodes.contains(&machine) {
             return None;
         }
         inner.taken = Some((machine, now_ms + TAKEN_MS));
@@ -121,7 +121,7 @@ impl Operator {
             Order::Remove(machine) | Order::Revive(machine) => {
                 is_drained(&inner, machine)
                     || inner.lost.contains(&machine)
-                    || inner.outcasts.contains(&machine)
+                    || inner.removed_nodes.contains(&machine)
             }
             Order::ResumeMoves => was_halted,
             Order::Join { .. }
@@ -146,8 +146,8 @@ impl Operator {
     }
 
     /// Whether the machine is a former member.
-    pub(super) fn is_outcast(&self, machine: u32) -> bool {
-        self.inner().outcasts.contains(&machine)
+    pub(super) fn is_removed_node(&self, machine: u32) -> bool {
+        self.inner().removed_nodes.contains(&machine)
     }
 
     /// The machines of all members, running or not.
@@ -160,7 +160,7 @@ impl Operator {
         let inner = self.inner();
         inner
             .members
-            .union(&inner.outcasts)
+            .union(&inner.removed_nodes)
             .filter(|it| !inner.lost.contains(it))
             .copied()
             .collect()
@@ -199,7 +199,7 @@ impl Inner {
                 operator.nodes_removed += 1;
                 self.members.remove(&machine);
                 self.drained.remove(&machine);
-                self.outcasts.insert(machine);
+                self.removed_nodes.insert(machine);
             }
             Order::Revive(machine) => {
                 operator.machines_revived += 1;

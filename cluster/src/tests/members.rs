@@ -230,12 +230,12 @@ async fn a_dead_node_is_removed_and_what_it_held_is_restored_elsewhere() {
     assert!(alive.meta().expect("a cluster").membership.removed.contains(&dead));
     publishing.check(&nodes).await;
 
-    let outcast = restart(former).await;
-    until("it is told when it comes back", async || outcast.cluster.shared.is_removed()).await;
+    let removed_node = restart(former).await;
+    until("it is told when it comes back", async || removed_node.cluster.shared.is_removed()).await;
     let shard = shard(&alive, &id("pump-0"));
     let limits =
         ReadLimits { messages_max: 1, bytes_max: 1 << 20, wait_ms: 0, sources: Sources::TELEMETRY };
-    let read = outcast.cluster.read_stream(shard, Offset::new(0), limits).await;
+    let read = removed_node.cluster.read_stream(shard, Offset::new(0), limits).await;
     read.expect_err("what its disk has is nobody's to read any more");
 }
 

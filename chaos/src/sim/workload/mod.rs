@@ -11,9 +11,9 @@ pub(super) mod content;
 mod devices;
 mod files;
 mod meters;
-mod outcast;
 mod pages;
 mod presence;
+mod removed_node;
 mod repair;
 mod rollouts;
 mod splits;
@@ -65,8 +65,8 @@ impl Workload {
         while self.history.phase() < Phase::Final {
             sleep(POLL).await;
         }
-        if self.operator.is_outcast(self.node) {
-            self.check_outcast().await;
+        if self.operator.is_removed_node(self.node) {
+            self.check_removed_node().await;
         } else {
             self.finish().await;
         }

@@ -17,7 +17,7 @@ impl Workload {
         loop {
             sleep(EVERY).await;
             let is_stopped = self.cluster.ready().is_err_and(|why| why.contains("is stopped"));
-            if !is_stopped || self.operator.is_outcast(self.node) {
+            if !is_stopped || self.operator.is_removed_node(self.node) {
                 continue;
             }
             let Some(node) = self.directory.node(self.node) else { continue };

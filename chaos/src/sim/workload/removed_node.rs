@@ -13,7 +13,7 @@ const PAGE: ReadLimits =
 
 impl Workload {
     /// Asks the node for everything that a member would serve.
-    pub(super) async fn check_outcast(&self) {
+    pub(super) async fn check_removed_node(&self) {
         let device = &self.devices[0];
         let shards = self.plan.shard_count();
         let stream = self.cluster.read_stream(ShardId::of(device, shards), Offset::new(0), PAGE);
@@ -24,7 +24,7 @@ impl Workload {
             ("writes a twin", self.write_desired(device, WriteCondition::None).await),
             ("connects a device", self.open(device).await.is_some()),
         ];
-        self.history.lock().counts.checks.outcasts += 1;
+        self.history.lock().counts.checks.removed_nodes += 1;
         for (what, is_done) in served {
             if is_done {
                 let subject = format!("node {}", self.node);
