@@ -311,7 +311,7 @@ impl Rule {
     }
 
     /// Whether an alarm keeps `onClear` from its targets, also if its raise does not act.
-    pub fn holds_targets(&self) -> bool {
+    pub fn latches_targets(&self) -> bool {
         self.has_targets() && self.on_clear.is_some() && self.acts()
     }
 
@@ -904,7 +904,7 @@ mod tests {
         ] {
             let rule = read(&format!(r#"{members},"command":"go""#));
             assert_eq!(
-                [rule.has_timers(), rule.needs_plan(), rule.holds_targets()],
+                [rule.has_timers(), rule.needs_plan(), rule.latches_targets()],
                 expected,
                 "{members}"
             );

@@ -674,7 +674,7 @@ impl Instance {
 /// Whether an edit has given the rule `onClear` or further targets since the raise. [`Transition::Act`] then holds them.
 fn lacks_holds(rule: &Rule, alarm: &Alarm) -> bool {
     let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
-    rule.holds_targets() && held.is_none_or(|held| rule.to.iter().any(|id| !held.has(id)))
+    rule.latches_targets() && held.is_none_or(|held| rule.to.iter().any(|id| !held.has(id)))
 }
 
 fn minute_of(time: LogTime) -> LogTime {

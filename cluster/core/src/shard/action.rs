@@ -98,20 +98,20 @@ pub struct RemoteAction {
 #[cbor(flat)]
 pub enum ActionRequest {
     #[n(0)]
-    Raise(#[n(0)] Box<SentAction>, #[n(1)] Holding),
+    Raise(#[n(0)] Box<SentAction>, #[n(1)] Latching),
     /// The action of `onClear`. An empty one is a `Release` that no person has caused, so the target reports it.
     #[n(1)]
     Clear(#[n(0)] Box<SentAction>),
-    /// The source stops holding the target, without an action.
+    /// The source stops latching the target, without an action.
     #[n(2)]
     Release,
     /// The answer to the source if the target does not exist.
     #[n(3)]
     Missing,
-    /// The source holds the target without an action. It has seen the restore at this time.
+    /// The source latches the target without an action. It has seen the restore at this time.
     #[n(4)]
-    Hold(#[n(0)] LogTime),
-    /// Follows a `Hold` if no raise will. The target raises an alarm, unless another raise has acted on it.
+    Latch(#[n(0)] LogTime),
+    /// Follows a `Latch` if no raise will. The target raises an alarm, unless another raise has acted on it.
     #[n(5)]
     Withheld,
 }
@@ -119,7 +119,7 @@ pub enum ActionRequest {
 /// Whether a `Clear` or a `Release` will follow a raise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub enum Holding {
+pub enum Latching {
     #[n(0)]
     No,
     #[n(1)]

@@ -63,7 +63,7 @@ pub(super) fn decide(
             Timing::Now => Verdict::Raise(with_actions(rule, text)?),
             Timing::Over => Verdict::Raise(Box::new(alarm(rule, text))),
             // Its plan holds the targets while its actions wait.
-            Timing::Late(at) if rule.holds_targets() => {
+            Timing::Late(at) if rule.latches_targets() => {
                 Verdict::RaiseLate(acting(rule, text, None, None)?, *at, rule.acts())
             }
             Timing::Late(at) => Verdict::RaiseLate(Box::new(alarm(rule, text)), *at, rule.acts()),

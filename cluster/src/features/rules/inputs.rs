@@ -69,7 +69,7 @@ fn input_of(decision: &Decision) -> Option<&str> {
     {
         rule.to_input.as_deref()
     } else if let Transition::Raise { rule, timing: Timing::Late(_), .. } = &decision.what {
-        rule.to_input.as_deref().filter(|_| rule.holds_targets())
+        rule.to_input.as_deref().filter(|_| rule.latches_targets())
     } else {
         None
     }

@@ -5,7 +5,7 @@ use drover_core::device::DeviceRef;
 use drover_core::event::Event;
 use drover_core::ids::{Etag, GenerationId, LogTime, Offset, ShardId};
 use drover_core::operations::{
-    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, PendingClear,
+    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Latching, PendingClear,
     RemoteAction, SentAction, Targets, Trigger,
 };
 use proptest::option;
@@ -72,14 +72,14 @@ fn sent() -> BoxedStrategy<Box<SentAction>> {
 }
 
 pub(super) fn remote() -> BoxedStrategy<Box<RemoteAction>> {
-    let holding = prop::sample::select(vec![Holding::No, Holding::Begins, Holding::Continues]);
+    let latching = prop::sample::select(vec![Latching::No, Latching::Begins, Latching::Continues]);
     let request = prop_oneof![
-        (sent(), holding).prop_map(|(action, holding)| ActionRequest::Raise(action, holding)),
+        (sent(), latching).prop_map(|(action, latching)| ActionRequest::Raise(action, latching)),
         sent().prop_map(ActionRequest::Clear),
         Just(ActionRequest::Release),
         Just(ActionRequest::Missing),
         Just(ActionRequest::Withheld),
-        any::<u64>().prop_map(|at| ActionRequest::Hold(LogTime::new(at))),
+        any::<u64>().prop_map(|at| ActionRequest::Latch(LogTime::new(at))),
     ];
     let parts = (".{0,3}", any::<u64>().prop_map(Etag::new), device_id(), request, any::<bool>());
     let remote = parts.prop_map(|(rule, origin, sender, request, is_outside)| {

@@ -20,7 +20,7 @@ use crate::mailbox::FinalStatus;
 use crate::message::Item;
 use crate::restore::Restore;
 use crate::shard::action::{
-    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, RemoteAction,
+    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Latching, RemoteAction,
     SentAction,
 };
 use crate::shard::effect::Effect;
@@ -43,11 +43,11 @@ const WITHHELD: &str =
 const LEFT_AS_IT_IS: &str = "the last source has released this device without onClear, so it stays as the raise has left it";
 
 impl Control {
-    fn is_held(&self) -> bool {
+    fn is_latched(&self) -> bool {
         !self.holders.is_empty() || self.more_holders > 0
     }
 
-    /// A restore can lose the relay batch that releases a target. So the target forgets its holders, and the sources hold it again.
+    /// A restore can lose the relay batch that releases a target. So the target forgets its holders, and the sources latch it again.
     fn follow_restore(&mut self, at: LogTime) {
         if self.restored < at {
             self.holders.clear();
@@ -55,13 +55,13 @@ impl Control {
         }
     }
 
-    fn hold(&mut self, holder: u64, holding: Holding) {
-        if holding == Holding::No || self.holders.contains(&holder) {
+    fn latch(&mut self, holder: u64, latching: Latching) {
+        if latching == Latching::No || self.holders.contains(&holder) {
             return;
         }
         if self.more_holders == 0 && self.holders.len() < HOLDERS_MAX {
             self.holders.insert(holder);
-        } else if holding == Holding::Begins {
+        } else if latching == Latching::Begins {
             self.more_holders += 1;
         }
     }
@@ -78,7 +78,7 @@ impl Control {
         if !self.holders.remove(&holder) {
             self.more_holders = self.more_holders.saturating_sub(1);
         }
-        if self.is_held() {
+        if self.is_latched() {
             Err("the alarm of another device lasts")
         } else if std::mem::take(&mut self.has_acted) {
             Ok(())
@@ -175,7 +175,7 @@ impl RemoteAction {
             ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&**action),
             ActionRequest::Release
             | ActionRequest::Missing
-            | ActionRequest::Hold(_)
+            | ActionRequest::Latch(_)
             | ActionRequest::Withheld => None,
         }
     }
@@ -186,7 +186,7 @@ impl RemoteAction {
             ActionRequest::Raise(action, _) | ActionRequest::Clear(action) => Some(&mut **action),
             ActionRequest::Release
             | ActionRequest::Missing
-            | ActionRequest::Hold(_)
+            | ActionRequest::Latch(_)
             | ActionRequest::Withheld => None,
         }
     }
@@ -219,7 +219,7 @@ impl RemoteAction {
         let meant = self.action().and_then(|it| it.generation);
         let exists =
             subject.device().is_ok_and(|it| meant.is_none_or(|meant| meant == it.generation));
-        // A history cutoff has overtaken the relay's check of the scope. A hold still counts, because the scope may still cover the device.
+        // A history cutoff has overtaken the relay's check of the scope. A latch still counts, because the scope may still cover the device.
         let start = subject.start();
         let is_stale = self.checked_start.is_some_and(|checked| checked < start.offset);
         let is_outside = self.is_outside || (is_stale && self.action().is_some());
@@ -227,7 +227,7 @@ impl RemoteAction {
             && exists
             && matches!(self.request, ActionRequest::Clear(_) | ActionRequest::Release)
         {
-            // The target may return to the scope, and must not be held then.
+            // The target may return to the scope, and must not be latched then.
             cause.control(subject, |control, _| control.release(self.holder()).is_ok());
         }
         if is_outside || !exists {
@@ -258,31 +258,31 @@ impl RemoteAction {
     fn decide(&self, control: &mut Control, subject: &mut Subject<'_>) -> Option<ActionResult> {
         let holder = self.holder();
         match &self.request {
-            ActionRequest::Hold(restored) => {
+            ActionRequest::Latch(restored) => {
                 control.follow_restore(*restored);
-                control.hold(holder, Holding::Begins);
+                control.latch(holder, Latching::Begins);
                 None
             }
             ActionRequest::Withheld => {
-                // The `onClear` of another source may have overtaken the hold. A halt forbids undoing it.
+                // The `onClear` of another source may have overtaken the latch. A halt forbids undoing it.
                 if !control.has_acted {
                     Cause { rule: &self.rule, origin: self.origin }.fail(WITHHELD, subject);
                 }
                 None
             }
-            ActionRequest::Raise(action, holding) => {
-                control.hold(holder, *holding);
+            ActionRequest::Raise(action, latching) => {
+                control.latch(holder, *latching);
                 if let Some(obstacle) = action.obstacle(subject) {
                     return Some(obstacle);
                 }
                 // Either action of a rule with `onClear` may be the safe one.
-                if *holding == Holding::No && !control.spend(action.at_most, subject.at) {
+                if *latching == Latching::No && !control.spend(action.at_most, subject.at) {
                     return Some(refused(OVER_BUDGET));
                 }
                 let (command, follows_raise) = (action.command_at(subject.at), control.has_acted);
                 let deed = self.deed(action, command.as_deref());
                 let (has_acted, result) = control.raise(deed, follows_raise, subject);
-                control.has_acted |= has_acted && control.is_held();
+                control.has_acted |= has_acted && control.is_latched();
                 Some(result)
             }
             ActionRequest::Clear(action) if action.is_empty() => {
@@ -377,7 +377,7 @@ impl Cause<'_> {
         control.follow_restore(subject.stream.restore().map(|it| it.at).unwrap_or_default());
         let answer = change(&mut control, subject);
         all.push(control);
-        all.retain(|it| it.is_held() || it.spent_until > subject.at || it.awaited.is_some());
+        all.retain(|it| it.is_latched() || it.spent_until > subject.at || it.awaited.is_some());
         let controls = (!all.is_empty()).then_some(all);
         if subject.device().is_ok_and(|it| it.controls != controls) {
             subject.device_mut().controls = controls;
@@ -522,12 +522,12 @@ fn has_room(targets: &Targets, subject: &Subject<'_>) -> bool {
 
 impl Raise {
     /// Whether it has only the targets that are known so far, and its actions still wait.
-    pub(super) fn only_holds(&self) -> bool {
+    pub(super) fn only_latches(&self) -> bool {
         let has_targets = self.plan.as_ref().is_some_and(|it| it.targets.is_some());
         has_targets && self.command.is_none() && self.desired.is_none()
     }
 
-    fn targets_to_hold(&self) -> Option<&Targets> {
+    fn targets_to_latch(&self) -> Option<&Targets> {
         self.plan.as_deref().filter(|it| it.has_on_clear)?.targets.as_ref()
     }
 
@@ -535,18 +535,18 @@ impl Raise {
         Deed { rule: cause.rule, command: self.command.as_deref(), desired: self.desired.as_ref() }
     }
 
-    /// Holds the targets for a raise that does not act. Otherwise the end of another source's alarm would run `onClear`.
+    /// Latches the targets for a raise that does not act. Otherwise the end of another source's alarm would run `onClear`.
     ///
-    /// A full outbox takes these relay batches, too. A source holds each target only once, because its `onClear` waits for room.
-    pub(super) fn hold_targets(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
-        let Some(targets) = self.targets_to_hold().filter(|it| !it.devices.is_empty()) else {
+    /// A full outbox takes these relay batches, too. A source latches each target only once, because its `onClear` waits for room.
+    pub(super) fn latch_targets(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
+        let Some(targets) = self.targets_to_latch().filter(|it| !it.devices.is_empty()) else {
             return;
         };
         let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let restored = subject.stream.restore().map(|it| it.at).unwrap_or_default();
         for target in targets.ids().filter(|target| !has(held, target)) {
-            cause.send(target, targets.shards, ActionRequest::Hold(restored), subject);
+            cause.send(target, targets.shards, ActionRequest::Latch(restored), subject);
         }
         let mut all = targets.clone();
         let former = held.into_iter().flat_map(|it| &it.devices);
@@ -555,10 +555,10 @@ impl Raise {
         alarm.pending_clear = Some(Box::new(pending));
     }
 
-    /// Holds the targets for a raise that will never act, and tells them so. If it cannot tell them, the source gets the alarm.
+    /// Latches the targets for a raise that will never act, and tells them so. If it cannot tell them, the source gets the alarm.
     pub(super) fn withhold(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
-        self.hold_targets(alarm, subject);
-        let Some(targets) = self.targets_to_hold() else { return };
+        self.latch_targets(alarm, subject);
+        let Some(targets) = self.targets_to_latch() else { return };
         let cause = Cause { rule: &alarm.rule, origin: alarm.origin };
         if let Some(reason) = &self.refusal {
             cause.fail(reason, subject);
@@ -571,15 +571,15 @@ impl Raise {
         }
     }
 
-    /// Holds the targets of an active alarm whose actions must still wait, or do not wait any more.
-    pub(super) fn hold_later(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
+    /// Latches the targets of an active alarm whose actions must still wait, or do not wait any more.
+    pub(super) fn latch_later(&self, alarm: &mut Alarm, subject: &mut Subject<'_>) {
         if alarm.response == Response::Waiting {
-            self.hold_targets(alarm, subject);
-        } else if !self.only_holds() {
-            // It holds all targets at once, because a new leader would not search for the rest.
+            self.latch_targets(alarm, subject);
+        } else if !self.only_latches() {
+            // It latches all targets at once, because a new leader would not search for the rest.
             self.withhold(alarm, subject);
         }
-        if let Some(reason) = self.refusal.as_deref().filter(|_| self.only_holds()) {
+        if let Some(reason) = self.refusal.as_deref().filter(|_| self.only_latches()) {
             Cause { rule: &alarm.rule, origin: alarm.origin }.fail(reason, subject);
         }
     }
@@ -618,7 +618,7 @@ impl Raise {
             return None;
         }
         alarm.delayed_until = Some(subject.at.plus_ms(BUDGET_DELAY_MS));
-        self.hold_targets(alarm, subject);
+        self.latch_targets(alarm, subject);
         Some(Response::Waiting)
     }
 
@@ -658,11 +658,11 @@ impl Raise {
         let held = alarm.pending_clear.as_ref().and_then(|it| it.targets.as_ref());
         let mut response = Response::Done;
         if let Some(targets) = &plan.targets {
-            // The first relay batch of a hold needs no room: see `hold_targets`.
-            let begins_hold = plan.has_on_clear && held.is_none();
-            if !begins_hold && !has_room(targets, subject) {
+            // The first relay batch of a latch needs no room: see `latch_targets`.
+            let begins_latch = plan.has_on_clear && held.is_none();
+            if !begins_latch && !has_room(targets, subject) {
                 cause.fail(NO_ROOM, subject);
-                self.hold_targets(alarm, subject);
+                self.latch_targets(alarm, subject);
                 return Response::Refused(NO_ROOM.to_owned());
             }
             // A target that is still missing raises it again. A source that is a target, too, waits for the result.
@@ -671,16 +671,16 @@ impl Raise {
             }
             let record = self.log_sending(cause, plan, false, subject);
             for DeviceRef { id: target, generation } in &targets.devices {
-                let holding = match (plan.has_on_clear, has(held, target)) {
-                    (false, _) => Holding::No,
-                    (true, false) => Holding::Begins,
-                    (true, true) => Holding::Continues,
+                let latching = match (plan.has_on_clear, has(held, target)) {
+                    (false, _) => Latching::No,
+                    (true, false) => Latching::Begins,
+                    (true, true) => Latching::Continues,
                 };
                 let action = Box::new(SentAction {
                     generation: *generation,
                     ..self.sent(plan, record, subject.at)
                 });
-                cause.send(target, targets.shards, ActionRequest::Raise(action, holding), subject);
+                cause.send(target, targets.shards, ActionRequest::Raise(action, latching), subject);
             }
         } else {
             let (deed, follows_raise) = (self.deed(cause), alarm.pending_clear.is_some());
@@ -705,7 +705,7 @@ impl Raise {
         response
     }
 
-    /// Runs `onClear`, which `self` carries, on the devices that the raise holds and that the rule still names.
+    /// Runs `onClear`, which `self` carries, on the devices that the raise latches and that the rule still names.
     /// `decided`: the cause of the decision.
     pub(super) fn act_on_clear(
         &self,
@@ -714,7 +714,7 @@ impl Raise {
         subject: &mut Subject<'_>,
     ) {
         let Some(mut pending) = alarm.pending_clear.take() else { return };
-        // Other sources may not have renewed their holds yet.
+        // Other sources may not have renewed their latches yet.
         let is_renewing =
             pending.targets.is_some() && subject.stream.restore().is_some_and(Restore::is_paused);
         if is_renewing || self.is_paused(subject) {
@@ -724,7 +724,7 @@ impl Raise {
         }
         let lacks_room = pending.targets.as_ref().is_some_and(|it| !has_room(it, subject));
         if !pending.is_held && (lacks_room || alarm.is_delayed(subject.at)) {
-            // The targets stay held, and the runner decides again later.
+            // The targets stay latched, and the runner decides again later.
             alarm.pending_clear = Some(pending);
             return;
         }
@@ -857,7 +857,7 @@ impl Subject<'_> {
     }
 
     /// Tells the targets which of its alarms have survived the restore at this time.
-    pub(super) fn renew_holds(&mut self, restored: LogTime) {
+    pub(super) fn renew_latches(&mut self, restored: LogTime) {
         let alarms = self.alarms().into_iter().flat_map(Alarms::values);
         let held = |it: &Alarm| {
             let targets = it.pending_clear.as_ref()?.targets.clone()?;
@@ -868,7 +868,7 @@ impl Subject<'_> {
         for (rule, origin, targets, has_responded) in holds {
             let cause = Cause { rule: &rule, origin };
             for target in targets.ids() {
-                cause.send(target, targets.shards, ActionRequest::Hold(restored), self);
+                cause.send(target, targets.shards, ActionRequest::Latch(restored), self);
                 if has_responded {
                     cause.send(target, targets.shards, ActionRequest::Withheld, self);
                 }

@@ -257,7 +257,7 @@ impl Decide {
                 if alarm.response == Response::Waiting
                     && !alarm.is_delayed(subject.at)
                     && !raise.is_paused(subject)
-                    && !raise.only_holds() =>
+                    && !raise.only_latches() =>
             {
                 let discarded = subject.stream.restore().and_then(|it| it.discards_until);
                 alarm.response = if discarded.is_some_and(|until| alarm.noticed() <= until) {
@@ -269,7 +269,7 @@ impl Decide {
                 Some(Step::Updated)
             }
             Verdict::Act(raise) => {
-                raise.hold_later(&mut alarm, subject);
+                raise.latch_later(&mut alarm, subject);
                 None
             }
             Verdict::Release if is_held && alarm.is_open() && alarm.cause == self.cause => {
@@ -354,7 +354,7 @@ impl Decide {
             alarm.late = Some(Late { noticed: subject.at, is_recorded: false, acted: None });
             alarm.raised = at;
             alarm.response = if waits { Response::Waiting } else { Response::None };
-            raise.hold_targets(&mut alarm, subject);
+            raise.latch_targets(&mut alarm, subject);
         } else {
             alarm.response = raise.respond(&mut alarm, subject);
         }
@@ -429,7 +429,7 @@ impl Raise {
             self.withhold(alarm, subject);
             Response::Halted
         } else if self.is_paused(subject) {
-            self.hold_targets(alarm, subject);
+            self.latch_targets(alarm, subject);
             Response::Waiting
         } else if let Some(refusal) = self.refuse(alarm, subject) {
             Response::Refused(refusal)

@@ -61,7 +61,7 @@ pub use crate::mailbox::{Lock, Purged, Queued};
 pub use crate::upload::UploadedFile;
 
 pub use super::action::{
-    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Holding, RemoteAction,
+    ActionPlan, ActionRecord, ActionRequest, ActionResult, Control, Latching, RemoteAction,
     SentAction, Trigger,
 };
 pub use super::alarm::{PendingClear, Targets};

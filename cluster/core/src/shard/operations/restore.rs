@@ -29,7 +29,7 @@ impl FollowRestore {
         device.mailbox.last = CommandSequence::new(floor.lift(device.mailbox.last.get()));
         device.mailbox.held = Some(self.restore.at);
         subject.twin_mut().renumber(floor);
-        subject.renew_holds(self.restore.at);
+        subject.renew_latches(self.restore.at);
         withdrawal(subject.twin()).map_or(Ok(()), |step| step.apply(subject))
     }
 }

@@ -625,17 +625,17 @@ fn each_raise_of_a_fleet_reaches_a_target_and_only_its_last_alarm_releases_it() 
 #[test]
 fn a_target_tells_64_sources_apart_and_counts_each_further_one_once() {
     let mut control = Control::default();
-    let mut hold = |holder, holding| {
-        control.hold(holder, holding);
+    let mut hold = |holder, latching| {
+        control.latch(holder, latching);
         (control.holders.len(), control.more_holders)
     };
-    assert_eq!(hold(99, Holding::No), (0, 0));
-    assert_eq!((0..64).map(|holder| hold(holder, Holding::Begins)).last(), Some((64, 0)));
-    assert_eq!(hold(0, Holding::Begins), (64, 0));
-    assert_eq!(hold(64, Holding::Begins), (64, 1));
-    assert_eq!(hold(64, Holding::Continues), (64, 1));
+    assert_eq!(hold(99, Latching::No), (0, 0));
+    assert_eq!((0..64).map(|holder| hold(holder, Latching::Begins)).last(), Some((64, 0)));
+    assert_eq!(hold(0, Latching::Begins), (64, 0));
+    assert_eq!(hold(64, Latching::Begins), (64, 1));
+    assert_eq!(hold(64, Latching::Continues), (64, 1));
     control.release(0).expect_err("others hold it");
-    control.hold(64, Holding::Continues);
+    control.latch(64, Latching::Continues);
     assert_eq!((control.holders.len(), control.more_holders), (63, 1), "it is counted already");
 }
 
