@@ -80,10 +80,10 @@ impl LeaderTask for SendHeartbeats {
                     Ok(Due::Within(wait_ms)) if seen == failures => {
                         send(&leader, Heartbeat::Regular, wait_ms).await;
                     }
-                    Ok(Due::Holding(families)) if seen == failures => {
-                        send(&leader, Heartbeat::Holding(families), 0).await;
+                    Ok(Due::GracePeriod(families)) if seen == failures => {
+                        send(&leader, Heartbeat::GracePeriod(families), 0).await;
                     }
-                    Ok(Due::Within(_) | Due::Holding(_)) => {
+                    Ok(Due::Within(_) | Due::GracePeriod(_)) => {
                         if send(&leader, Heartbeat::NodeFailed, 0).await {
                             failures = seen;
                         }
@@ -133,7 +133,7 @@ fn is_locked_out(leader: &ShardLeader, cap: &mut LoginCap) -> bool {
 enum Due {
     /// In milliseconds.
     Within(u16),
-    Holding(Vec<FamilyHash>),
+    GracePeriod(Vec<FamilyHash>),
     LockedOut,
     Last,
     Never,
@@ -154,7 +154,7 @@ fn due(
     let held = if has_assets { overdue.families(cluster, leader.shard, now)? } else { Vec::new() };
     Ok(match (is_needed, stream.outages().heard) {
         (true, _) if is_locked_out(leader, cap) => Due::LockedOut,
-        (true, _) if !held.is_empty() => Due::Holding(held),
+        (true, _) if !held.is_empty() => Due::GracePeriod(held),
         (true, Some(heard)) if stream.outages().locked_out.is_none() => {
             Due::Within(heard.plus_ms(PAUSE_MS_MAX).since_ms(now).min(WAIT_MS_MAX) as u16)
         }

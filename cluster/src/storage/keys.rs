@@ -8,7 +8,7 @@
 //! | `Group` | `0x00` | `record.v1.Applied` |
 //! | `Group` | `0x01` | `Stream` (shards) |
 //! | `Group` | `0x01`, `0x00` | `Outages` with only its periods and losses, which the record of `Stream` omits |
-//! | `Group` | `0x01`, `0x01` | `Holds`, which that record omits, too |
+//! | `Group` | `0x01`, `0x01` | `GracePeriods`, which that record omits, too |
 //! | `Group` | `0x02` | `Meta` (the meta group) |
 //! | `Group` | `0x03`, kind, `0x00`, name | `Definition` (the meta group) |
 //! | `Group` | `0x04`, name of a consumer | where it is, 8 bytes (shards) |

@@ -12,7 +12,7 @@ use drover_core::history_cutoff::{HistoryCutoff, Visible};
 use drover_core::ids::{DeviceId, GroupId, ShardId};
 use drover_core::meta::Meta;
 use drover_core::module::MODULES_MAX;
-use drover_core::outages::{Holds, Outages};
+use drover_core::outages::{GracePeriods, Outages};
 use drover_core::stream::Stream;
 use drover_core::twin::Twin;
 
@@ -154,7 +154,7 @@ pub(crate) fn stream_with_outages(storage: &dyn Storage, shard: ShardId) -> Resu
 pub(crate) fn stream_with_holds(
     storage: &dyn Storage,
     shard: ShardId,
-    holds: impl FnOnce() -> Result<Option<Holds>, Error>,
+    holds: impl FnOnce() -> Result<Option<GracePeriods>, Error>,
 ) -> Result<Stream, Error> {
     let mut stream = stream(storage, shard)?;
     // The lists are read last, so that none of the outages before the stream's time is missing.
@@ -167,7 +167,7 @@ pub(crate) fn stream_with_holds(
 }
 
 /// They have a record of their own. It can be large, and during a lockout each log entry changes the other lists.
-pub(crate) fn holds(storage: &dyn Storage, shard: ShardId) -> Result<Option<Holds>, Error> {
+pub(crate) fn holds(storage: &dyn Storage, shard: ShardId) -> Result<Option<GracePeriods>, Error> {
     of_group(storage, &keys::holds(shard), "the holds")
 }
 

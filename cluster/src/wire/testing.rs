@@ -360,7 +360,7 @@ fn stream_change() -> impl Strategy<Value = StreamChange> {
             Heartbeat::NodeFailed,
             Heartbeat::Last,
             Heartbeat::LockedOut,
-            Heartbeat::Holding(vec![family()])
+            Heartbeat::GracePeriod(vec![family()])
         ])
         .prop_map(StreamChange::from),
         run_assets().prop_map(StreamChange::from),

@@ -98,40 +98,40 @@ pub struct Outages {
     #[n(3)]
     pub lost: Option<Vec<Range<LogTime>>>,
     #[n(4)]
-    pub holds: Option<Holds>,
+    pub holds: Option<GracePeriods>,
 }
 
 /// The holds of each family, oldest first. The last one may end in the future.
 ///
 /// Every asset of a shard can have one. Copies share their memory, so that apply compares them in constant time.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Holds(Arc<BTreeMap<FamilyHash, Vec<Outage>>>);
+pub struct GracePeriods(Arc<BTreeMap<FamilyHash, Vec<Outage>>>);
 
-impl Holds {
+impl GracePeriods {
     fn of(&self, family: FamilyHash) -> &[Outage] {
         self.0.get(&family).map(Vec::as_slice).unwrap_or_default()
     }
 }
 
-impl From<BTreeMap<FamilyHash, Vec<Outage>>> for Holds {
+impl From<BTreeMap<FamilyHash, Vec<Outage>>> for GracePeriods {
     fn from(by_family: BTreeMap<FamilyHash, Vec<Outage>>) -> Self {
         Self(Arc::new(by_family))
     }
 }
 
-impl fmt::Debug for Holds {
+impl fmt::Debug for GracePeriods {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, formatter)
     }
 }
 
-impl<C> Encode<C> for Holds {
+impl<C> Encode<C> for GracePeriods {
     fn encode<W: Write>(&self, encoder: &mut Encoder<W>, context: &mut C) -> Encoded<W> {
         encoder.encode_with(&*self.0, context)?.ok()
     }
 }
 
-impl<'b, C> Decode<'b, C> for Holds {
+impl<'b, C> Decode<'b, C> for GracePeriods {
     fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Decoded<Self> {
         Ok(Self(Arc::new(decoder.decode_with(context)?)))
     }
@@ -227,7 +227,7 @@ impl Outages {
     pub(crate) fn forget_old_holds(&mut self, now: LogTime) {
         let is_recent =
             |hold: &Outage| now < grace_end(hold, OUTAGE_AGE_MS_MAX).plus_ms(HOLD_AGE_MS_MAX);
-        self.holds.take_if(|Holds(all)| {
+        self.holds.take_if(|GracePeriods(all)| {
             // A change copies the map.
             if !all.values().all(|holds| holds.iter().any(is_recent)) {
                 Arc::make_mut(all).retain(|_, holds| holds.iter().any(is_recent));
@@ -659,6 +659,9 @@ mod tests {
         rest.swap_lists(&mut minicbor::decode(&minicbor::to_vec(&lists).unwrap()).unwrap());
         assert_eq!(rest, whole);
         let by_family = BTreeMap::from([(family("pump"), whole.periods)]);
-        assert_eq!(format!("{:?}", Holds::from(by_family.clone())), format!("{by_family:?}"));
+        assert_eq!(
+            format!("{:?}", GracePeriods::from(by_family.clone())),
+            format!("{by_family:?}")
+        );
     }
 }

@@ -11,7 +11,7 @@ use drover_core::gaps::{Gap, ReaderKind};
 use drover_core::history_cutoff::HistoryCutoff;
 use drover_core::ids::{DeviceId, Etag, LogTime, Offset, ShardId};
 use drover_core::message::{Source, Sources, StoredMessage};
-use drover_core::outages::Holds;
+use drover_core::outages::GracePeriods;
 use drover_core::query::fleet::Row;
 use drover_core::query::signal::Excerpt;
 use drover_core::rules::review::Review;
@@ -62,7 +62,7 @@ pub(super) struct Reading<'s> {
     /// The version of the outages that the engine has.
     outages_version: Option<u64>,
     /// The holds among them, with [`Recent::holds_version`].
-    holds: (Option<u64>, Option<Holds>),
+    holds: (Option<u64>, Option<GracePeriods>),
     /// The number of runs that are committed.
     pub(super) runs: u64,
     /// The next item to read.

@@ -23,7 +23,7 @@ pub enum Heartbeat {
     LockedOut,
     /// The results of these assets are overdue.
     #[n(4)]
-    Holding(#[n(0)] Vec<FamilyHash>),
+    GracePeriod(#[n(0)] Vec<FamilyHash>),
 }
 
 impl ShardOperation for Heartbeat {
@@ -41,7 +41,7 @@ impl ShardOperation for Heartbeat {
             Self::Regular | Self::LockedOut => {}
             Self::NodeFailed => outages.add(at..at),
             Self::Last => outages.holds = None,
-            Self::Holding(families) => {
+            Self::GracePeriod(families) => {
                 for family in families {
                     outages.hold(*family, at);
                 }
