@@ -20,8 +20,8 @@ use tokio::sync::watch;
 
 use super::audit::AuditLog;
 use super::chunk::{self, ChunkBuilder, Origin};
-use super::held::Feed;
 use super::recent::Recorder;
+use super::record_cache::Feed;
 use super::response::Applied;
 use super::run_index::RunIndex;
 use super::source_ends::SourceEnds;

@@ -10,8 +10,8 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::definitions::Definitions;
-use super::held::Held;
 use super::recent::Recent;
+use super::record_cache::RecordCache;
 use super::source_ends::SourceEnds;
 use super::stream_tail::Readers;
 
@@ -41,7 +41,7 @@ pub struct ShardView {
     /// It gets a new value when tags or model ids of devices have changed.
     pub(crate) tags_version: Arc<AtomicU64>,
     pub(crate) tail: Readers,
-    pub(crate) held: Held,
+    pub(crate) held: RecordCache,
     pub(crate) recent: Recent,
 }
 

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 use super::group::Group;
 use super::{Error, Leadership};
-use crate::apply::held::Held;
 use crate::apply::recent::Recent;
+use crate::apply::record_cache::RecordCache;
 use crate::apply::stream_tail::StreamTail;
 use crate::apply::view::ShardView;
 
@@ -98,7 +98,7 @@ impl ShardGroup {
     }
 
     /// The records that the actors of devices hold.
-    pub(crate) fn held(&self) -> &Held {
+    pub(crate) fn held(&self) -> &RecordCache {
         &self.0.view.held
     }
 

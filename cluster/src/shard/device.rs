@@ -1,6 +1,6 @@
 //! The actor of a device or module: keeps its changes in order, answers reads of its twin, and sends commands and calls.
 //!
-//! It holds the committed twin and the head of the mailbox. Apply keeps them current (`apply::held`), and the actor never edits
+//! It holds the committed twin and the head of the mailbox. Apply keeps them current (`apply::record_cache`), and the actor never edits
 //! them. Commands are looked up just before they are sent, and only those that are still locked are sent.
 //!
 //! It has no state that must survive, except calls of methods, and only their callers need those. The session's address is in the
@@ -17,7 +17,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tracing::warn;
 
-use crate::apply::held::Holding;
+use crate::apply::record_cache::CachedRecords;
 use crate::error::unreadable;
 use crate::shard::calls::Calls;
 use crate::shard::context::DeviceContext;
@@ -31,7 +31,7 @@ pub(crate) struct DeviceActor;
 pub(crate) struct DeviceState {
     device: DeviceId,
     context: Arc<DeviceContext>,
-    records: Holding,
+    records: CachedRecords,
     calls: Calls,
     _active: metrics::ActiveDevice,
 }

@@ -5,7 +5,7 @@ use drover_core::ids::{CommandSequence, ShardId};
 use drover_core::mailbox::Ack;
 
 use super::*;
-use crate::apply::held::DEVICE_BYTES_MAX;
+use crate::apply::record_cache::DEVICE_BYTES_MAX;
 use crate::hub::commands::SendCommand;
 use crate::hub::methods::MethodCall;
 use crate::storage::Table;

@@ -1,4 +1,4 @@
-//! Held records in the moments that a whole node reaches only by chance, and at their limits.
+//! Cached records in the moments that a whole node reaches only by chance, and at their limits.
 
 use super::*;
 use crate::storage::Batch;
@@ -19,7 +19,7 @@ impl Shard {
         Self { id: ShardId::FIRST, storage: Arc::new(disk.open()), feed }
     }
 
-    fn hold(&self, device: &DeviceId) -> Holding {
+    fn hold(&self, device: &DeviceId) -> CachedRecords {
         self.feed.held().hold(Arc::clone(&self.storage), self.id, device.clone())
     }
 
@@ -46,11 +46,11 @@ fn id(key: &str) -> DeviceId {
     DeviceId::from_key(key).expect("a legal id")
 }
 
-fn twin(holding: &Holding) -> Bytes {
+fn twin(holding: &CachedRecords) -> Bytes {
     holding.twin().expect("a sound disk").unwrap_or_default()
 }
 
-fn is_held(holding: &Holding, place: Place) -> bool {
+fn is_held(holding: &CachedRecords, place: Place) -> bool {
     holding.held.0.lock().by_id[&holding.device].by_place.contains_key(&place)
 }
 

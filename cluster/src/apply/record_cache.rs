@@ -1,7 +1,7 @@
 //! The records that the device actors of a shard hold: the twin, and the head of the mailbox (decision 64).
 //!
 //! Effects reach an actor late, or never, so they cannot keep its records current. Apply does that itself: it shows each batch of
-//! writes to the [`Feed`] before it stores the batch, and so before the entry counts as applied. A held record is therefore never
+//! writes to the [`Feed`] before it stores the batch, and so before the entry counts as applied. A cached record is therefore never
 //! older than the stored one, regardless of which request changed it.
 //!
 //! Any record may be missing, and is then read from the store. Records stay encoded, so their size is known.
@@ -30,22 +30,22 @@ const DEVICE_RECORDS_MAX: usize = 1 + 2 * DELIVERY_WINDOW;
 /// Approximate memory of a record besides its content.
 const RECORD_BYTES: usize = 128;
 
-/// The held records of one shard. Cheap to clone.
+/// The cached records of one shard. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Held(Arc<Mutex<Devices>>);
+pub(crate) struct RecordCache(Arc<Mutex<Devices>>);
 
 /// The side of apply. Once it is dropped, nothing is held any more: another group may change the shard.
 #[derive(Debug, Default)]
 pub(crate) struct Feed {
-    held: Held,
+    held: RecordCache,
     batches: u64,
     is_settled: bool,
 }
 
 /// The side of one actor. The device's records are held until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Holding {
-    held: Held,
+pub(crate) struct CachedRecords {
+    held: RecordCache,
     storage: Arc<dyn Storage>,
     shard: ShardId,
     device: DeviceId,
@@ -76,15 +76,15 @@ enum Place {
     Command(CommandSequence, CommandPart),
 }
 
-impl Held {
+impl RecordCache {
     pub(crate) fn hold(
         &self,
         storage: Arc<dyn Storage>,
         shard: ShardId,
         device: DeviceId,
-    ) -> Holding {
+    ) -> CachedRecords {
         self.0.lock().by_id.entry(device.clone()).or_default().holders += 1;
-        Holding { held: self.clone(), storage, shard, device }
+        CachedRecords { held: self.clone(), storage, shard, device }
     }
 
     /// The number of devices that have an actor.
@@ -109,7 +109,7 @@ impl Held {
 }
 
 impl Feed {
-    pub(crate) fn held(&self) -> Held {
+    pub(crate) fn held(&self) -> RecordCache {
         self.held.clone()
     }
 
@@ -159,7 +159,7 @@ impl Drop for Feed {
     }
 }
 
-impl Holding {
+impl CachedRecords {
     /// The encoded twin.
     pub(crate) fn twin(&self) -> Result<Option<Bytes>, Error> {
         self.get(Place::Twin, || {
@@ -212,7 +212,7 @@ impl Holding {
     }
 }
 
-impl Drop for Holding {
+impl Drop for CachedRecords {
     fn drop(&mut self) {
         let devices = &mut *self.held.0.lock();
         let Some(records) = devices.by_id.get_mut(&self.device) else { return };
