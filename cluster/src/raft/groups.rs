@@ -21,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 use super::endpoint::Endpoint;
 use super::fsync_latency::FsyncLatency;
 use super::group::{Group, Raft};
-use super::lease::{self, Users};
 use super::log_retention::LogRetention;
 use super::log_store::LogStore;
 use super::runtime::Runtime;
 use super::shard_group::ShardGroup;
 use super::state_machine::StateMachine;
+use super::store_guard::{self, Users};
 use super::transport::{MISDATING_MAX, Transport};
 use super::types::PeerNode;
 use super::{Error, Leadership, incarnation, stored_span};
@@ -459,7 +459,8 @@ impl Groups {
         let id = span.group();
         let Inner { config, storage, peers, meta, definitions, .. } = &*self.inner;
         let replica = ReplicaId::new(config.node, incarnation);
-        let (used, users) = lease::lend(Arc::clone(storage), Arc::clone(&self.inner.fsync_latency));
+        let (used, users) =
+            store_guard::lend(Arc::clone(storage), Arc::clone(&self.inner.fsync_latency));
         self.inner.users.lock().insert(id, users);
         // The applied records may be intact even if the log is not: then the meta state still names the other groups.
         let opened = StateMachine::open(Arc::clone(&used), span).and_then(|(state, view)| {

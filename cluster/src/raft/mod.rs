@@ -13,7 +13,6 @@ mod fsync_latency;
 pub mod group;
 pub mod groups;
 mod incarnation;
-mod lease;
 mod load;
 pub mod log_record;
 pub mod log_retention;
@@ -31,6 +30,7 @@ pub mod snapshot;
 mod split;
 mod startup;
 pub mod state_machine;
+mod store_guard;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timer_coalescing;

@@ -18,14 +18,14 @@ use crate::storage::{
     Storage, Table, Usage,
 };
 
-/// Waits for the end of all leases of one replica.
+/// Waits for the end of all guards of one replica.
 #[derive(Debug)]
 pub(crate) struct Users {
     gone: mpsc::Receiver<Infallible>,
 }
 
 impl Users {
-    /// Completes when the last lease is dropped.
+    /// Completes when the last guard is dropped.
     pub(crate) async fn wait(mut self) {
         // Nothing is ever sent: the channel closes when no sender is left.
         self.gone.recv().await;
@@ -38,23 +38,23 @@ pub(crate) fn lend(
     fsync_latency: Arc<FsyncLatency>,
 ) -> (Arc<dyn Storage>, Users) {
     let (user, gone) = mpsc::channel(1);
-    (Arc::new(Lease { storage, fsync_latency, _user: user }), Users { gone })
+    (Arc::new(StoreGuard { storage, fsync_latency, _user: user }), Users { gone })
 }
 
-struct Lease {
+struct StoreGuard {
     storage: Arc<dyn Storage>,
     fsync_latency: Arc<FsyncLatency>,
-    /// Dropped with the last handle of this lease.
+    /// Dropped with the last handle of this guard.
     _user: mpsc::Sender<Infallible>,
 }
 
-impl fmt::Debug for Lease {
+impl fmt::Debug for StoreGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.storage.fmt(f)
     }
 }
 
-impl Storage for Lease {
+impl Storage for StoreGuard {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.storage.get(table, key)
     }
