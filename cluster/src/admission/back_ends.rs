@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::holder::Holder;
-use super::pool::{Exhausted, Lease, Pool, holding};
+use super::pool::{Exhausted, Pool, PoolPermit, holding};
 use super::rates::{Rate, Rates};
 
 /// Each further block of this size in a request counts as another request.
@@ -79,7 +79,7 @@ impl BackEnds {
     }
 
     /// Counts a response that is still being gathered.
-    pub fn reserve_response(&self, holder: &Holder, bytes: usize) -> Result<Lease, Exhausted> {
+    pub fn reserve_response(&self, holder: &Holder, bytes: usize) -> Result<PoolPermit, Exhausted> {
         self.responses.try_take(holder, bytes)
     }
 

@@ -7,7 +7,6 @@
 //! [`Pool`] and [`Rates`] give each identity a share of any resource, connections included.
 
 mod back_ends;
-mod guarded;
 mod holder;
 mod permits;
 mod pool;
@@ -15,6 +14,7 @@ mod proxy;
 pub(crate) mod rates;
 mod refusals;
 pub(crate) mod requests;
+mod revocable_stream;
 mod shedding;
 mod subnet;
 
@@ -34,12 +34,12 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tracing::{debug, warn};
 
 pub use back_ends::{BackEnds, METERED_BYTES, Throttled, Unread};
-pub use guarded::Guarded;
 pub use holder::Holder;
 pub use permits::{Limits, Refusal};
-pub use pool::{Exhausted, Lease, Pool, holding};
+pub use pool::{Exhausted, Pool, PoolPermit, holding};
 pub use proxy::read_client;
 pub use rates::{Rate, Rates};
+pub use revocable_stream::RevocableStream;
 pub use shedding::Load;
 pub use subnet::Subnet;
 
@@ -280,7 +280,7 @@ pub struct ConnectionPermit {
     address: IpAddr,
     told: CancellationToken,
     /// Set when the client has proved its identity.
-    lease: Mutex<Option<Lease>>,
+    lease: Mutex<Option<PoolPermit>>,
 }
 
 impl ConnectionPermit {

@@ -29,7 +29,7 @@ pub struct Pool(Arc<Shared>);
 /// Units of a pool. Dropping it returns them.
 #[derive(Debug)]
 #[must_use = "dropping a lease returns its units"]
-pub struct Lease {
+pub struct PoolPermit {
     pool: Pool,
     holder: Holder,
     units: usize,
@@ -102,14 +102,14 @@ impl Pool {
     }
 
     /// Takes units without waiting. A request for more than the share counts as the whole share, so that it can run alone.
-    pub fn try_take(&self, holder: &Holder, units: usize) -> Result<Lease, Exhausted> {
+    pub fn try_take(&self, holder: &Holder, units: usize) -> Result<PoolPermit, Exhausted> {
         let units = units.min(self.0.state.lock().share_of(holder));
         self.add(holder, units)?;
-        Ok(Lease { pool: self.clone(), holder: holder.clone(), units, ticket: 0 })
+        Ok(PoolPermit { pool: self.clone(), holder: holder.clone(), units, ticket: 0 })
     }
 
     /// Waits for units. It is cancel-safe. A task must not wait while it has a lease of the same pool: it could wait for itself.
-    pub async fn take(&self, holder: &Holder, units: usize) -> Lease {
+    pub async fn take(&self, holder: &Holder, units: usize) -> PoolPermit {
         let (lease, granted) = self.enqueue(holder, units);
         if let Some(granted) = granted {
             granted.await.ok();
@@ -123,7 +123,7 @@ impl Pool {
         holder: &Holder,
         units: usize,
         patience: Duration,
-    ) -> Result<Lease, Exhausted> {
+    ) -> Result<PoolPermit, Exhausted> {
         let taken = timeout(patience, self.take(holder, units)).await;
         taken.or_else(|_| self.try_take(holder, units))
     }
@@ -153,10 +153,15 @@ impl Pool {
     }
 
     /// The lease is valid when the receiver completes, or at once if there is none.
-    fn enqueue(&self, holder: &Holder, units: usize) -> (Lease, Option<oneshot::Receiver<()>>) {
+    fn enqueue(
+        &self,
+        holder: &Holder,
+        units: usize,
+    ) -> (PoolPermit, Option<oneshot::Receiver<()>>) {
         let mut state = self.0.state.lock();
         let units = units.min(state.share_of(holder));
-        let lease = |ticket| Lease { pool: self.clone(), holder: holder.clone(), units, ticket };
+        let lease =
+            |ticket| PoolPermit { pool: self.clone(), holder: holder.clone(), units, ticket };
         if units == 0 || state.turns.is_empty() && state.fits(holder, units) {
             state.add(holder, units);
             return (lease(0), None);
@@ -173,7 +178,7 @@ impl Pool {
     }
 }
 
-impl Lease {
+impl PoolPermit {
     pub fn holder(&self) -> &Holder {
         &self.holder
     }
@@ -208,7 +213,7 @@ impl<T> AsRef<[u8]> for Holding<T> {
     }
 }
 
-impl Drop for Lease {
+impl Drop for PoolPermit {
     fn drop(&mut self) {
         let mut state = self.pool.0.state.lock();
         if state.dequeue(&self.holder, self.ticket).is_none() {
@@ -301,7 +306,7 @@ mod tests {
         Holder::User(number.to_string().into())
     }
 
-    fn take_all(pool: &Pool, holder: &Holder) -> Vec<Lease> {
+    fn take_all(pool: &Pool, holder: &Holder) -> Vec<PoolPermit> {
         std::iter::from_fn(|| pool.try_take(holder, 1).ok()).collect()
     }
 
@@ -358,7 +363,7 @@ mod tests {
             steps in vec((0..6_u8, 0..5_usize, 0..60_usize), 0..200),
         ) {
             let (pool, holders) = (Pool::new("slots", capacity), [0, 1, 2, 3, 4].map(user));
-            let (mut leases, mut waiters) = (Vec::<Lease>::new(), Vec::new());
+            let (mut leases, mut waiters) = (Vec::<PoolPermit>::new(), Vec::new());
             // The last steps only return leases.
             let ending = vec![(2, 0, 0); steps.len()];
             for (action, who, number) in steps.into_iter().chain(ending) {

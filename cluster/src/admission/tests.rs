@@ -124,7 +124,7 @@ async fn identities_behind_one_address_have_shares_of_their_own() {
     let permit = Arc::new(connect("a").expect("the reused connection counts for the other"));
     assert_eq!(reuse(&reused, "a"), Err(Refusal::Crowded));
     let (near, _far) = tokio::io::duplex(16);
-    let mut stream = Guarded::new(near, Arc::clone(&permit));
+    let mut stream = RevocableStream::new(near, Arc::clone(&permit));
     permit.revoke();
     stream.read_u8().await.expect_err("it is revoked");
 }
@@ -136,10 +136,10 @@ async fn a_connection_whose_permit_is_given_away_breaks_off_unless_it_is_proven(
     let (_one, permit) = be_met(&mut port, 1, b"hello").await?;
     permit.prove(&Holder::Hub).expect("there is room");
     let (near, _far) = tokio::io::duplex(16);
-    let mut authenticated = Guarded::new(near, Arc::new(permit));
+    let mut authenticated = RevocableStream::new(near, Arc::new(permit));
     let (_two, permit) = be_met(&mut port, 1, b"hello").await?;
     let (near, _far) = tokio::io::duplex(16);
-    let mut unauthenticated = Guarded::new(near, Arc::new(permit));
+    let mut unauthenticated = RevocableStream::new(near, Arc::new(permit));
 
     let mut crowd = Vec::new();
     for _ in 2..=LIMITS.unauthenticated {

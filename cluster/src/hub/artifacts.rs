@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drover_core::firmware::Artifact;
 use futures::future::BoxFuture;
 
-use crate::admission::Lease;
+use crate::admission::PoolPermit;
 pub use crate::artifacts::{ARTIFACT_BYTES_MAX, ArtifactReader, Digest, PART_BYTES};
 use crate::error::Error;
 use crate::hub::audit::current_holder;
@@ -66,7 +66,7 @@ impl Cluster {
         Box::pin(Arc::clone(&self.shared.artifacts).open(artifact))
     }
 
-    fn admit_upload(&self) -> Result<Lease, Error> {
+    fn admit_upload(&self) -> Result<PoolPermit, Error> {
         self.meta().ok_or(Error::NotInitialized)?;
         Ok(self.back_ends().uploads.try_take(&current_holder(), 1)?)
     }

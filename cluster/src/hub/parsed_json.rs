@@ -10,7 +10,7 @@ use drover_core::json::FOOTPRINT_MAX;
 use tokio::time::timeout;
 
 use super::cluster::Cluster;
-use crate::admission::{Holder, Lease, Pool};
+use crate::admission::{Holder, Pool, PoolPermit};
 use crate::error::Error;
 use crate::metrics;
 
@@ -35,7 +35,7 @@ impl Cluster {
         &self,
         holder: impl FnOnce() -> Holder,
         footprint: usize,
-    ) -> Result<Option<Lease>, Error> {
+    ) -> Result<Option<PoolPermit>, Error> {
         if footprint <= FREE_BYTES {
             return Ok(None);
         }

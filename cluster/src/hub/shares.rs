@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::admission::{BackEnds, Exhausted, Holder, Lease, Pool};
+use crate::admission::{BackEnds, Exhausted, Holder, Pool, PoolPermit};
 use crate::error::Error;
 use crate::hub::audit::current_holder;
 use crate::hub::cluster::Cluster;
@@ -28,7 +28,7 @@ impl Cluster {
     }
 
     /// Waits for a unit of the pool, if a back end has sent the running request. Devices and the hub's own work need none.
-    pub(super) async fn share_of(&self, pool: &Pool) -> Result<Option<Lease>, Error> {
+    pub(super) async fn share_of(&self, pool: &Pool) -> Result<Option<PoolPermit>, Error> {
         let holder = current_holder();
         if holder == Holder::Hub {
             return Ok(None);

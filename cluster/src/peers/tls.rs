@@ -29,7 +29,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::network::{
     AuthenticatedPeer, PeerClock, PeerIo, PeerNetwork, Revocation, connect_tcp, take_listener,
 };
-use crate::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Holder, Limits};
+use crate::admission::{ConnectionLimiter, ConnectionPermit, Holder, Limits, RevocableStream};
 
 /// For 64 nodes, whose former connections may still be open. Strangers cannot take their permits.
 pub const CONNECTIONS: Limits =
@@ -297,7 +297,7 @@ fn known(stream: Accepted, node: NodeId, permit: ConnectionPermit) -> Option<Pee
         tracing::warn!(%node, %refusal, "refused a connection of a peer");
         return None;
     }
-    Some(PeerIo::new(Guarded::new(stream, Arc::new(permit)), AuthenticatedPeer(Some(node))))
+    Some(PeerIo::new(RevocableStream::new(stream, Arc::new(permit)), AuthenticatedPeer(Some(node))))
 }
 
 async fn handshake(acceptor: TlsAcceptor, stream: TcpStream) -> io::Result<(Accepted, NodeId)> {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_cluster::admission::{Holder, Pool, PoolPermit};
 use drover_cluster::features::event_hubs::BuiltInEndpoint;
 use drover_core::ids::ShardId;
 use drover_edge::auth::Authenticator;
@@ -60,7 +60,7 @@ pub(crate) struct Client {
     pub(crate) wakers: Mutex<BTreeMap<LinkId, Arc<Notify>>>,
     credentials: Mutex<Credentials>,
     /// Of the identity whose credential was the first of this connection.
-    opener: OnceLock<Lease>,
+    opener: OnceLock<PoolPermit>,
     /// The number of open sessions, and the last login.
     sessions: Mutex<(usize, Option<Login>)>,
 }

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use drover_cluster::admission::{Lease, Pool};
+use drover_cluster::admission::{Pool, PoolPermit};
 use drover_cluster::hub::alarms::AlarmPage;
 use drover_cluster::hub::audit::current_holder;
 use drover_cluster::sessions::LiveReader;
@@ -30,7 +30,7 @@ use super::status;
 /// Tests of rules that run at once. Each takes a core and the memory of a segment; others wait until their deadlines.
 static TESTS: LazyLock<Pool> = LazyLock::new(|| Pool::new("back-tests", 2));
 
-async fn test_turn() -> Lease {
+async fn test_turn() -> PoolPermit {
     TESTS.take(&current_holder(), 1).await
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use drover_base::client_log;
 use drover_base::tls::{ClientAuthority, Proven};
 use drover_cluster::Cluster;
-use drover_cluster::admission::{ConnectionLimiter, ConnectionPermit, Guarded, Refusal};
+use drover_cluster::admission::{ConnectionLimiter, ConnectionPermit, Refusal, RevocableStream};
 use drover_core::audit::Protocol;
 use drover_edge::logins;
 use drover_edge::peer::Peer;
@@ -102,7 +102,7 @@ pub(super) fn add_https_client(extensions: &mut Extensions, protocol: Protocol) 
 
 /// A TLS connection. It is closed if a newer one takes its permit.
 pub(crate) struct Connection {
-    stream: Guarded<TlsStream<TcpStream>>,
+    stream: RevocableStream<TlsStream<TcpStream>>,
     peer: GrpcPeer,
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn connections(
             .as_ref()
             .and_then(|authority| authority.authenticated(permit.address(), chain, now));
         let peer = GrpcPeer::new(certificate, permit);
-        Ok(Connection { stream: Guarded::new(stream, Arc::clone(&peer.permit)), peer })
+        Ok(Connection { stream: RevocableStream::new(stream, Arc::clone(&peer.permit)), peer })
     })
 }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use drover_base::device_json::BULK_FOOTPRINT_MAX;
-use drover_cluster::admission::Lease;
+use drover_cluster::admission::PoolPermit;
 use drover_cluster::hub::audit::current_holder;
 use drover_cluster::{Cluster, Error};
 use drover_core::ids::ShardCount;
@@ -50,7 +50,7 @@ pub(crate) struct Service {
 
 impl Service {
     /// Waits until the caller may parse these texts. Keep the lease until the answer.
-    pub(crate) async fn lease_json(&self, texts: &[&String]) -> Result<Option<Lease>, Status> {
+    pub(crate) async fn lease_json(&self, texts: &[&String]) -> Result<Option<PoolPermit>, Status> {
         let footprint: usize = texts.iter().map(|text| json::footprint(text.as_bytes())).sum();
         json::check_footprint(footprint, BULK_FOOTPRINT_MAX)
             .map_err(|invalid| status::of(status::Invalid::new("request", invalid.problem)))?;

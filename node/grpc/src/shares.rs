@@ -14,7 +14,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use bytes::Bytes;
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Exhausted, Holder, Lease, METERED_BYTES, Pool, holding};
+use drover_cluster::admission::{Exhausted, Holder, METERED_BYTES, Pool, PoolPermit, holding};
 use drover_edge::service::authorization::Caller;
 use drover_edge::service::problem::Problem;
 use futures::TryStreamExt as _;
@@ -122,10 +122,10 @@ async fn admit(cluster: &Cluster, holder: Holder) -> Result<Call, Problem> {
 
 /// The leases of a call, until its response is sent.
 struct Call {
-    slot: Lease,
+    slot: PoolPermit,
     bodies: Pool,
     /// For the largest message so far, because the decoder keeps its buffer.
-    buffer: Option<(usize, Lease)>,
+    buffer: Option<(usize, PoolPermit)>,
     prefix: Vec<u8>,
     /// Bytes of the current message that have not arrived.
     missing: usize,
@@ -134,7 +134,7 @@ struct Call {
 }
 
 impl Call {
-    fn new(slot: Lease, bodies: Pool) -> Self {
+    fn new(slot: PoolPermit, bodies: Pool) -> Self {
         Self { slot, bodies, buffer: None, prefix: Vec::new(), missing: 0, unmetered: 0 }
     }
 

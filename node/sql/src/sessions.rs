@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use drover_cluster::Cluster;
-use drover_cluster::admission::{ConnectionPermit, Guarded, Pool};
+use drover_cluster::admission::{ConnectionPermit, Pool, RevocableStream};
 use drover_edge::logins;
 use drover_edge::service::authorization::Caller;
 use drover_edge::sql_engine::SqlEngine;
@@ -75,7 +75,7 @@ impl Sessions {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let permit = Arc::new(permit);
-        let mut client = Guarded::new(stream, Arc::clone(&permit));
+        let mut client = RevocableStream::new(stream, Arc::clone(&permit));
         let end = Box::pin(self.session(&mut client, &permit, stop)).await;
         let closing = async {
             match end {

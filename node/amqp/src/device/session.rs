@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use drover_base::client_log;
-use drover_cluster::admission::{Holder, Lease};
+use drover_cluster::admission::{Holder, PoolPermit};
 use drover_cluster::hub::session::Session;
 use drover_cluster::sessions::back_off::patiently;
 use drover_core::change::Refusal;
@@ -58,7 +58,7 @@ impl Device {
         client: &Arc<Client>,
         id: &DeviceId,
         attach: &Attach,
-    ) -> Result<(Self, Deliveries, Lease), Error> {
+    ) -> Result<(Self, Deliveries, PoolPermit), Error> {
         let token = token(client, id).await?;
         let full = |_| {
             Condition::ServerBusy.because("this node has too many devices: connect to another one")

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_base::azure_json;
-use drover_cluster::admission::{Holder, Lease};
+use drover_cluster::admission::{Holder, PoolPermit};
 use drover_cluster::{Cluster, Error};
 use drover_core::definitions::{
     Allocation, AllocationWebhook, Definition, Kind, LINKED_HUBS_MAX, LinkedHub,
@@ -42,7 +42,7 @@ pub(super) struct Choice<'a> {
     /// Replaces the initial twin of the enrollment.
     pub(super) twin: Option<Sections>,
     /// For the twin and its copies.
-    pub(super) memory: Option<Lease>,
+    pub(super) memory: Option<PoolPermit>,
     /// JSON for the device, or empty.
     pub(super) payload: String,
 }

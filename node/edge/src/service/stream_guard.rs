@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use drover_cluster::admission::{Lease, Pool};
+use drover_cluster::admission::{Pool, PoolPermit};
 use drover_cluster::{Cluster, Error};
 use drover_core::refusal::Class;
 use tokio::time::timeout;
@@ -57,7 +57,7 @@ pub struct Guard {
     caller: Caller,
     cluster: Cluster,
     stop: CancellationToken,
-    permit: Lease,
+    permit: PoolPermit,
 }
 
 impl Guard {

@@ -7,7 +7,7 @@ use axum::body::{Body, HttpBody as _, to_bytes};
 use bytes::Bytes;
 use drover_base::json_api::{Method, Mistake};
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Holder, Lease, METERED_BYTES, Pool};
+use drover_cluster::admission::{Holder, METERED_BYTES, Pool, PoolPermit};
 use drover_edge::service::problem::Problem;
 use futures::StreamExt as _;
 use http::Uri;
@@ -85,7 +85,7 @@ async fn receive(
     bytes_max: usize,
     pool: &Pool,
     holder: &Holder,
-) -> Result<(Vec<u8>, Option<Lease>), Status> {
+) -> Result<(Vec<u8>, Option<PoolPermit>), Status> {
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large(bytes_max));
     }

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use bytes::{Bytes, BytesMut};
-use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_cluster::admission::{Holder, Pool, PoolPermit};
 use drover_edge::api_version::{HTTP_API_VERSION_MIN, is_served};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tokio::time::{Instant, timeout};
@@ -92,7 +92,7 @@ pub(crate) async fn read_leased(
     pool: &Pool,
     holder: &Holder,
     patience: Duration,
-) -> Result<(Bytes, Lease), Problem> {
+) -> Result<(Bytes, PoolPermit), Problem> {
     let announced = body.size_hint().upper().map_or(bytes_max, |it| bytes_max.min(it as usize));
     let mut lease = pool.take_within(holder, announced, patience).await?;
     let body = read_body(body, bytes_max).await?;

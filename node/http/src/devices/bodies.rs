@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::{Body, HttpBody as _};
 use bytes::Bytes;
 use drover_cluster::Cluster;
-use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_cluster::admission::{Holder, Pool, PoolPermit};
 use drover_core::ids::DeviceId;
 
 use crate::azure::problem::Problem;
@@ -25,7 +25,7 @@ pub(super) async fn read(
     device: &DeviceId,
     body: Body,
     bytes_max: usize,
-) -> Result<(Bytes, Option<Lease>), Problem> {
+) -> Result<(Bytes, Option<PoolPermit>), Problem> {
     if body.size_hint().upper().is_some_and(|bytes| bytes <= READ_AHEAD_BYTES as u64) {
         return Ok((read_body(body, bytes_max).await?, None));
     }

@@ -14,7 +14,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, RequestPartsExt as _, Router, extract::State};
 use drover_base::credentials::token::percent_encode;
-use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_cluster::admission::{Holder, Pool, PoolPermit};
 use drover_cluster::hub::requests::Requests;
 use drover_core::definitions::Kind;
 use drover_core::document::Object;
@@ -78,7 +78,7 @@ struct Client {
     action: Option<u32>,
     /// The URL of its poll, with the scheme, host and port that it has used. Behind a proxy, these are the public ones.
     base: String,
-    _turn: Lease,
+    _turn: PoolPermit,
 }
 
 impl FromRequestParts<Arc<Server>> for Client {

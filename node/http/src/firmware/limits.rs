@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use drover_base::config;
-use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_cluster::admission::{Holder, Pool, PoolPermit};
 use drover_core::ids::DeviceId;
 use futures::stream::{self, Stream, StreamExt as _};
 use metrics::{Counter, Gauge, counter, gauge};
@@ -52,7 +52,7 @@ pub(super) struct Slot {
     /// Since when the client has not taken the last chunk. `None` while the node prepares the next one.
     stalled_since: Arc<Mutex<Option<Instant>>>,
     watchdog: JoinHandle<()>,
-    _held: (Lease, Lease, Counted),
+    _held: (PoolPermit, PoolPermit, Counted),
 }
 
 /// Counts in a gauge until it is dropped.
@@ -87,7 +87,7 @@ impl Limits {
         }
     }
 
-    pub(super) fn admit(&self, device: &DeviceId) -> Result<Lease, Refusal> {
+    pub(super) fn admit(&self, device: &DeviceId) -> Result<PoolPermit, Refusal> {
         self.admitted.try_take(&Holder::device(device), 1).map_err(|_| {
             let text = "this device has too many downloads at once: close some of them";
             Refusal::new(StatusCode::TOO_MANY_REQUESTS, text)
@@ -95,7 +95,7 @@ impl Limits {
     }
 
     /// Waits for a slot for a request that was admitted.
-    pub(super) async fn take(self: &Arc<Self>, own: Lease, connection: Connection) -> Slot {
+    pub(super) async fn take(self: &Arc<Self>, own: PoolPermit, connection: Connection) -> Slot {
         let waiting = Counted::new(&self.waiting);
         let permit = self.slots.take(own.holder(), 1).await;
         drop(waiting);

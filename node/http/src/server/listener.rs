@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use drover_base::tls::{ACME_PROTOCOL, ServerTls};
-use drover_cluster::admission::{Accepted, ConnectionLimiter, Guarded, HandshakeError};
+use drover_cluster::admission::{Accepted, ConnectionLimiter, HandshakeError, RevocableStream};
 use drover_edge::auth::requests::CachedLogin;
 use drover_edge::origin::FROM_ROUTE;
 use drover_edge::peer::{Alpn, Peer, tls_handshake};
@@ -125,7 +125,7 @@ async fn answer_all<S>(stream: S, peer: Peer, shared: &Arc<Shared>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let stream = Guarded::new(stream, Arc::clone(&peer.permit));
+    let stream = RevocableStream::new(stream, Arc::clone(&peer.permit));
     let (address, login) = (peer.address, CachedLogin::default());
     let (handle, reads) = (Connection::new(shared.tls.is_some()), Arc::new(ApiReads::default()));
     let (of_requests, server, of_service) =

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 
-use drover_cluster::admission::{Holder, Lease, Pool};
+use drover_cluster::admission::{Holder, Pool, PoolPermit};
 use drover_cluster::features::broker::Writes;
 use drover_cluster::wire::publication::{Publication, isolate};
 use drover_cluster::{Cluster, Error};
@@ -92,7 +92,7 @@ async fn decode(
     device: &DeviceId,
     device_type: &Arc<Type>,
     publication: &Publication,
-) -> Result<(Uplink, Option<Lease>), Error> {
+) -> Result<(Uplink, Option<PoolPermit>), Error> {
     let mut tags = Tags::default();
     if device_type.needs_variables() {
         tags = Tags::of(&cluster.twin(device).await?);

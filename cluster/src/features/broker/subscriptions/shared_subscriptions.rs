@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::dispatcher::Dispatcher;
 use super::share_records::ShareRecords;
-use crate::admission::{Holder, Lease, Pool};
+use crate::admission::{Holder, Pool, PoolPermit};
 
 /// Groups in one shard, of which one user gets half. Each may keep some megabytes of open messages.
 const GROUPS_MAX: usize = 1_000;
@@ -22,7 +22,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(30);
 struct Groups {
     pool: Pool,
     /// Each group has the time of its last request.
-    by_name: BTreeMap<String, (Arc<SharedSubscription>, Instant, Lease)>,
+    by_name: BTreeMap<String, (Arc<SharedSubscription>, Instant, PoolPermit)>,
 }
 
 impl Default for Groups {

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use drover_base::credentials::secret::{self, NO_PASSWORD};
-use drover_cluster::admission::{Holder, Lease, Pool, Subnet};
+use drover_cluster::admission::{Holder, Pool, PoolPermit, Subnet};
 use drover_core::secret::{SecretHash, Secrets};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
@@ -86,7 +86,7 @@ impl Passwords {
     }
 
     /// A client may become a suspect while it waits, so a burst of guesses leaves the pool after its first failures.
-    pub(crate) async fn turn(&self, holder: Holder, is_suspect: impl Fn() -> bool) -> Lease {
+    pub(crate) async fn turn(&self, holder: Holder, is_suspect: impl Fn() -> bool) -> PoolPermit {
         let permit = self.pool.take(&holder, 1).await;
         if !is_suspect() {
             return permit;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_cluster::admission::{Holder, Lease, Pool, Rate, Rates};
+use drover_cluster::admission::{Holder, Pool, PoolPermit, Rate, Rates};
 use drover_core::ids::DeviceId;
 
 /// The units of a SUBSCRIBE or UNSUBSCRIBE without its filters: it may need a commit.
@@ -33,7 +33,7 @@ pub(super) struct Allowance {
 }
 
 /// The seats of one shared subscription. The drop frees them.
-pub(super) type Seats = Lease;
+pub(super) type Seats = PoolPermit;
 
 impl Default for Allowances {
     fn default() -> Self {

@@ -11,13 +11,13 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use super::ConnectionPermit;
 
 /// For servers that read until a connection ends, and cannot be told to stop otherwise.
-pub struct Guarded<S> {
+pub struct RevocableStream<S> {
     stream: S,
     _permit: Arc<ConnectionPermit>,
     replaced: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl<S> Guarded<S> {
+impl<S> RevocableStream<S> {
     pub fn new(stream: S, permit: Arc<ConnectionPermit>) -> Self {
         let replaced = Box::pin(permit.replaced());
         Self { stream, _permit: permit, replaced }
@@ -36,7 +36,7 @@ impl<S> Guarded<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for RevocableStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -46,7 +46,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
