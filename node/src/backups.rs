@@ -185,8 +185,10 @@ mod tests {
 
     #[test]
     fn a_backup_is_due_once_in_each_period_and_after_a_wrong_clock() {
-        let settings =
-            config::Backup { offset: config::Span::seconds(7_200), ..config::Backup::default() };
+        let settings = config::Backup {
+            offset: config::ConfigDuration::seconds(7_200),
+            ..config::Backup::default()
+        };
         let due = |last: u64, now: u64| is_due(&settings, last * 3_600_000, now * 3_600_000);
         assert!(due(25, 26) && due(26, 50) && due(9_000, 50));
         assert!(!due(26, 49) && !due(26, 25));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::http::HeaderValue;
 use axum::http::header::RANGE;
-use drover_base::config::{ByteSize, Listen, Network, Sources, Span};
+use drover_base::config::{ByteSize, ConfigDuration, Listen, Network, Sources};
 use drover_base::credentials::console::{Claims, Purpose};
 use drover_base::credentials::{
     self, ConnectionString, Presented, Registry, Token, certificate, join_token,
@@ -392,7 +392,7 @@ fn value(text: &str) -> bool {
     user_input::thumbprint(text).ok();
     user_input::pem_or_base64(text);
     documents::parse_time(text).map(documents::iso_time).is_some()
-        | text.parse::<Span>().is_ok()
+        | text.parse::<ConfigDuration>().is_ok()
         | text.parse::<ByteSize>().is_ok()
         | text.parse::<Network>().is_ok()
         | text.parse::<Listen>().is_ok()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use drover_base::config::{self, ByteSize, Config, Listen, Span};
+use drover_base::config::{self, ByteSize, Config, ConfigDuration, Listen};
 use drover_base::tls::{self, ServerTls};
 use drover_cluster::admission::{self, ConnectionLimiter};
 use drover_cluster::critical_tasks::CriticalTasks;
@@ -508,7 +508,8 @@ fn cluster_config(config: &Config) -> cluster_config::Config {
 
 fn sealing(Config { retention, storage, .. }: &Config) -> Sealing {
     let of_sources = retention.sources.values().filter_map(|limits| limits.age);
-    let age_ms = of_sources.map(Span::as_millis).fold(retention.age.as_millis(), u64::min);
+    let age_ms =
+        of_sources.map(ConfigDuration::as_millis).fold(retention.age.as_millis(), u64::min);
     // Sealing makes the rollups, so it must come before retention. Each of these periods divides a day.
     let periods = [3_600, 900, 300, 60, 15].map(|seconds| seconds * 1_000);
     let longest_ms = periods.into_iter().find(|ms| *ms <= age_ms / 4);
@@ -528,7 +529,7 @@ fn sealing(Config { retention, storage, .. }: &Config) -> Sealing {
 fn source_limits(config: &Config) -> Vec<SourceLimit> {
     let limit = |(name, limits): (&String, &config::SourceRetention)| {
         let retention = Retention {
-            age_ms_max: limits.age.map(Span::as_millis),
+            age_ms_max: limits.age.map(ConfigDuration::as_millis),
             bytes_max: limits.bytes.map(ByteSize::bytes),
         };
         Some(SourceLimit { source: Source::from_name(name)?, retention })

@@ -3,7 +3,7 @@
 use drover_core::ids::ShardCount;
 use drover_core::message::Source;
 
-use super::{Backup, Cluster, Config, Monitoring, Span, Sql, split_address};
+use super::{Backup, Cluster, Config, ConfigDuration, Monitoring, Sql, split_address};
 
 /// The longest list of members. The meta group and the status pages are designed for this many.
 const PEERS_MAX: usize = 64;
@@ -19,7 +19,8 @@ impl Backup {
             return None;
         } else if !starts.iter().any(|start| self.url.starts_with(start)) {
             "backup.url must be /folder, s3://bucket/folder, az://container/folder or gs://bucket/folder"
-        } else if !(1_000..=Span::days(365).as_millis()).contains(&self.every.as_millis()) {
+        } else if !(1_000..=ConfigDuration::days(365).as_millis()).contains(&self.every.as_millis())
+        {
             "backup.every must be between 1s and 365d"
         } else if self.offset.as_millis() >= self.every.as_millis() {
             "backup.offset must be shorter than backup.every"
@@ -69,10 +70,13 @@ impl Config {
             .extend(self.acme.problem(self.listen.https).into_iter().chain(self.backup.problem()));
         problems.extend(self.monitoring.problem());
         problems.extend(self.command_problems().into_iter().chain(self.api.problem()));
-        if !(60_000..=Span::days(1).as_millis()).contains(&self.uploads.time.as_millis()) {
+        if !(60_000..=ConfigDuration::days(1).as_millis()).contains(&self.uploads.time.as_millis())
+        {
             problems.push("uploads.time must be between 1m and 1d".to_owned());
         }
-        if !(600_000..=Span::days(30).as_millis()).contains(&self.firmware.grace.as_millis()) {
+        if !(600_000..=ConfigDuration::days(30).as_millis())
+            .contains(&self.firmware.grace.as_millis())
+        {
             problems.push("firmware.grace must be between 10m and 30d".to_owned());
         }
         if !(1_000..=1_800_000).contains(&self.amqp.idle_timeout.as_millis()) {
@@ -98,7 +102,7 @@ impl Config {
             problems.push("storage.commit_delay must be between 0s and 200ms".to_owned());
         }
         let span = self.storage.segment_span.as_millis();
-        if span == 0 || !Span::days(1).as_millis().is_multiple_of(span) {
+        if span == 0 || !ConfigDuration::days(1).as_millis().is_multiple_of(span) {
             problems
                 .push("storage.segment_span does not divide a day: write 1h, 15m or 1d".to_owned());
         }

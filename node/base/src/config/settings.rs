@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::keys::settings;
-use super::units::{ByteSize, Listen, Network, Span};
+use super::units::{ByteSize, ConfigDuration, Listen, Network};
 use crate::credentials::cluster_secret::Secret;
 
 settings! {
@@ -152,9 +152,9 @@ settings! {
         /// [Connection limits](ports.md#connection-limits)).
         handshakes: u32 = 10_000,
         /// Maximum time for a TLS handshake. A slow mobile link needs two or three seconds.
-        handshake_timeout: Span = Span::seconds(10),
+        handshake_timeout: ConfigDuration = ConfigDuration::seconds(10),
         /// A connection on which the client has not sent CONNECT, or over AMQP a credential, after this time is closed.
-        connect_timeout: Span = Span::seconds(30),
+        connect_timeout: ConfigDuration = ConfigDuration::seconds(30),
         /// Failed logins in a minute, for one device from one address, before further refusals are delayed by two
         /// seconds. For all devices from one address together, ten times as many. A valid credential is never delayed.
         /// 0: no limit.
@@ -193,7 +193,7 @@ settings! {
         requests_per_device: u32 = 256,
         /// A request without a response after this time ends with an unknown outcome. The default is long enough for
         /// ten elections.
-        request_timeout: Span = Span::seconds(10),
+        request_timeout: ConfigDuration = ConfigDuration::seconds(10),
         /// Sessions per second that a drained node ends. Each of the other nodes can handle a few hundred logins per
         /// second.
         drained_sessions_per_second: u32 = 100,
@@ -214,7 +214,7 @@ settings! {
     amqp: Amqp {
         /// A connection is closed when its client has been silent, or has read nothing, for this long. The default is that
         /// of Azure IoT Hub. 1s to 30m.
-        idle_timeout: Span = Span::seconds(240),
+        idle_timeout: ConfigDuration = ConfigDuration::seconds(240),
     }
 
     modbus: Modbus {
@@ -225,11 +225,11 @@ settings! {
 
     commands: Commands {
         /// How long a command waits for its device if the sender sets no time.
-        time_to_live: Span = Span::seconds(3_600),
+        time_to_live: ConfigDuration = ConfigDuration::seconds(3_600),
         /// Maximum time that a sender may set.
-        time_to_live_max: Span = Span::days(2),
+        time_to_live_max: ConfigDuration = ConfigDuration::days(2),
         /// How long a device may take to acknowledge a delivery. After that the delivery counts as lost. 1s to 5m.
-        lock: Span = Span::seconds(60),
+        lock: ConfigDuration = ConfigDuration::seconds(60),
         /// A command that was delivered this many times without an acknowledgement is dead. 1 to 100.
         deliveries: u32 = 10,
         /// Maximum number of pending commands per device. 1 to 1000, because an acknowledgement may have to look at all
@@ -244,9 +244,9 @@ settings! {
         /// queued once. 1 to 1000.
         ended_per_device: u32 = 50,
         /// How long ended commands are kept.
-        ended_age: Span = Span::days(2),
+        ended_age: ConfigDuration = ConfigDuration::days(2),
         /// How long feedback is kept, read or not.
-        feedback_age: Span = Span::days(2),
+        feedback_age: ConfigDuration = ConfigDuration::days(2),
         /// Feedback records that are kept for each shard. Beyond that the oldest are deleted. The default takes about
         /// 100 MB.
         feedback_records: u64 = 1_000_000,
@@ -256,27 +256,27 @@ settings! {
         /// A node that is silent for this long counts as failed.
         /// Nodes send heartbeats five times as often. Below 2s, a node that is only busy can lose its
         /// live connections.
-        gone_after: Span = Span::seconds(5),
+        gone_after: ConfigDuration = ConfigDuration::seconds(5),
         /// How long a device has to reconnect after its node has stopped or failed. Until then it is shown as connected,
         /// and its will and its disconnect event wait.
-        reconnect_grace: Span = Span::seconds(30),
+        reconnect_grace: ConfigDuration = ConfigDuration::seconds(30),
     }
 
     retention: Retention {
         /// How long telemetry and events are kept.
-        age: Span = Span::days(400),
+        age: ConfigDuration = ConfigDuration::days(400),
         /// The part of the disk that telemetry and events may take, in percent, 1 to 90. The shards of a node share it
         /// equally. Beyond that the oldest messages are deleted. Devices that fill a shard lose theirs first.
         disk_percent: u32 = 50,
         /// A fixed limit for each shard instead of its share of the disk, after compression. 0: none.
         bytes: ByteSize = ByteSize::kib(0),
         /// How long hourly rollups of readings are kept.
-        rollups_age: Span = Span::days(3_653),
+        rollups_age: ConfigDuration = ConfigDuration::days(3_653),
         /// The disk that rollups may take in addition to messages, in percent of the limit of messages. Beyond that
         /// the largest senders lose their oldest days.
         rollups_percent: u32 = 50,
         /// How long deleted devices and routes can be [undeleted](../guides/undelete.md).
-        deleted_age: Span = Span::days(7),
+        deleted_age: ConfigDuration = ConfigDuration::days(7),
         /// Stricter limits for single sources, each with `age`, `bytes` or both: `telemetry`, `twin-changes`,
         /// `lifecycle`, `connections`, `commands`, `alarms`, `uploads`, `firmware`, `imports`, `publications`.
         sources: BTreeMap<String, SourceRetention> = BTreeMap::new(),
@@ -285,7 +285,7 @@ settings! {
     /// The [audit log](../operate/audit.md). The limits of `retention` do not apply to it.
     audit: Audit {
         /// How long records are kept. The default covers a yearly review.
-        age: Span = Span::days(400),
+        age: ConfigDuration = ConfigDuration::days(400),
         /// The size of the whole log, before compression. Each of its eight categories has an equal share, and loses
         /// its own oldest records first. A gigabyte holds about 800,000 records of each. Records of users stay
         /// at least 7 days.
@@ -303,7 +303,7 @@ settings! {
         /// Quota of one device in the store, for its files and unfinished uploads together. 0: no quota.
         device_bytes: ByteSize = ByteSize::gib(10),
         /// Maximum time for one upload, measured from its first request. 1m to 1d.
-        time: Span = Span::seconds(3_600),
+        time: ConfigDuration = ConfigDuration::seconds(3_600),
     }
 
     /// Images of firmware.
@@ -313,7 +313,7 @@ settings! {
         url: String = String::new(),
         /// How long the bytes of a deleted image or of an interrupted upload are kept. With a bucket, also how long a
         /// node keeps its copy after the last download. 10m to 30d.
-        grace: Span = Span::seconds(3_600),
+        grace: ConfigDuration = ConfigDuration::seconds(3_600),
     }
 
     /// Firmware that devices download from this node.
@@ -331,9 +331,9 @@ settings! {
     /// Devices that use hawkBit's Direct Device Integration API.
     ddi: Ddi {
         /// Time between two polls of a device. It learns of an update at its next poll. 1s to 23h.
-        poll: Span = Span::seconds(300),
+        poll: ConfigDuration = ConfigDuration::seconds(300),
         /// The same while the device has an open action. It learns of a cancellation at its next poll. 1s to 23h.
-        poll_updating: Span = Span::seconds(30),
+        poll_updating: ConfigDuration = ConfigDuration::seconds(30),
     }
 
     /// Jobs that import or export the registry.
@@ -370,7 +370,7 @@ settings! {
         memory: ByteSize = ByteSize::kib(128 * 1024),
         /// Maximum time for one query, until its last row is read. A client can set a shorter one
         /// (`statement_timeout`).
-        time: Span = Span::seconds(60),
+        time: ConfigDuration = ConfigDuration::seconds(60),
         /// Maximum number of rows in one result.
         rows: u64 = 10_000_000,
     }
@@ -387,13 +387,13 @@ settings! {
         reserve: ByteSize = ByteSize::gib(1),
         /// How long a message of a quiet device may [wait for others](../operate/scale.md#the-commit-delay), to share their fsync.
         /// At most 200ms. Give all nodes the same value. 0s: no message waits.
-        commit_delay: Span = Span::milliseconds(50),
+        commit_delay: ConfigDuration = ConfigDuration::milliseconds(50),
         /// Messages of this age are compressed into segments, which need about a tenth of the space. Readers see no
         /// difference. Imports and busy shards are sealed earlier.
-        seal_after: Span = Span::seconds(600),
+        seal_after: ConfigDuration = ConfigDuration::seconds(600),
         /// The period of a new segment. It must divide a day. With an hour or more, a shard with few messages joins the
         /// periods of up to a day.
-        segment_span: Span = Span::seconds(3_600),
+        segment_span: ConfigDuration = ConfigDuration::seconds(3_600),
         /// File with the [key that encrypts secrets](../operate/encryption.md) in the store, outside of `node.data`. The variable
         /// `DROVER_KEY_FILE` sets it too. The node creates a missing file, but the default one only if its folder is a mounted
         /// volume. Without a file, secrets are not encrypted.
@@ -402,16 +402,16 @@ settings! {
 
     raft: Raft {
         /// Time between two heartbeats of a leader.
-        heartbeat: Span = Span::milliseconds(200),
+        heartbeat: ConfigDuration = ConfigDuration::milliseconds(200),
         /// Minimum time that a follower waits for a heartbeat before it starts an election, at least 200ms. Below 500ms a busy machine
         /// starts needless elections.
-        election_min: Span = Span::milliseconds(500),
+        election_min: ConfigDuration = ConfigDuration::milliseconds(500),
         /// Maximum time that a follower waits for a heartbeat. This is also the lease of a leader. With the defaults, a
         /// killed leader is replaced in about a second.
-        election_max: Span = Span::milliseconds(750),
+        election_max: ConfigDuration = ConfigDuration::milliseconds(750),
         /// How much longer a node waits for another one that is silent, but still connected. So a paused or unreachable leader is
         /// replaced after about four seconds. With less, an overload causes elections, which add to it.
-        election_grace: Span = Span::seconds(3),
+        election_grace: ConfigDuration = ConfigDuration::seconds(3),
         /// Applied log entries that every replica keeps. The leader also keeps what a running follower lacks, as far as its disk allows.
         log_entries_kept: u64 = 10_000,
         /// The size up to which a leader keeps the log of a group for a node that is down. After a longer outage, the node gets a snapshot.
@@ -439,9 +439,9 @@ settings! {
         /// Nodes with the same target make one backup between them. If empty, this node makes none.
         url: String = String::new(),
         /// Time between two backups. 1s to 365d.
-        every: Span = Span::days(1),
+        every: ConfigDuration = ConfigDuration::days(1),
         /// Shifts the schedule, which counts from midnight UTC. With `2h`, a daily backup begins at 02:00 UTC.
-        offset: Span = Span::seconds(0),
+        offset: ConfigDuration = ConfigDuration::seconds(0),
         /// Number of backups to keep.
         keep: u32 = 7,
         /// File whose first key encrypts the backups. All nodes need the same key. A restore needs it too, so keep a copy
@@ -455,20 +455,20 @@ settings! {
     monitoring: Monitoring {
         /// How long a problem of the hub must last to raise an alarm, and how long it must be over to clear it. The
         /// default outlasts a restart. 1s to 1h, or `0s` for no such alarms.
-        alarm_delay: Span = Span::seconds(120),
+        alarm_delay: ConfigDuration = ConfigDuration::seconds(120),
         /// URL that gets a GET request regularly while the hub can raise and send alarms. If empty, there is no
         /// heartbeat.
         heartbeat_url: String = String::new(),
         /// Time between two heartbeats. Each waits for the hub's next check, for up to ten seconds. 1s to 1d.
-        heartbeat_interval: Span = Span::seconds(60),
+        heartbeat_interval: ConfigDuration = ConfigDuration::seconds(60),
     }
 
     stop: Stop {
         /// Longest time for which the node drains itself after SIGTERM, before `stop.deadline` begins. It ends the
         /// drain after its next start. `0s`: no drain.
-        drain: Span = Span::seconds(0),
+        drain: ConfigDuration = ConfigDuration::seconds(0),
         /// Maximum time for a clean stop. After that the node exits at once, which loses nothing that was acknowledged.
-        deadline: Span = Span::seconds(20),
+        deadline: ConfigDuration = ConfigDuration::seconds(20),
     }
 }
 
@@ -495,7 +495,7 @@ pub struct Peer {
 #[serde(default, deny_unknown_fields)]
 pub struct SourceRetention {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub age: Option<Span>,
+    pub age: Option<ConfigDuration>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<ByteSize>,
 }

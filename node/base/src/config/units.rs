@@ -56,9 +56,9 @@ impl fmt::Display for ByteSize {
 
 /// A length of time in whole milliseconds: `"100ms"`, `"10s"`, `"7d"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Span(u64);
+pub struct ConfigDuration(u64);
 
-impl Span {
+impl ConfigDuration {
     pub const fn milliseconds(count: u64) -> Self {
         Self(count)
     }
@@ -80,7 +80,7 @@ impl Span {
     }
 }
 
-impl FromStr for Span {
+impl FromStr for ConfigDuration {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -95,7 +95,7 @@ impl FromStr for Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for ConfigDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_multiple_of(1_000) {
             f.write_str(&drover_core::duration::text(self.0 / 1_000))
@@ -209,7 +209,7 @@ macro_rules! written_as_text {
     )*};
 }
 
-written_as_text!(ByteSize, Span, Listen, Network);
+written_as_text!(ByteSize, ConfigDuration, Listen, Network);
 
 #[cfg(test)]
 mod tests {
@@ -231,8 +231,8 @@ mod tests {
 
     #[test]
     fn a_time_needs_a_unit() {
-        assert_eq!("1s 500ms".parse(), Ok(Span(1_500)));
-        assert!("15".parse::<Span>().is_err());
+        assert_eq!("1s 500ms".parse(), Ok(ConfigDuration(1_500)));
+        assert!("15".parse::<ConfigDuration>().is_err());
     }
 
     #[test]
