@@ -56,7 +56,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// What a leader remembers of a shard, so that it reads the manifest only after a change.
 #[derive(Debug, Default)]
-struct Known {
+struct ShardMemo {
     meter: Meter,
     /// The version of the history, the round of merging and the first day of rollups at which no rewrite was due.
     settled: Option<(u64, u64, u64)>,
@@ -75,7 +75,7 @@ struct Known {
 /// Seals one segment and rewrites one file, so that shards take turns. Returns whether it has done either.
 ///
 /// A rewrite frees the disk that removed messages take. That cannot wait for the end of the backlog, which a busy node never reaches.
-async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
+async fn look(leader: &ShardLeader, known: &mut ShardMemo) -> Result<bool, Error> {
     let (shared, shard, storage) = (&*leader.shared, leader.shard, leader.storage());
     let (sealing, load) = (shared.config.sealing, Load::from_now(shared));
     let hurried = shared.history.hurried.borrow().get(&shard).copied();
@@ -135,7 +135,7 @@ async fn look(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
 }
 
 /// One step that brings the rollups back within their size. Returns whether the next one should follow at once.
-async fn trim(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
+async fn trim(leader: &ShardLeader, known: &mut ShardMemo) -> Result<bool, Error> {
     let (shared, shard, storage) = (&*leader.shared, leader.shard, leader.storage());
     if known.untrimmed.is_empty() {
         let now = shared.clock.now();
@@ -161,7 +161,7 @@ async fn trim(leader: &ShardLeader, known: &mut Known) -> Result<bool, Error> {
 }
 
 /// The size to which the rollups must return, if their `bytes` exceed a limit.
-async fn target_bytes(leader: &ShardLeader, known: &mut Known, bytes: u64) -> Option<u64> {
+async fn target_bytes(leader: &ShardLeader, known: &mut ShardMemo, bytes: u64) -> Option<u64> {
     let (shared, shard) = (&*leader.shared, leader.shard);
     let is_capped = shared.occupancy.lock().get(&shard).is_some_and(|it| it.is_capped);
     if !is_capped {
@@ -177,7 +177,7 @@ async fn target_bytes(leader: &ShardLeader, known: &mut Known, bytes: u64) -> Op
 }
 
 /// `None`: the job has failed, and the next round plans again. Otherwise the time of its newest item.
-async fn attempt(leader: &ShardLeader, job: &Job, known: &mut Known) -> Option<LogTime> {
+async fn attempt(leader: &ShardLeader, job: &Job, known: &mut ShardMemo) -> Option<LogTime> {
     let group =
         leader.shared.groups.shard(leader.shard).filter(|it| it.leadership().borrow().serving)?;
     let done = carry_out(leader, &group, job).await;

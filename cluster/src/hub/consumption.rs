@@ -30,13 +30,13 @@ const PAGES_MAX: usize = 8;
 
 /// The length of a bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Per {
+pub enum BarLength {
     Hour,
     Day,
     Month,
 }
 
-impl Per {
+impl BarLength {
     pub fn named(name: &str) -> Result<Self, Error> {
         match name {
             "hour" => Ok(Self::Hour),
@@ -53,13 +53,13 @@ impl Per {
 /// The whole hours, days or months of a zone that cover a period.
 #[derive(Debug, Clone)]
 pub struct Calendar {
-    per: Per,
+    per: BarLength,
     /// At least two, ascending.
     edges: Vec<LogTime>,
 }
 
 impl Calendar {
-    pub fn new(per: Per, zone: &str, times: &Range<LogTime>) -> Result<Self, Error> {
+    pub fn new(per: BarLength, zone: &str, times: &Range<LogTime>) -> Result<Self, Error> {
         let invalid =
             |field: &str, problem: String| Error::Invalid { field: field.to_owned(), problem };
         let zone = TimeZone::get(zone)
@@ -78,11 +78,11 @@ impl Calendar {
         let is_edge = |ms: u64| {
             let (before, at) = (local(ms.saturating_sub(1))?, local(ms)?);
             Ok::<_, Error>(match per {
-                Per::Hour => {
+                BarLength::Hour => {
                     before.hour() != at.hour() || before.minute() == 59 && at.minute() == 0
                 }
-                Per::Day => before.day() != at.day(),
-                Per::Month => before.month() != at.month(),
+                BarLength::Day => before.day() != at.day(),
+                BarLength::Month => before.month() != at.month(),
             })
         };
         let mut at = from / QUARTER_MS * QUARTER_MS;
@@ -111,8 +111,8 @@ impl Calendar {
     /// How soon a reading must follow an edge for the bars beside it to be complete.
     fn slack_ms(&self) -> u64 {
         match self.per {
-            Per::Hour | Per::Day => HOUR_MS,
-            Per::Month => DAY_MS,
+            BarLength::Hour | BarLength::Day => HOUR_MS,
+            BarLength::Month => DAY_MS,
         }
     }
 }
@@ -280,7 +280,7 @@ mod tests {
     use super::*;
 
     /// The minutes of each bar from noon in UTC on one day until noon on another.
-    fn minutes(per: Per, zone: &str, days: [&str; 2]) -> Result<Vec<u64>, Error> {
+    fn minutes(per: BarLength, zone: &str, days: [&str; 2]) -> Result<Vec<u64>, Error> {
         let [from, until] = days.map(|day| rfc_3339(&format!("{day}T12:00:00Z")).expect("a time"));
         let calendar = Calendar::new(per, zone, &(from..until))?;
         Ok(calendar.edges.windows(2).map(|it| (it[1].get() - it[0].get()) / 60_000).collect())
@@ -289,20 +289,20 @@ mod tests {
     #[test]
     fn bars_follow_the_clocks_of_their_zone() {
         let (spring, autumn) = (["2026-03-28", "2026-03-29"], ["2026-10-24", "2026-10-25"]);
-        assert_eq!(minutes(Per::Day, "Europe/Berlin", spring), Ok(vec![1_440, 1_380]));
-        assert_eq!(minutes(Per::Day, "Europe/Berlin", autumn), Ok(vec![1_440, 1_500]));
-        assert_eq!(minutes(Per::Hour, "Europe/Berlin", autumn), Ok(vec![60; 24]));
-        assert_eq!(minutes(Per::Month, "Europe/Berlin", spring), Ok(vec![31 * 1_440 - 60]));
-        assert_eq!(minutes(Per::Hour, "Asia/Kathmandu", spring), Ok(vec![60; 25]));
+        assert_eq!(minutes(BarLength::Day, "Europe/Berlin", spring), Ok(vec![1_440, 1_380]));
+        assert_eq!(minutes(BarLength::Day, "Europe/Berlin", autumn), Ok(vec![1_440, 1_500]));
+        assert_eq!(minutes(BarLength::Hour, "Europe/Berlin", autumn), Ok(vec![60; 24]));
+        assert_eq!(minutes(BarLength::Month, "Europe/Berlin", spring), Ok(vec![31 * 1_440 - 60]));
+        assert_eq!(minutes(BarLength::Hour, "Asia/Kathmandu", spring), Ok(vec![60; 25]));
         // This day begins at 01:00.
         let santiago = ["2022-09-10", "2022-09-11"];
-        assert_eq!(minutes(Per::Day, "America/Santiago", santiago), Ok(vec![1_440, 1_380]));
+        assert_eq!(minutes(BarLength::Day, "America/Santiago", santiago), Ok(vec![1_440, 1_380]));
     }
 
     #[test]
     fn an_unknown_zone_an_empty_period_and_too_many_bars_are_refused() {
-        assert!(minutes(Per::Day, "Europe/Atlantis", ["2026-01-01", "2026-01-02"]).is_err());
-        assert!(minutes(Per::Day, "UTC", ["2026-01-02", "2026-01-01"]).is_err());
-        assert!(minutes(Per::Hour, "UTC", ["2026-01-01", "2026-03-01"]).is_err());
+        assert!(minutes(BarLength::Day, "Europe/Atlantis", ["2026-01-01", "2026-01-02"]).is_err());
+        assert!(minutes(BarLength::Day, "UTC", ["2026-01-02", "2026-01-01"]).is_err());
+        assert!(minutes(BarLength::Hour, "UTC", ["2026-01-01", "2026-03-01"]).is_err());
     }
 }

@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::hub::cluster::Cluster;
 use crate::reads::history::GetDeviceType;
 use crate::reads::scopes::GetTopicTags;
-use crate::sessions::layouts::{Known, Version};
+use crate::sessions::layouts::{TypeAdditions, Version};
 use crate::wire::message::Content;
 
 const NO_ROOM: &str =
@@ -119,7 +119,7 @@ impl Cluster {
                 Some(formulas) => self.formula_tags(shard, device, formulas).await?,
                 None => None,
             };
-            let known = found.map_or_else(Known::default, |found| Known {
+            let known = found.map_or_else(TypeAdditions::default, |found| TypeAdditions {
                 layout: self.layout(found).map(Into::into),
                 formulas: found.formulas.clone(),
                 tags,

@@ -22,13 +22,13 @@ pub(crate) struct Layouts(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    known: HashMap<DeviceId, (Known, Version, Instant)>,
+    known: HashMap<DeviceId, (TypeAdditions, Version, Instant)>,
     swept: Option<Instant>,
 }
 
 /// What the type of a device adds to its messages.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Known {
+pub(crate) struct TypeAdditions {
     /// Encoded.
     pub(crate) layout: Option<Arc<str>>,
     pub(crate) formulas: Option<Arc<Formulas>>,
@@ -47,13 +47,24 @@ pub(crate) struct Version {
 }
 
 impl Layouts {
-    pub(crate) fn get(&self, device: &DeviceId, version: Version, now: Instant) -> Option<Known> {
+    pub(crate) fn get(
+        &self,
+        device: &DeviceId,
+        version: Version,
+        now: Instant,
+    ) -> Option<TypeAdditions> {
         let state = self.0.lock();
         let (known, its, until) = state.known.get(device)?;
         (now < *until && *its == version).then(|| known.clone())
     }
 
-    pub(crate) fn put(&self, device: &DeviceId, known: Known, version: Version, now: Instant) {
+    pub(crate) fn put(
+        &self,
+        device: &DeviceId,
+        known: TypeAdditions,
+        version: Version,
+        now: Instant,
+    ) {
         let mut state = self.0.lock();
         if state.swept.is_none_or(|swept| swept + SWEEP_INTERVAL <= now) {
             state.known.retain(|_, (_, _, until)| now < *until);

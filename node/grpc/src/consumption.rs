@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_cluster::Cluster;
-use drover_cluster::hub::consumption::{Calendar, Per};
+use drover_cluster::hub::consumption::{BarLength, Calendar};
 use drover_core::definitions::Kind;
 use drover_core::document::Value;
 use drover_core::ids::DeviceId;
@@ -32,7 +32,7 @@ pub(super) async fn summarize(
     request: SummarizeConsumptionRequest,
 ) -> Result<SummarizeConsumptionResponse, Status> {
     let times = times(request.from, request.until).map_err(status::of)?;
-    let per = Per::named(&request.per).map_err(status::of)?;
+    let per = BarLength::named(&request.per).map_err(status::of)?;
     let zone = if request.zone.is_empty() { "UTC" } else { request.zone.as_str() };
     let calendar = &Calendar::new(per, zone, &times).map_err(status::of)?;
     let name = &listed_name("name", &request.name)?;

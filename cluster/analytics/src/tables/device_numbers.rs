@@ -32,7 +32,7 @@ pub(crate) fn group_by_numbers(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up(|node| {
         let is_by_device =
             matches!(&node, LogicalPlan::Aggregate(by) if by.group_expr.iter().any(is_device));
-        let numbers = Numbers::default();
+        let numbers = DeviceNumbers::default();
         Ok(match is_by_device.then(|| numbered(&node, &numbers)).flatten() {
             Some(numbered) => Transformed::yes(with_ids(numbered, node.schema(), numbers)?),
             None => Transformed::no(node),
@@ -42,7 +42,7 @@ pub(crate) fn group_by_numbers(plan: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// The same plan with numbers in `device`. `None`: it needs the ids.
-fn numbered(plan: &LogicalPlan, numbers: &Numbers) -> Option<LogicalPlan> {
+fn numbered(plan: &LogicalPlan, numbers: &DeviceNumbers) -> Option<LogicalPlan> {
     let expressions = plan.expressions();
     if expressions.iter().any(needs_id) {
         return None;
@@ -66,7 +66,7 @@ fn needs_id(expression: &Expr) -> bool {
     !is_device(expression) && expression.column_refs().iter().any(|column| column.name == DEVICE)
 }
 
-fn numbered_scan(scan: &TableScan, numbers: &Numbers) -> Option<LogicalPlan> {
+fn numbered_scan(scan: &TableScan, numbers: &DeviceNumbers) -> Option<LogicalPlan> {
     let provider = source_as_provider(&scan.source).ok()?;
     let table = provider.downcast_ref::<Table>()?;
     let has_ids =
@@ -87,7 +87,7 @@ fn numbered_scan(scan: &TableScan, numbers: &Numbers) -> Option<LogicalPlan> {
 }
 
 /// Gives a numbered plan its `former` columns.
-fn with_ids(plan: LogicalPlan, former: &DFSchema, numbers: Numbers) -> Result<LogicalPlan> {
+fn with_ids(plan: LogicalPlan, former: &DFSchema, numbers: DeviceNumbers) -> Result<LogicalPlan> {
     let signature = Signature::exact(vec![DataType::UInt32], Volatility::Volatile);
     let id = ScalarUDF::from(DeviceId { numbers, signature });
     let columns = former.iter().zip(plan.schema().fields()).map(|((table, former), now)| {
@@ -116,15 +116,15 @@ pub(super) fn dictionary() -> DataType {
 
 /// The numbers of devices in one query. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Numbers(Arc<Mutex<Known>>);
+pub(super) struct DeviceNumbers(Arc<Mutex<Assigned>>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Assigned {
     ids: Vec<Arc<str>>,
     numbers: HashMap<Arc<str>, u32>,
 }
 
-impl Numbers {
+impl DeviceNumbers {
     /// The same rows with numbers in place of ids. Fails if the query has no memory for another device.
     pub(super) fn replace_ids(
         &self,
@@ -149,7 +149,7 @@ impl Numbers {
     }
 }
 
-impl Known {
+impl Assigned {
     fn number(&mut self, id: &str, memory: &MemoryReservation) -> Result<u32> {
         if let Some(number) = self.numbers.get(id) {
             return Ok(*number);
@@ -162,15 +162,15 @@ impl Known {
     }
 }
 
-impl PartialEq for Numbers {
+impl PartialEq for DeviceNumbers {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl Eq for Numbers {}
+impl Eq for DeviceNumbers {}
 
-impl Hash for Numbers {
+impl Hash for DeviceNumbers {
     fn hash<H: Hasher>(&self, state: &mut H) {
         Arc::as_ptr(&self.0).hash(state);
     }
@@ -179,7 +179,7 @@ impl Hash for Numbers {
 /// The function from a number to its id.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct DeviceId {
-    numbers: Numbers,
+    numbers: DeviceNumbers,
     signature: Signature,
 }
 

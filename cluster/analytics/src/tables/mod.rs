@@ -41,7 +41,7 @@ pub(crate) use self::throttle::CpuQuota;
 
 use self::batch::{Batch, schema};
 use self::bounds::{Bounds, EVER, pushdown};
-use self::device_numbers::{Numbers, dictionary, with_devices_as};
+use self::device_numbers::{DeviceNumbers, dictionary, with_devices_as};
 use self::fleet::Fleet;
 use self::items::{Items, Rows};
 use self::scan::{Page, Scan};
@@ -127,7 +127,7 @@ struct Table {
     content: Content,
     schema: SchemaRef,
     /// Set if the column `device` has numbers instead of ids.
-    numbers: Option<Numbers>,
+    numbers: Option<DeviceNumbers>,
 }
 
 impl Table {
@@ -335,7 +335,7 @@ struct ItemsPart {
     columns: Vec<items::Column>,
     schema: SchemaRef,
     /// The numbers that replace the ids of devices, and the resulting schema.
-    numbered: Option<(Numbers, SchemaRef)>,
+    numbered: Option<(DeviceNumbers, SchemaRef)>,
 }
 
 impl PartitionStream for ItemsPart {

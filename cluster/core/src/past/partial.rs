@@ -19,7 +19,7 @@ const KEY_BYTES: usize = 136;
 
 /// The known state of a member.
 #[derive(Debug, Clone, PartialEq)]
-enum Known {
+enum MemberState {
     Nothing,
     /// There was no such member.
     Absent,
@@ -31,7 +31,7 @@ enum Known {
 /// The known members of an object.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Members {
-    known: BTreeMap<String, Known>,
+    known: BTreeMap<String, MemberState>,
     /// There were no other members.
     is_whole: bool,
 }
@@ -97,7 +97,7 @@ impl Touched {
 impl Members {
     /// An object of which everything is known.
     pub(super) fn of(object: &Object) -> Self {
-        let member = |(key, value): (&String, &Value)| (key.clone(), Known::of(value));
+        let member = |(key, value): (&String, &Value)| (key.clone(), MemberState::of(value));
         Self { known: object.iter().map(member).collect(), is_whole: true }
     }
 
@@ -111,13 +111,17 @@ impl Members {
 
     /// Merges as [`document::merge`](crate::document::merge) does.
     fn merge(&mut self, patch: &Object) {
-        let unnamed = if self.is_whole { Known::Absent } else { Known::Nothing };
+        let unnamed = if self.is_whole { MemberState::Absent } else { MemberState::Nothing };
         for (key, value) in patch {
             let member = self.known.entry(key.clone()).or_insert_with(|| unnamed.clone());
             if let Value::Object(patch) = value {
                 member.merge(patch);
             } else {
-                *member = if *value == Value::Null { Known::Absent } else { Known::of(value) };
+                *member = if *value == Value::Null {
+                    MemberState::Absent
+                } else {
+                    MemberState::of(value)
+                };
             }
         }
     }
@@ -132,7 +136,7 @@ impl Members {
         }
         for key in later.keys().chain(touched.members.keys()) {
             self.known.entry(key.clone()).or_insert_with(|| {
-                let mut member = Known::Nothing;
+                let mut member = MemberState::Nothing;
                 member.fill(later.get(key), touched.member(key));
                 member
             });
@@ -149,19 +153,19 @@ impl Members {
         for (key, member) in self.known {
             let path = format!("{path}.{key}");
             let value = match member {
-                Known::Nothing => {
+                MemberState::Nothing => {
                     unknown.push(path);
                     continue;
                 }
-                Known::Absent => continue,
-                Known::Value(value) => value,
-                Known::Members(members) if path.len() > PATH_BYTES_MAX => {
+                MemberState::Absent => continue,
+                MemberState::Value(value) => value,
+                MemberState::Members(members) if path.len() > PATH_BYTES_MAX => {
                     let mut below = Vec::new();
                     let inner = members.into_object("", &mut below);
                     unknown.extend((!below.is_empty()).then_some(path));
                     Value::Object(inner)
                 }
-                Known::Members(members) => Value::Object(members.into_object(&path, unknown)),
+                MemberState::Members(members) => Value::Object(members.into_object(&path, unknown)),
             };
             object.insert(key, value);
         }
@@ -169,7 +173,7 @@ impl Members {
     }
 }
 
-impl Known {
+impl MemberState {
     fn of(value: &Value) -> Self {
         if let Value::Object(members) = value {
             Self::Members(Members::of(members))

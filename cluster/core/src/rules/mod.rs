@@ -101,7 +101,7 @@ struct Active {
 
 /// The stored state of a device that is new to the engine.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Known {
+pub struct StoredState {
     pub alarms: Alarms,
     pub remembered: Vec<Remembered>,
 }
@@ -163,7 +163,7 @@ impl Active {
         &self,
         place: usize,
         id: &DeviceId,
-        known: &Known,
+        known: &StoredState,
         at: LogTime,
         is_replay: bool,
     ) -> Instance {
@@ -395,7 +395,7 @@ impl Engine {
         &mut self,
         device: &DeviceId,
         row: Option<Row<'_>>,
-        known: &Known,
+        known: &StoredState,
         at: LogTime,
         cause: Offset,
     ) -> Vec<Decision> {
@@ -410,7 +410,7 @@ impl Engine {
         device: &DeviceId,
         row: Option<Row<'_>>,
         (above, start): (&TagsAbove, HistoryCutoff),
-        known: &Known,
+        known: &StoredState,
         at: LogTime,
         cause: Offset,
     ) -> Vec<Decision> {
@@ -419,7 +419,7 @@ impl Engine {
         // A replay would give the messages of a deleted device to the next one with its id.
         self.needs_checkpoint |= former.is_some() && row.is_none();
         let Some(row) = row else { return Vec::new() };
-        let nothing = Known::default();
+        let nothing = StoredState::default();
         let (is_known, known) = if former.is_some() { (true, &nothing) } else { (false, known) };
         let generation = row.device.generation;
         let mut watched = former.unwrap_or_else(|| Watched::new(generation, &known.remembered));

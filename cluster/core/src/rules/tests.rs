@@ -114,7 +114,7 @@ impl Test {
         self.engine.due().map(|due| due.get() / 1_000)
     }
 
-    fn choose(&mut self, tags: &str, known: &Known) -> String {
+    fn choose(&mut self, tags: &str, known: &StoredState) -> String {
         let (device, twin) = records("truck", tags);
         let row = Row { device: &device, twin: &twin };
         show(&self.engine.choose(&device.id, Some(row), known, LogTime::new(0), Offset::new(0)))
@@ -161,7 +161,7 @@ fn show(decisions: &[Decision]) -> String {
     if decisions.is_empty() { ".".to_owned() } else { decisions.iter().map(one).collect() }
 }
 
-const NOTHING: &Known = &Known { alarms: Alarms::new(), remembered: Vec::new() };
+const NOTHING: &StoredState = &StoredState { alarms: Alarms::new(), remembered: Vec::new() };
 
 #[test]
 fn a_decision_tells_the_first_item_after_a_history_cutoff_from_a_timer_before_it() {
@@ -232,7 +232,7 @@ fn a_new_leader_continues_where_the_former_one_was() {
             events[..saved_after].iter().for_each(|event| drop(former.at(event)));
             let saved = former.engine.take_unsaved(9).0;
             let remembered = saved.into_iter().flat_map(|(_, remembered)| remembered).collect();
-            let known = Known { alarms: alarms.clone(), remembered };
+            let known = StoredState { alarms: alarms.clone(), remembered };
             // It may also read again what is saved already.
             for reads_from in [0, saved_after] {
                 let mut next = Test::new(&members, true);
@@ -313,7 +313,7 @@ fn a_replay_keeps_a_waiting_on_clear() {
     let mut alarm = crate::alarm::tests::alarm("warm", Etag::new(1));
     alarm.is_active = false;
     alarm.pending_clear = Some(Box::new(PendingClear { targets: None, is_held: true }));
-    let mut known = Known::default();
+    let mut known = StoredState::default();
     known.alarms.insert("warm".to_owned(), alarm);
     let check = Some((Offset::new(1), LogTime::new(1_000)));
     for (when, checked) in [("t > 8", None), ("t > 8 for '100s'", check)] {
@@ -357,7 +357,7 @@ fn the_alarm_of_a_rule_that_is_gone_is_cleared() {
     let alarms =
         Alarms::from([("hot".to_owned(), crate::alarm::tests::alarm("hot", Etag::new(1)))]);
     let mut test = Test::new(&[("when", "t > 8")], true);
-    assert_eq!(test.choose("{}", &Known { alarms, remembered: Vec::new() }), "-0");
+    assert_eq!(test.choose("{}", &StoredState { alarms, remembered: Vec::new() }), "-0");
 }
 
 #[test]
@@ -381,7 +381,7 @@ fn an_alarm_is_deescalated_while_it_gets_better_also_by_a_new_leader() {
     let continued = |alarm: &Alarm, events| {
         let alarms = [("warm".to_owned(), alarm.clone())].into();
         let mut test = Test::new(&members, false);
-        test.choose("{}", &Known { alarms, remembered: Vec::new() });
+        test.choose("{}", &StoredState { alarms, remembered: Vec::new() });
         test.all(events)
     };
     let mut alarm = crate::alarm::tests::alarm("warm", Etag::new(1));
@@ -548,7 +548,7 @@ fn the_next_leader_knows_what_is_usual() {
     days(&mut former, 20);
     let saved = former.engine.take_unsaved(9).0;
     let remembered = saved.into_iter().flat_map(|(_, remembered)| remembered).collect();
-    next.choose("{}", &Known { alarms: Alarms::new(), remembered });
+    next.choose("{}", &StoredState { alarms: Alarms::new(), remembered });
     next.next = former.next;
     let at = 20 * 24 * 3600;
     assert_eq!(next.at(&format!("{at} {{t:15.2}}")), format!("+{at}"));
@@ -596,7 +596,13 @@ fn engine_of(when: &str, rules: &[(&str, &str)], devices: &[(&str, &str)]) -> En
     for (id, tags) in devices {
         let (device, twin) = records(id, tags);
         let row = Row { device: &device, twin: &twin };
-        engine.choose(&device.id, Some(row), &Known::default(), LogTime::new(0), Offset::new(0));
+        engine.choose(
+            &device.id,
+            Some(row),
+            &StoredState::default(),
+            LogTime::new(0),
+            Offset::new(0),
+        );
     }
     engine
 }

@@ -15,7 +15,7 @@ use drover_core::outages::GracePeriods;
 use drover_core::query::fleet::Row;
 use drover_core::query::signal::Excerpt;
 use drover_core::rules::review::Review;
-use drover_core::rules::{Decision, Engine, Known, Transition};
+use drover_core::rules::{Decision, Engine, StoredState, Transition};
 use drover_core::run::{Remembered, Saved};
 use drover_core::stream::RulesProgress;
 use drover_proto::record;
@@ -277,7 +277,7 @@ impl<'s> Reading<'s> {
         at: LogTime,
     ) -> Result<Option<DeviceId>, Error> {
         let page = state::identities_after(self.storage, self.shard, after, DEVICES_AT_ONCE)?;
-        let nothing = Known::default();
+        let nothing = StoredState::default();
         if page.iter().all(|device| self.engine.knows(&device.id)) {
             return Ok(page.last().map(|device| device.id.clone()));
         }
@@ -574,7 +574,7 @@ impl<'s> Reading<'s> {
 
     /// Drops the state of a deleted device. Its id may have a device again, which has none of its alarms.
     fn forget(&mut self, device: &DeviceId, at: LogTime, cause: Offset) -> Result<(), Error> {
-        self.engine.choose(device, None, &Known::default(), at, cause);
+        self.engine.choose(device, None, &StoredState::default(), at, cause);
         // A replay does not come here, and no state is ahead of the position. So this one has no item of a new device.
         if !rules::remembered(self.storage, self.shard, device)?.is_empty() {
             self.stale.insert(device.clone());
@@ -607,11 +607,11 @@ impl<'s> Reading<'s> {
         }
         let Self { storage, shard, .. } = *self;
         let known = if self.engine.knows(device) {
-            Known::default()
+            StoredState::default()
         } else if self.stale.contains(device) {
-            Known { alarms: rules::alarms(storage, shard, device)?, remembered: Vec::new() }
+            StoredState { alarms: rules::alarms(storage, shard, device)?, remembered: Vec::new() }
         } else {
-            Known {
+            StoredState {
                 alarms: rules::alarms(storage, shard, device)?,
                 remembered: rules::remembered(storage, shard, device)?,
             }

@@ -15,7 +15,7 @@ use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 pub use super::reader::Reader;
 use super::readings::{self, Collector, Readings, Series};
 use super::schema::{self, Form};
-use super::shapes::{Known, Shaper};
+use super::shapes::{RowValues, Shaper};
 use super::{deltas, index};
 use crate::storage::files::blocks;
 use crate::wire::message::{Content, Property, before_results, count_properties};
@@ -206,7 +206,7 @@ impl<'a> Table<'a> {
         let (mut next, mut rows) = (vec![0; series.len()], Vec::new());
         let mut shapes = Vec::<Option<ByteArray>>::with_capacity(self.times.len());
         for item in &self.items {
-            rows.resize_with(item.rows.len(), Known::default);
+            rows.resize_with(item.rows.len(), RowValues::default);
             for (known, row) in rows.iter_mut().zip(item.rows.clone()) {
                 known.time = self.times[row];
                 known.numbers.clear();

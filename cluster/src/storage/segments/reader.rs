@@ -20,7 +20,7 @@ use super::file::general;
 use super::pages::Pages;
 use super::pieces::Pieces;
 use super::schema::Leaf;
-use super::shapes::{self, Known};
+use super::shapes::{self, RowValues};
 use super::{deltas, readings};
 use crate::wire::message::{Content, Property};
 
@@ -226,7 +226,7 @@ impl Reader {
         };
         let columns = readings::decimals(self.columns.file_metadata()).enumerate().map(column);
         let mut columns = columns.collect::<Result<Vec<_>, ParquetError>>()?;
-        let (mut texts, mut ends, mut known) = (Vec::new(), vec![0], Known::default());
+        let (mut texts, mut ends, mut known) = (Vec::new(), vec![0], RowValues::default());
         for (shape, time) in shapes.iter().zip(self.times(rows)?) {
             known.time = time;
             known.numbers.clear();

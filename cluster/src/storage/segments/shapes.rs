@@ -30,7 +30,7 @@ const DATE_BYTES: usize = 19;
 
 /// What the columns of one row have.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Known {
+pub(super) struct RowValues {
     pub(super) time: LogTime,
     /// With the number of their column, ascending.
     pub(super) numbers: Vec<(u8, f64)>,
@@ -43,7 +43,7 @@ struct Gap {
 }
 
 /// Appends the text that a shape stands for. `None`: the row lacks a value.
-pub(super) fn fill(mut shape: &[u8], known: &Known, text: &mut Vec<u8>) -> Option<()> {
+pub(super) fn fill(mut shape: &[u8], known: &RowValues, text: &mut Vec<u8>) -> Option<()> {
     while let Some(at) = shape.iter().position(|byte| *byte == GAP) {
         text.extend_from_slice(&shape[..at]);
         let (&[_, column, style], rest) = shape[at..].split_first_chunk()?;
@@ -54,7 +54,7 @@ pub(super) fn fill(mut shape: &[u8], known: &Known, text: &mut Vec<u8>) -> Optio
     Some(())
 }
 
-impl Known {
+impl RowValues {
     #[expect(clippy::cast_precision_loss, reason = "no time has 2^52 milliseconds")]
     fn number(&self, column: u8) -> Option<f64> {
         match column {
@@ -171,13 +171,13 @@ struct Used {
 
 impl Shaper {
     /// Whether filling a shape gives this body. That is much cheaper than making the shape again.
-    pub(super) fn gives(&mut self, shape: &[u8], known: &Known, body: &[u8]) -> bool {
+    pub(super) fn gives(&mut self, shape: &[u8], known: &RowValues, body: &[u8]) -> bool {
         self.filled.clear();
         fill(shape, known, &mut self.filled).is_some() && self.filled == body
     }
 
     /// One shape for each row of a body. The body is what they stand for, one after the other.
-    pub(super) fn shapes(&mut self, body: &str, rows: &[Known]) -> Vec<Vec<u8>> {
+    pub(super) fn shapes(&mut self, body: &str, rows: &[RowValues]) -> Vec<Vec<u8>> {
         let (body, mut shapes) = (body.as_bytes(), vec![Vec::new(); rows.len()]);
         let (mut row, mut used, mut copied, mut at) = (0, Used::default(), 0, 0);
         shapes[0].reserve(body.len().min(256));
@@ -217,7 +217,7 @@ impl Shaper {
     }
 
     /// A gap for the beginning of a text. `self.filled` is then what it replaces.
-    fn find(&mut self, text: &[u8], known: &Known, used: Used) -> Option<Gap> {
+    fn find(&mut self, text: &[u8], known: &RowValues, used: Used) -> Option<Gap> {
         let former = self.former.get(used.count).copied();
         let mut fits = |gap: &Gap| {
             self.filled.clear();

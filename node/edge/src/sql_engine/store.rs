@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drover_base::config;
 use drover_cluster::features::audit::ReadAudit;
-use drover_cluster::hub::consumption::{Calendar, Per};
+use drover_cluster::hub::consumption::{BarLength, Calendar};
 use drover_cluster::hub::erasure::Former;
 use drover_cluster::hub::streams::{HistoryBounds, ReadLimits};
 use drover_cluster::hub::summaries::ReadSummary;
@@ -218,7 +218,7 @@ impl store_server::Store for Store {
         let ConsumptionRead { devices, name, per, zone, times } = request.into_inner();
         Path::parse(&name).map_err(|wrong| Status::invalid_argument(format!("name: {wrong}")))?;
         let times = range(times, LogTime::new);
-        let calendar = Per::named(&per).and_then(|per| Calendar::new(per, &zone, &times));
+        let calendar = BarLength::named(&per).and_then(|per| Calendar::new(per, &zone, &times));
         let calendar = calendar.map_err(|wrong| Status::invalid_argument(wrong.to_string()))?;
         let FleetRead { shard, query, after } = devices.unwrap_or_default();
         let (shard, after) = (self.shard(shard)?, after.as_deref().map(device_id).transpose()?);

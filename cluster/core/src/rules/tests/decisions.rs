@@ -123,7 +123,7 @@ fn an_alarm_acts_again_only_if_its_rule_has_got_another_target() {
         let mut test = Test { engine: Engine::new([rule], false, |_, _| None), next: 0 };
         test.choose(
             "{}",
-            &Known { alarms: [("r1".to_owned(), alarm)].into(), remembered: Vec::new() },
+            &StoredState { alarms: [("r1".to_owned(), alarm)].into(), remembered: Vec::new() },
         );
         assert_eq!(test.engine.has_waiting_actions(), is_waiting, "{held}");
     }

@@ -197,7 +197,7 @@ fn a_replay_counts_a_silence_from_the_enabling_unless_a_saved_state_includes_tha
             Test { engine: Engine::new([defined(1, SILENT)], true, |_, _| None), next: 0 };
         let checked = Some((Offset::new(checked), second(40)));
         next.engine.set_checked(&Saved { rules: FIRST.to_vec(), checked, ..Saved::default() });
-        next.choose("{}", &Known { alarms: Alarms::new(), remembered });
+        next.choose("{}", &StoredState { alarms: Alarms::new(), remembered });
         next.engine.replay_enabling(&truck, second(30), Offset::new(1));
         assert_eq!(next.due(), Some(due), "{saved_after} {checked:?}");
     }

@@ -99,7 +99,7 @@ impl Shard {
 
     fn choose(&mut self, at: LogTime) {
         let alarms = self.records[&self.id].alarms.as_ref().cloned().unwrap_or_default();
-        let known = Known { alarms, remembered: self.saved.0.clone() };
+        let known = StoredState { alarms, remembered: self.saved.0.clone() };
         let (device, twin) = (self.row().device.clone(), self.row().twin.clone());
         let row = Some(Row { device: &device, twin: &twin });
         assert_eq!(self.engine.choose(&self.id, row, &known, at, Offset::default()), []);
